@@ -186,6 +186,7 @@ static void on_closed(struct server_call *base)
         call->free_state(call);
     backend_cancel(call->gw->backend, &call->backend);
     loop_timer_free(call->status_timer);
+    buf_fini(&call->rewritten);
     grpc_auth_end(call);
 }
 

@@ -39,6 +39,7 @@
 #include "raftd/repair/rejoin.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/moves.h"
+#include "raftd/requests/abilities.h"
 #include "raftd/requests/proposals.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/requests/questions.h"
@@ -263,6 +264,10 @@ static int dispatch_stored(struct raftd *r, const struct ipc_frame *f)
         return on_fingerprint(r, f->body);
     case PROTO_V2_BEGUN:
         proposer_on_v2_begun(r->proposer);
+        return 0;
+    case PROTO_RESERVED_LEASE:
+        abilities_raise_format(&r->self);
+        peers_require(r->peers, PEER_HEADER_KNOWS_RESERVED_LEASES);
         return 0;
     default:
         return -EBADMSG;

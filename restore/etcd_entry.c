@@ -7,6 +7,7 @@
 
 #include "lib/etcd/adopt_note.h"
 #include "lib/etcd/fields.h"
+#include "lib/etcd/txn_checks.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/base64.h"
@@ -268,6 +269,7 @@ int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2
     struct proto_payload p = {.kind = PROTO_KIND_NOTHING, .origin_member = PROTO_ORIGIN_ETCD};
     struct proto_conf_change change;
     struct proto_carried who = {.v2_index = v2->index};
+    struct proto_lease_grant grant;
     const char *why = NULL;
 
     if (e->type != ETCD_ENTRY_NORMAL) {
@@ -288,7 +290,9 @@ int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2
     if (why != NULL)
         return refuse(e, why, ret_error);
     if (p.kind == PROTO_KIND_TXN)
-        p.request_id = etcd_omitted_txn_checks(&rules);
+        p.request_id = etcd_omitted_txn_checks(&rules) | TXN_CHECK_EMPTY_RANGES;
+    if (p.kind == PROTO_KIND_LEASE_GRANT && proto_lease_grant_decode(buf_bytes(&body), &grant) == 0)
+        p.kind = proto_lease_grant_kind(grant.id);
     proto_carried_encode(&identity, &who);
     p.identity = buf_bytes(&identity);
     p.body = buf_bytes(&body);

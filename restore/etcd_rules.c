@@ -1,6 +1,6 @@
 /*
- * See etcd_rules.h. stored is nowhere more lenient than etcd, so only an entry that it has refused
- * can be in doubt, and the state is then still the one before that entry.
+ * See etcd_rules.h. Apart from inverted ranges, stored is nowhere more lenient than etcd. So only an
+ * entry that it has refused can be in doubt, and the state is then still the one before that entry.
  */
 #include "restore/etcd_rules.h"
 
@@ -109,7 +109,8 @@ static bool needs_space(const struct proto_payload *p)
     struct kv_txn_request txn;
 
     if (p->kind != PROTO_KIND_TXN)
-        return p->kind == PROTO_KIND_PUT || p->kind == PROTO_KIND_LEASE_GRANT;
+        return p->kind == PROTO_KIND_PUT || p->kind == PROTO_KIND_LEASE_GRANT ||
+               p->kind == PROTO_KIND_LEASE_GRANT_RESERVED;
     return kv_decode_txn(p->body, SIZE_MAX, &arena, &txn) == OUT_OK &&
            (has_put(txn.success, txn.success_count) || has_put(txn.failure, txn.failure_count));
 }
@@ -145,26 +146,75 @@ static bool passes_fewer_txn_checks(const struct applied *a)
 {
     struct proto_payload lenient = a->payload;
 
-    lenient.request_id = TXN_CHECK_NESTED | TXN_CHECK_PUT_OPTIONS;
+    lenient.request_id |= TXN_CHECK_NESTED | TXN_CHECK_PUT_OPTIONS;
     return kv_auth_admit_entry(a->kv, &lenient) == OUT_OK;
+}
+
+static const struct auth_user *user_of(const struct applied *a)
+{
+    struct proto_carried who;
+
+    return proto_carried_read(&a->payload, &who) ? auth_store_user(kv_auth_store(a->kv), who.user)
+                                                 : NULL;
 }
 
 static bool is_of_root(const struct applied *a)
 {
-    struct proto_carried who;
-    const struct auth_user *user = proto_carried_read(&a->payload, &who)
-                                       ? auth_store_user(kv_auth_store(a->kv), who.user)
-                                       : NULL;
-
-    return user != NULL && auth_user_is_root(user);
+    return user_of(a) != NULL && auth_user_is_root(user_of(a));
 }
 
-static bool names_existing_lease(const struct applied *a)
+/* etcd's search for the key's permission may stop at one between the two ends of an inverted range.
+ * That depends on how its tree of permissions is balanced. */
+static bool spans_permission(const struct applied *a, struct bytes key, struct bytes range_end)
 {
-    struct proto_lease_grant grant;
+    const struct auth_user *user = user_of(a);
 
-    return proto_lease_grant_decode(a->payload.body, &grant) == 0 &&
-           lease_table_find_client(kv_leases(a->kv), grant.id) != NULL;
+    for (size_t i = 0; kv_range_is_empty(key, range_end) && i < user->role_count; i++) {
+        const struct auth_role *role =
+            auth_store_role(kv_auth_store(a->kv), buf_bytes(&user->roles[i]));
+
+        for (size_t k = 0; role != NULL && k < role->permission_count; k++) {
+            struct bytes from = buf_bytes(&role->permissions[k].key);
+            struct bytes to = buf_bytes(&role->permissions[k].range_end);
+
+            if (bytes_cmp(range_end, from) <= 0 && bytes_cmp(from, key) < 0 &&
+                !bytes_eq(to, BYTES_LIT("\0")) && bytes_cmp(to, key) <= 0)
+                return true;
+        }
+    }
+    return false;
+}
+
+static bool txn_spans_permission(const struct applied *a, const struct kv_txn_request *m)
+{
+    struct kv_compare compare;
+    bool spans = false;
+
+    for (size_t i = 0; !spans && i < m->compare_count; i++)
+        spans = kv_decode_compare(m->compares[i], &compare) == OUT_OK &&
+                spans_permission(a, compare.key, compare.range_end);
+    for (size_t i = 0; !spans && i < m->success_count + m->failure_count; i++) {
+        const struct kv_op *op =
+            i < m->success_count ? &m->success[i] : &m->failure[i - m->success_count];
+
+        /* A range and a deletion have their bounds in the same fields. */
+        if (op->type == KV_OP_TXN)
+            spans = txn_spans_permission(a, op->txn);
+        else if (op->type != KV_OP_PUT)
+            spans = spans_permission(a, field_of(op->request, PB_RANGE_REQUEST__KEY).bytes,
+                                     field_of(op->request, PB_RANGE_REQUEST__RANGE_END).bytes);
+    }
+    return spans;
+}
+
+static bool may_have_denied_inverted_range(const struct applied *a)
+{
+    CLEANUP(arena_fini) struct arena arena = ARENA_INIT;
+    struct kv_txn_request txn;
+
+    return kv_auth_store(a->kv)->enabled && user_of(a) != NULL && !is_of_root(a) &&
+           kv_decode_txn(a->payload.body, SIZE_MAX, &arena, &txn) == OUT_OK &&
+           txn_spans_permission(a, &txn);
 }
 
 static const char *doubt_about_kind(const struct applied *a, bool is_denied)
@@ -173,6 +223,8 @@ static const char *doubt_about_kind(const struct applied *a, bool is_denied)
 
     switch (p->kind) {
     case PROTO_KIND_TXN:
+        if (a->outcome == OUT_OK && may_have_denied_inverted_range(a))
+            return "a txn with an inverted range that spans one of its user's permissions";
         if (is_denied && a->rules->minor == 0 && passes_fewer_txn_checks(a))
             return "a txn that only some releases of etcd permit";
         if (a->outcome == OUT_NO_SPACE && !needs_space(p) &&
@@ -183,10 +235,6 @@ static const char *doubt_about_kind(const struct applied *a, bool is_denied)
         if (a->outcome == OUT_AUTH_OLD_REVISION && is_of_root(a) &&
             !surely_lacks(a->rules, root_revokes_any_lease))
             return "a lease that root revoked with an outdated token";
-        return NULL;
-    case PROTO_KIND_LEASE_GRANT:
-        if (a->outcome == OUT_LEASE_EXIST && !names_existing_lease(a))
-            return "a lease whose ID Conclave cannot grant";
         return NULL;
     case PROTO_KIND_ROLE_GRANT_PERMISSION:
         if (a->outcome == OUT_INVALID_AUTH_MGMT && !surely_has(a->rules, refuses_empty_permissions))

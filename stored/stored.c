@@ -32,6 +32,7 @@
 #include "stored/upkeep/compact.h"
 #include "stored/upkeep/contents.h"
 #include "stored/upkeep/defragment.h"
+#include "stored/upkeep/orphans.h"
 #include "stored/upkeep/quota_compact.h"
 #include "stored/upkeep/reclaim.h"
 #include "stored/upkeep/scrub.h"
@@ -151,6 +152,12 @@ static void make_upkeep(struct stored *s)
         .gateways = s->gateways,
         .status = s->args.status,
         .user = s->args.user,
+    });
+    s->orphans = stored_orphans_new(&(struct stored_orphans_args){
+        .loop = s->args.loop,
+        .state = s->state,
+        .raftd = s->raftd,
+        .gateways = s->gateways,
     });
     s->quota_compact = stored_quota_compact_new(&(struct stored_quota_compact_args){
         .loop = s->args.loop,
@@ -287,6 +294,7 @@ static void make_read_path(struct stored *s)
         .leases = s->leases,
         .v2 = s->v2,
         .space = s->space,
+        .orphans = s->orphans,
         .defragment = s->defragment,
         .transfer = s->transfer,
         .status = s->status,
@@ -392,6 +400,7 @@ void stored_close(struct stored *s)
     stored_auto_compact_free(s->auto_compact);
     stored_compact_free(s->compact);
     stored_quota_compact_free(s->quota_compact);
+    stored_orphans_free(s->orphans);
     stored_space_free(s->space);
     stored_times_free(s->times);
     stored_v2_free(s->v2);

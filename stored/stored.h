@@ -28,6 +28,7 @@ struct stored_contents;
 struct stored_defragment;
 struct stored_gateways;
 struct stored_leases;
+struct stored_orphans;
 struct stored_port;
 struct stored_quota_compact;
 struct stored_raftd;
@@ -86,6 +87,7 @@ struct stored {
     struct stored_v2 *v2;
     struct stored_times *times;
     struct stored_space *space;
+    struct stored_orphans *orphans;
     struct stored_quota_compact *quota_compact;
     struct stored_compact *compact;
     struct stored_auto_compact *auto_compact;

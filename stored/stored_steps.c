@@ -27,6 +27,7 @@
 #include "stored/upkeep/compact.h"
 #include "stored/upkeep/contents.h"
 #include "stored/upkeep/defragment.h"
+#include "stored/upkeep/orphans.h"
 #include "stored/upkeep/quota_compact.h"
 #include "stored/upkeep/reclaim.h"
 #include "stored/upkeep/scrub.h"
@@ -49,6 +50,7 @@ static void after_apply(struct stored *s)
     stored_auth_propose_key(s->auth);
     stored_report_after_apply(s->report);
     stored_space_changed(s->space);
+    stored_orphans_work(s->orphans);
     stored_steps_check_ready(s);
 }
 

@@ -22,6 +22,7 @@
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
 #include "lib/util/same_file.h"
+#include "lib/datadir/format.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -110,24 +111,13 @@ static int check_writable(const char *path, const char *what, char **ret_why)
     return 0;
 }
 
-/* 0: the directory has no such file, as those of the first release. */
-static unsigned long read_format(const char *dir)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORMAT, dir);
-    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
-    char text[16] = "";
-
-    return fd >= 0 && read(fd, text, sizeof(text) - 1) > 0 ? strtoul(text, NULL, 10) : 0;
-}
-
 /* A missing file means the same number, so a full disk is no reason to refuse the start. */
-static void write_format(const char *dir)
+static void write_initial_format(const char *dir)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORMAT, dir);
-    CLEANUP(closep) int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    int r = datadir_format_write(dir, DATADIR_FORMAT_INITIAL);
 
-    if (fd < 0 || dprintf(fd, "%d\n", DATADIR_FORMAT) < 0 || fsync(fd) < 0)
-        log_warn("cannot write %s: %s", path, strerror(errno));
+    if (r < 0)
+        log_warn("cannot write %s/" DATA_FORMAT ": %s", dir, strerror(-r));
 }
 
 bool datadir_has_log(const struct datadir *d)
@@ -192,11 +182,11 @@ int datadir_open(struct datadir *d, const char *path, const char *wal_dir, enum 
         return explain(ret_why, r, "cannot access data directory", path);
     if ((r = check_private(path, ret_why)) < 0 || (r = warn_of_unknown(path, ret_why)) < 0)
         return r;
-    if (read_format(path) > DATADIR_FORMAT) {
+    if (datadir_format_read(path) > DATADIR_FORMAT) {
         *ret_why = xasprintf(
             "%s has format %lu and this release reads formats up to %d: install the newer release again. If no newer release has run here, %s/" DATA_FORMAT
             " is corrupt: delete it",
-            path, read_format(path), DATADIR_FORMAT, path);
+            path, datadir_format_read(path), DATADIR_FORMAT, path);
         return -EPROTO;
     }
     if (datadir_use_of(path) == DATADIR_BOTH && use != DATADIR_BOTH) {
@@ -299,8 +289,8 @@ int datadir_note(struct datadir *d)
     struct timespec now;
     size_t len;
 
-    if (read_format(d->path) != DATADIR_FORMAT)
-        write_format(d->path);
+    if (datadir_format_read(d->path) < DATADIR_FORMAT_INITIAL)
+        write_initial_format(d->path);
     clock_gettime(CLOCK_REALTIME, &now);
     /* seconds leave room for 2^20 generations each and stay below 2^63 for ever */
     d->generation = MAX(reserved, (uint64_t)now.tv_sec << 20);

@@ -14,9 +14,6 @@
 #include <sys/types.h>
 #include "lib/datadir/layout.h"
 
-/* The number in <data-dir>/format, by which a package refuses a downgrade before it unpacks. */
-#define DATADIR_FORMAT 3
-
 struct datadir {
     char *path;
     int lock_fd; /* read-only, inherited by children; -1: not locked */

@@ -50,6 +50,7 @@ struct grpc_call {
     struct backend_call backend;
     void *state; /* the handler's own; free_state runs when the call is closed */
     void (*free_state)(struct grpc_call *call);
+    struct buf rewritten; /* Unless it is empty, grpc_forward_proposal sends it for the request. */
 
     /* identity.c */
     bool auth_again;

@@ -1,9 +1,11 @@
 /*
  * KV service (etcd rpc.proto KV). A request is checked here before it costs a proposal (etcd
- * api/v3rpc key.go, lib/etcd/kv_check), then its bytes travel unchanged.
+ * api/v3rpc key.go, lib/etcd/kv_check), then its bytes travel unchanged, unless a user
+ * writes with an empty range (empty_ranges.h).
  */
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
+#include "gatewayd/v3/empty_ranges.h"
 #include "gatewayd/v3/quota.h"
 #include "gatewayd/v3/relay.h"
 #include "lib/etcd/kv_check.h"
@@ -40,6 +42,13 @@ static void put(struct grpc_call *call)
         quota_forward_proposal(call, PROTO_KIND_PUT, kv_put_cost(&request));
 }
 
+/* The handlers run again when the identity is out of date. */
+static bool may_need_rewriting(struct grpc_call *call)
+{
+    buf_clear(&call->rewritten);
+    return call->backend.identity.len > 0;
+}
+
 static void delete_range(struct grpc_call *call)
 {
     struct kv_delete_request request;
@@ -49,6 +58,8 @@ static void delete_range(struct grpc_call *call)
         outcome = kv_check_delete(&request);
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);
+    else if (may_need_rewriting(call) && empty_ranges_rewrite_delete(&request, &call->rewritten))
+        grpc_forward_proposal(call, PROTO_KIND_TXN);
     else
         grpc_forward_proposal(call, PROTO_KIND_DELETE_RANGE);
 }
@@ -63,12 +74,15 @@ static void txn(struct grpc_call *call)
         server_call_report(&call->base, LIMIT_TXN_OPS, call->gw->conf->max_txn_ops);
     if (outcome == OUT_OK)
         outcome = kv_check_overlap(&request);
-    if (outcome != OUT_OK)
+    if (outcome != OUT_OK) {
         grpc_fail_outcome(call, outcome);
-    else if (kv_txn_is_read_only(&request))
+    } else if (kv_txn_is_read_only(&request)) {
         grpc_forward_read(call, PROTO_READ_TXN, !kv_txn_is_serializable(&request));
-    else
+    } else {
+        if (may_need_rewriting(call))
+            empty_ranges_rewrite_txn(&request, &call->rewritten);
         quota_forward_proposal(call, PROTO_KIND_TXN, kv_txn_cost(&request));
+    }
 }
 
 static void compact(struct grpc_call *call)

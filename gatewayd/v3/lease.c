@@ -86,6 +86,18 @@ static void free_buf_state(struct grpc_call *call)
     free(call->state);
 }
 
+static void on_grant_admitted(struct backend_call *backend, int outcome, struct bytes part,
+                              uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+    struct proto_lease_grant m;
+
+    if (outcome == OUT_OK && proto_lease_grant_decode(call->base.message, &m) == 0)
+        quota_forward_proposal(call, proto_lease_grant_kind(m.id), GRANT_COST_BYTES);
+    else
+        grpc_fail_outcome(call, outcome != OUT_OK ? outcome : OUT_INTERNAL);
+}
+
 static void grant(struct grpc_call *call)
 {
     struct buf *body;
@@ -101,7 +113,15 @@ static void grant(struct grpc_call *call)
     lease_grant_encode(call->gw, body, number[PB_LEASE_GRANT_REQUEST__ID],
                        number[PB_LEASE_GRANT_REQUEST__TTL]);
     call->base.message = buf_bytes(body);
-    quota_forward_proposal(call, PROTO_KIND_LEASE_GRANT, GRANT_COST_BYTES);
+    if (number[PB_LEASE_GRANT_REQUEST__ID] == 0) {
+        quota_forward_proposal(call, PROTO_KIND_LEASE_GRANT, GRANT_COST_BYTES);
+        return;
+    }
+    /* Imported keys may name the ID (stored/upkeep/orphans.h). */
+    call->backend.done = on_grant_admitted;
+    call->backend.body = call->base.message;
+    call->backend.deadline_ns = call->base.deadline_ns;
+    backend_read(call->gw->backend, &call->backend, PROTO_READ_ADMIT_GRANT, false);
 }
 
 static void revoke(struct grpc_call *call)

@@ -56,7 +56,8 @@ void grpc_forward_proposal(struct grpc_call *call, enum proto_kind kind)
         call->gw->conf->server.max_request_bytes)
         grpc_fail_outcome(call, OUT_REQUEST_TOO_LARGE);
     else
-        grpc_forward_proposal_of(call, kind, call->base.message);
+        grpc_forward_proposal_of(
+            call, kind, call->rewritten.len > 0 ? buf_bytes(&call->rewritten) : call->base.message);
 }
 
 void grpc_forward_proposal_of(struct grpc_call *call, enum proto_kind kind, struct bytes body)

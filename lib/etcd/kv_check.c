@@ -235,6 +235,22 @@ int kv_check_delete(const struct kv_delete_request *m)
 
 /* ---- txn ---- */
 
+bool kv_compare_holds(int order, int32_t result)
+{
+    switch (result) {
+    case KV_EQUAL:
+        return order == 0;
+    case KV_GREATER:
+        return order > 0;
+    case KV_LESS:
+        return order < 0;
+    case KV_NOT_EQUAL:
+        return order != 0;
+    default:
+        return true; /* as etcd: an unknown relation always holds */
+    }
+}
+
 /* The functions below return what ends the decoding at once: OUT_MALFORMED, or OUT_TOO_MANY_OPS for too
  * deep nesting. *ret_refusal is the first refusal in etcd's order, which is not that of the bytes. */
 struct txn_decoder {
@@ -351,6 +367,9 @@ static int decode_txn(struct txn_decoder *d, struct bytes message, unsigned int 
         struct kv_op op;
         int refusal = OUT_OK;
 
+        if (f.number == KV_TXN_FIELD_STANDS_FOR && f.type == PB_VARINT &&
+            (f.value == KV_OP_RANGE || f.value == KV_OP_DELETE))
+            ret->stands_for = (enum kv_op_type)f.value;
         if (f.number < PB_TXN_REQUEST__COMPARE || f.number > PB_TXN_REQUEST__FAILURE)
             continue;
         if (f.number == PB_TXN_REQUEST__COMPARE) {

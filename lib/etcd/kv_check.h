@@ -88,6 +88,8 @@ struct kv_txn_request {
     struct bytes *compares; /* kv_decode_compare takes them */
     struct kv_op *success, *failure;
     size_t compare_count, success_count, failure_count;
+    /* KV_OP_RANGE or KV_OP_DELETE: it gets the response of such a request that has found no key. */
+    enum kv_op_type stands_for;
     /* for the executor */
     size_t compares_left;
     bool succeeded;  /* the branch that it takes */
@@ -95,6 +97,19 @@ struct kv_txn_request {
 
     bool failure_is_smaller; /* for kv_check_overlap */
 };
+
+/* Where gatewayd puts stands_for in a TxnRequest (gatewayd/v3/empty_ranges.h). */
+enum { KV_TXN_FIELD_STANDS_FOR = 18052 };
+
+/* Whether a request's range can have no key. A single zero byte as its end means that it has no end. */
+static inline bool kv_range_is_empty(struct bytes key, struct bytes range_end)
+{
+    return range_end.len > 0 && !(range_end.len == 1 && range_end.data[0] == 0) &&
+           bytes_cmp(key, range_end) >= 0;
+}
+
+/* `order` has the sign of the key's side minus the request's. */
+bool kv_compare_holds(int order, int32_t result);
 
 int kv_decode_range(struct bytes message, struct kv_range_request *ret);
 int kv_decode_put(struct bytes message, struct kv_put_request *ret);

@@ -9,6 +9,8 @@
 enum txn_check {
     TXN_CHECK_NESTED = 1,
     TXN_CHECK_PUT_OPTIONS = 2, /* a put's lease and prev_kv */
+    /* No etcd denies an empty range as such, but entries do (gatewayd/v3/empty_ranges.h). */
+    TXN_CHECK_EMPTY_RANGES = 4,
 };
 
 #endif

@@ -24,6 +24,7 @@ enum proto_kind {
     PROTO_KIND_MEMBER_ATTR = 8,     /* body: proto_member: raftd tells name and client_urls of id */
     PROTO_KIND_CLUSTER_VERSION = 9, /* body: text "3.7.0" */
     PROTO_KIND_CONF_CHANGE = 10,    /* in entries of type conf: body: proto_conf_change */
+    PROTO_KIND_LEASE_GRANT_RESERVED = 11, /* see proto_lease_grant_kind */
 
     /* what the leader's stored says of leases; without effect unless it is still the one that
      * decides about them (stored/lease/README.md) */
@@ -76,6 +77,11 @@ struct proto_payload {
 };
 void proto_payload_encode(struct buf *b, const struct proto_payload *m);
 int proto_payload_decode(struct bytes body, struct proto_payload *ret);
+/* Without decoding the rest; 0 for an empty entry. */
+static inline unsigned int proto_payload_kind(struct bytes payload)
+{
+    return payload.len > 0 ? payload.data[0] : 0;
+}
 
 /*
  * An entry that was in etcd's log when its data directory was taken over (restore/README.md): its origin is
@@ -100,6 +106,21 @@ struct proto_lease_grant {
 };
 void proto_lease_grant_encode(struct buf *b, const struct proto_lease_grant *m);
 int proto_lease_grant_decode(struct bytes body, struct proto_lease_grant *ret);
+
+/* The IDs under which stored keeps the TTLs of the v2 API. IDs that servers choose are positive. */
+#define PROTO_LEASE_RESERVED_FIRST UINT64_C(0xcd3e800000000000)
+#define PROTO_LEASE_RESERVED_COUNT (UINT64_C(1) << 47)
+static inline bool proto_lease_is_reserved(int64_t id)
+{
+    return (uint64_t)id - PROTO_LEASE_RESERVED_FIRST < PROTO_LEASE_RESERVED_COUNT;
+}
+
+/* Releases up to 0.3.0 refuse a LEASE_GRANT of such an ID, so every release has to. The other kind
+ * grants it, and is kept from them (raftd/requests/abilities.h). */
+static inline enum proto_kind proto_lease_grant_kind(int64_t id)
+{
+    return proto_lease_is_reserved(id) ? PROTO_KIND_LEASE_GRANT_RESERVED : PROTO_KIND_LEASE_GRANT;
+}
 
 /* The lease clock goes on to now_ms; then the deadlines of some leases as of that clock. Here and
  * in LEASE_EXPIRE, `granted` is how many leases had ever been granted when it was proposed: one

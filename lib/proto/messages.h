@@ -128,6 +128,7 @@ enum proto_type {
     PROTO_CONTENTS = 85, /* id: 0; body: proto_contents: when it begins to read, and the result */
     PROTO_FINGERPRINT = 157, /* id: 0; body: proto_fingerprint */
     PROTO_V2_BEGUN = 156, /* id: 0; body empty: API 2 is in use, so every member has to know it */
+    PROTO_RESERVED_LEASE = 158, /* likewise: a client's lease has a reserved ID (entry.h) */
 
     /* both */
     PROTO_SNAP_CHUNK = 63, /* id: transfer id; body: proto_snap_chunk */

@@ -68,8 +68,9 @@ enum peer_type {
 /* In `lane` of an answer, where builds that do not know it look at nothing. `generation` is then the
  * process number of the answering member's log claim; 0: it has none yet. */
 #define PEER_HEADER_KNOWS_LOGS 0x80000000u
-#define PEER_HEADER_KNOWS_V2 0x40000000u    /* it can execute entries of API 2 */
-#define PEER_HEADER_KNOWS_TERMS 0x20000000u /* it takes PEER_PROPOSE_IN_TERM */
+#define PEER_HEADER_KNOWS_V2 0x40000000u              /* it can execute entries of API 2 */
+#define PEER_HEADER_KNOWS_RESERVED_LEASES 0x00040000u /* and PROTO_KIND_LEASE_GRANT_RESERVED */
+#define PEER_HEADER_KNOWS_TERMS 0x20000000u           /* it takes PEER_PROPOSE_IN_TERM */
 #define PEER_HEADER_KNOWS_REPAIR 0x10000000u
 #define PEER_HEADER_INTRODUCES 0x08000000u /* a peer_introduction follows the header */
 /* It binds membership changes to a term too, and tells a member of its removal in any case. */

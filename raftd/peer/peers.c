@@ -214,11 +214,11 @@ bool peers_knows_logs(const struct peers *p, uint64_t id)
     return peer != NULL && peer->stats.up && peer->knows_logs;
 }
 
-bool peers_knows_v2(const struct peers *p, uint64_t id)
+bool peers_lacks(const struct peers *p, uint64_t id, uint32_t ability)
 {
     const struct peer *peer = peers_find(p, id);
 
-    return peer != NULL && peer->stats.up && peer->knows_v2;
+    return peer != NULL && peer->stats.up && (ability & ~peer->abilities) != 0;
 }
 
 bool peers_knows_repair(const struct peers *p, uint64_t id)
@@ -270,10 +270,10 @@ bool peers_lacks_states(const struct peers *p, uint64_t id)
     return peer != NULL && peer->has_answered && !peer->knows_states;
 }
 
-bool peers_all_know_v2(const struct peers *p)
+bool peers_all_have(const struct peers *p, uint32_t ability)
 {
     for (size_t i = 0; i < p->count; i++)
-        if (p->list[i]->stats.up && !p->list[i]->knows_v2)
+        if (p->list[i]->stats.up && (ability & ~p->list[i]->abilities) != 0)
             return false;
     return true;
 }

@@ -100,7 +100,6 @@ bool peers_is_up(const struct peers *p, uint64_t id);
 bool peers_is_at_former_url(const struct peers *p, uint64_t id);
 uint64_t peers_cluster_of(const struct peers *p, uint64_t id); /* 0: it is down, or is joining */
 bool peers_knows_logs(const struct peers *p, uint64_t id);     /* up, and takes PEER_LOGS */
-bool peers_knows_v2(const struct peers *p, uint64_t id);    /* up, and executes entries of API 2 */
 bool peers_knows_terms(const struct peers *p, uint64_t id); /* up, and takes PEER_PROPOSE_IN_TERM */
 bool peers_knows_repair(const struct peers *p, uint64_t id); /* up, and takes part in repairs */
 /* It is up, and has answered with PEER_HEADER_KNOWS_HANDOVER. */
@@ -114,10 +113,11 @@ bool peers_knows_revoked(const struct peers *p,
                          uint64_t id); /* up, and takes PEER_PROPOSE_FOR_KEY */
 /* Whether this member knows the key with this tag (lib/tls/tls.h) to be revoked. 0 is no key. */
 bool peers_key_is_revoked(struct peers *p, uint64_t key_tag);
-/* Of all that are up: none is of a release that cannot execute entries of API 2. */
-bool peers_all_know_v2(const struct peers *p);
-/* From here on such members are not talked to: they would go on with another state than ours. */
-void peers_need_v2(struct peers *p);
+/* An ability is a PEER_HEADER_KNOWS_* flag. A member that is down lacks none. */
+bool peers_lacks(const struct peers *p, uint64_t id, uint32_t ability);
+bool peers_all_have(const struct peers *p, uint32_t ability);
+/* From here on members without it are not talked to: their state would differ from ours. */
+void peers_require(struct peers *p, uint32_t ability);
 
 /* A random number of this process, for who dials us; and that of who answered at the member's URLs.
  * 0: it is down, or says none. */

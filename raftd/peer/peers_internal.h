@@ -257,7 +257,8 @@ struct peer {
     bool adoption_logged;        /* since it was last dialed successfully */
     bool knows_reports, knows_revoked, takes_offers;
     bool knows_states, knows_times, has_answered;
-    bool knows_logs, knows_v2, knows_terms, knows_repair, knows_handover; /* as it answered last; */
+    uint32_t abilities;                                         /* the flags of its last header */
+    bool knows_logs, knows_terms, knows_repair, knows_handover; /* as it answered last; */
     uint64_t process;
     uint64_t answered_in; /* its cluster ID; 0 while it is joining */
     uint64_t answered_as; /* its member ID, which a joining member does not know before */
@@ -279,7 +280,7 @@ struct peers {
     char *self_urls;
     struct peer *list[PEERS_MAX];
     size_t count;
-    bool needs_v2;
+    uint32_t required_abilities;
     struct lane *current; /* between begin and end */
     size_t current_start;
     uint64_t last_ping_ms, probe_began_us;

@@ -288,7 +288,7 @@ static int read_answer(struct lane *l)
         r = take_introduction(l, &h, said);
     if (r > 0 && l->kind == PEER_LANE_MAIN) {
         l->peer->knows_logs = (h.lane & PEER_HEADER_KNOWS_LOGS) != 0;
-        l->peer->knows_v2 = (h.lane & PEER_HEADER_KNOWS_V2) != 0;
+        l->peer->abilities = h.lane;
         l->peer->knows_terms = (h.lane & PEER_HEADER_KNOWS_TERMS) != 0;
         l->peer->knows_repair = (h.lane & PEER_HEADER_KNOWS_REPAIR) != 0;
         l->peer->knows_handover = (h.lane & PEER_HEADER_KNOWS_HANDOVER) != 0;
@@ -313,7 +313,7 @@ static int read_answer(struct lane *l)
     }
     if (r > 0 && l->kind == PEER_LANE_ENTRIES && h.generation != l->peer->process)
         return -ESTALE;
-    if (r > 0 && l->peers->needs_v2 && (h.lane & PEER_HEADER_KNOWS_V2) == 0)
+    if (r > 0 && (l->peers->required_abilities & ~h.lane) != 0)
         return -ENOTSUP;
     return r;
 }
@@ -541,17 +541,21 @@ void peers_lane_adopt(struct peers *p, const struct peer_header *offer,
 
 /* ---- events ---- */
 
-static const char needs_upgrade[] =
-    "its release does not support the v2 API (/v2/keys), which this cluster uses: upgrade that "
-    "member";
-
-void peers_need_v2(struct peers *p)
+static const char *needs_upgrade(const struct lane *l)
 {
-    p->needs_v2 = true;
+    if (l->peers->required_abilities & ~l->peer->abilities & PEER_HEADER_KNOWS_V2)
+        return "its release does not support the v2 API (/v2/keys), which this cluster uses: "
+               "upgrade that member";
+    return "its release does not support the ID of a lease in this cluster: upgrade that member";
+}
+
+void peers_require(struct peers *p, uint32_t ability)
+{
+    p->required_abilities |= ability;
     for (size_t i = 0; i < p->count; i++)
-        for (size_t k = 0; k < PEER_LANE_COUNT && !p->list[i]->knows_v2; k++)
+        for (size_t k = 0; k < PEER_LANE_COUNT && (ability & ~p->list[i]->abilities) != 0; k++)
             if (p->list[i]->lanes[k].state == LANE_UP)
-                lane_end(&p->list[i]->lanes[k], needs_upgrade);
+                lane_end(&p->list[i]->lanes[k], needs_upgrade(&p->list[i]->lanes[k]));
 }
 
 static const char *what_failed(const struct lane *l, int r)
@@ -561,7 +565,7 @@ static const char *what_failed(const struct lane *l, int r)
     if (*why != '\0')
         return why;
     if (r == -ENOTSUP)
-        return needs_upgrade;
+        return needs_upgrade(l);
     if (r == -ESTALE)
         return "another process responded";
     if (r == -EXDEV)

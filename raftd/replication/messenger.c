@@ -14,7 +14,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/appends.h"
-#include "raftd/requests/api2.h"
+#include "raftd/requests/abilities.h"
 
 struct messenger {
     struct messenger_args args;
@@ -40,7 +40,7 @@ void messenger_send(struct messenger *ms, const struct raft_msg *m)
     struct buf *b = NULL;
     size_t start;
 
-    if (!peer_logs_refuses(ms->args.logs, m->to) && api2_may_send(ms->args.peers, m)) {
+    if (!peer_logs_refuses(ms->args.logs, m->to) && abilities_may_send(ms->args.peers, m)) {
         peer_logs_tell(ms->args.logs, m->to, lane);
         b = peers_begin(ms->args.peers, m->to, lane, PEER_RAFT);
     }

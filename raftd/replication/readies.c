@@ -27,6 +27,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/messenger.h"
+#include "raftd/requests/abilities.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
 #include "raftd/wal/wal_thread.h"
@@ -199,6 +200,9 @@ static void submit(struct readies *q, struct slot *slot)
     for (size_t i = 0; i < rd->entry_count; i++) {
         const struct raft_entry *e = rd->entries[i];
 
+        /* After a downgrade, an earlier release would skip this entry of its own log. */
+        if (abilities_needed(raft_entry_bytes(e)) == PEER_HEADER_KNOWS_RESERVED_LEASES)
+            abilities_raise_format(q->args.self);
         q->wal_batch[i] = (struct wal_entry){
             .index = e->index, .term = e->term, .type = e->type, .data = raft_entry_bytes(e)};
     }

@@ -9,6 +9,8 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include "lib/log/log.h"
+#include "lib/log/log_pace.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
@@ -21,7 +23,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/peer/peers.h"
-#include "raftd/requests/api2.h"
+#include "raftd/requests/abilities.h"
 #include "raftd/requests/changes.h"
 #include "raftd/self.h"
 
@@ -44,6 +46,7 @@ struct proposer {
     raft_term v2_proposed_term; /* in which this member appended V2_BEGIN */
     struct allowance allowances[RAFT_MEMBERS_MAX];
     bool delays, delayed_before; /* since the last proposer_begin_retry; in the round before */
+    struct log_pace refusals;
 };
 
 struct proposer *proposer_new(const struct proposer_args *args)
@@ -118,14 +121,25 @@ bool proposer_begin_retry(struct proposer *p)
 
 /* ---- appending ---- */
 
+/* The error of the v3 API cannot name the cause. */
+static int not_capable(struct proposer *p, struct bytes payload)
+{
+    if (abilities_needed(payload) == PEER_HEADER_KNOWS_RESERVED_LEASES &&
+        log_pace_allows(&p->refusals, self_now_ms(p->args.self), NULL))
+        log_warn("refused to grant a lease whose ID releases up to 0.3.0 reserve for the v2 API: "
+                 "upgrade all members first");
+    return OUT_NOT_CAPABLE;
+}
+
 static int begin_v2(struct proposer *p, struct bytes payload)
 {
     raft_term term = raft_get_term(consensus_raft(p->args.consensus));
     int out;
 
-    if (p->v2_begun || p->v2_proposed_term == term || !api2_is_entry(payload))
+    if (p->v2_begun || p->v2_proposed_term == term ||
+        abilities_needed(payload) != PEER_HEADER_KNOWS_V2)
         return 0;
-    if (!peers_all_know_v2(p->args.peers))
+    if (!peers_all_have(p->args.peers, PEER_HEADER_KNOWS_V2))
         return OUT_NOT_CAPABLE;
     p->v2_proposed_term = term; /* This is set first, because V2_BEGIN passes here too. */
     out = proposer_propose_own(p, PROTO_KIND_V2_BEGIN, BYTES_EMPTY);
@@ -137,14 +151,18 @@ static int begin_v2(struct proposer *p, struct bytes payload)
 void proposer_on_v2_begun(struct proposer *p)
 {
     p->v2_begun = true;
-    peers_need_v2(p->args.peers);
+    peers_require(p->args.peers, PEER_HEADER_KNOWS_V2);
 }
 
 int proposer_append(struct proposer *p, struct bytes payload)
 {
     struct raft_proposed place;
-    int out = begin_v2(p, payload);
+    int out;
 
+    if (abilities_needed(payload) == PEER_HEADER_KNOWS_RESERVED_LEASES &&
+        !peers_all_have(p->args.peers, PEER_HEADER_KNOWS_RESERVED_LEASES))
+        return not_capable(p, payload);
+    out = begin_v2(p, payload);
     if (out == 0)
         out = raft_propose(consensus_raft(p->args.consensus), RAFT_ENTRY_NORMAL, payload, &place);
     return out == OUT_TOO_MANY_REQUESTS ? delay(p, LIMIT_UNCOMMITTED_BYTES) : out;
@@ -197,8 +215,10 @@ int proposer_hand_over(struct proposer *p, uint64_t key_tag, struct bytes payloa
     leader = raft_leader(raft);
     if (leader == 0)
         return -EAGAIN;
-    if (leader != p->args.self->member_id && !api2_may_forward(p->args.peers, leader, payload))
-        return OUT_NOT_CAPABLE;
+    /* A leader of an earlier release would append or drop it. */
+    if (leader != p->args.self->member_id &&
+        peers_lacks(p->args.peers, leader, abilities_needed(payload)))
+        return not_capable(p, payload);
     if (leader != p->args.self->member_id)
         return forward(p, leader, key_tag, payload, proposer_binds_to_term(p, is_conf)) ? 0
                                                                                         : -EAGAIN;

@@ -56,6 +56,8 @@ static void warn_if_slow(struct stored_apply *apply, enum proto_kind kind, uint6
 void apply_note_duration(struct stored_apply *apply, enum proto_kind kind, int outcome,
                          uint64_t took_ns)
 {
+    if (kind == PROTO_KIND_LEASE_GRANT_RESERVED)
+        kind = PROTO_KIND_LEASE_GRANT;
     warn_if_slow(apply, kind, took_ns);
     metrics_histogram_add(&apply->applied[kind][outcome == OUT_OK || outcome == OUT_COMPACTED],
                           took_ns);

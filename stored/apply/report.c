@@ -12,6 +12,7 @@
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/store_members.h"
+#include "stored/lease_table/lease_table.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/v2/v2_store.h"
@@ -28,7 +29,7 @@ struct stored_report {
     uint64_t reported_index, reported_durable; /* in the last APPLIED */
     bool report_now;                           /* raftd waits for an entry that was executed */
     uint64_t tables_generation;                /* as of the last MEMBERS */
-    bool v2_told;                              /* V2_BEGUN went over this connection */
+    bool v2_told, reserved_lease_told;         /* Those messages went over this connection. */
 };
 
 static struct kv *kv_of(const struct stored_report *report)
@@ -117,12 +118,21 @@ static void send_members(struct stored_report *report)
     report->tables_generation = kv_tables_generation(kv_of(report));
 }
 
-static void send_v2_begun(struct stored_report *report)
+static void send_once(struct stored_report *report, uint16_t type, bool *told)
 {
-    if (!stored_raftd_is_up(report->args.raftd) || report->v2_told || !kv_v2(kv_of(report))->begun)
+    if (!stored_raftd_is_up(report->args.raftd) || *told)
         return;
-    report->v2_told = true;
-    ipc_link_send(stored_raftd_link(report->args.raftd), PROTO_V2_BEGUN, 0, BYTES_EMPTY);
+    *told = true;
+    ipc_link_send(stored_raftd_link(report->args.raftd), type, 0, BYTES_EMPTY);
+}
+
+/* Tells of state that earlier releases cannot hold. */
+static void send_needs(struct stored_report *report)
+{
+    if (kv_v2(kv_of(report))->begun)
+        send_once(report, PROTO_V2_BEGUN, &report->v2_told);
+    if (kv_leases(kv_of(report))->aliased.count > 0)
+        send_once(report, PROTO_RESERVED_LEASE, &report->reserved_lease_told);
 }
 
 void stored_report_after_apply(struct stored_report *report)
@@ -131,7 +141,7 @@ void stored_report_after_apply(struct stored_report *report)
     if (stored_raftd_is_up(report->args.raftd) &&
         kv_tables_generation(kv_of(report)) != report->tables_generation)
         send_members(report);
-    send_v2_begun(report);
+    send_needs(report);
 }
 
 void stored_report_link_up(struct stored_report *report)
@@ -144,8 +154,8 @@ void stored_report_link_up(struct stored_report *report)
     log_debug("linked to raftd at index %" PRIu64 ", revision %" PRId64, state.applied_index,
               state.revision);
     send_members(report);
-    report->v2_told = false;
-    send_v2_begun(report);
+    report->v2_told = report->reserved_lease_told = false;
+    send_needs(report);
     send_applied(report);
     loop_timer_start(report->idle_timer, FINGERPRINT_IDLE_MS, 0);
 }

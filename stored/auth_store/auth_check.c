@@ -31,7 +31,7 @@ int auth_check(const struct auth_store *a, const struct auth_identity *who,
         return OUT_PERMISSION_DENIED;
     if (op->type == AUTH_OP_USER || auth_user_is_root(user))
         return OUT_OK;
-    if (wants_keys)
+    if (wants_keys && !(who->denies_empty_ranges && kv_range_is_empty(op->key, op->range_end)))
         return check_keys(a, user, op);
     return OUT_PERMISSION_DENIED;
 }

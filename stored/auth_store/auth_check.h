@@ -23,8 +23,9 @@ struct kv_txn_request;
 /* As stored vouched for it (auth_stamp.h). name empty: nobody. */
 struct auth_identity {
     struct bytes name;
-    uint64_t revision; /* of the auth table when it was made out */
-    bool of_v2;        /* a user of API 2, who is nobody to API 3 */
+    uint64_t revision;        /* of the auth table when it was made out */
+    bool of_v2;               /* a user of API 2, who is nobody to API 3 */
+    bool denies_empty_ranges; /* the rule for entries: see gatewayd/v3/empty_ranges.h */
 };
 
 enum auth_op_type {

@@ -2,6 +2,7 @@
 
 #include <assert.h>
 #include <stdlib.h>
+#include "lib/etcd/kv_check.h"
 #include "lib/util/xmalloc.h"
 
 void auth_ranges_fini(struct auth_ranges *set)
@@ -19,16 +20,11 @@ static bool is_open_ended(struct bytes range_end)
     return range_end.len == 1 && range_end.data[0] == 0;
 }
 
-static bool is_empty_interval(struct bytes key, struct bytes range_end)
-{
-    return range_end.len > 0 && !is_open_ended(range_end) && bytes_cmp(key, range_end) >= 0;
-}
-
 void auth_ranges_add(struct auth_ranges *set, struct bytes key, struct bytes range_end)
 {
     struct auth_range range = {0};
 
-    if (is_empty_interval(key, range_end))
+    if (kv_range_is_empty(key, range_end))
         return;
     buf_append_bytes(&range.from, key);
     if (is_open_ended(range_end)) {
@@ -91,8 +87,8 @@ bool auth_ranges_covers(const struct auth_ranges *set, struct bytes key, struct 
     size_t low = 0, high = set->count;
 
     assert(set->merged);
-    if (is_empty_interval(key, range_end))
-        return false;
+    if (kv_range_is_empty(key, range_end))
+        range_end = BYTES_EMPTY;
     while (low < high) { /* the first one that begins above key */
         size_t middle = low + (high - low) / 2;
 

@@ -26,7 +26,7 @@ void auth_ranges_fini(struct auth_ranges *set);
  * holds nothing adds nothing. */
 void auth_ranges_add(struct auth_ranges *set, struct bytes key, struct bytes range_end);
 void auth_ranges_merge(struct auth_ranges *set); /* after the last add, before the first question */
-/* An interval that holds nothing is covered by nothing. */
+/* An interval that holds nothing is covered if its key is, as in etcd. */
 bool auth_ranges_covers(const struct auth_ranges *set, struct bytes key, struct bytes range_end);
 
 #endif

@@ -417,6 +417,14 @@ int auth_store_user_grant(struct auth_store *a, struct bytes name, struct bytes 
     return OUT_OK;
 }
 
+void auth_user_import_role(struct auth_user *user, struct bytes role)
+{
+    size_t at;
+
+    if (!has_role_at(user, role, &at))
+        user_add_role(user, role, at);
+}
+
 static bool user_drop_role(struct auth_user *user, struct bytes role)
 {
     size_t at;

@@ -84,6 +84,7 @@ int auth_store_user_delete(struct auth_store *a, struct bytes name);
 int auth_store_user_set_password(struct auth_store *a, const struct auth_user_args *args);
 int auth_store_user_grant(struct auth_store *a, struct bytes user, struct bytes role,
                           bool *ret_changed);
+void auth_user_import_role(struct auth_user *user, struct bytes role); /* one that is missing */
 int auth_store_user_revoke(struct auth_store *a, struct bytes user, struct bytes role);
 int auth_store_role_add(struct auth_store *a, struct bytes name);
 int auth_store_role_delete(struct auth_store *a, struct bytes name);

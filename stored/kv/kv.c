@@ -173,7 +173,7 @@ void kv_free(struct kv *kv)
     store_members_fini(&kv->members);
     store_alarms_fini(&kv->alarms);
     lease_table_fini(&kv->leases);
-    hmap_fini(&kv->missing_leases);
+    kv_orphans_fini(kv);
     free(kv->table_sets);
     buf_fini(&kv->cluster_version);
     buf_fini(&kv->auth_ops);
@@ -789,7 +789,8 @@ static int apply_payload(struct kv *kv, struct apply *a, const struct proto_entr
     case PROTO_KIND_NOTHING:
         return OUT_OK;
     case PROTO_KIND_LEASE_GRANT:
-        return kv_apply_lease_grant(kv, payload.body, a->header, a->message);
+    case PROTO_KIND_LEASE_GRANT_RESERVED:
+        return kv_apply_lease_grant(kv, &payload, a->header, a->message);
     case PROTO_KIND_LEASE_REVOKE:
         return kv_apply_lease_revoke(kv, &a->writer, payload.body, a->header, a->message);
     case PROTO_KIND_LEASE_KEEPER:

@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <string.h>
 #include "lib/etcd/fields.h"
+#include "lib/etcd/txn_checks.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
@@ -28,6 +29,7 @@ static const uint8_t entry_needs[PROTO_KIND_MAX + 1] = {
     [PROTO_KIND_COMPACT] = NEED_ROOT,
     [PROTO_KIND_ALARM] = NEED_ROOT,
     [PROTO_KIND_LEASE_GRANT] = NEED_USER,
+    [PROTO_KIND_LEASE_GRANT_RESERVED] = NEED_USER,
     [PROTO_KIND_LEASE_REVOKE] = NEED_CONTENT,
     [PROTO_KIND_MEMBER_ATTR] = NEED_INTERNAL,
     [PROTO_KIND_CLUSTER_VERSION] = NEED_INTERNAL,
@@ -70,6 +72,7 @@ static const uint8_t read_needs[PROTO_READ_MAX + 1] = {
     [PROTO_READ_METRICS] = NEED_ANYONE,
     [PROTO_READ_SPACE_BY_PREFIX] = NEED_ANYONE, /* gatewayd requires the root role */
     [PROTO_READ_TIMES] = NEED_USER,
+    [PROTO_READ_ADMIT_GRANT] = NEED_USER,
     [PROTO_READ_HASH_KV] = NEED_ROOT,
     [PROTO_READ_SNAPSHOT] = NEED_ROOT,
     [PROTO_READ_LEASE_KEEP_ALIVE] = NEED_CONTENT,
@@ -202,7 +205,7 @@ int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint
         if (looked > max)
             return -EAGAIN;
         looked += 1 + l->keys.count;
-        outcome = auth_check_lease(&kv->auth, &who, l->id, AUTH_OP_READ, &keys);
+        outcome = auth_check_lease(&kv->auth, &who, l->client_id, AUTH_OP_READ, &keys);
     }
     return outcome;
 }
@@ -368,7 +371,8 @@ static enum need need_when_carried(enum proto_kind kind)
 {
     enum need need = (enum need)entry_needs[kind];
 
-    if (kind == PROTO_KIND_COMPACT || kind == PROTO_KIND_ALARM || kind == PROTO_KIND_LEASE_GRANT)
+    if (kind == PROTO_KIND_COMPACT || kind == PROTO_KIND_ALARM || kind == PROTO_KIND_LEASE_GRANT ||
+        kind == PROTO_KIND_LEASE_GRANT_RESERVED)
         return NEED_ANYONE;
     return need == NEED_INTERNAL ? NEED_ANYONE : need;
 }
@@ -394,6 +398,7 @@ int kv_auth_admit_entry(struct kv *kv, const struct proto_payload *payload)
         who = (struct auth_identity){.name = carried.user, .revision = carried.auth_revision};
     else
         outcome = who_is(kv, payload->identity, &who);
+    who.denies_empty_ranges = !is_carried || (payload->request_id & TXN_CHECK_EMPTY_RANGES) == 0;
     if (is_carried && payload->kind == PROTO_KIND_TXN) /* lib/etcd/txn_checks.h */
         return check_txn(kv, &who, payload->body, payload->request_id);
     if (is_carried && payload->kind == PROTO_KIND_LEASE_REVOKE)

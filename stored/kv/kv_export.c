@@ -46,7 +46,7 @@ struct kv_export {
     uint64_t index;
     struct lease_view view;      /* what is not in `leases` yet */
     struct lease_record *leases; /* by id, unsigned; those that end nodes of API 2 too */
-    size_t lease_count;
+    size_t lease_count, first_alias, alias_count;
     uint64_t lease_clock_ms;
     struct v2_backup v2;
 
@@ -318,12 +318,26 @@ void kv_export_free(struct kv_export *e)
     free(e);
 }
 
+static int compare_client_ids(const void *a, const void *b)
+{
+    const struct lease_record *x = a, *y = b;
+
+    return (x->client_id > y->client_id) - (x->client_id < y->client_id);
+}
+
 bool kv_export_take_leases(struct kv_export *e, size_t max)
 {
+    size_t at = e->lease_count;
+
     if (e->view.left > 0)
-        e->lease_count += lease_view_read(&e->view, e->leases + e->lease_count, max);
+        e->lease_count += lease_view_read(&e->view, e->leases + at, max);
+    for (; at < e->lease_count; at++)
+        if (lease_is_alias(e->leases[at].id) && e->alias_count++ == 0)
+            e->first_alias = at;
     if (e->view.left > 0)
         return false;
+    /* The aliases are adjacent, and lie in the same range as the IDs that the file gets. */
+    qsort(e->leases + e->first_alias, e->alias_count, sizeof(e->leases[0]), compare_client_ids);
     lease_view_fini(&e->view);
     return true;
 }
@@ -423,9 +437,9 @@ static bool give_lease(struct kv_export *e)
 
     if (l == NULL)
         return false;
-    wire_store_be64(key, (uint64_t)l->id);
+    wire_store_be64(key, (uint64_t)l->client_id);
     buf_clear(&e->message);
-    pb_put_i64(&e->message, PB_LEASE__ID, l->id);
+    pb_put_i64(&e->message, PB_LEASE__ID, l->client_id);
     pb_put_i64(&e->message, PB_LEASE__TTL, l->ttl);
     if (!e->is_frozen && remaining_ttl(e, l) > 0) {
         pb_put_i64(&e->message, ETCD_LEASE_OWN_REMAINING_TTL, remaining_ttl(e, l));

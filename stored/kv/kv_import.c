@@ -53,6 +53,13 @@ static int refuse_v2(char **ret_error, const char *problem)
     return -EBADMSG;
 }
 
+/* Members migrate as of different entries. What a restore drops as meaningless must then be kept as
+ * in etcd, or those that apply the entries in between would differ from those that import them. */
+static bool is_migration(const struct kv_import *m)
+{
+    return m->args.chain_hash != 0;
+}
+
 /* ---- small buckets ---- */
 
 static int find_buckets(struct kv_import *m, char **ret_error)
@@ -169,7 +176,7 @@ static int take_lease(struct kv_import *m, const struct bbolt_item *item, char *
     }
     if (own_remaining > 0 && own_index == read_number(m, "consistent_index"))
         remaining = own_remaining;
-    if (r.bad || lease_table_count(&m->leases) >= LEASES_MAX || v2_lease_is(id) ||
+    if (r.bad || lease_table_count(&m->leases) >= LEASES_MAX ||
         lease_table_grant(&m->leases, id, ttl, 1, &lease) != OUT_OK) {
         *ret_error = xasprintf("snapshot: impossible lease %" PRIx64 " with a TTL of %" PRId64 " s",
                                id, ttl);
@@ -266,7 +273,7 @@ static int read_user(struct bytes message, struct auth_user_args *ret)
     return r.bad || options.bad ? -EBADMSG : 0;
 }
 
-/* After the roles. A role that is not there any more allows nothing and is dropped. */
+/* After the roles. A missing one allows nothing until it is added again. */
 static int take_user(struct kv_import *m, const struct bbolt_item *item, char **ret_error)
 {
     struct auth_user_args args = {.name = item->key};
@@ -278,8 +285,10 @@ static int take_user(struct kv_import *m, const struct bbolt_item *item, char **
         auth_store_user_add(&m->auth, &args) != OUT_OK)
         return refuse(ret_error, "impossible user", item->key);
     while (pb_next(&r, &f)) {
-        if (f.number == PB_USER__ROLES && f.type == PB_LENGTH)
-            auth_store_user_grant(&m->auth, item->key, f.bytes, &changed);
+        if (f.number == PB_USER__ROLES && f.type == PB_LENGTH &&
+            auth_store_user_grant(&m->auth, item->key, f.bytes, &changed) != OUT_OK &&
+            is_migration(m))
+            auth_user_import_role(auth_store_user(&m->auth, item->key), f.bytes);
     }
     return 0;
 }

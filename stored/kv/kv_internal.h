@@ -205,9 +205,9 @@ struct kv {
     void *observer_user;
     kv_lease_observer lease_observer;
     void *lease_observer_user;
-    bool lease_seen; /* some put ever carried one: a checkpoint must look it up */
-    /* Ids that keys named at the start, and no lease had. A snapshot of etcd can have such keys. */
-    struct hmap missing_leases;
+    bool lease_seen;                 /* some put ever carried one: a checkpoint must look it up */
+    struct hmap orphans;             /* by the ID that they name (kv_orphans.h) */
+    struct buf granted_with_orphans; /* int64_t */
 
     struct arena arena; /* of the request at hand */
     struct buf scratch, scratch2, reply_nodes;
@@ -431,14 +431,19 @@ int kv_check_alarms(const struct kv *kv, uint64_t cost);
 /* ---- leases ---- */
 bool kv_lease_exists(const struct kv *kv, int64_t lease);
 void kv_lease_attach_all(struct kv *kv); /* opening: attachments from the keys' own records */
-int kv_apply_lease_grant(struct kv *kv, struct bytes body, const struct kv_header *header,
-                         struct buf *message);
+int kv_apply_lease_grant(struct kv *kv, const struct proto_payload *payload,
+                         const struct kv_header *header, struct buf *message);
 int kv_apply_lease_revoke(struct kv *kv, struct kv_writer *w, struct bytes body,
                           const struct kv_header *header, struct buf *message);
 /* term: of the entry */
 int kv_apply_lease_keeper(struct kv *kv, uint64_t term, struct bytes body);
 int kv_apply_lease_clock(struct kv *kv, uint64_t term, struct bytes body);
 int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, struct bytes body);
+
+/* ---- orphans (kv_orphans.c) ---- */
+void kv_orphans_add(struct kv *kv, const struct kv_entry *e); /* when a store is opened */
+void kv_orphans_note_grant(struct kv *kv, int64_t lease);
+void kv_orphans_fini(struct kv *kv);
 
 /* ---- deleting in steps (kv_ending.c) ---- */
 /* Takes the keys, and gives them the writer's revision. */

@@ -34,10 +34,10 @@ static void attach(void *user, const struct kv_entry *e)
 {
     struct kv *kv = user;
 
-    if (lease_table_find(&kv->leases, e->lease) != NULL)
+    if (kv_lease_exists(kv, e->lease))
         lease_table_attach_borrowed(&kv->leases, e->lease, kv_entry_key(e));
     else
-        hmap_put(&kv->missing_leases, (uint64_t)e->lease, kv);
+        kv_orphans_add(kv, e);
 }
 
 void kv_lease_attach_all(struct kv *kv)
@@ -46,27 +46,29 @@ void kv_lease_attach_all(struct kv *kv)
         kv_index_each_leased(&kv->index, attach, kv);
 }
 
-int kv_apply_lease_grant(struct kv *kv, struct bytes body, const struct kv_header *header,
-                         struct buf *message)
+int kv_apply_lease_grant(struct kv *kv, const struct proto_payload *payload,
+                         const struct kv_header *header, struct buf *message)
 {
     struct proto_lease_grant m;
     struct lease *l = NULL;
     int outcome;
 
-    if (proto_lease_grant_decode(body, &m) != 0)
+    if (proto_lease_grant_decode(payload->body, &m) != 0)
         return OUT_MALFORMED;
-    outcome = v2_lease_is(m.id) ? OUT_LEASE_EXIST : kv_check_alarms(kv, LEASE_COST);
+    outcome = payload->kind != proto_lease_grant_kind(m.id) ? OUT_LEASE_EXIST
+                                                            : kv_check_alarms(kv, LEASE_COST);
     if (outcome == OUT_OK)
         outcome = lease_table_grant(&kv->leases, m.id, m.ttl, m.ttl_min, &l);
     if (outcome == OUT_OK) {
         l->granted_at = kv->revision;
         kv->lease_granted_total++;
+        kv_orphans_note_grant(kv, m.id);
         metrics_histogram_add(&kv->lease_ttls, (uint64_t)l->ttl);
     }
     if (outcome != OUT_OK || message == NULL)
         return outcome;
     kv_put_header(message, header, kv->revision);
-    pb_put_i64(message, PB_LEASE_GRANT_RESPONSE__ID, l->id);
+    pb_put_i64(message, PB_LEASE_GRANT_RESPONSE__ID, l->client_id);
     pb_put_i64(message, PB_LEASE_GRANT_RESPONSE__TTL, l->ttl);
     return OUT_OK;
 }
@@ -105,10 +107,14 @@ static void observe_end(struct kv *kv, struct proto_lease_end end, const struct 
 /* Deletes what hung on it; w->sub says how much that was. */
 static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l, bool is_expiry)
 {
-    struct proto_lease_end end = {.lease = l->id, .revision = w->main, .is_expiry = is_expiry};
+    struct proto_lease_end end = {
+        .lease = l->client_id, .revision = w->main, .is_expiry = is_expiry};
     struct lease_keys keys;
     struct bytes *sorted;
 
+    /* As in etcd, an expiry is a revocation everywhere, and an expiry only for the primary lessor. */
+    kv->lease_revoked_total++;
+    kv->lease_expired_total += is_expiry && kv->leases.observer != NULL;
     lease_table_remove(&kv->leases, l, &keys);
     end.key_count = keys.count;
     if (keys.count > kv->endings.keys_at_once) {
@@ -152,7 +158,6 @@ int kv_apply_lease_revoke(struct kv *kv, struct kv_writer *w, struct bytes body,
         return OUT_LEASE_NOT_FOUND;
     if (!kv_ending_reach_lease(kv, l))
         return -EAGAIN;
-    kv->lease_revoked_total++;
     end_lease(kv, w, l, false);
     if (message != NULL)
         kv_put_header(message, header, w->sub > 0 ? w->main : w->main - 1);
@@ -206,9 +211,9 @@ int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, str
     if (!is_of_keeper(kv, term, keeper))
         return OUT_NOT_LEADER;
     for (struct wire_reader ids = r; kv_is_ending(kv) && ids.pos < ids.end;) {
-        const struct lease *l = lease_table_find_client(&kv->leases, wire_get_i64(&ids));
+        const struct lease *l = lease_table_find(&kv->leases, wire_get_i64(&ids));
 
-        if (l != NULL && !kv_ending_reach_lease(kv, l))
+        if (l != NULL && !v2_lease_is(l->id) && !kv_ending_reach_lease(kv, l))
             return -EAGAIN;
     }
     while (r.pos < r.end) {
@@ -220,7 +225,6 @@ int kv_apply_lease_expire(struct kv *kv, struct kv_writer *w, uint64_t term, str
             kv_v2_expire(kv, l);
             continue;
         }
-        kv->lease_expired_total++;
         end_lease(kv, w, l, true);
         if (w->sub > 0)
             kv->revision = w->main;

@@ -329,7 +329,6 @@ static void forget(struct kv *kv)
     store_members_fini(&kv->members);
     store_alarms_fini(&kv->alarms);
     lease_table_fini(&kv->leases);
-    hmap_fini(&kv->missing_leases);
     buf_clear(&kv->cluster_version);
     auth_store_fini(&kv->auth);
     v2_store_fini(&kv->v2);

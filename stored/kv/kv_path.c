@@ -33,23 +33,7 @@ struct subject {
     bool has_record;
 };
 
-static bool holds(int64_t order, int32_t result)
-{
-    switch (result) {
-    case KV_EQUAL:
-        return order == 0;
-    case KV_GREATER:
-        return order > 0;
-    case KV_LESS:
-        return order < 0;
-    case KV_NOT_EQUAL:
-        return order != 0;
-    default:
-        return true; /* as etcd: an unknown relation always holds */
-    }
-}
-
-static int64_t order_of(int64_t a, int64_t b)
+static int order_of(int64_t a, int64_t b)
 {
     return a < b ? -1 : a > b;
 }
@@ -74,7 +58,7 @@ static int test(struct kv_path *p, const struct kv_condition *c, struct subject 
         if (s->entry == NULL)
             return false; /* a missing value is neither equal nor unequal */
         r = read_record(p, s, c->bounds.is_single);
-        return r < 0 ? r : holds(bytes_cmp(s->record.value, c->value), c->result);
+        return r < 0 ? r : kv_compare_holds(bytes_cmp(s->record.value, c->value), c->result);
     case KV_TARGET_VERSION:
         number = s->version.version;
         break;
@@ -92,9 +76,9 @@ static int test(struct kv_path *p, const struct kv_condition *c, struct subject 
         number = s->has_record ? s->record.lease : s->entry->lease;
         break;
     default:
-        return holds(0, c->result); /* etcd compares nothing then, and finds it equal */
+        return kv_compare_holds(0, c->result); /* etcd compares nothing then, and finds it equal */
     }
-    return r < 0 ? r : holds(order_of(number, c->number), c->result);
+    return r < 0 ? r : kv_compare_holds(order_of(number, c->number), c->result);
 }
 
 /* Nobody asks for the results in a branch that is not taken, so its txns count as failed. */

@@ -30,6 +30,7 @@
 #include "lib/wire/pb.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_fetch.h"
+#include "stored/kv/kv_orphans.h"
 
 enum {
     WALK_SLICE = 4096,      /* keys looked at per slice: well under a millisecond */
@@ -870,7 +871,7 @@ struct kv_range *kv_range_of_lease(struct kv *kv, const struct lease *l, struct 
     if (span == NULL || l->keys.count <= kv->endings.keys_at_once ||
         l->keys.count < kv->index.live_count / LEASE_SHARE_MIN)
         return NULL;
-    if (hmap_get(&kv->missing_leases, (uint64_t)l->id) != NULL)
+    if (kv_orphans_of(kv, l->client_id, NULL))
         return NULL; /* The walk would also find keys that name it and are not attached. */
     g = xmalloc(sizeof(*g));
     buf_append_bytes(&keys, head);
@@ -881,7 +882,7 @@ struct kv_range *kv_range_of_lease(struct kv *kv, const struct lease *l, struct 
     begin(g, kv, &q, NULL);
     g->keys = keys;
     g->head = bytes_of(keys.data, head.len);
-    g->lease = l->id;
+    g->lease = l->client_id;
     g->pin.revision = kv->revision;
     list_push_back(&kv->pins, &g->pin.node);
     return g;

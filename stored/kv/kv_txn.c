@@ -79,13 +79,21 @@ static int execute_op(struct kv *kv, struct kv_writer *w, const struct kv_op *op
         r = kv_decode_delete(op->request, &delete_range);
         return r != OUT_OK ? r : kv_write_delete(kv, w, &delete_range, NULL, reply);
     case KV_OP_TXN:
-        if (reply != NULL) /* A nested txn has an empty header, as in etcd. */
+        if (reply != NULL && op->txn->stands_for != KV_OP_NONE)
+            kv_put_header(reply->out, NULL, w->main - (w->sub == 0));
+        else if (reply != NULL) /* A nested txn has an empty header, as in etcd. */
             pb_put_message(reply->out, PB_TXN_RESPONSE__HEADER, BYTES_EMPTY);
         return execute_path(kv, w, op->txn, reply);
     case KV_OP_NONE: /* refused by kv_decode_txn */
         break;
     }
     return OUT_OK;
+}
+
+static enum kv_op_type response_type(const struct kv_op *op)
+{
+    return op->type == KV_OP_TXN && op->txn->stands_for != KV_OP_NONE ? op->txn->stands_for
+                                                                      : op->type;
 }
 
 /* Appends what follows the header of a TxnResponse. */
@@ -96,11 +104,13 @@ static int execute_path(struct kv *kv, struct kv_writer *w, const struct kv_txn_
     const struct kv_op *ops = kv_txn_branch(m, &count);
     int r = OUT_OK;
 
+    if (m->stands_for != KV_OP_NONE) /* Its response is only a header. */
+        reply = NULL;
     if (reply != NULL)
         pb_put_bool(reply->out, PB_TXN_RESPONSE__SUCCEEDED, m->succeeded);
     for (size_t i = 0; i < count && r == OUT_OK; i++) {
         if (reply != NULL)
-            kv_reply_open(reply, ops[i].type);
+            kv_reply_open(reply, response_type(&ops[i]));
         r = execute_op(kv, w, &ops[i], reply);
         if (reply != NULL)
             kv_reply_close(reply);

@@ -82,7 +82,7 @@ static void take_some(struct lease_list *list)
             continue;
         list->items[list->count++] = (struct item){
             .due_ms = l != NULL ? lease_keeper_due_ms(&list->leases->keeper, l) : 0,
-            .id = records[i].id,
+            .id = records[i].client_id,
         };
     }
 }

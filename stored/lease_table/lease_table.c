@@ -197,7 +197,7 @@ void lease_keys_each(const struct lease_keys *k, bool (*visit)(void *visitor, st
 
 void lease_table_init(struct lease_table *t)
 {
-    *t = (struct lease_table){.by_id = OMAP_INIT};
+    *t = (struct lease_table){.by_id = OMAP_INIT, .aliased = OMAP_INIT};
     list_init(&t->views);
 }
 
@@ -217,30 +217,57 @@ void lease_table_fini(struct lease_table *t)
     while (omap_next(&it, &id, &l))
         lease_free(l);
     omap_fini(&t->by_id);
+    omap_fini(&t->aliased);
     buf_fini(&t->ops);
     lease_table_init(t);
 }
 
-static struct lease *add(struct lease_table *t, int64_t id, int64_t ttl, uint64_t number,
-                         uint64_t deadline_ms)
+static struct lease *add(struct lease_table *t, struct lease_record record)
 {
     struct lease *l = xcalloc(1, sizeof(*l));
 
-    l->id = id;
-    l->ttl = ttl;
-    l->number = number;
-    l->deadline_ms = deadline_ms;
+    l->id = record.id;
+    l->client_id = record.client_id;
+    l->ttl = record.ttl;
+    l->number = record.number;
+    l->deadline_ms = record.deadline_ms;
     list_init(&l->local.node);
-    omap_add(&t->by_id, (uint64_t)id, l);
+    omap_add(&t->by_id, (uint64_t)l->id, l);
+    if (lease_is_alias(l->id))
+        omap_add(&t->aliased, (uint64_t)l->client_id, l);
     return l;
 }
 
-static struct lease *grant(struct lease_table *t, int64_t id, int64_t ttl)
+static void drop(struct lease_table *t, struct lease *l)
 {
-    struct lease *l = add(t, id, ttl, ++t->granted, 0);
+    omap_remove(&t->by_id, (uint64_t)l->id);
+    if (lease_is_alias(l->id))
+        omap_remove(&t->aliased, (uint64_t)l->client_id);
+    lease_free(l);
+}
+
+static int64_t alias_of(uint64_t number)
+{
+    return (int64_t)(LEASE_ALIAS_FIRST + number % LEASE_ALIAS_COUNT);
+}
+
+void lease_table_put_ids(struct buf *b, int64_t id, int64_t client_id)
+{
+    if (lease_is_alias(id)) {
+        wire_put_i64(b, 0);
+        wire_put_i64(b, client_id);
+    }
+    wire_put_i64(b, id);
+}
+
+static struct lease *grant(struct lease_table *t, int64_t id, int64_t client_id, int64_t ttl)
+{
+    struct lease *l =
+        add(t, (struct lease_record){
+                   .id = id, .client_id = client_id, .ttl = ttl, .number = ++t->granted});
 
     wire_put_u8(&t->ops, OP_GRANT);
-    wire_put_i64(&t->ops, id);
+    lease_table_put_ids(&t->ops, id, client_id);
     wire_put_i64(&t->ops, ttl);
     t->change_count++;
     if (t->observer != NULL && t->observer->granted != NULL)
@@ -251,7 +278,7 @@ static struct lease *grant(struct lease_table *t, int64_t id, int64_t ttl)
 void lease_table_grant_own(struct lease_table *t, int64_t id, int64_t ttl)
 {
     if (lease_table_find(t, id) == NULL)
-        grant(t, id, ttl);
+        grant(t, id, id, ttl);
 }
 
 int lease_table_grant(struct lease_table *t, int64_t id, int64_t ttl, int64_t ttl_min,
@@ -261,10 +288,11 @@ int lease_table_grant(struct lease_table *t, int64_t id, int64_t ttl, int64_t tt
         return OUT_LEASE_NOT_FOUND;
     if (ttl > LEASE_TTL_MAX_S)
         return OUT_LEASE_TTL_TOO_LARGE;
-    if (lease_table_find(t, id) != NULL)
+    if (lease_table_find_client(t, id) != NULL)
         return OUT_LEASE_EXIST;
     ttl_min = ttl_min < 1 ? 1 : ttl_min > LEASE_TTL_MAX_S ? LEASE_TTL_MAX_S : ttl_min;
-    *ret = grant(t, id, ttl < ttl_min ? ttl_min : ttl);
+    *ret = grant(t, proto_lease_is_reserved(id) ? alias_of(t->granted + 1) : id, id,
+                 MAX(ttl, ttl_min));
     return OUT_OK;
 }
 
@@ -277,10 +305,9 @@ void lease_table_remove(struct lease_table *t, struct lease *l, struct lease_key
     t->change_count++;
     if (t->observer != NULL && t->observer->removed != NULL)
         t->observer->removed(t->observer_user, l);
-    omap_remove(&t->by_id, (uint64_t)l->id);
     *ret_keys = l->keys;
     l->keys = (struct lease_keys){0};
-    lease_free(l);
+    drop(t, l);
 }
 
 void lease_table_mark_migrated(struct lease_table *t)
@@ -300,6 +327,22 @@ bool lease_table_is_migrating(const struct lease_table *t)
     return t->keeper_term == 0 && t->keeper_id == MIGRATED_KEEPER;
 }
 
+/* Aliases come from the count too. The new ones are above all before, and below all to come. */
+static void renew_aliases(struct lease_table *t)
+{
+    struct omap_iter it = omap_seek(&t->aliased, 0);
+    uint64_t client_id, number = LEASE_MIGRATED_GRANTED;
+    void *item;
+
+    while (omap_next(&it, &client_id, &item)) {
+        struct lease *l = item;
+
+        omap_remove(&t->by_id, (uint64_t)l->id);
+        l->id = alias_of(number--);
+        omap_add(&t->by_id, (uint64_t)l->id, l);
+    }
+}
+
 /* The numbers rise, so that open views use their saved records. */
 static void renumber(struct lease_table *t)
 {
@@ -312,6 +355,7 @@ static void renumber(struct lease_table *t)
         lease_views_save(t, l);
         ((struct lease *)l)->number = LEASE_MIGRATED_GRANTED;
     }
+    renew_aliases(t);
 }
 
 static void take_keeper(struct lease_table *t, uint64_t term, uint64_t id)
@@ -362,7 +406,7 @@ void lease_table_attach(struct lease_table *t, int64_t id, struct bytes key)
 
 void lease_table_attach_borrowed(struct lease_table *t, int64_t id, struct bytes key)
 {
-    struct lease *l = lease_table_find(t, id);
+    struct lease *l = lease_table_find_client(t, id);
 
     if (l != NULL)
         keys_add(&l->keys, key, false);
@@ -370,7 +414,7 @@ void lease_table_attach_borrowed(struct lease_table *t, int64_t id, struct bytes
 
 void lease_table_detach(struct lease_table *t, int64_t id, struct bytes key)
 {
-    struct lease *l = lease_table_find(t, id);
+    struct lease *l = lease_table_find_client(t, id);
 
     if (l != NULL)
         keys_remove(&l->keys, key);
@@ -378,9 +422,22 @@ void lease_table_detach(struct lease_table *t, int64_t id, struct bytes key)
 
 /* ---- on disk ---- */
 
-static bool is_sane(const struct lease_table *t, int64_t id, int64_t ttl)
+/* Reads the IDs and the TTL. Returns whether the table can take such a lease. */
+static bool read_lease(const struct lease_table *t, struct wire_reader *r, struct lease_record *ret)
 {
-    return id != 0 && ttl >= 0 && ttl <= LEASE_TTL_MAX_S && lease_table_find(t, id) == NULL;
+    bool has_alias;
+
+    *ret = (struct lease_record){.id = wire_get_i64(r)};
+    has_alias = ret->id == 0;
+    ret->client_id = has_alias ? wire_get_i64(r) : ret->id;
+    if (has_alias)
+        ret->id = wire_get_i64(r);
+    ret->ttl = wire_get_i64(r);
+    if (has_alias && (!proto_lease_is_reserved(ret->client_id) ||
+                      lease_table_find_client(t, ret->client_id) != NULL))
+        return false;
+    return !r->bad && has_alias == lease_is_alias(ret->id) && ret->ttl >= 0 &&
+           ret->ttl <= LEASE_TTL_MAX_S && lease_table_find(t, ret->id) == NULL;
 }
 
 int lease_table_load_head(struct lease_table *t, struct bytes head)
@@ -402,12 +459,14 @@ int lease_table_load_leases(struct lease_table *t, struct bytes part)
     struct wire_reader r = wire_reader(part);
 
     while (r.pos < r.end && !r.bad) {
-        int64_t id = wire_get_i64(&r), ttl = wire_get_i64(&r);
-        uint64_t number = wire_get_u64(&r), deadline_ms = wire_get_u64(&r);
+        struct lease_record record;
+        bool is_sane = read_lease(t, &r, &record);
 
-        if (r.bad || !is_sane(t, id, ttl) || number > t->granted || t->missing == 0)
+        record.number = wire_get_u64(&r);
+        record.deadline_ms = wire_get_u64(&r);
+        if (r.bad || !is_sane || record.number > t->granted || t->missing == 0)
             return -EBADMSG;
-        add(t, id, ttl, number, deadline_ms);
+        add(t, record);
         t->missing--;
     }
     return wire_reader_done(&r);
@@ -417,23 +476,21 @@ static int replay_one(struct lease_table *t, struct wire_reader *r)
 {
     enum op op = (enum op)wire_get_u8(r);
     struct lease *l;
-    int64_t id, ttl;
+    struct lease_record record;
     uint64_t term;
 
     switch (op) {
     case OP_GRANT:
-        id = wire_get_i64(r);
-        ttl = wire_get_i64(r);
-        if (r->bad || !is_sane(t, id, ttl))
+        if (!read_lease(t, r, &record))
             return -EBADMSG;
-        add(t, id, ttl, ++t->granted, 0);
+        record.number = ++t->granted;
+        add(t, record);
         return 0;
     case OP_REMOVE:
         l = lease_table_find(t, wire_get_i64(r));
         if (l == NULL)
             return -EBADMSG;
-        omap_remove(&t->by_id, (uint64_t)l->id);
-        lease_free(l);
+        drop(t, l);
         return 0;
     case OP_DEADLINE:
         l = lease_table_find(t, wire_get_i64(r));

@@ -61,7 +61,8 @@ struct lease_local {
 };
 
 struct lease {
-    int64_t id;
+    int64_t id;           /* in the table, and in the entries of the primary lessor */
+    int64_t client_id;    /* in requests and keys; the same, unless `id` is an alias (v2_lease.h) */
     int64_t ttl;          /* granted, seconds */
     uint64_t number;      /* the how many-th lease ever granted */
     uint64_t deadline_ms; /* 0: not known */
@@ -79,6 +80,7 @@ struct lease_observer {
 
 struct lease_table {
     struct omap by_id;
+    struct omap aliased; /* by client_id, those that have an alias */
     uint64_t clock_ms;
     uint64_t granted;                /* leases ever */
     uint64_t keeper_term, keeper_id; /* whose expiries and deadlines count */
@@ -100,7 +102,8 @@ static inline struct lease *lease_table_find(const struct lease_table *t, int64_
 /* The same for what a client names: those that end nodes of API 2 are none of its business. */
 static inline struct lease *lease_table_find_client(const struct lease_table *t, int64_t id)
 {
-    return v2_lease_is(id) ? NULL : lease_table_find(t, id);
+    return proto_lease_is_reserved(id) ? omap_get(&t->aliased, (uint64_t)id)
+                                       : lease_table_find(t, id);
 }
 /* As an entry means it that was proposed when `granted` leases had been granted. */
 static inline struct lease *lease_table_find_as_of(const struct lease_table *t, int64_t id,
@@ -117,7 +120,7 @@ static inline size_t lease_table_count(const struct lease_table *t)
     return t->by_id.count;
 }
 
-/* OUT_OK with the new lease, OUT_LEASE_NOT_FOUND (id 0), OUT_LEASE_TTL_TOO_LARGE,
+/* `id` is the client's. OUT_OK with the new lease, OUT_LEASE_NOT_FOUND (id 0), OUT_LEASE_TTL_TOO_LARGE,
  * OUT_LEASE_EXIST: etcd's order. */
 int lease_table_grant(struct lease_table *t, int64_t id, int64_t ttl, int64_t ttl_min,
                       struct lease **ret);
@@ -136,11 +139,13 @@ void lease_table_set_deadline(struct lease_table *t, struct lease *l, uint64_t d
 
 /* Leases that do not exist are ignored. */
 void lease_table_attach(struct lease_table *t, int64_t id, struct bytes key);
-/* The same for bytes that stay while the key is in the set. Freeing the copies of a large lease's
- * keys would stall the allocator. */
+/* These two take the ID that a key names. Its bytes stay while it is in the set, because freeing
+ * the copies of a large lease's keys would stall the allocator. */
 void lease_table_attach_borrowed(struct lease_table *t, int64_t id, struct bytes key);
 void lease_table_detach(struct lease_table *t, int64_t id, struct bytes key);
 
+/* On disk, an alias follows a zero and the client's ID. Releases without aliases refuse the zero. */
+void lease_table_put_ids(struct buf *b, int64_t id, int64_t client_id);
 /* Replaces the table by what a lease_view encoded: first its head, then the leases in parts.
  * -EBADMSG. */
 int lease_table_load_head(struct lease_table *t, struct bytes head);

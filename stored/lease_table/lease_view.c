@@ -40,7 +40,7 @@ void lease_view_fini(struct lease_view *v)
 
 static struct lease_record record_of(const struct lease *l)
 {
-    return (struct lease_record){l->id, l->ttl, l->number, l->deadline_ms};
+    return (struct lease_record){l->id, l->ttl, l->number, l->deadline_ms, l->client_id};
 }
 
 void lease_views_save_in_all(struct lease_table *t, const struct lease *l)
@@ -106,7 +106,7 @@ void lease_view_encode_leases(struct lease_view *v, size_t max, struct buf *b)
 
         max -= some;
         for (size_t i = 0; i < count; i++) {
-            wire_put_i64(b, records[i].id);
+            lease_table_put_ids(b, records[i].id, records[i].client_id);
             wire_put_i64(b, records[i].ttl);
             wire_put_u64(b, records[i].number);
             wire_put_u64(b, records[i].deadline_ms);

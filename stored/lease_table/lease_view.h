@@ -19,6 +19,7 @@
 struct lease_record {
     int64_t id, ttl;
     uint64_t number, deadline_ms; /* as in struct lease */
+    int64_t client_id;
 };
 
 struct lease_view {

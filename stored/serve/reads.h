@@ -17,6 +17,7 @@ struct stored_defragment;
 struct stored_gateway;
 struct stored_gateways;
 struct stored_leases;
+struct stored_orphans;
 struct stored_raftd;
 struct stored_reads;
 struct stored_space;
@@ -41,6 +42,7 @@ struct stored_reads_args {
     struct stored_leases *leases;
     struct stored_v2 *v2;
     struct stored_space *space;
+    struct stored_orphans *orphans;
     struct stored_defragment *defragment;
     struct stored_transfer *transfer;
     struct stored_status *status;

@@ -29,6 +29,7 @@
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/defragment.h"
+#include "stored/upkeep/orphans.h"
 #include "stored/upkeep/space.h"
 #include "stored/serve/v2_service.h"
 
@@ -178,6 +179,8 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         return stored_defragment_request(reads->args.defragment, lane->gw, id);
     case PROTO_READ_ADMIT:
         return stored_space_admit(reads->args.space, lane->gw, id, body);
+    case PROTO_READ_ADMIT_GRANT:
+        return stored_orphans_admit(reads->args.orphans, lane->gw, id, body);
     case PROTO_READ_SPACE_BY_PREFIX:
         return stored_usage_request(reads->args.usage, lane->gw, id, out);
     case PROTO_READ_TIMES:

@@ -173,11 +173,27 @@ def unknown_sort_order(root, _):
     txn(root, put(b"key"), pb.RequestOp.FromString(msg((1, msg((1, "key"), (5, 7))))))
 
 
+def delete_up_to(end):
+    return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"key", range_end=end))
+
+
+def empty_ranges_and_reserved_lease(root, writer):
+    root.call("Lease/LeaseGrant", msg((1, 600), (2, 0xcd3e800000000004)))
+    root.put("reserved", "new", 0xcd3e800000000004 - 2**64)
+    txn(writer, delete_up_to(b"key"), delete_up_to(b"a"), put(b"key"))
+
+
+def inverted_range_over_a_permission(root, writer):
+    root.call("Auth/RoleGrantPermission", msg((1, "writer"), (2, msg((1, 1), (2, "b")))))
+    txn(writer, delete_up_to(b"a"), put(b"key"))
+
+
 # What a migration needs at most: nothing, etcd's release, or another run of etcd.
 HISTORIES = {"denied-requests": (denied_requests, 0), "empty-password": (empty_password, 0),
              "txn-options": (txn_options, 1), "forbidden-delete-without-space": (forbidden_delete_without_space, 2),
              "nested-put-without-space": (nested_put_without_space, 2), "empty-permission": (empty_permission, 2),
-             "unknown-sort-order": (unknown_sort_order, 2)}
+             "unknown-sort-order": (unknown_sort_order, 2), "empty-ranges-and-reserved-lease": (empty_ranges_and_reserved_lease, 0),
+             "inverted-range-over-a-permission": (inverted_range_over_a_permission, 2)}
 
 
 def prepare(root):

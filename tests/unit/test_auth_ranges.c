@@ -52,11 +52,19 @@ static const struct row rows[] = {
     {{{"m", "0"}}, {"l", "0"}, false},
     {{{"a", "m"}, {"m", "0"}}, {"a", "0"}, true},
     {{{"a", "0"}, {"b", "c"}}, {"c", "0"}, true},
-    /* intervals that hold nothing: neither granted nor asked for */
+    /* An interval that holds nothing grants nothing, and needs the permission for its key. */
     {{{"z", "a"}}, {"z", ""}, false},
     {{{"z", "a"}}, {"b", ""}, false},
-    {{{"a", "z"}}, {"c", "b"}, false},
-    {{{"a", "z"}}, {"c", "c"}, false},
+    {{{"a", "z"}}, {"c", "b"}, true},
+    {{{"a", "z"}}, {"c", "c"}, true},
+    {{{"b", "d"}}, {"b", "b"}, true},
+    {{{"b", "d"}}, {"c", "a"}, true},
+    {{{"b", ""}}, {"b", "a"}, true},
+    {{{"b", "d"}}, {"d", "d"}, false},
+    {{{"b", "d"}}, {"e", "c"}, false},
+    {{{"b", "d"}}, {"a", "a"}, false},
+    {{{"b", "b"}}, {"b", "b"}, false},
+    {{{NULL, NULL}}, {"b", "b"}, false},
 };
 
 Test(auth_ranges, cover_what_was_granted_and_nothing_else)

@@ -473,8 +473,8 @@ Test(lease, a_view_is_of_one_moment)
             then_count[v] = seen[v] = 0;
             for (id = 1; id <= IDS; id++)
                 if ((l = lease_table_find(&t, id)) != NULL)
-                    then[v][then_count[v]++] =
-                        (struct lease_record){l->id, l->ttl, l->number, l->deadline_ms};
+                    then[v][then_count[v]++] = (struct lease_record){l->id, l->ttl, l->number,
+                                                                     l->deadline_ms, l->client_id};
             cr_assert_eq(views[v].left, then_count[v]);
         }
         for (size_t i = 0, n = lease_view_read(&views[v], got, 1 + prng_below(&p, 10)); i < n; i++)

@@ -367,18 +367,18 @@ Test(peers, a_release_without_api_2)
 
     end_start(&a, loop, A, "http", NULL);
     end_meet(&a, &b);
-    cr_expect(peers_all_know_v2(a.peers), "who is away says nothing");
+    cr_expect(peers_all_have(a.peers, PEER_HEADER_KNOWS_V2), "who is away says nothing");
     accept_as(&a, listener, PEER_HEADER_KNOWS_LOGS, fds);
     WAIT_FOR(loop, a.ups == 1);
-    cr_expect_not(peers_knows_v2(a.peers, B));
-    cr_expect_not(peers_all_know_v2(a.peers));
-    peers_need_v2(a.peers);
+    cr_expect(peers_lacks(a.peers, B, PEER_HEADER_KNOWS_V2));
+    cr_expect_not(peers_all_have(a.peers, PEER_HEADER_KNOWS_V2));
+    peers_require(a.peers, PEER_HEADER_KNOWS_V2);
     WAIT_FOR(loop, a.downs == 1);
     for (int i = 0; i < FIRST_LANES; i++)
         close(fds[i]);
     accept_as(&a, listener, PEER_HEADER_KNOWS_LOGS | PEER_HEADER_KNOWS_V2, fds);
     WAIT_FOR(loop, a.ups == 2);
-    cr_expect(peers_knows_v2(a.peers, B));
+    cr_expect_not(peers_lacks(a.peers, B, PEER_HEADER_KNOWS_V2));
     for (int i = 0; i < FIRST_LANES; i++)
         close(fds[i]);
     close(listener);

@@ -13,7 +13,7 @@
 
 __typeof__(consensus_raft) __wrap_consensus_raft;
 __typeof__(consensus_arm) __wrap_consensus_arm;
-__typeof__(peers_all_know_v2) __wrap_peers_all_know_v2;
+__typeof__(peers_all_have) __wrap_peers_all_have;
 __typeof__(peers_key_is_revoked) __wrap_peers_key_is_revoked;
 
 static struct net *net;
@@ -29,7 +29,7 @@ void __wrap_consensus_arm(struct consensus *c)
     requested_turns++;
 }
 
-bool __wrap_peers_all_know_v2(const struct peers *peers)
+bool __wrap_peers_all_have(const struct peers *peers, uint32_t ability)
 {
     return true;
 }

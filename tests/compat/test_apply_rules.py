@@ -1,0 +1,256 @@
+"""Requests that 0.3.0 refused or applied wrongly: they work as in etcd, and no mix of releases diverges over them."""
+
+import glob
+import hashlib
+import itertools
+import os
+from collections.abc import Iterable
+
+from etcd3.etcdrpc import auth_pb2
+
+from tests.cluster.shared import snapshots
+from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, until
+from tests.lib.cluster import Member
+from tests.lib.wire.protobuf import fields_of, msg
+
+RELEASE = "6f6fbf4"
+WITH_RELEASE = {"needs": ["install", f"released:{RELEASE}"], "not_on_etcd": "it is about releases of Conclave"}
+DENIED = "etcdserver: permission denied"
+RESERVED = 0xcd3e800000000000 - 2**64
+# The first v2 TTL of a cluster has RESERVED + 4, and aliases begin at three quarters of the range.
+LEASES = [RESERVED + 2**47 - 1, RESERVED + 4, RESERVED + 5, RESERVED + 3 * 2**45 + 1, RESERVED - 1, -2**63, -1, 2**63 - 1]
+
+
+def released() -> Target:
+    return Target("conclave", released_build(RELEASE))
+
+
+def restart_as(member: Member, target: Target, crash: bool = False) -> None:
+    """After a crash, the next release replays the end of the log."""
+    if crash:
+        member.crash()
+    else:
+        member.stop()
+    member.target = target
+    member.start()
+    member.cluster.wait_healthy()
+
+
+def expect_agreement(cluster: Cluster) -> None:
+    """Equal keys and hashes, which no repair has brought about."""
+    def view(member: Member) -> tuple[bytes, int, int]:
+        with member.client(wait_for_ready=True) as client:
+            keys = client.call("KV/Range", pb.RangeRequest(key=b"\0", range_end=b"\0"), pb.RangeResponse)
+            digest = client.call("Maintenance/HashKV", pb.HashKVRequest(), pb.HashKVResponse).hash
+        return b"".join(kv.SerializeToString() for kv in keys.kvs), keys.header.revision, digest
+    expect("different views", len({view(m) for m in cluster.members}), 1)
+    expect("repaired members", [m for m in cluster.members if "differ" in m.log() or glob.glob(f"{m.data_dir}/member/db.corrupt*")], [])
+
+
+def grant(client: Client, lease: int, ttl: int = 600) -> int:
+    return client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl), pb.LeaseGrantResponse).ID
+
+
+def revoke(client: Client, lease: int) -> None:
+    client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease))
+
+
+def keys_of(client: Client, lease: int) -> list[bytes]:
+    return list(client.call("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease, keys=True), pb.LeaseTimeToLiveResponse).keys)
+
+
+def add_user(cluster: Cluster) -> None:
+    """ann may read [b, f) and write [d, h)."""
+    cluster.enable_auth()
+    with cluster.client() as root:
+        root.call("Auth/UserAdd", pb.AuthUserAddRequest(name="ann", password="pw"))
+        root.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name="r"))
+        root.call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="r"))
+        for kind, key, end in (0, b"b", b"f"), (1, b"d", b"h"):
+            root.call("Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(
+                name="r", perm=auth_pb2.Permission(permType=kind, key=key, range_end=end)))
+        for key in "abcdefgh":
+            root.put(key, "v")
+
+
+def with_empty_ranges(member: Member) -> dict[str, str]:
+    """What ann gets for each request with an empty or inverted range."""
+    results = {}
+    with member.client(user=("ann", "pw")) as ann:
+        for end, key in itertools.combinations_with_replacement([b"a", b"b", b"d", b"e", b"f", b"h"], 2):
+            empty = {"key": key, "range_end": end}
+            read, delete = pb.RangeRequest(**empty), pb.DeleteRangeRequest(**empty, prev_kv=key == end)
+            put = pb.RequestOp(request_put=pb.PutRequest(key=b"e", value=key))
+            for i, (method, request) in enumerate([
+                    ("Range", read), ("DeleteRange", delete),
+                    ("Txn", pb.TxnRequest(compare=[pb.Compare(version=0, **empty)], success=[put])),
+                    ("Txn", pb.TxnRequest(success=[put, pb.RequestOp(request_range=read)])),
+                    ("Txn", pb.TxnRequest(success=[pb.RequestOp(request_delete_range=delete), put]))]):
+                try:
+                    response = ann.call(f"KV/{method}", request, getattr(pb, f"{method}Response"))
+                    response.header.cluster_id = response.header.member_id = response.header.raft_term = 0
+                    results[f"{i} {empty}"] = str(response)
+                except RpcError as e:
+                    results[f"{i} {empty}"] = e.details()
+    return results
+
+
+@options(**WITH_RELEASE)
+def test_empty_ranges() -> None:
+    """An upgraded member responds as etcd does, among old ones; and its log can be replayed by either release."""
+    with Cluster(1, ["--bcrypt-cost=4"], target=Target("etcd")).start() as etcd:
+        add_user(etcd)
+        wanted = with_empty_ranges(etcd.members[0])
+    expect("etcd allows some and denies some", 0 < list(wanted.values()).count(DENIED) < len(wanted))
+    with Cluster(3, ["--bcrypt-cost=4"]) as cluster:
+        new, *old = cluster.members
+        for member in old:
+            member.target = released()
+        cluster.start()
+        add_user(cluster)
+        expect("differences from etcd", {k: (v, wanted[k]) for k, v in with_empty_ranges(new).items() if v != wanted[k]}, {})
+        expect("the responses of an old member", set(with_empty_ranges(old[0]).values()), {DENIED})
+        expect_agreement(cluster)
+        restart_as(old[0], cluster.target, crash=True)
+        restart_as(new, released(), crash=True)
+        expect_agreement(cluster)
+
+
+def fill_with_leases(cluster: Cluster) -> None:
+    with cluster.client() as client:
+        for lease in LEASES:
+            expect("the granted ID", grant(client, lease), lease)
+            client.put(f"key{lease}", "v", lease)
+
+
+def expect_leases(cluster: Cluster, leases: Iterable[int] = tuple(LEASES)) -> None:
+    for member in cluster.members:
+        with member.client(wait_for_ready=True) as client:
+            client.get("applied")
+            listed = client.call("Lease/LeaseLeases", b"", pb.LeaseLeasesResponse).leases
+            expect("the listed leases", sorted(lease.ID for lease in listed), sorted(leases))
+            for lease in leases:
+                expect("the key's lease", client.get(f"key{lease}")[0].lease, lease)
+                expect("the lease's keys", keys_of(client, lease), [b"key%d" % lease])
+                expect("the renewed TTL", client.keep_alive(lease), 600)
+
+
+def set_v2_ttl(member: Member, value: str, ttl: int) -> None:
+    expect("a v2 write", member.http(f"/v2/keys/queue?value={value}&ttl={ttl}", "")[0], 201)
+
+
+@options(not_on_etcd="etcd is the other side")
+def test_any_lease_id_travels_from_etcd_and_back() -> None:
+    with Cluster(1, target=Target("etcd")).start() as first, Cluster(1) as ours, Cluster(1, target=Target("etcd")) as last:
+        fill_with_leases(first)
+        snapshots.ctl(first.members[0], "snapshot", "save", f"{first.dir}/file")
+        snapshots.restore(ours, f"{first.dir}/file")
+        expect_leases(ours.start())
+        with ours.client() as client:
+            lock = fields_of(client.call("/v3lockpb.Lock/Lock", msg((1, b"lock"), (2, LEASES[1] % 2**64))))[2][0]
+            expect("the key of a lock", lock, b"lock/%x" % LEASES[1])
+            client.call("/v3lockpb.Lock/Unlock", msg((1, lock)))
+        snapshots.ctl(ours.members[0], "snapshot", "save", f"{ours.dir}/file")
+        snapshots.restore(last, f"{ours.dir}/file")
+        expect_leases(last.start())
+
+        with first.client() as client:  # These are only in its log, if the crash is quick.
+            revoke(client, LEASES[0])
+            client.put(f"key{LEASES[0]}", "v", grant(client, LEASES[0]))
+        restart_as(first.members[0], ours.target, crash=True)
+        expect_leases(first)
+
+
+@options(**WITH_RELEASE)
+def test_reserved_lease_ids_need_all_members_upgraded() -> None:
+    with Cluster(3) as cluster:
+        one, two, three = cluster.members
+        three.target = released()
+        cluster.start()
+        set_v2_ttl(three, "lasting", 600)
+        for leader in three, one:
+            cluster.move_leader(leader)
+            for member, error in (one, "not capable"), (two, "not capable"), (three, "lease already exists"):
+                with member.client() as client:
+                    expect_in(error, error_of(grant, client, LEASES[1]))
+        expect_in("upgrade all members first", one.log())
+        restart_as(two, released())  # Nothing has prevented a downgrade so far.
+        restart_as(two, cluster.target)
+        three.stop()
+
+        cluster.members.remove(three)
+        cluster.others.append(three)
+        fill_with_leases(cluster)
+        set_v2_ttl(one, "brief", 1)
+        until("the brief v2 key expires", lambda: "brief" not in one.http("/v2/keys/?recursive=true")[1])
+        expect_leases(cluster)
+        three.start()
+        one.wait_log("does not support the ID of a lease")
+        cluster.others.remove(three)
+        cluster.members.append(three)
+        restart_as(three, cluster.target)
+        expect_leases(cluster)
+
+        two.crash()
+        two.target = released()
+        two.start()
+        expect("the start of the old release", (two.proc.wait(60), "has format 4" in two.log()), (1, True))
+        two.target = cluster.target
+        two.start()
+        with cluster.client() as client:
+            revoke(client, LEASES[1])
+            client.put("expiring", "v", grant(client, LEASES[1], 1))
+            until("the lease expires", lambda: client.get("expiring")[0] is None)
+        expect_leases(cluster, set(LEASES) - {LEASES[1]})
+        expect_in("lasting", two.http("/v2/keys/?recursive=true")[1])
+        expect_agreement(cluster)
+
+
+def file_with_orphans(path: str, missing: list[int]) -> None:
+    """A snapshot of etcd in which the key orphanID names each of these leases, which it lacks."""
+    with Cluster(1, target=Target("etcd")).start() as etcd, etcd.client() as client:
+        for lease in missing:
+            client.put(f"orphan{lease}", "v", grant(client, lease - 1))
+        snapshots.ctl(etcd.members[0], "snapshot", "save", path)
+    with open(path, "r+b") as f:
+        data = f.read()[:-hashlib.sha256().digest_size]
+        for lease in missing:
+            data = data.replace(msg((6, lease - 1)), msg((6, lease)))  # KeyValue.lease
+        f.seek(0)
+        f.write(data + hashlib.sha256(data).digest())
+
+
+@options(**WITH_RELEASE)
+def test_imported_key_with_a_missing_lease() -> None:
+    """Its ID is granted at a new and at an old member, and a member of each release restarts before the revocation."""
+    missing = [0x1122334402, 0x1122334404, 0x1122334406]
+    with Cluster(3) as cluster:
+        new, old, other = cluster.members
+        file_with_orphans(os.path.join(cluster.dir, "file"), missing)
+        snapshots.restore(cluster, os.path.join(cluster.dir, "file"))
+        for member in cluster.members:
+            member.target = released()
+        cluster.start()
+        restart_as(new, cluster.target)
+        for lease, asked, restarted in (missing[0], new, other), (missing[1], old, new):
+            with asked.client(wait_for_ready=True) as client:
+                key = f"orphan{lease}"
+                expect("the lease that the key names", client.get(key)[0].lease, lease)
+                grant(client, lease)
+                until("the key has no lease", lambda k=key, c=client: c.get(k)[0].lease == 0, 0 if asked is new else 30)
+                restart_as(restarted, restarted.target)
+                revoke(client, lease)
+                expect("its value", client.get(key)[0].value, b"v")
+            expect_agreement(cluster)
+        with cluster.client() as client:
+            expect("a key whose ID nobody has granted", client.get(f"orphan{missing[2]}")[0].lease, missing[2])
+
+
+def test_lease_metrics_count_as_in_etcd() -> None:
+    """Every member counts each end of a lease as a revocation, and only the leader counts an expiry."""
+    with Cluster(3).start() as cluster, cluster.client() as client:
+        revoke(client, client.grant(600))
+        client.grant(1)
+        until("all have counted both", lambda: [m.metric("etcd_debugging_lease_revoked_total") for m in cluster.members] == [2] * 3)
+        until("one has counted the expiry", lambda: sorted(
+            m.metric("etcd_debugging_server_lease_expired_total") for m in cluster.members) == [0, 0, 1])
