@@ -4,7 +4,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include "gatewayd/backend/backend.h"
+#include "gatewayd/backend/liveness.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/call.h"
 #include "lib/etcd/fields.h"
 #include "lib/http/http_server.h"
@@ -19,6 +21,8 @@ enum {
     /* Streams outlast a short repair. Later they end before those that require a leader fail, as
      * Go's client resumes a watch after any error but that one. */
     STREAM_TIMEOUTS = 2,
+    /* Here that error is true and comes first. The others may be cut off too, so there is no hurry. */
+    CUT_OFF_STREAM_TIMEOUTS = 10,
     PING_DIVISOR = 10, /* of an election timeout, as the next */
     SILENCE_DIVISOR = 3,
 };
@@ -32,9 +36,9 @@ struct ping {
 
 struct availability {
     struct gatewayd *gw;
-    struct loop_timer *stream_timer;
+    struct loop_timer *stream_timer, *liveness_timer;
     uint64_t unserved_ns; /* Streams from before this time end with the timer. 0: all are kept. */
-    bool was_hung;
+    bool served_all;      /* at the last change */
     struct ping raftd, stored;
 };
 
@@ -43,13 +47,41 @@ static const struct member_rules *rules(const struct availability *a)
     return member_rules(backend_status(a->gw->backend)->member_state);
 }
 
+static bool is_cut_off(const struct availability *a)
+{
+    return backend_status(a->gw->backend)->member_state == MEMBER_CUT_OFF;
+}
+
+bool availability_is_unfit(const struct availability *a)
+{
+    return !rules(a)->takes_connections && !is_cut_off(a);
+}
+
+static void check_liveness(void *user)
+{
+    struct availability *a = user;
+
+    backend_check_daemons(a->gw->backend);
+    loop_timer_start_chore(a->liveness_timer,
+                           liveness_tick_ms(backend_election_ms(a->gw->backend)));
+}
+
+void availability_start(struct availability *a)
+{
+    check_liveness(a);
+}
+
 /* ---- clients ---- */
 
 /* A waiter for a lock would also block those behind it. Later calls have chosen to wait here. */
 static bool is_stranded(const struct server_call *base)
 {
-    const struct availability *a = ((const struct grpc_call *)(const void *)base)->gw->availability;
+    const struct grpc_call *call = (const struct grpc_call *)(const void *)base;
+    const struct availability *a = call->gw->availability;
 
+    if (call->parked.next != NULL)
+        return false;
+    /* Keep-alives have a timeout of their own. */
     if (base->method == &etcd_method_lease_keep_alive && rules(a)->service == MEMBER_SERVES_ALL)
         return false;
     return base->method != &etcd_method_health_watch && base->request->started_ns < a->unserved_ns;
@@ -57,8 +89,10 @@ static bool is_stranded(const struct server_call *base)
 
 static void start_stream_timer(struct availability *a)
 {
+    uint64_t timeouts = is_cut_off(a) ? CUT_OFF_STREAM_TIMEOUTS : STREAM_TIMEOUTS;
+
     a->unserved_ns = loop_now_ns(a->gw->loop);
-    loop_timer_start(a->stream_timer, STREAM_TIMEOUTS * backend_election_ms(a->gw->backend), 0);
+    loop_timer_start(a->stream_timer, timeouts * backend_election_ms(a->gw->backend), 0);
 }
 
 static void end_streams(void *user)
@@ -66,7 +100,8 @@ static void end_streams(void *user)
     struct availability *a = user;
 
     server_fail_waiting_calls(a->gw->server, OUT_STOPPED, is_stranded);
-    /* A hung member still confirms the watches of clients that cannot be turned away. */
+    v2_waits_end(a->gw->v2_waits, loop_ms_from_ns(a->unserved_ns));
+    /* Such a member still confirms the watches of clients that cannot be turned away. */
     if (rules(a)->service == MEMBER_SERVES_ALL)
         start_stream_timer(a);
 }
@@ -75,16 +110,16 @@ void availability_on_change(struct availability *a)
 {
     enum http_availability partly =
         rules(a)->service != MEMBER_SERVES_NOTHING ? HTTP_PARTLY_AVAILABLE : HTTP_UNAVAILABLE;
-    bool is_hung = backend_status(a->gw->backend)->member_state == MEMBER_HUNG;
+    bool serves_all = rules(a)->service == MEMBER_SERVES_ALL;
 
     server_set_availability(a->gw->server, rules(a)->takes_connections ? HTTP_AVAILABLE : partly);
-    if (member_keeps_streams(backend_status(a->gw->backend)->member_state)) {
+    if (rules(a)->keeps_streams) {
         a->unserved_ns = 0;
         loop_timer_stop(a->stream_timer);
-    } else if (a->unserved_ns == 0 || is_hung != a->was_hung) {
+    } else if (a->unserved_ns == 0 || serves_all != a->served_all) {
         start_stream_timer(a);
     }
-    a->was_hung = is_hung;
+    a->served_all = serves_all;
 }
 
 /* Unlike a JWT, it is unknown here if it was issued before the start or has not been applied yet. */
@@ -98,9 +133,13 @@ static bool has_simple_token(const struct server_request *r)
            memchr(token.data, '.', token.len) == memrchr(token.data, '.', token.len);
 }
 
-/* Keep-alives go to the leader, so a keyspace that is behind does not delay them. */
+/* Keep-alives go to the leader, so they need raftd and a quorum, but no current keyspace. */
 static bool takes_keep_alive(const struct availability *a, const struct server_request *r)
 {
+    enum member_state state = backend_status(a->gw->backend)->member_state;
+
+    if (state == MEMBER_CUT_OFF || state == MEMBER_FAILED)
+        return false;
     return rules(a)->service == MEMBER_SERVES_ALL ||
            (rules(a)->service == MEMBER_SERVES_KEEP_ALIVES && !has_simple_token(r));
 }
@@ -114,28 +153,42 @@ static bool is_unwanted(const struct availability *a, const struct server_reques
            !(m == &etcd_method_lease_keep_alive && takes_keep_alive(a, r));
 }
 
+static bool is_about_this_member(const struct etcd_method *m)
+{
+    return m == &etcd_method_snapshot || m == &etcd_method_defragment || m == &etcd_method_hash ||
+           m == &etcd_method_hash_kv;
+}
+
 /* Until its request has arrived, a read may be one that needs no leader. */
 static bool may_be_served(const struct availability *a, const struct server_request *r,
                           const struct bytes *message)
 {
-    if (rules(a)->service == MEMBER_SERVES_RECOVERY)
-        return r->method == &etcd_method_snapshot ||
-               (r->method == &etcd_method_member_list &&
-                (message == NULL ||
-                 pb_find_u64(*message, PB_MEMBER_LIST_REQUEST__LINEARIZABLE) == 0));
-    return rules(a)->service == MEMBER_SERVES_ALL && r->method == &etcd_method_range &&
-           (message == NULL || pb_find_u64(*message, PB_RANGE_REQUEST__SERIALIZABLE) != 0);
+    bool is_in_doubt = rules(a)->service == MEMBER_SERVES_RECOVERY;
+
+    if (r->method == &etcd_method_member_list)
+        return (is_in_doubt || is_cut_off(a)) &&
+               (message == NULL ||
+                pb_find_u64(*message, PB_MEMBER_LIST_REQUEST__LINEARIZABLE) == 0);
+    if (is_in_doubt) /* It is refused with a reason. */
+        return r->method == &etcd_method_snapshot;
+    if (rules(a)->service != MEMBER_SERVES_ALL)
+        return false;
+    if (r->method == &etcd_method_range || r->method == &etcd_method_range_stream)
+        return message == NULL || pb_find_u64(*message, PB_RANGE_REQUEST__SERIALIZABLE) != 0;
+    /* Its keyspace may be the last one. That of a member that merely lags makes a bad backup. */
+    return is_about_this_member(r->method) &&
+           (is_cut_off(a) || backend_status(a->gw->backend)->member_state == MEMBER_FAILED);
 }
 
-bool availability_turns_away(const struct availability *a, struct server_request *r,
-                             const struct bytes *message)
+bool availability_declines(const struct availability *a, const struct server_request *r,
+                           const struct bytes *message)
 {
-    if (LIKELY(!is_unwanted(a, r)) || may_be_served(a, r, message) || r->protocol != SERVER_GRPC ||
-        r->method == &etcd_method_status || server_request_is_from_proxy(r) ||
-        server_request_is_admin(r) || !http_req_turn_away(r->http))
+    if (LIKELY(rules(a)->takes_connections) || server_request_is_from_proxy(r) ||
+        server_request_is_admin(r))
         return false;
-    r->code = GRPC_UNAVAILABLE;
-    return true;
+    if (r->protocol == SERVER_V2)
+        return strcmp(r->route, "/v2/keys") == 0;
+    return is_unwanted(a, r) && r->method != &etcd_method_status && !may_be_served(a, r, message);
 }
 
 /* ---- proxies ---- */
@@ -143,7 +196,7 @@ bool availability_turns_away(const struct availability *a, struct server_request
 /* That includes Status, from which a proxy would take a revision that the keyspace cannot give. */
 bool availability_refuses_proxy(const struct availability *a, const struct server_request *r)
 {
-    return UNLIKELY(is_unwanted(a, r)) && server_request_is_from_proxy(r);
+    return UNLIKELY(is_unwanted(a, r)) && !is_cut_off(a) && server_request_is_from_proxy(r);
 }
 
 static void on_pong(struct backend_call *call, int outcome, struct bytes part, uint64_t total_bytes)
@@ -229,6 +282,7 @@ struct availability *availability_new(struct gatewayd *gw)
 
     a->gw = gw;
     a->stream_timer = loop_timer_new(gw->loop, "end streams", end_streams, a);
+    a->liveness_timer = loop_timer_new(gw->loop, "check daemons", check_liveness, a);
     a->raftd = a->stored = (struct ping){.call.done = on_pong, .loop = gw->loop};
     availability_on_change(a);
     return a;
@@ -241,5 +295,6 @@ void availability_free(struct availability *a)
     backend_cancel(a->gw->backend, &a->raftd.call);
     backend_cancel(a->gw->backend, &a->stored.call);
     loop_timer_free(a->stream_timer);
+    loop_timer_free(a->liveness_timer);
     free(a);
 }

@@ -1,7 +1,7 @@
 /*
- * Acts on the member's state (lib/proto/member_state.h) towards clients and proxies. While the
- * member takes no connections, a client that can go elsewhere is sent there, and a proxy is refused.
- * Any other request waits, as for a daemon that restarts.
+ * What the member's state (lib/proto/member_state.h) means for requests, open streams and proxies.
+ * steering.h acts on that towards clients that can go elsewhere. Any other request waits, as for a
+ * daemon that restarts.
  */
 #ifndef CONCLAVE_GATEWAYD_AVAILABILITY_H
 #define CONCLAVE_GATEWAYD_AVAILABILITY_H
@@ -16,12 +16,15 @@ struct server_request;
 
 struct availability *availability_new(struct gatewayd *gw);
 void availability_free(struct availability *a);
+void availability_start(struct availability *a);     /* begins to check the daemons */
 void availability_on_change(struct availability *a); /* of the links or the status */
 
-/* Returns true if the request was ended so that its client repeats it at another member. Nothing of
- * it may have been applied. `message` is NULL while only its headers have arrived. */
-bool availability_turns_away(const struct availability *a, struct server_request *r,
-                             const struct bytes *message);
+/* Whether another member should serve the request. `message` is NULL while only its headers have
+ * arrived. */
+bool availability_declines(const struct availability *a, const struct server_request *r,
+                           const struct bytes *message);
+/* Whether it takes no connections for a reason of its own. One that is cut off may be all that is left. */
+bool availability_is_unfit(const struct availability *a);
 bool availability_refuses_proxy(const struct availability *a, const struct server_request *r);
 /* Has backend_status brought up to date. */
 void availability_refresh(struct availability *a);

@@ -9,6 +9,7 @@
 #include "gatewayd/status/call_metrics.h"
 #include "gatewayd/status/routes.h"
 #include "gatewayd/status/slow_requests.h"
+#include "gatewayd/steering.h"
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
@@ -21,6 +22,11 @@
 
 enum { LEADERLESS_TIMEOUTS = 3 }; /* etcd: maxNoLeaderCnt */
 #define FENCE_WAIT_NS UINT64_C(30000000000)
+
+static const char in_doubt_text[] =
+    "etcdserver: this member is in-doubt after a crash, so its snapshot could lack acknowledged "
+    "writes; start the other members, or if they are lost, first run `conclave rescue` or start "
+    "this member with --force-new-cluster, which keep those writes";
 
 static const struct v3_handler *const handlers[ETCD_METHOD_COUNT] = {
 #define METHOD(id, ...) &v3_##id,
@@ -38,9 +44,12 @@ static bool is_stream_that_requires_leader(const struct server_call *call)
 static void on_leaderless(void *user)
 {
     struct gatewayd *gw = user;
+    /* The others have a leader, and Go's client resumes a watch after any error but that one. */
+    bool has_failed = backend_status(gw->backend)->member_state == MEMBER_FAILED;
 
     gw->leaderless = true;
-    server_fail_waiting_calls(gw->server, OUT_NO_LEADER, is_stream_that_requires_leader);
+    server_fail_waiting_calls(gw->server, has_failed ? OUT_STOPPED : OUT_NO_LEADER,
+                              is_stream_that_requires_leader);
 }
 
 void dispatch_start_leader_watch(struct gatewayd *gw)
@@ -80,7 +89,7 @@ static bool admit_request(void *backend, struct server_request *r)
     struct gatewayd *gw = backend;
     bool is_open = backend_auth_is_off(gw->backend);
 
-    if (availability_turns_away(gw->availability, r, NULL))
+    if (!steering_admits_request(gw->steering, r))
         return false;
     /* The console has rules of its own for origins, and its page asks for a password. */
     if (r->protocol == SERVER_GRPC || r->is_console)
@@ -110,8 +119,7 @@ static int refusal_of(struct grpc_call *call)
     const struct etcd_method *method = call->base.method;
     struct bytes version = server_call_metadata(&call->base, "client-api-version");
 
-    if (availability_refuses_proxy(call->gw->availability, call->base.request) ||
-        availability_turns_away(call->gw->availability, call->base.request, &call->base.message))
+    if (availability_refuses_proxy(call->gw->availability, call->base.request))
         return OUT_NO_LEADER;
     if (backend_status(call->gw->backend)->is_learner && (method->flags & METHOD_LEARNER) == 0 &&
         !server_request_is_admin(call->base.request))
@@ -142,6 +150,13 @@ static bool admit_call(void *backend, struct server_call *base)
     call->handler = handlers[base->method->index];
     call->backend.partial_service = call->auth_waiter.partial_service =
         call->handler->partial_service;
+    if (!steering_admits_call(call->gw->steering, call))
+        return false;
+    if (base->method == &etcd_method_snapshot &&
+        backend_status(call->gw->backend)->member_state == MEMBER_IN_DOUBT) {
+        server_call_end(base, GRPC_FAILED_PRECONDITION, in_doubt_text);
+        return false;
+    }
     outcome = refusal_of(call);
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);
@@ -182,6 +197,7 @@ static void on_closed(struct server_call *base)
 {
     struct grpc_call *call = call_of(base);
 
+    steering_forget(call);
     if (call->free_state != NULL) /* A lock's waiter needs its step and identity to withdraw. */
         call->free_state(call);
     backend_cancel(call->gw->backend, &call->backend);
@@ -202,6 +218,7 @@ static void on_finished(void *backend, const struct server_request *r)
     } else if (UNLIKELY(r->is_queued)) {
         v2_recall_user(gw, server_request_of(r->http));
     }
+    steering_on_finished(gw->steering, r);
     activity_on_finished(backend, r);
     call_metrics_count(gw->call_metrics, r);
     slow_requests_on_finished(gw, r);

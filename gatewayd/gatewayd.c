@@ -16,6 +16,7 @@
 #include "gatewayd/status/own_hash.h"
 #include "gatewayd/status/sampler.h"
 #include "gatewayd/status/slow_requests.h"
+#include "gatewayd/steering.h"
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/contest.h"
 #include "gatewayd/v3/health.h"
@@ -37,6 +38,8 @@ static void on_backend_change(void *user)
 
     dispatch_on_leader_change(gw);
     availability_on_change(gw->availability);
+    steering_on_change(gw->steering);
+    grpc_health_on_change(gw);
     if (gw->ready || gw->stopping || !backend_ready(gw->backend) || raft->leader_id == 0)
         return;
     gw->ready = true;
@@ -109,6 +112,7 @@ int gatewayd_init(void *state, struct daemon *d)
         return r;
     dispatch_start_leader_watch(gw);
     gw->availability = availability_new(gw);
+    gw->steering = steering_new(gw, gatewayd_backend.calls.run);
     gw->auth_cache = auth_cache_new(gw->loop, gw->backend);
     gw->renewals = renewals_new(gw->loop, gw->backend);
     gw->own_brief = own_brief_new(gw);
@@ -122,6 +126,7 @@ int gatewayd_start(void *state, struct daemon *d)
     struct gatewayd *gw = state;
     int r = server_start(gw->server, d);
 
+    availability_start(gw->availability);
     if (r == 0)
         daemon_listening(d);
     return r;
@@ -140,7 +145,7 @@ void gatewayd_stop(void *state)
 
     gw->stopping = true;
     backend_note_stop(gw->backend);
-    v2_waits_end(gw->v2_waits);
+    v2_waits_end(gw->v2_waits, UINT64_MAX);
     server_stop(gw->server, on_drained);
 }
 
@@ -158,6 +163,7 @@ void gatewayd_fini(void *state)
     own_brief_free(gw->own_brief);
     sampler_free(gw->sampler);
     own_hash_abandon(gw);
+    steering_free(gw->steering);
     availability_free(gw->availability);
     backend_free(gw->backend);
     gatherer_free(gw->gatherer);

@@ -27,6 +27,7 @@ struct loop_timer;
 struct own_brief;
 struct renewals;
 struct sampler;
+struct steering;
 struct v2_waits;
 struct watches;
 
@@ -50,6 +51,7 @@ struct gatewayd {
     const char *member_name;
     struct backend *backend;
     struct availability *availability;
+    struct steering *steering;
     struct watches *watches;
     struct v2_waits *v2_waits;
     bool v2_exposed; /* v2/gate.c */

@@ -168,7 +168,7 @@ static void log_change(const struct raftd *r, enum member_state from, enum membe
                  " ms on a quorum of the others",
                  f->disk_ms, f->quorum_disk_ms);
     else if (to == MEMBER_IN_DOUBT)
-        log_warn("member state: in-doubt; serving only snapshots and the member list until there "
+        log_warn("member state: in-doubt; serving only the member list until there "
                  "is a quorum: before it crashed, this member may have served entries up to "
                  "%" PRIu64 ", and it knows only %" PRIu64 " to be committed",
                  f->served_index, f->applied_index);
@@ -240,6 +240,8 @@ void raftd_state_tick(struct raftd *r)
     if (raft == NULL)
         return;
     measure_disk(r);
+    r->state.facts.other_is_healthy = states_other_is_healthy(r->states);
+    r->state.facts.misses_quorum = states_misses_quorum(r->states);
     raft_set_rank(raft, rank_in_elections(r));
     if (raft_leader(raft) == 0)
         tick_without_leader(r);

@@ -188,6 +188,8 @@ static int open_tcp_socket(const struct listener_set *set, const struct settings
 
     /* An address that two settings name has to fail as it does without the store. */
     if (fd >= 0 && !has_socket(set, fd)) {
+        tcp_set_listening(fd,
+                          true); /* The last supervisor may have been killed while it refused. */
         *ret_fd = fd;
         return 0;
     }
@@ -386,6 +388,13 @@ int listener_set_open(struct listener_set *set, const struct settings *s, char *
     if (r < 0)
         listener_set_close(set);
     return r;
+}
+
+void listener_set_listen(const struct listener_set *set, const char *daemon, bool listens)
+{
+    for (size_t i = 0; i < set->count; i++)
+        if (strcmp(set->items[i].daemon, daemon) == 0)
+            tcp_set_listening(set->items[i].fd, listens);
 }
 
 void listener_set_close(struct listener_set *set)

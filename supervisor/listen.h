@@ -1,6 +1,6 @@
 /*
  * The listening sockets of clients and of other members. They belong to the supervisor for its
- * whole life, so a restart of gatewayd or raftd refuses no connection: those that arrive meanwhile
+ * whole life, so a quick restart of gatewayd or raftd refuses no connection: those that arrive meanwhile
  * wait in the backlog.
  */
 #ifndef CONCLAVE_SUPERVISOR_LISTEN_H
@@ -34,6 +34,8 @@ struct listener_set {
  * failed in *ret_why (free()); nothing stays open then. */
 int listener_set_open(struct listener_set *set, const struct settings *s, char **ret_why);
 void listener_set_close(struct listener_set *set);
+/* As tcp_set_listening, for the sockets of that daemon. */
+void listener_set_listen(const struct listener_set *set, const char *daemon, bool listens);
 
 /* The admin socket exists only while gatewayd runs, so that a standby's callers do not wait for
  * nobody. Both functions are idempotent, and opening succeeds if the settings name no socket. */

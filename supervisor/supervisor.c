@@ -37,6 +37,8 @@
 enum {
     CHILD_COUNT_MAX = 19, /* raftd, stored, proxyd, 16 gatewayds */
     WATCH_MS = 1000,
+    /* A gatewayd that hangs blinds its watchers, and nothing is lost when it is killed. */
+    GATEWAY_WATCHDOG_DIVISOR = 3,
     CERTIFICATES_MS = 24 * 3600 * 1000,
 };
 /* a second signal within this time is the first one, sent twice */
@@ -65,7 +67,8 @@ struct supervisor {
     enum phase phase;
     unsigned int step;
     bool told_manager, told_ready; /* READY=1; the line in the log */
-    uint64_t signal_at_ns;         /* of the first that asked for the end */
+    bool refuses_clients;
+    uint64_t signal_at_ns; /* of the first that asked for the end */
     struct supervisor_end end;
 };
 
@@ -315,6 +318,28 @@ static void check_directories(struct supervisor *sv)
 
 /* ---- children ---- */
 
+static bool is_gateway(const char *kind)
+{
+    return strcmp(kind, "gatewayd") == 0;
+}
+
+/* Without a working gatewayd, connections would wait in the backlog, and neither a dialer nor a load
+ * balancer would move on to another member. */
+static void follow_gateways(struct supervisor *sv)
+{
+    bool refuses =
+        sv->phase == PHASE_RUNNING && sv->role == ROLE_MEMBER && sv->next_role == sv->role;
+
+    for (size_t i = 0; i < sv->child_count; i++)
+        if (is_gateway(child_kind(sv->children[i])) && !child_has_failed(sv->children[i]))
+            refuses = false;
+    if (refuses || sv->refuses_clients)
+        listener_set_listen(sv->args.listeners, "gatewayd", !refuses);
+    if (refuses != sv->refuses_clients)
+        log_debug("%s connections of clients", refuses ? "refusing" : "accepting");
+    sv->refuses_clients = refuses;
+}
+
 static void write_conf(struct supervisor *sv, struct child *c, uint64_t generation, struct buf *out)
 {
     const struct settings *s = sv->args.settings;
@@ -324,7 +349,7 @@ static void write_conf(struct supervisor *sv, struct child *c, uint64_t generati
     buf_appendf(out, "log-level=%s\nlog-format=%s\nlog-outputs=%s\n",
                 child_is_quiet(c) ? "panic" : level, settings_log_format(s),
                 settings_text(s, "log-outputs"));
-    if (strcmp(child_kind(c), "gatewayd") == 0)
+    if (is_gateway(child_kind(c)))
         buf_appendf(out, "gateway-index=%zu\n", child_index(c));
 }
 
@@ -343,6 +368,7 @@ static void on_change(void *user, struct child *c)
     struct supervisor *sv = user;
 
     check_directories(sv);
+    follow_gateways(sv);
     if (!sv->told_ready && sv->phase == PHASE_RUNNING && all_are_ready(sv))
         announce_ready(sv);
     tell_status(sv);
@@ -488,6 +514,7 @@ static void on_watch(void *user)
     check_directories(sv);
     for (size_t i = 0; i < sv->child_count; i++)
         child_watch(sv->children[i]);
+    follow_gateways(sv);
 }
 
 /* ---- log files ---- */
@@ -599,7 +626,10 @@ static void on_sighup(void *user)
 static struct child *make_child(struct supervisor *sv, const struct daemon_kind *kind, size_t index)
 {
     CLEANUP(freep) char *path = xasprintf("%s/%s", sv->args.libexec_dir, kind->name);
+    uint64_t watchdog_ms = settings_duration_ms(sv->args.settings, "child-watchdog-timeout");
 
+    if (is_gateway(kind->name) && !settings_is_given(sv->args.settings, "child-watchdog-timeout"))
+        watchdog_ms /= GATEWAY_WATCHDOG_DIVISOR;
     return child_new(&(struct child_args){
         .loop = sv->loop,
         .name = kind->name,
@@ -608,7 +638,8 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
         .program_fd = sv->args.programs->fds[kind - daemon_kinds],
         .inherited_fd = sv->args.datadir->lock_fd,
         .listeners = sv->args.listeners,
-        .watchdog_ms = settings_duration_ms(sv->args.settings, "child-watchdog-timeout"),
+        .watchdog_ms = watchdog_ms,
+        .is_watched_early = is_gateway(kind->name),
         .stop_ms = kind->stop_ms,
         .prng = &sv->prng,
         .ops = &child_ops,

@@ -13,6 +13,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include "gatewayd/backend/liveness.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -47,6 +48,9 @@ struct backend {
     bool unsent; /* some call may be waiting for a link */
     bool is_stopping;
     struct proto_raft_status status;
+    enum member_state reported_state; /* status has it unless a daemon has failed */
+    struct liveness raftd_life, stored_life;
+    bool has_failed;
     struct proto_auth_state auth;
     void (*on_logout)(void *user);
     void *logout_user;
@@ -227,17 +231,18 @@ static void expires_in(struct backend *b, struct backend_call *call, uint64_t ns
 static bool is_refused(const struct backend *b, const struct backend_call *call)
 {
     bool is_under_repair = member_is_under_repair(b->status.member_state);
-    bool raftd_has_exited = b->is_stopping && !ipc_link_is_up(b->raftd);
+    bool raftd_is_lost =
+        (b->is_stopping && !ipc_link_is_up(b->raftd)) || b->status.member_state == MEMBER_FAILED;
 
     /* It would wait for a read index, and hold up the stop. */
     if (call->type == BACKEND_READ && call->linearizable && call->received_bytes == 0 &&
-        raftd_has_exited)
+        raftd_is_lost)
         return true;
     if (call->sent)
         return false;
     if (call->type != BACKEND_PROPOSE)
         return call->type == BACKEND_READ && is_under_repair;
-    return is_under_repair || b->status.is_removed || raftd_has_exited;
+    return is_under_repair || b->status.is_removed || raftd_is_lost;
 }
 
 void backend_note_stop(struct backend *b)
@@ -573,6 +578,44 @@ static void on_propose_failed(struct backend *b, const struct ipc_frame *frame)
     finish(b, call, failed.outcome);
 }
 
+static const char *failure_of(const struct backend *b)
+{
+    return liveness_crashes(&b->stored_life)     ? "stored does not stay up"
+           : liveness_crashes(&b->raftd_life)    ? "raftd does not stay up"
+           : liveness_has_failed(&b->raftd_life) ? "raftd does not respond"
+                                                 : NULL;
+}
+
+/* The clients of an only member have nowhere else to go, so they keep waiting. */
+static void decide_state(struct backend *b)
+{
+    bool applies = member_serves_all(b->reported_state) && !b->status.is_removed && !b->is_stopping;
+    const char *failure = applies ? failure_of(b) : NULL;
+    const char *name;
+
+    b->status.member_state = b->reported_state;
+    if (failure != NULL)
+        b->status.member_state = b->status.has_others ? MEMBER_FAILED : MEMBER_STALLED;
+    name = member_rules(b->status.member_state)->name;
+    if (failure != NULL && !b->has_failed)
+        log_warn("member state: %s; %s", name, failure);
+    else if (failure == NULL && b->has_failed && applies)
+        log_info("member state: %s; the daemons work again", name);
+    b->has_failed = failure != NULL;
+}
+
+void backend_check_daemons(struct backend *b)
+{
+    enum member_state before = b->status.member_state;
+
+    if (liveness_tick(&b->raftd_life, ipc_link_is_up(b->raftd)))
+        ipc_link_send(b->raftd, PROTO_STATUS_GET, 0, BYTES_EMPTY);
+    liveness_tick(&b->stored_life, serves_all(b));
+    decide_state(b);
+    if (b->status.member_state != before && b->args.on_change != NULL)
+        b->args.on_change(b->args.user);
+}
+
 static void on_raft_status(struct backend *b, const struct ipc_frame *frame)
 {
     struct backend_call *call = hmap_get(&b->calls_by_id, frame->id);
@@ -580,12 +623,16 @@ static void on_raft_status(struct backend *b, const struct ipc_frame *frame)
 
     if (proto_raft_status_decode(frame->body, &status) != 0)
         return;
+    if (status.term == 0) /* A new raftd has yet to load the members. */
+        status.has_others = b->status.has_others;
     b->status = status;
+    b->reported_state = status.member_state;
     if (member_is_under_repair(status.member_state))
         b->status.leader_id = 0;
     /* A new raftd has yet to hear that stored serves. */
     if (status.member_state == MEMBER_STARTING && serves_all(b) && status.term == 0)
-        b->status.member_state = MEMBER_NO_QUORUM;
+        b->reported_state = MEMBER_NO_QUORUM;
+    decide_state(b);
     send_waiting(b);
     if (b->args.on_change != NULL)
         b->args.on_change(b->args.user);
@@ -763,6 +810,14 @@ static void on_frame(void *user, const struct ipc_frame *frame)
     }
 }
 
+static void on_raftd_frame(void *user, const struct ipc_frame *frame)
+{
+    struct backend *b = user;
+
+    liveness_on_heard(&b->raftd_life);
+    on_frame(b, frame);
+}
+
 static void fill_hello(void *user, struct buf *body)
 {
     struct backend *b = user;
@@ -842,8 +897,10 @@ static void on_raftd_down(void *user)
     struct backend *b = user;
 
     b->status.leader_id = 0;
-    if (member_serves_all(b->status.member_state) && !b->status.is_removed)
-        b->status.member_state = MEMBER_NO_QUORUM;
+    if (member_serves_all(b->reported_state) && !b->status.is_removed)
+        b->reported_state = MEMBER_NO_QUORUM;
+    liveness_on_lost(&b->raftd_life);
+    decide_state(b);
     fail_sent(b, BACKEND_PROPOSE);
     fail_sent(b, BACKEND_RAFT_STATUS);
     fail_sent(b, BACKEND_RAFT_METRICS);
@@ -860,6 +917,8 @@ static void on_stored_down(void *user)
     struct backend *b = user;
     bool served_all = serves_all(b);
 
+    if (served_all)
+        liveness_on_lost(&b->stored_life);
     b->auth_known = false;
     b->service = MEMBER_SERVES_NOTHING;
     if (served_all && b->args.watch_ops != NULL)
@@ -882,7 +941,7 @@ static const struct ipc_link_ops raftd_ops = {
     .on_hello = on_raftd_hello,
     .on_up = on_up,
     .on_down = on_raftd_down,
-    .on_frame = on_frame,
+    .on_frame = on_raftd_frame,
     .on_writable = on_writable,
 };
 

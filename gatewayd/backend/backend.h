@@ -122,6 +122,8 @@ int backend_new(const struct backend_args *args, struct backend **ret);
 void backend_free(struct backend *b); /* no call may be under way; NULL is fine */
 /* The member is stopping, so a raftd that is gone will not return. */
 void backend_note_stop(struct backend *b);
+/* To be called at each tick of liveness.h. The state in backend_status follows the result. */
+void backend_check_daemons(struct backend *b);
 
 /* All may call done before they return, never with OUT_OK. */
 void backend_propose(struct backend *b, struct backend_call *call, enum proto_kind kind);
@@ -169,7 +171,7 @@ bool backend_v2_auth_is_off(const struct backend *b); /* of API 2, which has use
 
 uint64_t backend_election_ms(const struct backend *b); /* the default until raftd reports it */
 /* The newest status raftd told; zeros before the first. While raftd restarts, a member that serves
- * counts as one without a quorum. */
+ * counts as one without a quorum, and later as failed. */
 const struct proto_raft_status *backend_status(const struct backend *b);
 /* What stored said last of the room there is; no limit before that. */
 const struct proto_space *backend_space(const struct backend *b);

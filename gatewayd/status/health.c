@@ -126,13 +126,16 @@ static char *state_error(const struct health_probe *p)
     const struct proto_raft_status *raft = backend_status(p->base.gw->backend);
     const struct member_rules *rules = member_rules(raft->member_state);
     enum check check = p->checks[p->next];
+    bool is_broken = raft->member_state == MEMBER_FAILED || raft->member_state == MEMBER_HUNG;
     bool needs_quorum = check == CHECK_LEADER || check == CHECK_LINEARIZABLE_READ;
 
     if (member_is_under_repair(raft->member_state))
         return xasprintf("REPAIR: %s", raft->repair);
-    if (needs_quorum ? rules->is_healthy : rules->service == MEMBER_SERVES_ALL)
+    if (needs_quorum ? rules->is_healthy : rules->service == MEMBER_SERVES_ALL && !is_broken)
         return NULL;
-    if (!p->is_serializable && (raft->leader_id == 0 || raft->member_state == MEMBER_NO_QUORUM))
+    if (!p->is_serializable && raft->member_state != MEMBER_FAILED &&
+        (raft->leader_id == 0 || raft->member_state == MEMBER_NO_QUORUM ||
+         raft->member_state == MEMBER_CUT_OFF))
         return xstrdup(p->health ? "RAFT NO LEADER" : grpc_status_of_outcome(OUT_NO_LEADER).text);
     return xasprintf("STATE: %s", rules->name);
 }

@@ -184,7 +184,8 @@ static void put_conclave(struct buf *b, const struct scrape *s)
                 http->connections);
     metrics_u64(b, "conclave_gateway_protocol_errors_total", "counter",
                 "Malformed input that ended a connection or a request.", http->protocol_errors);
-    put_member_state(b, s->have_raft || !member_serves_all(state) ? state : MEMBER_STALLED);
+    put_member_state(b, s->have_raft || !member_rules(state)->takes_connections ? state
+                                                                                : MEMBER_STALLED);
     if (!s->have_store)
         return;
     metrics_u64(b, "conclave_stored_cache_bytes", "gauge", "Values held in memory.",

@@ -150,7 +150,8 @@ void v2_refuse_method(struct v2_call *call, const char *allow); /* NULL: it does
 struct v2_waits;
 struct v2_waits *v2_waits_new(struct gatewayd *gw);
 void v2_waits_free(struct v2_waits *ws); /* all requests are closed; NULL is fine */
-void v2_waits_end(struct v2_waits *ws);  /* this process stops: clients go elsewhere */
+/* Ends the waits that began before that time of the loop clock, so that their clients go elsewhere. */
+void v2_waits_end(struct v2_waits *ws, uint64_t before_ms);
 extern const struct backend_watch_ops v2_wait_backend_ops; /* user: struct gatewayd */
 
 /* Ends the waits that would be refused now. closed_cause is NULL while the gate is open. */

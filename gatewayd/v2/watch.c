@@ -488,11 +488,15 @@ void v2_waits_free(struct v2_waits *ws)
     free(ws);
 }
 
-void v2_waits_end(struct v2_waits *ws)
+void v2_waits_end(struct v2_waits *ws, uint64_t before_ms)
 {
     uint64_t id;
-    void *w;
+    void *each;
 
-    for (size_t at = 0; hmap_next(&ws->by_id, &at, &id, &w);)
-        http_req_reset(((struct v2_wait *)w)->req, HTTP_RESET_NO_ERROR);
+    for (size_t at = 0; hmap_next(&ws->by_id, &at, &id, &each);) {
+        struct v2_wait *w = each;
+
+        if (http_req_start_ms(w->req) < before_ms)
+            http_req_reset(w->req, HTTP_RESET_NO_ERROR);
+    }
 }

@@ -66,6 +66,11 @@ struct grpc_call {
 
     struct loop_timer *status_timer; /* status.c */
 
+    /* steering.c */
+    struct list parked;    /* all zero unless it is */
+    uint64_t trial_end_ms; /* 0: it has not been on trial */
+    bool stays;            /* Its client has no other member. */
+
     /* quota.c */
     struct {
         enum proto_kind kind;

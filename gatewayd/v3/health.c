@@ -27,7 +27,8 @@ struct health_watch {
 
 static unsigned int status_now(const struct gatewayd *gw)
 {
-    return gw->defragments != 0 ? STATUS_NOT_SERVING : STATUS_SERVING;
+    return gw->defragments != 0 || availability_is_unfit(gw->availability) ? STATUS_NOT_SERVING
+                                                                           : STATUS_SERVING;
 }
 
 /* 0, or OUT_MALFORMED. */
@@ -131,7 +132,7 @@ static void watch_drained(struct grpc_call *call)
     tell_change(call->state);
 }
 
-static void tell_all(struct gatewayd *gw)
+void grpc_health_on_change(struct gatewayd *gw)
 {
     LIST_FOREACH(it, &gw->health_watches)
         tell_change(LIST_ENTRY(it, struct health_watch, node));
@@ -140,14 +141,14 @@ static void tell_all(struct gatewayd *gw)
 void grpc_health_defragment_begins(struct gatewayd *gw)
 {
     if (gw->defragments++ == 0)
-        tell_all(gw);
+        grpc_health_on_change(gw);
 }
 
 void grpc_health_defragment_ends(struct gatewayd *gw)
 {
     assert(gw->defragments > 0);
     if (--gw->defragments == 0)
-        tell_all(gw);
+        grpc_health_on_change(gw);
 }
 
 const struct v3_handler v3_health_check = {.run = check};

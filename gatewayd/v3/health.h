@@ -14,5 +14,6 @@ struct gatewayd;
 /* Who watches is told when the first one begins and when the last one has ended. */
 void grpc_health_defragment_begins(struct gatewayd *gw);
 void grpc_health_defragment_ends(struct gatewayd *gw);
+void grpc_health_on_change(struct gatewayd *gw); /* of the member's state */
 
 #endif

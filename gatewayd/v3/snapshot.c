@@ -130,5 +130,4 @@ static void grpc_snapshot(struct grpc_call *call)
     backend_read(call->gw->backend, &call->backend, PROTO_READ_SNAPSHOT, false);
 }
 
-const struct v3_handler v3_snapshot = {.run = grpc_snapshot,
-                                       .partial_service = MEMBER_SERVES_RECOVERY};
+const struct v3_handler v3_snapshot = {.run = grpc_snapshot};

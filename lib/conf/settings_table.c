@@ -715,7 +715,7 @@ const struct setting_def setting_defs[] = {
     {.name = "child-watchdog-timeout", .type = SETTING_DURATION, .def = "0s", .series = "",
      .group = "Conclave",
      .help = "Kill and restart a daemon that is unresponsive for this long. 0 means ten election "
-             "timeouts, but at least 30s."},
+             "timeouts, but at least 30s. By default, gatewayd gets a third of that."},
     /* Cluster block */
     {.name = "cluster-name", .type = SETTING_STRING, .yaml = "cluster.name",
      .daemons = FOR_RAFTD | FOR_PROXYD,

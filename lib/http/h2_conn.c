@@ -408,15 +408,16 @@ void h2_drain_finally(struct h2 *h2)
 }
 
 /* gRPC's C library repeats only calls above the last stream of a GOAWAY, not refused streams. */
-static bool h2_go_away(struct http_req *req)
+static bool h2_go_away(struct http_req *req, bool with_later)
 {
     struct h2 *h2 = req->conn->proto_state;
-    uint32_t last = h2->last_id;
+    bool is_first = h2->goaway_id == H2_ID_MAX && !req->conn->draining;
+    uint32_t id = req->stream_id;
 
-    if (h2->goaway_id != H2_ID_MAX || req->conn->draining)
-        return false;
-    h2_put_goaway(h2, req->stream_id == last ? last - MIN(last, 2u) : last, NGHTTP2_NO_ERROR, NULL);
-    return true;
+    if (with_later ? id <= h2->goaway_id : is_first)
+        h2_put_goaway(h2, with_later || id == h2->last_id ? id - MIN(id, 2u) : h2->last_id,
+                      NGHTTP2_NO_ERROR, NULL);
+    return is_first;
 }
 
 static void h2_eof(struct http_conn *conn)

@@ -63,7 +63,7 @@ static bool is_local(const char *peer)
            strcmp(peer, "unix") == 0;
 }
 
-int http_conn_new(struct http_server *server, int fd, const struct sockaddr *addr,
+int http_conn_new(struct http_server *server, int listener_fd, int fd, const struct sockaddr *addr,
                   struct http_scheme scheme, struct http_scheme optional)
 {
     struct http_conn *conn = xcalloc(1, sizeof(*conn));
@@ -74,6 +74,7 @@ int http_conn_new(struct http_server *server, int fd, const struct sockaddr *add
         return -ENOMEM;
     }
     conn->server = server;
+    conn->listener_fd = listener_fd;
     conn->tag = scheme.tag;
     conn->optional = optional;
     conn->read_ms = loop_now_ms(server->loop);

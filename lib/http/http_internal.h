@@ -246,8 +246,9 @@ struct http_proto {
     void (*eof)(struct http_conn *conn); /* the peer ended its side */
     void (*tick)(struct http_conn *conn, uint64_t now_ms);
     void (*drain)(struct http_conn *conn); /* NULL: the protocol cannot announce an end */
-    /* Announces an end that excludes the request if possible. false: that was done before. */
-    bool (*go_away)(struct http_req *req);
+    /* Announces an end that excludes the request if it is the last one, or `with_later` ones. Returns
+     * false if an end had been announced before. */
+    bool (*go_away)(struct http_req *req, bool with_later);
     void (*fini)(struct http_conn *conn);
     void (*respond)(struct http_req *req, const struct http_response *response);
     void (*begin)(struct http_req *req, int status, const struct http_header *headers,
@@ -301,6 +302,7 @@ struct http_conn {
     struct http_server *server;
     struct transport transport;
     struct loop_io *io;
+    int listener_fd; /* from which it came, unless the server drains; -1: none */
     unsigned int io_events;
     unsigned int tag;
     struct http_scheme optional;    /* of a shared port, until the first byte has chosen */
@@ -321,6 +323,7 @@ struct http_conn {
     uint64_t deadline_ms;          /* 0: none; what for depends on the state */
     uint64_t read_ms;              /* when input last came */
     uint64_t held_until_ms;        /* HTTP/2: nothing is sent before; 0: not held */
+    uint64_t kept_until_ms;        /* http_req_keep_connection */
     uint64_t linger_ms;            /* when lingering began */
     bool doomed : 1;               /* to be destroyed at the next safe place */
     bool finish : 1;               /* close when the output has left */
@@ -333,6 +336,8 @@ struct http_conn {
     bool is_local : 1;       /* the client is on this host */
     bool socket_full : 1;
     bool awaited_settings : 1; /* HTTP/2: the client acknowledged ours before its first request */
+    bool is_on_trial : 1;      /* http_steer.h */
+    bool is_unwelcome : 1;     /* it is closed instead of released from its hold */
     bool is_busy : 1;          /* its last read brought more than a few requests */
     bool is_muted : 1;         /* it waits for its turn to be read, so its socket is not watched */
     struct http_conn_intake intake;
@@ -346,7 +351,8 @@ struct http_listener {
     int fd;
     struct http_scheme scheme;
     struct http_scheme optional; /* TLS next to a plain scheme; .tls NULL: none */
-    bool paused;                 /* out of descriptors: until the next tick */
+    bool paused;                 /* out of descriptors, or refusing: until the next tick */
+    uint64_t refuses_until_ms;   /* 0: this process has not stopped the socket */
 };
 
 struct http_server {
@@ -401,6 +407,7 @@ void http_steer_init(struct http_server *server);
 void http_steer_fini(struct http_server *server);
 void http_steer_hold(struct http_conn *conn); /* a new HTTP/2 connection, if need be */
 void http_steer_release(struct http_conn *conn);
+void http_steer_reopen(struct http_listener *l); /* if this process has made it refuse */
 
 /* http_intake.c */
 void http_intake_conn_init(struct http_conn *conn);
@@ -424,7 +431,7 @@ void http_turns_flush(void *server);
 
 /* http_conn.c */
 void http_format_peer(char *to, size_t size, const struct sockaddr *addr);
-int http_conn_new(struct http_server *server, int fd, const struct sockaddr *addr,
+int http_conn_new(struct http_server *server, int listener_fd, int fd, const struct sockaddr *addr,
                   struct http_scheme scheme, struct http_scheme optional);
 void http_conn_dirty(struct http_conn *conn);
 void http_conn_doom(struct http_conn *conn);

@@ -15,6 +15,7 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
 
 const struct http_limits http_limits_default = {
@@ -61,6 +62,7 @@ static uint64_t tick_ms(const struct http_limits *l)
 
 static void listener_free(struct http_listener *l)
 {
+    http_steer_reopen(l);
     loop_io_free(l->io);
     close(l->fd);
     list_remove(&l->link);
@@ -198,10 +200,15 @@ void http_server_report(const struct http_server *server, enum http_limit limit,
 
 static void listener_pause(struct http_listener *l)
 {
-    http_server_report(l->server, HTTP_LIMIT_DESCRIPTORS, l->server->counters.connections, NULL);
     l->paused = true;
     loop_io_set(l->io, 0);
     http_server_tick_start(l->server);
+}
+
+static void listener_lacks_descriptors(struct http_listener *l)
+{
+    http_server_report(l->server, HTTP_LIMIT_DESCRIPTORS, l->server->counters.connections, NULL);
+    listener_pause(l);
 }
 
 /* The limit is read each time, because an operator can raise it with prlimit(1). */
@@ -232,7 +239,7 @@ static void listener_on_io(void *user, unsigned int events)
     uint64_t room = descriptors_for_clients(server);
 
     if (server->counters.connections >= room) {
-        listener_pause(l);
+        listener_lacks_descriptors(l);
         return;
     }
     for (int i = 0; i < HTTP_ACCEPTS_PER_TURN && server->counters.connections < room; i++) {
@@ -246,11 +253,14 @@ static void listener_on_io(void *user, unsigned int events)
             if (error == ECONNABORTED || error == EINTR)
                 continue;
             if (error == EMFILE || error == ENFILE || error == ENOBUFS || error == ENOMEM)
+                listener_lacks_descriptors(l);
+            else if (error == EINVAL) /* It refuses connections, and is always reported ready. */
                 listener_pause(l);
             return;
         }
         if (server->counters.connections >= server->limits.connections_max ||
-            http_conn_new(server, fd, (const struct sockaddr *)&addr, l->scheme, l->optional) != 0)
+            http_conn_new(server, l->fd, fd, (const struct sockaddr *)&addr, l->scheme,
+                          l->optional) != 0)
             refuse_connection(server, fd, (const struct sockaddr *)&addr);
     }
 }
@@ -304,6 +314,7 @@ int http_server_listen_tagged(struct http_server *server, int fd, struct tls_con
         close(fd);
         return 0;
     }
+    tcp_set_listening(fd, true); /* The process before this one may have died while it refused. */
     l = xcalloc(1, sizeof(*l));
     l->server = server;
     l->fd = fd;
@@ -337,7 +348,7 @@ int http_server_adopt_tls(struct http_server *server, int fd, struct tls_context
         server->counters.connections_refused++;
         return -EMFILE;
     }
-    return http_conn_new(server, fd, (const struct sockaddr *)&addr,
+    return http_conn_new(server, -1, fd, (const struct sockaddr *)&addr,
                          (struct http_scheme){.tls = tls}, (struct http_scheme){0});
 }
 

@@ -171,12 +171,8 @@ int http_server_adopt_tls(struct http_server *server, int fd, struct tls_context
 void http_server_drain(struct http_server *server, uint64_t deadline_ms, void (*done)(void *user),
                        void *user);
 
-/* Unless it is available, new HTTP/2 connections get their SETTINGS late (http_steer.c). */
+/* Unless it is available, new HTTP/2 connections get their SETTINGS late (http_steer.h). */
 void http_server_set_availability(struct http_server *server, enum http_availability availability);
-/* Unless the server is available: ends a request of which nothing was processed, so that its client
- * repeats it on another connection. Later answers are ignored. Returns false, and does nothing, for
- * a client that does not wait for SETTINGS, since it would choose this server again. */
-bool http_req_turn_away(struct http_req *req);
 
 const struct http_counters *http_server_counters(const struct http_server *server);
 

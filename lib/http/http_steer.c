@@ -1,13 +1,5 @@
-/*
- * Makes HTTP/2 clients that know several servers use the others, without an error.
- *
- * A gRPC client balances over the connections whose SETTINGS have arrived, and silently repeats a
- * call that a GOAWAY has excluded. So an unavailable server holds its SETTINGS back, and turns a
- * call away with GOAWAY. It cannot hold them for good, as a client that only wants its status waits
- * for them too. It holds them briefly, and for good only from a host that was just turned away:
- * that is the same client reconnecting, and if it knows no other server, its call now waits. A server
- * that can still take some of that client's calls ends this hold too.
- */
+/* See http_steer.h. One timer ends the holds of connections and the refusals of listeners. */
+#include "lib/http/http_steer.h"
 #include "lib/http/http_internal.h"
 
 #include <assert.h>
@@ -15,13 +7,13 @@
 #include <string.h>
 #include "lib/loop/loop.h"
 #include "lib/util/crc32c.h"
+#include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
 
 enum {
-    HOLD_MS = 400, /* Status is due within a second, and most short commands finish elsewhere. */
     HOLD_TICK_MS = 50,
     RETURN_MS = 1000,
-    PARTLY_HOLD_MS = 2000,
+    BACKOFF_MS = 4000, /* gRPC waits 1, 1.6 and 2.6 s after failed connections. */
     HOSTS_MAX = 65536,
 };
 
@@ -29,6 +21,7 @@ enum {
 struct returning {
     uint64_t until_ms;
     size_t count;
+    struct http_return next;
 };
 
 static uint64_t host_of(const struct http_conn *conn)
@@ -55,7 +48,18 @@ void http_steer_release(struct http_conn *conn)
     if (conn->held_until_ms == 0)
         return;
     conn->held_until_ms = 0;
+    conn->is_unwelcome = false;
     http_conn_dirty(conn);
+}
+
+void http_steer_reopen(struct http_listener *l)
+{
+    if (l->refuses_until_ms == 0)
+        return;
+    l->refuses_until_ms = 0;
+    tcp_set_listening(l->fd, true);
+    l->paused = false;
+    loop_io_set(l->io, LOOP_READ);
 }
 
 static void release_due(void *user)
@@ -66,9 +70,20 @@ static void release_due(void *user)
     LIST_FOREACH(it, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
 
-        if (conn->held_until_ms <= loop_now_ms(server->loop))
+        if (conn->held_until_ms <= loop_now_ms(server->loop)) {
+            if (conn->is_unwelcome)
+                http_conn_doom(conn);
             http_steer_release(conn);
+        }
         waits = waits || (conn->held_until_ms != 0 && conn->held_until_ms != UINT64_MAX);
+    }
+    LIST_FOREACH(it, &server->listeners) {
+        struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
+
+        if (l->refuses_until_ms <= loop_now_ms(server->loop) ||
+            server->availability == HTTP_AVAILABLE)
+            http_steer_reopen(l);
+        waits = waits || l->refuses_until_ms != 0;
     }
     if (!waits)
         loop_timer_stop(server->hold_timer);
@@ -86,11 +101,16 @@ void http_steer_fini(struct http_server *server)
     loop_timer_free(server->hold_timer);
 }
 
+static void start_timer(struct http_server *server)
+{
+    if (!loop_timer_active(server->hold_timer))
+        loop_timer_start(server->hold_timer, HOLD_TICK_MS, HOLD_TICK_MS);
+}
+
 static void hold_until(struct http_conn *conn, uint64_t until_ms)
 {
     conn->held_until_ms = until_ms;
-    if (!loop_timer_active(conn->server->hold_timer))
-        loop_timer_start(conn->server->hold_timer, HOLD_TICK_MS, HOLD_TICK_MS);
+    start_timer(conn->server);
 }
 
 void http_steer_hold(struct http_conn *conn)
@@ -102,16 +122,23 @@ void http_steer_hold(struct http_conn *conn)
     if (server->availability == HTTP_AVAILABLE || conn->draining)
         return;
     r = hmap_get(&server->returning, host_of(conn));
-    if (r != NULL && r->count != 0 && now_ms < r->until_ms) {
-        r->count--;
-        hold_until(conn,
-                   server->availability == HTTP_UNAVAILABLE ? UINT64_MAX : now_ms + PARTLY_HOLD_MS);
+    if (r == NULL || r->count == 0 || now_ms >= r->until_ms) {
+        hold_until(conn, now_ms + HTTP_HOLD_MS);
+    } else if (r->next.closes != 0) {
+        r->next.closes--;
+        r->until_ms = now_ms + BACKOFF_MS;
+        conn->is_unwelcome = true;
+        hold_until(conn, now_ms + HOLD_TICK_MS);
     } else {
-        hold_until(conn, now_ms + HOLD_MS);
+        r->count--;
+        conn->is_on_trial = true;
+        hold_until(conn, r->next.hold_ms != UINT64_MAX              ? now_ms + r->next.hold_ms
+                         : server->availability == HTTP_UNAVAILABLE ? UINT64_MAX
+                                                                    : now_ms + HTTP_PARTLY_HOLD_MS);
     }
 }
 
-static void expect_return(struct http_conn *conn)
+static void expect_return(struct http_conn *conn, struct http_return next)
 {
     struct http_server *server = conn->server;
     uint64_t now_ms = loop_now_ms(server->loop);
@@ -125,6 +152,7 @@ static void expect_return(struct http_conn *conn)
     }
     r->count = now_ms < r->until_ms ? r->count + 1 : 1;
     r->until_ms = now_ms + RETURN_MS;
+    r->next = next;
 }
 
 void http_server_set_availability(struct http_server *server, enum http_availability availability)
@@ -138,28 +166,95 @@ void http_server_set_availability(struct http_server *server, enum http_availabi
         return;
     /* A call that is released now would fail if it were turned away again, and the server may be
      * available in a moment. */
-    until_ms = loop_now_ms(server->loop) + PARTLY_HOLD_MS;
+    until_ms = loop_now_ms(server->loop) + HTTP_PARTLY_HOLD_MS;
     if (availability == HTTP_AVAILABLE)
         forget_hosts(server);
     LIST_FOREACH(it, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
 
-        if (availability == HTTP_AVAILABLE)
+        if (availability == HTTP_AVAILABLE) {
+            conn->is_on_trial = false;
+            conn->kept_until_ms = 0;
             http_steer_release(conn);
-        else if (conn->held_until_ms > until_ms)
+        } else if (conn->held_until_ms > until_ms) {
             hold_until(conn, until_ms);
+        }
     }
 }
 
-bool http_req_turn_away(struct http_req *req)
+bool http_req_can_turn_away(const struct http_req *req)
+{
+    return req->conn->server->availability != HTTP_AVAILABLE && req->version == HTTP_VERSION_2 &&
+           !req->answered;
+}
+
+bool http_req_awaited_settings(const struct http_req *req)
+{
+    return req->conn->awaited_settings;
+}
+
+void http_req_turn_away(struct http_req *req, struct http_return next)
 {
     struct http_conn *conn = req->conn;
 
-    if (conn->server->availability == HTTP_AVAILABLE || !conn->awaited_settings || req->answered)
-        return false;
     assert(req->version == HTTP_VERSION_2);
-    if (conn->proto->go_away(req))
-        expect_return(conn);
+    if (conn->proto->go_away(req, conn->is_on_trial))
+        expect_return(conn, next);
     http_req_reset(req, HTTP_RESET_REFUSED_STREAM);
-    return true;
+    if (!conn->is_on_trial)
+        return;
+    LIST_FOREACH(it, &conn->reqs) {
+        struct http_req *later = LIST_ENTRY(it, struct http_req, link);
+
+        if (later->stream_id > req->stream_id)
+            http_req_reset(later, HTTP_RESET_REFUSED_STREAM);
+    }
+}
+
+void http_req_dismiss_connection(struct http_req *req, struct http_return next)
+{
+    if (req->version == HTTP_VERSION_2 && !req->conn->draining)
+        expect_return(req->conn, next);
+    req->conn->is_on_trial = false;
+    http_conn_drain(req->conn);
+}
+
+bool http_req_is_on_trial(const struct http_req *req)
+{
+    return req->conn->is_on_trial;
+}
+
+void http_req_keep_connection(struct http_req *req, uint64_t until_ms)
+{
+    req->conn->is_on_trial = false;
+    req->conn->kept_until_ms = MAX(req->conn->kept_until_ms, until_ms);
+}
+
+bool http_req_connection_is_kept(const struct http_req *req)
+{
+    return req->conn->kept_until_ms > loop_now_ms(req->conn->server->loop);
+}
+
+void http_req_local_address(const struct http_req *req, char *ret, size_t size)
+{
+    struct sockaddr_storage address = {0};
+
+    (void)getsockname(req->conn->transport.fd, (struct sockaddr *)&address,
+                      &(socklen_t){sizeof(address)});
+    http_format_peer(ret, size, (const struct sockaddr *)&address);
+}
+
+void http_req_refuse_connections(struct http_req *req, uint64_t for_ms)
+{
+    struct http_server *server = req->conn->server;
+
+    LIST_FOREACH(it, &server->listeners) {
+        struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
+
+        if (l->fd != req->conn->listener_fd)
+            continue;
+        l->refuses_until_ms = MAX(l->refuses_until_ms, loop_now_ms(server->loop) + for_ms);
+        tcp_set_listening(l->fd, false);
+        start_timer(server);
+    }
 }

@@ -1,7 +1,8 @@
 /*
- * The states of a member, and what each permits. raftd decides the state (raftd/state/standing.h).
+ * The states of a member, and what each permits. raftd decides the state (raftd/state/standing.h),
+ * except that gatewayd finds out when a daemon has failed (gatewayd/backend/liveness.h).
  * stored, gatewayd, the leader and the proxies act on its row and on nothing else.
- * ARCHITECTURE.md shows the same table, and a test compares the two.
+ * docs/availability.md shows the same table, and a test compares the two.
  */
 #ifndef CONCLAVE_PROTO_MEMBER_STATE_H
 #define CONCLAVE_PROTO_MEMBER_STATE_H
@@ -27,13 +28,15 @@ enum member_state {
     MEMBER_LEAVING = 14,
     MEMBER_HUNG = 15,
     MEMBER_DISK_FULL = 16,
+    MEMBER_CUT_OFF = 17,
+    MEMBER_FAILED = 18,
     MEMBER_STATE_COUNT
 };
 
 /* What clients get from the keyspace. The two partial services exclude each other. */
 enum member_service {
     MEMBER_SERVES_NOTHING,
-    MEMBER_SERVES_RECOVERY,    /* snapshots and the member list */
+    MEMBER_SERVES_RECOVERY,    /* the member list */
     MEMBER_SERVES_KEEP_ALIVES, /* They go to the leader. */
     MEMBER_SERVES_ALL,         /* also serializable reads and watches */
 };
@@ -57,6 +60,8 @@ struct member_rules {
     const char *name;
     bool takes_connections; /* of gRPC clients, other than for status and health */
     enum member_service service;
+    /* Otherwise open watches, and the lock waiters that depend on them, would miss events unawares. */
+    bool keeps_streams;
     bool is_healthy;
     enum member_counts counts;
     enum member_leads leads;
@@ -68,12 +73,6 @@ const struct member_rules *member_rules(enum member_state state);
 static inline bool member_serves_all(enum member_state state)
 {
     return member_rules(state)->service == MEMBER_SERVES_ALL;
-}
-
-/* Open watches, and the lock waiters that depend on them, would otherwise miss events unawares. */
-static inline bool member_keeps_streams(enum member_state state)
-{
-    return member_serves_all(state) && state != MEMBER_HUNG;
 }
 
 static inline bool member_is_under_repair(enum member_state state)

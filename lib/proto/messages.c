@@ -57,6 +57,7 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u8(b, (uint8_t)m->member_state);
     wire_put_u8(b, m->is_learner);
     wire_put_u8(b, m->is_removed);
+    wire_put_u8(b, m->has_others);
     wire_put_u8(b, m->local_reads);
     wire_put_u8(b, m->all_upgraded);
     wire_put_u8(b, m->reaches_earlier_release);
@@ -87,6 +88,7 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->member_state = (enum member_state)get_enum(&r, MEMBER_STARTING, MEMBER_STATE_COUNT - 1);
     ret->is_learner = get_bool(&r);
     ret->is_removed = get_bool(&r);
+    ret->has_others = get_bool(&r);
     ret->local_reads = get_bool(&r);
     ret->all_upgraded = get_bool(&r);
     ret->reaches_earlier_release = get_bool(&r);

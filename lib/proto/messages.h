@@ -163,6 +163,7 @@ struct proto_raft_status {
     enum member_state member_state;
     bool is_learner;
     bool is_removed; /* raftd is about to exit */
+    bool has_others; /* The cluster has other members. */
     /* Reads need no barrier: this member is the only voter, and raftd will append no membership
      * change before the ROLE that takes this back has been acknowledged (stored/README.md). Valid
      * once applied >= commit_index of the ROLE that granted it, and only while the link is up. */

@@ -224,6 +224,12 @@ void server_call_waits(struct server_call *call)
     server_call_arm_deadline(call);
 }
 
+void server_call_stops_waiting(struct server_call *call)
+{
+    if (call->method->type != GRPC_BIDI_STREAM)
+        list_remove(&call->waiting);
+}
+
 void server_fail_waiting_calls(struct server *s, int outcome,
                                bool (*selects)(const struct server_call *call))
 {

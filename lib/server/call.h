@@ -60,6 +60,8 @@ bool server_call_is_late(const struct server_call *call); /* its deadline has pa
 void server_call_arm_deadline(struct server_call *call);
 /* The same for a call that may last indefinitely. It also ends when the server stops. */
 void server_call_waits(struct server_call *call);
+/* Undoes that for a call that is about to be run, unless it is a bidirectional stream. */
+void server_call_stops_waiting(struct server_call *call);
 /* Fails the calls that wait and for which `selects` is true; all of them if it is NULL. */
 void server_fail_waiting_calls(struct server *s, int outcome,
                                bool (*selects)(const struct server_call *call));

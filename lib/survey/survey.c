@@ -138,13 +138,15 @@ static enum survey_state state_of(const struct subject *subject, const struct su
                                                    : STATE_DOWN;
     if (fact_is(f, M_UNDER_REPAIR))
         return STATE_UNDER_REPAIR;
-    if (fact_is(f, M_STALLED) || facts_have_state(f, "hung"))
+    if (fact_is(f, M_STALLED) || facts_have_state(f, "hung") || facts_have_state(f, "failed"))
         return STATE_STALLED;
     if (!fact_is(f, M_HAS_LEADER))
         return STATE_NO_LEADER;
     if (facts_have_state(f, "joining") || facts_have_state(f, "replaying") ||
         facts_have_state(f, "catching-up") || facts_have_state(f, "lagging"))
         return STATE_CATCHING_UP;
+    if (facts_have_state(f, "cut-off"))
+        return STATE_CUT_OFF;
     return subject->leader != NULL && !is_connected(subject, m) ? STATE_CUT_OFF : STATE_UP;
 }
 

@@ -102,3 +102,17 @@ bool tcp_url_is_reachable(const char *url)
         return false;
     return !tcp_address(&u, &address, &len) || is_reachable(&address);
 }
+
+void tcp_set_listening(int fd, bool listens)
+{
+    int protocol = 0, listened = 0;
+
+    if (getsockopt(fd, SOL_SOCKET, SO_PROTOCOL, &protocol, &(socklen_t){sizeof(int)}) != 0 ||
+        getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listened, &(socklen_t){sizeof(int)}) != 0 ||
+        protocol != IPPROTO_TCP || (listened != 0) == listens)
+        return;
+    if (listens)
+        (void)listen(fd, TCP_BACKLOG);
+    else
+        (void)shutdown(fd, SHUT_RD);
+}

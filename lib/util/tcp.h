@@ -29,5 +29,8 @@ enum tcp_listen_flag {
 };
 /* Non-blocking. Negative errno, and which step failed ("bind"). */
 int tcp_listen(const struct url *u, unsigned int flags, int *ret_fd, const char **ret_step);
+/* Makes such a socket refuse connections, including those in its backlog, or take them again. It
+ * keeps its address. This acts on all processes that share it. Other sockets are left alone. */
+void tcp_set_listening(int fd, bool listens);
 
 #endif

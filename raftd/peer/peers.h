@@ -134,6 +134,7 @@ size_t peers_backlog(const struct peers *p, uint64_t id, enum peer_lane lane); /
 
 struct peer_stats {
     bool up;
+    bool is_port_closed; /* Its host refused the last attempt to dial it. */
     uint64_t bytes_sent, bytes_received, frames_dropped, disconnects;
     uint64_t refusals;                    /* of its connections, for what it sent */
     struct metrics_histogram round_trips; /* of pings, every other second */

@@ -107,6 +107,8 @@ static void lane_end(struct lane *l, const char *why)
 {
     struct peer *peer = l->peer;
 
+    if (l->kind == PEER_LANE_MAIN)
+        peer->stats.is_port_closed = false;
     if (l->kind != PEER_LANE_ENTRIES) {
         end_and_redial(l, why);
         return;
@@ -135,6 +137,8 @@ static void connect_failed(struct lane *l, int error)
         l->peer->url_at == l->peer->answered_url_at)
         tell_gone(l);
     lane_end(l, strerror(error));
+    if (l->kind == PEER_LANE_MAIN)
+        l->peer->stats.is_port_closed = error == ECONNREFUSED;
 }
 
 /* ---- output ---- */

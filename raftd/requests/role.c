@@ -21,6 +21,7 @@
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/roster.h"
+#include "raftd/members/table.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
 
@@ -49,6 +50,12 @@ void role_free(struct role *ro)
     free(ro);
 }
 
+static bool has_others(const struct role *ro)
+{
+    return raftd_members_count_others(roster_members(ro->args.roster), ro->args.self->member_id) !=
+           0;
+}
+
 void role_get_status(struct role *ro, struct proto_raft_status *ret)
 {
     struct raft *raft = consensus_raft(ro->args.consensus);
@@ -74,6 +81,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->last_index = status->last_index;
     ret->is_learner = status->is_learner;
     ret->is_removed = roster_is_removed(ro->args.roster);
+    ret->has_others = has_others(ro);
     ret->local_reads = ro->granted;
     ret->all_upgraded = states_all_upgraded(ro->args.states);
     ret->reaches_earlier_release = states_reaches_earlier_release(ro->args.states);

@@ -63,7 +63,9 @@ static void follow_leader(struct standing *s, const struct standing_facts *f)
 
 static enum member_state state_once_served(const struct standing *s, const struct standing_facts *f)
 {
-    bool is_behind = f->has_quorum && (s->is_lagging || f->receives_snapshot);
+    /* Without writes nothing lags, but reads at a stalled stored time out all the same. */
+    bool stalls_alone = f->other_is_healthy && f->now_ms - s->unstalled_ms >= f->request_timeout_ms;
+    bool is_behind = f->has_quorum && (s->is_lagging || f->receives_snapshot || stalls_alone);
     bool disk_hangs = f->disk_busy_ms >= f->request_timeout_ms;
     bool stored_hangs =
         f->now_ms - s->unstalled_ms >= HUNG_REQUEST_TIMEOUTS * f->request_timeout_ms;
@@ -75,6 +77,8 @@ static enum member_state state_once_served(const struct standing *s, const struc
         return MEMBER_HUNG;
     if (is_behind)
         return MEMBER_LAGGING;
+    if (f->now_ms - s->included_ms >= AWAY_TIMEOUTS * f->election_ms)
+        return MEMBER_CUT_OFF;
     if (!f->has_keyspace || f->keyspace_is_stalled || disk_hangs)
         return MEMBER_STALLED;
     if (!f->has_quorum)
@@ -124,7 +128,11 @@ enum member_state standing_update(struct standing *s, const struct standing_fact
     assert(f->now_ms >= s->updated_ms);
     assert(f->request_timeout_ms > f->election_ms);
     if (s->updated_ms == 0 || (!s->has_served && !f->has_keyspace))
-        s->quorum_ms = f->now_ms;
+        s->quorum_ms = s->included_ms = f->now_ms;
+    /* A pause of this process shows nothing about the others. */
+    if (f->has_quorum || !(f->misses_quorum || f->other_is_healthy) ||
+        f->now_ms - s->updated_ms >= f->election_ms)
+        s->included_ms = f->now_ms;
     if (f->has_keyspace && f->applied_index >= f->replay_index)
         s->keyspace_ms = f->now_ms;
     if (s->updated_ms == 0 || !f->keyspace_is_stalled)

@@ -30,7 +30,9 @@ struct standing_facts {
     uint64_t served_index; /* no earlier raftd process served a later entry */
     uint64_t start_index;  /* a read index that this process requested; 0: none yet */
 
-    bool has_quorum;               /* It hears a leader that hears it, or leads a quorum. */
+    bool has_quorum;       /* It hears a leader that hears it, or leads a quorum. */
+    bool other_is_healthy; /* It hears a voter that reports a healthy state. */
+    bool misses_quorum;    /* The voters that it neither hears nor knows to be down are one. */
     uint64_t leader_applied_index; /* as the leader last reported it; 0: unknown */
 
     uint64_t disk_busy_ms; /* for how long the WAL write in flight has lasted */
@@ -50,10 +52,11 @@ struct standing {
     bool disk_is_slow;       /* much slower than a quorum's */
     bool is_lagging;
     uint64_t updated_ms;
-    uint64_t keyspace_ms;             /* when stored was last connected and had replayed the log */
-    uint64_t unstalled_ms;            /* when stored was last not stalled */
-    uint64_t quorum_ms;               /* when there last was a quorum, or the core started */
-    uint64_t slow_ms;                 /* spent behind a faster quorum since the last fast write */
+    uint64_t keyspace_ms;  /* when stored was last connected and had replayed the log */
+    uint64_t unstalled_ms; /* when stored was last not stalled */
+    uint64_t quorum_ms;    /* when there last was a quorum, or the core started */
+    uint64_t included_ms;  /* when the others last could not have had a quorum without it */
+    uint64_t slow_ms;      /* spent behind a faster quorum since the last fast write */
     uint64_t goal_index, goal_due_ms; /* the current round of following the leader; 0: none */
     bool was_away;                    /* The next round is the first after an absence. */
 };

@@ -296,6 +296,36 @@ bool states_hears_quorum(const struct states *s)
     return count + 1 >= quorum;
 }
 
+bool states_other_is_healthy(const struct states *s)
+{
+    uint64_t ids[RAFT_MEMBERS_MAX];
+    size_t quorum, count = list_voters(s, ids, &quorum);
+
+    for (size_t i = 0; i < count; i++)
+        if (peers_knows_states(s->args.peers, ids[i]) &&
+            member_rules(states_of(s, ids[i]).state)->is_healthy)
+            return true;
+    return false;
+}
+
+/* A closed port shows that a member is down. Silence may as well be the network's. */
+bool states_misses_quorum(const struct states *s)
+{
+    size_t voters = 0, unknown = 0;
+
+    for (size_t i = 0; i < s->args.members->count; i++) {
+        const struct raftd_member *m = &s->args.members->list[i];
+        struct peer_stats stats;
+
+        if (m->removed || m->is_learner)
+            continue;
+        voters++;
+        unknown += peers_get_stats(s->args.peers, m->id, &stats) && !states_hears(s, m->id) &&
+                   (stats.up || !stats.is_port_closed);
+    }
+    return unknown > voters / 2;
+}
+
 static int compare_u64(const void *a, const void *b)
 {
     uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;

@@ -63,7 +63,10 @@ bool states_knows_of_earlier_release(const struct states *s);
 bool states_hears(const struct states *s, uint64_t id);
 /* Whether this member and the voters that it hears are a quorum. */
 bool states_hears_quorum(const struct states *s);
-size_t states_count_heard(const struct states *s);      /* the other voters that it hears */
+size_t states_count_heard(const struct states *s);    /* the other voters that it hears */
+bool states_other_is_healthy(const struct states *s); /* one of those voters */
+/* Whether the voters that this member knows nothing about are a quorum. */
+bool states_misses_quorum(const struct states *s);
 uint64_t states_quorum_disk_ms(const struct states *s); /* as in standing_facts */
 /* What this member had applied a third to two thirds of an election timeout ago. */
 uint64_t states_recent_index(const struct states *s);

@@ -38,6 +38,8 @@ enum {
     BACKOFF_MS_MAX = 5000,
     REPAIR_MS_MAX = 500,
     FORGIVE_MS = 10000,
+    LOOP_FAILURES = 4, /* The next start is then 400 ms away. */
+    HUNG_SECONDS = 3,
     LOST_CONTROL_MS = 1000, /* a process that closed its channel is on its way out, or useless */
     MESSAGE_BYTES_MAX = 4096,
     MESSAGES_PER_TURN_MAX = 64,
@@ -605,9 +607,9 @@ void child_watch(struct child *c)
         c->quiet = false;
         c->args.ops->on_settled(c->args.user, c);
     }
-    if (c->state != CHILD_READY)
+    if (c->args.is_watched_early ? !child_listens(c) : c->state != CHILD_READY)
         return;
-    if (c->failures > 0 && now_ms - c->ready_at_ms >= FORGIVE_MS)
+    if (c->state == CHILD_READY && c->failures > 0 && now_ms - c->ready_at_ms >= FORGIVE_MS)
         forgive(c, now_ms);
     if (c->ping_seconds > 0) {
         /* counted in turns, not in time: a supervisor that was itself stopped blames nobody */
@@ -632,6 +634,13 @@ enum child_state child_state(const struct child *c)
 bool child_listens(const struct child *c)
 {
     return c->state == CHILD_READY || (c->state == CHILD_STARTING && c->listens);
+}
+
+bool child_has_failed(const struct child *c)
+{
+    if (child_listens(c))
+        return c->ping_seconds > HUNG_SECONDS;
+    return c->failures >= LOOP_FAILURES;
 }
 
 const char *child_state_name(const struct child *c)

@@ -56,8 +56,9 @@ struct child_args {
     int inherited_fd; /* kept open in the child without being told about; -1: none */
     const struct listener_set *listeners; /* it gets its own of them; borrowed */
     uint64_t watchdog_ms;
-    uint64_t stop_ms;  /* from STOP to SIGKILL */
-    struct prng *prng; /* jitter */
+    bool is_watched_early; /* from LISTENING on, and not only from READY */
+    uint64_t stop_ms;      /* from STOP to SIGKILL */
+    struct prng *prng;     /* jitter */
     const struct child_ops *ops;
     void *user;
 };
@@ -76,6 +77,8 @@ void child_watch(struct child *c);                     /* once a second */
 
 enum child_state child_state(const struct child *c);
 bool child_listens(const struct child *c); /* it is ready, or only waits for other members */
+/* Whether it hangs, or crashes in a loop and is between two lives. A quick restart does not count. */
+bool child_has_failed(const struct child *c);
 const char *child_state_name(const struct child *c);
 const char *child_name(const struct child *c); /* with the index when it is not 0 */
 const char *child_kind(const struct child *c);

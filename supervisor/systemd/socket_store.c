@@ -51,7 +51,7 @@ void socket_store_open(void)
         int fd = SD_LISTEN_FDS_START + i;
 
         if (strncmp(names[i], PREFIX, strlen(PREFIX)) == 0 && socket_count < SOCKETS_MAX &&
-            sd_is_socket_inet(fd, AF_UNSPEC, SOCK_STREAM, 1, 0) > 0)
+            sd_is_socket_inet(fd, AF_UNSPEC, SOCK_STREAM, -1, 0) > 0)
             sockets[socket_count++] = (struct kept_socket){.name = TAKE(names[i]), .fd = fd};
         free(names[i]);
     }

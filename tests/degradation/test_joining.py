@@ -86,7 +86,7 @@ def test_crash_without_quorum_serves_nothing_older():
         expect("the keys with a quorum", first_response(member, SECRET).get("count"), "1")
 
 
-def test_member_in_doubt_gives_a_snapshot():
+def test_member_in_doubt_refuses_a_snapshot():
     """With an election timeout of 4 s, the leader still counts on its followers when it crashes."""
     with Cluster(3, ["--election-timeout=4000", "--enable-v2"]) as cluster:
         cluster.start()
@@ -105,7 +105,8 @@ def test_member_in_doubt_gives_a_snapshot():
             with client.stream("Maintenance/Snapshot", pb.SnapshotResponse, 30) as stream:
                 stream.send(b"")
                 stream.half_close()
-                expect("the snapshot has the key", b"secret" in b"".join(part.blob for part in stream))
+                error = error_of(next, stream) or ""
+                expect(f"the snapshot is refused with advice: {error}", "in-doubt" in error and "conclave rescue" in error)
             expect("a read fails", error_of(client.get, "secret", serializable=True, timeout=1) is not None)
         expect("/livez", leader.http("/livez")[0], 200)
         expect("/v2/members", leader.http("/v2/members")[0], 200)

@@ -90,7 +90,7 @@ def test_cut_off_member_serves_what_it_has():
         with member.client() as client:
             client.put("key", "value")
             cluster.links.cut(member)
-            member.wait_state("no-quorum")
+            member.wait_state("no-quorum", "cut-off")
             expect("a serializable read", client.get("key", serializable=True)[0].value, b"value")
         expect("/health", member.http("/health"), (503, '{"health":"false","reason":"RAFT NO LEADER"}\n'))
         expect("/livez", member.http("/livez")[0], 200)

@@ -64,12 +64,13 @@ class Stream:
 
 
 class Client:
-    def __init__(self, addresses, certificates=None, user=None, wait_for_ready=True, connect_timeout_s=5, receive_bytes_max=64 << 20):
+    def __init__(self, addresses, certificates=None, user=None, wait_for_ready=True, connect_timeout_s=5, receive_bytes_max=64 << 20,
+                 authority="localhost", policy="round_robin"):
         """`user` is a name and a password."""
         target = "ipv4:" + ",".join(addresses)
         settings = [*{**dict(CHANNEL_OPTIONS), "grpc.min_reconnect_backoff_ms": connect_timeout_s * 1000,
                       "grpc.max_receive_message_length": receive_bytes_max,
-                      "grpc.lb_policy_name": "round_robin", "grpc.default_authority": "localhost"}.items()]
+                      "grpc.lb_policy_name": policy, "grpc.default_authority": authority}.items()]
         self.channel = (grpc.secure_channel(target, certificates.credentials(), settings) if certificates else
                         grpc.insecure_channel(target, settings))
         self.user, self.token, self.wait_for_ready = user, None, wait_for_ready

@@ -14,6 +14,8 @@ from tests.lib.client import ROOT, Client, RpcError, error_of
 from tests.lib.harness import Target, pb
 from tests.lib.wire.protobuf import msg
 
+SHARED_NAME = "store.test"  # in the certificate of all members
+
 
 class Member(harness.Member):
     """A member or a proxy. `target`, `flags` and `environment` apply from its next start."""
@@ -129,7 +131,7 @@ class Member(harness.Member):
 
 def _certificates():
     certificates = Certs()
-    certificates.sign("server", "ca", "member", ",IP:".join([EXTENSIONS, *links.ADDRESSES]))
+    certificates.sign("server", "ca", "member", ",IP:".join([EXTENSIONS, *links.ADDRESSES]) + f",DNS:{SHARED_NAME}")
     return certificates
 
 

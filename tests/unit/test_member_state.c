@@ -17,22 +17,22 @@ static const char *yes(bool value)
     return value ? "yes" : "no";
 }
 
-Test(member_state, the_architecture_shows_the_table)
+Test(member_state, the_manual_shows_the_table)
 {
     static const char *const serves[] = {"nothing", "recovery", "keep-alives", "all"};
     static const char *const counts[] = {"no", "as a vote", "for now", "fully"};
     static const char *const leads[] = {"never", "last", "if elected", "freely"};
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
 
-    cr_assert_eq(small_file_read(SOURCE_DIR "/ARCHITECTURE.md", &page), 0);
+    cr_assert_eq(small_file_read(SOURCE_DIR "/docs/availability.md", &page), 0);
     buf_append_u8(&page, '\0');
     for (enum member_state state = 0; state < MEMBER_STATE_COUNT; state++) {
         const struct member_rules *r = member_rules(state);
         CLEANUP(freep) char *head = xasprintf("\n| `%s` |", r->name);
         CLEANUP(freep)
-        char *cells = xasprintf("| %s | %s | %s | %s | %s | %s |\n", yes(r->takes_connections),
-                                serves[r->service], yes(r->is_healthy), counts[r->counts],
-                                leads[r->leads], yes(r->is_proxied));
+        char *cells = xasprintf("| %s | %s | %s | %s | %s | %s | %s |\n", yes(r->takes_connections),
+                                serves[r->service], yes(r->keeps_streams), yes(r->is_healthy),
+                                counts[r->counts], leads[r->leads], yes(r->is_proxied));
         const char *row = strstr((const char *)page.data, head);
 
         cr_assert_not_null(row, "no row for %s", r->name);
@@ -157,6 +157,32 @@ Test(member_state, a_stored_that_makes_slow_progress_is_not_hung)
         cr_expect_eq(after(&m, 13000), MEMBER_LAGGING);
         m.f.keyspace_is_stalled = false;
         cr_expect_eq(after(&m, 0), MEMBER_LAGGING);
+    }
+}
+
+Test(member_state, a_stored_that_stalls_alone_needs_no_writes_to_count)
+{
+    struct member m = serving();
+
+    m.f.keyspace_is_stalled = m.f.other_is_healthy = true;
+    cr_expect_eq(after(&m, 6500), MEMBER_STALLED);
+    cr_expect_eq(after(&m, 1000), MEMBER_LAGGING);
+    cr_expect_eq(after(&m, 7000), MEMBER_HUNG);
+}
+
+Test(member_state, a_member_is_cut_off_only_if_the_others_may_have_a_quorum)
+{
+    for (int i = 0; i < 3; i++) {
+        struct member m = serving();
+
+        m.f.has_quorum = false;
+        m.f.misses_quorum = i == 1;
+        m.f.other_is_healthy = i == 2;
+        m.f.now_ms += 60000; /* a pause of its own */
+        cr_expect_eq(after(&m, 1500), MEMBER_NO_QUORUM);
+        cr_expect_eq(after(&m, 1000), i == 0 ? MEMBER_NO_QUORUM : MEMBER_CUT_OFF);
+        m.f.has_quorum = true;
+        cr_expect_eq(after(&m, 0), MEMBER_SERVING);
     }
 }
 

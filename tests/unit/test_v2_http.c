@@ -15,6 +15,7 @@
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/dispatch.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/steering.h"
 #include "gatewayd/v2/v2.h"
 #include "lib/http/http_server.h"
 #include "lib/proto/outcome.h"
@@ -97,6 +98,7 @@ static void setup(void)
                  0);
     gw.server = server_new(gw.loop, &conf.server, &gatewayd_backend, &gw);
     gw.availability = availability_new(&gw);
+    gw.steering = steering_new(&gw, gatewayd_backend.calls.run);
     listen_at("client");
     WAIT(gw.loop, raftd.up && stored.up && backend_ready(gw.backend));
     auth_is_off();
@@ -107,6 +109,7 @@ static void teardown(void)
     CLEANUP(freep) char *path = xasprintf("%s/client", dir);
 
     server_free(gw.server);
+    steering_free(gw.steering);
     availability_free(gw.availability);
     cr_expect_eq(backend_call_count(gw.backend), 0u);
     backend_free(gw.backend);

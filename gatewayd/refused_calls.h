@@ -1,0 +1,28 @@
+/*
+ * Recognizes a call that comes back after it was sent away, which shows that its client has found no
+ * other member. gRPC does not mark a repeated call, but it keeps its deadline, whereas a new call of
+ * the same client has a later one.
+ */
+#ifndef CONCLAVE_GATEWAYD_REFUSED_CALLS_H
+#define CONCLAVE_GATEWAYD_REFUSED_CALLS_H
+
+#include <stdint.h>
+#include "lib/util/hmap.h"
+
+struct call_sighting {
+    uint64_t key; /* a hash of the client's host and of what is known of the call */
+    uint64_t now_ms;
+    uint64_t deadline_ms; /* 0: none, so that only the key and a quick return tell */
+};
+
+/* All zero at first. It holds a bounded number of calls. */
+struct refused_calls {
+    struct hmap by_key;
+};
+
+void refused_calls_clear(struct refused_calls *c);
+/* How often the call has been sent away. */
+unsigned int refused_calls_count(const struct refused_calls *c, const struct call_sighting *s);
+void refused_calls_add(struct refused_calls *c, const struct call_sighting *s);
+
+#endif

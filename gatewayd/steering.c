@@ -1,0 +1,365 @@
+/* See steering.h. */
+#include "gatewayd/steering.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include "gatewayd/availability.h"
+#include "gatewayd/gatewayd.h"
+#include "gatewayd/refused_calls.h"
+#include "gatewayd/v3/call.h"
+#include "lib/grpc/grpc_timeout.h"
+#include "lib/http/http_server.h"
+#include "lib/http/http_steer.h"
+#include "lib/loop/loop.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/crc32c.h"
+#include "lib/util/url.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    /* A client sends all its waiting calls at once, and the repeated one need not be the first. */
+    TRIAL_MS = 50,
+    SHARED_ATTEMPTS = 3, /* to get a client of a shared name to another member */
+    REFUSAL_MS = 300,    /* for the first of them, and twice as long for each further one */
+    HTTP_REFUSAL_INTERVAL_MS = 2000,
+    ATTEMPTS_PER_STEP =
+        10, /* Holds grow, so that Go's 100 attempts last for a quarter of an hour. */
+    ADDRESS_BYTES = 64,
+};
+
+/* etcd client/v3/retry.go, isSafeRetryMutableRPC; the same from 3.4 to 3.7 */
+static const char go_repeats_text[] = "there is no connection available";
+
+/* What a client has asked for. With a list, some libraries name its first endpoint to all. */
+enum target { TARGET_OWN, TARGET_OTHER_ADDRESS, TARGET_OTHER_NAME };
+
+struct steering {
+    struct gatewayd *gw;
+    void (*resume)(void *gw, struct server_call *call);
+    struct refused_calls refused;
+    struct list parked;
+    struct loop_timer *timer; /* resumes them */
+    enum member_state state;  /* at the last change */
+    uint64_t http_refusal_ms;
+};
+
+static enum member_state state_of(const struct steering *s)
+{
+    return backend_status(s->gw->backend)->member_state;
+}
+
+/* ---- the client ---- */
+
+static bool has_agent(const struct server_request *r, const char *name)
+{
+    struct bytes agent = http_req_header(r->http, "user-agent");
+
+    return agent.len != 0 && memmem(agent.data, agent.len, name, strlen(name)) != NULL;
+}
+
+static bool is_etcd_go_client(const struct server_request *r)
+{
+    return http_req_header(r->http, "client-api-version").len != 0 && has_agent(r, "grpc-go/");
+}
+
+static bool is_advertised(const struct steering *s, const char *authority)
+{
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+
+    url_list_split(bytes_str(s->gw->conf->server.advertise_client_urls), &urls);
+    for (size_t i = 0; i < urls.count; i++) {
+        const char *host = strstr(urls.items[i], "://");
+
+        if (host != NULL && strcasecmp(host + strlen("://"), authority) == 0)
+            return true;
+    }
+    return false;
+}
+
+static enum target target_of(const struct steering *s, const struct server_request *r)
+{
+    struct bytes given = http_req_authority(r->http);
+    char local[ADDRESS_BYTES];
+    CLEANUP(freep) char *authority = NULL;
+    const char *port;
+
+    http_req_local_address(r->http, local, sizeof(local));
+    port = strrchr(local, ':');
+    if (given.len == 0 || port == NULL)
+        return TARGET_OWN;
+    authority = xstrndup((const char *)given.data, given.len);
+    if (strcmp(authority, local) == 0 || is_advertised(s, authority))
+        return TARGET_OWN;
+    if (strncmp(authority, "localhost", strlen("localhost")) == 0) {
+        const char *rest = authority + strlen("localhost");
+
+        if (*rest == '\0' || strcmp(rest, port) == 0)
+            return TARGET_OWN;
+    }
+    return *authority == '[' || authority[strspn(authority, "0123456789.:,")] == '\0'
+               ? TARGET_OTHER_ADDRESS
+               : TARGET_OTHER_NAME;
+}
+
+static struct call_sighting sighting_of(const struct steering *s, const struct server_request *r,
+                                        struct bytes message)
+{
+    struct bytes timeout = http_req_header(r->http, "grpc-timeout");
+    struct call_sighting sighting = {.now_ms = loop_now_ms(s->gw->loop)};
+    CLEANUP(freep) char *error = NULL;
+    uint64_t timeout_ns;
+
+    sighting.key = (uint64_t)crc32c((uint32_t)r->method->index, r->client.data, r->client.len)
+                   << 32;
+    if (message.len != 0)
+        sighting.key |= crc32c(0, message.data, message.len);
+    if (timeout.len != 0 &&
+        (error = grpc_timeout_decode(timeout, GRPC_TIMEOUT_DIGITS_MAX, &timeout_ns)) == NULL)
+        sighting.deadline_ms = http_req_start_ms(r->http) + loop_ms_from_ns(timeout_ns);
+    return sighting;
+}
+
+/* With one endpoint, conclavectl waits for no SETTINGS. It repeats a refused call any number of times,
+ * at the next address of that endpoint. */
+static bool is_ctl_by_shared_name(const struct steering *s, const struct server_request *r)
+{
+    return !http_req_awaited_settings(r->http) && has_agent(r, "conclavectl") &&
+           target_of(s, r) != TARGET_OWN;
+}
+
+static bool should_leave(const struct steering *s, const struct server_request *r,
+                         const struct bytes *message)
+{
+    return UNLIKELY(availability_declines(s->gw->availability, r, message)) &&
+           r->protocol == SERVER_GRPC && http_req_can_turn_away(r->http) &&
+           (http_req_awaited_settings(r->http) || is_ctl_by_shared_name(s, r));
+}
+
+/* ---- etcd's Go client ---- */
+
+/* Returns false if the call is to run here. */
+static bool send_go_away(struct steering *s, struct grpc_call *call)
+{
+    struct server_request *r = call->base.request;
+    struct call_sighting sighting = sighting_of(s, r, call->base.message);
+    unsigned int count = refused_calls_count(&s->refused, &sighting);
+    enum target target = target_of(s, r);
+    bool has_no_other = count > (target == TARGET_OWN ? 0 : SHARED_ATTEMPTS);
+    struct http_return next = {.hold_ms = target == TARGET_OWN ? UINT64_MAX : HTTP_HOLD_MS};
+
+    /* As without a quorum, it gets its watch, or learns that there is no leader. */
+    if (has_no_other && state_of(s) == MEMBER_CUT_OFF &&
+        (call->base.requires_leader || r->method == &etcd_method_watch))
+        return false;
+    if (has_no_other && (target != TARGET_OWN || count >= ATTEMPTS_PER_STEP))
+        next.hold_ms = HTTP_PARTLY_HOLD_MS * MIN(1 + count / ATTEMPTS_PER_STEP, 9U);
+    if (target == TARGET_OTHER_NAME && count != 0 && !has_no_other)
+        http_req_refuse_connections(r->http, (uint64_t)REFUSAL_MS << (count - 1));
+    refused_calls_add(&s->refused, &sighting);
+    /* A call with many responses is repeated only by gRPC itself. */
+    if (r->method->type == GRPC_SERVER_STREAM)
+        http_req_turn_away(r->http, next);
+    else
+        http_req_dismiss_connection(r->http, next);
+    server_call_end(&call->base, GRPC_UNAVAILABLE, go_repeats_text);
+    return true;
+}
+
+/* ---- other gRPC clients ---- */
+
+/* Without a deadline, a repeated call looks like the next one of a busy client. Streams are rare. */
+static bool has_no_other_member(struct steering *s, struct server_request *r)
+{
+    struct call_sighting sighting = sighting_of(s, r, BYTES_EMPTY);
+
+    if ((sighting.deadline_ms == 0 && r->method->type != GRPC_BIDI_STREAM) ||
+        refused_calls_count(&s->refused, &sighting) <
+            (is_ctl_by_shared_name(s, r) ? SHARED_ATTEMPTS : 1))
+        return http_req_connection_is_kept(r->http);
+    http_req_keep_connection(r->http, MAX(sighting.deadline_ms, sighting.now_ms + 2 * TRIAL_MS));
+    return true;
+}
+
+static void turn_away(struct steering *s, struct server_request *r)
+{
+    struct call_sighting sighting = sighting_of(s, r, BYTES_EMPTY);
+    struct http_return next = {.hold_ms = UINT64_MAX};
+
+    if (is_ctl_by_shared_name(s, r))
+        next.hold_ms = HTTP_HOLD_MS;
+    else if (target_of(s, r) != TARGET_OWN)
+        next = (struct http_return){.hold_ms = HTTP_PARTLY_HOLD_MS, .closes = SHARED_ATTEMPTS};
+    refused_calls_add(&s->refused, &sighting);
+    http_req_turn_away(r->http, next);
+    r->code = GRPC_UNAVAILABLE;
+}
+
+static void park(struct steering *s, struct grpc_call *call)
+{
+    list_push_back(&s->parked, &call->parked);
+    server_call_hold(&call->base);
+    server_call_waits(&call->base);
+}
+
+void steering_forget(struct grpc_call *call)
+{
+    if (call->parked.next != NULL)
+        list_remove(&call->parked);
+    call->parked = (struct list){0};
+}
+
+static void resume_parked(void *user)
+{
+    struct steering *s = user;
+    struct list due;
+
+    list_init(&due);
+    while (!list_empty(&s->parked))
+        list_push_back(&due, list_pop_front(&s->parked));
+    while (!list_empty(&due)) {
+        struct grpc_call *call = LIST_ENTRY(due.next, struct grpc_call, parked);
+        struct server_request *r = call->base.request;
+
+        steering_forget(call);
+        if (!call->base.ended && http_req_was_reset(r->http)) { /* with an earlier one on trial */
+            turn_away(s, r);
+            server_call_fail(&call->base, OUT_NO_LEADER);
+        }
+        if (call->base.ended)
+            continue;
+        server_call_stops_waiting(&call->base);
+        s->resume(s->gw, &call->base);
+        if (call->parked.next == NULL && r->method->type == GRPC_BIDI_STREAM)
+            server_call_release(&call->base);
+    }
+}
+
+/* A hung or cut-off member is not about to recover, so a call there gets its usual error. A stream
+ * waits by itself. */
+static bool waits_for_service(const struct steering *s, const struct grpc_call *call)
+{
+    return state_of(s) != MEMBER_HUNG && state_of(s) != MEMBER_CUT_OFF &&
+           call->base.method->type != GRPC_BIDI_STREAM;
+}
+
+/* ---- admission ---- */
+
+bool steering_admits_request(struct steering *s, struct server_request *r)
+{
+    if (LIKELY(!availability_declines(s->gw->availability, r, NULL)))
+        return true;
+    if ((r->protocol == SERVER_JSON || r->protocol == SERVER_V2) && target_of(s, r) != TARGET_OWN)
+        http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
+    /* The sooner a call is turned away, the more likely it is the last one of its connection. */
+    if (!should_leave(s, r, NULL) || is_etcd_go_client(r) || http_req_is_on_trial(r->http) ||
+        has_no_other_member(s, r))
+        return true;
+    turn_away(s, r);
+    return false;
+}
+
+static bool lets_run(struct steering *s, struct grpc_call *call)
+{
+    struct server_request *r = call->base.request;
+    uint64_t now_ms = loop_now_ms(s->gw->loop);
+
+    if (UNLIKELY(http_req_was_reset(r->http))) { /* Its client may repeat it elsewhere. */
+        server_call_fail(&call->base, OUT_NO_LEADER);
+        return false;
+    }
+    if (LIKELY(!should_leave(s, r, &call->base.message)))
+        return true;
+    if (is_etcd_go_client(r)) {
+        call->stays = call->stays || !send_go_away(s, call);
+        return call->stays;
+    }
+    call->stays = call->stays || has_no_other_member(s, r);
+    if (call->stays && !waits_for_service(s, call))
+        return true;
+    if (call->trial_end_ms == 0)
+        call->trial_end_ms = now_ms + TRIAL_MS;
+    if (call->stays) {
+        park(s, call);
+    } else if (http_req_is_on_trial(r->http) && now_ms < call->trial_end_ms) {
+        park(s, call);
+        if (!loop_timer_active(s->timer))
+            loop_timer_start(s->timer, call->trial_end_ms - now_ms, 0);
+    } else {
+        turn_away(s, r);
+        server_call_fail(&call->base, OUT_NO_LEADER);
+    }
+    return false;
+}
+
+bool steering_admits_call(struct steering *s, struct grpc_call *call)
+{
+    const struct etcd_method *m = call->base.method;
+
+    if (!lets_run(s, call))
+        return false;
+    /* No GOAWAY may exclude this call from now on, or its client would have it applied twice. */
+    if (UNLIKELY(http_req_is_on_trial(call->base.request->http)) &&
+        (m->flags & METHOD_READS) == 0 && m != &etcd_method_lease_keep_alive)
+        http_req_keep_connection(call->base.request->http, 0);
+    return true;
+}
+
+void steering_on_refusal(struct steering *s, struct grpc_call *call)
+{
+    struct server_request *r = call->base.request;
+
+    if (call->stays || !should_leave(s, r, &call->base.message))
+        return;
+    if (is_etcd_go_client(r))
+        send_go_away(s, call);
+    else
+        turn_away(s, r);
+}
+
+/* Such a client sees the error, as it would with a list, and its next attempt goes elsewhere. */
+void steering_on_finished(struct steering *s, const struct server_request *r)
+{
+    uint64_t now_ms = loop_now_ms(s->gw->loop);
+
+    if ((r->protocol != SERVER_JSON && r->protocol != SERVER_V2) ||
+        LIKELY(!availability_declines(s->gw->availability, r, NULL)))
+        return;
+    if ((r->code == GRPC_UNAVAILABLE || http_req_status(r->http) >= 500) &&
+        now_ms >= s->http_refusal_ms + HTTP_REFUSAL_INTERVAL_MS &&
+        target_of(s, r) == TARGET_OTHER_NAME) {
+        s->http_refusal_ms = now_ms;
+        http_req_refuse_connections(r->http, REFUSAL_MS);
+    }
+}
+
+void steering_on_change(struct steering *s)
+{
+    if (state_of(s) == s->state)
+        return;
+    s->state = state_of(s);
+    if (member_rules(s->state)->takes_connections)
+        refused_calls_clear(&s->refused);
+    if (!list_empty(&s->parked))
+        loop_timer_start(s->timer, 0, 0);
+}
+
+struct steering *steering_new(struct gatewayd *gw,
+                              void (*resume)(void *gw, struct server_call *call))
+{
+    struct steering *s = xcalloc(1, sizeof(*s));
+
+    s->gw = gw;
+    s->resume = resume;
+    list_init(&s->parked);
+    s->timer = loop_timer_new(gw->loop, "parked calls", resume_parked, s);
+    return s;
+}
+
+void steering_free(struct steering *s)
+{
+    if (s == NULL)
+        return;
+    refused_calls_clear(&s->refused);
+    loop_timer_free(s->timer);
+    free(s);
+}

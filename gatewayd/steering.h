@@ -1,0 +1,42 @@
+/*
+ * Sends the calls that this member declines (availability.h) to other members, in a way that the
+ * client's library repeats without an error. Nothing of such a call has been applied.
+ *
+ * - etcd's Go client repeats even a write, up to 100 times, after one particular error.
+ * - Other gRPC clients repeat a call once, if a GOAWAY has excluded it (lib/http/http_steer.h). If
+ *   it comes back, its client has no other member, and it is parked until this one serves.
+ * - A client that has asked for another name than this member's own may have come through a load
+ *   balancer or a DNS name of all members. It is made to connect again without delay.
+ * - Go's dialer takes the first address of a name that accepts TCP. If its call comes back, the port
+ *   refuses connections for a moment.
+ *
+ * Forwarding was rejected: it would lose the client's certificate or address, report another member's
+ * health as this one's, and fail at a member that is cut off.
+ */
+#ifndef CONCLAVE_GATEWAYD_STEERING_H
+#define CONCLAVE_GATEWAYD_STEERING_H
+
+#include <stdbool.h>
+
+struct gatewayd;
+struct grpc_call;
+struct server_call;
+struct server_request;
+struct steering;
+
+/* `resume` gets a parked call, and admits it again. */
+struct steering *steering_new(struct gatewayd *gw,
+                              void (*resume)(void *gw, struct server_call *call));
+void steering_free(struct steering *s); /* after all calls are closed; accepts NULL */
+void steering_on_change(struct steering *s);
+
+/* By its headers. Returns false after it has ended the request. */
+bool steering_admits_request(struct steering *s, struct server_request *r);
+/* With its message. Returns false after it has ended or parked the call. */
+bool steering_admits_call(struct steering *s, struct grpc_call *call);
+/* An admitted call is about to fail without an effect. This may end it instead. */
+void steering_on_refusal(struct steering *s, struct grpc_call *call);
+void steering_on_finished(struct steering *s, const struct server_request *r);
+void steering_forget(struct grpc_call *call); /* It is closed. */
+
+#endif

@@ -1,0 +1,119 @@
+"""Two ways into a cluster besides a list of its members: one DNS name, and a TCP load balancer. They need `network=True`."""
+
+import contextlib
+import itertools
+import json
+import pathlib
+import socket
+import subprocess
+import threading
+
+from tests.lib import Cluster
+from tests.lib.client import Client
+from tests.lib.cluster import SHARED_NAME, Member
+
+PORT = 2379
+
+
+class OnePortCluster(Cluster):
+    """All members have the same client port, as they must behind one name."""
+
+    def __init__(self, *args: object, **kwargs: object) -> None:
+        super().__init__(*args, **kwargs)
+        for member in self.members:
+            self._move(member)
+
+    @staticmethod
+    def _move(member: Member) -> Member:
+        address = f"{member.host.ip}:{PORT}"
+        member.address, member.client_url = address, member.client_url.replace(member.address, address)
+        return member
+
+    def _new_member(self, letter: str) -> Member:
+        return self._move(super()._new_member(letter))
+
+
+class Entry:
+    """Its clients connect anew for each request, so each has to find a member that serves."""
+
+    def __init__(self, cluster: Cluster, authority: str, addresses: list[str]) -> None:
+        self.cluster, self.authority, self.addresses = cluster, authority, addresses
+
+    def close(self) -> None:
+        pass
+
+    def client(self) -> Client:
+        return Client(self.addresses, self.cluster.tls, self.cluster.user, authority=self.authority, policy="pick_first")
+
+    def put(self, key: str, timeout: float = 20, program: str = "etcdctl") -> tuple[int, str]:
+        """The revision, or 0 and the error. etcdctl has etcd's Go client."""
+        tls, user = self.cluster.tls, self.cluster.user
+        words = [program, f"--endpoints={'https' if tls else 'http'}://{self.authority}", f"--dial-timeout={timeout}s",
+                 f"--command-timeout={timeout}s", "--write-out=json"]
+        if tls:
+            words += [f"--cacert={tls.dir}/ca.pem", f"--cert={tls.dir}/client.pem", f"--key={tls.dir}/client.key"]
+        if user:
+            words.append("--user=" + ":".join(user))
+        done = subprocess.run([*words, "put", key, key], capture_output=True, text=True, check=False,
+                              env={"ETCDCTL_API": "3", "PATH": "/usr/bin"})
+        if done.returncode != 0:
+            return 0, done.stderr.strip().rpartition("\n")[2]
+        return json.loads(done.stdout)["header"]["revision"], ""
+
+
+class Name(Entry):
+    """It has the members' addresses in the given order."""
+
+    def __init__(self, cluster: Cluster, members: list[Member]) -> None:
+        super().__init__(cluster, f"{SHARED_NAME}:{PORT}", [m.address for m in members])
+        hosts = pathlib.Path(cluster.dir, "hosts")
+        hosts.write_text("127.0.0.1 localhost\n" + "".join(f"{m.host.ip} {SHARED_NAME}\n" for m in members))
+        subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
+
+    def close(self) -> None:
+        subprocess.run(["umount", "--lazy", "/etc/hosts"], check=True)
+
+
+class Balancer(Entry):
+    """Round robin over the members that accept TCP, which is all that it checks."""
+
+    def __init__(self, cluster: Cluster, members: list[Member]) -> None:
+        self.listener, self.members = socket.create_server(("127.0.0.1", 0)), members
+        address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        super().__init__(cluster, address, [address])
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def close(self) -> None:
+        self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+
+    def _accept(self) -> None:
+        with contextlib.suppress(OSError):
+            for turn in itertools.count():
+                threading.Thread(target=self._serve, args=(self.listener.accept()[0], turn), daemon=True).start()
+
+    def _serve(self, client: socket.socket, turn: int) -> None:
+        with client:
+            for step in range(len(self.members)):
+                try:
+                    server = socket.create_connection((self.members[(turn + step) % len(self.members)].host.ip, PORT))
+                except OSError:
+                    continue
+                with server:
+                    back = threading.Thread(target=self._copy, args=(server, client), daemon=True)
+                    back.start()
+                    self._copy(client, server)
+                    back.join()
+                return
+
+    @staticmethod
+    def _copy(source: socket.socket, sink: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(65536):
+                sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+
+ENTRIES = {"name": Name, "balancer": Balancer}

@@ -1,0 +1,170 @@
+"""A member that cannot serve gets no clients, however they reach the cluster, and one that can keeps them."""
+
+import contextlib
+import json
+import socket
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.degradation.daemons import failing
+from tests.degradation.entries import ENTRIES, PORT, Entry, OnePortCluster
+from tests.degradation.test_joining import start_and_keep_behind
+from tests.lib import Cluster, error_of, expect, options, pb, throughout, until, wire
+from tests.lib.cluster import Member
+
+SERVING, NOT_SERVING = wire.msg((1, 1)), wire.msg((1, 2))
+ONLY_OURS = "etcd has no daemons or states"
+STATES = {"raftd-crashes": ("failed",), "raftd-hangs": ("failed",), "stored-crashes": ("failed",), "cut-off": ("cut-off",),
+          "stored-hangs": ("hung",)}
+
+
+@contextlib.contextmanager
+def trouble(member: Member, name: str) -> Iterator[None]:
+    if name == "cut-off":
+        member.cluster.links.cut(member)
+        yield
+        member.cluster.heal()
+    else:
+        with failing(member, *name.split("-")):
+            yield
+
+
+def grpc_health(member: Member) -> bytes:
+    with member.client() as client:
+        return client.call("/grpc.health.v1.Health/Check")
+
+
+def expect_clients_served(cluster: Cluster, sick: Member) -> None:
+    with cluster.client() as client:
+        throughout("a client with a list is served", lambda: error_of(client.put, "key") is None, 3)
+    for name, kind in ENTRIES.items():
+        with contextlib.closing(kind(cluster, [sick, *(m for m in cluster.members if m is not sick)])) as entry:
+            for program in ("etcdctl", cluster.target.program + "ctl"):
+                for _ in range(1 if name == "name" else 3):
+                    expect(f"the error of {program} through the {name}", entry.put("key", program=program)[1], "")
+            for _ in range(1 if name == "name" else 3):
+                with entry.client() as client:
+                    expect(f"the error of grpcio through the {name}", error_of(client.put, "key"), None)
+
+
+def has_ended(sock: socket.socket) -> bool:
+    with contextlib.suppress(ConnectionResetError):
+        while sock.recv(4096):
+            pass
+    return True
+
+
+@options(network=True, cases=list(STATES), not_on_etcd=ONLY_OURS, when=lambda name: "long" if name == "stored-hangs" else "always")
+def test_member_gets_no_clients(name: str) -> None:
+    with OnePortCluster(3, ["--enable-v2", "--child-watchdog-timeout=10m"]) as cluster:
+        member = cluster.start().followers()[0]
+        with (member.client() as client, client.watch("quiet", timeout=60) as watch,
+              member.endpoint().send(wire.http_request("GET", "/v2/keys/quiet?wait=true")) as v2_watch):
+            expect("both watches are open", next(watch).created and b"200" in v2_watch.recv(4096))
+            with trouble(member, name):
+                expect("the end of the watch", error_of(next, watch), "etcdserver: server stopped")
+                expect("the v2 watch ends", has_ended(v2_watch))
+                member.wait_state(*STATES[name])
+                expect("/health and /readyz", [member.http(path)[0] for path in ("/health", "/readyz")], [503, 503])
+                is_alive = name == "cut-off"
+                expect("/livez", member.http("/livez")[0], 200 if is_alive else 503)
+                expect("gRPC health", grpc_health(member), SERVING if is_alive else NOT_SERVING)
+                errors = json.loads(member.http("/v3/maintenance/status", "{}")[1])["errors"]
+                expect(f"the status names a state: {errors}", any("state is" in e for e in errors))
+                expect_clients_served(cluster, member)
+        member.wait_state("serving")
+        expect("gRPC health afterwards", grpc_health(member), SERVING)
+        member.wait_healthy()
+
+
+def refuses(member: Member) -> bool:
+    try:
+        socket.create_connection((member.host.ip, PORT)).close()
+    except (ConnectionRefusedError, ConnectionResetError):
+        return True
+    return False
+
+
+@options(network=True, cases=("crashes", "hangs"), not_on_etcd=ONLY_OURS)
+def test_port_refuses_without_a_gatewayd(how: str) -> None:
+    with OnePortCluster(1, ["--child-watchdog-timeout=10m"]) as cluster:
+        member = cluster.start().members[0]
+        with failing(member, "gatewayd", how):
+            until("the port refuses", lambda: refuses(member), pause_s=0.1)
+        member.wait_healthy()
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_one_of_two_gatewayds_hangs() -> None:
+    with OnePortCluster(1, ["--gateway-count=2"]) as cluster:
+        member = cluster.start().members[0]
+        member.pause(["gatewayd"])
+
+        def is_replaced() -> bool:
+            expect("the other one takes connections", member.http("/version")[0], 200)
+            return "killing it" in member.log()
+        until("the supervisor ends it, and with it its connections", is_replaced, pause_s=0.2)
+        member.wait_log("has not responded for 10 s")
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
+    """They outlast several reconnections, and the request timeout of 13 s. Keep-alives pass them."""
+    with OnePortCluster(3, ["--election-timeout=4000"], disks=True) as cluster, ThreadPoolExecutor(4) as pool:
+        member = cluster.start().followers()[0]
+        with cluster.wait_leader().client() as other:
+            lease = other.grant(600)
+            member.wait_healthy()
+            member.stop()
+            other.put("missed")
+        start_and_keep_behind(cluster, member)
+        with member.client() as client:
+            puts = [pool.submit(error_of, client.put, f"key{i}", timeout=90) for i in range(3)]
+            go_put = pool.submit(Entry(cluster, member.address, []).put, "key", 90)
+            throughout("the puts wait", lambda: not any(put.done() for put in (*puts, go_put)), 17)
+            expect("a keep-alive", client.keep_alive(lease), 600)
+            cluster.heal()
+            expect("the errors", [*(put.result() for put in puts), go_put.result()[1]], [None, None, None, ""])
+
+
+@options(not_on_etcd=ONLY_OURS)
+def test_quick_restarts_and_a_paused_machine_end_no_watch() -> None:
+    with Cluster(3) as cluster:
+        member = cluster.start().followers()[0]
+        with member.client() as client, client.watch("key", timeout=120) as watch:
+            expect("the watch is created", next(watch).created)
+            for daemon in ("raftd", "stored"):
+                member.kill_and_recover(daemon)
+            for each in cluster.members:
+                each.freeze()
+            throughout("all are paused", lambda: all(each.is_paused for each in cluster.members), 5)
+            cluster.heal()
+            cluster.wait_healthy()
+            client.put("key", "value")
+            expect("the event", next(watch).events[0].kv.value, b"value")
+        for each in cluster.members:
+            expect(f"{each} has failed or was cut off", "state: failed" in each.log() or "state: cut-off" in each.log(), False)
+
+
+@options(network=True, cases=("down", "silent"), not_on_etcd=ONLY_OURS)
+def test_last_member_serves_what_it_has(others: str) -> None:
+    """Closed ports prove that there is no quorum. Silent members may have one."""
+    with Cluster(3) as cluster:
+        member, *rest = cluster.start().members
+        with member.client() as client:
+            revision = client.put("key", "value").header.revision
+        for other in rest:
+            other.crash() if others == "down" else other.freeze()
+        member.wait_state("no-quorum" if others == "down" else "cut-off")
+        if others == "down":
+            throughout("it takes connections", lambda: member.state_name() == "no-quorum", 3)
+        with member.client() as client:
+            expect("a serializable read", client.get("key", serializable=True)[0].value, b"value")
+            expect("the members", len(client.call("Cluster/MemberList", b"", pb.MemberListResponse).members), 3)
+            with client.stream("Maintenance/Snapshot", pb.SnapshotResponse, 30) as stream:
+                stream.send(b"")
+                stream.half_close()
+                expect("the snapshot has the value", b"value" in b"".join(part.blob for part in stream))
+            with client.watch("key", start_revision=revision, timeout=30) as watch:
+                expect("the history", next(watch).created and next(watch).events[0].kv.value, b"value")
+        cluster.heal()
