@@ -23,6 +23,15 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has no leader"
       description: Check the other members and the peer port.
+  - alert: ConclaveMemberUnhealthy
+    expr: >-
+      sum by (job, instance)
+      (conclave_member_state{job=~"conclave.*",state!~"serving|learner|slow|leaving|disk-full"}) > 0
+    for: 3m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} responds, but cannot serve"
+      description: Its /health has the reason. Run `conclave doctor` on that host.
   - alert: ConclaveAlarm
     expr: conclave_alarm_active{job=~"conclave.*"} == 1
     labels: {severity: critical}

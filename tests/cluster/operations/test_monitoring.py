@@ -22,6 +22,7 @@ DOCS = TOP / "docs/monitoring"
 SERIES = [
     ("up", "", "1+0", "0+0"),
     ("etcd_server_has_leader", "", "1+0", "0+0"),
+    ("conclave_member_state", 'state="hung"', "0+0", "1+0"),
     ("conclave_alarm_active", "", "0+0", "1+0"),
     ("etcd_server_leader_changes_seen_total", "", "9+0", "0+1"),
     ("etcd_server_proposals_failed_total", "", "9+0", "0+100"),
@@ -68,6 +69,25 @@ def test_monitoring_rules(target):
             {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
         must(0, "SUCCESS", "promtool", "test", "rules", path)
     return f"{len(names)} rules fire for the ill cluster only"
+
+
+@options(needs=["install", "packages:prometheus"])
+def test_alert_for_each_unhealthy_state(target):
+    """A unit test compares the manual's table with the one in the code."""
+    rows = re.findall(r"^\| `([\w-]+)` \|(?:[^|]*\|){4} (yes|no) \|", (TOP / "docs/availability.md").read_text(), re.M)
+    rules = Path(target.program).parent.parent / "share/conclave/alerts.yml"
+    with Cluster(target, 1).start() as cluster, urllib.request.urlopen(f"{cluster.members[0].client_url}/metrics") as page:
+        states = re.findall(r'^conclave_member_state{state="(.*)"}', page.read().decode(), re.M)
+        expect("the states in the manual", sorted(name for name, _ in rows), sorted(states))
+        series = [{"series": f'conclave_member_state{{job="conclave",instance="{now}",state="{state}"}}',
+                   "values": f"{int(state == now)}+0x10"} for now in states for state in states]
+        firing = {"expr": 'count by (instance) (ALERTS{alertstate="firing"})', "eval_time": "5m",
+                  "exp_samples": [{"labels": f'{{instance="{name}"}}', "value": 1} for name, healthy in rows if healthy == "no"]}
+        path = Path(cluster.dir, "test.yml")
+        path.write_text(json.dumps({"rule_files": [str(rules)], "tests": [
+            {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
+        must(0, "SUCCESS", "promtool", "test", "rules", path)
+    return f"{len(firing['exp_samples'])} of {len(states)} states raise an alert"
 
 
 def write_configuration(cluster):
