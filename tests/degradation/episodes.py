@@ -9,6 +9,8 @@ import os
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.degradation.daemons import failing
+from tests.degradation.scenario import DAEMON_STATES
 from tests.lib import Failure, until
 
 BALLAST_KEYS, BALLAST_VALUE_BYTES = 160, 100_000
@@ -154,6 +156,18 @@ class HungDisk(Steady):
         self.victim.disk.hang()
 
 
+class FailingDaemon(Steady):
+    """etcd is one process, which stays down or paused."""
+
+    def play(self, deadline):
+        daemon, how = self.scenario.state.split("-")
+        if self.cluster.target.is_etcd:
+            (self.victim.crash if how == "crashes" else self.victim.freeze)()
+            return
+        with failing(self.victim, daemon, how):
+            time.sleep(max(0, deadline - time.monotonic()))
+
+
 class DownDuringChange(Steady):
     """The victim comes back, on a busy host, to a leader that it has never heard of."""
     flags = ("--strict-reconfig-check=false",)
@@ -197,4 +211,4 @@ class PowerFailure(Steady):
 EPISODES = {"steady": Steady, "joining": Joining, "learner": Learner, "behind-log": BehindLog,
             "behind-snapshot": BehindSnapshot, "repair": Repair, "removal-during-repair": RemovalDuringRepair,
             "paused": Paused, "cut-off": CutOff, "hung-disk": HungDisk, "down-during-change": DownDuringChange,
-            "partition": Partition, "power-failure": PowerFailure}
+            "partition": Partition, "power-failure": PowerFailure, **dict.fromkeys(DAEMON_STATES, FailingDaemon)}

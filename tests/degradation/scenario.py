@@ -6,6 +6,9 @@ from dataclasses import dataclass
 # Consecutive seeds take these in turn. episodes.py has a class for each.
 STATES = ("steady", "joining", "learner", "behind-log", "behind-snapshot", "repair", "removal-during-repair", "paused",
           "cut-off", "hung-disk", "down-during-change", "partition", "power-failure")
+DAEMON_STATES = tuple(f"{daemon}-{how}" for daemon in ("raftd", "stored", "gatewayd") for how in ("crashes", "hangs"))
+# From this seed on, daemons fail too, and the three ways into a cluster take turns. entries.py has the last two.
+STEERING_SEED, STEERING_STATES, ENTRIES = 1000, DAEMON_STATES + STATES, ("list", "name", "balancer")
 
 
 @dataclass(frozen=True)
@@ -21,13 +24,16 @@ class Scenario:
     round_trip_s: float = 0
     bulk: str = ""  # large puts go to the leader, or to all members
     has_priorities: bool = False  # The first leader is preferred, and the last member is a tie-breaker.
+    entry: str = ""  # by which further clients come; with one, the scenario lasts until all must have left the victim
 
     @staticmethod
     def of_seed(seed):
         rng = random.Random(seed)
-        state = STATES[seed % len(STATES)]
+        state, entry = STATES[seed % len(STATES)], ""
+        if (turn := seed - STEERING_SEED) >= 0:
+            state, entry = STEERING_STATES[turn % len(STEERING_STATES)], ENTRIES[turn % len(ENTRIES)]
         return Scenario(
-            state=state, victim=rng.choice(("follower", "leader")), size=rng.choice((3, 3, 5)),
+            state=state, entry=entry, victim=rng.choice(("follower", "leader")), size=rng.choice((3, 3, 5)),
             auth=rng.random() < 0.5, tls=rng.random() < 0.4, fsync_s=rng.choice((0, 0, 0, 0, 0.1, 0.65, 1.2, 2)),
             slow_disks=rng.choice(("leader", "follower", "all")), mbit=rng.choice((0, 0, 0, 20, 100, 250)),
             round_trip_s=rng.choice((0, 0, 0, 0, 0.1, 0.6)), bulk=rng.choice(("", "", "", "", "leader", "all")),
@@ -37,12 +43,12 @@ class Scenario:
         parts = [f"{self.state} {self.victim}" if self.loses_a_member else self.state, f"{self.size} members",
                  self.auth and "auth", self.tls and "TLS", self.fsync_s and f"fsync {self.fsync_s} s ({self.slow_disks})",
                  self.mbit and f"{self.mbit} Mbit/s", self.round_trip_s and f"round trip {self.round_trip_s} s",
-                 self.bulk and f"bulk ({self.bulk})", self.has_priorities and "priorities"]
+                 self.bulk and f"bulk ({self.bulk})", self.has_priorities and "priorities", self.entry and f"by {self.entry}"]
         return ", ".join(filter(None, parts))
 
     @property
     def loses_a_member(self):
-        return self.state in ("paused", "cut-off", "hung-disk")
+        return self.state in ("paused", "cut-off", "hung-disk", *DAEMON_STATES)
 
     @property
     def is_outage(self):
@@ -73,5 +79,17 @@ class Scenario:
         return 1 + 2 * self.election_s if self.loses_a_member else 0
 
     @property
+    def steer_s(self):
+        """The time after which the lost member gets no more clients, by docs/availability.md."""
+        return {"hung-disk": 9, "stored-hangs": 9, "gatewayd-hangs": 13}.get(self.state, 6) * self.election_s
+
+    @property
+    def is_steered(self):
+        """A paused host can do nothing for its clients."""
+        return bool(self.entry) and self.loses_a_member and self.state != "paused" and self.is_mild and not self.round_trip_s
+
+    @property
     def duration_s(self):
+        if self.is_steered:
+            return self.steer_s + self.bound_s + 6
         return self.ttl_s + 6 if self.is_outage else max(self.ttl_s + 4, self.settle_s + self.bound_s + 7)

@@ -6,7 +6,7 @@ import collections
 import functools
 import itertools
 
-from tests.degradation.scenario import STATES, Scenario
+from tests.degradation.scenario import STATES, STEERING_SEED, STEERING_STATES, Scenario
 from tests.degradation.trial import played
 from tests.lib import Failure, Skip, Target, options
 
@@ -47,6 +47,12 @@ def broken_promises(ours):
         yield f"errors while a member joined or came back: {errors}"
     if scenario.loses_a_member and (share := ours.share_served("proxy", "put", scenario.bound_s)) < 1 - MILD_MARGIN:
         yield f"the proxy served {share:.0%} of the puts after it could have noticed the lost member"
+    for route, kind in itertools.product(("direct", "shared"), ("put", "read")) if scenario.is_steered else ():
+        # A client of a shared name may have to connect several times.
+        within_s = scenario.bound_s * (2 if route == "shared" else 1)
+        if (share := ours.share_served(route, kind, within_s, scenario.steer_s)) < 1 - MILD_MARGIN:
+            yield (f"{route} {kind}: {share:.0%} served when the lost member should have got no clients; "
+                   f"errors: {errors_of(ours.select(route, kind))}")
 
 
 def shortfalls(ours, etcd):
@@ -70,10 +76,13 @@ def shortfalls(ours, etcd):
 
 def summary(result):
     shares = "/".join(f"{result.share_served(route, kind, result.scenario.bound_s):.0%}" for route in ROUTES for kind in KINDS)
+    if result.select("shared", "put"):
+        shares += "/" + "/".join(f"{result.share_served('shared', kind, result.scenario.bound_s):.0%}" for kind in ("put", "read"))
     return f"served {shares}, {result.elections} elections"
 
 
-@options(seeds=SEEDS, long_seeds=range(1, 3 * len(STATES) + 1), network=True, timeout_s=600)
+@options(seeds=SEEDS, network=True, timeout_s=600,
+         long_seeds=[*range(1, 3 * len(STATES) + 1), *range(STEERING_SEED, STEERING_SEED + 3 * len(STEERING_STATES))])
 def test_search(seed, dry_run=False):
     scenario = Scenario.of_seed(seed)
     if dry_run:

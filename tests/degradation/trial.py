@@ -4,10 +4,11 @@ import contextlib
 import time
 from dataclasses import dataclass, field
 
+from tests.degradation.entries import ENTRIES, OnePortCluster
 from tests.degradation.episodes import EPISODES
 from tests.degradation.scenario import Scenario
-from tests.degradation.workload import PREFIX, Probe, Service, Workload
-from tests.lib import Cluster, Failure, RpcError, Target, error_of, links, pb, until, wire
+from tests.degradation.workload import PREFIX, Probe, Service, Visitors, Workload
+from tests.lib import Failure, RpcError, Target, error_of, links, pb, until, wire
 
 RECOVERY_S = 60
 
@@ -31,9 +32,9 @@ class Result:
     def completed(self, route, kind):
         return sum(r.end <= self.end and not r.error for r in self.select(route, kind))
 
-    def share_served(self, route, kind, within_s):
+    def share_served(self, route, kind, within_s, settle_s=0):
         """Of the requests that the end of the conditions cannot have helped."""
-        first, last = self.start + self.scenario.settle_s, self.end - self.scenario.bound_s
+        first, last = self.start + max(settle_s, self.scenario.settle_s), self.end - self.scenario.bound_s
         served = [r.seconds <= within_s for r in self.select(route, kind) if first <= r.start <= last]
         return sum(served) / len(served) if served else 1
 
@@ -42,6 +43,7 @@ class Trial:
     def __init__(self, scenario, cluster):
         self.scenario, self.cluster, self.is_etcd = scenario, cluster, cluster.target.is_etcd
         self.load, self.result = Workload(scenario, cluster), Result(scenario, cluster.dir)
+        self.visitors = None
 
     def prepare(self):
         cluster = self.cluster
@@ -60,6 +62,10 @@ class Trial:
         # etcd's proxy hides no failure of a member, so its direct clients are the measure for both routes.
         members = self.episode.endpoints()
         self.services = [Service(self.load, "direct", members), Service(self.load, "proxy", [self.proxy] if self.proxy else members)]
+        if self.scenario.entry in ENTRIES and not self.is_etcd:
+            entry = ENTRIES[self.scenario.entry](cluster, sorted(members, key=lambda m: m is not self.episode.victim))
+            self.load.clients.append(entry)
+            self.visitors = Visitors(self.load, entry)
         self.holder, self.waiter = self.services
         self.lock_key = self.holder.lock()
         self.waiter.queue_for_lock()
@@ -72,7 +78,7 @@ class Trial:
     def start_probes(self):
         victim = Probe(self.load, self.episode.victim)
         victim.start_serializable(self.episode.floor)
-        if self.scenario.state != "paused":
+        if self.scenario.state not in ("paused", "gatewayd-hangs"):
             victim.start_reports()
         if self.scenario.auth:
             victim.start_anonymous()
@@ -93,6 +99,8 @@ class Trial:
         result.start = time.monotonic()
         for service in self.services:
             service.start()
+        if self.visitors:
+            self.visitors.start()
         targets = [self.episode.leader] if self.scenario.bulk == "leader" else self.episode.endpoints()
         bulk = self.load.start_bulk(targets) if self.scenario.bulk else None
         try:
@@ -174,7 +182,7 @@ def flags_of(scenario, target):
 @contextlib.contextmanager
 def played(scenario, target, duration_s=None):
     """Yields the Result once the processes have ended. Logs and data are kept if the body raises an exception."""
-    with Cluster(scenario.size, flags_of(scenario, target), scenario.tls, disks=True, target=target) as cluster:
+    with OnePortCluster(scenario.size, flags_of(scenario, target), scenario.tls, disks=True, target=target) as cluster:
         trial = Trial(scenario, cluster)
         with contextlib.closing(trial.load):
             trial.prepare()

@@ -16,6 +16,7 @@ from tests.lib import RpcError, error_of, pb, until, wire
 
 PREFIX = "written/"
 REQUEST_INTERVAL_S, KEEP_ALIVE_INTERVAL_S, PROBE_INTERVAL_S = 0.25, 0.7, 0.2
+VISIT_INTERVAL_S = 0.7
 REQUEST_TIMEOUT_S = 30
 BULK_BYTES_PER_S = 16_000_000  # what two cores carry beside other seeds
 REPORT_TIMEOUT_S = 4  # The product promises one second. The rest is for a busy machine.
@@ -169,6 +170,30 @@ class Service:
 
     def queue_for_lock(self):
         self.load.repeat(0.5, lambda: self.has_lock.is_set() or self.lock(timeout=8))
+
+
+class Visitors:
+    """Short-lived clients that come by a shared name or a load balancer. etcd's Go client puts, and grpcio reads."""
+
+    def __init__(self, workload, entry):
+        self.load, self.entry = workload, entry
+
+    def start(self):
+        for visit in (self.put, self.read):
+            self.load.repeat(VISIT_INTERVAL_S, visit, overlap=True, end=self.load.quiet)
+
+    def put(self):
+        key, request = f"{PREFIX}{next(self.load.numbers)}", Request("shared", "put", time.monotonic())
+        self.load.attempted.add(key)
+        self.load.requests.append(request)
+        revision, request.error = self.entry.put(key, REQUEST_TIMEOUT_S)
+        if revision:
+            self.load.acknowledged[key] = revision
+        request.end = time.monotonic()
+
+    def read(self):
+        with self.entry.client() as client:
+            self.load.timed("shared", "read", client.get, "any", False)
 
 
 class Probe:
