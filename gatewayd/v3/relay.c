@@ -43,7 +43,11 @@ static void on_result(struct backend_call *backend, int outcome, struct bytes pa
         grpc_reply(call, part);
     } else if (total_bytes > UINT32_MAX || call->base.ended) {
         backend_cancel(call->gw->backend, &call->backend);
-        server_call_end(&call->base, GRPC_RESOURCE_EXHAUSTED,
+        /* A write has been applied, so it must not end with the code of a refusal. */
+        server_call_end(&call->base,
+                        etcd_request_reads(call->base.method, call->base.message)
+                            ? GRPC_RESOURCE_EXHAUSTED
+                            : GRPC_INTERNAL,
                         "grpc: trying to send message larger than max");
     } else {
         relay_part(call, part, total_bytes);

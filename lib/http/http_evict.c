@@ -53,8 +53,9 @@ static void evict(struct http_conn *conn, struct http_req *req)
         http_conn_destroy(conn);
         return;
     }
-    /* gRPC clients repeat a refused stream unasked, so a write must not end that way. */
-    http_req_reset(req, req->repeatable ? HTTP_RESET_REFUSED_STREAM : HTTP_RESET_ENHANCE_YOUR_CALM);
+    /* gRPC clients repeat a refused stream unasked, so a write must not end that way. Nor
+     * with ENHANCE_YOUR_CALM, which they report as ResourceExhausted, the code of a refusal. */
+    http_req_reset(req, req->repeatable ? HTTP_RESET_REFUSED_STREAM : HTTP_RESET_INTERNAL_ERROR);
     /* The stream stays open until the next flush; its handler need not wait. */
     if (req->seen)
         server->handler->on_closed(server->user, req);

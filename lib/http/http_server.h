@@ -279,7 +279,7 @@ void http_req_set_repeatable(struct http_req *req);
  * Responses whose clients have accepted nothing for stall_ms, largest first: calls `wanted` for
  * each, and ends the response unless that returns false, which stops the search. The memory is
  * released and on_closed is called before this returns, so call it only from a timer. HTTP/2
- * clients get REFUSED_STREAM if the request is repeatable, else ENHANCE_YOUR_CALM.
+ * clients get REFUSED_STREAM if the request is repeatable, else INTERNAL_ERROR.
  */
 void http_server_evict(struct http_server *server, uint64_t stall_ms,
                        bool (*wanted)(void *user, const char *peer), void *user);

@@ -125,14 +125,13 @@ static void write_shared(struct server_call *call, struct shared_bytes *shared, 
 
 /* Clients report an incomplete message as INTERNAL whatever the trailers say, so a reset carries the
  * cause. They take CANCEL for their deadline and REFUSED_STREAM for UNAVAILABLE. The latter also
- * promises that nothing was changed, so a write gets the code for RESOURCE_EXHAUSTED. */
+ * promises that nothing was changed, so a write cannot get it. */
 static enum http_reset reset_code(const struct server_call *call, enum grpc_code code)
 {
     if (code == GRPC_DEADLINE_EXCEEDED || code == GRPC_CANCELED)
         return HTTP_RESET_CANCEL;
-    if (code == GRPC_UNAVAILABLE)
-        return etcd_request_reads(call->method, call->message) ? HTTP_RESET_REFUSED_STREAM
-                                                               : HTTP_RESET_ENHANCE_YOUR_CALM;
+    if (code == GRPC_UNAVAILABLE && etcd_request_reads(call->method, call->message))
+        return HTTP_RESET_REFUSED_STREAM;
     return HTTP_RESET_INTERNAL_ERROR;
 }
 

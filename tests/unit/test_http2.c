@@ -905,7 +905,7 @@ Test(http2, eviction_takes_the_largest_stalled_response_first)
     cr_assert(find_frame(&f, F_RST, 1, &fr));
     cr_expect_eq(u32_at(fr.payload, 0), HTTP_RESET_REFUSED_STREAM);
     cr_assert(find_frame(&f, F_RST, 3, &fr));
-    cr_expect_eq(u32_at(fr.payload, 0), HTTP_RESET_ENHANCE_YOUR_CALM, "a write is not repeated");
+    cr_expect_eq(u32_at(fr.payload, 0), HTTP_RESET_INTERNAL_ERROR, "a write is not refused");
     fx_fini(&f);
 }
 

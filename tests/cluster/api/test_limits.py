@@ -18,7 +18,7 @@ from tests.lib.harness import Client, Cluster, pb
 from tests.lib.wire import b64
 
 MIB = 1 << 20
-REFUSED_STREAM, ENHANCE_YOUR_CALM = 7, 11
+INTERNAL_ERROR, REFUSED_STREAM = 2, 7
 RANGE, TXN = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Txn"
 KEYS = {"key": b"big/", "range_end": b"big0"}
 
@@ -207,7 +207,7 @@ def test_limits_budget_of_a_member(target):
                 until("a large read waits", lambda: hits(member, "response-budget-wait") > waits)
                 serves_small_requests(member)
                 expect("idle read", idle_read.end(), REFUSED_STREAM)
-                expect("idle write", idle_write.end(), ENHANCE_YOUR_CALM)
+                expect("idle write", idle_write.end(), INTERNAL_ERROR)
                 until("the idle JSON client is evicted", lambda: hits(member, "response-budget") >= 3)
             finally:
                 hurry.set()
