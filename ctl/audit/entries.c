@@ -289,6 +289,8 @@ bool entries_take_line(void *entries, struct bytes text)
 
     if (e.time_us <= 0 || *server == '\0' || has_text(line, "kind", ""))
         return false;
+    if (has_text(line, "kind", "start") || has_text(line, "kind", "stop"))
+        return true;
     all->first_us = all->first_us == 0 ? e.time_us : MIN(all->first_us, e.time_us);
     all->last_us = MAX(all->last_us, e.time_us);
     if (!entries_have_server(all, server))

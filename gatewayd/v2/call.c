@@ -55,10 +55,12 @@ static void on_answer(struct backend_call *backend, int outcome, struct bytes pa
         send_part(call, part);
     else
         begin(call, part, over);
-    if (over && call->begun)
+    if (over && call->begun) {
         http_respond_end(call->req, NULL, 0);
-    else if (!over && http_req_queued(call->req) == 0)
+        server_request_finish(server_request_of(call->req)); /* before the end is sent */
+    } else if (!over && http_req_queued(call->req) == 0) {
         backend_consumed(call->gw->backend, backend);
+    }
 }
 
 void v2_forward_read(struct v2_call *call, enum proto_read_kind kind, bool linearizable)

@@ -1,9 +1,11 @@
 /* See audit.h. */
 #include "lib/audit/audit.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 #include "lib/audit/effects.h"
 #include "lib/audit/queue.h"
@@ -19,6 +21,9 @@ enum {
     CHORE_MS = 1000,
     WINDOW_MS = 10000, /* of the limits on the ordinary log */
     TROUBLE_LOG_MS = 60000,
+    BACKLOG_BYTES_MAX = 8 << 20, /* 40,000 typical lines */
+    STALL_MS = 5000,             /* without a written line; then a strict log is overloaded */
+    WAIT_MS = 2 * STALL_MS,      /* A line may wait for an earlier sync and for its own. */
 };
 
 /* Each topic has its own limit, so that a flood of logins cannot hide an administrative change.
@@ -49,6 +54,11 @@ struct audit {
 
     const char *setting;
     struct audit_queue *queue; /* NULL: the audit log is off */
+    bool is_strict;
+    uint64_t queued, written; /* positions in the bytes of all lines */
+    uint64_t progress_ms;     /* when `written` last grew, or was equal to `queued` */
+    struct list waiters;      /* by position */
+    struct loop_wake *wake;   /* NULL unless it is strict */
     struct audit_stamp stamp;
     uint64_t lines, dropped;
     uint64_t gap; /* lines dropped since the last one that was queued */
@@ -83,21 +93,43 @@ static void log_summary(struct audit *a, enum topic topic, const struct audit_re
 
 /* ---- the audit log ---- */
 
-/* Queues the line that reports a gap, if there is one, and then `record`, which may be NULL. */
-static bool enqueue(struct audit *a, const struct audit_record *record)
+/* Begins a->line with the line that reports a gap, if there is one. Returns the time. */
+static struct timespec begin_lines(struct audit *a)
 {
     struct timespec now;
 
     clock_gettime(CLOCK_REALTIME, &now);
     buf_clear(&a->line);
     if (a->gap != 0)
-        audit_put_dropped(&a->line, &a->stamp, now, a->gap);
-    if (record != NULL)
-        audit_put_line(&a->line, &a->stamp, now, record);
-    if (!audit_queue_add(a->queue, buf_bytes(&a->line)))
-        return false;
+        audit_put_mark(&a->line, &a->stamp, now, "dropped", "lines", a->gap);
+    return now;
+}
+
+static void enqueue_lines(struct audit *a)
+{
+    if (a->queued == a->written)
+        a->progress_ms = loop_now_ms(a->loop);
+    audit_queue_add(a->queue, buf_bytes(&a->line));
+    a->queued += a->line.len;
     a->gap = 0;
-    return true;
+}
+
+/* A start without its stop marks a crash. */
+static void enqueue_process_mark(struct audit *a, const char *kind)
+{
+    audit_put_mark(&a->line, &a->stamp, begin_lines(a), kind, "pid", (uint64_t)getpid());
+    enqueue_lines(a);
+}
+
+static uint64_t backlog_bytes(const struct audit *a)
+{
+    return a->queued - audit_queue_written(a->queue);
+}
+
+/* Refusing requests cannot hold back denials and expiries, so they have a bound of their own. */
+static bool has_room(const struct audit *a)
+{
+    return backlog_bytes(a) < (a->is_strict ? 2 * BACKLOG_BYTES_MAX : BACKLOG_BYTES_MAX);
 }
 
 static void drop_line(struct audit *a)
@@ -123,8 +155,12 @@ void audit_write(struct audit *a, const struct audit_record *record)
     if (a->queue == NULL)
         return;
     a->lines++;
-    if (!enqueue(a, record))
+    if (has_room(a) || (a->is_strict && may_have_changed && record->kind != AUDIT_EXPIRY)) {
+        audit_put_line(&a->line, &a->stamp, begin_lines(a), record);
+        enqueue_lines(a);
+    } else {
         drop_line(a);
+    }
 }
 
 static void report_trouble(struct audit *a)
@@ -137,8 +173,10 @@ static void report_trouble(struct audit *a)
     error = audit_queue_error(a->queue);
     if (error != 0 && log_pace_every(&a->error_pace, TROUBLE_LOG_MS, loop_now_ms(a->loop), NULL))
         log_error("audit log %s cannot be written: %s; retrying", a->setting, strerror(error));
-    if (a->gap != 0)
-        (void)enqueue(a, NULL);
+    if (a->gap != 0 && has_room(a)) {
+        (void)begin_lines(a);
+        enqueue_lines(a);
+    }
 }
 
 void audit_put_metrics(const struct audit *a, struct buf *out)
@@ -148,6 +186,53 @@ void audit_put_metrics(const struct audit *a, struct buf *out)
     metrics_u64(out, "conclave_audit_dropped_lines_total", "counter",
                 "Lines dropped because the audit log was too slow or could not be written.",
                 a->dropped);
+}
+
+/* ---- waiting for a strict log ---- */
+
+bool audit_must_wait(const struct audit *a)
+{
+    return a->is_strict && a->written < a->queued;
+}
+
+bool audit_is_overloaded(const struct audit *a)
+{
+    return audit_must_wait(a) &&
+           (audit_queue_error(a->queue) != 0 || backlog_bytes(a) >= BACKLOG_BYTES_MAX ||
+            (loop_now_ms(a->loop) >= a->progress_ms + STALL_MS &&
+             audit_queue_written(a->queue) == a->written));
+}
+
+void audit_wait(struct audit *a, struct audit_waiter *waiter, audit_waiter_cb done)
+{
+    assert(audit_must_wait(a));
+    *waiter = (struct audit_waiter){
+        .position = a->queued, .deadline_ms = loop_now_ms(a->loop) + WAIT_MS, .done = done};
+    list_init(&waiter->node);
+    list_push_back(&a->waiters, &waiter->node);
+}
+
+void audit_wait_cancel(struct audit_waiter *waiter)
+{
+    list_remove(&waiter->node);
+}
+
+static void end_waits(void *user)
+{
+    struct audit *a = user;
+    uint64_t written = audit_queue_written(a->queue), now_ms = loop_now_ms(a->loop);
+
+    if (written != a->written)
+        a->progress_ms = now_ms;
+    a->written = written;
+    while (!list_empty(&a->waiters)) {
+        struct audit_waiter *w = LIST_ENTRY(a->waiters.next, struct audit_waiter, node);
+
+        if (w->position > written && now_ms < w->deadline_ms)
+            return;
+        list_remove(&w->node);
+        w->done(w, w->position <= written);
+    }
 }
 
 /* ---- life cycle ---- */
@@ -161,6 +246,8 @@ static void on_chore(void *user)
             close_window(a, topic);
     if (a->queue != NULL)
         report_trouble(a);
+    if (a->is_strict)
+        end_waits(a);
 }
 
 static void on_reopen(void *user)
@@ -173,12 +260,13 @@ struct audit *audit_new(struct loop *loop)
     struct audit *a = xcalloc(1, sizeof(*a));
 
     a->loop = loop;
+    list_init(&a->waiters);
     a->chore = loop_timer_new(loop, "audit log", on_chore, a);
     loop_timer_start_chore(a->chore, CHORE_MS);
     return a;
 }
 
-int audit_start(struct audit *a, const char *setting, const char *server_name)
+int audit_start(struct audit *a, const char *setting, const char *server_name, bool is_strict)
 {
     enum audit_target target = audit_target_of(setting);
     int r = -EINVAL;
@@ -187,13 +275,18 @@ int audit_start(struct audit *a, const char *setting, const char *server_name)
         return 0;
     a->setting = setting;
     a->stamp.server = server_name;
+    if (is_strict)
+        a->wake = loop_wake_new(a->loop, "audit log", end_waits, a);
     if (target != AUDIT_TARGET_INVALID)
-        r = audit_queue_new(audit_target_file(setting), &a->queue);
-    if (r < 0)
+        r = audit_queue_new(audit_target_file(setting), a->wake, &a->queue);
+    if (r < 0) {
         log_error("audit log %s cannot be started: %s", setting, strerror(-r));
-    else
-        log_on_reopen(on_reopen, a->queue);
-    return r;
+        return r;
+    }
+    a->is_strict = is_strict;
+    log_on_reopen(on_reopen, a->queue);
+    enqueue_process_mark(a, "start");
+    return 0;
 }
 
 void audit_free(struct audit *a)
@@ -205,11 +298,15 @@ void audit_free(struct audit *a)
 
         log_on_reopen(NULL, NULL);
         report_trouble(a);
-        lost = a->gap + audit_queue_free(a->queue);
+        enqueue_process_mark(a, "stop");
+        lost = audit_queue_free(a->queue);
         if (lost != 0)
             log_error("audit log %s: up to %" PRIu64 " lines were not written before the stop",
                       a->setting, lost);
     }
+    assert(list_empty(&a->waiters));
+    if (a->wake != NULL)
+        loop_wake_free(a->wake);
     loop_timer_free(a->chore);
     audit_effects_fini(&a->effects);
     buf_fini(&a->revocation);

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <libgen.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -11,9 +12,10 @@
 #include "lib/log/log_pump.h"
 #include "lib/util/xmalloc.h"
 
-void audit_output_init(struct audit_output *o, const char *path)
+void audit_output_init(struct audit_output *o, const char *path, bool syncs)
 {
-    *o = (struct audit_output){.path = path != NULL ? xstrdup(path) : NULL, .fd = -1};
+    *o = (struct audit_output){
+        .path = path != NULL ? xstrdup(path) : NULL, .fd = -1, .syncs = syncs};
 }
 
 void audit_output_fini(struct audit_output *o)
@@ -79,6 +81,16 @@ static bool ends_within_line(const struct audit_output *o)
     return fd >= 0 && pread(fd, &last, 1, o->opened.st_size - 1) == 1 && last != '\n';
 }
 
+/* The file may be new. A directory that cannot be read cannot be synced either. */
+static void sync_directory(const char *path)
+{
+    CLEANUP(freep) char *copy = xstrdup(path);
+    CLEANUP(closep) int fd = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+
+    if (fd >= 0)
+        (void)fsync(fd);
+}
+
 int audit_output_reopen(struct audit_output *o)
 {
     int fd;
@@ -92,7 +104,16 @@ int audit_output_reopen(struct audit_output *o)
     o->fd = fd;
     (void)fstat(fd, &o->opened);
     o->is_torn = ends_within_line(o);
+    if (o->syncs && S_ISREG(o->opened.st_mode))
+        sync_directory(o->path);
     return 0;
+}
+
+static bool is_deleted(const struct audit_output *o)
+{
+    struct stat st;
+
+    return fstat(o->fd, &st) == 0 && st.st_nlink == 0;
 }
 
 /* Nobody signals this process if another one rotates a shared file, or if the file is deleted. A file
@@ -103,7 +124,7 @@ static bool is_replaced(const struct audit_output *o)
 
     if (stat(o->path, &st) == 0)
         return st.st_ino != o->opened.st_ino || st.st_dev != o->opened.st_dev;
-    return fstat(o->fd, &st) == 0 && st.st_nlink == 0;
+    return is_deleted(o);
 }
 
 /* Takes back the last `len` bytes, unless another process has appended since. */
@@ -128,6 +149,14 @@ static int append_to_file(struct audit_output *o, struct bytes *lines)
         return -errno;
     whole = whole_lines(lines->data, (size_t)n);
     o->is_torn = whole != (size_t)n && !take_back(o, (size_t)n - whole);
+    /* The kernel may drop the pages of a failed sync, so the lines are written again. */
+    if (o->syncs && whole != 0 && fdatasync(o->fd) < 0) {
+        int error = errno;
+
+        if (!o->is_torn)
+            (void)take_back(o, whole);
+        return -error;
+    }
     advance(lines, whole);
     return lines->len == 0 ? 0 : -ENOSPC;
 }
@@ -154,7 +183,7 @@ int audit_output_write(struct audit_output *o, struct bytes *lines)
         return write_entries(o, lines);
     if (o->fd < 0 || is_replaced(o))
         r = audit_output_reopen(o);
-    if (o->fd < 0)
+    if (o->fd < 0 || (r < 0 && is_deleted(o)))
         return r;
     return S_ISREG(o->opened.st_mode) ? append_to_file(o, lines) : write_to_pipe(o, lines);
 }

@@ -14,13 +14,14 @@ struct audit_output {
     char *path; /* NULL: the journal */
     int fd;     /* of the file; -1: not open yet */
     struct stat opened;
+    bool syncs;   /* a line of a file counts as written only when it is durable */
     bool is_torn; /* the file ends within a line */
     struct log_output journal;
     struct buf entry;
 };
 
 /* `path` is copied. A file is opened by the first write. */
-void audit_output_init(struct audit_output *o, const char *path);
+void audit_output_init(struct audit_output *o, const char *path, bool syncs);
 void audit_output_fini(struct audit_output *o);
 /* Opens the path again. Returns 0, or a negative errno and keeps the old file. */
 int audit_output_reopen(struct audit_output *o);

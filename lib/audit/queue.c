@@ -9,11 +9,11 @@
 #include <time.h>
 
 #include "lib/audit/output.h"
+#include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 
 enum {
-    QUEUE_BYTES_MAX = 8 << 20, /* 40,000 typical lines; the batch in flight can be as large */
-    KEEP_BYTES = 1 << 20,      /* of a buffer, between batches */
+    KEEP_BYTES = 1 << 20, /* of a buffer, between batches */
     BATCH_MS = 10,
     RETRY_MS = 200,
     FINISH_S = 2,
@@ -26,7 +26,9 @@ struct audit_queue {
     struct buf queued;
     struct bytes unwritten; /* the rest of the batch, as of the last attempt */
     bool is_idle, must_reopen, is_finishing;
+    struct loop_wake *on_written;
 
+    _Atomic uint64_t written;
     atomic_int error, reopen_error;
     struct audit_output output; /* the thread's */
 };
@@ -38,7 +40,8 @@ static void sleep_ms(long ms)
     nanosleep(&(struct timespec){.tv_nsec = ms * 1000000}, NULL);
 }
 
-/* Returns the rest of `lines`. The pause lets a batch form, so that a busy loop wakes nobody. */
+/* Returns the rest of `lines`. If no request waits, a pause lets a batch form, so that a busy loop
+ * wakes nobody. */
 static struct bytes write_some(struct audit_queue *q, struct bytes lines, bool must_reopen)
 {
     size_t len = lines.len;
@@ -50,9 +53,14 @@ static struct bytes write_some(struct audit_queue *q, struct bytes lines, bool m
         return lines;
     r = audit_output_write(&q->output, &lines);
     atomic_store(&q->error, r == -EAGAIN ? 0 : -r);
+    atomic_fetch_add(&q->written, len - lines.len);
+    pthread_mutex_lock(&q->lock);
+    if (q->on_written != NULL && lines.len < len)
+        loop_wake_send(q->on_written);
+    pthread_mutex_unlock(&q->lock);
     if (r == -EAGAIN)
         sleep_ms(lines.len < len ? 1 : BATCH_MS);
-    else
+    else if (r != 0 || !q->output.syncs)
         sleep_ms(r == 0 ? BATCH_MS : RETRY_MS);
     return lines;
 }
@@ -105,16 +113,16 @@ static void wake_and_unlock(struct audit_queue *q)
         pthread_cond_signal(&q->wake);
 }
 
-bool audit_queue_add(struct audit_queue *q, struct bytes lines)
+void audit_queue_add(struct audit_queue *q, struct bytes lines)
 {
-    bool fits;
-
     pthread_mutex_lock(&q->lock);
-    fits = q->queued.len + lines.len <= QUEUE_BYTES_MAX;
-    if (fits)
-        buf_append_bytes(&q->queued, lines);
+    buf_append_bytes(&q->queued, lines);
     wake_and_unlock(q);
-    return fits;
+}
+
+uint64_t audit_queue_written(const struct audit_queue *q)
+{
+    return atomic_load(&q->written);
 }
 
 void audit_queue_reopen(struct audit_queue *q)
@@ -143,7 +151,7 @@ static void release(struct audit_queue *q)
     free(q);
 }
 
-int audit_queue_new(const char *path, struct audit_queue **ret)
+int audit_queue_new(const char *path, struct loop_wake *on_written, struct audit_queue **ret)
 {
     struct audit_queue *q = xcalloc(1, sizeof(*q));
     sigset_t all, old;
@@ -151,7 +159,8 @@ int audit_queue_new(const char *path, struct audit_queue **ret)
 
     pthread_mutex_init(&q->lock, NULL);
     pthread_cond_init(&q->wake, NULL);
-    audit_output_init(&q->output, path);
+    q->on_written = on_written;
+    audit_output_init(&q->output, path, on_written != NULL);
     sigfillset(&all); /* SIGXFSZ among them, which would end the process */
     pthread_sigmask(SIG_SETMASK, &all, &old);
     r = pthread_create(&q->thread, NULL, run, q);
@@ -179,6 +188,7 @@ uint64_t audit_queue_free(struct audit_queue *q)
 
     pthread_mutex_lock(&q->lock);
     q->is_finishing = true;
+    q->on_written = NULL;
     wake_and_unlock(q);
     clock_gettime(CLOCK_REALTIME, &deadline);
     deadline.tv_sec += FINISH_S;

@@ -1,5 +1,5 @@
 /*
- * A bounded queue of lines, and the thread that writes it out in batches. Adding a line takes a lock
+ * A queue of lines, and the thread that writes it out in batches. Adding a line takes a lock
  * that is never held during I/O. What cannot be written is tried again until the queue is freed.
  *
  * A pump of lib/log would cost a system call per line, and its pipe may take half a line.
@@ -12,15 +12,18 @@
 #include "lib/util/bytes.h"
 
 struct audit_queue;
+struct loop_wake;
 
-/* `path` NULL: the journal. Returns 0 or a negative errno. */
-int audit_queue_new(const char *path, struct audit_queue **ret);
+/* `path` NULL: the journal. With `on_written`, which is borrowed until audit_queue_free, lines are
+ * synced without a delay, and it is sent after each batch. Returns 0 or a negative errno. */
+int audit_queue_new(const char *path, struct loop_wake *on_written, struct audit_queue **ret);
 /* Waits up to two seconds for the rest to be written. Returns about how many lines were not. */
 uint64_t audit_queue_free(struct audit_queue *q);
 
-/* Whole lines. Returns false, and takes nothing, if the queue is full. */
-bool audit_queue_add(struct audit_queue *q, struct bytes lines);
-void audit_queue_reopen(struct audit_queue *q); /* any thread */
+/* Whole lines. The caller bounds the queue. */
+void audit_queue_add(struct audit_queue *q, struct bytes lines);
+uint64_t audit_queue_written(const struct audit_queue *q); /* bytes, of all that were added */
+void audit_queue_reopen(struct audit_queue *q);            /* any thread */
 /* The errno for which the output cannot be written at present, or 0. */
 int audit_queue_error(const struct audit_queue *q);
 /* The errno for which the file could not be reopened, once; the old file stays in use. */

@@ -259,13 +259,13 @@ void audit_put_line(struct buf *out, struct audit_stamp *stamp, struct timespec 
     put(&w, "}\n");
 }
 
-void audit_put_dropped(struct buf *out, struct audit_stamp *stamp, struct timespec now,
-                       uint64_t line_count)
+void audit_put_mark(struct buf *out, struct audit_stamp *stamp, struct timespec now,
+                    const char *kind, const char *field, uint64_t number)
 {
     const struct writer w = {.out = out, .is_json = true};
 
-    begin_line(&w, stamp, now, "dropped");
-    put_number(&w, "lines", line_count);
+    begin_line(&w, stamp, now, kind);
+    put_number(&w, field, number);
     put(&w, "}\n");
 }
 

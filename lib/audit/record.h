@@ -69,8 +69,9 @@ struct audit_stamp {
 /* These append one JSON object and a newline. */
 void audit_put_line(struct buf *out, struct audit_stamp *stamp, struct timespec now,
                     const struct audit_record *record);
-void audit_put_dropped(struct buf *out, struct audit_stamp *stamp, struct timespec now,
-                       uint64_t line_count);
+/* A line about the log itself, with one number. */
+void audit_put_mark(struct buf *out, struct audit_stamp *stamp, struct timespec now,
+                    const char *kind, const char *field, uint64_t number);
 /* Appends " name=value" pairs for the ordinary log, with the first few keys. */
 void audit_put_summary(struct buf *out, const struct audit_record *record);
 

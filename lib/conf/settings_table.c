@@ -371,6 +371,11 @@ const struct setting_def setting_defs[] = {
      .series = "", .group = "Profiling, monitoring, logging",
      .help = "Where to record writes, logins, denied requests and administrative changes: off, "
              "journal, or the path of a file.", .in_sample = true},
+    {.name = "audit-log-best-effort", .type = SETTING_BOOL, .def = "false",
+     .daemons = FOR_GATEWAYD | FOR_PROXYD,
+     .series = "", .group = "Profiling, monitoring, logging",
+     .help = "Do not delay or refuse requests for the audit log. A crash or a slow disk then loses "
+             "lines of acknowledged changes."},
     {.name = "enable-log-rotation", .type = SETTING_BOOL, .def = "false", .series = "3.5-",
      .group = "Profiling, monitoring, logging",
      .help = "Rotate the log file and the audit log according to log-rotation-config-json.", .in_sample = true},

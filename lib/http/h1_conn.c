@@ -475,7 +475,7 @@ static int h1_next(struct h1 *h1)
 /* After an early response, the rest of the body may still have to be skipped. */
 static bool h1_is_over(const struct h1 *h1)
 {
-    return h1->cur != NULL && h1->cur->ended &&
+    return h1->cur != NULL && h1->cur->ended && !h1->cur->is_held &&
            (h1->cur->body_complete || !h1->keep_alive || !h1->skip_rest);
 }
 
@@ -505,7 +505,8 @@ static int h1_flushed(struct http_conn *conn)
     /* answered within the loop: another round, which does not wait */
     if (h1_is_over(h1))
         http_conn_dirty(conn);
-    else if (h1->cur != NULL && h1->cur->ended && conn->server->limits.body_ms_max != 0)
+    else if (h1->cur != NULL && h1->cur->ended && !h1->cur->is_held &&
+             conn->server->limits.body_ms_max != 0)
         conn->deadline_ms = h1->cur->start_ms + conn->server->limits.body_ms_max;
     if (r < 0)
         conn->server->counters.protocol_errors++;

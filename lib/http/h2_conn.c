@@ -101,6 +101,8 @@ static void take_turn(struct h2 *h2, struct http_scratch *s, struct http_req *re
     size_t len = MIN(req->queued, (size_t)MAX(window, (int64_t)0));
     bool ends = req->ended && len == req->queued, has_trailers = req->trailer_count != 0;
 
+    if (UNLIKELY(req->is_held))
+        return; /* h2_resume schedules it again */
     if (UNLIKELY(req->continue_due))
         put_block(h2, s, req, 100, NULL, 0, false);
     req->continue_due = false;
@@ -314,6 +316,12 @@ static void h2_end(struct http_req *req, const struct http_header *trailers, siz
         h2_schedule(req->conn->proto_state, req);
 }
 
+static void h2_resume(struct http_req *req)
+{
+    if (req->answered && !req->rst_sent && !req->has_sent_all)
+        h2_schedule(req->conn->proto_state, req);
+}
+
 static void h2_proceed(struct http_req *req)
 {
     req->continue_due = true;
@@ -520,6 +528,7 @@ const struct http_proto h2_proto = {
     .data_shared = h2_data_shared,
     .end = h2_end,
     .reset = h2_reset,
+    .resume = h2_resume,
     .stalled_since_ms = h2_stalled_since_ms,
     .is_backlogged = h2_is_backlogged,
     .proceed = h2_proceed,

@@ -158,6 +158,13 @@ static size_t conn_unsent(const struct http_conn *conn)
     return http_out_pending(&conn->out) + transport_pending(&conn->transport);
 }
 
+/* HTTP/1.1 has one request at a time. */
+static bool output_is_held(const struct http_conn *conn)
+{
+    return conn->req_count != 0 && conn->proto->resume == NULL &&
+           LIST_ENTRY(conn->reqs.next, struct http_req, link)->is_held;
+}
+
 /* The peer does not read and we hold enough for it: then we do not read either. */
 static bool output_stuck(const struct http_conn *conn)
 {
@@ -186,7 +193,8 @@ void http_conn_settle(struct http_conn *conn)
     http_conn_count_unread(conn);
     if (!conn->is_muted && http_conn_wants_input(conn))
         events |= LOOP_READ;
-    if (conn_unsent(conn) != 0) /* a client that has closed its side may still read */
+    /* A client that has closed its side may still read. */
+    if (conn_unsent(conn) != 0 && !output_is_held(conn))
         events |= conn->read_closed || conn->is_muted ? LOOP_WRITE | LOOP_ERROR : LOOP_WRITE;
     if (events == conn->io_events)
         return;
@@ -477,7 +485,8 @@ void http_conn_flush(struct http_conn *conn)
 {
     int r = 0;
 
-    if (!conn->doomed && !conn->lingering && (conn->held_until_ms == 0 || conn->finish)) {
+    if (!conn->doomed && !conn->lingering && !output_is_held(conn) &&
+        (conn->held_until_ms == 0 || conn->finish)) {
         r = conn_send(conn);
         if (r == 0 && conn->proto != NULL && !conn->doomed && !conn->finish)
             r = conn->proto->flushed(conn);

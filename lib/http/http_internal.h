@@ -204,6 +204,7 @@ struct http_req {
         bool rst_sent : 1;
         bool repeatable : 1;
         bool ends_on_eof : 1;
+        bool is_held : 1; /* http_hold.h */
         /* HTTP/2 */
         bool continue_due : 1, head_due : 1, has_no_body : 1, has_sent_all : 1;
         bool has_credit : 1; /* it has had a WINDOW_UPDATE */
@@ -260,6 +261,9 @@ struct http_proto {
     void (*data_shared)(struct http_req *req, struct shared_bytes *shared, size_t off, size_t len);
     void (*end)(struct http_req *req, const struct http_header *trailers, size_t count);
     void (*reset)(struct http_req *req, enum http_reset code);
+    /* A held response may be sent. NULL: responses are in the connection's buffer, which waits as a
+     * whole. */
+    void (*resume)(struct http_req *req);
     /* Since when the client has accepted nothing of a response that has queued bytes. NULL:
      * responses have no queues, but are written to the connection's buffer. */
     uint64_t (*stalled_since_ms)(const struct http_req *req);

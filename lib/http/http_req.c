@@ -11,6 +11,7 @@
 
 #include <assert.h>
 #include <stdlib.h>
+#include "lib/http/http_hold.h"
 #include "lib/util/shared_bytes.h"
 #include "lib/util/xmalloc.h"
 
@@ -50,7 +51,7 @@ struct http_req *http_req_new(struct http_conn *conn, enum http_version version)
     req->has_length = req->answered = req->answered_here = req->ended = req->head = false;
     req->drain_due = req->chunked = req->rst_sent = req->repeatable = req->ends_on_eof = false;
     req->continue_due = req->head_due = req->has_no_body = req->has_sent_all = false;
-    req->has_credit = false;
+    req->has_credit = req->is_held = false;
     req->chunks = (struct http_chunk_queue){NULL, NULL};
     req->queued = req->held = req->arena_used = req->trailer_count = 0;
     req->overflow = NULL;
@@ -652,6 +653,20 @@ void http_respond_end(struct http_req *req, const struct http_header *trailers,
         return;
     req->ended = true;
     req->conn->proto->end(req, trailers, trailer_count);
+    http_conn_dirty(req->conn);
+}
+
+void http_req_hold(struct http_req *req)
+{
+    req->is_held = true;
+}
+
+void http_req_resume(struct http_req *req)
+{
+    assert(req->is_held);
+    req->is_held = false;
+    if (req->conn->proto->resume != NULL)
+        req->conn->proto->resume(req);
     http_conn_dirty(req->conn);
 }
 

@@ -7,6 +7,7 @@
 #include "lib/audit/describe.h"
 #include "lib/audit/effects.h"
 #include "lib/proto/gatewayd_stored.h"
+#include "lib/server/audit_hold.h"
 #include "lib/server/client.h"
 #include "lib/server/server_private.h"
 #include "lib/util/xmalloc.h"
@@ -137,7 +138,31 @@ static void record_http(const struct server_request *r)
         submit(r, &record);
 }
 
-void audit_request_finished(const struct server_request *r)
+static bool needs_line(const struct server_request *r)
+{
+    const struct server_call *call = r->state;
+    struct audit_record record = {0};
+
+    if (r->method == NULL) {
+        audit_describe_http(&record, r);
+        return record.kind != AUDIT_READ;
+    }
+    return call != NULL && audit_kind_of_method(r->method, call->message) != AUDIT_READ &&
+           (r->method != &etcd_method_txn || !etcd_request_reads(r->method, call->message));
+}
+
+bool audit_refuses_request(const struct server_request *r)
+{
+    return audit_is_overloaded(r->server->audit) && !r->is_finished && needs_line(r);
+}
+
+/* A failed lock may have written in its earlier steps, but it acknowledges none of them. */
+static bool has_succeeded(const struct server_request *r)
+{
+    return r->method != NULL ? r->code == GRPC_OK : http_req_status(r->http) / 100 == 2;
+}
+
+void audit_request_finished(struct server_request *r)
 {
     struct server_call *call = r->method != NULL ? r->state : NULL;
 
@@ -147,6 +172,8 @@ void audit_request_finished(const struct server_request *r)
         record_http(r);
     else
         record_call(r, call);
+    if (audit_must_wait(r->server->audit) && has_succeeded(r) && needs_line(r))
+        audit_hold_begin(r);
     if (call != NULL && call->audit.streamed != NULL) {
         audit_effects_fini(call->audit.streamed);
         free(TAKE(call->audit.streamed));

@@ -24,7 +24,10 @@ struct audit_call {
     bool has_steps;
 };
 
-void audit_request_finished(const struct server_request *r);
+/* Whether the request needs a line that the log cannot take, and so must not start. */
+bool audit_refuses_request(const struct server_request *r);
+/* Also holds a successful response until its lines are written. */
+void audit_request_finished(struct server_request *r);
 /* The next bytes of a unary response, framed as in gRPC. */
 void audit_call_response(struct server_call *call, struct bytes framed);
 

@@ -90,6 +90,8 @@ static const struct {
         "refused a login:", "passwords or tokens wait for a worker"},
     [LIMIT_WAITING_BYTES] = {LIMIT_SCOPE_SERVER, "waiting-bytes",
         "refused a request of the longest queue: those that wait for their turn exceed", "bytes"},
+    [LIMIT_AUDIT_LOG] = {LIMIT_SCOPE_SERVER, "audit-log",
+        "refused a request: the audit log cannot be written, or is too slow", NULL},
     [LIMIT_PROXY_WATCHES] = {LIMIT_SCOPE_SERVER, "proxy-watches",
         "ended a stream with more than", "watches"},
     [LIMIT_PROXY_KEEP_ALIVES] = {LIMIT_SCOPE_SERVER, "proxy-keep-alives",

@@ -10,6 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "lib/server/audit_hold.h"
 #include "lib/server/console.h"
 #include "lib/server/console_guard.h"
 #include "lib/server/console_login.h"
@@ -264,6 +265,8 @@ static void on_closed(void *user, struct http_req *req)
     if (r->state != NULL)
         r->front->on_closed(r->server->backend, r);
     server_request_finish(r);
+    if (r->audit_hold != NULL)
+        audit_hold_cancel(r);
     free(r->user);
     free(r);
 }

@@ -12,6 +12,7 @@
 #include "lib/http/http_server.h"
 #include "lib/util/buf.h"
 
+struct audit_hold;
 struct console_login;
 struct server;
 
@@ -76,7 +77,8 @@ struct server_request {
     uint64_t v2_number; /* for the audit log: the index of a v2 write, or the ID of a new member */
     struct bytes v2_change; /* likewise: what a PUT of a v2 user or role sets, grants or revokes */
     bool v2_is_recursive;   /* likewise: a DELETE also removes what is below its key */
-    struct console_login *login; /* NULL unless it waits for lib/server/console_login.h */
+    struct audit_hold *audit_hold; /* NULL unless its response waits for the audit log */
+    struct console_login *login;   /* NULL unless it waits for lib/server/console_login.h */
     struct bytes client, proxy; /* client.h; `proxy` is empty unless a trusted one named a client */
     char forwarded[46];         /* holds `client` then; INET6_ADDRSTRLEN */
     void *state;                /* the front's own; NULL at first */

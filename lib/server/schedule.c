@@ -270,6 +270,19 @@ void server_request_step_aside(struct server_request *r)
 
 /* ---- starting ---- */
 
+/* A proxy can take the request to a member whose audit log works. */
+static void refuse_unrecordable(struct server_request *r)
+{
+    const struct schedule_ops *ops = r->server->schedule->ops;
+
+    limit_hit(LIMIT_AUDIT_LOG, 0, http_req_peer(r->http));
+    server_request_step_aside(r);
+    if (server_request_is_from_proxy(r))
+        ops->send_elsewhere(r);
+    else
+        ops->refuse(r);
+}
+
 static void run(struct server_request *r)
 {
     struct server *server = r->server;
@@ -277,6 +290,10 @@ static void run(struct server_request *r)
     if (UNLIKELY(server->schedule->close_ns != 0) && r->method != NULL &&
         (r->method->flags & METHOD_BLOCKS) != 0) {
         server->schedule->ops->send_elsewhere(r);
+        return;
+    }
+    if (UNLIKELY(audit_refuses_request(r))) {
+        refuse_unrecordable(r);
         return;
     }
     r->has_started = true;

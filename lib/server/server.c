@@ -238,7 +238,9 @@ int server_listen(struct server *s, int fd, const char *url)
 
 int server_start(struct server *s, struct daemon *d)
 {
-    int error = audit_start(s->audit, s->conf->audit_log, daemon_common(d)->member_name);
+    /* A proxy records only what it has not forwarded, and so no change. */
+    bool is_strict = !s->conf->audit_log_best_effort && !s->ops->describe(s->backend).is_proxy;
+    int error = audit_start(s->audit, s->conf->audit_log, daemon_common(d)->member_name, is_strict);
 
     if (error != 0)
         return error;

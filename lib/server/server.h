@@ -39,7 +39,8 @@ struct server_conf {
     bool client_cert_auth;
     char *client_cert_allowed_cn, *client_cert_allowed_hostname; /* comma lists */
     char *audit_log;                                             /* lib/audit/target.h */
-    char *trusted_proxies;                                       /* comma list */
+    bool audit_log_best_effort;
+    char *trusted_proxies; /* comma list */
     char *cipher_suites, *tls_min_version, *tls_max_version;
     char *trust_dir; /* of managed certificates; "": none */
     bool securing;   /* hosts without one are still accepted */
@@ -85,6 +86,7 @@ static inline bool server_conf_is_managed(const struct server_conf *c)
     {SERVER_FIELD(c, "cluster-trust-dir", CONF_STRING, trust_dir)}, \
     {SERVER_FIELD(c, "cluster-securing", CONF_BOOL, securing)}, \
     {SERVER_FIELD(c, "audit-log", CONF_STRING, audit_log)}, \
+    {SERVER_FIELD(c, "audit-log-best-effort", CONF_BOOL, audit_log_best_effort)}, \
     {SERVER_FIELD(c, "trusted-proxies", CONF_STRING, trusted_proxies)}, \
     {SERVER_FIELD(c, "cipher-suites", CONF_STRING, cipher_suites)}, \
     {SERVER_FIELD(c, "tls-min-version", CONF_STRING, tls_min_version)}, \

@@ -54,8 +54,8 @@ Test(audit, cached_time_follows_the_clock)
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
     struct audit_stamp stamp = {.server = ""};
 
-    audit_put_dropped(&out, &stamp, (struct timespec){0, 999999999}, 1);
-    audit_put_dropped(&out, &stamp, (struct timespec){61, 0}, 2);
+    audit_put_mark(&out, &stamp, (struct timespec){0, 999999999}, "dropped", "lines", 1);
+    audit_put_mark(&out, &stamp, (struct timespec){61, 0}, "dropped", "lines", 2);
     buf_append_u8(&out, '\0');
     cr_assert_str_eq(
         (const char *)out.data,
@@ -190,8 +190,8 @@ Test(audit, journal_gets_one_entry_per_line, .timeout = 120)
     log_journal_path = address.sun_path;
     for (int i = 0; i < 600; i++)
         buf_appendf(&lines, "%d\n", i);
-    cr_assert_eq(audit_queue_new(NULL, &q), 0);
-    cr_assert(audit_queue_add(q, buf_bytes(&lines)));
+    cr_assert_eq(audit_queue_new(NULL, NULL, &q), 0);
+    audit_queue_add(q, buf_bytes(&lines));
     for (int i = 0; i < 600; i++) {
         int len = snprintf(want, sizeof(want), entry, i);
 
@@ -213,8 +213,8 @@ Test(audit, line_after_a_crash_starts_on_its_own_line)
 
     cr_assert_eq(write(fd, "{}\n{\"ti", 7), 7);
     close(fd);
-    cr_assert_eq(audit_queue_new(path, &q), 0);
-    cr_assert(audit_queue_add(q, BYTES_LIT("{}\n")));
+    cr_assert_eq(audit_queue_new(path, NULL, &q), 0);
+    audit_queue_add(q, BYTES_LIT("{}\n"));
     cr_assert_eq(audit_queue_free(q), 0);
     cr_assert_eq(small_file_read(path, &text), 0);
     cr_assert(bytes_eq(buf_bytes(&text), BYTES_LIT("{}\n{\"ti\n{}\n")));

@@ -6,6 +6,7 @@ import os
 import resource
 import signal
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.cluster.shared.audit_lines import FLAGS, WAIT_S, metric, parse, path_of, read, request, wait_line
 from tests.cluster.shared.console_client import start_proxy
@@ -32,7 +33,7 @@ def write_long_lines(c, count):
 
 @options(not_on_etcd=NO_AUDIT_LOG)
 def test_audit_blocked_log(target):
-    with Cluster(target, 1, FLAGS) as cluster:
+    with Cluster(target, 1, [*FLAGS, "--audit-log-best-effort"]) as cluster:
         m = cluster.members[0]
         os.mkfifo(path_of(m))
         cluster.start()
@@ -71,9 +72,10 @@ def check_full_disk(m):
     pid, size = m.pid("gatewayd"), os.path.getsize(path_of(m))
     before = resource.prlimit(pid, resource.RLIMIT_FSIZE)
     resource.prlimit(pid, resource.RLIMIT_FSIZE, (size + 50, before[1]))
-    put(m, "while-full")
-    until("the error in the ordinary log", lambda: "audit log ./audit.log cannot be written" in m.log())
-    resource.prlimit(pid, resource.RLIMIT_FSIZE, before)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(put, m, "while-full")
+        until("the error in the ordinary log", lambda: "audit log ./audit.log cannot be written" in m.log())
+        resource.prlimit(pid, resource.RLIMIT_FSIZE, before)
     wait_line(m, key="while-full")  # which also parses every line
 
 

@@ -17,14 +17,14 @@ def path_of(node):
     return os.path.join(node.dir, "audit.log")
 
 
-def parse(data):
+def parse(data, omitted=("start", "stop")):
     """Every line must be whole, JSON, and free of control characters, also after decoding."""
     if data and not data.endswith(b"\n"):
         raise Failure(f"a partial line: {data[-200:]!r}")
     lines = [json.loads(line) for line in data.decode().split("\n")[:-1]]
     if found := re.search(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028\u202e]|(?<!\\)(\\\\)*\\[bfnrtu]", data.decode()):
         raise Failure(f"a control character: {found[0]!r}")
-    return lines
+    return [line for line in lines if line["kind"] not in omitted]
 
 
 def read(path):

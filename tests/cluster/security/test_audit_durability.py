@@ -1,0 +1,88 @@
+"""No acknowledged change lacks its line in the audit log, whatever happens to the log or to gatewayd."""
+
+import contextlib
+import os
+import resource
+import select
+from collections.abc import Iterator
+
+from tests.cluster.shared.audit_lines import FLAGS, parse, path_of, read, wait_line
+from tests.lib import Cluster, expect, options, until, wire
+from tests.lib.harness import Member
+
+NO_AUDIT_LOG = "etcd has no audit log"
+PUT, RANGE = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
+INTERNAL_ERROR, RESOURCE_EXHAUSTED = 2, 8
+
+
+@contextlib.contextmanager
+def full_log(m: Member) -> Iterator[None]:
+    pid = m.pid("gatewayd")
+    before = resource.prlimit(pid, resource.RLIMIT_FSIZE)
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, (os.path.getsize(path_of(m)), before[1]))
+    yield
+    resource.prlimit(pid, resource.RLIMIT_FSIZE, before)
+
+
+def keys_in(m: Member) -> list[str]:
+    return [key["key"] for line in read(path_of(m)) for key in line.get("keys", [])]
+
+
+@options(not_on_etcd=NO_AUDIT_LOG)
+def test_responses_wait_for_their_lines() -> None:
+    """With the disk hung, the writes pass the log's admission together, and each is applied before its line fails."""
+    with Cluster(1, FLAGS, disks=True).start() as cluster, cluster.client() as client, contextlib.ExitStack() as stack:
+        m = cluster.members[0]
+        lease, endpoint = client.grant(600), m.endpoint()
+        connection = stack.enter_context(wire.Http2(endpoint))
+        with full_log(m):
+            m.disk.hang()
+            calls = [connection.start(path, message, end=True) for path, message in
+                     ((PUT, wire.msg((1, "grpc"))), ("/v3lockpb.Lock/Lock", wire.msg((1, "lock"), (2, lease))))]
+            socks = [stack.enter_context(endpoint.send(wire.http_request(*request))) for request in
+                     (("POST", "/v3/kv/put", b'{"key":"anNvbg=="}'), ("PUT", "/v2/keys/v2", b"value=1"))]
+            until("all are proposed", lambda: m.metric("etcd_server_proposals_pending") == len(calls + socks))
+            m.disk.heal()
+            until("all are applied", lambda: m.metric("conclave_audit_lines_total") == 1 + len(calls + socks))
+            m.wait_log("audit log ./audit.log cannot be written")
+
+            expect("a read on the same connection", connection.call(RANGE, wire.msg((1, "grpc"))).code, 0)
+            client.keep_alive(lease)
+            expect("acknowledgements", ([call.ended for call in calls], select.select(socks, [], [], 0)[0]), ([False, False], []))
+            expect("a further write", connection.call(PUT, wire.msg((1, "refused"))).code, RESOURCE_EXHAUSTED)
+            expect("a further v2 write", wire.http_call(endpoint, "PUT", "/v2/keys/refused", b"value=1")[0], 429)
+        expect("the responses", [connection.finish(call).code for call in calls] + [wire.http_response(s).status for s in socks],
+               [0, 0, 200, 201])
+        expect("their lines", sorted(keys_in(m)), ["/v2", "grpc", "json", f"lock/{lease:x}"])
+        expect("what was refused", client.range("refused").count, 0)
+        expect("a write after the recovery", connection.call(PUT, wire.msg((1, "later"))).code, 0)
+
+
+@options(not_on_etcd=NO_AUDIT_LOG)
+def test_a_proxy_avoids_a_failing_log_and_a_wait_ends() -> None:
+    with Cluster(2, FLAGS).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as connection:
+        failing, other = cluster.members
+        proxy = cluster.add_proxy()
+        with full_log(failing), proxy.client() as client:
+            call = connection.start(PUT, wire.msg((1, "unknown")), end=True)
+            failing.wait_log("audit log ./audit.log cannot be written")
+            for key in "abcd":
+                client.put(key)
+            expect("the other member's lines", keys_in(other), list("abcd"))
+            expect("the end of the wait", connection.finish(call).reset, INTERNAL_ERROR)
+        wait_line(failing, key="unknown", result="ok")
+
+
+@options(not_on_etcd=NO_AUDIT_LOG)
+def test_a_crash_is_marked() -> None:
+    with Cluster(1, FLAGS).start() as cluster:
+        m = cluster.members[0]
+        crashed = m.pid("gatewayd")
+        with m.client() as client:
+            client.put("acknowledged")
+        m.kill_and_recover("gatewayd")
+        restarted = m.pid("gatewayd")
+        m.stop()
+        with open(path_of(m), "rb") as f:
+            expect("the lines", [(line["kind"], line.get("pid")) for line in parse(f.read(), omitted=())],
+                   [("start", crashed), ("write", None), ("start", restarted), ("stop", restarted)])
