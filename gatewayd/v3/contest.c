@@ -83,19 +83,17 @@ static int decode_first_kv(struct bytes range, struct contest_kv *ret)
     return r != 0 ? r : contest_decode_kv(kv, ret);
 }
 
-/* The revision at which an entry created its key behind others, or 0. Any other key may be held: an
+/* The revision at which an entry put its key behind others, or 0. The first key may be held: an
  * earlier call has made it, or a client has adopted it without a put, as etcd's Mutex does. */
 static int64_t queued_by(struct bytes answer)
 {
     struct contest_txn_answer txn;
-    struct contest_kv first;
-    int64_t revision;
+    struct contest_kv own, first;
 
-    if (contest_decode_txn(answer, &txn) != 0 || !txn.succeeded || txn.range_count != 2 ||
-        decode_first_kv(txn.ranges[1], &first) != 0)
+    if (contest_decode_txn(answer, &txn) != 0 || txn.range_count != 2 ||
+        decode_first_kv(txn.ranges[0], &own) != 0 || decode_first_kv(txn.ranges[1], &first) != 0)
         return 0;
-    revision = contest_header_revision(txn.header);
-    return first.create_revision != revision ? revision : 0;
+    return first.create_revision != own.create_revision ? own.mod_revision : 0;
 }
 
 static void on_late_entry(struct backend_call *backend, int outcome, struct bytes part,

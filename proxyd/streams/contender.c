@@ -97,8 +97,8 @@ static void put_op(struct buf *txn, uint32_t branch, uint32_t type, struct buf *
     buf_clear(request);
 }
 
-/* Asks for the youngest key of the queue that is older than the own one. */
-static void put_range_ahead(const struct contender *c, struct buf *range)
+/* Asks for the first key of the queue in this order, among those that are older than the own one. */
+static void put_range_ahead(const struct contender *c, struct buf *range, enum kv_sort_order order)
 {
     CLEANUP(buf_fini) struct buf bound = BUF_INIT;
 
@@ -108,7 +108,7 @@ static void put_range_ahead(const struct contender *c, struct buf *range)
     bound.data[bound.len - 1]++;
     pb_put_bytes(range, PB_RANGE_REQUEST__RANGE_END, buf_bytes(&bound));
     pb_put_u64(range, PB_RANGE_REQUEST__LIMIT, 1);
-    pb_put_u64(range, PB_RANGE_REQUEST__SORT_ORDER, KV_SORT_DESCEND);
+    pb_put_u64(range, PB_RANGE_REQUEST__SORT_ORDER, order);
     pb_put_u64(range, PB_RANGE_REQUEST__SORT_TARGET, KV_BY_CREATE);
     if (c->revision != 0)
         pb_put_i64(range, PB_RANGE_REQUEST__MAX_CREATE_REVISION, c->revision - 1);
@@ -147,7 +147,7 @@ static void put_txn(const struct contender *c, struct buf *txn)
         put_op(txn, PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_DELETE_RANGE, &part);
         return;
     }
-    put_range_ahead(c, &part);
+    put_range_ahead(c, &part, KV_SORT_DESCEND);
     put_op(txn, PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_RANGE, &part);
     if (c->step == LOOK)
         return;
@@ -155,6 +155,8 @@ static void put_txn(const struct contender *c, struct buf *txn)
     pb_put_bytes(&part, PB_RANGE_REQUEST__KEY, key);
     put_op(txn, PB_TXN_REQUEST__FAILURE, PB_REQUEST_OP__REQUEST_RANGE, &part);
     put_own_key(c, txn, PB_TXN_REQUEST__FAILURE, !c->is_campaign);
+    put_range_ahead(c, &part, KV_SORT_ASCEND);
+    put_op(txn, PB_TXN_REQUEST__FAILURE, PB_REQUEST_OP__REQUEST_RANGE, &part);
 }
 
 /* ---- the key ahead: any news of it leads to another look ---- */
@@ -296,38 +298,46 @@ static void withdraw(struct contender *c)
         contender_free(c);
 }
 
-/* Returns the RangeResponse that a TxnResponse begins with, or no data. */
-static struct bytes first_range(struct bytes answer)
+/* Returns the first key of the RangeResponse at this index of a TxnResponse, or no data. */
+static struct bytes kv_of_range(struct bytes answer, size_t index)
 {
     struct pb_reader r = pb_reader(answer);
     struct pb_field f;
 
     while (pb_next(&r, &f))
-        if (f.number == PB_TXN_RESPONSE__RESPONSES && f.type == PB_LENGTH)
-            return peek_field(f.bytes, PB_RESPONSE_OP__RESPONSE_RANGE);
+        if (f.number == PB_TXN_RESPONSE__RESPONSES && f.type == PB_LENGTH && index-- == 0)
+            return peek_field(peek_field(f.bytes, PB_RESPONSE_OP__RESPONSE_RANGE),
+                              PB_RANGE_RESPONSE__KVS);
     return BYTES_EMPTY;
 }
 
 static void take_txn(struct contender *c, struct bytes answer)
 {
     struct bytes header = peek_field(answer, PB_TXN_RESPONSE__HEADER);
-    struct bytes kv = peek_field(first_range(answer), PB_RANGE_RESPONSE__KVS);
+    struct bytes kv = kv_of_range(answer, 0);
     bool succeeded = pb_find_u64(answer, PB_TXN_RESPONSE__SUCCEEDED) != 0;
+    bool is_repeated = c->step == ENTER && !succeeded && kv.len != 0; /* `kv` is its own then */
+    bool holds = is_repeated && bytes_eq(peek_field(kv_of_range(answer, 2), PB_KEY_VALUE__KEY),
+                                         buf_bytes(&c->key));
 
     if (c->step == ENTER) {
         buf_append_bytes(&c->entered_header, header);
         c->put_revision = watch_header_revision(header);
-        c->revision = succeeded ? c->put_revision : 0;
+        c->revision =
+            succeeded ? c->put_revision : (int64_t)pb_find_u64(kv, PB_KEY_VALUE__CREATE_REVISION);
     }
-    if (c->client == NULL) {
+    if (holds && (c->client == NULL || local_call_has_ended(c->client))) {
+        c->revision = 0; /* An earlier call has won with this key, so it stays. */
+        if (c->client == NULL)
+            contender_free(c);
+    } else if (c->client == NULL) {
         withdraw(c);
-    } else if (succeeded && kv.len == 0) {
+    } else if (holds || (succeeded && kv.len == 0)) {
         win(c, header);
     } else if (succeeded) {
         http_req_end_on_eof(c->caller.request->http); /* or the turn goes to a client that left */
         watch_ahead(c, kv, watch_header_revision(header));
-    } else if (c->step == ENTER && kv.len != 0) { /* this lease is in the queue already */
-        c->revision = (int64_t)pb_find_u64(kv, PB_KEY_VALUE__CREATE_REVISION);
+    } else if (is_repeated) {
         begin_step(c, LOOK);
     } else {
         c->revision = 0;

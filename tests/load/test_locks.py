@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-from tests.lib import Cluster, expect, until, wire
+from tests.lib import Cluster, expect, options, until, wire
 
 PATHS = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign")
 FLOOD = 300
@@ -34,6 +34,35 @@ def test_a_waiter_that_leaves_during_its_entry_is_withdrawn():
             expect("the queue, in which a repeated call has left the holder",
                    [kv.lease for kv in client.range(name + "/", prefix=True).kvs], [holder])
             expect("keys that have won, which their client may be using", client.range(name + "free/", prefix=True).count, 1)
+
+
+@options(cases=["member", "proxy"])
+def test_a_repeated_call_that_leaves_during_its_put(place):
+    """Its put has made the first call's withdrawal fail, so it has to withdraw the key itself, unless that holds the lock."""
+    with Cluster(1, disks=True).start() as cluster, cluster.client() as client:
+        member = cluster.members[0]
+        node = cluster.add_proxy() if place == "proxy" else member
+        for number, path in enumerate(PATHS):
+            name, holder, waiter = f"lock{number}", client.grant(600), client.grant(600)
+
+            def queue(name=name):
+                return [kv.lease for kv in client.range(name + "/", prefix=True, sort_target="CREATE").kvs]
+
+            with wire.Http2(node.endpoint()) as connection:
+                for _ in range(2):
+                    expect("the holder's call", connection.finish(contend(connection, path, name, holder)).code, 0)
+                first = contend(connection, path, name, waiter)
+                until("the waiter is queued", lambda: len(queue()) == 2)
+                member.disk.hang()
+                repeated = [contend(connection, path, name, lease) for lease in (holder, waiter)]
+                until("both puts are in flight", lambda: member.metric("etcd_server_proposals_pending") == 2)
+                for call in *repeated, first:
+                    connection.cancel(call)
+                connection.ping()
+                member.disk.heal()
+            until("the waiter is withdrawn", lambda waiter=waiter: waiter not in queue())
+            client.put("barrier")
+            expect("the queue", queue(), [holder])
 
 
 def lock_through_a_flooded_proxy():
