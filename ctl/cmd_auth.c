@@ -5,6 +5,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/print.h"
+#include "ctl/v2_credentials.h"
 #include "lib/api/errors.h"
 
 /* Without the role root, or without user root having it, they are made and enabling is tried again.
@@ -19,6 +20,7 @@ static int run_enable(struct ctl *c, struct ctl_args *a)
     if (a->argc != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "auth enable command does not accept any arguments");
     role.name = grant.user = grant.role = root;
+    v2_credentials_offer_user(c, ctl_connect(c));
     for (int attempt = 0;; attempt++) {
         ProtobufCMessage *answer = NULL;
         struct grpc_error error = {0};

@@ -4,7 +4,6 @@
  */
 #include <errno.h>
 #include <fcntl.h>
-#include <glob.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -17,10 +16,8 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/snapshot_fetch.h"
-#include "lib/datadir/names.h"
+#include "ctl/v2_credentials.h"
 #include "lib/util/atomic_file.h"
-#include "lib/util/small_file.h"
-#include "lib/util/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 
 enum { FETCHES_MAX = 3, CATCH_UP_US = 100000 };
@@ -29,40 +26,6 @@ struct origin {
     uint64_t cluster_id;
     int64_t revision;
 };
-
-/* Under /tmp anybody can plant a directory, with a FIFO or a wrong token in it. */
-static bool is_own_token_file(const char *path)
-{
-    CLEANUP(freep) char *dir = xstrndup(path, (size_t)(strrchr(path, '/') - path));
-    struct stat st;
-
-    return lstat(dir, &st) == 0 && S_ISDIR(st.st_mode) && (st.st_mode & 077) == 0 &&
-           (st.st_uid == geteuid() || geteuid() == 0) && lstat(path, &st) == 0 &&
-           S_ISREG(st.st_mode);
-}
-
-/* The unit has no password by default, but it runs as the user of this host's member. */
-static void offer_snapshot_token(struct ctl *c, struct grpc_channel *channel, uint64_t cluster_id)
-{
-    CLEANUP(freep) char *pattern = xasprintf("%s/" DATA_RUN_PREFIX "*/" SNAPSHOT_TOKEN_FILE,
-                                             ctl_args_string(c->args, "runtime-dir"));
-    CLEANUP(freep) char *prefix = xasprintf(SNAPSHOT_TOKEN_PREFIX "%" PRIx64 ".", cluster_id);
-    glob_t found = {0};
-
-    if (c->user != NULL || glob(pattern, 0, NULL, &found) != 0)
-        return;
-    for (size_t i = 0; i < found.gl_pathc && !grpc_channel_has_token(channel); i++) {
-        CLEANUP(buf_fini) struct buf token = BUF_INIT;
-        const char *path = found.gl_pathv[i];
-
-        if (!is_own_token_file(path) || small_file_read(path, &token) != 0)
-            continue;
-        buf_append_u8(&token, '\0');
-        if (strncmp((const char *)token.data, prefix, strlen(prefix)) == 0)
-            grpc_channel_set_token(channel, (const char *)token.data);
-    }
-    globfree(&found);
-}
 
 /* A member that is cut off would deliver the same old state for ever, so it has to answer a
  * linearizable read first. */
@@ -82,7 +45,7 @@ static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, struc
 
         if (header != NULL) {
             *ret = (struct origin){.cluster_id = header->cluster_id, .revision = header->revision};
-            offer_snapshot_token(c, channel, header->cluster_id);
+            v2_credentials_offer_token(c, channel, endpoint, header->cluster_id);
         }
         ctl_answer_free(answer);
         return channel;

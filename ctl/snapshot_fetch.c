@@ -8,8 +8,8 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 #include "ctl/ctl.h"
+#include "ctl/v2_credentials.h"
 #include "lib/bbolt/snapshot_file.h"
-#include "lib/client/v2_http.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
 #include "lib/util/gentle_io.h"
@@ -128,17 +128,6 @@ static char *finish(struct saving *s)
     return xasprintf("write %s: %s", s->target->path, text);
 }
 
-/* Without v3 authentication the login gave no token, and --user may name a user of the v2 API. */
-static void offer_v2_user(const struct ctl *c, struct grpc_channel *channel)
-{
-    CLEANUP(freep) char *basic = NULL;
-
-    if (c->user == NULL || grpc_channel_has_token(channel))
-        return;
-    basic = v2_http_basic(c->user, c->password);
-    grpc_channel_set_token(channel, basic);
-}
-
 char *snapshot_fetch(struct ctl *c, struct grpc_channel *channel,
                      const struct snapshot_target *target, char **ret_version)
 {
@@ -156,7 +145,7 @@ char *snapshot_fetch(struct ctl *c, struct grpc_channel *channel,
     struct grpc_rpc *call;
     char *why;
 
-    offer_v2_user(c, channel);
+    v2_credentials_offer_user(c, channel);
     call = grpc_rpc_start(channel, &args);
     while (!s.done && s.error == 0)
         loop_run_once(c->loop, 1000);

@@ -13,6 +13,7 @@
 #include "lib/http/http.h"
 #include "lib/http/http_path.h"
 #include "lib/loop/loop.h"
+#include "lib/util/mask.h"
 #include "lib/util/xmalloc.h"
 
 struct endpoint {
@@ -182,13 +183,33 @@ void v2_error_fini(struct v2_error *error)
     *error = (struct v2_error){0};
 }
 
+/* Within a JSON string or a form, the quotes of this field would be escaped. */
+static void mask_password(struct bytes body, struct buf *ret)
+{
+    static const struct bytes field = BYTES_LIT("\"password\":\"");
+    const uint8_t *found =
+        body.len != 0 ? memmem(body.data, body.len, field.data, field.len) : NULL;
+    size_t at = found != NULL ? (size_t)(found - body.data) + field.len : body.len;
+
+    buf_append(ret, body.data, at);
+    if (found == NULL)
+        return;
+    buf_append_bytes(ret, BYTES_LIT(MASK));
+    while (at < body.len && body.data[at] != '"')
+        at += body.data[at] == '\\' ? 2 : 1;
+    if (at < body.len)
+        buf_append(ret, body.data + at, body.len - at);
+}
+
 static void print_curl(const char *url, const char *target, const struct v2_request *request)
 {
+    CLEANUP(buf_fini) struct buf masked = BUF_INIT;
     struct buf body = BUF_INIT;
 
     fprintf(stderr, "cURL Command: curl -X %s %s%s", request->method, url, target);
     if (request->has_body) {
-        ctl_text_quote(&body, request->body.data, request->body.len);
+        mask_password(request->body, &masked);
+        ctl_text_quote(&body, masked.data, masked.len);
         fprintf(stderr, " -d %.*s", (int)body.len, (const char *)body.data);
     }
     putc('\n', stderr);

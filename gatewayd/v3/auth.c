@@ -357,7 +357,6 @@ static void authenticate(struct grpc_call *call)
         grpc_forward_read(call, kind, true);                                                       \
     }
 
-PROPOSAL(auth_enable, PROTO_KIND_AUTH_ENABLE)
 PROPOSAL(auth_disable, PROTO_KIND_AUTH_DISABLE)
 PROPOSAL(user_delete, PROTO_KIND_USER_DELETE)
 PROPOSAL(user_grant_role, PROTO_KIND_USER_GRANT_ROLE)
@@ -372,7 +371,6 @@ QUESTION(user_list, PROTO_READ_USER_LIST)
 QUESTION(role_get, PROTO_READ_ROLE_GET)
 QUESTION(role_list, PROTO_READ_ROLE_LIST)
 
-const struct v3_handler v3_auth_enable = {.run = auth_enable};
 const struct v3_handler v3_auth_disable = {.run = auth_disable};
 const struct v3_handler v3_auth_status = {.run = auth_status};
 const struct v3_handler v3_authenticate = {.run = authenticate};

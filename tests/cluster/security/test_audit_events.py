@@ -150,7 +150,7 @@ def test_audit_events(target):
         request(m, "PUT", "/v2/auth/users/root", {"user": "root", "password": "s3cr3t"})
         request(m, "PUT", "/v2/auth/enable")
         wait_line(m, route="/v2/auth/enable", result="ok")
-        enable_auth(m)
+        enable_auth(m, "--user=root:s3cr3t")
         with proxy_of(cluster, FLAGS) as proxies, Caller(m) as nobody:
             for node, name in (m, "direct"), (proxies.members[0], "proxied"):
                 with Caller(node, login(nobody, "root", "pw")) as root, Caller(node, login(nobody, "ann", "a")) as ann:

@@ -363,7 +363,7 @@ def test_snapshot_of_protected_v2_keys(target):
             with urllib.request.urlopen(request, timeout=WAIT_S) as r:
                 blobs = b"".join(base64.b64decode(json.loads(line)["result"]["blob"]) for line in r)
             expect("JSON has the v2 key", b"sesame42" in blobs, True)
-        enable_auth(m)
+        enable_auth(m, "--user=root:v2")
         saves(m, "root:pw")
         proxies.stop()
         cluster.stop()
@@ -419,7 +419,7 @@ def test_backup_of_protected_v2_keys_without_a_password(target):
         expect("what is left after a stop", os.listdir(run), [])
         cluster.start()
         expect("the token after a restart", until("a token", shared_token), renewed)
-        enable_auth(m)
+        enable_auth(m, "--user=root:new")
         until("v3 authentication removes the token", lambda: not files())
         expect("the token with v3 authentication", status(renewed), 401)
         cluster.stop()

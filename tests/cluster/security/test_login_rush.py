@@ -65,7 +65,7 @@ def slow_cluster(cluster):
     cluster.start()
     NOBODY.must(m, "PUT", "auth/users/root", {"user": "root", "password": "pw"})
     NOBODY.must(m, "PUT", "auth/enable")
-    enable_auth(m)
+    enable_auth(m, "--user=root:pw")
     m.stop()
     cluster.flags = ["--bcrypt-cost=12"]
     m.start()

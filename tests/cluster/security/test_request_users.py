@@ -59,7 +59,7 @@ def test_request_users(target):
         m, proxy = cluster.members[0], proxies.members[0]
         NOBODY.must(m, "PUT", "auth/users/root", {"user": "root", "password": "v2"})
         NOBODY.must(m, "PUT", "auth/enable")
-        enable_auth(m)
+        enable_auth(m, "--user=root:v2")
         for nodes in [m], [proxy, m]:
             check_tokens(nodes)
             for user, name, verb in ((User("root", "v2"), "root", "PUT"), (User("root", "x"), "-", "POST"),

@@ -1,0 +1,135 @@
+/* See v2_credentials.h. */
+#include "ctl/v2_credentials.h"
+
+#include <glob.h>
+#include <inttypes.h>
+#include <netinet/tcp.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "ctl/ctl.h"
+#include "lib/client/v2_http.h"
+#include "lib/datadir/names.h"
+#include "lib/http/http_endpoint.h"
+#include "lib/util/small_file.h"
+#include "lib/util/snapshot_token.h"
+#include "lib/util/tcp.h"
+#include "lib/util/xmalloc.h"
+
+void v2_credentials_offer_user(const struct ctl *c, struct grpc_channel *channel)
+{
+    CLEANUP(freep) char *basic = NULL;
+
+    if (c->user == NULL || grpc_channel_has_token(channel))
+        return;
+    basic = v2_http_basic(c->user, c->password);
+    grpc_channel_set_token(channel, basic);
+}
+
+/* ---- who runs a server ---- */
+
+static bool is_own_address(const char *host)
+{
+    struct sockaddr_storage address;
+    CLEANUP(closep) int fd = -1;
+    socklen_t len;
+
+    if (!tcp_parse_address(host, 0, &address, &len))
+        return false;
+    fd = socket(address.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    return fd >= 0 && bind(fd, (struct sockaddr *)&address, len) == 0;
+}
+
+/* Whether this host has a listener on the port, and none of another user than `owner` or root. */
+static bool is_port_of(uint16_t port, uid_t owner)
+{
+    static const char *const tables[] = {"/proc/self/net/tcp", "/proc/self/net/tcp6"};
+    size_t count = 0, foreign_count = 0;
+
+    for (size_t i = 0; i < ARRAY_LEN(tables); i++) {
+        FILE *table = fopen(tables[i], "re");
+        unsigned int local_port, state, uid;
+        char line[256];
+
+        while (table != NULL && fgets(line, sizeof(line), table) != NULL)
+            if (sscanf(line, "%*s %*[^:]:%x %*s %x %*s %*s %*s %u", &local_port, &state, &uid) ==
+                    3 &&
+                local_port == port && state == TCP_LISTEN) {
+                count++;
+                foreign_count += uid != owner && uid != 0;
+            }
+        if (table != NULL)
+            fclose(table);
+    }
+    return count > 0 && foreign_count == 0;
+}
+
+/* Any server can claim the cluster's ID. So it needs a verified certificate, or must run on this host
+ * as a user who can read the token anyway. */
+static bool is_trusted(const struct ctl *c, const char *endpoint, uid_t token_owner)
+{
+    CLEANUP(http_endpoint_fini) struct http_endpoint e = {0};
+    CLEANUP(freep) char *why = NULL;
+    struct stat st;
+
+    if (http_endpoint_parse(&e, endpoint, &why) != 0)
+        return false;
+    if (c->tls != NULL && !e.plain && !ctl_args_bool(c->args, "insecure-skip-tls-verify"))
+        return true;
+    if (e.local)
+        return stat(e.host, &st) == 0 && (st.st_uid == token_owner || st.st_uid == 0);
+    why = http_endpoint_resolve(&e);
+    for (size_t i = 0; i < e.address_count; i++)
+        if (!is_own_address(e.addresses[i]))
+            return false;
+    return why == NULL && is_port_of(e.port, token_owner);
+}
+
+/* ---- the token ---- */
+
+/* Under /tmp anybody can plant a directory, with a FIFO or a wrong token in it. */
+static bool is_own_token_file(const char *path, uid_t *ret_owner)
+{
+    CLEANUP(freep) char *dir = xstrndup(path, (size_t)(strrchr(path, '/') - path));
+    struct stat st;
+
+    if (lstat(dir, &st) != 0 || !S_ISDIR(st.st_mode) || (st.st_mode & 077) != 0 ||
+        (st.st_uid != geteuid() && geteuid() != 0))
+        return false;
+    *ret_owner = st.st_uid;
+    return lstat(path, &st) == 0 && S_ISREG(st.st_mode) && st.st_uid == *ret_owner;
+}
+
+void v2_credentials_offer_token(const struct ctl *c, struct grpc_channel *channel,
+                                const char *endpoint, uint64_t cluster_id)
+{
+    CLEANUP(freep) char *pattern = xasprintf("%s/" DATA_RUN_PREFIX "*/" SNAPSHOT_TOKEN_FILE,
+                                             ctl_args_string(c->args, "runtime-dir"));
+    CLEANUP(freep) char *prefix = xasprintf(SNAPSHOT_TOKEN_PREFIX "%" PRIx64 ".", cluster_id);
+    bool is_withheld = false;
+    glob_t found = {0};
+
+    if (c->user != NULL || glob(pattern, 0, NULL, &found) != 0)
+        return;
+    for (size_t i = 0; i < found.gl_pathc && !grpc_channel_has_token(channel); i++) {
+        CLEANUP(buf_fini) struct buf token = BUF_INIT;
+        const char *path = found.gl_pathv[i];
+        uid_t owner;
+
+        if (!is_own_token_file(path, &owner) || small_file_read(path, &token) != 0)
+            continue;
+        buf_append_u8(&token, '\0');
+        if (strncmp((const char *)token.data, prefix, strlen(prefix)) != 0)
+            continue;
+        is_withheld = !is_trusted(c, endpoint, owner);
+        if (!is_withheld)
+            grpc_channel_set_token(channel, (const char *)token.data);
+    }
+    globfree(&found);
+    if (is_withheld)
+        fprintf(stderr,
+                "Warning: the local member's token is not sent to %s, which has no verified "
+                "certificate, and does not run on this host as the member's user.\n",
+                endpoint);
+}

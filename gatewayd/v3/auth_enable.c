@@ -1,0 +1,81 @@
+/*
+ * Auth.AuthEnable. Whoever enables v3 authentication can have chosen root's password, and root may
+ * take a snapshot with the v2 keys. While only v2 authentication is enabled, the call therefore needs
+ * a v2 user with the role root, as a snapshot does.
+ *
+ * The check precedes the proposal, because earlier releases would apply the entry regardless. If v2
+ * authentication is enabled in between, the result is that of the opposite order.
+ */
+#include <string.h>
+#include "gatewayd/gatewayd.h"
+#include "gatewayd/v3/call.h"
+#include "gatewayd/v3/identity.h"
+#include "gatewayd/v3/relay.h"
+#include "lib/proto/outcome.h"
+#include "lib/proto/v2_auth.h"
+
+static void ask_is_v2_root(struct grpc_call *call,
+                           void (*done)(struct backend_call *backend, int outcome,
+                                        struct bytes part, uint64_t total_bytes))
+{
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+
+    proto_v2_auth_get_encode(&body, &(struct proto_v2_auth_get){.question = PROTO_V2_AUTH_IS_ROOT});
+    call->backend.body = bytes_of(
+        memcpy(http_req_memory(call->base.request->http, body.len), body.data, body.len), body.len);
+    call->backend.done = done;
+    call->backend.deadline_ns = call->base.deadline_ns;
+    backend_read(call->gw->backend, &call->backend, PROTO_READ_V2_AUTH, true);
+}
+
+static void fail(struct grpc_call *call, int outcome)
+{
+    if (outcome == OUT_PERMISSION_DENIED || outcome == OUT_AUTH_FAILED)
+        server_call_end(&call->base, GRPC_PERMISSION_DENIED,
+                        "etcdserver: permission denied: v2 authentication is enabled, so only a v2 "
+                        "user with the role root may enable v3 authentication; give conclavectl "
+                        "that user in --user, or use --admin");
+    else
+        grpc_fail_outcome(call, outcome);
+}
+
+static void on_v2_user_checked(struct backend_call *backend, int outcome, struct bytes part,
+                               uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    call->backend.identity = BYTES_EMPTY; /* A v2 user means nothing to the entry. */
+    if (outcome == OUT_OK)
+        grpc_forward_proposal(call, PROTO_KIND_AUTH_ENABLE);
+    else
+        fail(call, outcome);
+}
+
+static void on_v2_user(struct grpc_call *call, int outcome)
+{
+    if (outcome == OUT_OK)
+        ask_is_v2_root(call, on_v2_user_checked);
+    else
+        fail(call, outcome);
+}
+
+/* If v3 authentication is enabled already, the entry needs its root. */
+static void on_caller_checked(struct backend_call *backend, int outcome, struct bytes part,
+                              uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    if (outcome != OUT_OK && outcome != OUT_PERMISSION_DENIED)
+        grpc_fail_outcome(call, outcome);
+    else if (outcome == OUT_OK || backend_auth_state(call->gw->backend)->enabled)
+        grpc_forward_proposal(call, PROTO_KIND_AUTH_ENABLE);
+    else
+        grpc_auth_resolve_v2(call, on_v2_user);
+}
+
+static void auth_enable(struct grpc_call *call)
+{
+    ask_is_v2_root(call, on_caller_checked);
+}
+
+const struct v3_handler v3_auth_enable = {.run = auth_enable};
