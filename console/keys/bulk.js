@@ -84,7 +84,7 @@ export async function writePages(store, pages, {verb, noun, total, status, stop}
     .map((cause) => ({cause, count: 0, names: /** @type {string[]} */ ([])}));
   let written = 0, ending = '', hasFailed = false;
   const batches = new Batches(store.batchSize, async (/** @type {Write[]} */ batch) => {
-    const succeeded = await store.writeAll(batch, 'keep');
+    const succeeded = !batch.some(({isStale}) => isStale) && await store.writeAll(batch, 'keep');
     if (succeeded) showProgress(status, verb, written += batch.length, total);
     return succeeded;
   }, ({key}, error) => {

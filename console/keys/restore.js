@@ -5,6 +5,7 @@ import {dialog} from '../lib/dialog.js';
 import {badge, facts, h, notice} from '../lib/dom.js';
 import {count, plural} from '../lib/units.js';
 import {previewOf, writePages} from './bulk.js';
+import {DeletedSince} from './deleted_since.js';
 import {TONES, differences, noChanges} from './difference.js';
 import {formatsOf, isEncrypted} from './formats.js';
 import {addressIn} from './links.js';
@@ -56,8 +57,9 @@ class Plan {
     for (const {ranges, revision} of this.listings) {
       const present = await Listing.open(ranges, signal, this.revision);
       this.revision = present.revision;
+      const deleted = new DeletedSince(ranges, this.revision);
       for await (const {changes, compared} of differences(await Listing.open(ranges, signal, revision), present)) {
-        yield {changes: changes.filter(({past}) => past || !this.isUndo), compared};
+        yield {changes: changes.filter(({past}) => past || !this.isUndo), compared, deleted};
       }
     }
   }
@@ -83,7 +85,11 @@ class Plan {
 
   /** @param {Kind[]} kinds @param {AbortSignal} signal */
   async *writes(kinds, signal) {
-    for await (const {changes} of this.#differences(signal)) yield changes.filter((change) => kinds.includes(change.kind) && !this.#obstacle(change)).map(writeOf);
+    for await (const {changes, deleted} of this.#differences(signal)) {
+      const writes = changes.filter((change) => kinds.includes(change.kind) && !this.#obstacle(change)).map(writeOf);
+      if (writes.some(({expected}) => !expected)) await deleted.catchUp(signal);
+      yield writes.map((write) => ({...write, isStale: deleted.has(write.key)}));
+    }
   }
 }
 

@@ -23,7 +23,7 @@
 
 /** @typedef {import('./deletions.js').Deletion} Deletion v3 records in it what it deletes */
 /** @typedef {'keep' | 'none' | {ttl: number} | {lease: string}} Expiry */
-/** @typedef {{key: Uint8Array, value: Uint8Array, expected: Entry | null, deletes?: boolean}} Write applies only if the key is still `expected` */
+/** @typedef {{key: Uint8Array, value: Uint8Array, expected: Entry | null, deletes?: boolean, isStale?: boolean}} Write applies only if the key is still `expected`; `isStale` if it is known to have changed */
 
 /**
  * @typedef {object} Listing the keys with a prefix, at one revision

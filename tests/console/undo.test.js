@@ -85,6 +85,22 @@ test('prefix', async (t) => {
   await see(page, 'Live');
 });
 
+test('created-and-deleted-after-the-preview', async (t) => {
+  const cluster = await t.startCluster();
+  await cluster.put('/d/a', '1');
+  const revision = await cluster.put('/d/b', '2');
+  await cluster.call('kv/deleterange', prefixRange('/d/'));
+  const page = await t.open(`#/keys?prefix=/d/&at=${revision}`, {at: cluster.entry, user: null});
+  await allowChanges(page);
+  await press(page, 'Restore prefix');
+  await see(page, 'Recreate 2 deleted keys');
+  await cluster.put('/d/b', 'of another client');
+  await cluster.delete('/d/b');
+  await press(modal(page), 'Restore');
+  await see(page, 'Restored 1 of 2 keys. Skipped 1 key that changed after the preview: /d/b.');
+  assert.deepEqual(await contents(cluster, '/d/'), {'/d/a': '1'});
+});
+
 test('at-an-earlier-time', async (t) => {
   const cluster = await t.startCluster({flags: ['--max-txn-ops', '3']});
   const before = Object.fromEntries([...numbered('t/app/gone/', 7), ['t/app/mode', 'live'], ['t/app/same', ''], ['t/app/z', 'z'], ['t/secret', '']]);
