@@ -100,7 +100,15 @@ static enum status collect(struct fetch *f, struct io_error *e)
         status = read_authority(f, e);
     if (status == STATUS_OK)
         status = read_planned_backup(f, e);
-    return status == STATUS_OK ? replay_collect(&f->reader, &f->plan, &f->replay, e) : status;
+    if (status == STATUS_OK)
+        status = replay_collect(&f->reader, &f->plan, &f->replay, e);
+    if (status == STATUS_OK && f->replay.is_rough)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "revision %" PRId64
+                      " had been made by %s, and later ones may have been too: the archive "
+                      "knows only when it received them. Give --to a revision instead",
+                      f->replay.revision, moment_format(f->plan.time_ms).text);
+    return status;
 }
 
 static void explain(const struct fetch *f, size_t guessed)
@@ -125,10 +133,6 @@ static void explain(const struct fetch *f, size_t guessed)
                 f->reader.catalog.count);
     if (f->args->to == NULL && f->reader.backup_name == NULL && p->timeline->head.revision == 0)
         fputs("Warning: the timeline has no archive, so any write after that backup is missing.\n",
-              stderr);
-    if (f->replay.is_rough)
-        fputs("Warning: the archive knows only when it received the next revision, which may "
-              "have been made before that time too.\n",
               stderr);
     if (guessed > 0)
         fprintf(stderr,

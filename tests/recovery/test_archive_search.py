@@ -11,7 +11,7 @@ import signal
 import threading
 import time
 
-from tests.lib import Cluster, RpcError, expect, options, pb, until
+from tests.lib import Cluster, Failure, RpcError, expect, options, pb, until
 from tests.lib.bucket import Bucket
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import PERIOD_S, Site, at, granted_ttl, hash_at, now_ms, records, restored
@@ -200,7 +200,11 @@ class Search:
             self.compare(revision)
         for span in self.rng.choices(spans, k=count):
             moment = self.rng.randint(span["first_ms"], span["last_ms"])
-            revision = self.site.fetch(at(moment))["revision"]
+            try:
+                revision = self.site.fetch(at(moment))["revision"]
+            except Failure:
+                expect("only an unknown time is refused", "only when it received them" in self.site.refusal(at(moment)))
+                continue
             expect(f"revision {revision} is not later than {moment}",
                    all(ms <= moment for r, ms in self.workload.begun_ms.items() if r <= revision))
 
