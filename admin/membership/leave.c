@@ -196,6 +196,31 @@ static int clear_host(struct leave *l)
     return leave_clear_host(&l->m) < 0 ? -1 : managed_forget(&l->m);
 }
 
+/* Its name is still the original's, which stays in the cluster. */
+static int leave_as_copy(struct leave *l, bool yes)
+{
+    CLEANUP(freep) char *name = xstrdup(own_name(&l->m));
+
+    if (admin_confirm(
+            yes,
+            "This machine looks like a copy of %s. Its data and configuration will be set "
+            "aside, and its keys deleted.\nThe cluster is not told. If there is no original, %s has to be removed there.",
+            name, name) < 0 ||
+        clear_host(l) < 0)
+        return -1;
+    return admin_result(
+        json_pack("{sbsb}", "changed", true, "proxy", false),
+        "This machine no longer acts as %s. The original is unchanged, and remains in the cluster.",
+        name);
+}
+
+static bool is_copy(const struct managed *m)
+{
+    CLEANUP(standing_fini) struct standing s = standing_find(&m->settings);
+
+    return s.kind == TRUST_COPIED;
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(leave_fini) struct leave l = {.keep_proxy = ctl_args_bool(args, "keep-proxy"),
@@ -209,6 +234,8 @@ static int run(const struct ctl_args *args)
         return managed_forget(&l.m) < 0 ? -1
                                         : admin_result(json_pack("{sb}", "changed", false),
                                                        "This host is not part of a cluster.");
+    if (l.force && !l.keep_proxy && is_copy(&l.m))
+        return leave_as_copy(&l, ctl_args_bool(args, "yes"));
     name = xstrdup(own_name(&l.m));
     /* The cluster may change while the question is open. */
     if (survey(&l) < 0 || confirm(&l, ctl_args_bool(args, "yes")) < 0 || survey(&l) < 0 ||

@@ -20,6 +20,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/datadir/layout.h"
+#include "lib/datadir/member_files.h"
 #include "lib/util/text.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -233,13 +234,26 @@ static void remove_scratch(const struct restore_data *r)
     remove_entry(r->wal_dir, DATA_RESTORE_STAGE);
 }
 
+static int check_stage(const struct restore_data *r)
+{
+    CLEANUP(freep) char *dir = xasprintf("%s/" DATA_RESTORE_STAGE "/" DATA_MEMBER, r->data_dir);
+    struct db_id id;
+    int e;
+
+    if (r->check == NULL)
+        return 0;
+    e = db_id_read(dir, &id);
+    return e < 0 ? admin_fail_path(dir, -e) : r->check(r, id.cluster_id);
+}
+
 int restore_data_replace(struct restore_data *r, const struct restore_member *member, FILE *out)
 {
     int e;
 
     assert(r->lock_fd >= 0);
     remove_scratch(r);
-    if (member != NULL && (make_readable(r) < 0 || build_member(r, member) < 0))
+    if (member != NULL &&
+        (make_readable(r) < 0 || build_member(r, member) < 0 || check_stage(r) < 0))
         e = admin_fail("the data in %s is unchanged", r->data_dir);
     else
         e = swap(r, out);

@@ -15,6 +15,9 @@ struct restore_data {
     const char *data_dir, *wal_dir; /* `wal_dir` is the setting, and may be "". */
     const char *config_file;        /* Its group names the owner of a new directory. May be NULL. */
 
+    /* May veto the restore once the new cluster's ID is known, and reports why. May be NULL. */
+    int (*check)(const struct restore_data *r, uint64_t cluster_id);
+
     /* Private. */
     char *backup;         /* Absolute. */
     uint64_t fingerprint; /* The end of the SHA-256 that closes the backup. */

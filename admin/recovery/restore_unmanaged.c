@@ -168,10 +168,42 @@ static struct admin_settings convert_settings(const struct settings *s)
     return (struct admin_settings){.json = json_loadb(text, len, 0, NULL)};
 }
 
+static void look_at_members(const struct restore *r, struct managed *m, struct guard *g)
+{
+    m->settings = convert_settings(&r->settings);
+    m->settings.is_member = true;
+    guard_look(g, m, GUARD_RESTORE_UNMANAGED);
+}
+
+/* Without old data, the old cluster is any but the one that this restore makes. */
+static int check_other_cluster(const struct restore_data *data, uint64_t restored_id)
+{
+    const struct restore *r = CONTAINER_OF(data, struct restore, data);
+    CLEANUP(managed_fini) struct managed m = {0};
+    CLEANUP(guard_fini) struct guard g = {0};
+    struct history old = {0};
+
+    look_at_members(r, &m, &g);
+    FOR_EACH(source, g.host.cluster.sources, g.host.cluster.source_count)
+        if (old.cluster_id == 0 && (*source)->history.cluster_id != restored_id &&
+            view_find_url(&g.host.args.members, (*source)->url) != NULL)
+            old.cluster_id = (*source)->history.cluster_id;
+    if (old.cluster_id == 0)
+        return 0;
+    guard_keep_to_cluster(&g, &old);
+    return guard_check(&g, r->expel, false);
+}
+
+/* The member of the configuration file would not start on that directory. */
+static bool is_drill(const struct settings *s)
+{
+    return s->file != NULL && s->values[settings_find("data-dir")].source == SOURCE_FLAG;
+}
+
 /* A directory that no member has used, such as one that was only restored, belongs to no cluster yet.
  * A running majority does not overrule --expel: after a second restore of one file, the hosts that
  * are done have the cluster ID of this host's old data. */
-static int check_old_cluster(const struct restore *r)
+static int check_old_cluster(struct restore *r)
 {
     CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, r->data.data_dir);
     CLEANUP(managed_fini) struct managed m = {0};
@@ -180,13 +212,13 @@ static int check_old_cluster(const struct restore *r)
     struct history old = {.has_incarnation = is_etcds}; /* A restore never gives it 0. */
     struct db_id own;
 
-    if (!is_etcds && !datadir_has(dir, DATA_RAFTD_LOCK) && !datadir_has(dir, DATA_PEERS))
+    if (!is_etcds && !datadir_has(dir, DATA_RAFTD_LOCK) && !datadir_has(dir, DATA_PEERS)) {
+        r->data.check = is_drill(&r->settings) ? NULL : check_other_cluster;
         return 0;
+    }
     if (db_id_read(dir, &own) == 0)
         old = (struct history){.cluster_id = own.cluster_id};
-    m.settings = convert_settings(&r->settings);
-    m.settings.is_member = true;
-    guard_look(&g, &m, GUARD_RESTORE_UNMANAGED);
+    look_at_members(r, &m, &g);
     guard_keep_to_cluster(&g, &old);
     return guard_check(&g, r->expel, false);
 }

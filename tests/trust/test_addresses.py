@@ -39,6 +39,16 @@ def test_reset_is_neither_advised_nor_done_where_a_member_may_have_moved():
 
 
 @needs_driver
+def test_a_forced_leave_of_a_clone_does_not_speak_for_the_original():
+    with Estate() as e:
+        copy = clone(e, e.first)
+        configure(copy, e.first.address)
+        said = copy.conclave("leave", "--force", "--yes")
+        expect(said, ("has left the cluster" in said, "The original is unchanged" in said), (False, True))
+        expect("who has the CA key", (copy.has_authority(), e.first.has_authority()), (False, True))
+
+
+@needs_driver
 def test_clone_that_resolves_the_name_to_itself_finds_the_original():
     with Estate() as e:
         copy = clone(e, e.first)

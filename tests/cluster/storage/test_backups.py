@@ -126,9 +126,10 @@ def test_restore_command(target):
         Path(split.data_dir, "restore-unfinished").mkdir()
         must(1, "run conclave restore again", *split.args())
         restore(split, 0, "wal/before-restore-1", "--expel", "n3")
-        restore(split, 0, "data/before-restore-2")
+        restore(split, 0, "data/before-restore-2", "--expel=n3")
         shutil.rmtree(lost.data_dir)
-        restore(lost, 0, "n2 is restored")
+        restore(lost, 1, "add --expel n3")
+        restore(lost, 0, "n2 is restored", "--expel=n3")
         split.start()
         lost.start()
         split.wait_healthy()
@@ -175,6 +176,26 @@ def test_restore_command_beside_restored_members(target):
         n2.start()
         n2.wait_healthy()
     return "only the member of the old cluster stops it"
+
+
+def test_restore_command_on_an_emptied_host(target):
+    with Cluster(target, 2).start() as cluster:
+        os.chdir(cluster.dir)
+        n1, n2 = cluster.members
+        saved = backup(n1)
+        restore = {m: [target.program, "restore", saved, "--config-file=", *m.args()[1:]] for m in cluster.members}
+        n1.stop()
+        shutil.rmtree(n1.data_dir)
+        must(1, "add --expel n2", *restore[n1])
+        expect("restored files", Path(n1.data_dir, "member").exists(), False)
+        n2.stop()
+        shutil.rmtree(n2.data_dir)
+        for m in cluster.members:
+            must(0, "is restored", *restore[m])
+            m.start()
+            until("it responds", lambda m=m: responds(m.peer_url))
+        cluster.wait_healthy()
+    return "a member of the old cluster stops it, and a restored one does not"
 
 
 def test_restore_command_over_etcd(target):
