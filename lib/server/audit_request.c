@@ -107,7 +107,7 @@ static void record_call(const struct server_request *r, const struct server_call
         audit_describe_status(&record, r->code, c->audit.error);
     else
         record.status = http_req_status(r->http);
-    if (r->is_refused)
+    if (r->is_refused && r->code != GRPC_UNAVAILABLE) /* That one is only sent elsewhere. */
         record.result = AUDIT_DENIED;
     /* Nothing was attempted, or the steps have said it all. */
     if (record.result != AUDIT_DENIED &&
