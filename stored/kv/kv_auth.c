@@ -174,14 +174,20 @@ int kv_auth_check(struct kv *kv, struct bytes stamp, const struct auth_op *op)
 
 int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op *op)
 {
+    const struct auth_user *user;
     struct auth_identity who;
     int outcome;
 
     if (LIKELY(!kv->auth.enabled))
         return OUT_OK;
     outcome = who_is(kv, stamp, &who);
+    if (outcome != OUT_OK)
+        return outcome;
+    user = auth_store_user(&kv->auth, who.name);
+    if (user != NULL && who.revision < user->added_revision)
+        return OUT_PERMISSION_DENIED;
     who.revision = kv->auth.revision;
-    return outcome != OUT_OK ? outcome : auth_check(&kv->auth, &who, op);
+    return auth_check(&kv->auth, &who, op);
 }
 
 int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next)

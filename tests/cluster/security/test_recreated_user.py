@@ -1,0 +1,39 @@
+"""A user's watches end with the user, also at a member that never applies the deletion."""
+
+import re
+
+from tests.lib import Cluster, expect, options, until
+from tests.lib.wire.protobuf import msg
+from tests.parity.tokens import add_reader
+
+FLAGS = ["--bcrypt-cost=4", "--snapshot-count=10", "--snapshot-catchup-entries=5"]
+
+
+@options(network=True, not_on_etcd="etcd checks a watch only when it begins")
+def test_a_snapshot_gives_no_watch_to_a_recreated_user() -> None:
+    with Cluster(3, FLAGS).start() as cluster:
+        cluster.enable_auth()
+        leader, cut_off = cluster.wait_leader(), cluster.followers()[0]
+        with cluster.client(leader) as root, \
+                cut_off.client(user=add_reader(root, "ann", "k")) as ann, cut_off.client(user=add_reader(root, "bob", "k")) as bob:
+            for client in ann, bob:
+                client.range("k")  # The member has caught up, and the client has logged in.
+            with ann.watch("k", timeout=120) as of_ann, bob.watch("k", timeout=120) as of_bob:
+                expect("the watches begin", [next(watch).canceled for watch in (of_ann, of_bob)], [False, False])
+                cluster.links.cut(cut_off)
+                root.call("Auth/UserDelete", msg((1, "ann")))
+                root.call("Auth/UserAdd", msg((1, "ann"), (2, "another")))
+                root.call("Auth/UserGrantRole", msg((1, "ann"), (2, "ann")))
+                root.put("k", "secret")
+                missed = leader.status().raftIndex
+
+                def is_compacted() -> bool:
+                    root.put("filler")
+                    return all(any(int(first) > missed for first in re.findall(r"the log begins at (\d+)", m.log()))
+                               for m in cluster.members if m is not cut_off)
+
+                until("the others have compacted their logs", is_compacted)
+                cluster.heal()
+                ended = next(of_ann)
+                expect("the former user's watch", (ended.canceled, len(ended.events)), (True, 0))
+                expect("another user's watch", [event.kv.value for event in next(of_bob).events], [b"secret"])
