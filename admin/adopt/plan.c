@@ -249,7 +249,8 @@ static int check_unit(const char *name)
     return 0;
 }
 
-/* With etcd's log, this member would vote without what it has acknowledged under Conclave. */
+/* With etcd's log, this member would vote without what it has acknowledged under Conclave. A host
+ * that is unreachable may have missed the rollback, and return with the log of that Conclave. */
 static int check_not_undone_alone(const struct adoption *a)
 {
     json_auto_t *running = NULL;
@@ -257,14 +258,14 @@ static int check_not_undone_alone(const struct adoption *a)
 
     if (access(admin_path(ADOPT_UNDONE), F_OK) < 0)
         return 0;
-    running = adopt_members_in(a, MEMBER_RUNS_CONCLAVE);
+    running = adopt_members_in(a, MEMBER_RUNS_CONCLAVE | MEMBER_UNREACHABLE);
     if (json_array_size(running) == 0)
         return 0;
     names = adopt_members_describe(running);
     return admin_fail("this host went back to etcd, and its old log could make the cluster of %s "
                       "lose writes. Replace this member (docs/migration.md, \"Going back\"), or "
                       "go back there too with `conclave adopt --undo`. Only if all members did go "
-                      "back and those were adopted again, move %s aside",
+                      "back, move %s aside",
                       names, admin_path(ADOPT_UNDONE));
 }
 

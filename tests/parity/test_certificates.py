@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 import threading
 
+from tests.cluster.shared.adoption import adopt
 from tests.lib import Cluster, Target, expect, options, until
 from tests.parity import chains
 from tests.parity.chains import Case
@@ -315,24 +316,6 @@ def test_check_config_passes_what_may_work():
             got, text = check_config(directory, flags)
             expect(f"the status for {what}: {text}", got, status)
             expect(f"the message for {what}: {text}", reason in text if reason else text == "")
-
-
-def adopt(member, *flags):
-    """Runs `conclave adopt` in a private root, with a systemctl that knows only etcd's unit and fails every change."""
-    root = pathlib.Path(member.dir, "root")
-    root.mkdir(exist_ok=True)
-    (root / "systemctl").write_text(f"""#!/bin/sh
-case "$*" in
-    *"LoadState etcd.service") echo loaded ;;
-    *"Id etcd.service") echo etcd.service ;;
-    *"MainPID etcd.service") echo {member.proc.pid} ;;
-    show*) ;;
-    *) exit 1 ;;
-esac
-""")
-    (root / "systemctl").chmod(0o755)
-    return subprocess.run([Target.from_environment().program, "adopt", "--unit=etcd.service", *flags], text=True, timeout=60,
-                          env={"PATH": str(root), "CONCLAVE_ROOT": str(root)}, capture_output=True, check=False)
 
 
 @options(cases=["weak-ca", "weak-key"])
