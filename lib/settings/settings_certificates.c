@@ -11,6 +11,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/datadir/names.h"
 #include "lib/tls/tls.h"
+#include "lib/tls/tls_crl.h"
 #include "lib/util/xmalloc.h"
 
 struct review {
@@ -107,10 +108,13 @@ static int verify_context(const struct review *r, const struct use *use,
                           const struct tls_context *tls)
 {
     CLEANUP(freep) char *own_why = NULL, *cas_why = NULL, *why = NULL;
+    CLEANUP(freep) char *crl_why = tls_context_unverified_crl(tls);
     enum tls_verdict own = tls_context_verify_own(tls, &own_why), cas = TLS_ACCEPTED;
     CLEANUP(freep) char *expired = tls_cert_expiry(settings_text(r->settings, use->cert), 0);
     bool is_for_clients = strcmp(use->audience, "clients") == 0;
 
+    if (use->role == TLS_SERVER && crl_why != NULL)
+        report(r, use, use->crl, false, crl_why);
     if (use->role == TLS_SERVER && given(r->settings, use->ca))
         cas = tls_context_verify_cas(tls, &cas_why);
     /* An unusable CA in a bundle may have been retired, but probably not if ours fails as well. */

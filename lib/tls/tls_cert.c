@@ -9,10 +9,12 @@
 #include "lib/tls/tls_internal.h"
 
 #include <openssl/core_names.h>
+#include <openssl/rsa.h>
 #include <openssl/x509v3.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/util/macros.h"
+#include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
 
 enum { RSA_EXPONENT_BITS_MAX = 31, OID_CHARS_MAX = 80 };
@@ -24,6 +26,18 @@ static char *oid_text(const ASN1_OBJECT *oid, char text[OID_CHARS_MAX])
 }
 
 /* ---- form ---- */
+
+/* No surrogates and no noncharacters. */
+static bool is_ucs2(const uint8_t *text, size_t len)
+{
+    for (size_t i = 0; i + 1 < len; i += 2) {
+        int c = text[i] << 8 | text[i + 1];
+
+        if ((c >= 0xd800 && c <= 0xdfff) || (c >= 0xfdd0 && c <= 0xfdef) || c >= 0xfffe)
+            return false;
+    }
+    return len % 2 == 0;
+}
 
 static bool has_valid_text(const ASN1_STRING *value)
 {
@@ -37,8 +51,10 @@ static bool has_valid_text(const ASN1_STRING *value)
         return strspn(text, "0123456789 ") == len;
     case V_ASN1_IA5STRING:
         return tls_is_ascii(value);
-    case V_ASN1_UTF8STRING: /* OpenSSL has checked these three */
+    case V_ASN1_UTF8STRING:
+        return utf8_valid(bytes_of(text, len));
     case V_ASN1_BMPSTRING:
+        return is_ucs2(ASN1_STRING_get0_data(value), len);
     case V_ASN1_T61STRING:
         return true;
     default:
@@ -59,8 +75,20 @@ static bool has_fraction(const ASN1_TIME *time)
     return memchr(ASN1_STRING_get0_data(time), '.', (size_t)ASN1_STRING_length(time)) != NULL;
 }
 
+/* Only UTCTime may lack the seconds, and no offset of zero may stand for Z. */
+static bool is_valid_time(const ASN1_TIME *time)
+{
+    const char *text = (const char *)ASN1_STRING_get0_data(time);
+    size_t digits = strspn(text, "0123456789");
+
+    return ASN1_TIME_check(time) == 1 &&
+           (ASN1_STRING_type(time) == V_ASN1_UTCTIME || digits == strlen("YYYYMMDDHHMMSS")) &&
+           strcmp(text + digits + 1, "0000") != 0;
+}
+
 static const char *key_encoding_defect(X509 *cert)
 {
+    const char *undecoded = X509_get0_pubkey(cert) == NULL ? "has a malformed key" : NULL;
     const unsigned char *point;
     ASN1_OBJECT *algorithm;
     X509_ALGOR *identifier;
@@ -69,15 +97,24 @@ static const char *key_encoding_defect(X509 *cert)
 
     X509_PUBKEY_get0_param(&algorithm, &point, &len, &identifier, X509_get_X509_PUBKEY(cert));
     X509_ALGOR_get0(NULL, &type, &parameter, identifier);
-    if (OBJ_obj2nid(algorithm) == NID_rsaEncryption)
-        return type != V_ASN1_NULL ? "has an RSA key without the NULL parameter" : NULL;
-    if (OBJ_obj2nid(algorithm) != NID_X9_62_id_ecPublicKey)
+    switch (OBJ_obj2nid(algorithm)) {
+    case NID_X9_62_id_ecPublicKey:
+        break;
+    case NID_rsaEncryption:
+        return type != V_ASN1_NULL ? "has an RSA key without the NULL parameter" : undecoded;
+    case NID_ED25519:
+    case NID_X25519:
+        return undecoded;
+    case NID_dsa:
+        return "has a DSA key";
+    default:
         return NULL;
+    }
     curve = type == V_ASN1_OBJECT ? OBJ_obj2nid(parameter) : NID_undef;
     if (curve != NID_secp224r1 && curve != NID_X9_62_prime256v1 && curve != NID_secp384r1 &&
         curve != NID_secp521r1)
         return "has a key that is not on one of the named curves P-224, P-256, P-384 and P-521";
-    return len > 0 && point[0] == POINT_CONVERSION_UNCOMPRESSED ? NULL
+    return len > 0 && point[0] == POINT_CONVERSION_UNCOMPRESSED ? undecoded
                                                                 : "has a key in compressed form";
 }
 
@@ -171,13 +208,26 @@ static bool has_full_names(const CRL_DIST_POINTS *points)
     return true;
 }
 
+static bool is_absent_or_small(const ASN1_INTEGER *number)
+{
+    int64_t value;
+
+    return number == NULL || ASN1_INTEGER_get_int64(&value, number) == 1;
+}
+
 static bool is_valid_value(int nid, const void *value)
 {
     const BASIC_CONSTRAINTS *basic = value;
+    const POLICY_CONSTRAINTS *policy = value;
 
     switch (nid) {
     case NID_basic_constraints:
         return basic->pathlen == NULL || ASN1_INTEGER_get(basic->pathlen) >= 0;
+    case NID_policy_constraints:
+        return is_absent_or_small(policy->requireExplicitPolicy) &&
+               is_absent_or_small(policy->inhibitPolicyMapping);
+    case NID_inhibit_any_policy:
+        return is_absent_or_small(value);
     case NID_subject_alt_name:
         return tls_alt_names_are_valid(value);
     case NID_name_constraints:
@@ -256,6 +306,8 @@ char *tls_cert_malformed(X509 *cert)
         return xstrdup("has a wrong version number");
     if (has_fraction(X509_get0_notBefore(cert)) || has_fraction(X509_get0_notAfter(cert)))
         return xstrdup("has a validity period with a fraction of a second");
+    if (!is_valid_time(X509_get0_notBefore(cert)) || !is_valid_time(X509_get0_notAfter(cert)))
+        return xstrdup("has a malformed validity period");
     if (ASN1_STRING_type(X509_get0_serialNumber(cert)) == V_ASN1_NEG_INTEGER)
         return xstrdup("has a negative serial number");
     if (X509_ALGOR_cmp(outer, X509_get0_tbs_sigalg(cert)) != 0)
@@ -265,19 +317,23 @@ char *tls_cert_malformed(X509 *cert)
     why = repeated_extension(cert);
     for (int i = 0; why == NULL && i < tls_extension_count(cert); i++)
         why = extension_defect(cert, i);
+    if (why == NULL && !tls_der_is_strict(cert))
+        return xstrdup("is not encoded in DER, or has an OID with a number above 31 bits");
     return why;
 }
 
 /* ---- use ---- */
 
-static bool has_small_exponent(const EVP_PKEY *key)
+/* With an exponent of 1, anybody can sign. */
+static bool has_usable_exponent(const EVP_PKEY *key)
 {
     BIGNUM *exponent = NULL;
-    bool is_small = EVP_PKEY_get_bn_param(key, OSSL_PKEY_PARAM_RSA_E, &exponent) == 1 &&
-                    BN_num_bits(exponent) <= RSA_EXPONENT_BITS_MAX;
+    bool is_usable = EVP_PKEY_get_bn_param(key, OSSL_PKEY_PARAM_RSA_E, &exponent) == 1 &&
+                     BN_num_bits(exponent) <= RSA_EXPONENT_BITS_MAX && BN_is_odd(exponent) &&
+                     !BN_is_one(exponent);
 
     BN_free(exponent);
-    return is_small;
+    return is_usable;
 }
 
 char *tls_cert_weak_key(X509 *cert, int security_level)
@@ -312,8 +368,8 @@ char *tls_cert_unusable(X509 *cert, int security_level)
         return why;
     if (type != EVP_PKEY_RSA && type != EVP_PKEY_EC && type != EVP_PKEY_ED25519)
         return xstrdup("has a key that is not a valid RSA, ECDSA or Ed25519 key");
-    if (type == EVP_PKEY_RSA && !has_small_exponent(key))
-        return xstrdup("has an RSA key whose public exponent is too large");
+    if (type == EVP_PKEY_RSA && !has_usable_exponent(key))
+        return xstrdup("has an RSA key whose public exponent is too large, even or 1");
     for (int i = 0; i < tls_extension_count(cert); i++) {
         X509_EXTENSION *extension = X509_get_ext(cert, i);
         const ASN1_OBJECT *oid = X509_EXTENSION_get_object(extension);
@@ -322,6 +378,27 @@ char *tls_cert_unusable(X509 *cert, int security_level)
             return xasprintf("has an unhandled critical extension, %s", oid_text(oid, name));
     }
     return tls_cert_weak_key(cert, security_level);
+}
+
+static bool has_no_parameter(const X509_ALGOR *hash)
+{
+    return hash != NULL && (hash->parameter == NULL || hash->parameter->type == V_ASN1_NULL);
+}
+
+/* OpenSSL ignores the parameters of the two hashes. */
+static bool has_plain_pss_hashes(X509 *cert)
+{
+    RSA_PSS_PARAMS *pss = ASN1_TYPE_unpack_sequence(ASN1_ITEM_rptr(RSA_PSS_PARAMS),
+                                                    X509_get0_tbs_sigalg(cert)->parameter);
+    X509_ALGOR *mask_hash = pss != NULL && pss->maskGenAlgorithm != NULL
+                                ? ASN1_TYPE_unpack_sequence(ASN1_ITEM_rptr(X509_ALGOR),
+                                                            pss->maskGenAlgorithm->parameter)
+                                : NULL;
+    bool are_plain = has_no_parameter(mask_hash) && has_no_parameter(pss->hashAlgorithm);
+
+    X509_ALGOR_free(mask_hash);
+    RSA_PSS_PARAMS_free(pss);
+    return are_plain;
 }
 
 char *tls_cert_weak_signature(X509 *cert)
@@ -341,7 +418,7 @@ char *tls_cert_weak_signature(X509 *cert)
     case NID_rsassaPss:
         /* TLS and Go allow the same parameters. */
         if (X509_get_signature_info(cert, NULL, NULL, NULL, &flags) == 1 &&
-            (flags & X509_SIG_INFO_TLS) != 0)
+            (flags & X509_SIG_INFO_TLS) != 0 && has_plain_pss_hashes(cert))
             return NULL;
         return xstrdup("has an RSA-PSS signature without SHA-2 or with a salt of another length");
     default:
@@ -365,42 +442,9 @@ void tls_cert_ignore_key_usage(X509 *cert)
                               sizeof(digital_signature));
 }
 
-/* ---- policies ---- */
-
-static void drop_qualifiers(X509 *cert)
+STACK_OF(ASN1_OBJECT) * tls_cert_policies(X509 *cert)
 {
     const ASN1_OCTET_STRING *value = tls_extension(cert, NID_certificate_policies);
-    STACK_OF(ASN1_OBJECT) *oids = value != NULL ? read_oids(value) : NULL;
-    CERTIFICATEPOLICIES *policies = CERTIFICATEPOLICIES_new();
 
-    while (sk_ASN1_OBJECT_num(oids) > 0) {
-        POLICYINFO *policy = POLICYINFO_new();
-
-        if (policy == NULL || sk_POLICYINFO_push(policies, policy) <= 0)
-            PANIC("OpenSSL is out of memory");
-        policy->policyid = sk_ASN1_OBJECT_pop(oids);
-    }
-    if (oids != NULL &&
-        X509_add1_ext_i2d(cert, NID_certificate_policies, policies, 0, X509V3_ADD_REPLACE) != 1)
-        PANIC("OpenSSL is out of memory");
-    CERTIFICATEPOLICIES_free(policies);
-    sk_ASN1_OBJECT_free(oids);
-}
-
-/* Unlike Go, OpenSSL decodes qualifiers, reads the extensions of any version, and exempts a leaf with
- * its CA's subject from requireExplicitPolicy. */
-X509 *tls_cert_copy_for_policies(X509 *cert, bool is_leaf)
-{
-    X509 *copy = X509_dup(cert);
-
-    if (copy == NULL)
-        PANIC("OpenSSL is out of memory");
-    if (is_leaf && X509_NAME_cmp(X509_get_subject_name(cert), X509_get_issuer_name(cert)) == 0 &&
-        X509_NAME_add_entry_by_NID(X509_get_subject_name(copy), NID_commonName, MBSTRING_ASC,
-                                   (const uint8_t *)"leaf", -1, -1, 0) != 1)
-        PANIC("OpenSSL is out of memory");
-    while (X509_get_ext_count(copy) > tls_extension_count(cert))
-        X509_EXTENSION_free(X509_delete_ext(copy, X509_get_ext_count(copy) - 1));
-    drop_qualifiers(copy);
-    return copy;
+    return value != NULL ? read_oids(value) : NULL;
 }

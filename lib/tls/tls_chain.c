@@ -161,12 +161,8 @@ static char *name_defect(struct search *s, int ca_index)
 /* No policy is asked for, so only a certificate that demands or maps one can break a chain. */
 static char *policy_defect(struct search *s)
 {
-    STACK_OF(ASN1_OBJECT) * any;
-    STACK_OF(X509) * copies;
-    X509_POLICY_TREE *tree = NULL;
     bool applies = false;
     uint64_t bytes = 0;
-    int is_explicit, r;
 
     for (int i = 0; i < sk_X509_num(s->chain) - 1; i++)
         applies = applies ||
@@ -179,18 +175,9 @@ static char *policy_defect(struct search *s)
                  extension_bytes(sk_X509_value(s->chain, i), NID_policy_mappings);
     if (!may_pair(s, bytes, bytes))
         return xstrdup("has too many policies in its chain (certificatePolicies)");
-    any = sk_ASN1_OBJECT_new_null();
-    sk_ASN1_OBJECT_push(any, OBJ_nid2obj(NID_any_policy));
-    copies = sk_X509_new_null();
-    for (int i = 0; i < sk_X509_num(s->chain); i++)
-        if (sk_X509_push(copies, tls_cert_copy_for_policies(sk_X509_value(s->chain, i), i == 0)) <=
-            0)
-            PANIC("OpenSSL is out of memory");
-    r = X509_policy_check(&tree, &is_explicit, copies, any, 0);
-    X509_policy_tree_free(tree);
-    sk_X509_pop_free(copies, X509_free);
-    sk_ASN1_OBJECT_free(any);
-    return r > 0 ? NULL : xstrdup("has no policy that its chain allows (certificatePolicies)");
+    return tls_policies_are_valid(s->chain)
+               ? NULL
+               : xstrdup("has no policy that its chain allows (certificatePolicies)");
 }
 
 /* The leaf's own rules have been applied. The CAs are checked from the top, so no work is spent on one
@@ -219,17 +206,6 @@ static bool is_valid_chain(struct search *s)
 
 /* ---- the search ---- */
 
-/* Byte for byte. X509_NAME_cmp ignores case, blanks and the string type. */
-static bool is_same_name(const X509_NAME *a, const X509_NAME *b)
-{
-    const unsigned char *a_der, *b_der;
-    size_t a_len, b_len;
-
-    return X509_NAME_get0_der(a, &a_der, &a_len) == 1 &&
-           X509_NAME_get0_der(b, &b_der, &b_len) == 1 && a_len == b_len &&
-           memcmp(a_der, b_der, a_len) == 0;
-}
-
 static bool has_same_alt_names(X509 *a, X509 *b)
 {
     const ASN1_OCTET_STRING *of_a = tls_extension(a, NID_subject_alt_name);
@@ -244,7 +220,7 @@ static bool is_in_chain(const struct search *s, X509 *cert)
     for (int i = 0; i < sk_X509_num(s->chain); i++) {
         X509 *other = sk_X509_value(s->chain, i);
 
-        if (is_same_name(X509_get_subject_name(cert), X509_get_subject_name(other)) &&
+        if (tls_is_same_name(X509_get_subject_name(cert), X509_get_subject_name(other)) &&
             ASN1_STRING_cmp(X509_get0_pubkey_bitstr(cert), X509_get0_pubkey_bitstr(other)) == 0 &&
             has_same_alt_names(cert, other))
             return true;
@@ -254,7 +230,7 @@ static bool is_in_chain(const struct search *s, X509 *cert)
 
 static bool has_signed(struct search *s, X509 *ca, X509 *cert)
 {
-    if (!is_same_name(X509_get_subject_name(ca), X509_get_issuer_name(cert))) {
+    if (!tls_is_same_name(X509_get_subject_name(ca), X509_get_issuer_name(cert))) {
         if (X509_NAME_cmp(X509_get_subject_name(ca), X509_get_issuer_name(cert)) == 0)
             s->hint = "; its issuer differs from a CA's subject in case, blanks or string type";
         return false;
@@ -267,6 +243,15 @@ static bool has_signed(struct search *s, X509 *ca, X509 *cert)
     return false;
 }
 
+static void keep_chain(const struct search *s)
+{
+    STACK_OF(X509) *chain = X509_chain_up_ref(s->chain);
+
+    if (chain == NULL)
+        PANIC("OpenSSL is out of memory");
+    X509_STORE_CTX_set0_verified_chain(s->store, chain);
+}
+
 /* Puts `cert` at the bottom of the chain, and tries all ways from there to the leaf. */
 static bool descend(struct search *s, X509 *cert)
 {
@@ -276,6 +261,8 @@ static bool descend(struct search *s, X509 *cert)
         PANIC("OpenSSL is out of memory");
     if (cert == s->leaf)
         found = is_valid_chain(s);
+    if (found)
+        keep_chain(s);
     for (int i = 0; cert != s->leaf && !found && i < sk_X509_num(s->sent); i++)
         found =
             has_signed(s, cert, sk_X509_value(s->sent, i)) && descend(s, sk_X509_value(s->sent, i));
@@ -355,6 +342,8 @@ static bool collect(struct search *s)
 {
     STACK_OF(X509) *others = X509_STORE_CTX_get0_untrusted(s->store);
 
+    if (!tls_der_was_sent_strictly(s->store))
+        return check(s, s->leaf, xstrdup("or one that came with it is not encoded in DER"));
     for (int i = 0; i < sk_X509_num(others); i++) {
         X509 *cert = sk_X509_value(others, i);
 

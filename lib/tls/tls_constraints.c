@@ -13,6 +13,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
+enum { MAPPED_PREFIX_BYTES = 12 };
+
 /* ---- syntax ---- */
 
 bool tls_is_ascii(const ASN1_STRING *text)
@@ -69,35 +71,49 @@ static bool has_valid_escapes(const char *text, size_t len)
     return true;
 }
 
+/* Cuts off the port. Only outside of HTTP may a host have colons of its own, as in a list of hosts. */
+static bool is_valid_host(char *host, bool is_http)
+{
+    char *close = *host == '[' ? strrchr(host, ']') : NULL;
+    char *port = close != NULL ? close + 1 : is_http ? strchr(host, ':') : strrchr(host, ':');
+
+    if (!is_domain(host) || strpbrk(host, "%\\^`{|}") != NULL ||
+        strchr(host + (close != NULL), '[') != NULL)
+        return false;
+    if (port != NULL && *port != '\0') {
+        if (*port != ':' || port[1 + strspn(port + 1, "0123456789")] != '\0')
+            return false;
+        *port = '\0';
+    }
+    return close == NULL || (strchr(host, ':') != NULL && tls_is_address(host));
+}
+
 /* "" if the URI has no host, and NULL if it is malformed. free() */
 static char *host_of_uri(const char *uri)
 {
     size_t scheme = isalpha((uint8_t)*uri) ? strspn(uri, TLS_ALPHANUMERIC "+-.") : 0;
-    const char *rest = scheme > 0 && uri[scheme] == ':' ? uri + scheme + 1 : uri, *start;
+    const char *rest = scheme > 0 && uri[scheme] == ':' ? uri + scheme + 1 : uri;
+    const char *fragment = uri + strcspn(uri, "#");
+    bool is_http = strncasecmp(uri, "http:", 5) == 0 || strncasecmp(uri, "https:", 6) == 0;
     CLEANUP(freep) char *authority = NULL;
-    char *host, *port;
+    char *host;
 
     for (const char *c = uri; *c != '\0'; c++)
         if (iscntrl((uint8_t)*c))
             return NULL;
+    if (!has_valid_escapes(fragment, strlen(fragment)))
+        return NULL;
     if (rest != uri && *rest != '/')
         return xstrdup("");
-    if (rest[strcspn(rest, ":/?#")] == ':' || !has_valid_escapes(rest, strcspn(rest, "?")))
+    if (rest[strcspn(rest, ":/?#")] == ':' || !has_valid_escapes(rest, strcspn(rest, "?#")))
         return NULL;
     if (strncmp(rest, "//", 2) != 0)
         return xstrdup("");
-    start = rest + 2;
-    authority = xstrndup(start, strcspn(start, "/?#"));
+    authority = xstrndup(rest + 2, strcspn(rest + 2, "/?#"));
     host = strrchr(authority, '@') != NULL ? strrchr(authority, '@') + 1 : authority;
-    port = strrchr(host, ':');
-    if (!is_domain(host) || strpbrk(host, "%\\^`{|}") != NULL)
+    if (strspn(authority, TLS_ALPHANUMERIC "-._:~!$&'()*+,;=%@") < (size_t)(host - authority))
         return NULL;
-    if (port != NULL && strchr(port, ']') == NULL) {
-        if (port[1 + strspn(port + 1, "0123456789")] != '\0')
-            return NULL;
-        *port = '\0';
-    }
-    return xstrdup(host);
+    return is_valid_host(host, is_http) ? xstrdup(host) : NULL;
 }
 
 static bool is_valid_alt_name(const GENERAL_NAME *name)
@@ -202,7 +218,9 @@ static char *domain_of(const GENERAL_NAME *name)
         text = domain_of_mailbox(text);
     if (text != NULL && name->type == GEN_URI) {
         host = host_of_uri(text);
-        text = host != NULL && *host != '\0' && *host != '[' && !tls_is_address(host) ? host : NULL;
+        text = host != NULL && *host != '\0' && strchr(host, ':') == NULL && !tls_is_address(host)
+                   ? host
+                   : NULL;
     }
     return text != NULL && is_domain(text) ? xstrdup(text) : NULL;
 }
@@ -221,21 +239,52 @@ static bool is_in_domain(const char *name, const char *base, bool is_excluded)
            (base_len == 0 || base_len == len || *base == '.' || name[len - base_len - 1] == '.');
 }
 
-static bool is_in_network(const ASN1_OCTET_STRING *address, const ASN1_OCTET_STRING *range)
+static bool is_mapped(const uint8_t *address, int len)
 {
-    static const uint8_t mapped[12] = {[10] = 0xff, [11] = 0xff};
-    const uint8_t *a = ASN1_STRING_get0_data(address), *r = ASN1_STRING_get0_data(range);
-    int len = ASN1_STRING_length(address);
+    static const uint8_t prefix[MAPPED_PREFIX_BYTES] = {[10] = 0xff, [11] = 0xff};
 
-    if (ASN1_STRING_length(range) != 2 * len)
-        return false;
-    /* An IPv4 address in IPv6 form must not pass as part of an IPv6 network. */
-    if (len == 16 && memcmp(a, mapped, sizeof(mapped)) == 0 && memcmp(r, a, sizeof(mapped)) != 0)
+    return len == 16 && memcmp(address, prefix, sizeof(prefix)) == 0;
+}
+
+/* An IPv4 address in IPv6 form names the same host as the address itself, so an exclusion of either
+ * form applies to it. Only a network of such addresses permits it. */
+static bool is_in_network(const ASN1_OCTET_STRING *address, const ASN1_OCTET_STRING *range,
+                          bool is_excluded)
+{
+    const uint8_t *a = ASN1_STRING_get0_data(address), *r = ASN1_STRING_get0_data(range);
+    int len = ASN1_STRING_length(address), range_len = ASN1_STRING_length(range) / 2;
+
+    if (is_excluded && is_mapped(a, len) && range_len == 4) {
+        a += MAPPED_PREFIX_BYTES;
+        len = 4;
+    }
+    if (range_len != len || (!is_excluded && is_mapped(a, len) != is_mapped(r, len)))
         return false;
     for (int i = 0; i < len; i++)
         if (((a[i] ^ r[i]) & r[len + i]) != 0)
             return false;
     return true;
+}
+
+/* A network may be written with host bits. Go looks only at the last one that begins at or below the
+ * address, or else at the first, so it finds one that begins above the address only in that place. */
+static bool go_overlooks(const ASN1_OCTET_STRING *address, const ASN1_OCTET_STRING *range,
+                         const STACK_OF(GENERAL_SUBTREE) * list)
+{
+    const uint8_t *r = ASN1_STRING_get0_data(range);
+    size_t len = (size_t)ASN1_STRING_length(address);
+
+    if (memcmp(r, ASN1_STRING_get0_data(address), len) <= 0)
+        return false;
+    for (int i = 0; i < sk_GENERAL_SUBTREE_num(list); i++) {
+        const GENERAL_NAME *other = sk_GENERAL_SUBTREE_value(list, i)->base;
+
+        if (other->type == GEN_IPADD &&
+            ASN1_STRING_length(other->d.ip) == ASN1_STRING_length(range) &&
+            memcmp(ASN1_STRING_get0_data(other->d.ip), r, len) < 0)
+            return true;
+    }
+    return false;
 }
 
 static bool is_within(const GENERAL_NAME *name, const char *domain, const GENERAL_NAME *base,
@@ -244,7 +293,7 @@ static bool is_within(const GENERAL_NAME *name, const char *domain, const GENERA
     const char *text, *at;
 
     if (name->type == GEN_IPADD)
-        return is_in_network(name->d.ip, base->d.ip);
+        return is_in_network(name->d.ip, base->d.ip, is_excluded);
     text = text_of(base);
     at = name->type == GEN_EMAIL ? strchr(text, '@') : NULL;
     if (at == NULL)
@@ -264,7 +313,8 @@ static bool passes(const GENERAL_NAME *name, const char *domain,
 
         if (base->type != name->type)
             continue;
-        if (is_within(name, domain, base, is_excluded))
+        if (is_within(name, domain, base, is_excluded) &&
+            (is_excluded || name->type != GEN_IPADD || !go_overlooks(name->d.ip, base->d.ip, list)))
             return !is_excluded;
         has_type = true;
     }

@@ -79,6 +79,8 @@ static SSL_CTX *new_ssl(struct tls_context *ctx)
     SSL_CTX_set_mode(ssl, SSL_MODE_AUTO_RETRY | SSL_MODE_NO_AUTO_CHAIN);
     SSL_CTX_set_session_cache_mode(ssl, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_cert_verify_callback(ssl, tls_verify_peer, ctx);
+    if (verifies_peer(ctx))
+        tls_der_watch(ssl);
     if (ctx->role == TLS_SERVER)
         set_up_server(ctx, ssl);
     else
@@ -99,7 +101,7 @@ static int load_authorities(const struct tls_context *ctx, SSL_CTX *ssl, size_t 
     return -EINVAL;
 }
 
-static int load(struct tls_context *ctx, SSL_CTX *ssl, STACK_OF(X509_CRL) * *ret_crls,
+static int load(struct tls_context *ctx, SSL_CTX *ssl, struct tls_crls **ret_crls,
                 size_t *ret_skipped, char **ret_error)
 {
     int r = tls_set_versions(ssl, ctx->min_version, ctx->max_version, ret_error);
@@ -117,7 +119,7 @@ static int load(struct tls_context *ctx, SSL_CTX *ssl, STACK_OF(X509_CRL) * *ret
     if (r == 0)
         tls_complete_chain(ssl);
     if (r == 0 && *ctx->files[TLS_FILE_CRL] != '\0')
-        r = tls_load_crls(ctx->files[TLS_FILE_CRL], ret_crls, ret_error);
+        r = tls_crls_load(ctx->files[TLS_FILE_CRL], ssl, ctx->crls, ret_crls, ret_error);
     if (r < 0 && *ret_error == NULL)
         *ret_error = xstrdup("OpenSSL refused the settings");
     return r;
@@ -168,7 +170,7 @@ static bool same_stamps(const struct tls_stamp *a, const struct tls_stamp *b, si
 /* The stamps are from before the files are read, so a change while we read is seen next time. */
 static int context_load(struct tls_context *ctx, char **ret_error)
 {
-    STACK_OF(X509_CRL) *crls = NULL;
+    struct tls_crls *crls = NULL;
     size_t skipped = 0;
     SSL_CTX *ssl, *former = ctx->ssl;
     int r;
@@ -187,7 +189,7 @@ static int context_load(struct tls_context *ctx, char **ret_error)
         return r;
     }
     ctx->ssl = ssl;
-    tls_free_crls(ctx->crls);
+    tls_crls_free(ctx->crls);
     ctx->crls = crls;
     ctx->skipped_ca_blocks = skipped;
     if (ctx->trust != NULL)
@@ -342,7 +344,7 @@ void tls_context_free(struct tls_context *ctx)
     if (ctx == NULL)
         return;
     SSL_CTX_free(ctx->ssl);
-    tls_free_crls(ctx->crls);
+    tls_crls_free(ctx->crls);
     tls_trust_free(ctx->trust);
     tls_context_free(ctx->former);
     BIO_meth_free(ctx->bio_method);

@@ -301,7 +301,7 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
     X509_STORE *store = SSL_CTX_get_cert_store(ssl);
-    size_t count = 0;
+    size_t count = 0, sloppy_count = 0;
     int r = tls_read_file(ca_file, &data, ret_error);
     CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = buf_bytes(&data)};
 
@@ -314,17 +314,23 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
             return refuse(ret_error, ca_file, TLS_MALFORMED_CA);
         if (cert == NULL)
             continue;
+        if (!tls_der_has_strict_frame(buf_bytes(&pem.der))) {
+            sloppy_count++;
+            continue;
+        }
         if (X509_STORE_add_cert(store, cert) != 1 ||
             (server ? SSL_CTX_add_client_CA(ssl, cert) != 1
                     : !tls_name_managed_authority(ssl, cert)))
             return refuse(ret_error, ca_file, "one of its certificates cannot be used");
         count++;
     }
+    if (count == 0 && sloppy_count > 0)
+        return refuse(ret_error, ca_file, TLS_MALFORMED_CA);
     if (count == 0)
         return refuse_content(ret_error, ca_file, "there is no certificate in it", &data,
                               PEM_KIND_CERTIFICATE);
     ERR_clear_error();
-    *ret_skipped = pem.skipped;
+    *ret_skipped = pem.skipped + sloppy_count;
     return 0;
 }
 
@@ -358,11 +364,6 @@ void tls_complete_chain(SSL_CTX *ssl)
         (void)SSL_CTX_build_cert_chain(ssl, SSL_BUILD_CHAIN_FLAG_NO_ROOT |
                                                 SSL_BUILD_CHAIN_FLAG_IGNORE_ERROR);
     ERR_clear_error();
-}
-
-void tls_free_crls(STACK_OF(X509_CRL) * crls)
-{
-    sk_X509_CRL_pop_free(crls, X509_CRL_free);
 }
 
 /* Adds the lists that follow each other in `der`. False: there is none, or something else follows. */
@@ -421,7 +422,7 @@ static int read_crls(const char *path, const struct buf *data, STACK_OF(X509_CRL
     return 0;
 }
 
-int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error)
+int tls_read_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf data = BUF_INIT;
     STACK_OF(X509_CRL) * crls;
@@ -432,7 +433,7 @@ int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_er
     crls = sk_X509_CRL_new_null();
     r = read_crls(crl_file, &data, crls, ret_error);
     if (r < 0) {
-        tls_free_crls(crls);
+        sk_X509_CRL_pop_free(crls, X509_CRL_free);
         return r;
     }
     ERR_clear_error();

@@ -60,7 +60,7 @@ struct tls_context {
     /* The host's own files and rules beside the managed ones; usually NULL. */
     struct tls_context *former;
     SSL_CTX *ssl;
-    STACK_OF(X509_CRL) * crls; /* NULL: none */
+    struct tls_crls *crls; /* NULL: none */
     size_t skipped_ca_blocks;
     struct tls_stamp stamps[TLS_FILES];
     bool unsettled;     /* a file was younger than its time stamp can tell apart */
@@ -131,14 +131,29 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
                          char **ret_error);
 void tls_complete_chain(SSL_CTX *ssl); /* after those two */
 int tls_load_keyed(SSL_CTX *ssl, const struct tls_keyed *keyed, char **ret_error);
-int tls_load_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error);
-void tls_free_crls(STACK_OF(X509_CRL) * crls);
+int tls_read_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_error);
+
+/* tls_crl.c */
+/* `ssl` has its CAs and its own chain. `in_use` are the lists to be replaced, or NULL. */
+int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
+                  struct tls_crls **ret, char **ret_error);
+void tls_crls_free(struct tls_crls *crls);
+/* After tls_chain_verify; `crls` may be NULL. X509_V_OK, or the code of the refusal with *ret_why. */
+int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why);
+
+/* tls_der.c */
+bool tls_der_is_strict(X509 *cert);
+/* The encoding around the signed part, which OpenSSL forgets when it decodes a certificate. */
+bool tls_der_has_strict_frame(struct bytes der);
+/* Checks that for the certificates of each handshake, and tells the result to its verification. */
+void tls_der_watch(SSL_CTX *ssl);
+bool tls_der_was_sent_strictly(X509_STORE_CTX *store);
 
 /* tls_verify.c: SSL_CTX_set_cert_verify_callback; arg is the context. */
 int tls_verify_peer(X509_STORE_CTX *store, void *arg);
 
 /* tls_chain.c. Verifies the store's certificate, with the untrusted ones, as presented by a server or
- * a client. X509_V_OK, or the code of the refusal with *ret_why (free()). */
+ * a client. X509_V_OK with the chain in the store, or the code of the refusal with *ret_why (free()). */
 int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_why);
 
 /* As in Go, only a certificate of version 3 has extensions, whatever another one carries. */
@@ -168,8 +183,11 @@ char *tls_cert_unusable(X509 *cert, int security_level); /* in any chain; includ
 char *tls_cert_weak_signature(X509 *cert);
 /* For a leaf that has just been decoded: keeps OpenSSL's handshake from enforcing its keyUsage. */
 void tls_cert_ignore_key_usage(X509 *cert);
-/* A copy that X509_policy_check reads as Go reads the original (X509_free). */
-X509 *tls_cert_copy_for_policies(X509 *cert, bool is_leaf);
+/* NULL: it has none. The caller frees the list and its OIDs. */
+STACK_OF(ASN1_OBJECT) * tls_cert_policies(X509 *cert);
+
+/* tls_policy.c. The chain begins with the leaf, and has no malformed certificate. */
+bool tls_policies_are_valid(const STACK_OF(X509) * chain);
 
 /* tls_constraints.c */
 bool tls_is_ascii(const ASN1_STRING *text);
@@ -183,6 +201,7 @@ char *tls_forbidden_name(X509 *cert, X509 *ca);
 /* tls_names.c */
 char *tls_common_name(X509 *cert); /* NULL: none, or none that is a text. free() */
 char *tls_subject(X509 *cert);     /* for people. free() */
+bool tls_is_same_name(const X509_NAME *a, const X509_NAME *b);
 void tls_format_address(const uint8_t *bytes, bool v6, char to[INET6_ADDRSTRLEN]);
 void tls_make_printable(char *text); /* what a stranger calls itself, as part of a log line */
 bool tls_is_address(const char *text);

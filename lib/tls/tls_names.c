@@ -51,6 +51,17 @@ char *tls_subject(X509 *cert)
     return xstrdup(text);
 }
 
+/* Byte for byte. X509_NAME_cmp ignores case, blanks and the string type. */
+bool tls_is_same_name(const X509_NAME *a, const X509_NAME *b)
+{
+    const unsigned char *a_der, *b_der;
+    size_t a_len, b_len;
+
+    return X509_NAME_get0_der(a, &a_der, &a_len) == 1 &&
+           X509_NAME_get0_der(b, &b_der, &b_len) == 1 && a_len == b_len &&
+           memcmp(a_der, b_der, a_len) == 0;
+}
+
 /* One text for one address: an IPv4 address inside an IPv6 one is that address. */
 void tls_format_address(const uint8_t *bytes, bool v6, char to[INET6_ADDRSTRLEN])
 {

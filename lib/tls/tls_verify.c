@@ -1,10 +1,6 @@
 /*
  * Whether the peer's certificate will do: signed by an authority (tls_chain.c), not on the
- * revocation list, and one of those that are allowed.
- *
- * The list is used as etcd uses its own: the file is the operator's word, so neither its signature
- * nor its age is asked for, and a serial number on it is refused whoever issued it. That can only
- * refuse too much, and an outdated list goes on working.
+ * revocation list (tls_crl.c), and one of those that are allowed.
  */
 #include "lib/tls/tls_internal.h"
 
@@ -13,21 +9,6 @@
 #include <string.h>
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-
-/* X509_CRL_get0_by_serial would skip the entries that name another issuer. */
-static bool is_revoked(const struct tls_context *ctx, X509 *cert)
-{
-    X509_REVOKED *entry = X509_REVOKED_new();
-    bool found = false;
-
-    if (entry == NULL || X509_REVOKED_set_serialNumber(entry, X509_get_serialNumber(cert)) != 1)
-        PANIC("OpenSSL is out of memory");
-    for (int i = 0; !found && i < sk_X509_CRL_num(ctx->crls); i++)
-        found =
-            sk_X509_REVOKED_find(X509_CRL_get_REVOKED(sk_X509_CRL_value(ctx->crls, i)), entry) >= 0;
-    X509_REVOKED_free(entry);
-    return found;
-}
 
 static bool is_allowed(const struct tls_context *ctx, X509 *cert)
 {
@@ -79,11 +60,9 @@ static int reject(X509_STORE_CTX *store, int code, const char *why)
 static int verify(const struct tls_context *ctx, X509_STORE_CTX *store, enum tls_role presenter,
                   const char *name, char **ret_why)
 {
-    STACK_OF(X509) *sent = X509_STORE_CTX_get0_untrusted(store);
     X509 *leaf = X509_STORE_CTX_get0_cert(store);
     CLEANUP(freep) char *why = NULL;
     int code = tls_chain_verify(store, presenter, &why);
-    bool has_revoked;
 
     if (code != X509_V_OK) {
         *ret_why = xasprintf("certificate verify failed: %s", why);
@@ -93,14 +72,7 @@ static int verify(const struct tls_context *ctx, X509_STORE_CTX *store, enum tls
         *ret_why = tls_cert_mismatch(leaf, name);
         return X509_V_ERR_HOSTNAME_MISMATCH;
     }
-    has_revoked = is_revoked(ctx, leaf);
-    for (int i = 0; i < sk_X509_num(sent); i++)
-        has_revoked = has_revoked || is_revoked(ctx, sk_X509_value(sent, i));
-    if (has_revoked) {
-        *ret_why = xstrdup("certificate is revoked");
-        return X509_V_ERR_CERT_REVOKED;
-    }
-    return X509_V_OK;
+    return tls_crls_verify(ctx->crls, store, ret_why);
 }
 
 static int verify_key(const struct tls_keyed *keyed, X509_STORE_CTX *store)
@@ -157,6 +129,7 @@ static enum tls_verdict verdict_of(int code)
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID:
     case X509_V_ERR_CERT_REVOKED:
+    case X509_V_ERR_CRL_SIGNATURE_FAILURE:
         return TLS_DOUBTFUL;
     default:
         return TLS_REFUSED;

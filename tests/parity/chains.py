@@ -119,26 +119,31 @@ class Cert:
         self.issuer_type, self.has_key_ids, self.keeps_extensions, self.fraction = UTF8, False, False, ""
         self.extensions = {BC: (True, seq(TRUE))} if is_ca else {SAN: (False, seq(general_name("IP:127.0.0.1")))}
         self.extra = []  # more extensions, which may repeat one
+        self.edits = []  # functions that change the encoding of the signed part
 
     @property
     def key(self):
         return key_of(self.kind, self.number % 2 if self.kind.startswith("rsa") else self.number)
 
-    @functools.cached_property
-    def pem(self):
+    def body(self):
         extensions = dict(self.extensions)
         if self.has_key_ids:
             extensions.setdefault(SKI, (False, der(4, hashlib.sha1(public(self.key)).digest())))
             extensions.setdefault(AKI, (False, seq(der(0x80, hashlib.sha1(public(self.parent.key)).digest()))))
         listed = [seq(oid(name), TRUE * is_critical, der(4, value))
                   for name, (is_critical, value) in [*extensions.items(), *self.extra]]
-        algorithm, sign = signer(self.parent.key, self.digest)
+        algorithm = signer(self.parent.key, self.digest)[0]
         tag, form = (0x18, f"%Y%m%d%H%M%S{self.fraction}Z") if self.fraction else (0x17, "%y%m%d%H%M%SZ")
         times = (time.strftime(form, time.gmtime(time.time() + days * DAY_S)) for days in self.days)
         has_extensions = listed and (self.version == 3 or self.keeps_extensions)
         body = seq(der(0xa0, integer(2)) if self.version == 3 else b"", integer(self.serial), algorithm,
                    distinguished(self.parent.name, self.issuer_type), seq(*(der(tag, t.encode()) for t in times)),
                    distinguished(self.name), public(self.key), der(0xa3, seq(*listed)) if has_extensions else b"")
+        return functools.reduce(lambda encoding, edit: edit(encoding), self.edits, body)
+
+    @functools.cached_property
+    def pem(self):
+        body, (algorithm, sign) = self.body(), signer(self.parent.key, self.digest)
         return ssl.DER_cert_to_PEM_cert(seq(body, algorithm, der(3, b"\0", sign(body))))
 
 

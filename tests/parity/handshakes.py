@@ -4,12 +4,14 @@ import contextlib
 import functools
 import os
 import pathlib
+import re
 import signal
 import socket
 import ssl
 import subprocess
 
-from tests.lib import Target
+from tests.lib import Cluster, Target, until
+from tests.parity.chains import HERE, Case, alt_names
 
 
 class Files:
@@ -47,6 +49,25 @@ def admits(port, files):
         secure.sendall(b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
         return secure.recv(100).startswith(b"HTTP/1.")
     return False
+
+
+@contextlib.contextmanager
+def server_trusting(target, cases, flags=()):
+    with with_tls(Cluster(1, flags, target=target)) as cluster:
+        member, case = cluster.members[0], Case("own")
+        alt_names(HERE, "DNS:node.example.test")(case.leaf)
+        own = Files(cluster.dir, case, cases)
+        member.flags = own.flags()
+        member.start()
+        until("the member serves", lambda: admits(member.client_port, own) and admits(member.peer_port, own), 90, pause_s=0.1)
+        yield member
+
+
+@functools.cache
+def go_minor():
+    """Of the Go that etcd is built with."""
+    version = subprocess.check_output([Target("etcd").program, "--version"], text=True)
+    return int(re.search(r"Go Version: go1\.(\d+)", version)[1])
 
 
 def trusts(command, files):

@@ -1,11 +1,9 @@
 """Conclave accepts the certificates that etcd accepts and no others, and says beforehand where it is stricter."""
 
-import contextlib
 import hashlib
 import http.server
 import os
 import pathlib
-import re
 import resource
 import ssl
 import subprocess
@@ -16,7 +14,8 @@ from tests.cluster.shared.adoption import adopt
 from tests.lib import Cluster, Target, expect, options, until
 from tests.parity import chains
 from tests.parity.chains import Case
-from tests.parity.handshakes import Files, admits, check_config, conclavectl, trusts, with_tls
+from tests.parity.commands import adopt
+from tests.parity.handshakes import Files, admits, check_config, conclavectl, go_minor, server_trusting, trusts, with_tls
 
 BATCH = 100  # A server names all of its CAs in one handshake message.
 SAMPLE = 50  # Fewer seeds, as in the replay of one, may all have the same verdict.
@@ -73,11 +72,6 @@ def make(label, oddities, depth=1):
     return case
 
 
-def has_current_go():
-    version = subprocess.check_output([Target("etcd").program, "--version"], text=True)
-    return int(re.search(r"Go Version: go1\.(\d+)", version)[1]) >= 26
-
-
 def is_comparable(case):
     """False where a handshake of Python with etcd fails for another reason than Go's verdict."""
     # Python's OpenSSL withholds a leaf whose signature Go does not ask for, although Go would accept it as trusted.
@@ -89,19 +83,9 @@ def is_comparable(case):
 
 
 def generated(seeds):
-    avoid = () if has_current_go() else chains.CHANGED_IN_GO
+    avoid = () if go_minor() >= 26 else chains.CHANGED_IN_GO
     cases = (chains.generate(seed, avoid) for seed in seeds)
     return [case for case in cases if is_comparable(case)]
-
-
-@contextlib.contextmanager
-def server_trusting(target, cases, flags=()):
-    with with_tls(Cluster(1, flags, target=target)) as cluster:
-        member, own = cluster.members[0], Files(cluster.dir, Case("own"), cases)
-        member.flags = own.flags()
-        member.start()
-        until("the member serves", lambda: admits(member.client_port, own) and admits(member.peer_port, own), 90, pause_s=0.1)
-        yield member
 
 
 def compare(verdicts, seeds):
@@ -161,7 +145,7 @@ def test_the_systems_store_can_distrust_a_ca():
 
 def test_known_cases_and_their_reasons():
     cases = [make(f"k{i}", oddities) for i, (oddities, _) in enumerate(KNOWN)]
-    is_current = has_current_go()
+    is_current = go_minor() >= 26
     with server_trusting(Target("etcd"), cases) as etcd, server_trusting(None, cases) as ours:
         for case, (_, reason) in zip(cases, KNOWN):
             files = Files(ours.dir, case)

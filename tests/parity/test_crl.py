@@ -1,20 +1,23 @@
-"""Every CRL of a file counts, and a file that may have lost one is refused."""
+"""Every CRL of a file counts, and a file that may have lost one, or has a forged one, is refused."""
 
 import base64
 import os
 import pathlib
+import subprocess
 import tempfile
 
-from tests.lib import Cluster, expect, until
-from tests.parity.chains import Case, der, distinguished, integer, oid, seq
+from tests.lib import Cluster, expect, options, until
+from tests.parity.chains import Case, der, distinguished, integer, seq, signer
 from tests.parity.handshakes import Files, admits, check_config, with_tls
 
 
-def crl(*serials):
-    """In DER. Its signature is never checked."""
-    algorithm, date = seq(oid("1.2.840.10045.4.3.2")), der(0x17, b"200101000000Z")
+def crl(*serials, ca=None, forger=None):
+    """In DER, and outdated. By default it is of the root of Case("own")."""
+    ca = ca or Case("own").line[1]
+    (algorithm, sign), date = signer((forger or ca).key, "sha256"), der(0x17, b"200101000000Z")
     entries = seq(*(seq(integer(serial), date) for serial in serials)) if serials else b""
-    return seq(seq(integer(1), algorithm, distinguished("ca"), date, entries), algorithm, der(3, bytes(9)))
+    body = seq(integer(1), algorithm, distinguished(ca.name), date, entries)
+    return seq(body, algorithm, der(3, b"\0", sign(body)))
 
 
 def pem(data, kind=b"X509 CRL"):
@@ -52,6 +55,65 @@ def test_every_crl_counts():
         install(path, first + second[:-1])
         until("the log names the damage", lambda: not admits(member.client_port, clients[0]) and "cut off" in member.log())
         expect("the earlier lists stay in use", admitted(), [[False, False, True]] * 2)
+
+
+def start_with(cluster, path, cases):
+    member, own = cluster.members[0], Files(cluster.dir, Case("own"), cases)
+    member.flags = [*own.flags(), f"--client-crl-file={path}"]
+    member.start()
+    until("the member serves", lambda: "ready to serve client requests" in member.log())
+    return member
+
+
+def test_forged_list_is_refused():
+    revoked, other, forger = Case("revoked"), Case("other"), Case("forger").leaf
+    revoked.leaf.serial = 100
+    genuine = crl(100, ca=revoked.line[1])
+    forged = [crl(ca=revoked.line[1], forger=forger), genuine.replace(integer(100), integer(101), 1)]
+    with with_tls(Cluster(1)) as cluster:
+        path, clients = f"{cluster.dir}/crl", [Files(cluster.dir, case) for case in (revoked, other)]
+        install(path, genuine)
+        member = start_with(cluster, path, [revoked, other])
+        for number, (data, cause) in enumerate([(forged[0], 'list 1 is not signed by its CA "/CN=revoked 1"'),
+                                                (crl() + forged[1], 'list 2 is not signed by its CA "/CN=revoked 1"'),
+                                                (crl(ca=forger), "a revocation list that is in use is gone")]):
+            install(path, data)
+            until(f"the log refuses file {number}", lambda c=cause: admits(member.client_port, clients[1]) and c in member.log())
+            expect("the earlier list stays in use", admits(member.client_port, clients[0]), False)
+        member.stop()
+        install(path, forged[0])
+        for flags in ["--check-config"], []:
+            result = subprocess.run([*member.args(), *flags], capture_output=True, text=True, timeout=60, check=False)
+            expect(f"with {flags}: {result.stderr}", (result.returncode, "is not signed by its CA" in result.stderr), (1, True))
+
+
+@options(cases=["genuine", "forged", "of-a-stranger"])
+def test_list_of_a_ca_that_only_peers_send(kind):
+    good, revoked, forger = Case("sent", 1), Case("sent", 1), Case("forger", 2).leaf
+    revoked.leaf.serial = 100
+    data = {"genuine": crl(100, ca=good.line[1]), "forged": crl(ca=good.line[1], forger=forger), "of-a-stranger": crl(ca=forger)}
+    with with_tls(Cluster(1)) as cluster:
+        path = f"{cluster.dir}/crl"
+        install(path, data[kind] + crl())
+        member = start_with(cluster, path, [good])
+        expect("who is admitted", [admits(member.client_port, Files(cluster.dir, case)) for case in (revoked, good)],
+               [False, kind == "genuine"])
+        member.wait_log("certificate is revoked" if kind == "genuine" else "certificate may be revoked")
+        result = subprocess.run([*member.args(), "--check-config"], capture_output=True, text=True, timeout=60, check=False)
+        expect(f"the warning in {result.stderr}", (result.returncode, "cannot be checked" in result.stderr), (0, True))
+        expect("a client whose CA has a list", admits(member.client_port, Files(cluster.dir, Case("own"))))
+
+
+def test_trusted_intermediate_ca_can_be_revoked():
+    revoked, colliding = Case("revoked", 1), Case("colliding")
+    revoked.trusted, revoked.sent = revoked.line[1:], []
+    revoked.line[1].serial = colliding.line[1].serial = 100
+    with with_tls(Cluster(1)) as cluster:
+        path = f"{cluster.dir}/crl"
+        install(path, crl(100, ca=revoked.line[2]) + crl(100, ca=colliding.line[1]))
+        member = start_with(cluster, path, [revoked, colliding])
+        expect("who is admitted", [admits(member.client_port, Files(cluster.dir, case)) for case in (revoked, colliding)],
+               [False, True])
 
 
 def test_a_damaged_file_is_refused():

@@ -8,6 +8,7 @@ from tests.cluster.shared.snapshots import ctl, restore
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, Target, error_of, expect, expect_in, options, pb, released_build, until
 from tests.lib.wire.protobuf import fields_of, msg
+from tests.parity.commands import adopt
 
 QUICK = ["--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300"]
 WRITER = ("writer", "secret")
@@ -114,6 +115,20 @@ def test_settings_that_would_open_something_are_refused():
         switch(cluster, flags=["--enable-grpc-gateway=false", "--console=off"])
         expect("with the remedy", refusal(member), None)
         expect("JSON", [member.http(f"{top}/v3/kv/range", "{}")[0] for top in ("", "/console")], [404, 404])
+
+
+@options(not_on_etcd="it only opens its own")
+def test_adoption_keeps_the_settings_closed():
+    with etcd() as cluster:
+        member = cluster.members[0]
+        for flags, status, text in ((["--enable-grpc-gateway=false"], 0, 'console: "off"'),
+                                    (["--auth-token="], 1, "set auth-token to simple"),
+                                    (["--enable-v2", "--experimental-enable-v2v3=/v2"], 1, "Remove that setting")):
+            member.flags = flags
+            result = adopt(cluster.start().members[0], "--dry-run")
+            expect_in(text, result.stdout + result.stderr)
+            expect(f"the status with {flags}", result.returncode, status)
+            member.stop()
 
 
 # ---- entries that are only in the log ----

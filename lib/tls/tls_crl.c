@@ -1,0 +1,251 @@
+/*
+ * The revocation lists of a file, and who has signed them.
+ *
+ * A list is verified at the load if its CA is known then, and otherwise with the first valid chain
+ * that has that CA. Until then it may be a forgery in place of any list, so a peer is admitted only
+ * if its own CA has signed one of the lists.
+ *
+ * As in etcd, a serial number on any list is refused whoever issued it, and age does not count.
+ */
+#include "lib/tls/tls_crl.h"
+
+#include <errno.h>
+#include <openssl/err.h>
+#include <stdlib.h>
+#include "lib/tls/tls_internal.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+
+struct crl {
+    X509_CRL *list;
+    EVP_PKEY *signer; /* NULL: not verified yet */
+};
+
+struct tls_crls {
+    size_t count;
+    struct crl items[];
+};
+
+void tls_crls_free(struct tls_crls *crls)
+{
+    for (size_t i = 0; crls != NULL && i < crls->count; i++) {
+        X509_CRL_free(crls->items[i].list);
+        EVP_PKEY_free(crls->items[i].signer);
+    }
+    free(crls);
+}
+
+static size_t count_of(const struct tls_crls *crls)
+{
+    return crls != NULL ? crls->count : 0;
+}
+
+static bool is_issued_by(const struct crl *c, const X509_NAME *name)
+{
+    return X509_NAME_cmp(X509_CRL_get_issuer(c->list), name) == 0;
+}
+
+static char *issuer_text(const struct crl *c)
+{
+    char text[128] = "";
+
+    X509_NAME_oneline(X509_CRL_get_issuer(c->list), text, sizeof(text));
+    return xstrdup(text);
+}
+
+/* Returns whether the list names this issuer. */
+static bool try_signer(struct crl *c, const X509_NAME *name, EVP_PKEY *key)
+{
+    if (key == NULL || !is_issued_by(c, name))
+        return false;
+    ERR_set_mark();
+    if (c->signer == NULL && X509_CRL_verify(c->list, key) == 1 && EVP_PKEY_up_ref(key) == 1)
+        c->signer = key;
+    ERR_pop_to_mark();
+    return true;
+}
+
+/* Returns whether one of the certificates has the name of the list's issuer. */
+static bool try_signers(struct crl *c, const STACK_OF(X509) * cas)
+{
+    bool is_named = false;
+
+    for (int i = 0; i < sk_X509_num(cas); i++) {
+        X509 *ca = sk_X509_value(cas, i);
+
+        is_named |= try_signer(c, X509_get_subject_name(ca), X509_get0_pubkey(ca));
+    }
+    return is_named;
+}
+
+static const struct crl *first_unverified(const struct tls_crls *crls)
+{
+    for (size_t i = 0; i < count_of(crls); i++)
+        if (crls->items[i].signer == NULL)
+            return &crls->items[i];
+    return NULL;
+}
+
+/* `key` NULL: any signer, or none. */
+static bool has_list_of(const struct tls_crls *crls, const X509_NAME *name, const EVP_PKEY *key)
+{
+    for (size_t i = 0; i < count_of(crls); i++) {
+        const struct crl *c = &crls->items[i];
+
+        if (is_issued_by(c, name) &&
+            (key == NULL || (c->signer != NULL && EVP_PKEY_eq(c->signer, key) == 1)))
+            return true;
+    }
+    return false;
+}
+
+/* ---- loading ---- */
+
+/* The signers of the lists in use count too, so that a CA can leave the CA file before its list. */
+static bool is_forged(struct crl *c, SSL_CTX *ssl, const struct tls_crls *in_use)
+{
+    X509_STORE_CTX *store = X509_STORE_CTX_new();
+    STACK_OF(X509) * trusted, *own = NULL;
+    bool is_named;
+
+    if (store == NULL || X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(ssl), NULL, NULL) != 1)
+        PANIC("OpenSSL is out of memory");
+    trusted = X509_STORE_CTX_get1_certs(store, X509_CRL_get_issuer(c->list));
+    is_named = try_signers(c, trusted);
+    sk_X509_pop_free(trusted, X509_free);
+    X509_STORE_CTX_free(store);
+    SSL_CTX_get0_chain_certs(ssl, &own);
+    is_named |= try_signers(c, own);
+    for (size_t i = 0; i < count_of(in_use); i++)
+        is_named |=
+            try_signer(c, X509_CRL_get_issuer(in_use->items[i].list), in_use->items[i].signer);
+    return is_named && c->signer == NULL;
+}
+
+static char *defect_of(struct tls_crls *crls, SSL_CTX *ssl, const struct tls_crls *in_use)
+{
+    CLEANUP(freep) char *name = NULL;
+
+    for (size_t i = 0; i < crls->count; i++) {
+        if (!is_forged(&crls->items[i], ssl, in_use))
+            continue;
+        name = issuer_text(&crls->items[i]);
+        return xasprintf(
+            "revocation list %zu is not signed by its CA \"%s\": get the list again, "
+            "or if another CA of that name has signed it, add that one to the trusted CAs",
+            i + 1, name);
+    }
+    for (size_t i = 0; first_unverified(crls) != NULL && i < count_of(in_use); i++) {
+        if (has_list_of(crls, X509_CRL_get_issuer(in_use->items[i].list), NULL))
+            continue;
+        name = issuer_text(first_unverified(crls));
+        return xasprintf("a revocation list that is in use is gone, and the signature of one from "
+                         "\"%s\" cannot be checked: add that CA to the trusted CAs",
+                         name);
+    }
+    return NULL;
+}
+
+int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
+                  struct tls_crls **ret, char **ret_error)
+{
+    CLEANUP(freep) char *defect = NULL;
+    STACK_OF(X509_CRL) * lists;
+    struct tls_crls *crls;
+    int r = tls_read_crls(path, &lists, ret_error);
+
+    if (r < 0)
+        return r;
+    crls = xcalloc(1, sizeof(*crls) + (size_t)sk_X509_CRL_num(lists) * sizeof(crls->items[0]));
+    for (int i = 0; i < sk_X509_CRL_num(lists); i++)
+        crls->items[crls->count++].list = sk_X509_CRL_value(lists, i);
+    sk_X509_CRL_free(lists);
+    defect = defect_of(crls, ssl, in_use);
+    if (defect != NULL) {
+        tls_crls_free(crls);
+        *ret_error = xasprintf("%s: %s", path, defect);
+        return -EINVAL;
+    }
+    *ret = crls;
+    return 0;
+}
+
+char *tls_context_unverified_crl(const struct tls_context *ctx)
+{
+    const struct crl *c = first_unverified(ctx->crls);
+    CLEANUP(freep) char *name = c != NULL ? issuer_text(c) : NULL;
+
+    if (c == NULL)
+        return NULL;
+    return xasprintf("the signature of the revocation list from \"%s\" cannot be checked until a "
+                     "peer sends that CA, and certificates whose CA has no list here are refused "
+                     "until then. Add that CA to the trusted CAs, or remove its list",
+                     name);
+}
+
+/* ---- peers ---- */
+
+/* X509_CRL_get0_by_serial would skip the entries that name another issuer. */
+static bool lists_serial(const struct crl *c, X509 *cert)
+{
+    X509_REVOKED *entry = X509_REVOKED_new();
+    bool found;
+
+    if (entry == NULL || X509_REVOKED_set_serialNumber(entry, X509_get_serialNumber(cert)) != 1)
+        PANIC("OpenSSL is out of memory");
+    found = sk_X509_REVOKED_find(X509_CRL_get_REVOKED(c->list), entry) >= 0;
+    X509_REVOKED_free(entry);
+    return found;
+}
+
+/* A trusted intermediate CA need not be sent. A root often has the serial number of its first leaf. */
+static bool revokes(const struct crl *c, const STACK_OF(X509) * chain, const STACK_OF(X509) * sent)
+{
+    X509 *anchor = sk_X509_value(chain, sk_X509_num(chain) - 1);
+    bool found = lists_serial(c, sk_X509_value(chain, 0));
+
+    for (int i = 0; !found && i < sk_X509_num(sent); i++)
+        found = lists_serial(c, sk_X509_value(sent, i));
+    return found || (is_issued_by(c, X509_get_issuer_name(anchor)) &&
+                     !is_issued_by(c, X509_get_subject_name(anchor)) && lists_serial(c, anchor));
+}
+
+/* The unverified list that may hide a revocation by this CA, or NULL. */
+static const struct crl *doubt_about(struct tls_crls *crls, X509 *ca, bool has_issued_leaf)
+{
+    const X509_NAME *name = X509_get_subject_name(ca);
+    const struct crl *named = NULL;
+
+    for (size_t i = 0; i < crls->count; i++)
+        if (try_signer(&crls->items[i], name, X509_get0_pubkey(ca)) &&
+            crls->items[i].signer == NULL)
+            named = &crls->items[i];
+    if (has_list_of(crls, name, X509_get0_pubkey(ca)))
+        return NULL;
+    return named == NULL && has_issued_leaf ? first_unverified(crls) : named;
+}
+
+int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why)
+{
+    const STACK_OF(X509) *chain = X509_STORE_CTX_get0_chain(store);
+    int lowest_ca = MIN(1, sk_X509_num(chain) - 1); /* A trusted leaf is its own. */
+    CLEANUP(freep) char *name = NULL;
+    const struct crl *doubt = NULL;
+
+    for (size_t i = 0; i < count_of(crls); i++) {
+        if (revokes(&crls->items[i], chain, X509_STORE_CTX_get0_untrusted(store))) {
+            *ret_why = xstrdup("certificate is revoked");
+            return X509_V_ERR_CERT_REVOKED;
+        }
+    }
+    for (int i = sk_X509_num(chain) - 1;
+         i >= lowest_ca && doubt == NULL && first_unverified(crls) != NULL; i--)
+        doubt = doubt_about(crls, sk_X509_value(chain, i), i == lowest_ca);
+    if (doubt == NULL)
+        return X509_V_OK;
+    name = issuer_text(doubt);
+    *ret_why = xasprintf("certificate may be revoked: no known CA has signed the revocation list "
+                         "from \"%s\"; replace that list, or add its CA to the trusted CAs",
+                         name);
+    return X509_V_ERR_CRL_SIGNATURE_FAILURE;
+}
