@@ -333,17 +333,16 @@ static json_t *list_host_keys(const json_t *registry, enum trust_role reader)
     return json_string((const char *)text.data);
 }
 
-/* The names of the members that a rescue or restore has declared lost. */
+/* The keys of the members that a rescue or restore has declared lost. */
 static json_t *list_lost(const json_t *registry)
 {
-    json_t *names = json_array(), *record;
+    json_t *keys = json_array(), *record;
     const char *id;
 
     json_object_foreach(registry_table(registry, "lost"), id, record) {
-        json_array_append_new(names,
-                              json_string(field_text(registry_get(registry, "hosts", id), "name")));
+        json_array_append_new(keys, json_string(id));
     }
-    return names;
+    return keys;
 }
 
 json_t *registry_bundle(json_t *registry, const char *id, const char *certificate, bool renew,

@@ -276,6 +276,7 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     json_auto_t *request = json_pack("{sb sb}", "renew", renew, "has_registry",
                                      trust_file_exists(dir, TRUST_REGISTRY_FILE));
     json_auto_t *response = NULL;
+    struct trust_host host;
     char mark[PKI_ID_BYTES];
 
     if (key == NULL)
@@ -285,7 +286,8 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     json_object_set_new(request, "certificate", json_string(certificate));
     add_proxy(dir, key, request);
     /* trustd's own refreshes do this, so that no command waits for members that are gone. */
-    if (!renew && (response = trust_find_way_back(dir, key, request)) != NULL) {
+    if (!renew && trust_host_read(dir, &host, e) == 0 &&
+        (response = trust_find_way_back(dir, key, request, &host)) != NULL) {
         if (trust_bundle_update(dir, key, response, e) < 0)
             return -1;
         trust_forget_way_back(dir);

@@ -110,27 +110,61 @@ void trust_note_split(const char *dir)
         trust_file_remove(dir, TRUST_DOUBT_FILE, &ignored);
 }
 
-/* Only a rescue or restore leaves a way back. Members that a quorum has removed must not get one,
- * because with old files they can pose as a quorum themselves. */
+/* A new {NAME: KEY ID}. Keys decide below, because a removed host may join again under its name. */
+static json_t *read_member_keys(const char *dir)
+{
+    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_HOST_KEYS_FILE, NULL);
+    json_auto_t *members = trust_host_members(dir);
+    json_t *keys = json_object();
+
+    for (char *rest = text, *line; (line = strsep(&rest, "\n")) != NULL;) {
+        const char *id = strsep(&line, " "), *name = line != NULL ? strrchr(line, ' ') : NULL;
+
+        if (name != NULL && json_object_get(members, name + 1) != NULL)
+            json_object_set_new(keys, name + 1, json_string(id));
+    }
+    return keys;
+}
+
+/* A host that cannot write this could not install the bundle either. */
+static void write_former(const char *dir, const json_t *former)
+{
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+
+    if (lock >= 0)
+        trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+}
+
+/* Only a rescue or restore opens the way back. Members that a quorum has removed must not get one,
+ * because with old files they can pose as a quorum themselves. A rescued member declares the others
+ * lost after it has dropped them from its list, so a later bundle may be the first to show that. */
+static void open_way_back(const char *dir, const json_t *bundle)
+{
+    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+    json_t *members = json_object_get(former, "members"), *address;
+    size_t lost = 0;
+    const char *name;
+
+    json_object_foreach(members, name, address) {
+        lost += list_has_text(json_object_get(bundle, "lost"),
+                              field_text(json_object_get(former, "keys"), name));
+    }
+    if (2 * lost <= json_object_size(members) || field_flag(former, "open"))
+        return;
+    json_object_set(former, "open", json_true());
+    write_former(dir, former);
+}
+
 static void keep_way_back(const char *dir, const struct trust_peer *peer, json_t *dropped,
                           const json_t *bundle)
 {
-    json_auto_t *former = json_pack("{s{} ss ss}", "members", "ca", peer->authorities, "revoked",
-                                    peer->revoked != NULL ? peer->revoked : "");
-    json_t *members = json_object_get(former, "members"), *name;
-    CLEANUP(closep) int lock = -1;
-    struct trust_error ignored;
-    size_t i;
+    json_auto_t *former =
+        json_pack("{sO so ss ss}", "members", dropped, "keys", read_member_keys(dir), "ca",
+                  peer->authorities, "revoked", peer->revoked != NULL ? peer->revoked : "");
 
-    json_array_foreach(json_object_get(bundle, "lost"), i, name) {
-        if (json_is_string(name) && json_object_get(dropped, json_string_value(name)) != NULL)
-            json_object_set(members, json_string_value(name),
-                            json_object_get(dropped, json_string_value(name)));
-    }
-    /* A host that cannot write this could not install the bundle either. */
-    if (2 * json_object_size(members) > json_object_size(dropped) &&
-        (lock = trust_dir_lock(dir, &ignored)) >= 0)
-        trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+    write_former(dir, former);
+    open_way_back(dir, bundle);
 }
 
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
@@ -147,6 +181,7 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
     size_t responses = 0;
     void *next;
 
+    open_way_back(dir, bundle);
     json_object_foreach_safe(dropped, next, name, address) {
         if (has_address(json_object_get(bundle, "members"), json_string_value(address)))
             json_object_del(dropped, name);
@@ -181,23 +216,23 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
 
 /* ---- the way back ---- */
 
-/* By key, because the host may have joined again under its name. */
-static bool revokes_a_member(const char *dir, const json_t *bundle)
+/* Whether the bundle's side has removed one of this host's members through Raft. A rescue of its own
+ * revokes them too, but proves nothing. */
+static bool has_removed_a_member(const char *dir, const json_t *bundle)
 {
-    CLEANUP(freep) char *host_keys = trust_file_read(dir, TRUST_HOST_KEYS_FILE, NULL);
-    json_auto_t *members = trust_host_members(dir);
+    json_auto_t *keys = read_member_keys(dir);
+    const char *name;
+    json_t *key;
 
-    for (char *rest = host_keys, *line; (line = strsep(&rest, "\n")) != NULL;) {
-        const char *id = strsep(&line, " "), *name = line != NULL ? strrchr(line, ' ') : NULL;
-
-        if (name != NULL && json_object_get(members, name + 1) != NULL &&
-            list_has_text(json_object_get(bundle, "revoked"), id))
+    json_object_foreach(keys, name, key) {
+        if (list_has_text(json_object_get(bundle, "revoked"), json_string_value(key)) &&
+            !list_has_text(json_object_get(bundle, "lost"), json_string_value(key)))
             return true;
     }
     return false;
 }
 
-/* One is not enough: it may have been expelled rightly, and then have run a rescue of its own. */
+/* One is not enough: it may have been expelled rightly, and can then say anything. */
 static bool most_confirm(json_t *members, struct trust_peer *peer)
 {
     size_t count = json_object_size(members), confirmed = 0, failed = 0;
@@ -216,7 +251,8 @@ static bool most_confirm(json_t *members, struct trust_peer *peer)
     return 2 * confirmed > count;
 }
 
-json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request)
+json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request,
+                            const struct trust_host *host)
 {
     json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
     json_auto_t *confirming = json_deep_copy(request);
@@ -225,17 +261,17 @@ json_t *trust_find_way_back(const char *dir, const char *key, const json_t *requ
                               .authorities = field_text(former, "ca"),
                               .revoked = field_text(former, "revoked")};
     struct trust_error ignored;
-    struct trust_host host;
 
-    if (former == NULL || trust_host_read(dir, &host, &ignored) < 0 || host.has_authority)
+    if (!field_flag(former, "open") || host->has_authority)
         return NULL;
-    peer.port = host.trust_port;
+    peer.port = host->trust_port;
     json_object_set(confirming, "confirm", json_true());
     /* The last one that was asked has confirmed. */
     if (!most_confirm(json_object_get(former, "members"), &peer) ||
         trust_call(&peer, "refresh", confirming, TRUST_PORT_MS, &bundle, &ignored) < 0)
         return NULL;
-    return field_flag(bundle, "confirmed") && revokes_a_member(dir, bundle) ? TAKE(bundle) : NULL;
+    return field_flag(bundle, "confirmed") && has_removed_a_member(dir, bundle) ? TAKE(bundle)
+                                                                                : NULL;
 }
 
 void trust_forget_way_back(const char *dir)

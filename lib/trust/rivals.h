@@ -12,7 +12,8 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
                                    const json_t *bundle, const struct trust_host *host);
 /* A confirmed bundle of the members that this host has left for a rival, if they have removed that
  * rival; otherwise NULL. `request` is that of a refresh. Blocks only if it has left any. */
-json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request);
+json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request,
+                            const struct trust_host *host);
 /* After that bundle is installed. */
 void trust_forget_way_back(const char *dir);
 /* Notes that this host's members have a quorum beside a rival, so that their next outage does not

@@ -2,10 +2,11 @@
 
 import gzip
 import itertools
+import json
 import shutil
 import socket
 
-from tests.lib import expect
+from tests.lib import expect, throughout
 from tests.trust.estate import Estate, insist, needs_driver, refuses, until
 from tests.trust.scenes import BACKUP, PLANTED, configure, entry, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
@@ -141,6 +142,22 @@ def test_hosts_do_not_stay_with_lost_members():
             until("it follows", lambda: app.conclave("cert", "renew", "--timeout=1s"))
         for host in (app, other):
             expect(f"the members of {host}", host.read("members"), f"n1={n1.address}\n")
+
+
+@needs_driver
+def test_hosts_do_not_return_to_a_rescue_of_the_expelled():
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        until("it knows all members", lambda: len(app.read("members").split()) == 3)
+        for host in (n2, n3):
+            host.stop()
+        take_over(e, n1)
+        until("it follows the rescue", lambda: app.read("members") == f"n1={n1.address}\n")
+        until("it keeps a way back", lambda: json.loads(app.read("authority/former.json")).get("open"))
+        n1.stop()
+        n2.start()
+        take_over(e, n2)
+        throughout("it stays", lambda: app.read("members") == f"n1={n1.address}\n", 7)
 
 
 @needs_driver
