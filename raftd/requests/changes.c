@@ -92,6 +92,7 @@ static bool self_is_at_former_url(const struct changes *ch)
 static bool is_unaware_of_own_update(const struct changes *ch, uint64_t id)
 {
     return peers_knows_states(ch->args.peers, id) &&
+           ch->own_update_index <= consensus_status(ch->args.consensus)->commit_index &&
            states_of(ch->args.states, id).applied_index < ch->own_update_index;
 }
 
