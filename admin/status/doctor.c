@@ -191,9 +191,10 @@ static const struct check checks_of_host[] = {
          "If that names a command of Conclave, repeat it: it continues, or says what is left to do."},
     {"proxy", .run = check_proxy,
      .advice =
-         "See `systemctl status conclave-proxy`. If it names another cluster or incarnation, the proxy follows other members than this host: see \"To reset the pin\" in docs/proxies.md. On an application host or standby of a managed cluster, run `conclave join` again instead."},
+         "See `systemctl status conclave-proxy`. If that names another cluster or incarnation, the proxy serves other members than this host does: stop it, delete /var/lib/conclave_proxy/proxy/cluster, and start it again (docs/proxies.md)."},
     {"renewal", .run = check_renewal,
-     .advice = "See `systemctl status conclave-trust` here and on the members."},
+     .advice =
+         "See `systemctl status conclave-trust` here and on the members. An application host or standby that stays with a rescue that was given up has to join again (docs/managed-clusters.md)."},
     {"trust-port", check_trust_port,
      .advice =
          "Open that port in the firewall, in both directions, and see `systemctl status conclave-trust` there."},

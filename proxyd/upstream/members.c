@@ -89,8 +89,9 @@ static void pin_cluster(struct members *m, uint64_t cluster_id, const char *why)
     if (former == 0) {
         log_info("serving cluster %" PRIx64, cluster_id);
     } else if (why != NULL) {
-        log_warn("leaving cluster %" PRIx64 " for cluster %" PRIx64 ": %s", former, cluster_id,
-                 why);
+        log_warn("following a restore, or returning from one: leaving cluster %" PRIx64
+                 " for cluster %" PRIx64 ": %s",
+                 former, cluster_id, why);
         leave_former_members(m);
     } else {
         log_warn("following a restore: %s of the members of cluster %" PRIx64
@@ -110,8 +111,10 @@ static void pin_incarnation(struct members *m, struct incarnation incarnation, c
     m->pin.left = former.number;
     list_cache_set_incarnation(&m->cache, incarnation, m->pin.left);
     if (former.is_known && why != NULL) {
-        log_warn("leaving incarnation %" PRIx64 " of the cluster for incarnation %" PRIx64 ": %s",
-                 former.number, incarnation.number, why);
+        log_warn(
+            "following a restore or a forced start, or returning from one: leaving incarnation %" PRIx64
+            " for incarnation %" PRIx64 ": %s",
+            former.number, incarnation.number, why);
         leave_former_members(m);
     } else if (former.is_known) {
         log_warn("following a restore or a forced start: incarnation %" PRIx64
