@@ -45,6 +45,7 @@ struct tls_trust {
     uint64_t version;   /* changes with it */
     bool is_fenced;     /* the own key is among them */
     struct list streams;
+    struct tls_admitted *admitted;
 };
 
 struct tls_context {
@@ -114,6 +115,12 @@ int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);
 /* A failure keeps the former keys. */
 int tls_trust_load(struct tls_trust *t, struct tls_key_file *f, char **ret_error);
 bool tls_trust_is_revoked(const struct tls_trust *t, const char *id);
+
+/* tls_admitted.c */
+struct tls_admitted *tls_admitted_new(const char *dir);
+void tls_admitted_free(struct tls_admitted *a);
+/* After tls_trust_verify: NULL, or why the peer's certificate may be a forgery. */
+const char *tls_admitted_refusal(const struct tls_stream *s, X509_STORE_CTX *store);
 
 /* tls_former.c */
 /* For each CA that a client trusts. False: out of memory. */

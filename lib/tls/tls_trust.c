@@ -208,6 +208,7 @@ struct tls_trust *tls_trust_new(const char *dir, const char *run_dir)
     t->relayed.path = run_dir != NULL ? xasprintf("%s/" TLS_RELAYED_FILE, run_dir) : xstrdup("");
     t->host_keys_path = xasprintf("%s/host-keys", dir);
     list_init(&t->streams);
+    t->admitted = tls_admitted_new(dir);
     return t;
 }
 
@@ -215,6 +216,7 @@ void tls_trust_free(struct tls_trust *t)
 {
     if (t == NULL)
         return;
+    tls_admitted_free(t->admitted);
     buf_fini(&t->revoked);
     buf_fini(&t->own.ids);
     buf_fini(&t->relayed.ids);

@@ -113,6 +113,8 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg)
         code = tls_trust_verify(stream_of(store), leaf, &distrust);
         if (code != X509_V_OK)
             return reject(store, code, distrust);
+        if ((distrust = tls_admitted_refusal(stream_of(store), store)) != NULL)
+            return reject(store, X509_V_ERR_CERT_REJECTED, distrust);
     }
     return verify_key(ctx->keyed, store);
 }

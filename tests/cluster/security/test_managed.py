@@ -183,6 +183,37 @@ def test_managed_revocation(target):
     return "open connections end, and a revoked host fences itself"
 
 
+def test_managed_forgeries_of_a_former_member(target):
+    with Site(target, 1) as site:
+        n1, app = site.founders[0], site.add("app", "proxy")
+        alice, forger = site.add("alice", "client"), site.add("root", "client")
+        site.run(n1)
+        old, new = site.ca, Authority(site.dir, "second")
+
+        def is_accepted(host):
+            return host.request(n1, site.client_port, "/version") is not None
+
+        expect("a key that is not listed, before a removal", is_accepted(forger), True)
+        n1.write("admitted", "".join(f"{h.key_id} {h.role} {h.name}\n" for h in (n1, app, alice)).encode() + new.pem)
+        n1.write("ca.pem", old.pem + new.pem)
+        expect("certificates of the old CA", [is_accepted(host) for host in (app, alice, forger)], [True, True, False])
+        for host, claim in ((alice, {"user": "root"}), (alice, {"role": "member"}), (app, {"role": "standby"}),
+                            (app, {"role": "client"})):
+            host.certify(**claim)
+            expect(f"the key of {host.name} with {claim}", is_accepted(host), False)
+        site.ca = Authority(site.dir, "forged")
+        forger.certify(chain=old.cross_sign(site.ca))
+        expect("a CA that the old one has signed", is_accepted(forger), False)
+        site.ca = new
+        forger.certify(chain=old.cross_sign(new))
+        expect("a certificate of the new CA", is_accepted(forger), True)
+        site.ca = Authority(site.dir, "third")
+        forger.certify(chain=new.cross_sign(site.ca))
+        expect("a CA that the new one has signed", is_accepted(forger), True)
+        site.stop()
+    return "the old CA vouches only for the listed keys, in their roles"
+
+
 def received(connection):
     """Everything up to the end of the connection, or up to the value `secret`."""
     data = b""
