@@ -36,6 +36,12 @@ static int check_caller(struct trustd *t, struct request *r)
         return 0;
     if (field_flag(host, "removed"))
         return refuse_removed(t, r, host);
+    /* Not TRUST_REMOVED, at which the caller would delete its keys. */
+    if (json_object_get(t->relayed, r->caller) != NULL)
+        return trust_fail(
+            &r->error, TRUST_BUSY,
+            "the member %s knows the caller's key as revoked, and its registry has yet to hear that from a majority",
+            t->self.name);
     if (registry_is_proxy_key(host))
         return trust_fail(&r->error, TRUST_DENIED, "the key of a local proxy is only for the API");
     if (access == NOT_REVOKED)

@@ -1,129 +1,9 @@
-/* Join tokens, and the enrollment of the hosts that present one. */
-#include <stdio.h>
+/* The enrollment of the hosts that present a join token. */
 #include <strings.h>
 #include <time.h>
 #include "lib/log/log.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
-
-enum {
-    TOKEN_TTL_S_MAX = 3650 * 86400,
-    TOKENS_MAX = 10000,
-    TOKEN_USES_MAX = TRUSTD_RECORDS_MAX,
-};
-
-/* ---- tokens ---- */
-
-static void add_address(struct trust_token *token, const char *address)
-{
-    for (size_t i = 0; i < token->address_count; i++)
-        if (strcmp(token->addresses[i], address) == 0)
-            return;
-    if (token->address_count < TRUST_TOKEN_ADDRESSES_MAX)
-        snprintf(token->addresses[token->address_count++], TRUST_ADDRESS_BYTES, "%s", address);
-}
-
-/* Release 0.2.0 would not count the uses, so it must not find the hash of a limited token. */
-static const char *hash_field(int64_t uses)
-{
-    return uses != 0 ? "limited_hash" : "hash";
-}
-
-int op_token_create(struct trustd *t, struct request *r)
-{
-    struct trust_token token = {.port = t->self.trust_port};
-    int64_t now = time(NULL), ttl_s = field_number(r->in, "ttl_s");
-    int64_t uses = field_number(r->in, "uses");
-    json_auto_t *addresses = NULL;
-    CLEANUP(freep) char *text = NULL;
-    char hash[PKI_ID_BYTES];
-    const char *name;
-    json_t *address;
-
-    if (!trust_role_parse(field_text(r->in, "role"), &token.role) || token.role == TRUST_CLIENT)
-        return trust_fail(&r->error, TRUST_INVALID, "a token's role is member, standby or proxy");
-    if (ttl_s < 1 || ttl_s > TOKEN_TTL_S_MAX)
-        return trust_fail(&r->error, TRUST_INVALID, "a token lives for 1s to 3650d");
-    if (json_object_get(r->in, "uses") != NULL && (uses < 1 || uses > TOKEN_USES_MAX))
-        return trust_fail(&r->error, TRUST_INVALID, "a limited token has 1 to %d uses",
-                          TOKEN_USES_MAX);
-    if (json_object_size(registry_table(t->registry, "tokens")) >= TOKENS_MAX)
-        return trust_fail(&r->error, TRUST_INVALID,
-                          "there are %d tokens, and each is kept for a week after it expires",
-                          TOKENS_MAX);
-    do
-        pki_random_hex(token.id, sizeof(token.id));
-    while (registry_get(t->registry, "tokens", token.id) != NULL);
-    pki_random_hex(token.secret, sizeof(token.secret));
-    pki_hash_hex(bytes_str(token.secret), hash);
-    snprintf(token.authority, sizeof(token.authority), "%s", registry_signer(t->registry));
-    addresses = cluster_addresses(t);
-    add_address(&token, t->self.address);
-    json_object_foreach(addresses, name, address)
-        add_address(&token, json_string_value(address));
-    registry_put(t->registry, "tokens", token.id,
-                 json_pack("{ss ss sI sI sI}", "role", trust_role_name(token.role),
-                           hash_field(uses), hash, "uses", (json_int_t)uses, "created",
-                           (json_int_t)now, "expires", (json_int_t)(now + ttl_s)),
-                 now);
-    if (sync_after(t, r) < 0)
-        return -1;
-    log_info("created the %s token %s", trust_role_name(token.role), token.id);
-    text = trust_token_format(&token);
-    json_object_update_new(r->out, json_pack("{ss ss ss sI sI}", "token", text, "id", token.id,
-                                             "role", trust_role_name(token.role), "expires",
-                                             (json_int_t)(now + ttl_s), "uses", (json_int_t)uses));
-    return 0;
-}
-
-static json_t *hosts_admitted_by(const struct trustd *t, const char *token)
-{
-    json_t *names = json_array(), *host;
-    const char *id;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_live(host) && field_is(host, "token", token))
-            json_array_append_new(names, json_string(field_text(host, "name")));
-    }
-    return names;
-}
-
-int op_token_list(struct trustd *t, struct request *r)
-{
-    json_t *tokens = json_array(), *token;
-    const char *id;
-
-    json_object_foreach(registry_table(t->registry, "tokens"), id, token) {
-        if (!field_flag(token, "revoked") && field_number(token, "expires") > time(NULL))
-            json_array_append_new(
-                tokens,
-                json_pack("{ss ss sI sI so sI sI}", "id", id, "role", field_text(token, "role"),
-                          "created", (json_int_t)field_number(token, "created"), "expires",
-                          (json_int_t)field_number(token, "expires"), "hosts",
-                          hosts_admitted_by(t, id), "uses", (json_int_t)field_number(token, "uses"),
-                          "used", (json_int_t)token_uses_count(t, id)));
-    }
-    json_object_set_new(r->out, "tokens", tokens);
-    json_object_set_new(r->out, "has_majority", json_boolean(sync_is_fresh(t)));
-    return 0;
-}
-
-int op_token_revoke(struct trustd *t, struct request *r)
-{
-    const char *id = field_text(r->in, "id");
-    json_t *token = registry_get(t->registry, "tokens", id);
-
-    if (token == NULL)
-        return trust_fail(&r->error, TRUST_NOT_FOUND, "there is no token with this ID");
-    registry_mark(token, "revoked");
-    log_info("revoked the token %s", id);
-    if (sync_after(t, r) < 0)
-        return -1;
-    json_object_set_new(r->out, "hosts", hosts_admitted_by(t, id));
-    return 0;
-}
-
-/* ---- joining ---- */
 
 int op_ca(struct trustd *t, struct request *r)
 {
@@ -148,30 +28,6 @@ static bool is_enrolled_as_asked(const struct trustd *t, const struct request *r
            field_is(host, "address", field_text(r->in, "address"));
 }
 
-static int check_token(const struct trustd *t, struct request *r)
-{
-    const json_t *token = registry_get(t->registry, "tokens", field_text(r->in, "id"));
-
-    /* A member that has just heard a majority has every token that was handed out. */
-    if (token == NULL && !sync_is_fresh(t))
-        return trust_fail(&r->error, TRUST_BUSY,
-                          "%s does not know the token, and cannot reach a majority of the members",
-                          t->self.name);
-    if (!pki_hash_matches(field_text(r->in, "secret"),
-                          field_text(token, hash_field(field_number(token, "uses")))))
-        return trust_fail(&r->error, TRUST_DENIED, "the cluster does not know this token");
-    if (field_flag(token, "revoked"))
-        return trust_fail(&r->error, TRUST_DENIED, "the token %s was revoked",
-                          field_text(r->in, "id"));
-    if (field_number(token, "expires") <= time(NULL))
-        return trust_fail(&r->error, TRUST_DENIED, "the token %s has expired",
-                          field_text(r->in, "id"));
-    if (!field_is(token, "role", field_text(r->in, "role")))
-        return trust_fail(&r->error, TRUST_DENIED, "the token %s can only make a %s",
-                          field_text(r->in, "id"), field_text(token, "role"));
-    return token_uses_check(t, r);
-}
-
 /* Runs on the loop, so that a caller without a token cannot occupy the workers. */
 int op_join_check(struct trustd *t, struct request *r)
 {
@@ -192,7 +48,7 @@ int op_join_check(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_INVALID, "the key is too weak for TLS");
     if (is_enrolled_as_asked(t, r) && *replace == '\0')
         return 0;
-    if (check_token(t, r) < 0)
+    if (tokens_check(t, r) < 0)
         return -1;
     /* Certificates of the old role stay valid for this key, so its rights can only grow. */
     if (own != NULL && (field_is(own, "role", "client") || !registry_is_live(own) ||
@@ -292,6 +148,7 @@ static int replace_other(struct trustd *t, struct request *r)
     if (!field_is(r->in, "role", "member") && cluster_find(t, "name", replace) != NULL)
         return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",
                           field_text(r->in, "role"), replace);
+    tokens_note_replacer(t, r);
     return removal_by_name(t, replace, false, r->caller, r) < 0 ? -1 : removal_conclude(t, r);
 }
 
@@ -356,8 +213,8 @@ int op_join(struct trustd *t, struct request *r)
         check_secured(t, r) < 0 || check_others(t, r) < 0)
         return -1;
     /* The token may be revoked during each of these waits. */
-    if (token_uses_claim(t, r, claim) < 0 || check_token(t, r) < 0 || replace_other(t, r) < 0 ||
-        check_token(t, r) < 0 || admit(t, r, claim) < 0) {
+    if (token_uses_claim(t, r, claim) < 0 || tokens_check(t, r) < 0 || replace_other(t, r) < 0 ||
+        tokens_check(t, r) < 0 || admit(t, r, claim) < 0) {
         token_uses_end(t, claim, false);
         return -1;
     }
@@ -367,7 +224,7 @@ int op_join(struct trustd *t, struct request *r)
         return -1;
     if (check_others(t, r) < 0)
         return withdraw(t, r, claim, TRUST_BUSY);
-    if (is_new && check_token(t, r) < 0)
+    if (is_new && tokens_check(t, r) < 0)
         return withdraw(t, r, claim, r->error.code);
     return certificates_respond(t, r, r->caller);
 }
@@ -383,5 +240,5 @@ int op_promote(struct trustd *t, struct request *r)
         exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &sync,
                               &r->error) < 0)
         return -1;
-    return sync.has_witnesses ? 0 : sync_fail(t, &sync, &r->error);
+    return sync.has_witnesses ? 0 : sync_fail(t, &sync, r);
 }

@@ -1,12 +1,18 @@
 /* Reads and changes the Raft membership for enrolled hosts, through the member's admin socket. */
+#include <glob.h>
 #include <inttypes.h>
+#include <libgen.h>
 #include <stdlib.h>
 #include <strings.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/tls/tls.h"
 #include "lib/trust/call.h"
+#include "lib/trust/files.h"
+#include "lib/trust/renumber.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
@@ -95,6 +101,34 @@ static json_t *copy_keepers(const struct trustd *t)
     return keepers;
 }
 
+/* A later member may have a removed one's name and address, so the list alone does not tell their keys
+ * apart. But raftd gets every revoked key before the next read index (raftd/peer/README.md), and keeps
+ * those that the trust directory lacks in its run directory, next to the admin socket. */
+static int read_relayed(struct trustd *t, struct trust_error *e)
+{
+    CLEANUP(freep) char *socket = xstrdup(t->admin_socket);
+    CLEANUP(freep) char *pattern = xasprintf("%s/" DATA_RUN_PREFIX "*", dirname(socket));
+    json_auto_t *relayed = json_object();
+    CLEANUP(globfree) glob_t dirs = {0};
+
+    if (glob(pattern, GLOB_ONLYDIR, NULL, &dirs) != 0 && !t->lacks_run_dir)
+        log_warn("there is no %s, so revocations reach this service only through port %u", pattern,
+                 t->self.trust_port);
+    t->lacks_run_dir = dirs.gl_pathc == 0;
+    for (size_t i = 0; i < dirs.gl_pathc; i++) {
+        struct trust_error why;
+        CLEANUP(freep) char *text = trust_file_read(dirs.gl_pathv[i], TLS_RELAYED_FILE, &why);
+
+        if (text == NULL && why.code != TRUST_NOT_FOUND)
+            return trust_fail(e, why.code, "%s", why.text);
+        for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;)
+            json_object_set(relayed, id, json_true());
+    }
+    json_decref(t->relayed);
+    t->relayed = TAKE(relayed);
+    return access_recheck(t, e);
+}
+
 /* For a request whose response is a member list. Takes `request`. Waits. */
 static int ask_for_list(struct trustd *t, const char *path, json_t *request, bool is_confirmed,
                         long timeout_ms, struct trust_error *e)
@@ -107,7 +141,7 @@ static int ask_for_list(struct trustd *t, const char *path, json_t *request, boo
     remember(t, response);
     if (is_confirmed)
         note_outside(t, keepers);
-    return 0;
+    return read_relayed(t, e);
 }
 
 static int read_list_within(struct trustd *t, bool linearizable, long timeout_ms,
@@ -160,26 +194,10 @@ int cluster_tell_leader(struct trustd *t, struct trust_error *e)
     return trustd_resume(t, e);
 }
 
-static bool counts_a_non_voter(const struct trustd *t)
-{
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (cluster_counts(t, id) && voter_at(t, host) == NULL)
-            return true;
-    }
-    return false;
-}
-
 int cluster_read(struct trustd *t, struct trust_error *e)
 {
-    bool is_confirmed;
-
     t->has_member = read_list(t, false, e) == 0;
-    if (!t->has_member)
-        return -1;
-    return counts_a_non_voter(t) ? cluster_confirm(t, &is_confirmed, e) : 0;
+    return t->has_member ? 0 : -1;
 }
 
 const json_t *cluster_find(const struct trustd *t, const char *field, const char *value)
@@ -240,6 +258,15 @@ bool cluster_counts(const struct trustd *t, const char *id)
            (json_object_get(t->outside, id) == NULL || voter_at(t, host) != NULL);
 }
 
+bool cluster_votes(const struct trustd *t, const char *id)
+{
+    const json_t *host = registry_get(t->registry, "hosts", id);
+
+    trustd_assert_locked();
+    return registry_is_keeper(host) && voter_at(t, host) != NULL &&
+           json_object_get(t->relayed, id) == NULL;
+}
+
 /* Raft may know voters that this copy of the registry does not. While the cluster is being secured,
  * they have no trustd yet. */
 size_t cluster_count_voters(const struct trustd *t)
@@ -270,6 +297,21 @@ json_t *cluster_addresses(const struct trustd *t)
     return addresses;
 }
 
+json_t *cluster_places(const struct trustd *t)
+{
+    json_t *places = cluster_addresses(t), *host;
+    const char *id;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        CLEANUP(freep) char *place =
+            cluster_counts(t, id) ? trust_place_of(t->dir, id, host) : NULL;
+
+        if (place != NULL)
+            json_object_set_new(places, field_text(host, "name"), json_string(place));
+    }
+    return places;
+}
+
 /* In place, so that a loop over the hosts may call it. */
 static void set_dismissed(json_t *host, bool is_dismissed)
 {
@@ -280,7 +322,7 @@ static void set_dismissed(json_t *host, bool is_dismissed)
                         json_integer(MAX(time(NULL), field_number(host, "version") + 1)));
 }
 
-static void appoint(struct trustd *t, bool is_current)
+void cluster_appoint_keepers(struct trustd *t)
 {
     const char *id;
     json_t *host;
@@ -289,36 +331,15 @@ static void appoint(struct trustd *t, bool is_current)
         const json_t *member = voter_at(t, host);
 
         if (member == NULL || !registry_is_live(host) || registry_is_keeper(host) ||
+            json_object_get(t->relayed, id) != NULL ||
             !field_is(member, "name", field_text(host, "name")) ||
             member != cluster_find(t, "address", field_text(host, "address")))
-            continue;
-        if (field_flag(host, "dismissed") && !is_current)
             continue;
         registry_mark(host, "keeper");
         if (field_flag(host, "dismissed"))
             set_dismissed(host, false);
         log_info("%s votes, and may have the CA key", field_text(member, "name"));
     }
-}
-
-static bool has_dismissed_voter(const struct trustd *t)
-{
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_live(host) && field_flag(host, "dismissed") && voter_at(t, host) != NULL)
-            return true;
-    }
-    return false;
-}
-
-/* A list that is merely this member's own may be older than a dismissal. */
-void cluster_appoint_keepers(struct trustd *t)
-{
-    struct trust_error ignored;
-
-    appoint(t, has_dismissed_voter(t) && read_list(t, true, &ignored) == 0);
 }
 
 static json_t *keepers_outside(const struct trustd *t)
@@ -481,5 +502,5 @@ int cluster_promote(struct trustd *t, struct request *r)
         change(t, "/v3/cluster/member/promote", id_request(member), &r->error) < 0)
         return -1;
     cluster_appoint_keepers(t);
-    return access_recheck(t, &r->error);
+    return 0;
 }

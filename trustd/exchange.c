@@ -1,9 +1,9 @@
 /*
  * One exchange of the registry with the other keepers, whose keys are pinned, and whom to believe in it.
  *
- * A removal is acknowledged once a majority has it. So if a majority has responded and nobody says
- * that a keeper is removed, that keeper was not removed when the exchange began. Only then are its
- * records merged: a removed keeper could otherwise hand a stale one tokens of its own making.
+ * Raft decides that. After the responses, the local member reads the member list linearizably, and only
+ * the copies of its voters are merged. A member leaves Raft before its key is revoked, so a removed
+ * host is not believed, however stale this copy is. absences.c covers a Raft that was itself misled.
  */
 #include <assert.h>
 #include <stdio.h>
@@ -79,6 +79,11 @@ static const json_t *host_of(const struct trustd *t, const char *id)
     return registry_get(t->registry, "hosts", id);
 }
 
+static struct visit *end_of(const struct exchange *x)
+{
+    return x->count > 0 ? x->visits + x->count : x->visits;
+}
+
 static struct visit *find_visit(const struct exchange *x, const char *id)
 {
     for (size_t i = 0; i < x->count; i++)
@@ -87,7 +92,7 @@ static struct visit *find_visit(const struct exchange *x, const char *id)
     return NULL;
 }
 
-static void plan(struct exchange *x, const struct trustd *t, bool push)
+static void plan(struct exchange *x, const struct trustd *t, bool push, const json_t *silent)
 {
     char digest[PKI_ID_BYTES];
     const char *id;
@@ -95,41 +100,23 @@ static void plan(struct exchange *x, const struct trustd *t, bool push)
 
     registry_digest(t->registry, digest);
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_keeper(host) && strcmp(id, t->self.key_id) != 0)
+        if (registry_is_keeper(host) && strcmp(id, t->self.key_id) != 0 &&
+            json_object_get(silent, id) == NULL)
             exchange_add(x, t, id,
                          json_pack("{ss so*}", "digest", digest, "registry",
                                    push ? json_deep_copy(t->registry) : NULL));
     }
 }
 
-/* A push is its sender's response, if the way back is closed. */
-static void stand_in(struct exchange *x, const struct request *push)
+/* NULL if it equals the copy that this host had when it asked. */
+static json_t *copy_of(const struct visit *v)
 {
-    struct visit *v = find_visit(x, push->caller);
-
-    if (v == NULL || v->error.code == TRUST_OK || v->response != NULL)
-        return;
-    v->response = json_pack("{sO sI}", "registry", json_object_get(push->in, "registry"), "now",
-                            (json_int_t)time(NULL));
-    v->error.code = TRUST_OK;
-    v->is_push = true;
+    return v->error.code == TRUST_OK ? json_object_get(v->response, "registry") : NULL;
 }
 
-/* A copy that was renumbered while it reached no member pushes its address later. The original then
- * responds at the registered address, with a record that still has that address. */
-static int refuse_copy(const struct trustd *t, const struct visit *v, const struct request *push,
-                       struct trust_error *e)
+static bool is_outdated_by(const json_t *registry, const struct visit *v)
 {
-    const json_t *pushed =
-        registry_get(json_object_get(push->in, "registry"), "hosts", push->caller);
-    const json_t *copy = json_object_get(v->response, "registry");
-    const json_t *pulled = copy != NULL ? registry_get(copy, "hosts", v->id) : host_of(t, v->id);
-
-    if (v->error.code != TRUST_OK || v->is_push || !field_flag(pushed, "moving") ||
-        field_is(pushed, "address", v->address) || !field_is(pulled, "address", v->address))
-        return 0;
-    return trust_fail(e, TRUST_CONFLICT, "%s is running at %s, so the machine at %s is a copy",
-                      v->name, v->address, field_text(pushed, "address"));
+    return copy_of(v) != NULL && absences_outdate(registry, v->id, copy_of(v));
 }
 
 bool exchange_was_heard(const struct trustd *t, const struct visit *v)
@@ -137,15 +124,11 @@ bool exchange_was_heard(const struct trustd *t, const struct visit *v)
     return v->error.code == TRUST_OK && cluster_counts(t, v->id);
 }
 
-/* Only a voter can disown a voter. But after a rescue no other host votes, and each can disown the rest. */
 bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
     for (size_t i = 0; i < x->count; i++) {
-        const json_t *copy = json_object_get(x->visits[i].response, "registry");
-
-        if (x->visits[i].error.code == TRUST_OK &&
-            (cluster_counts(t, x->visits[i].id) || !cluster_counts(t, v->id)) &&
-            field_flag(registry_get(copy, "hosts", v->id), "removed"))
+        if (!is_outdated_by(t->registry, &x->visits[i]) &&
+            field_flag(registry_get(copy_of(&x->visits[i]), "hosts", v->id), "removed"))
             return true;
     }
     return !registry_is_keeper(host_of(t, v->id));
@@ -160,59 +143,88 @@ size_t exchange_count_heard(const struct exchange *x, const struct trustd *t)
     return heard;
 }
 
-void exchange_merge(struct trustd *t, const json_t *message)
+/* The absence may be known only to another voter. */
+static bool is_outdated(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
-    trustd_assert_locked();
-    if (json_object_get(message, "registry") == NULL)
+    for (size_t i = 0; i < x->count; i++) {
+        const struct visit *other = &x->visits[i];
+
+        if (cluster_votes(t, other->id) && !is_outdated_by(t->registry, other) &&
+            is_outdated_by(copy_of(other), v))
+            return true;
+    }
+    return is_outdated_by(t->registry, v);
+}
+
+static void merge_voters(struct exchange *x, struct trustd *t)
+{
+    for (struct visit *v = x->visits; v != end_of(x); v++)
+        v->is_believed =
+            v->error.code == TRUST_OK && cluster_votes(t, v->id) && !is_outdated(x, t, v);
+    for (struct visit *v = x->visits; v != end_of(x); v++)
+        if (v->is_believed && !is_outdated_by(t->registry, v))
+            absences_merge(t, v->id, copy_of(v));
+}
+
+/* The record of an unknown key has the lowest version, so that the real one replaces it. */
+void exchange_take_revocation(struct trustd *t, const char *id)
+{
+    const json_t *host = host_of(t, id);
+
+    if (strlen(id) != PKI_ID_BYTES - 1 || field_flag(host, "removed") ||
+        strcmp(id, t->self.key_id) == 0 || field_is(host, "owner", t->self.key_id))
         return;
-    registry_merge(t->registry, json_object_get(message, "registry"));
-    registry_prune(t->registry, time(NULL));
+    if (host == NULL)
+        registry_put(t->registry, "hosts", id,
+                     json_pack("{ss ss ss}", "name", "(unknown)", "role", "client", "address", ""),
+                     0);
+    registry_mark(registry_get(t->registry, "hosts", id), "removed");
+    host = host_of(t, id);
+    log_info("revoked the key of the %s %s", field_text(host, "role"), field_text(host, "name"));
     t->is_unsaved = true;
 }
 
-/* A member leaves Raft before its key is revoked, so Raft can vouch for a key at a voter's address. */
-static bool is_at_voters_address(const struct trustd *t, const struct visit *v)
+/* Without Raft's word, the others can only take access away: after a rescue anybody's, since no other host
+ * votes, and otherwise a client's, so that a member which is about to start refuses it. */
+static void take_revocations(const struct exchange *x, struct trustd *t, bool of_hosts)
 {
-    const json_t *member = cluster_find(t, "address", v->address);
+    for (struct visit *v = x->visits; v != end_of(x); v++) {
+        json_auto_t *keys = registry_revoked_keys(copy_of(v));
 
-    return !v->is_push && member != NULL && member == cluster_member_of(t, host_of(t, v->id)) &&
-           cluster_counts(t, v->id);
-}
+        if (exchange_is_disowned(x, t, v) || is_outdated(x, t, v))
+            continue;
+        for (size_t i = 0; i < json_array_size(keys); i++) {
+            const char *id = json_string_value(json_array_get(keys, i));
+            const json_t *host = host_of(t, id);
 
-static void merge_believed(struct exchange *x, struct trustd *t, bool is_confirmed)
-{
-    bool has_majority = 2 * exchange_count_heard(x, t) > cluster_count_voters(t);
-
-    for (size_t i = 0; i < x->count; i++) {
-        struct visit *v = &x->visits[i];
-
-        v->is_believed = v->error.code == TRUST_OK && !exchange_is_disowned(x, t, v) &&
-                         (has_majority || (is_confirmed && is_at_voters_address(t, v)));
+            if (of_hosts || (field_is(host, "role", "client") && !registry_is_proxy_key(host)))
+                exchange_take_revocation(t, id);
+        }
     }
-    for (size_t i = 0; i < x->count; i++)
-        if (x->visits[i].is_believed)
-            exchange_merge(t, x->visits[i].response);
 }
 
-/* Raft cannot confirm anybody while the others refuse this member's CA. So the member uses the CAs of
- * a keeper that has retired its own, for as long as that keeper responds and is not believed. A removed
- * keeper gains nothing by this, since it has the key of the CA that the member would trust otherwise. */
+/* Raft confirms nobody while the others refuse this member's certificate. So it makes its own files with
+ * the CAs of a keeper that says so, for as long as that keeper responds. A removed keeper gains nothing
+ * by this, since it has the key of the CA that the member would trust otherwise. */
 static void borrow_authorities(const struct exchange *x, struct trustd *t, bool is_confirmed)
 {
     json_auto_t *borrowed = NULL;
 
     for (size_t i = 0; i < x->count && !is_confirmed; i++) {
         const struct visit *v = &x->visits[i];
-        const json_t *copy = json_object_get(v->response, "registry");
+        const json_t *copy = copy_of(v);
+        const json_t *own_signer = registry_get(copy, "authorities", registry_signer(t->registry));
         json_auto_t *tables = NULL;
 
-        if (v->is_believed || v->is_push || !exchange_was_heard(t, v) ||
-            exchange_is_disowned(x, t, v) || !registry_is_usable(copy, t->self.key_id) ||
-            !field_flag(registry_get(copy, "authorities", registry_signer(t->registry)), "retired"))
+        if (!exchange_was_heard(t, v) || exchange_is_disowned(x, t, v) || is_outdated(x, t, v) ||
+            !registry_is_usable(copy, t->self.key_id) ||
+            (!field_flag(own_signer, "retired") &&
+             !absences_outdate(copy, t->self.key_id, t->registry)))
             continue;
-        if (t->borrowed == NULL)
-            log_warn("%s has retired this member's CA; using its CAs until a majority responds",
-                     v->name);
+        if (t->borrowed == NULL && borrowed == NULL)
+            log_warn(
+                "this member has missed a rotation of the CA; using the CAs of %s until it has a quorum",
+                v->name);
         tables =
             json_pack("{sO sO sO*}", "authorities", registry_table(copy, "authorities"), "keys",
                       registry_table(copy, "keys"), "links", registry_table(copy, "links"));
@@ -225,29 +237,28 @@ static void borrow_authorities(const struct exchange *x, struct trustd *t, bool 
     t->borrowed = TAKE(borrowed);
 }
 
-/* Half of today's voters need not overlap the majority of a larger membership that removed the caller.
- * But a member leaves Raft before its key is revoked. */
+/* access.c has refused a caller whose revocation came with the list. */
 static bool raft_vouches_for(const struct trustd *t, const struct request *r)
 {
-    if (r == NULL)
-        return false;
-    if (r->operation->access == KEEPER)
-        return cluster_counts(t, r->caller);
-    return cluster_member_of(t, host_of(t, r->caller)) != NULL ||
-           ((r->operation->flags & ONLY_READS) && json_object_size(t->outside) == 0);
+    return r != NULL && (cluster_member_of(t, host_of(t, r->caller)) != NULL ||
+                         (r->operation->flags & ONLY_READS));
 }
 
 /* By the merged registry, which may have other keepers than the one that the exchange began with.
  * Returns whether it has a voter that was not visited. */
 static bool tally(const struct exchange *x, const struct trustd *t, const struct sync_args *args,
-                  bool is_confirmed, struct sync_result *ret)
+                  bool is_confirmed, const json_t *silent, struct sync_result *ret)
 {
     size_t voters = cluster_count_voters(t), heard = cluster_counts(t, t->self.key_id);
     bool has_new_voter = false, misses_caller = false;
     const char *id;
     json_t *host;
 
-    *ret = (struct sync_result){.clocks_agree = true, .all_use_links = true, .is_first = heard > 0};
+    *ret = (struct sync_result){.is_confirmed = is_confirmed,
+                                .clocks_agree = true,
+                                .all_use_links = true,
+                                .is_first = heard > 0,
+                                .lacks_responses = 2 * exchange_count_heard(x, t) <= voters};
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
         size_t used = strlen(ret->unreached);
         const struct visit *v;
@@ -255,7 +266,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
         if (!cluster_counts(t, id) || strcmp(id, t->self.key_id) == 0)
             continue;
         v = find_visit(x, id);
-        has_new_voter |= v == NULL;
+        has_new_voter |= v == NULL && json_object_get(silent, id) == NULL;
         ret->all_use_links &= v != NULL && v->is_believed && field_flag(v->response, "links");
         if (v != NULL && v->is_believed) {
             heard++;
@@ -269,7 +280,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
         }
     }
     assert(heard <= voters);
-    ret->has_majority = 2 * heard > voters;
+    ret->has_majority = is_confirmed && 2 * heard > voters;
     ret->has_witnesses =
         ret->has_majority || (is_confirmed && raft_vouches_for(t, args->request) &&
                               (2 * heard >= voters || 2 * (heard + misses_caller) > voters));
@@ -285,49 +296,65 @@ static void remember(struct trustd *t, const struct sync_result *result)
     snprintf(t->unreached, sizeof(t->unreached), "%s", result->unreached);
 }
 
-/* Returns 1 if another pass would reach further keepers. */
-static int pass(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
-                struct trust_error *e)
+static bool record_absences(const struct exchange *x, struct trustd *t, int64_t former_keepers)
+{
+    json_auto_t *present = json_object();
+
+    for (struct visit *v = x->visits; v != end_of(x); v++)
+        if (v->is_believed)
+            json_object_set(present, v->id, json_true());
+    return absences_record(t, present, former_keepers);
+}
+
+/* Returns 1 if another pass would reach further keepers, or has absences to push. That one does not wait
+ * again for the keepers in `silent`. */
+static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
+                struct sync_result *ret, struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
-    bool is_confirmed = false, has_new_voter;
-    const struct visit *pusher = NULL;
+    int64_t former_keepers = registry_count_former_keepers(t->registry);
+    unsigned int replacements = t->replacements;
+    bool is_confirmed, has_new_voter;
 
-    plan(&x, t, args->push);
-    if (exchange_run(&x, t, e) < 0)
+    plan(&x, t, args->push, silent);
+    if (exchange_run(&x, t, e) < 0 || cluster_confirm(t, &is_confirmed, e) < 0)
         return -1;
-    if (args->vouches) {
-        stand_in(&x, args->request);
-        pusher = find_visit(&x, args->request->caller);
-        if (pusher != NULL && refuse_copy(t, pusher, args->request, e) < 0)
-            return -1;
-    }
-    if (2 * exchange_count_heard(&x, t) <= cluster_count_voters(t) &&
-        cluster_confirm(t, &is_confirmed, e) < 0)
-        return -1;
-    if (split_hear_refusals(&x, t, args->takes_over, e) < 0)
-        return -1;
-    merge_believed(&x, t, is_confirmed);
+    split_hear_refusals(&x, t, args->takes_over, is_confirmed && !args->takes_over);
+    if (args->takes_over ||
+        (!is_confirmed && 2 * exchange_count_heard(&x, t) > cluster_count_voters(t)))
+        take_revocations(&x, t, args->takes_over);
+    /* A response without a copy says only that it equals one that no longer exists. */
+    if (is_confirmed && t->replacements == replacements)
+        merge_voters(&x, t);
     borrow_authorities(&x, t, is_confirmed);
-    has_new_voter = tally(&x, t, args, is_confirmed, ret);
-    ret->believes_caller = pusher != NULL && pusher->is_believed;
-    return has_new_voter && !ret->has_majority && !args->vouches;
+    for (struct visit *v = x.visits; v != end_of(&x); v++)
+        if (v->error.code != TRUST_OK)
+            json_object_set(silent, v->id, json_true());
+    has_new_voter = tally(&x, t, args, is_confirmed, silent, ret);
+    if (!ret->has_majority)
+        return has_new_voter;
+    return args->push && t->replacements == replacements && record_absences(&x, t, former_keepers);
 }
 
 int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
                           struct trust_error *e)
 {
     json_auto_t *unsettled = registry_unsettled_proxy_keys(t->registry);
+    json_auto_t *silent = json_object();
+    unsigned int replacements = t->replacements;
     size_t revoked = 0;
     int r = 1;
 
     trustd_assert_locked();
     for (int i = 0; i < PASSES_MAX && r > 0; i++) {
         revoked = registry_count_revoked(t->registry);
-        r = pass(t, args, ret, e);
+        r = pass(t, args, silent, ret, e);
     }
     if (r < 0)
         return -1;
+    /* The change that was to be pushed is gone. */
+    if (args->push && t->replacements != replacements)
+        ret->has_majority = ret->has_witnesses = false;
     remember(t, ret);
     /* A keeper responds to a push only after it has written its `revoked` file. */
     if (args->push && ret->has_majority) {
@@ -336,4 +363,47 @@ int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct
         t->is_unsaved |= json_array_size(unsettled) > 0;
     }
     return access_recheck(t, e);
+}
+
+/* A copy that was renumbered while it reached no member pushes its address later. The original then
+ * responds at the registered address, with a record that still has that address. Waits. */
+static int refuse_copy(struct trustd *t, struct request *r)
+{
+    CLEANUP(exchange_fini) struct exchange x = {0};
+    const json_t *pushed = registry_get(json_object_get(r->in, "registry"), "hosts", r->caller);
+    const struct visit *v;
+
+    if (!field_flag(pushed, "moving"))
+        return 0;
+    exchange_add(&x, t, r->caller, json_object());
+    v = &x.visits[0];
+    if (field_is(pushed, "address", v->address))
+        return 0;
+    if (exchange_run(&x, t, &r->error) < 0)
+        return -1;
+    if (!field_is(registry_get(copy_of(v), "hosts", v->id), "address", v->address))
+        return 0;
+    return trust_fail(&r->error, TRUST_CONFLICT,
+                      "%s is running at %s, so the machine at %s is a copy", v->name, v->address,
+                      field_text(pushed, "address"));
+}
+
+int exchange_take_push(struct trustd *t, struct request *r)
+{
+    json_t *copy = json_object_get(r->in, "registry");
+    bool is_confirmed;
+
+    if (refuse_copy(t, r) < 0 || cluster_confirm(t, &is_confirmed, &r->error) < 0)
+        return -1;
+    if (!is_confirmed || !cluster_votes(t, r->caller))
+        return trust_fail(&r->error, TRUST_BUSY,
+                          "no majority of the members confirms to %s that the caller is a member",
+                          t->self.name);
+    if (absences_outdate(t->registry, r->caller, copy))
+        return trust_fail(&r->error, TRUST_BUSY,
+                          "the caller has missed a removal, and has to catch up with a majority");
+    absences_merge(t, r->caller, copy);
+    /* The registry now has the CAs that were borrowed. */
+    json_decref(TAKE(t->borrowed));
+    return 0;
 }

@@ -8,7 +8,6 @@ struct visit {
     const struct trustd *trustd;
     pthread_t thread;
     bool is_started, is_believed;
-    bool is_push; /* the response is a request of that host, from whatever address */
     char id[PKI_ID_BYTES], name[TRUST_NAME_BYTES], address[TRUST_ADDRESS_BYTES];
     json_t *request, *response;
     struct trust_error error;
@@ -31,8 +30,8 @@ size_t exchange_count_heard(const struct exchange *x, const struct trustd *t); /
 /* Whether this host or one that has responded knows that the visited one is no keeper. */
 bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v);
 
-/* Acts on the keepers that have refused this host. Does not return if it gives up the CA. Waits. */
-MUST_CHECK int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
-                                   struct trust_error *e);
+/* Acts on the keepers that have refused this host. Does not return if it gives up the CA. */
+void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
+                         bool is_confirmed);
 
 #endif

@@ -102,6 +102,7 @@ int main(int argc, char **argv)
         return EXIT_FAILURE;
     t.strays = json_object();
     t.outside = json_object();
+    t.relayed = json_object();
     t.rivals = json_object();
     t.notices = json_object();
     t.survivors = json_object();

@@ -27,7 +27,7 @@ static const struct operation operations[] = {
     {"announce", ENROLLED_HOST, NEEDS_NOTHING, op_announce, NULL, 0},
     {"locate", ENROLLED_HOST, NEEDS_NOTHING, NULL, op_locate, SKIPS_QUEUE},
     {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
-    {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_vouch, SKIPS_QUEUE},
+    {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_push, SKIPS_QUEUE},
     {"remove", KEEPER, NEEDS_WITNESSES, NULL, op_remove, 0},
     {"take-over", KEEPER, NEEDS_NOTHING, NULL, op_take_over, 0},
     {"token-create", KEEPER, NEEDS_MAJORITY, NULL, op_token_create, 0},
@@ -81,7 +81,12 @@ static int catch_up(struct trustd *t, struct request *r)
         return -1;
     r->has_majority = sync.has_majority;
     r->is_current = sync.has_majority || (needs != NEEDS_MAJORITY && sync.has_witnesses);
-    return r->is_current || needs == NEEDS_ATTEMPT ? 0 : sync_fail(t, &sync, &r->error);
+    if (!r->is_current && needs != NEEDS_ATTEMPT)
+        return sync_fail(t, &sync, r);
+    if (r->operation->access == KEEPER && !cluster_votes(t, r->caller))
+        return trust_fail(&r->error, TRUST_DENIED,
+                          "only a member may do this, and the caller does not vote");
+    return 0;
 }
 
 static int run_in_turn(struct trustd *t, struct request *r)

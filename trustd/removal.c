@@ -101,15 +101,6 @@ static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
     return 0;
 }
 
-static bool is_valid_token(const struct trustd *t, const char *id)
-{
-    const json_t *token = registry_get(t->registry, "tokens", id);
-    int64_t uses = field_number(token, "uses");
-
-    return !field_flag(token, "revoked") && field_number(token, "expires") > time(NULL) &&
-           (uses == 0 || (int64_t)token_uses_count(t, id) < uses);
-}
-
 int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
                     struct request *r)
 {
@@ -141,8 +132,10 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
             return -1;
         host = registry_get(t->registry, "hosts", json_string_value(key));
         revoke_host(t, host, spared);
-        if (is_valid_token(t, field_text(host, "token")))
-            json_object_set_new(r->out, "token", json_string(field_text(host, "token")));
+        /* A host that replaces another may use the same token. */
+        if (!field_is(r->in, "id", field_text(host, "token")) &&
+            tokens_revoke(t, field_text(host, "token")))
+            json_object_set_new(r->out, "revoked_token", json_string(field_text(host, "token")));
     }
     return 0;
 }
@@ -159,7 +152,7 @@ int removal_conclude(struct trustd *t, struct request *r)
         if (certificates_rotate_if_exposed(t, &r->error) < 0 || sync_after(t, r) < 0)
             return -1;
         if (registry_count_revoked(t->registry) == revoked &&
-            !registry_signer_is_exposed(t->registry))
+            !registry_signer_is_exposed(t->registry) && !absences_are_due(t))
             return cluster_tell_leader(t, &r->error);
     }
 }
@@ -288,23 +281,15 @@ void removal_finish_handovers(struct trustd *t)
     }
 }
 
-/* The file also has the keys that the member had only from its peers (trust_add_revoked). The record
- * of an unknown key has the lowest version, so that the real one replaces it. */
+/* The file also has the keys that the member had only from its peers (trust_add_revoked). */
 static int record_revoked_file(struct trustd *t, struct trust_error *e)
 {
     CLEANUP(freep) char *text = trust_file_read(t->dir, TRUST_REVOKED_FILE, e);
 
     if (text == NULL)
         return e->code == TRUST_NOT_FOUND ? 0 : -1;
-    for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;) {
-        if (strlen(id) != PKI_ID_BYTES - 1 || strcmp(id, t->self.key_id) == 0)
-            continue;
-        if (registry_get(t->registry, "hosts", id) == NULL)
-            registry_put(
-                t->registry, "hosts", id,
-                json_pack("{ss ss ss}", "name", "(unknown)", "role", "client", "address", ""), 0);
-        revoke_key(registry_get(t->registry, "hosts", id));
-    }
+    for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;)
+        exchange_take_revocation(t, id);
     return 0;
 }
 
@@ -315,7 +300,7 @@ int op_take_over(struct trustd *t, struct request *r)
 
     if (strcmp(r->caller, t->self.key_id) != 0)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "only a host's own trustd can take over");
-    /* The others may know of revocations and hosts that this member has missed. */
+    /* The others may know of revocations that this member has missed. */
     if (record_revoked_file(t, &r->error) < 0 || cluster_read(t, &r->error) < 0 ||
         exchange_with_keepers(t, &(struct sync_args){.takes_over = true}, &result, &r->error) < 0 ||
         cluster_read(t, &r->error) < 0)

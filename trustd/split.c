@@ -124,24 +124,24 @@ static bool has_long_lacked_quorum(struct trustd *t, bool lacks_it)
     return t->doubted_ms != 0 && (uint64_t)now_ms() >= t->doubted_ms + DOUBT_MS;
 }
 
-int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
-                        struct trust_error *e)
+void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
+                         bool is_confirmed)
 {
     const struct visit *informant = NULL;
-    bool has_rival = false, is_confirmed = false, has_quorum, is_certain;
+    bool has_rival = false, has_quorum, is_certain;
     size_t heard, voters, refusals = 0;
 
     for (size_t i = 0; i < x->count; i++)
         has_rival |= has_taken_over(t, &x->visits[i]);
-    if (has_rival && !takes_over && cluster_confirm(t, &is_confirmed, e) < 0)
-        return -1;
     has_quorum = is_confirmed && cluster_counts(t, t->self.key_id);
     for (size_t i = 0; i < x->count; i++) {
         const struct visit *v = &x->visits[i];
 
         if (v->error.code == TRUST_OK)
             json_object_del(t->rivals, v->id);
-        if (refuses(t, v) && !exchange_is_disowned(x, t, v) && !is_contradicted(x, t, v->id)) {
+        /* One that has missed a removal may have this from the removed hosts. */
+        if (refuses(t, v) && !registry_is_absent(t->registry, v->id) &&
+            !exchange_is_disowned(x, t, v) && !is_contradicted(x, t, v->id)) {
             if (informant == NULL || !has_taken_over(t, v))
                 informant = v;
             refusals += cluster_counts(t, v->id);
@@ -160,7 +160,6 @@ int split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_o
         if (has_taken_over(t, &x->visits[i]) && !exchange_is_disowned(x, t, &x->visits[i]))
             /* An only member may be in the middle of a rescue of its own. */
             note_rival(t, &x->visits[i], has_quorum && voters > 1);
-    return 0;
 }
 
 void split_take_notice(struct trustd *t, struct request *r)

@@ -24,7 +24,7 @@ static int write_registry(struct trustd *t, struct trust_error *e)
     if (key == NULL || strcmp(key, t->key) != 0 || !trust_file_exists(t->dir, TRUST_REGISTRY_FILE))
         return trust_fail(e, TRUST_UNREACHABLE, "%s no longer has the CA", t->self.name);
     received = trust_file_read_json(t->dir, TRUST_RECEIVED_FILE, NULL);
-    registry_merge(t->registry, received);
+    absences_merge(t, "", received);
     registry_prune(t->registry, time(NULL));
     chain_add_links(t->registry, time(NULL));
     if (trust_file_write_json(t->dir, TRUST_REGISTRY_FILE, t->registry, e) < 0 ||
@@ -41,7 +41,8 @@ static json_t *registry_for_own_files(const struct trustd *t)
     if (t->borrowed == NULL)
         return json_incref(t->registry);
     copy = json_deep_copy(t->registry);
-    registry_merge(copy, t->borrowed);
+    json_object_del(copy, "links");
+    json_object_update_new(copy, json_deep_copy(t->borrowed));
     return registry_is_usable(copy, t->self.key_id) ? TAKE(copy) : json_incref(t->registry);
 }
 
@@ -49,13 +50,13 @@ static json_t *registry_for_own_files(const struct trustd *t)
  * off during a rotation. */
 int sync_renew_own(struct trustd *t, struct trust_error *e)
 {
+    json_auto_t *members = cluster_places(t);
     CLEANUP(closep) int lock = trust_dir_lock(t->dir, e);
     CLEANUP(freep) char *key = trust_file_read(t->dir, TRUST_KEY_FILE, NULL);
     CLEANUP(freep) char *old = trust_file_read(t->dir, TRUST_CERT_FILE, NULL);
     CLEANUP(freep) char *old_proxy = trust_file_read(t->dir, TRUST_PROXY_FILE, NULL);
     CLEANUP(freep) char *proxy_key = trust_proxy_public_key(t->key);
     CLEANUP(freep) char *chain = NULL;
-    json_auto_t *members = cluster_addresses(t);
     json_auto_t *registry = registry_for_own_files(t);
     json_auto_t *bundle = NULL;
 
@@ -67,6 +68,7 @@ int sync_renew_own(struct trustd *t, struct trust_error *e)
     bundle = registry_bundle(registry, t->self.key_id,
                              old != NULL && registry_knows_issuer(registry, old) ? old : "", false,
                              members, time(NULL), e);
+    json_object_set_new(bundle, "replaces_revoked", json_boolean(t->replaces_revoked));
     /* The periodic work gives the key to a majority, and only then is it certified. */
     registry_add_proxy_key(t->registry, t->self.key_id, proxy_key, time(NULL));
     if (bundle == NULL ||
@@ -74,6 +76,7 @@ int sync_renew_own(struct trustd *t, struct trust_error *e)
                                time(NULL), bundle, e) < 0 ||
         trust_bundle_install(t->dir, t->key, bundle, e) < 0)
         return -1;
+    t->replaces_revoked = false;
     chain = registry_chain(registry, field_text(bundle, "certificate"), true);
     return trust_file_write(t->dir, TRUST_SERVER_FILE, chain, e);
 }
@@ -125,18 +128,9 @@ int op_sync(struct trustd *t, struct request *r)
     return r->needs_turn ? 0 : respond(t, r);
 }
 
-/* The exchange only pulls, so two keepers that push to each other do not wait for each other. */
-int op_sync_vouch(struct trustd *t, struct request *r)
+int op_sync_push(struct trustd *t, struct request *r)
 {
-    struct sync_result result;
-
-    if (exchange_with_keepers(t, &(struct sync_args){.request = r, .vouches = true}, &result,
-                              &r->error) < 0)
-        return -1;
-    if (!result.believes_caller)
-        return sync_fail(t, &result, &r->error);
-    exchange_merge(t, r->in);
-    return respond(t, r);
+    return exchange_take_push(t, r) < 0 ? -1 : respond(t, r);
 }
 
 int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret)
@@ -154,8 +148,16 @@ int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret)
     return result;
 }
 
-int sync_fail(const struct trustd *t, const struct sync_result *result, struct trust_error *e)
+int sync_fail(const struct trustd *t, const struct sync_result *result, struct request *r)
 {
+    struct trust_error *e = &r->error;
+
+    /* TRUST_UNREACHABLE sends this host's own commands to the other members. */
+    if (!result->is_confirmed && !result->lacks_responses)
+        return trust_fail(e,
+                          strcmp(r->caller, t->self.key_id) == 0 ? TRUST_UNREACHABLE : TRUST_BUSY,
+                          "this needs a majority of the members, and the member %s %s",
+                          t->self.name, t->has_member ? "has no quorum" : "does not respond");
     if (*result->unreached == '\0')
         return trust_fail(e, TRUST_BUSY,
                           "this needs a majority of the members, and too few of them have the CA "
@@ -172,7 +174,7 @@ int sync_before(struct trustd *t, struct request *r)
 
     if (sync_catch_up(t, r, &result) < 0)
         return -1;
-    return result.has_majority ? 0 : sync_fail(t, &result, &r->error);
+    return result.has_majority ? 0 : sync_fail(t, &result, r);
 }
 
 json_t *sync_split_names(const char *names)
@@ -194,6 +196,11 @@ int sync_after(struct trustd *t, struct request *r)
         exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &result,
                               &r->error) < 0)
         return -1;
+    if (!result.is_confirmed)
+        return trust_fail(
+            &r->error, TRUST_BUSY,
+            "%s has recorded the change, but it is not in force until its member has a quorum again",
+            t->self.name);
     if (!result.has_majority)
         return trust_fail(
             &r->error, TRUST_BUSY,

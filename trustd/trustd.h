@@ -29,17 +29,21 @@ struct trustd {
     char *key;
 
     pthread_mutex_t lock;
-    json_t *registry;        /* NULL: this host is no keeper */
-    json_t *borrowed;        /* CAs for its own files, see exchange.c; NULL: none */
-    json_t *cluster;         /* the last response to `members`; NULL: there has been none */
-    json_t *strays;          /* key ID: since when (ms) it shows a certificate of an unknown CA */
-    json_t *outside;         /* key ID: true for a keeper that did not vote in a confirmed list */
-    json_t *sightings;       /* key ID: what copies.c knows of the machines that use it */
-    bool has_member;         /* the local member responded to the last request for its list */
-    bool has_synced;         /* it has tried to, since the start */
-    bool is_unsaved;         /* a merge has brought changes that are not on disk */
-    uint64_t majority_at_ms; /* when it last synced with a majority; 0: its last try failed */
-    int64_t majority_at;     /* the same by the wall clock, and kept after a failure */
+    json_t *registry;          /* NULL: this host is no keeper */
+    json_t *borrowed;          /* CAs for its own files, see exchange.c; NULL: none */
+    json_t *cluster;           /* the last response to `members`; NULL: there has been none */
+    json_t *strays;            /* key ID: since when (ms) it shows a certificate of an unknown CA */
+    json_t *outside;           /* key ID: true for a keeper that did not vote in a confirmed list */
+    json_t *relayed;           /* key ID: true if the member has its revocation only from Raft */
+    json_t *sightings;         /* key ID: what copies.c knows of the machines that use it */
+    bool has_member;           /* the local member responded to the last request for its list */
+    bool lacks_run_dir;        /* as last logged */
+    bool has_synced;           /* it has tried to, since the start */
+    bool is_unsaved;           /* a merge has brought changes that are not on disk */
+    bool replaces_revoked;     /* the `revoked` file is still that of a replaced registry */
+    unsigned int replacements; /* how often it has replaced its registry, see absences.c */
+    uint64_t majority_at_ms;   /* when it last synced with a majority; 0: its last try failed */
+    int64_t majority_at;       /* the same by the wall clock, and kept after a failure */
     char unreached[TRUSTD_NAMES_BYTES]; /* at its last try */
     size_t revoked_spread;              /* how many revoked keys it has given to a majority */
 
@@ -145,17 +149,16 @@ int server_run(struct trustd *t);
 struct sync_args {
     const struct request *request; /* may be NULL */
     bool push;
-    bool vouches;    /* `request` is a push, and stands in for its caller's response */
-    bool takes_over; /* this host gives way to any keeper that has removed it */
+    bool
+        takes_over; /* it takes revocations from any keeper, and gives way to one that has removed it */
 };
 
 struct sync_result {
+    bool is_confirmed; /* Raft has confirmed the member list; without that, nobody is believed */
     bool has_majority, clocks_agree;
-    /* Those that were heard overlap every majority that could have removed the caller. In a member
-     * list that Raft has just confirmed and that has the caller, half of the voters do, or a majority
-     * with the caller. */
+    bool lacks_responses; /* too few have responded for a majority */
+    /* Raft vouches for the caller, and half of the voters were heard, or a majority with the caller. */
     bool has_witnesses;
-    bool believes_caller;
     bool all_use_links; /* every voter has responded, and none is of release 0.2.0 */
     bool is_first;      /* it votes, and no voter that responded has a lower key ID */
     char unreached[TRUSTD_NAMES_BYTES];
@@ -165,8 +168,21 @@ struct sync_result {
 MUST_CHECK int exchange_with_keepers(struct trustd *t, const struct sync_args *args,
                                      struct sync_result *ret, struct trust_error *e);
 
-/* Merges the `registry` of a message from a keeper that is believed. */
-void exchange_merge(struct trustd *t, const json_t *message);
+/* Revokes a key on another's word, unless it is one of this host's. */
+void exchange_take_revocation(struct trustd *t, const char *id);
+/* Merges the `registry` that the caller has pushed, or fails. Waits. */
+MUST_CHECK int exchange_take_push(struct trustd *t, struct request *r);
+
+/* ---- absences.c ---- */
+
+/* Whether `registry` has an absence of the keeper `id` that this keeper's `copy` lacks. */
+bool absences_outdate(const json_t *registry, const char *id, const json_t *copy);
+bool absences_are_due(const struct trustd *t);
+/* After the majority `present` has acknowledged a copy with so many former keepers. Returns whether it
+ * has added absences, which need another push. */
+bool absences_record(struct trustd *t, const json_t *present, int64_t former_keepers);
+/* Merges the copy of the believed keeper `id`, or replaces this host's by it. `copy` may be NULL. */
+void absences_merge(struct trustd *t, const char *id, json_t *copy);
 
 /* ---- split.c ---- */
 
@@ -186,13 +202,13 @@ int sync_save(struct trustd *t, struct trust_error *e);
 /* Reads the member list and takes the other keepers' changes. Waits. */
 MUST_CHECK int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret);
 /* Says that a majority was not heard. Returns -1. */
-int sync_fail(const struct trustd *t, const struct sync_result *result, struct trust_error *e);
+int sync_fail(const struct trustd *t, const struct sync_result *result, struct request *r);
 /* Takes the changes of a majority, or fails. Waits. */
 MUST_CHECK int sync_before(struct trustd *t, struct request *r);
 /* After a change: saves it and gives it to a majority, or fails; it then spreads later. Waits. */
 MUST_CHECK int sync_after(struct trustd *t, struct request *r);
 json_t *sync_split_names(const char *names); /* `unreached` as a new array */
-int op_sync_vouch(struct trustd *t, struct request *r);
+int op_sync_push(struct trustd *t, struct request *r);
 int op_sync(struct trustd *t, struct request *r);
 
 /* ---- cluster.c: the Raft membership, through the admin socket ---- */
@@ -209,10 +225,14 @@ MUST_CHECK int cluster_hears(struct trustd *t, const char *name, bool *ret, stru
 MUST_CHECK int cluster_tell_leader(struct trustd *t, struct trust_error *e);
 /* Whether it keeps the registry and, as far as is known, votes. */
 bool cluster_counts(const struct trustd *t, const char *id);
+/* Whether it keeps the registry, votes in the last list, and the member knows of no revocation. */
+bool cluster_votes(const struct trustd *t, const char *id);
 size_t cluster_count_voters(const struct trustd *t); /* what a majority is counted of */
 json_t *cluster_addresses(const struct trustd *t);   /* of those hosts: a new {NAME: ADDRESS} */
-void cluster_appoint_keepers(struct trustd *t);      /* Waits. */
-void cluster_dismiss_keepers(struct trustd *t);      /* Waits. */
+/* The same with the new addresses that they have announced. Takes the directory's lock. */
+json_t *cluster_places(const struct trustd *t);
+void cluster_appoint_keepers(struct trustd *t); /* only after a confirmed list */
+void cluster_dismiss_keepers(struct trustd *t); /* Waits. */
 /* Gives a member of the last list another host in its peer URL. Waits. */
 int cluster_move(struct trustd *t, const json_t *member, const char *address,
                  struct trust_error *e);
@@ -223,6 +243,18 @@ int op_members(struct trustd *t, struct request *r);
 int op_add(struct trustd *t, struct request *r);
 /* Makes the caller a voter and a keeper. Waits. */
 MUST_CHECK int cluster_promote(struct trustd *t, struct request *r);
+
+/* ---- tokens.c ---- */
+
+/* Fails unless the token of a join admits its caller. */
+int tokens_check(const struct trustd *t, struct request *r);
+/* Keeps the token of a join valid for its caller, which is about to remove a member. */
+void tokens_note_replacer(struct trustd *t, const struct request *r);
+/* Returns whether the token could still admit a host. */
+bool tokens_revoke(struct trustd *t, const char *id);
+int op_token_create(struct trustd *t, struct request *r);
+int op_token_list(struct trustd *t, struct request *r);
+int op_token_revoke(struct trustd *t, struct request *r);
 
 /* ---- token_uses.c ---- */
 
@@ -243,9 +275,6 @@ int op_ca(struct trustd *t, struct request *r);
 int op_join_check(struct trustd *t, struct request *r);
 int op_join(struct trustd *t, struct request *r);
 int op_promote(struct trustd *t, struct request *r);
-int op_token_create(struct trustd *t, struct request *r);
-int op_token_list(struct trustd *t, struct request *r);
-int op_token_revoke(struct trustd *t, struct request *r);
 
 /* ---- removal.c ---- */
 

@@ -60,17 +60,19 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     struct trust_error ignored;
     struct sync_result sync;
 
-    if (cluster_read(t, &ignored) == 0)
-        cluster_appoint_keepers(t);
-    if (exchange_with_keepers(t, &(struct sync_args){0}, &sync, e) < 0 ||
-        settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
+    (void)cluster_read(t, &ignored);
+    if (exchange_with_keepers(t, &(struct sync_args){0}, &sync, e) < 0)
         return -1;
-    /* The member starts after this, and so with the revocations that it has missed. */
+    registry_digest(t->registry, before);
+    if (sync.is_confirmed)
+        cluster_appoint_keepers(t);
+    if (settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
+        return -1;
+    /* The member starts after this, and so with a certificate that the others accept. */
     say_ready(u);
     /* A keeper that is leaving holds no office; its command replaces the key. */
     if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))
         return 0;
-    registry_digest(t->registry, before);
     renumber_finish(t);
     if (sync.is_first && sync.has_majority)
         cluster_dismiss_keepers(t);
@@ -81,7 +83,8 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     if (sync_save(t, e) < 0)
         return -1;
     /* This member may be gone before the others ask for a new CA that hosts already use. */
-    if ((strcmp(before, after) != 0 || (sync.has_majority && !trustd_has_spread(t))) &&
+    if ((strcmp(before, after) != 0 ||
+         (sync.has_majority && (!trustd_has_spread(t) || absences_are_due(t)))) &&
         exchange_with_keepers(t, &(struct sync_args){.push = true}, &sync, e) < 0)
         return -1;
     return split_watch(t, e);

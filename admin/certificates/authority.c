@@ -43,8 +43,9 @@ int authority_ask(const struct ctl_args *args, bool needs_member, const char *op
         cluster_request(dir, operation, TAKE(owned), cluster_timeout_ms(args), ret) < 0)
         return -1;
     if (json_is_false(json_object_get(*ret, "has_majority")))
-        admin_warn("this may be outdated: the member that gave it has no contact with a "
-                   "majority on the trust port");
+        admin_warn(
+            "this may be outdated: the member that gave it has no quorum, or no contact with a "
+            "majority on the trust port");
     /* That of an overview describes the cluster, and no change. */
     if (strcmp(operation, "overview") != 0)
         cluster_warn_unreached(*ret, strcmp(operation, "remove") == 0);

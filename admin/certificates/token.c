@@ -44,6 +44,17 @@ static int create(const struct ctl_args *args)
                         authority_date(field_number(made, "expires")).text);
 }
 
+static char *describe_hosts(const json_t *token)
+{
+    CLEANUP(freep) char *names = cluster_names(json_object_get(token, "hosts"));
+    const char *hosts = *names != '\0' ? names : "-";
+
+    if (field_number(token, "uses") == 0)
+        return xstrdup(hosts);
+    return xasprintf("%s (%" PRId64 " of %" PRId64 " uses)", hosts, field_number(token, "used"),
+                     field_number(token, "uses"));
+}
+
 static int list(const struct ctl_args *args)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
@@ -53,16 +64,15 @@ static int list(const struct ctl_args *args)
 
     if (authority_ask(args, true, "token-list", NULL, &listed) < 0)
         return -1;
-    buf_appendf(&text, "%-8s  %-7s  %-23s  %s", "ID", "ROLE", "EXPIRES", "HOSTS");
+    buf_appendf(&text, "%-8s  %-7s  %-23s  %-24s  %s", "ID", "ROLE", "EXPIRES", "HOSTS",
+                "CREATED BY");
     json_array_foreach(json_object_get(listed, "tokens"), i, token) {
-        CLEANUP(freep) char *hosts = cluster_names(json_object_get(token, "hosts"));
+        CLEANUP(freep) char *hosts = describe_hosts(token);
+        const char *maker = field_text(token, "created_by");
 
-        buf_appendf(&text, "\n%-8s  %-7s  %-23s  %s", field_text(token, "id"),
+        buf_appendf(&text, "\n%-8s  %-7s  %-23s  %-24s  %s", field_text(token, "id"),
                     field_text(token, "role"), authority_date(field_number(token, "expires")).text,
-                    *hosts != '\0' ? hosts : "-");
-        if (field_number(token, "uses") != 0)
-            buf_appendf(&text, " (%" PRId64 " of %" PRId64 " uses)", field_number(token, "used"),
-                        field_number(token, "uses"));
+                    hosts, *maker != '\0' ? maker : "-");
     }
     return admin_result(json_incref(listed), "%.*s", (int)text.len, (const char *)text.data);
 }

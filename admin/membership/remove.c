@@ -112,17 +112,23 @@ static int remove_voter(const struct managed *m, const struct listed *member)
 static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked)
 {
     cluster_warn_unreached(revoked, true);
+    if (!field_is(revoked, "revoked_token", ""))
+        admin_warn(
+            "the token %s, with which %s joined, is revoked too. Further hosts need a new one.",
+            field_text(revoked, "revoked_token"), name);
+    /* A trustd of release 0.3.0 or earlier leaves the token valid. */
     if (!field_is(revoked, "token", ""))
         admin_warn(
             "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
             name, field_text(revoked, "token"));
-    return admin_result(json_pack("{sssbsbsb}", "name", name, "member", is_member, "revoked",
-                                  revoked != NULL, "rotating", field_flag(revoked, "rotating")),
-                        "%s is removed.%s", name,
-                        !had_ca_key ? ""
-                        : field_flag(revoked, "rotating")
-                            ? " It had the CA key, so the CA is being rotated."
-                            : " It had the CA key, so the members will rotate the CA.");
+    return admin_result(
+        json_pack("{sssbsbsb}", "name", name, "member", is_member, "revoked", revoked != NULL,
+                  "rotating", field_flag(revoked, "rotating")),
+        "%s is removed.%s", name,
+        !had_ca_key ? ""
+        : field_flag(revoked, "rotating")
+            ? " It had the CA key, so the CA is being rotated. Earlier tokens are void."
+            : " It had the CA key, so the members will rotate the CA. Earlier tokens are void.");
 }
 
 static int run(const struct ctl_args *args)

@@ -50,7 +50,7 @@ bool registry_is_usable(const json_t *registry, const char *id)
 
 /* ---- rotation ---- */
 
-static int64_t former_keepers(const json_t *registry)
+int64_t registry_count_former_keepers(const json_t *registry)
 {
     int64_t count = 0;
     const char *id;
@@ -58,17 +58,22 @@ static int64_t former_keepers(const json_t *registry)
 
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
         count += field_number(host, "dismissals") + (field_flag(host, "keeper") &&
-                                                     field_flag(host, "removed") &&
+                                                     !registry_is_live(host) &&
                                                      !field_flag(host, "dismissed"));
     }
     return count;
 }
 
 /* A copy that has an authority also has the removals that preceded it, so a count is enough. */
+bool registry_is_exposed(const json_t *registry, const char *authority)
+{
+    return field_number(authority_of(registry, authority), "excludes") <
+           registry_count_former_keepers(registry);
+}
+
 bool registry_signer_is_exposed(const json_t *registry)
 {
-    return field_number(authority_of(registry, registry_signer(registry)), "excludes") <
-           former_keepers(registry);
+    return registry_is_exposed(registry, registry_signer(registry));
 }
 
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
@@ -90,7 +95,7 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
                  json_pack("{sI ss ss* ss* sI sI}", "generation", (json_int_t)generation,
                            "certificate", certificate, "parent", parent, "cross", cross, "expires",
                            (json_int_t)facts.expires, "excludes",
-                           (json_int_t)former_keepers(registry)),
+                           (json_int_t)registry_count_former_keepers(registry)),
                  now);
     registry_put(registry, "keys", facts.key_id, json_pack("{ss}", "key", key), now);
     registry_prune(registry, now);
@@ -170,7 +175,7 @@ static int compare_texts(const void *a, const void *b)
 }
 
 /* Sorted, so that every member makes the same file and hosts do not reload it in turns. */
-char *registry_authorities(const json_t *registry)
+static char *authorities_excluding(const json_t *registry, int64_t former_keepers)
 {
     json_t *table = registry_table(registry, "authorities"), *authority;
     CLEANUP(freep) const char **trusted = xcalloc(json_object_size(table) + 1, sizeof(*trusted));
@@ -179,13 +184,52 @@ char *registry_authorities(const json_t *registry)
     const char *id;
 
     json_object_foreach(table, id, authority) {
-        if (is_trusted(authority))
+        if (is_trusted(authority) && field_number(authority, "excludes") >= former_keepers)
             trusted[count++] = field_text(authority, "certificate");
     }
     qsort(trusted, count, sizeof(*trusted), compare_texts);
     for (size_t i = 0; i < count; i++)
         buf_appendf(&text, "%s", trusted[i]);
     return finish_text(&text);
+}
+
+char *registry_authorities(const json_t *registry)
+{
+    return authorities_excluding(registry, 0);
+}
+
+/* The text of the file `admitted` for a host of this role; "" unless a former keeper has the key of a
+ * trusted authority. A keeper that has missed the removal accepts forgeries, so it is left out. */
+static json_t *list_admitted(const json_t *registry, enum trust_role reader)
+{
+    CLEANUP(freep) char *all = registry_authorities(registry);
+    CLEANUP(freep) char *later = authorities_excluding(
+        registry, field_number(authority_of(registry, registry_signer(registry)), "excludes"));
+    json_t *hosts = registry_table(registry, "hosts"), *host;
+    CLEANUP(freep) const char **ids = NULL;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    size_t count = 0;
+    const char *id;
+
+    if (strcmp(all, later) == 0)
+        return json_string("");
+    ids = xcalloc(json_object_size(hosts) + 1, sizeof(*ids));
+    json_object_foreach(hosts, id, host) {
+        bool serves = !field_is(host, "address", "");
+
+        if (!field_flag(host, "removed") &&
+            (serves ? !registry_is_absent(registry, id) : trust_role_serves(reader)))
+            ids[count++] = id;
+    }
+    qsort(ids, count, sizeof(*ids), compare_texts);
+    for (size_t i = 0; i < count; i++) {
+        host = json_object_get(hosts, ids[i]);
+        buf_appendf(&text, "%s %s %s\n", ids[i],
+                    registry_is_proxy_key(host) ? "proxy" : field_text(host, "role"),
+                    field_text(host, "name"));
+    }
+    buf_appendf(&text, "%s", later);
+    return json_string(finish_text(&text));
 }
 
 static struct pki_subject subject_of(const json_t *registry, const char *id)
@@ -365,11 +409,12 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
         chain = registry_issue(registry, id, now, lifetime_s, e);
     if (chain == NULL || (!has_one && registry_report(registry, id, chain, now, e) < 0))
         return NULL;
-    return json_pack("{so so so ss ss so so sb}", "host", describe_host(registry, id, lifetime_s),
-                     "host_keys", list_host_keys(registry, subject.role), "lost",
-                     list_lost(registry), "certificate", chain, "ca", authorities, "revoked",
-                     registry_revoked_keys(registry), "members", json_deep_copy(members), "secured",
-                     json_is_true(registry_setting(registry, "secured")));
+    return json_pack(
+        "{so so so so ss ss so so sb}", "admitted", list_admitted(registry, subject.role), "host",
+        describe_host(registry, id, lifetime_s), "host_keys",
+        list_host_keys(registry, subject.role), "lost", list_lost(registry), "certificate", chain,
+        "ca", authorities, "revoked", registry_revoked_keys(registry), "members",
+        json_deep_copy(members), "secured", json_is_true(registry_setting(registry, "secured")));
 }
 
 int registry_certify_proxy(const json_t *registry, const char *id, const char *certificate,

@@ -9,7 +9,10 @@ bool registry_has_signing_key(const json_t *registry);
 bool registry_is_usable(const json_t *registry, const char *id);
 /* Adds a new signer. The earlier authorities stay trusted until they are retired. */
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e);
-/* Whether a removed or dismissed host may have the signer's key. */
+/* How often a keeper has left, or was removed or dismissed. */
+int64_t registry_count_former_keepers(const json_t *registry);
+/* Whether such a host may have the key of this authority, or of the signer. */
+bool registry_is_exposed(const json_t *registry, const char *authority);
 bool registry_signer_is_exposed(const json_t *registry);
 bool registry_is_rotating(const json_t *registry);
 /* The hosts and clients whose unexpired certificate is from an earlier authority: a new array of

@@ -280,11 +280,11 @@ int trust_prepare_proxy_file(const char *dir, const char *key, enum trust_role r
 
 /* The member that responded may not know the newest revocation, so the list grows unless a majority
  * has confirmed the response. That undoes what the other side of a split has revoked. A keeper's list
- * is part of the majority that a removal relies on, and always grows. */
+ * is part of the majority that a removal relies on, and grows unless it has replaced its registry. */
 static int write_revoked(const char *dir, const json_t *response, struct trust_error *e)
 {
-    bool replaces =
-        field_flag(response, "confirmed") && !trust_file_exists(dir, TRUST_REGISTRY_FILE);
+    bool replaces = field_flag(
+        response, trust_file_exists(dir, TRUST_REGISTRY_FILE) ? "replaces_revoked" : "confirmed");
     CLEANUP(freep) char *old = NULL;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     json_auto_t *all = json_object();
@@ -365,6 +365,17 @@ static int forget_split(const char *dir, const json_t *bundle, struct trust_erro
     return trust_file_remove(dir, TRUST_SPLIT_FILE, e);
 }
 
+/* lib/tls/tls_admitted.c reads it. It comes before the CAs, and goes after them. */
+static int write_authorities(const char *dir, const json_t *bundle, struct trust_error *e)
+{
+    const char *admitted = field_text(bundle, "admitted");
+
+    if ((*admitted != '\0' && trust_file_write(dir, TRUST_ADMITTED_FILE, admitted, e) < 0) ||
+        trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0)
+        return -1;
+    return *admitted != '\0' ? 0 : trust_file_remove(dir, TRUST_ADMITTED_FILE, e);
+}
+
 /* The authorities come before the certificate that needs them, and host.json last, because it says
  * that the host is enrolled. */
 int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
@@ -379,7 +390,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
     if (write_revoked(dir, bundle, e) < 0 || forget_split(dir, bundle, e) < 0 ||
         trust_file_write(dir, TRUST_HOST_KEYS_FILE, field_text(bundle, "host_keys"), e) < 0 ||
-        trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0 ||
+        write_authorities(dir, bundle, e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||
         trust_file_write(dir, TRUST_KEY_FILE, key, e) < 0 ||

@@ -12,6 +12,7 @@
 #define TRUST_CERT_FILE "host.pem"
 #define TRUST_PROXY_FILE "proxy.pem" /* a certificate and its key, so that they change together */
 #define TRUST_CA_FILE "ca.pem"
+#define TRUST_ADMITTED_FILE "admitted"
 #define TRUST_REVOKED_FILE "revoked"
 #define TRUST_MEMBERS_FILE "members"
 #define TRUST_HOST_KEYS_FILE "host-keys"

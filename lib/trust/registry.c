@@ -253,6 +253,18 @@ void registry_settle_proxy_keys(json_t *registry, const json_t *keys)
         registry_mark(registry_get(registry, "hosts", json_string_value(key)), "settled");
 }
 
+bool registry_is_absent(const json_t *registry, const char *id)
+{
+    const char *name;
+    json_t *absence;
+
+    json_object_foreach(registry_table(registry, "absences"), name, absence) {
+        if (field_is(absence, "host", id) && !field_flag(absence, "settled"))
+            return true;
+    }
+    return false;
+}
+
 json_t *registry_revoked_keys(const json_t *registry)
 {
     json_t *keys = json_array(), *host;

@@ -1,6 +1,6 @@
 /*
  * The registry: the hosts, tokens and authorities of a cluster, with the CA key. Every member has a
- * copy, and copies converge by registry_merge in any order, so nothing here needs a quorum.
+ * copy, and copies converge by registry_merge in any order. trustd decides which copies are merged.
  *
  * It is a JSON object of tables, and a table is an object of records:
  *   hosts        key ID: name, role, address, public_key, created; keeper, removed, leaves;
@@ -10,8 +10,10 @@
  *   earlier      key ID: the report of a client before its key was certified by a newer authority
  *   certificates KEY ID:AUTHORITY: key, authority, anchor, issued and expires of a client's
  *                longest-lived certificate from that authority
- *   tokens       ID: role, hash or limited_hash, uses, created, expires; revoked
+ *   tokens       ID: role, hash or limited_hash, uses, created, expires, authority, by; revoked
  *   claims       random ID: token, key and by, for one use of a limited token; settled, revoked
+ *   replacers    key ID of a joining host that has begun to remove another: token
+ *   absences     random ID: host, a keeper that has missed a removal, and former_keepers; settled
  *   authorities  key ID: generation, certificate, parent, cross, excludes; retired, settled
  *   keys         key ID: the private key, for trusted authorities only
  *   links        FROM:TO: from, to, and cross, the certificate of one authority that another has signed
@@ -63,6 +65,8 @@ json_t *registry_unsettled_proxy_keys(const json_t *registry);
 void registry_settle_proxy_keys(json_t *registry, const json_t *keys);
 /* The key IDs of a host and its local proxy: a new array. */
 json_t *registry_keys_of(const json_t *registry, const char *id);
+/* Whether the keeper has missed a removal, and is not known to have caught up. */
+bool registry_is_absent(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
 size_t registry_count_revoked(const json_t *registry);
 /* Revokes every member but the one with the key `spared`. Returns their names in a new array. */

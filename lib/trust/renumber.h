@@ -3,9 +3,9 @@
  *
  * A member has the CA key, so it changes its own record and certificate, and marks the record as
  * `moving`. It then tells each other member that it can reach, by their keys, and both note where the
- * other is. Of two members, the one that moves later so meets the earlier one. Once a majority has
- * met, the registry spreads as usual, and with it the file `members`, where raftd finds the new
- * addresses. The member's trustd then changes its peer URL in Raft, and clears the mark.
+ * other is. Of two members, the one that moves later so meets the earlier one. The notes enter the file
+ * `members`, where raftd finds the new addresses. Once Raft has a quorum, the registry spreads as
+ * usual. The member's trustd then changes its peer URL in Raft, and clears the mark.
  *
  * A *plan* is {NAME: ADDRESS}, as the administrator has typed it. The address of another host is
  * only a place to look, and is never stored unless that host has said so.

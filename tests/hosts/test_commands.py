@@ -73,7 +73,7 @@ def abandoned_join_is_named_and_removed(s):
     advice = follow(s.n1, s.n2.sh("cat joining"), "conclave remove", "--yes")
     s.n2.wait("grep 'n2 is a member' joining; flock /run/conclave-admin.lock true")
     expect_members(s.n1, "n1", "n2")
-    follow(s.n1, advice, "conclave token revoke")
+    expect_in("with which n3 joined, is revoked too", advice)
     refused(s.n3, f"{join} --yes", "was revoked")
     s.n2.sh(f"conclave {join}")
     s.tokens = result(s.n1, "init")

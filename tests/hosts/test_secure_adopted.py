@@ -240,8 +240,8 @@ def disk_is_replaced(s):
 
 
 def promoted_standby_makes_a_backup(s):
-    s.n4.sh(f"""conclave leave --yes; rm -r /var/lib/conclave-backup
-                conclave join --standby {create_token(s, 'standby')}""")
+    s.n4.sh("conclave leave --yes; rm -r /var/lib/conclave-backup")
+    s.n4.sh(f"conclave join --standby {create_token(s, 'standby')}")
     s.n3.power_off()
     s.n4.wait("ls /var/lib/conclave-backup/*.db")
 

@@ -26,6 +26,8 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
@@ -103,6 +105,29 @@ def key_id_in(path):
     return hashlib.sha256(public_bytes(key, serialization.Encoding.DER)).hexdigest()
 
 
+@functools.cache
+def certificates_in(text):
+    return [x509.load_pem_x509_certificate(block.encode()) for block in re.findall("(?s)-+BEGIN CERT.*?END CERTIFICATE-+", text)]
+
+
+@functools.cache
+def leaf_key_id(chain):
+    leaf, *_ = certificates_in(chain)
+    return hashlib.sha256(public_bytes(leaf, serialization.Encoding.DER)).hexdigest()
+
+
+@functools.cache
+def leads_to(chain, authorities):
+    """Whether one of the CAs has signed a certificate of the chain. A handshake for each read would cost too much."""
+    for certificate in certificates_in(chain):
+        for authority in certificates_in(authorities):
+            with contextlib.suppress(InvalidSignature):
+                authority.public_key().verify(certificate.signature, certificate.tbs_certificate_bytes,
+                                              ec.ECDSA(certificate.signature_hash_algorithm))
+                return True
+    return False
+
+
 def new_public_key():
     return public_bytes(ec.generate_private_key(ec.SECP256R1()), serialization.Encoding.PEM).decode()
 
@@ -147,7 +172,12 @@ def cut_library():
 
 
 class AdminSocket(http.server.BaseHTTPRequestHandler):
-    """The five methods of membership, with the rules that trustd relies on, and the view."""
+    """The five methods of membership, with the rules that trustd relies on, and the view.
+
+    As in raftd, a quorum is a majority of the voters that run, share one log, and accept each other's certificates, and
+    a member has their revoked keys before a linearizable read ends. Members that share an old log are a quorum too.
+    Unlike raftd, it keeps such a key only for as long as a peer's trust directory has it.
+    """
 
     def do_POST(self):
         request, own = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), self.server.host
@@ -155,8 +185,11 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
         with estate.lock:
             members, method, error = own.raft or estate.raft, self.path.rsplit("/", 1)[1], None
             voters = [m for m in members.values() if not m.get("isLearner")]
-            running = {host.peer_url for host in estate.hosts if (host.process or host.member_stays) and host.raft is own.raft}
-            has_quorum = 2 * sum(m["peerURLs"][0] in running for m in voters) > len(voters)
+            listed = {m["peerURLs"][0] for m in members.values()}
+            peers = [host for host in own.peers() if host.peer_url in listed]
+            has_quorum = 2 * sum(m["peerURLs"][0] in {host.peer_url for host in peers} for m in voters) > len(voters)
+            if has_quorum and own.peer_url in listed:
+                own.relay(set().union(*(host.revoked() for host in peers)) - own.revoked())
             if all(m["peerURLs"] != [own.peer_url] for m in members.values()):
                 error = 14, "no member runs on this host"
             elif not has_quorum and (method != "list" or request["linearizable"]):
@@ -164,7 +197,7 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
             elif method == "add" and len(voters) < len(members):
                 error = 9, "etcdserver: too many learner members in cluster"
             elif method == "add":
-                estate.add_member(request["peerURLs"][0], isLearner=True)
+                estate.add_member(request["peerURLs"][0], members, isLearner=True)
             elif method == "promote":
                 del members[request["ID"]]["isLearner"]
             elif method == "update" and any(m["peerURLs"] == request["peerURLs"] for m in members.values()):
@@ -179,7 +212,7 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         own = self.server.host
-        running = {host.peer_url for host in own.estate.hosts if (host.process or host.member_stays) and host.raft is own.raft}
+        running = {host.peer_url for host in own.peers()}
         with own.estate.lock:
             members = [{"name": m.get("name", ""), "connected": m["peerURLs"][0] in running}
                        for m in (own.raft or own.estate.raft).values()]
@@ -204,10 +237,12 @@ class Host:
         self.dir = self.root / "var/lib/conclave_trust"
         self.root.mkdir()
         self.files = tuple(self.dir / name for name in ("ca.pem", "host.pem", "host.key"))
-        self.prefix, self.server = estate.prefix, None
+        self.prefix, self.server, self.starts = estate.prefix, None, 0
+        self.has_real_member = False
         self.member_stays = False  # while its trustd is stopped
         self.raft = None  # Its own member list, while its member is cut off or is a cluster of its own.
         (self.root / "cuts").mkdir()
+        (self.root / "conclave-run-test").mkdir()
         self.environment = {**os.environ, "LD_PRELOAD": str(cut_library()), "CUTS": str(self.root / "cuts"),
                             "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
         estate.hosts.append(self)
@@ -287,7 +322,8 @@ class Host:
         (self.root / "clock.new").rename(clock)
 
     def start(self):
-        if not self.server:
+        self.starts += not self.member_stays
+        if not self.server and not self.has_real_member:
             self.server = socketserver.ThreadingUnixStreamServer(str(self.root / "admin.sock"), AdminSocket)
             self.server.host, self.server.handle_error = self, lambda *_: None
             threading.Thread(target=self.server.serve_forever, args=(0.1,), daemon=True).start()
@@ -310,6 +346,42 @@ class Host:
 
     def read(self, name):
         return (self.dir / name).read_text()
+
+    def revoked(self):
+        with contextlib.suppress(FileNotFoundError):
+            return set(self.read("revoked").split())
+        return set()
+
+    def relay(self, keys):
+        (self.root / "conclave-run-test/new").write_text("".join(f"{key}\n" for key in keys))
+        (self.root / "conclave-run-test/new").rename(self.root / "conclave-run-test/revoked")
+
+    def peers(self):
+        """The hosts whose members this one's can talk to, with itself."""
+        listed = [m["peerURLs"][0] for m in list((self.raft or self.estate.raft).values())]
+        return [host for host in self.estate.hosts if (host.process or host.member_stays) and host.peer_url in listed
+                and (host is self or self.is_connected_to(host))]
+
+    def is_connected_to(self, other):
+        """Only a revocation, a cut or a restart ends an open connection."""
+        pair = frozenset((host, host.starts) for host in (self, other))
+        try:
+            is_open = other.raft is self.raft and not self.refuses_key_of(other) and not other.refuses_key_of(self) and (
+                pair in self.estate.connections or self.accepts(other) and other.accepts(self))
+        except (FileNotFoundError, ValueError):  # The test has removed or emptied a file.
+            is_open = False
+        (self.estate.connections.add if is_open else self.estate.connections.discard)(pair)
+        return is_open
+
+    def refuses_key_of(self, other):
+        return leaf_key_id(other.read("host.pem")) in self.revoked()
+
+    def accepts(self, other):
+        certificate = other.read("host.pem")
+        with contextlib.suppress(FileNotFoundError):
+            if leaf_key_id(certificate) not in (admitted := self.read("admitted")) and not leads_to(certificate, admitted):
+                return False
+        return leads_to(certificate, self.read("ca.pem"))
 
     def has_authority(self):
         return (self.dir / "authority/registry.json").exists()
@@ -340,12 +412,12 @@ class Host:
 class Estate:
     CURRENT = PREFIX
 
-    def __init__(self, lifetime_s=0, prefix=PREFIX):
+    def __init__(self, lifetime_s=0, prefix=PREFIX, driver=None):
         self.prefix = prefix
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
-        self.client_port = free_port()
-        self.earlier_driver = None if prefix == PREFIX else build_driver(prefix, self.dir)
+        self.client_port, self.connections = free_port(), set()
+        self.earlier_driver = None if prefix == PREFIX else driver or build_driver(prefix, self.dir)
         self.first = Host(self, "n1")
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)
         self.add_member(self.first.peer_url, name="n1")
@@ -382,9 +454,9 @@ class Estate:
             for path in (host.root / "cuts").iterdir():
                 path.unlink()
 
-    def add_member(self, url, **fields):
+    def add_member(self, url, raft=None, **fields):
         self.serial += 1
-        self.raft[str(self.serial)] = {"ID": str(self.serial), "peerURLs": [url], **fields}
+        (raft or self.raft)[str(self.serial)] = {"ID": str(self.serial), "peerURLs": [url], **fields}
 
     def token(self, role="member", at=None, ttl_s=3600, **more):
         return insist(lambda: (at or self.first).ask("token-create", role=role, ttl_s=ttl_s, **more))["token"]

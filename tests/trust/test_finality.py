@@ -36,7 +36,7 @@ def test_stale_member_grants_nothing():
         refuses("busy", "majority", lambda: spare.call(n3, "become-proxy", public_key=key))
         expect("the CA key in a renewal", "registry" in n4.call(n3, "refresh"), False)
         view = n3.call(n3, "overview")
-        expect("n3's view", (sorted(view["unreached"]), view["has_majority"], view["majority_at"]), (["n1", "n2"], False, 0))
+        expect("n3's view", (sorted(view["unreached"]), view["has_majority"], view["majority_at"]), (["n1", "n2", "n4"], False, 0))
         for kind in ("cert", "token"):
             expect(f"{kind} list",
                    ["may be outdated" in host.conclave(kind, "list", status=None) for host in (n1, n3)], [False, True])
@@ -44,7 +44,7 @@ def test_stale_member_grants_nothing():
         expect("n1's view", (view["has_majority"], view["majority_at"] > 0), (True, True))
         until("n1 logs n3", lambda: f"revocations with port {e.port} of n3" in n1.log())
         e.heal()
-        refuses("removed", "n4 was removed", lambda: n4.call(n3, "token-create", role="member", ttl_s=60))
+        refuses("removed", "n4 was removed", lambda: insist(lambda: n4.call(n3, "token-create", role="member", ttl_s=60)))
         expect("the planted token", "feedf00d" in n3.read("authority/registry.json"), False)
         n2.call(n3, "token-list")
         expect(lambda: f"callers in {n3.log()}",
@@ -58,6 +58,7 @@ def test_member_is_ready_only_with_the_revocations():
         n3.stop()
         n1.conclave("cert", "revoke", "alice", "--yes")
         n2.stop()
+        n3.raft = copy.deepcopy(e.raft)  # Its member has not started.
         with socket.create_server((n2.address, e.port)):  # Like a host that is down, it does not respond.
             n3.start()
             expect("revoked keys when the member may start", n3.read("revoked").split(), [alice.key_id()])

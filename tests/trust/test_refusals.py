@@ -150,7 +150,7 @@ def test_removed_member_loses_the_ca():
         n3.start()
         until("n3 deletes the CA key", lambda: not n3.has_authority())
         expect("n3 fences itself", n3.key_id() in n3.read("revoked"), True)
-        e.join("late", "proxy", old_token).reaches(n1)
+        refuses("denied", "is void", lambda: Host(e, "late").enroll(old_token))
         old_key = n3.key_id()
         n3.enroll(e.token())
         e.become_member(n3)

@@ -5,6 +5,9 @@ at any host, and no record that it pushes is merged. The exceptions are the four
 host that has not heard of the removal; they must not return a CA key that the caller did not have. Every remaining host
 and client completes a TLS handshake with every member. A revoked token admits nobody, and a limited one its number.
 
+After the steps, two members are removed while a third is away, and return to it with their old files, in most seeds with
+their old logs too. No registry keeps a token, certificate, host or CA that they make, or their revocation of a member.
+
 Progress: every step succeeds while a majority is in contact. At the end all hosts agree, and trust no CA whose key a
 removed member had.
 
@@ -22,6 +25,7 @@ from pathlib import Path
 
 from tests.lib import Failure, expect, options
 from tests.trust.estate import Estate, Host, Refused, insist, needs_driver, new_public_key, refuses, until
+from tests.trust.returns import Return, at
 
 WITHOUT_MAJORITY = ("refresh", "overview", "sync", "announce", "locate")
 PLANTED = "feedf00d"
@@ -54,7 +58,7 @@ class Search:
         self.members, self.others, self.clients = list(estate.three()), [], [estate.client("bait")]
         self.cut, self.swept, self.outcasts, self.ghosts = {}, set(), [], []
         self.revoked_keys, self.exposed, self.steps = set(), set(), []
-        self.verified = set()
+        self.verified, self.trying = set(), threading.Thread(target=self.keep_trying)
         self.token = estate.token("proxy")
         self.public_key = new_public_key()
         self.outcomes, self.failure, self.ending = Counter(), None, threading.Event()
@@ -205,6 +209,16 @@ class Search:
     def revive(self):
         if down := [host for host in self.members + self.others if not host.process]:
             self.rng.choice(down).start()
+            self.join_strangers_again()
+
+    def join_strangers_again(self):
+        """The manual's remedy for a member that knows none of the others."""
+        for host in self.healthy():
+            known = {key for key, record in host.registry()["hosts"].items() if record.get("keeper")}
+            if others := [other for other in self.healthy() if other is not host]:
+                if not known & {other.key_id() for other in others}:
+                    token = at(self.e.token(at=others[0]), others[0])
+                    insist(lambda h=host, t=token: h.enroll(t))
 
     def apply_cuts(self):
         for host, kind in self.cut.items():
@@ -229,6 +243,35 @@ class Search:
         self.cut.clear()
         for host in self.members:
             host.raft = None
+        self.join_strangers_again()
+
+    def return_with_old_files(self):
+        self.heal()
+        while any(not host.process for host in self.members + self.others):
+            self.revive()
+        while len(self.members) < 5:
+            self.members.append(self.e.join(self.name(), token=self.e.token(at=self.any_member())))
+        stale, victim, *removed = self.rng.sample(self.members, 4)
+        for host in (stale, *removed):
+            insist(lambda h=host: h.ask("lifetime", lifetime_s=90 * 86400))
+        comeback, with_old_logs = Return(self.e, stale, removed), self.rng.random() < 0.7
+        self.cut[stale] = "every port"
+        self.apply_cuts()
+        for host in removed:
+            if self.rng.random() < 0.3:
+                self.members.append(self.e.join(self.name(), token=self.e.token(at=victim)))
+                self.apply_cuts()
+            self.take_out(host, lambda h=host: victim.call(victim, "remove", name=h.name))
+        if self.rng.random() < 0.5:
+            for client in list(self.clients):
+                self.take_out(client, lambda c=client: victim.ask("remove", name=c.name, client=True))
+            insist(lambda: victim.ask("rotate", finish=True))
+        self.ending.set()  # In that quorum, the other removed keys would change the members at random.
+        self.trying.join()
+        comeback.begin(with_old_logs)
+        comeback.make(victim)
+        self.outcomes["made by returning hosts"] = len(comeback.made)
+        comeback.end(self.members)
 
     def step(self):
         action = self.rng.choice([self.join, self.join, self.issue, self.remove, self.leave, self.remove_unnoticed,
@@ -283,17 +326,17 @@ def test_search(seed, steps=10, earlier=""):
     """`--with earlier=build/released/a17ae81` searches in that release, which has to fail."""
     with Estate(prefix=Path(earlier).resolve() if earlier else Estate.CURRENT) as estate:
         search = Search(estate, seed)
-        trying = threading.Thread(target=search.keep_trying)
-        trying.start()
+        search.trying.start()
         try:
             for _ in range(steps):
                 search.step()
+            search.return_with_old_files()
             search.settle()
         except Exception:
             print(f"seed {seed}:", *search.steps)
             raise
         finally:
             search.ending.set()
-            trying.join()
+            search.trying.join()
         search.check()
         return json.dumps(search.outcomes)

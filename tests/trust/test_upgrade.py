@@ -1,21 +1,18 @@
-"""Hosts of release 0.2.0 are upgraded one by one, with their certificates, tokens and registry."""
+"""Hosts of earlier releases are upgraded one by one, with their certificates, tokens and registry."""
 
 import json
+import time
 from pathlib import Path
 
 from tests.lib import expect, options, released_build
-from tests.trust.estate import NEEDS, Estate, Host, insist, refuses, until
+from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, refuses, until
+from tests.trust.returns import at
 
 
 def upgrade(host):
     host.stop()
     host.prefix = Estate.CURRENT
     host.start()
-
-
-def at(token, member):
-    fields = token.split("_")
-    return "_".join([*fields[:2], member.address, *fields[3:]])
 
 
 @options(needs=[*NEEDS, "released:a17ae81"])
@@ -58,6 +55,8 @@ def test_upgrade(earlier=""):
         refuses("denied", "does not know", lambda: Host(e, "x").enroll(at(limited, n2)))
         for name, text in (("one", at(limited, n1)), ("two", at(token, n1)), ("three", at(token, n2))):
             hosts.append(e.join(name, "proxy", text))
+        listed = {t["id"]: t["used"] for t in json.loads(n1.conclave("token", "list", "-w", "json"))["tokens"]}
+        expect("uses that were counted", (listed[token.split("_")[5]], listed[limited.split("_")[5]]), (0, 1))
         revoked |= gone.key_ids()
         hosts.remove(gone)
         n2.ask("remove", name="gone")
@@ -74,5 +73,31 @@ def test_upgrade(earlier=""):
         works(n2, n3)
         expect("a short chain", n3.read("host.pem").count("BEGIN") <= 7, True)
         expect("the hosts' keys", {host: host.key_id() for host in keys}, keys)
-        listed = {t["id"]: t["used"] for t in json.loads(n2.conclave("token", "list", "-w", "json"))["tokens"]}
-        expect("uses that were counted", (listed[token.split("_")[5]], listed[limited.split("_")[5]]), (0, 1))
+
+
+@options(needs=[*NEEDS, "released:6f6fbf4"], timeout_s=900)
+def test_removals_during_an_upgrade():
+    with Estate(prefix=Path(released_build("6f6fbf4")).resolve(), driver=DRIVER) as e:
+        n1, n2, n3, n4, n5 = *e.three(), e.join("n4"), e.join("n5")
+        kube, before = e.client("kube"), e.token("proxy")
+        until("the clock has passed the token's second", lambda: all(t["created"] < int(time.time()) for t in n1.ask("token-list")["tokens"]))
+        insist(lambda: n1.ask("remove", name="n5"))
+        n5.stop()
+        after = e.token("proxy")
+        upgrade(n1)
+        refuses("denied", "is void", lambda: insist(lambda: Host(e, "x").enroll(at(before, n1))))
+        e.join("app", "proxy", at(after, n1))
+        # A member of each release misses a removal.
+        for absent, removed in ((n3, n4), (n1, e.join("n6"))):
+            if absent is n1:
+                upgrade(n2)
+                e.join("n7")
+            absent.stop()
+            insist(lambda r=removed, a=absent: (n2 if a is n1 else n1).ask("remove", name=r.name))
+            removed.stop()
+            absent.start()
+            token = e.token("proxy", at=absent)
+            e.join(f"after-{removed}", "proxy", at(token, absent))
+            for member in (n1, n2, n3):
+                until(f"{member} has it", lambda m=member, t=token, r=removed:
+                      t.split("_")[5] in m.registry()["tokens"] and r.key_id() in m.revoked() and kube.reaches(m))

@@ -1,0 +1,114 @@
+"""trustd next to real members instead of the stand-in for their admin sockets."""
+
+import contextlib
+import json
+import shutil
+import subprocess
+
+from tests.lib import expect
+from tests.lib.ports import free_port
+from tests.trust.estate import Estate, Host, Refused, insist, needs_driver, refuses, until
+from tests.trust.returns import at, records
+
+
+class Members:
+    """Runs the member of each host, and cuts its peer port together with its trust port."""
+
+    def __init__(self, estate: Estate) -> None:
+        self.e, self.peer_port = estate, free_port()
+        self.running: dict[Host, subprocess.Popen[bytes]] = {}
+        first = estate.first
+        first.stop()
+        first.server.shutdown()
+        (first.root / "admin.sock").unlink()
+        registry = first.registry()
+        registry["settings"]["peer_port"]["value"] = self.peer_port
+        first.write_registry(registry)
+        (first.dir / "host.json").write_text(json.dumps(json.loads(first.read("host.json")) | {"peer_port": self.peer_port}))
+
+    def boot(self, host: Host) -> None:
+        first, host.has_real_member = self.e.first, True
+        if not host.process:
+            host.start()
+        (host.root / "conclave.yml").write_text(
+            f"name: {host.name}\ndata-dir: {host.root}/data\nruntime-dir: {host.root}\nadmin-socket: {host.root}/admin.sock\n"
+            f"initial-cluster-state: {'new' if host is first else 'existing'}\n"
+            f"cluster:\n  name: test\n  role: member\n  address: {host.address}\n  members: {{n1: {first.address}}}\n"
+            f"  client-port: {self.e.client_port}\n  peer-port: {self.peer_port}\n  proxy: off\n  trust-dir: {host.dir}\n")
+        with open(host.root / "member.log", "a") as log:
+            self.running[host] = subprocess.Popen(
+                ["setpriv", "--pdeathsig=TERM", host.prefix / "bin/conclave", "--config-file", host.root / "conclave.yml"],
+                stdout=log, stderr=log, env=host.environment)
+
+    def halt(self, *hosts: Host) -> None:
+        for host in hosts:
+            self.running[host].terminate()
+        for host in hosts:
+            self.running.pop(host).wait(60)
+            host.stop()
+
+    def join(self, name: str) -> Host:
+        host, token = Host(self.e, name), self.e.token()
+        insist(lambda: host.enroll(token))
+        insist(lambda: host.ask("add"))
+        self.boot(host)
+
+        def promote() -> None:
+            if self.running[host].poll() is not None:  # On a busy machine, it may not get the member list in time.
+                self.boot(host)
+            host.ask("promote")
+
+        insist(promote)
+        until(f"{host} serves", lambda: host.has_authority() and host.call(host, "refresh"))
+        return host
+
+    def separate(self, side: list[Host], other: list[Host]) -> None:
+        for ours, theirs in ((side, other), (other, side)):
+            for host in ours:
+                host.cut(*theirs)
+                for target in theirs:
+                    (host.root / "cuts" / f"{target.address}:{self.peer_port}").touch()
+
+
+def has_quorum(host: Host) -> bool:
+    return bool(host.call(host, "members", confirm=True)["confirmed"])
+
+
+@needs_driver
+def test_removed_members_with_old_files_do_not_vote_again() -> None:
+    with Estate() as e, contextlib.ExitStack() as stack:
+        site, m1 = Members(e), e.first
+        stack.callback(lambda: site.halt(*site.running))
+        site.boot(m1)
+        app, n3, *removed = (site.join(name) for name in ("app", "n3", "n2", "s3"))
+        for host in removed:
+            site.halt(host)
+            for folder in ("var", "data"):
+                shutil.copytree(host.root / folder, host.root / "old" / folder)
+            site.boot(host)
+            until(f"{host} is back", lambda h=host: has_quorum(h))
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        site.halt(n3)
+        for host in removed:
+            insist(lambda h=host: m1.ask("remove", name=h.name))
+        insist(lambda: m1.ask("rotate", finish=True))
+        site.halt(*removed)
+        site.separate([n3, *removed], [m1, app])
+        for host in removed:
+            for folder in ("var", "data"):
+                shutil.rmtree(host.root / folder)
+                shutil.copytree(host.root / "old" / folder, host.root / folder)
+        for host in (n3, *removed):
+            site.boot(host)
+        known, tokens = records(n3) | records(removed[0]), []
+        for _ in range(3):
+            with contextlib.suppress(Refused):
+                tokens.append(removed[0].call(removed[0], "token-create", role="member", ttl_s=3600)["token"])
+        made = records(removed[0]) - known
+        e.heal()
+        until("n3 is back", lambda: removed[0].key_id() in n3.revoked() and has_quorum(n3) and n3.ask("lifetime", lifetime_s=86401))
+        for member in (m1, app, n3):
+            expect(f"records of a removed host at {member}", records(member) & made, set())
+            for token in tokens:
+                refuses("denied", "token", lambda t=token, m=member: insist(lambda: Host(e, "intruder").enroll(at(t, m))))
+        expect("the members", sorted(m["name"] for m in n3.ask("members")["members"]), ["app", "n1", "n3"])

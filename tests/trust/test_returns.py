@@ -1,0 +1,105 @@
+"""Nothing that a removed host makes or knows gives access, even next to a member that has missed its removal."""
+
+import json
+import shutil
+
+from tests.lib import expect, expect_in
+from tests.trust.estate import Estate, Host, insist, needs_driver, refuses, until
+from tests.trust.returns import Return, at, records
+from tests.trust.scenes import PLANTED
+
+
+def two_members_return(with_old_logs: bool) -> Return:
+    with Estate() as e:
+        m1, app, n3, *removed = [*e.three(), e.join("n4"), e.join("n5")]
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        comeback = Return(e, n3, removed)
+        n3.stop()
+        for host in removed:
+            insist(lambda h=host: m1.ask("remove", name=h.name))
+        insist(lambda: m1.ask("rotate", finish=True))
+        comeback.begin(with_old_logs)
+        comeback.make(victim=app)
+        comeback.end([m1, app, n3])
+        until("all members trust the same CA", lambda: m1.read("ca.pem") == app.read("ca.pem") == n3.read("ca.pem"))
+        return comeback
+
+
+@needs_driver
+def test_removed_members_with_old_files_make_nothing() -> None:
+    expect("tokens that they got", two_members_return(with_old_logs=False).tokens, [])
+
+
+@needs_driver
+def test_what_a_quorum_of_old_logs_makes_is_discarded() -> None:
+    expect("tokens that they got", len(two_members_return(with_old_logs=True).tokens), 2)
+
+
+@needs_driver
+def test_removed_member_is_not_taken_for_its_successor() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        e.client("keeps-the-first-ca")
+        e.isolate(n3)
+        n4 = Host(e, "n4")
+        n4.cut(n3)
+        n3.cut(n4)
+        insist(lambda: n4.enroll(e.token()))
+        n4.start()
+        e.become_member(n4)
+        old = Host(e, "old")
+        with n2.locked():
+            shutil.copytree(n2.dir, old.dir)
+        insist(lambda: n1.ask("remove", name="n2"))
+        n2.stop()
+        insist(lambda: n2.enroll(e.token()))
+        n2.start()
+        e.become_member(n2)
+        refuses("busy", "revoked", lambda: old.call(n3, "sync", registry=old.registry() | PLANTED))
+        for operation in ("refresh", "overview", "sync"):
+            refuses("busy", "revoked", lambda o=operation: old.call(n3, o))
+        expect("planted records", records(n3) & set(PLANTED["tokens"]), set())
+
+
+@needs_driver
+def test_tokens_end_with_a_member_or_their_ca() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        under_first_ca = e.token("proxy")
+        insist(lambda: n1.ask("rotate"))
+        insist(lambda: n1.ask("rotate", finish=True))
+        refuses("denied", "CA that it names was replaced", lambda: Host(e, "x").enroll(under_first_ca))
+        e.client("keeps-the-ca")
+        tokens, for_app = [e.token(at=n3), e.token("proxy", at=n2)], e.token("proxy")
+        expect("who has made them",
+               sorted(t["created_by"] for t in json.loads(n1.conclave("token", "list", "-w", "json"))["tokens"]), ["n1", "n2", "n3"])
+        expect_in("CREATED BY", n1.conclave("token", "list"))
+        app = e.join("app", "proxy", for_app)
+        expect("the token of a removed host", insist(lambda: n1.ask("remove", name="app"))["revoked_token"], for_app.split("_")[5])
+        refuses("denied", "was revoked", lambda: app.enroll(for_app))
+        n3.stop()
+        e.join("n4", token=tokens[0], replace="n3")
+        for token in tokens:
+            refuses("denied", "is void, because a member", lambda t=token: insist(lambda: n3.enroll(at(t, n2))))
+        expect("valid tokens", n2.ask("token-list")["tokens"], [])
+
+
+@needs_driver
+def test_exposed_ca_vouches_only_for_known_keys() -> None:
+    with Estate() as e:
+        (n1, n2, n3), n4, app, kube = e.three(), e.join("n4"), e.join("app", "proxy"), e.client("kube")
+        first = n1.read("ca.pem")
+        n3.member_stays = True
+        n3.stop()
+        insist(lambda: n1.ask("remove", name="n4"))
+        for host in (n1, n2):
+            admitted = host.read("admitted")
+            expect(f"whom {host} admits", [h for h in (n1, n2, n3, n4, app, kube) if h.key_id() in admitted], [n1, n2, app, kube])
+            expect(f"the CAs that {host} admits", (admitted.count("BEGIN"), first in admitted), (1, False))
+        until("the application host has the members' keys", lambda: n2.key_id() in app.read("admitted"))
+        n3.member_stays = False
+        n3.start()
+        until("n3 has caught up", lambda: n3.ask("token-create", role="proxy", ttl_s=60) and n3.key_id() in n1.read("admitted"))
+        insist(lambda: n1.ask("rotate", finish=True))
+        expect("whether the list outlasts the CA", (n1.dir / "admitted").exists(), False)
