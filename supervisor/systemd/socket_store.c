@@ -70,7 +70,8 @@ void socket_store_put(const struct url *u, int fd)
 {
     const char *room = getenv("FDSTORE"); /* systemd 254 and later tell the size of the store */
     CLEANUP(freep) char *name = name_of(u);
-    CLEANUP(freep) char *text = xasprintf("FDSTORE=1\nFDNAME=%s", name);
+    /* The manager would drop a socket that refuses connections for a while. */
+    CLEANUP(freep) char *text = xasprintf("FDSTORE=1\nFDPOLL=0\nFDNAME=%s", name);
 
     if (socket_count == SOCKETS_MAX || find(u) != NULL ||
         (room != NULL && strcmp(room, "0") == 0) || !notify_descriptor(text, fd))
