@@ -1,4 +1,4 @@
-"""Makes one daemon of a member fail for as long as a `with` block lasts, whatever the supervisor does about it."""
+"""Makes one daemon of a member fail while a `with` block lasts."""
 
 import contextlib
 import os
@@ -14,11 +14,11 @@ POLL_S = 0.1
 
 @contextlib.contextmanager
 def failing(member: Member, daemon: str, how: str) -> Iterator[None]:
-    """`how` is "crashes" or "hangs"."""
+    """It "crashes" after each start, or "hangs" until the supervisor replaces it."""
     end, signaled = threading.Event(), []
 
     def follow() -> None:
-        while not end.wait(POLL_S):
+        while not (signaled and how == "hangs") and not end.wait(POLL_S):
             pid = member.pid(daemon)
             if pid and pid not in signaled and not (signaled and end.wait(LIFE_S)):
                 signaled.append(pid)

@@ -1,7 +1,7 @@
 """What a seed means: one combination of disks, links, a member's state and load, and the times that follow from it."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 # Consecutive seeds take these in turn. episodes.py has a class for each.
 STATES = ("steady", "joining", "learner", "behind-log", "behind-snapshot", "repair", "removal-during-repair", "paused",
@@ -32,12 +32,14 @@ class Scenario:
         state, entry = STATES[seed % len(STATES)], ""
         if (turn := seed - STEERING_SEED) >= 0:
             state, entry = STEERING_STATES[turn % len(STEERING_STATES)], ENTRIES[turn % len(ENTRIES)]
-        return Scenario(
+        scenario = Scenario(
             state=state, entry=entry, victim=rng.choice(("follower", "leader")), size=rng.choice((3, 3, 5)),
             auth=rng.random() < 0.5, tls=rng.random() < 0.4, fsync_s=rng.choice((0, 0, 0, 0, 0.1, 0.65, 1.2, 2)),
             slow_disks=rng.choice(("leader", "follower", "all")), mbit=rng.choice((0, 0, 0, 20, 100, 250)),
             round_trip_s=rng.choice((0, 0, 0, 0, 0.1, 0.6)), bulk=rng.choice(("", "", "", "", "leader", "all")),
             has_priorities=rng.random() < 0.3 and state != "down-during-change")  # That needs another leader.
+        # Only mild conditions show whether clients are steered, and they are rare otherwise.
+        return replace(scenario, fsync_s=0, mbit=0, round_trip_s=0, bulk="") if entry and rng.random() < 0.6 else scenario
 
     def __str__(self):
         parts = [f"{self.state} {self.victim}" if self.loses_a_member else self.state, f"{self.size} members",

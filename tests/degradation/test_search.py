@@ -98,6 +98,8 @@ def test_search(seed, dry_run=False):
 
     with played(scenario, Target.from_environment()) as ours:
         remarks.append(summary(ours))
+        for kind in ("put", "read") if scenario.entry else ():
+            print(f"shared {kind}s:", *(f"{r.start - ours.start:.1f}+{r.seconds:.1f}" for r in ours.select("shared", kind)))
         is_timely = ours.longest_pause_s < PAUSE_MAX_S
         found = [f"{kind}: {text}" for kind, text in ours.faults.items() if is_timely or kind not in DEPEND_ON_TIME]
         if is_timely:

@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import json
 import os
+import subprocess
 import threading
 import time
 import traceback
@@ -181,6 +182,13 @@ class Visitors:
     def start(self):
         for visit in (self.put, self.read):
             self.load.repeat(VISIT_INTERVAL_S, visit, overlap=True, end=self.load.quiet)
+        self.load.repeat(3 * VISIT_INTERVAL_S, self.time_start, end=self.load.quiet)
+
+    def time_start(self):
+        """A busy machine can take seconds to start the program, which is no fault of a member."""
+        began = time.monotonic()
+        subprocess.run(["etcdctl", "version"], capture_output=True, check=True)
+        self.load.longest_pause_s = max(self.load.longest_pause_s, time.monotonic() - began)
 
     def put(self):
         key, request = f"{PREFIX}{next(self.load.numbers)}", Request("shared", "put", time.monotonic())
