@@ -70,6 +70,8 @@ static int observe(struct site *s, struct io_error *e)
 {
     if (member_observe(&s->member, e) != 0)
         return -1;
+    if (s->member.seen.generation != s->continuity.generation)
+        return io_fail(e, IO_FAILED, "the member has restarted");
     return site_is_on_timeline(s) ? 0
                                   : io_fail(e, IO_FAILED, "the member is of another cluster now");
 }
@@ -104,10 +106,11 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
     m = (struct manifest){.auth_revision = base.auth_revision,
                           .auth_enabled = base.auth_enabled,
                           .authority_version = authority != NULL ? authority->version : 0,
-                          .recipients = site_recipients_digest(s)};
+                          .recipients = site_recipients_digest(s),
+                          .tail = base.tail};
     b->revision = base.revision;
     limit_time(&s->member, b);
-    b->number = 1;
+    b->number = s->timeline.fence.number + 1;
     for (size_t i = 0; i < s->timeline.backup_count; i++)
         b->number = MAX(b->number, s->timeline.backups[i].number + 1);
     name = name_of_backup(&s->timeline.id, b, pack_suffix(&s->packing));
@@ -135,7 +138,8 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
         if (strcmp(a->reason, reason_names[i]) == 0)
             b.reason = (enum reason)i;
     if (b.reason == REASON_NONE || !timeline_id_parse(a->timeline, &s.timeline.id) ||
-        sscanf(a->timeline, "%*[^/]/%16" SCNx64, &s.wal) != 1)
+        sscanf(a->timeline, "%*[^/]/%16" SCNx64 "/%16" SCNx64, &s.wal, &s.continuity.generation) !=
+            2)
         return REFUSE(e, STATUS_USAGE, "invalid --reason or --timeline");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (site_open(&s, &(struct store_options){.marker = LAYOUT_MARKER}, e) != 0 ||

@@ -1,6 +1,7 @@
 /* The buckets are described in stored/kv/etcd_buckets.h. */
 #include "archive/base.h"
 
+#include "archive/segment.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/etcd_buckets.h"
 
@@ -26,6 +27,8 @@ int base_open(struct bytes content, struct base *ret, struct io_error *e)
     struct bbolt_bucket root;
     struct bbolt_cursor c;
     struct bbolt_item item;
+    struct change change;
+    uint32_t sum = 0;
 
     *ret = (struct base){0};
     if (snapshot_file_of(content, &ret->file, &why) != 0 ||
@@ -43,7 +46,13 @@ int base_open(struct bytes content, struct base *ret, struct io_error *e)
     while (bbolt_cursor_next(&c, &item) == 1) {
         if (item.is_bucket || item.key.len < ETCD_REVISION_BYTES)
             return io_fail(e, IO_CORRUPT, "it has a record without a revision");
+        if (number_in(item.key) > ret->revision)
+            ret->tail = sum = 0;
         ret->revision = MAX(ret->revision, number_in(item.key));
+        if (number_in(item.key) == ret->revision && change_of_record(item.value, &change)) {
+            sum = fingerprint_add(sum, &change);
+            ret->tail = fingerprint_of(sum);
+        }
     }
     return 0;
 }

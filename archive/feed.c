@@ -1,7 +1,8 @@
 /*
  * Each watch begins at the last revision that the feed already has, and compares its fingerprint.
  * That finds a cluster that was wiped or rolled back under the same IDs. A compaction keeps all
- * events of its own revision, so a watch may also begin there.
+ * events of its own revision, so a watch may also begin there, but it compares nothing then. That
+ * is allowed only while the member has not restarted since a comparison.
  */
 #include "archive/feed.h"
 
@@ -13,12 +14,10 @@
 #include "lib/etcd/lease_origin.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
-#include "lib/util/crc32c.h"
 #include "lib/util/disk_space.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
-#include "lib/wire/wire.h"
 
 enum {
     SEGMENT_BYTES = 12 << 20, /* but a revision is never split */
@@ -75,6 +74,7 @@ struct feed {
     int64_t reading;   /* the revision of which only a part has arrived, or 0 */
     int64_t now_ms;    /* when the latest response arrived */
     uint32_t crc;
+    uint64_t opened_generation, checked_generation; /* of the member */
     struct feed_state state;
     struct io_error error;
 
@@ -242,15 +242,14 @@ static bool is_asking(const struct feed *f, const struct spool *s)
 
 /* ---- the watch ---- */
 
-/* The fingerprint is stored in the clear, so it is short and does not depend on the values. */
 static void end_revision(struct feed *f)
 {
     struct spool *s = f->open;
-    uint32_t tail = (f->crc & 0xffff) + 1;
+    uint32_t tail = fingerprint_of(f->crc);
 
     if (f->reading == 0)
         return;
-    if (f->reading == s->last && f->tail != 0 && f->tail != tail) {
+    if (f->reading == s->last ? f->tail != 0 && f->tail != tail : !f->state.is_checked) {
         f->state.is_diverged = f->is_over = true;
         return;
     }
@@ -275,7 +274,6 @@ static void end_revision(struct feed *f)
 static void take_event(struct feed *f, struct bytes event)
 {
     struct spool *s = f->open;
-    uint8_t numbers[32];
     struct change c;
 
     if (!change_of_event(event, &c)) {
@@ -293,11 +291,7 @@ static void take_event(struct feed *f, struct bytes event)
         return;
     }
     f->reading = c.revision;
-    wire_store_be64(numbers, (uint64_t)c.create_revision);
-    wire_store_be64(numbers + 8, (uint64_t)c.version);
-    wire_store_be64(numbers + 16, (uint64_t)c.lease);
-    wire_store_be64(numbers + 24, c.value_bytes);
-    f->crc = crc32c(crc32c(f->crc, c.key.data, c.key.len), numbers, sizeof(numbers));
+    f->crc = fingerprint_add(f->crc, &c);
     if (c.revision == s->last)
         return;
     if (c.lease != 0)
@@ -339,8 +333,7 @@ static void on_response(void *user, struct bytes message)
     f->has_doubt = f->has_doubt || (compacted != 0 && !f->is_confirmed);
     if (compacted > f->open->last + 1)
         f->state.lost = compacted - 1;
-    else if (compacted > f->open->last)
-        f->skips_check = f->state.is_checked = true;
+    f->state.is_compacted = f->state.is_compacted || compacted > f->open->last;
     ask_leases(f);
     if (f->is_over || r.bad || is_canceled || compacted != 0) {
         grpc_rpc_free(f->watch);
@@ -362,7 +355,7 @@ static void open_watch(struct feed *f)
     Etcdserverpb__WatchCreateRequest create = ETCDSERVERPB__WATCH_CREATE_REQUEST__INIT;
     uint8_t zero = 0;
 
-    if (f->watch != NULL || f->open->whole_bytes >= SEGMENT_BYTES || f->state.lost != 0 ||
+    if (f->watch != NULL || f->open->whole_bytes >= SEGMENT_BYTES || f->state.is_compacted ||
         f->state.is_diverged || f->error.code != IO_OK)
         return;
     create.key = create.range_end = (ProtobufCBinaryData){.len = 1, .data = &zero};
@@ -371,6 +364,7 @@ static void open_watch(struct feed *f)
     request.request_union_case = ETCDSERVERPB__WATCH_REQUEST__REQUEST_UNION_CREATE_REQUEST;
     request.create_request = &create;
     f->is_over = f->is_created = f->is_confirmed = false;
+    f->opened_generation = f->member->seen.generation;
     f->state.is_checked = f->tail == 0 || f->skips_check;
     f->watch =
         grpc_rpc_start(f->member->channel, &(struct grpc_rpc_args){.method = &etcd_method_watch,
@@ -406,8 +400,31 @@ void feed_free(struct feed *f)
     free(f);
 }
 
+static void follow_member(struct feed *f)
+{
+    uint64_t generation = f->member->seen.generation;
+
+    if (f->skips_check && generation != f->checked_generation) {
+        grpc_rpc_free(f->watch);
+        forget_watch(f);
+        f->skips_check = f->state.is_checked = false;
+    }
+    if (f->state.is_checked && f->tail != 0 && !f->state.is_compacted &&
+        (f->watch != NULL || f->opened_generation == generation))
+        f->checked_generation = generation;
+    if (!f->state.is_compacted || f->state.lost != 0)
+        return;
+    if (generation != 0 && generation == f->checked_generation) {
+        f->skips_check = true;
+        f->state.is_compacted = false;
+    } else {
+        f->state.lost = f->open->last + 1;
+    }
+}
+
 int feed_resume(struct feed *f, struct io_error *e)
 {
+    follow_member(f);
     f->is_confirmed = f->is_created;
     f->has_doubt = false;
     if (f->error.code != IO_OK) {
@@ -429,6 +446,8 @@ struct feed_state feed_state(const struct feed *f)
     struct feed_state state = f->state;
 
     state.has_revisions = f->open->last >= f->open->first && !f->has_doubt;
+    state.is_watching = f->watch != NULL;
+    state.tail = f->tail;
     state.bytes = f->open->whole_bytes;
     state.is_full = f->open->whole_bytes >= SEGMENT_BYTES;
     if (f->has_doubt)

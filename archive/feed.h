@@ -14,8 +14,11 @@ struct feed_state {
     bool has_revisions, is_full; /* of the open segment; it can be sealed */
     bool is_checked;             /* the member has the history that the feed was to continue */
     bool is_diverged;            /* it has another one */
-    uint64_t bytes;              /* of the open segment */
-    int64_t lost; /* nonzero: the revisions after the open segment up to this were compacted */
+    bool is_watching;
+    bool is_compacted; /* The member cannot tell any more. */
+    uint32_t tail;     /* the fingerprint of the last revision; 0: unknown */
+    uint64_t bytes;    /* of the open segment */
+    int64_t lost;      /* nonzero: the revisions after the open segment up to this were compacted */
 };
 
 struct sealed {

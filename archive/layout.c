@@ -58,6 +58,12 @@ struct name name_of_claim(const struct timeline_id *id)
     return NAME("%s/backups/claim.json", id->text);
 }
 
+struct name name_of_fence(const struct timeline_id *id, const struct fence *f)
+{
+    return NAME("%s/backups/fence-%018" PRId64 "-%06" PRId64 ".json", id->text, f->revision,
+                f->number);
+}
+
 struct name name_of_manifest(const char *backup_name)
 {
     return NAME("%.190s" LAYOUT_MANIFEST_SUFFIX, backup_name);
@@ -136,6 +142,7 @@ static void take_object(struct timeline *t, const struct store_object *o)
     const char *rest = strchr(o->name, '/'), *suffix = suffix_of(o->name);
     struct segment_object s;
     struct authority_object a;
+    struct fence f;
 
     if (sscanf(rest, "/segments/%18" SCNd64 "-%18" SCNd64 "-%18" SCNd64, &s.first, &s.last,
                &s.until_ms) == 3) {
@@ -151,6 +158,11 @@ static void take_object(struct timeline *t, const struct store_object *o)
             return;
         a.name = xstrdup(o->name);
         APPEND(t->authorities, t->authority_count) = a;
+    } else if (sscanf(rest, "/backups/fence-%18" SCNd64 "-%18" SCNd64, &f.revision, &f.number) ==
+               2) {
+        if (strcmp(name_of_fence(&t->id, &f).text, o->name) == 0)
+            t->fence =
+                (struct fence){MAX(t->fence.number, f.number), MAX(t->fence.revision, f.revision)};
     } else if (strcmp(name_of_claim(&t->id).text, o->name) == 0) {
         t->has_claim = true;
     } else {
@@ -375,7 +387,8 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
                              .auth_enabled = field_flag(o, "auth_enabled"),
                              .authority_version = field_number(o, "authority"),
                              .took_ms = field_number(o, "took_ms"),
-                             .recipients = field_hex(o, "recipients")};
+                             .recipients = field_hex(o, "recipients"),
+                             .tail = (uint32_t)field_number(o, "tail")};
     for (size_t i = 0; i < SHA256_BYTES; i++)
         ret->packed.sha256[i] = (uint8_t)(16 * text_hex_digit((uint8_t)hex[2 * i]) +
                                           text_hex_digit((uint8_t)hex[2 * i + 1]));
@@ -389,12 +402,12 @@ int manifest_put(struct store *store, const char *backup_name, const struct mani
 
     for (size_t i = 0; i < SHA256_BYTES; i++)
         snprintf(hex + 2 * i, 3, "%02x", m->packed.sha256[i]);
-    return layout_put_json(store, name_of_manifest(backup_name).text,
-                           json_pack("{ss sI ss sI sb sI sI ss}", "name", backup_name, "bytes",
-                                     (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
-                                     (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled,
-                                     "authority", (json_int_t)m->authority_version, "took_ms",
-                                     (json_int_t)m->took_ms, "recipients",
-                                     NAME("%" PRIx64, m->recipients).text),
-                           e);
+    return layout_put_json(
+        store, name_of_manifest(backup_name).text,
+        json_pack("{ss sI ss sI sb sI sI ss sI}", "name", backup_name, "bytes",
+                  (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
+                  (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled, "authority",
+                  (json_int_t)m->authority_version, "took_ms", (json_int_t)m->took_ms, "recipients",
+                  NAME("%" PRIx64, m->recipients).text, "tail", (json_int_t)m->tail),
+        e);
 }

@@ -57,6 +57,11 @@ struct head {
     int64_t gap_ms, gap_first, gap_last;
 };
 
+/* Retention leaves the backups up to a number, and the segments up to a revision. */
+struct fence {
+    int64_t number, revision;
+};
+
 /* The arrays are in the order of the names, which is oldest first. */
 struct timeline {
     struct timeline_id id;
@@ -67,7 +72,8 @@ struct timeline {
     uint64_t *wals; /* of the members that have had this history */
     size_t wal_count;
     bool has_claim;
-    struct head head; /* zero until somebody reads it */
+    struct fence fence; /* the highest; zero: none */
+    struct head head;   /* zero until somebody reads it */
 };
 
 struct catalog {
@@ -82,6 +88,7 @@ bool timeline_id_parse(const char *text, struct timeline_id *ret);
 struct name name_of_wal(const struct timeline_id *id, uint64_t wal);
 struct name name_of_head(const struct timeline_id *id);
 struct name name_of_claim(const struct timeline_id *id);
+struct name name_of_fence(const struct timeline_id *id, const struct fence *f);
 struct name name_of_manifest(const char *backup_name);
 /* The suffix is that of the packing. */
 struct name name_of_backup(const struct timeline_id *id, const struct backup *b,
@@ -124,6 +131,7 @@ struct manifest {
     int64_t auth_revision, authority_version, took_ms;
     bool auth_enabled;
     uint64_t recipients; /* their digest */
+    uint32_t tail;       /* as in a head */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

@@ -85,6 +85,7 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
     o->cluster_id = field_id(view, "cluster_id");
     o->incarnation = field_id(view, "incarnation");
     o->member_id = field_id(view, "id");
+    o->generation = field_id(view, "generation");
     o->rank = 0;
     *ret_has_leader = false;
     json_array_foreach(json_object_get(view, "members"), i, other) {
@@ -171,8 +172,10 @@ int member_observe(struct member *m, struct io_error *e)
     if ((!o.is_current && read_revision(m, true, &o, e) != 0) ||
         read_view(m, &o, &has_leader, e) != 0)
         return -1;
-    if (o.wal != before.wal || o.incarnation != before.incarnation)
-        return io_fail(e, IO_TRANSIENT, "the member at %s has just been replaced", m->endpoint);
+    if (o.wal != before.wal || o.incarnation != before.incarnation ||
+        o.generation != before.generation)
+        return io_fail(e, IO_TRANSIENT, "the member at %s has just been restarted or replaced",
+                       m->endpoint);
     o.is_current = o.is_current && has_leader;
     m->seen = o;
     return 0;

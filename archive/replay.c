@@ -7,6 +7,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include "archive/segment.h"
+#include "lib/stream/pack.h"
 
 struct progress {
     const struct plan *plan;
@@ -97,6 +98,26 @@ static enum status take_segment(struct progress *p, const struct segment_object 
     return STATUS_OK;
 }
 
+/* Anybody who can write to the location could have made a segment that is in the clear. */
+static void check_encryption(const struct plan *plan, const struct segment_object *object,
+                             struct download *d)
+{
+    const struct timeline *t = plan->timeline;
+
+    if (d->status != STATUS_OK || name_is_encrypted(object->name) ||
+        !name_is_encrypted(plan->backup->name))
+        return;
+    for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)
+        if (b->number > plan->backup->number && !name_is_encrypted(b->name)) {
+            fprintf(stderr, "Warning: %s is not encrypted, nor is a later backup.\n", object->name);
+            return;
+        }
+    d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE,
+                       "%s is not encrypted, but its backup is. If a member wrote it while the "
+                       "settings changed, encrypt it with age and add .age to its name",
+                       object->name);
+}
+
 /* Only notes a bad segment, since a later one may have its revisions. */
 static enum status take_download(struct progress *p, const struct segment_object *object,
                                  struct download *d, struct io_error *e)
@@ -106,6 +127,7 @@ static enum status take_download(struct progress *p, const struct segment_object
 
     if (object->first > MIN(p->replay->revision + 1, p->goal))
         return STATUS_OK;
+    check_encryption(p->plan, object, d);
     if (d->status == STATUS_OK) {
         if (scratch_view(&d->file, &content, e) != 0)
             return STATUS_FAILED;

@@ -1,7 +1,8 @@
 /*
  * No clock is involved: backups are ordered by revision and number. Only scheduled ones count, so a
  * series of gaps or of changes of users does not shorten the time that can be restored. An
- * interruption at any point leaves only objects that the next run removes.
+ * interruption at any point leaves only objects that the next run removes. What precedes a fence
+ * may be of another history, so it neither counts nor is removed.
  */
 #include "archive/retention.h"
 
@@ -26,16 +27,17 @@ static int remove_before(struct store *store, struct timeline *t, const struct b
                          struct io_error *e)
 {
     for (const struct backup *b = t->backups; b < oldest; b++)
-        if (remove_backup(store, b, e) != 0)
+        if (b->number > t->fence.number && remove_backup(store, b, e) != 0)
             return -1;
     for (size_t i = 0; i < t->unverified_count; i++)
-        if (strcmp(t->unverified[i].name, oldest->name) < 0 &&
+        if (t->unverified[i].number > t->fence.number &&
+            strcmp(t->unverified[i].name, oldest->name) < 0 &&
             store_delete(store, t->unverified[i].name, e) != 0)
             return -1;
     if (timeline_load_segments(store, t, oldest->revision, e) != 0)
         return -1;
     for (size_t i = 0; i < t->segment_count; i++)
-        if (t->segments[i].last <= oldest->revision &&
+        if (t->segments[i].last > t->fence.revision && t->segments[i].last <= oldest->revision &&
             store_delete(store, t->segments[i].name, e) != 0)
             return -1;
     return 0;
@@ -63,7 +65,7 @@ static int thin_out(struct store *store, const struct timeline_id *id, int64_t k
     for (size_t i = t.backup_count; i-- > 1;) {
         const struct backup *b = &t.backups[i];
 
-        if (b->reason != REASON_ACCESS || keep-- > 0)
+        if (b->reason != REASON_ACCESS || b->number <= t.fence.number || keep-- > 0)
             continue;
         if (!is_listed && timeline_load_segments(store, &t, b->revision + 1, e) != 0)
             return -1;
@@ -85,7 +87,8 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
         return -1;
     for (oldest = t.backup_count; oldest > 0 && counted < keep;) {
         const struct backup *b = &t.backups[--oldest];
-        int intact = b->reason == REASON_SCHEDULE ? is_intact(store, b, e) : 0;
+        int intact =
+            b->reason == REASON_SCHEDULE && b->number > t.fence.number ? is_intact(store, b, e) : 0;
 
         if (intact < 0)
             return -1;

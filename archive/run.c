@@ -64,6 +64,7 @@ static void detach(struct service *v)
     uploader_fini(&v->uploader);
     schedule_fini(&v->schedule);
     timeline_fini(&v->site.timeline);
+    v->site.continuity.is_broken = false;
 }
 
 static int attach(struct service *v, struct io_error *e)
@@ -111,7 +112,7 @@ static bool has_other_history(const struct service *v)
     const struct observation *o = &v->site.member.seen;
 
     return (o->is_current && o->revision < MAX(t->head.revision, b != NULL ? b->revision : 0)) ||
-           feed_of(v).is_diverged;
+           feed_of(v).is_diverged || v->site.continuity.is_broken;
 }
 
 /* Returns 0 once an observation has confirmed the timeline, or -1. */
@@ -156,7 +157,7 @@ static int step(struct service *v, struct io_error *e)
         return -1;
     if (s->settings.archive && !u->is_displaced && uploader_step(u, s, false, e) != 0)
         r = -1;
-    if (u->is_displaced || feed_of(v).is_diverged)
+    if (u->is_displaced || feed_of(v).is_diverged || s->continuity.is_broken)
         return r;
     if (schedule_step(&v->schedule, s, feed_of(v).is_checked, &is_requested, r == 0 ? e : &later) !=
         0)
@@ -196,8 +197,10 @@ static void reload(struct service *v)
         new = offsite_settings_to_json(&s->settings);
     if (json_equal(old, new))
         return;
-    if (!json_equal(json_object_get(old, "location"), json_object_get(new, "location")))
+    if (!json_equal(json_object_get(old, "location"), json_object_get(new, "location"))) {
         v->spent = 0;
+        s->continuity = (struct continuity){0};
+    }
     v->told = (struct offsite_status){0};
     detach(v);
 }

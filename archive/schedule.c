@@ -12,6 +12,7 @@
 #include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include "archive/continuity.h"
 #include "lib/log/log.h"
 #include "lib/offsite/authority.h"
 #include "lib/util/clock.h"
@@ -155,7 +156,8 @@ static int step_authority(struct schedule *c, struct site *s, struct io_error *e
 
 static int start_child(struct schedule *c, struct site *s, enum reason reason, struct io_error *e)
 {
-    CLEANUP(freep) char *timeline = xasprintf("%s/%" PRIx64, s->timeline.id.text, s->wal);
+    CLEANUP(freep) char *timeline =
+        xasprintf("%s/%" PRIx64 "/%" PRIx64, s->timeline.id.text, s->wal, s->continuity.generation);
     const char *const argv[] = {"conclave-archive",
                                 "backup",
                                 "--settings",
@@ -196,6 +198,7 @@ static int start_child(struct schedule *c, struct site *s, enum reason reason, s
 static int finish_child(struct schedule *c, struct site *s, int status, struct io_error *e)
 {
     char text[sizeof(e->text)] = "";
+    const struct backup *b;
     ssize_t len = pread(c->child_stderr, text, sizeof(text) - 1, 0);
 
     close(c->child_stderr);
@@ -218,6 +221,9 @@ static int finish_child(struct schedule *c, struct site *s, int status, struct i
     c->claim_ms = 0;
     if (schedule_look(c, s, e) != 0)
         return -1;
+    b = timeline_newest_backup(&s->timeline);
+    if (b != NULL && strstr(text, b->name) != NULL)
+        continuity_note_backup(s, b);
     /* Otherwise another member is at work too. */
     return c->claim_ms == 0 ? store_delete(s->store, name_of_claim(&s->timeline.id).text, e) : 0;
 }
@@ -261,7 +267,9 @@ static enum reason find_reason(struct schedule *c, const struct site *s, bool is
     /* A member whose settings are stale must not undo the change again and again. */
     if (m->recipients == site_recipients_digest(s))
         c->recipients_settled = true;
-    else if (!c->recipients_settled || (is_uploader && age >= ACCESS_PERIODS * period))
+    /* Only the uploader's backup shows from where on the segments are encrypted. */
+    else if (c->recipients_settled ? is_uploader && age >= ACCESS_PERIODS * period
+                                   : is_uploader || !s->settings.archive)
         return REASON_RECIPIENTS;
     if (s->settings.archive && b->revision < s->timeline.head.base &&
         (b->reason != REASON_GAP || age >= MAX(period, took_ms)))
@@ -313,9 +321,13 @@ int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_b
     reason = find_reason(c, s, is_uploader);
     if (reason == REASON_NONE && now >= c->retry_ms)
         c->failure.code = IO_OK;
-    if (s->member.seen.is_current && atomic_exchange(is_requested, false))
+    if (s->member.seen.is_current && *is_requested)
         reason = REASON_SCHEDULE;
     else if (!is_due || reason == REASON_NONE || !is_own_turn(c, s, is_uploader))
         return result;
+    if (continuity_ensure(s, e) != 0)
+        return -1;
+    if (reason == REASON_SCHEDULE)
+        *is_requested = false;
     return start_child(c, s, reason, e) == 0 && renew_claim(c, s, e) == 0 ? result : -1;
 }

@@ -48,6 +48,22 @@ bool change_of_event(struct bytes event, struct change *ret)
     return ret->revision > 0;
 }
 
+uint32_t fingerprint_add(uint32_t sum, const struct change *c)
+{
+    uint8_t numbers[32];
+
+    wire_store_be64(numbers, (uint64_t)c->create_revision);
+    wire_store_be64(numbers + 8, (uint64_t)c->version);
+    wire_store_be64(numbers + 16, (uint64_t)c->lease);
+    wire_store_be64(numbers + 24, c->value_bytes);
+    return crc32c(crc32c(sum, c->key.data, c->key.len), numbers, sizeof(numbers));
+}
+
+uint32_t fingerprint_of(uint32_t sum)
+{
+    return (sum & 0xffff) + 1;
+}
+
 void segment_begin(struct buf *out)
 {
     buf_append_bytes(out, MAGIC);

@@ -19,6 +19,11 @@ struct change {
 bool change_of_record(struct bytes key_value, struct change *ret);
 bool change_of_event(struct bytes event, struct change *ret);
 
+/* The fingerprint of a revision: add its changes to 0, and shorten the sum. It is stored in the
+ * clear, so it is short and does not depend on the values. It is never 0. */
+uint32_t fingerprint_add(uint32_t sum, const struct change *c);
+uint32_t fingerprint_of(uint32_t sum);
+
 /* The revisions after those of the previous mark, up to this one, had been made by this time. */
 struct time_mark {
     int64_t revision, time_ms;

@@ -10,6 +10,13 @@
 
 #define SITE_WORK_DIR "work" /* in the state directory: the backup that is being made */
 
+/* What continuity.c remembers. */
+struct continuity {
+    uint64_t generation; /* of the member, when it was found to continue */
+    struct name backup;  /* this one, which was the newest */
+    bool is_broken;      /* The member has another history than the timeline. */
+};
+
 struct site {
     const struct arguments *args;
     struct offsite_settings settings;
@@ -18,7 +25,8 @@ struct site {
     struct member member;
     struct timeline timeline; /* without segments; its number is 0 until one is chosen */
     uint64_t wal;             /* the member's at that time */
-    struct wals enrolled;     /* the last ones that were written there */
+    struct continuity continuity;
+    struct wals enrolled; /* the last ones that were written there */
 };
 
 /* Functions that take an io_error return 0 or -1, unless they return a status. */

@@ -2,6 +2,7 @@
 #include "archive/uploader.h"
 
 #include <inttypes.h>
+#include "archive/continuity.h"
 #include "lib/log/log.h"
 #include "lib/util/clock.h"
 
@@ -167,7 +168,9 @@ static void begin_chain(struct site *s, int64_t lost)
     const struct observation *o = &s->member.seen;
     struct head *head = &s->timeline.head;
 
-    head->base = b != NULL && b->revision >= lost ? b->revision : MAX(o->revision, lost);
+    head->base = b != NULL && b->revision >= lost && b->number > s->timeline.fence.number
+                     ? b->revision
+                     : MAX(o->revision, lost);
     head->revision = head->base;
     head->until_ms = o->is_current && o->revision <= head->base ? o->confirmed_ms : 0;
     head->tail = 0;
@@ -192,6 +195,8 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     if (u->is_displaced || !is_overdue(u, s))
         return 0;
+    if (continuity_ensure(s, e) != 0)
+        return -1;
     if (head->revision == 0)
         begin_chain(s, 0);
     head->uploader = s->member.seen.member_id;
@@ -292,6 +297,8 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
                                                              now - u->sealed_ms >= period * 7 / 8));
     bool is_idle = o->is_current && o->revision == head->revision && f.is_checked &&
                    (is_final || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
+    /* The feed has compared these revisions itself, and the member may be gone by now. */
+    bool is_proven = has_segment && is_final;
 
     /* What arrives without a quorum is a backlog, whose times only the leader knows. */
     if (o->is_current || !f.has_revisions)
@@ -305,12 +312,16 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
         return -1;
     if (u->feed == NULL || u->is_displaced)
         return 0;
+    if (!is_proven && continuity_ensure(s, e) != 0)
+        return -1;
     if (has_segment)
         return upload_segment(u, s, e);
     if (f.lost != 0)
         return record_gap(u, s, f.lost, e);
     if (is_idle)
         head->until_ms = o->confirmed_ms;
+    if (is_idle && head->tail == 0)
+        head->tail = f.tail;
     return is_idle || u->is_unpublished ? publish(u, s, e) : 0;
 }
 

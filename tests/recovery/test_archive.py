@@ -16,7 +16,7 @@ from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import (PERIOD_S, Site, archive, at, granted_ttl, hash_at, new_key, now_ms, records, replace_json,
                                       restored)
-from tests.recovery.reverting import CTL, Ctl, compact, delete, delete_op, fill, numbered, put_op, txn
+from tests.recovery.reverting import CTL, Ctl, compact, delete, delete_op, fill, insist, numbered, put_op, txn
 from tests.recovery.revision_times import FAKETIME
 
 POLL_S = 0.2  # between runs of conclave-archive
@@ -233,11 +233,13 @@ def test_gaps_compactions_and_a_large_revision(deletions=3000):
         # The deletion takes several responses, and more than a segment's size.
         first = fill(client, numbered(b"large/" + b"k" * (17000000 // deletions), deletions))
         archiver.reach(first)
-        archiver.stop()
-        large = delete(client, b"large/", prefix=True)
+        archiver.process.send_signal(signal.SIGSTOP)
+        archiver.member.kill_and_recover("gatewayd")  # That ends the watch, but the disk is the same.
+        large = insist(delete, client, b"large/", True)
         compact(client, large)
         after = put(client, "after")
-        expect("a compaction at the first missing revision makes no gap", archiver.start().reach(after)["gap_ms"], 0)
+        archiver.process.send_signal(signal.SIGCONT)
+        expect("a compaction at the first missing revision makes no gap", archiver.reach(after)["gap_ms"], 0)
         quiet_ms = archiver.reach(after, now_ms() + 1200)["archive_ms"]
         archiver.stop()
         site.fetch()
@@ -387,6 +389,8 @@ def test_encryption_and_the_ca():
         segment = site.files("*/segments/*")[-1]
         with altered({segment: read(segment)[:-1]}):
             expect("a truncated encrypted segment", os.path.basename(segment) in site.refusal())
+        with altered({segment: None, segment.removesuffix(".age"): subprocess.check_output(["age", "-d", "-i", site.identity[1], segment])}):
+            expect("a segment in the clear", "is not encrypted, but its backup is" in site.refusal())
         ca = site.files("*/backups/auth*")[-1]
         for path, advice in ((segment, "use --to"), (ca, "--new-ca")):
             for content in (b"", subprocess.check_output(["age", "-d", "-i", site.identity[1], path])):
@@ -467,6 +471,52 @@ def test_timelines():
         os.rename(f"{site.dir}/unmounted", site.location)  # It fails unless the directory is still empty.
         expect("the first timeline is untouched", site.files("0001*/*/*"), old_objects)
         expect("and restorable", site.fetch(at(old_ms))["revision"], fork + 1)
+
+
+def check_rollback(archive_mode, compaction):
+    """The disk goes back to revision 2 and passes the archived revision 4 before the service sees it again."""
+    with running(keep=1, archive=archive_mode) as (site, archiver, client):
+        member, saved = archiver.member, f"{site.dir}/saved"
+        put(client, "common")
+        member.stop()
+        shutil.copytree(member.data_dir, saved)
+        member.start()
+        member.wait_healthy()
+        last = [insist(put, client, f"original{i}") for i in range(2)][-1]
+        back_up(archiver)
+        archiver.reach(last)
+        until("a restart alone displaces the first backup", lambda: [b["revision"] for b in site.backups()] == [last], pause_s=POLL_S)
+        archiver.process.send_signal(signal.SIGSTOP)
+        member.crash()
+        shutil.rmtree(member.data_dir)
+        shutil.copytree(saved, member.data_dir)
+        member.start()
+        member.wait_healthy()
+        for i in range(5):
+            insist(put, client, f"other{i}")
+        if compaction:
+            compact(client, last + compaction)
+        archiver.process.send_signal(signal.SIGCONT)
+        for _ in range(2):
+            newest = put(client, "more")
+            archiver.process.send_signal(signal.SIGUSR1)
+            until("a backup displaces its predecessor", lambda n=newest: [
+                b["revision"] for b in site.backups() if b["revision"] > last] == [n], pause_s=POLL_S)
+        expect("timelines and fences", (len(site.timelines()), len(site.files("*/backups/fence-*"))), (1, 1) if compaction else (2, 0))
+        site.fetch(last, "--timeline", 1)
+        expect("the original history", b"original1" in site.fetched() and b"other" not in site.fetched())
+        site.fetch()
+        expect("the new history", b"other4" in site.fetched() and b"original" not in site.fetched())
+
+
+def test_a_rollback_that_has_compacted_displaces_nothing():
+    for compaction in 1, 3:
+        check_rollback(True, compaction)
+
+
+def test_a_rollback_without_an_archive_displaces_nothing():
+    for compaction in 0, 3:
+        check_rollback(False, compaction)
 
 
 def test_a_timeline_outlives_its_members_but_not_a_wipe():

@@ -158,6 +158,8 @@ class Search:
         self.compact(revision)
         if fault == "overtaken":
             self.overtaken.add(revision - 1)
+        elif revision == archived + 1:  # A member that takes over there has nothing left to compare.
+            self.overtaken.add(revision)
         self.write()
         self.hashes[self.model.revision] = insist(hash_at, self.client, self.model.revision)
         self.bucket.heal()
