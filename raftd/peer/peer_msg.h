@@ -79,6 +79,8 @@ enum peer_type {
 #define PEER_HEADER_KNOWS_STATES 0x01000000u  /* It is of a release after 0.2.0. */
 #define PEER_HEADER_KNOWS_REVOKED 0x00800000u /* It also has managed certificates. */
 #define PEER_HEADER_KNOWS_TIMES 0x00400000u   /* Its stored takes PROTO_FORWARD_TIMES. */
+/* Its stored takes PROTO_FORWARD_RENEWALS. */
+#define PEER_HEADER_KNOWS_RENEWALS 0x00100000u
 #define PEER_HEADER_TAKES_OFFERS 0x00020000u
 /* In `lane` of the first header, to a member that takes offers: the receiver may use this connection
  * as its own lane of that kind. `generation` is the port at which the sender listens. */

@@ -263,6 +263,13 @@ bool peers_knows_times(const struct peers *p, uint64_t id)
     return peer != NULL && peer->knows_times;
 }
 
+bool peers_knows_renewals(const struct peers *p, uint64_t id)
+{
+    const struct peer *peer = peers_find(p, id);
+
+    return peer != NULL && peer->knows_renewals;
+}
+
 bool peers_lacks_states(const struct peers *p, uint64_t id)
 {
     const struct peer *peer = peers_find(p, id);

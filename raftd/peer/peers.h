@@ -107,8 +107,9 @@ bool peers_knows_handover(const struct peers *p, uint64_t id);
 bool peers_knows_reports(const struct peers *p, uint64_t id); /* up, and takes PEER_REPORT_QUERY */
 /* It announced PEER_HEADER_KNOWS_STATES when it last answered; it may be down now. */
 bool peers_knows_states(const struct peers *p, uint64_t id);
-bool peers_knows_times(const struct peers *p, uint64_t id);  /* likewise */
-bool peers_lacks_states(const struct peers *p, uint64_t id); /* It has answered, and did not. */
+bool peers_knows_times(const struct peers *p, uint64_t id);    /* likewise */
+bool peers_knows_renewals(const struct peers *p, uint64_t id); /* likewise */
+bool peers_lacks_states(const struct peers *p, uint64_t id);   /* It has answered, and did not. */
 bool peers_knows_revoked(const struct peers *p,
                          uint64_t id); /* up, and takes PEER_PROPOSE_FOR_KEY */
 /* Whether this member knows the key with this tag (lib/tls/tls.h) to be revoked. 0 is no key. */

@@ -256,7 +256,7 @@ struct peer {
     bool is_foreign;             /* its last introduction was not accepted */
     bool adoption_logged;        /* since it was last dialed successfully */
     bool knows_reports, knows_revoked, takes_offers;
-    bool knows_states, knows_times, has_answered;
+    bool knows_states, knows_times, knows_renewals, has_answered;
     uint32_t abilities;                                         /* the flags of its last header */
     bool knows_logs, knows_terms, knows_repair, knows_handover; /* as it answered last; */
     uint64_t process;

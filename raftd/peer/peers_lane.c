@@ -300,6 +300,7 @@ static int read_answer(struct lane *l)
         l->peer->knows_states = (h.lane & PEER_HEADER_KNOWS_STATES) != 0;
         l->peer->knows_revoked = (h.lane & PEER_HEADER_KNOWS_REVOKED) != 0;
         l->peer->knows_times = (h.lane & PEER_HEADER_KNOWS_TIMES) != 0;
+        l->peer->knows_renewals = (h.lane & PEER_HEADER_KNOWS_RENEWALS) != 0;
         l->peer->takes_offers = (h.lane & PEER_HEADER_TAKES_OFFERS) != 0;
         l->peer->has_answered = true;
         if (l->peer->process != h.generation)

@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include "lib/proto/lease_forward.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
@@ -57,7 +58,8 @@ static void send_reply(struct questions *q, uint64_t to, uint64_t call_id, int o
 static bool is_unknown_to(const struct questions *q, uint64_t leader, struct bytes body)
 {
     return (proto_forward_is_of_tokens(body) && !peers_knows_states(q->args.peers, leader)) ||
-           (proto_forward_is_of_times(body) && !peers_knows_times(q->args.peers, leader));
+           (proto_forward_is_of_times(body) && !peers_knows_times(q->args.peers, leader)) ||
+           (proto_forward_is_of_renewals(body) && !peers_knows_renewals(q->args.peers, leader));
 }
 
 void questions_on_stored(struct questions *q, uint64_t call_id, struct bytes body)

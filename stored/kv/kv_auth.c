@@ -190,6 +190,20 @@ int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op 
     return auth_check(&kv->auth, &who, op);
 }
 
+int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    struct auth_identity who;
+    int outcome;
+
+    if (LIKELY(!kv->auth.enabled))
+        return OUT_OK;
+    outcome = who_is(kv, stamp, &who);
+    who.revision = kv->auth.revision;
+    return outcome != OUT_OK ? outcome
+                             : auth_check_lease(&kv->auth, &who, lease, AUTH_OP_WRITE, &keys);
+}
+
 int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next)
 {
     struct auth_lease_keys keys = lease_keys(kv);
@@ -596,8 +610,10 @@ static int apply_user(struct kv *kv, enum proto_kind kind, const struct request 
     default:
         PANIC("kind %d is not about users", (int)kind);
     }
-    if (outcome == OUT_OK)
+    if (outcome == OUT_OK) {
         auth_tokens_end_user(&kv->auth_tokens, kv->applied_index + 1, m->first);
+        kv->auth_tokens.logout_count++;
+    }
     return outcome;
 }
 

@@ -25,6 +25,9 @@ int kv_auth_check(struct kv *kv, struct bytes stamp, const struct auth_op *op);
  * now, however old the stamp. */
 int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op *op);
 
+/* The same for a keep-alive, which the member that admitted it may have checked against old rights. */
+int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease);
+
 /* The same for all leases from id *next on, as their list tells that they exist: OUT_OK, a refusal, or
  * -EAGAIN after about `max` keys, with the place to go on at in *next (0 at first). */
 int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next);

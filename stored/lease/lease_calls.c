@@ -22,6 +22,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/etcd/lease_origin.h"
 #include "lib/proto/gatewayd_stored.h"
+#include "lib/proto/lease_forward.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
@@ -34,9 +35,10 @@
 #include "stored/links/gateways.h"
 
 enum {
-    CALLS_MAX = 65536,         /* waiting at once; above it OUT_TOO_MANY_REQUESTS */
-    CALL_LEASES_MAX = 8192,    /* of one call */
-    FORWARD_LEASES_MAX = 4096, /* in one message to the leader, unless one call has more */
+    CALLS_MAX = 65536,                /* waiting at once; above it OUT_TOO_MANY_REQUESTS */
+    CALL_LEASES_MAX = 8192,           /* of one call */
+    FORWARD_LEASES_MAX = 4096,        /* in one message to the leader, unless one call has more */
+    FORWARD_CALLER_BYTES = 256 << 10, /* likewise */
     FORWARD_AGAIN_MS = 1000,
     REQUEST_TIMEOUT_BASE_MS = 5000, /* etcd: 5 s + 2 x election timeout */
     /* A call times out this much earlier than in gatewayd, whose error is less exact. */
@@ -51,12 +53,16 @@ enum op {
     OP_NEXT_PART = 3,
 };
 
-enum { TTL_DEFERRED = -2 };
+enum {
+    TTL_DEFERRED = -2,
+    TTL_REFUSED = -3, /* `granted` is the outcome */
+};
 
 struct item {
     int64_t id;
     /* The result. A missing lease has ttl -1 for OP_TTL and 0 for OP_KEEP_ALIVE. */
     int64_t ttl, granted;
+    struct bytes stamp; /* of a keep-alive's caller, within the call's `stamps` */
     uint8_t op;
     bool begins_part; /* never set for the first item */
 };
@@ -73,7 +79,8 @@ struct lease_call {
     size_t position;            /* of its first item in the message to the leader */
     uint64_t wait_index;        /* the leader's applied index when it responded */
     bool with_keys, with_origin;
-    struct buf stamp; /* of the caller */
+    bool names_callers; /* A member of release 0.3.0 does not, and has checked them by itself. */
+    struct buf stamps;  /* A call of a gatewayd has one. */
     size_t count;
     struct item items[];
 };
@@ -82,9 +89,9 @@ struct lease_call {
  * to any of them counts, also from a former leader. */
 struct forward {
     struct list node;
-    uint64_t id, due_ms; /* of the next attempt */
-    struct buf body;
-    size_t count; /* items, also those of calls that have timed out */
+    uint64_t id, due_ms;       /* of the next attempt */
+    struct buf items, callers; /* as in lease_forward.h */
+    size_t count;              /* items, also those of calls that have timed out */
     bool has_parts;
     struct list calls;
 };
@@ -103,7 +110,7 @@ static void call_free(struct stored_leases *leases, struct lease_call *call)
 {
     list_remove(&call->node);
     leases->call_count--;
-    buf_fini(&call->stamp);
+    buf_fini(&call->stamps);
     free(call);
 }
 
@@ -182,7 +189,7 @@ static int admit_ttl(struct stored_leases *leases, const struct lease_call *call
     buf_clear(&leases->message);
     pb_put_i64(&leases->message, PB_LEASE_TIME_TO_LIVE_REQUEST__ID, call->items[0].id);
     pb_put_bool(&leases->message, PB_LEASE_TIME_TO_LIVE_REQUEST__KEYS, call->with_keys);
-    return kv_auth_admit_read(kv_of(leases), PROTO_READ_LEASE_TTL, buf_bytes(&call->stamp),
+    return kv_auth_admit_read(kv_of(leases), PROTO_READ_LEASE_TTL, buf_bytes(&call->stamps),
                               buf_bytes(&leases->message));
 }
 
@@ -194,6 +201,10 @@ static void send_result(struct stored_leases *leases, const struct lease_call *c
         return; /* The gatewayd died, and its successor uses the same ids. */
     if (outcome == OUT_OK && call->items[0].op == OP_TTL)
         outcome = admit_ttl(leases, call);
+    for (const struct item *item = call->items; item < call->items + call->count; item++)
+        if (outcome == OUT_OK && item->ttl == TTL_REFUSED)
+            outcome =
+                item->granted > 0 && item->granted < OUT_COUNT ? (int)item->granted : OUT_INTERNAL;
     buf_clear(&leases->message);
     for (size_t i = 0; i < call->count && outcome == OUT_OK; i++) {
         if (call->items[i].op == OP_KEEP_ALIVE)
@@ -228,6 +239,12 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
     struct lease *l = lease_table_find_client(table_of(leases), item->id);
     enum lease_renewal renewal;
 
+    if (item->op == OP_KEEP_ALIVE && call->names_callers) {
+        item->ttl = TTL_REFUSED;
+        item->granted = kv_auth_check_renewal(kv_of(leases), item->stamp, item->id);
+        if (item->granted != OUT_OK) /* The permission may be in an entry that is not applied. */
+            return lease_proof_is_current(leases, call->round);
+    }
     item->ttl = item->granted = l != NULL ? l->ttl : 0;
     /* etcd's clock is finer, so its clients see less than the TTL even right after a renewal. */
     if (item->op == OP_TTL)
@@ -294,7 +311,8 @@ static void forward_free(struct forward *f)
 {
     assert(list_empty(&f->calls));
     list_remove(&f->node);
-    buf_fini(&f->body);
+    buf_fini(&f->items);
+    buf_fini(&f->callers);
     free(f);
 }
 
@@ -315,7 +333,8 @@ static void pack_calls(struct stored_leases *leases, struct list *calls, enum op
 
         if (call->items[0].op != op)
             continue;
-        if (f == NULL || f->count + call->count > FORWARD_LEASES_MAX) {
+        if (f == NULL || f->count + call->count > FORWARD_LEASES_MAX ||
+            f->callers.len > FORWARD_CALLER_BYTES) {
             f = xcalloc(1, sizeof(*f));
             f->id = ++leases->last_forward_id;
             list_init(&f->calls);
@@ -325,14 +344,31 @@ static void pack_calls(struct stored_leases *leases, struct list *calls, enum op
             bool begins_part = with_parts && (i == 0 ? f->count > 0 : call->items[i].begins_part);
 
             f->has_parts |= begins_part;
-            wire_put_u8(&f->body, begins_part ? OP_NEXT_PART : call->items[i].op);
-            wire_put_i64(&f->body, call->items[i].id);
+            wire_put_u8(&f->items, begins_part ? OP_NEXT_PART : call->items[i].op);
+            wire_put_i64(&f->items, call->items[i].id);
+        }
+        if (op == OP_KEEP_ALIVE) {
+            wire_put_u32(&f->callers, (uint32_t)call->count);
+            wire_put_bytes(&f->callers, buf_bytes(&call->stamps));
         }
         call->position = f->count;
         f->count += call->count;
         list_remove(&call->node);
         list_push_back(&f->calls, &call->node);
     }
+}
+
+static void send_forward(struct stored_leases *leases, const struct forward *f, bool with_callers)
+{
+    if (!with_callers) {
+        lease_host_forward(leases, f->id, buf_bytes(&f->items));
+        return;
+    }
+    buf_clear(&leases->message);
+    wire_put_u8(&leases->message, PROTO_FORWARD_RENEWALS);
+    wire_put_bytes(&leases->message, buf_bytes(&f->items));
+    buf_append_bytes(&leases->message, buf_bytes(&f->callers));
+    lease_host_forward(leases, f->id, buf_bytes(&leases->message));
 }
 
 void lease_calls_forward(struct stored_leases *leases)
@@ -363,7 +399,7 @@ void lease_calls_forward(struct stored_leases *leases)
         if (f->due_ms > leases->now_ms)
             continue;
         f->due_ms = leases->now_ms + FORWARD_AGAIN_MS;
-        lease_host_forward(leases, f->id, buf_bytes(&f->body));
+        send_forward(leases, f, f->callers.len > 0);
     }
     leases->review = false;
 }
@@ -413,7 +449,10 @@ int stored_leases_forward_result(struct stored_leases *leases, uint64_t id, stru
             continue;
         if (m.outcome == OUT_OK)
             return take_results(leases, f, m.body);
-        f->due_ms = MIN(f->due_ms, lease_host_now_ms(leases) + LEASE_HOLD_MS);
+        if (m.outcome == OUT_UNIMPLEMENTED && f->callers.len > 0)
+            send_forward(leases, f, false); /* The leader is of an earlier release. */
+        else
+            f->due_ms = MIN(f->due_ms, lease_host_now_ms(leases) + LEASE_HOLD_MS);
         return 0;
     }
     return 0; /* Another attempt had a response, or the calls have timed out. */
@@ -463,20 +502,48 @@ static struct lease_call *call_new(struct stored_leases *leases, size_t count)
     return call;
 }
 
+/* Returns whether they are well-formed, and cover all items. */
+static bool take_callers(struct lease_call *call, struct bytes callers)
+{
+    struct wire_reader r;
+    size_t pos = 0;
+
+    call->names_callers = true;
+    buf_append_bytes(&call->stamps, callers);
+    r = wire_reader(buf_bytes(&call->stamps));
+    while (r.pos < r.end) {
+        uint32_t count = wire_get_u32(&r);
+        struct bytes stamp = wire_get_bytes(&r);
+
+        if (r.bad || count > call->count - pos)
+            return false;
+        while (count-- > 0)
+            call->items[pos++].stamp = stamp;
+    }
+    return pos == call->count;
+}
+
 int stored_leases_forwarded(struct stored_leases *leases, uint64_t id, struct bytes body)
 {
     enum { ITEM_BYTES = 1 + 8 };
     struct proto_forwarded m;
     struct lease_call *call;
+    struct bytes items, callers;
     struct wire_reader r;
 
-    if (proto_forwarded_decode(body, &m) != 0 || m.body.len == 0 || m.body.len % ITEM_BYTES != 0 ||
-        m.body.len / ITEM_BYTES > CALL_LEASES_MAX)
+    if (proto_forwarded_decode(body, &m) != 0)
         return -EBADMSG;
-    call = call_new(leases, m.body.len / ITEM_BYTES);
+    items = proto_forward_items(m.body, &callers);
+    if (items.len == 0 || items.len % ITEM_BYTES != 0 || items.len / ITEM_BYTES > CALL_LEASES_MAX)
+        return -EBADMSG;
+    call = call_new(leases, items.len / ITEM_BYTES);
     call->member_id = m.member_id;
     call->forward_id = id;
-    r = wire_reader(m.body);
+    if (callers.len > 0 && !take_callers(call, callers)) {
+        call_free(leases, call);
+        return -EBADMSG;
+    }
+    r = wire_reader(items);
     for (size_t i = 0; i < call->count; i++) {
         uint8_t op = wire_get_u8(&r);
 
@@ -508,13 +575,15 @@ static int decode_ttl_request(struct bytes body, int64_t *ret_id, bool *ret_keys
 }
 
 static struct lease_call *call_from_gateway(struct stored_leases *leases, struct stored_gateway *gw,
-                                            uint64_t id, size_t count)
+                                            uint64_t id, struct bytes stamp, size_t count)
 {
     struct lease_call *call = call_new(leases, count);
 
     call->gw = gw;
     call->gateway_generation = gw->generation;
     call->read_id = id;
+    call->names_callers = true;
+    buf_append_bytes(&call->stamps, stamp);
     return call;
 }
 
@@ -533,9 +602,8 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
     if (kind == PROTO_READ_LEASE_TTL) {
         if (decode_ttl_request(body, &lease, &with_keys) != OUT_OK)
             return OUT_MALFORMED;
-        call = call_from_gateway(leases, gw, id, 1);
+        call = call_from_gateway(leases, gw, id, stamp, 1);
         call->items[0] = (struct item){.op = OP_TTL, .id = lease};
-        buf_append_bytes(&call->stamp, stamp);
         call->with_keys = with_keys;
         call->with_origin = pb_find_u64(body, LEASE_ORIGIN__WANTED) != 0;
         return OUT_OK;
@@ -543,10 +611,12 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
     if (body.len == 0 || body.len % sizeof(int64_t) != 0 ||
         body.len / sizeof(int64_t) > CALL_LEASES_MAX)
         return OUT_MALFORMED;
-    call = call_from_gateway(leases, gw, id, body.len / sizeof(int64_t));
+    call = call_from_gateway(leases, gw, id, stamp, body.len / sizeof(int64_t));
     for (size_t i = 0; i < call->count; i++)
-        call->items[i] = (struct item){
-            .op = OP_KEEP_ALIVE, .id = wire_get_i64(&r), .begins_part = is_shared && i > 0};
+        call->items[i] = (struct item){.op = OP_KEEP_ALIVE,
+                                       .id = wire_get_i64(&r),
+                                       .stamp = buf_bytes(&call->stamps),
+                                       .begins_part = is_shared && i > 0};
     return OUT_OK;
 }
 

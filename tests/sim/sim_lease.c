@@ -11,6 +11,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/etcd/fields.h"
+#include "lib/proto/lease_forward.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/xmalloc.h"
@@ -398,14 +399,15 @@ static void take_forwarded(struct sim *s, struct sim_node *n, const struct event
 {
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
     struct bytes body = bytes_of(e->data, e->len);
-    struct wire_reader r = wire_reader(body);
+    struct bytes callers, items = proto_forward_items(body, &callers);
+    struct wire_reader r = wire_reader(items);
     struct pending *p;
 
     if (!lease_is_able(s, n) || raft_get_state(n->raft) != RAFT_LEADER) {
         send_result(s, n->id, e->from, e->a, OUT_NOT_LEADER, BYTES_EMPTY);
         return;
     }
-    p = pending_new(host_of(n->leases.service), e->from, e->a, body.len / (1 + sizeof(int64_t)));
+    p = pending_new(host_of(n->leases.service), e->from, e->a, items.len / (1 + sizeof(int64_t)));
     for (size_t i = 0; i < p->count; i++) {
         wire_get_u8(&r);
         p->leases[i] = wire_get_i64(&r);

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/proto/lease_forward.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -121,7 +122,7 @@ static void raftd_on_frame(void *user, const struct ipc_frame *f)
         d->forward_count++;
         d->forward_id = f->id;
         buf_clear(&d->forward);
-        buf_append_bytes(&d->forward, f->body);
+        buf_append_bytes(&d->forward, proto_forward_items(f->body, &(struct bytes){0}));
         break;
     case PROTO_SNAP_META:
         buf_clear(&d->snap_meta);
