@@ -7,6 +7,7 @@
 #include "gatewayd/activity/counters.h"
 #include "gatewayd/availability.h"
 #include "gatewayd/backend/auth_cache.h"
+#include "gatewayd/backend/token_gate.h"
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/dispatch.h"
 #include "gatewayd/status/call_metrics.h"
@@ -52,7 +53,18 @@ static void on_auth_changed(void *user)
 
     if (gw->auth_cache != NULL)
         auth_cache_clear(gw->auth_cache);
+    gw->auth_changes++;
+    gw->login_changes += backend_auth_state(gw->backend)->enabled != gw->was_auth_enabled;
+    gw->was_auth_enabled = backend_auth_state(gw->backend)->enabled;
     v2_gate_auth_changed(gw);
+}
+
+static void on_token_revoked(void *user)
+{
+    struct gatewayd *gw = user;
+
+    gw->login_changes++;
+    token_gate_note_logout(gw->token_gate);
 }
 
 static void on_others_write(void *user)
@@ -101,6 +113,7 @@ int gatewayd_init(void *state, struct daemon *d)
         .v2_wait_ops = &v2_wait_backend_ops,
         .report_ops = &gather_backend_ops,
         .on_auth_changed = on_auth_changed,
+        .on_token_revoked = on_token_revoked,
         .on_waits_for_room = server_request_step_aside,
         .on_others_write = on_others_write,
         .on_lease_ended = on_lease_ended,
@@ -114,6 +127,7 @@ int gatewayd_init(void *state, struct daemon *d)
     gw->availability = availability_new(gw);
     gw->steering = steering_new(gw, gatewayd_backend.calls.run);
     gw->auth_cache = auth_cache_new(gw->loop, gw->backend);
+    gw->token_gate = token_gate_new(gw->loop, gw->backend);
     gw->renewals = renewals_new(gw->loop, gw->backend);
     gw->own_brief = own_brief_new(gw);
     gw->sampler = sampler_new(gw);
@@ -158,6 +172,7 @@ void gatewayd_fini(void *state)
     slow_requests_flush(gw);
     contests_abandon(gw);
     auth_cache_free(gw->auth_cache);
+    token_gate_free(gw->token_gate);
     renewals_free(gw->renewals);
     cluster_status_free(gw->cluster_status);
     own_brief_free(gw->own_brief);

@@ -57,6 +57,10 @@ struct gatewayd {
     bool v2_exposed; /* v2/gate.c */
     struct log_pace v2_refusals;
     struct auth_cache *auth_cache;
+    struct token_gate *token_gate;
+    uint64_t auth_changes;  /* of any kind */
+    uint64_t login_changes; /* A login may have become necessary or invalid. */
+    bool was_auth_enabled;
     struct renewals *renewals;
     struct gatherer *gatherer;
     struct own_brief *own_brief;

@@ -45,8 +45,8 @@ void stored_steps_check_ready(struct stored *s)
 
 static void after_apply(struct stored *s)
 {
+    stored_auth_tell(s->auth); /* gatewayd hears of a logout before the events that follow it. */
     stored_watch_applied(s->watch);
-    stored_auth_tell(s->auth);
     stored_auth_propose_key(s->auth);
     stored_report_after_apply(s->report);
     stored_space_changed(s->space);

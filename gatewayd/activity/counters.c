@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/backend/backend.h"
 #include "gatewayd/backend/gather.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
@@ -136,12 +137,32 @@ static void put_list(struct buf *out, const struct activity *a, size_t list)
     }
 }
 
+void activity_put_argument(const struct gatewayd *gw, struct buf *out)
+{
+    proto_auth_state_encode(out, backend_auth_state(gw->backend));
+}
+
+/* A member that lags may have admitted a user who has lost the permission since. */
+static bool is_asker_behind(const struct gatewayd *gw, struct bytes argument)
+{
+    const struct proto_auth_state *own = backend_auth_state(gw->backend);
+    struct proto_auth_state asker;
+
+    return proto_auth_state_decode(argument, &asker) == 0 &&
+           ((own->enabled && (!asker.enabled || asker.revision < own->revision)) ||
+            (own->v2_enabled && !asker.v2_enabled));
+}
+
 void activity_report(struct gatewayd *gw, const struct gather_job *job, struct bytes argument)
 {
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
     uint64_t total[HITTER_COLUMNS] = {0};
     struct activity *a;
 
+    if (is_asker_behind(gw, argument)) {
+        gather_fail(gw, job);
+        return;
+    }
     if (gw->activity == NULL)
         gw->activity = activity_new(gw);
     a = gw->activity;

@@ -10,6 +10,7 @@
 #include "lib/util/heavy_hitters.h"
 
 struct activity;
+struct buf;
 struct gatewayd;
 struct gather_job;
 
@@ -38,6 +39,8 @@ void activity_free(struct activity *a); /* accepts NULL */
 
 /* The producer of GATHER_ACTIVITY. It starts the counting, or prolongs it. */
 void activity_report(struct gatewayd *gw, const struct gather_job *job, struct bytes argument);
+/* Its argument: the state of authentication by which this member has admitted the caller. */
+void activity_put_argument(const struct gatewayd *gw, struct buf *out);
 
 enum { ACTIVITY_RATE_SCALE = 1000 };
 /* Adds a report to `rates`, in units of 1/ACTIVITY_RATE_SCALE per second, and returns the

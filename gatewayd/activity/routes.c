@@ -8,6 +8,7 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/backend/gather.h"
 #include "gatewayd/backend/probe.h"
+#include "gatewayd/status/guard.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/request.h"
@@ -20,6 +21,7 @@ enum { ROWS_PER_COLUMN = 50 };
 struct query {
     struct probe base;
     struct gather *gather;
+    uint64_t auth_changes; /* gatewayd's count when the caller was admitted */
 };
 
 static void query_free(struct probe *base)
@@ -35,6 +37,7 @@ static struct query *query_new(struct gatewayd *gw, struct http_req *req)
     struct query *q = xcalloc(1, sizeof(*q));
 
     probe_begin(&q->base, gw, req, query_free);
+    q->auth_changes = gw->auth_changes;
     return q;
 }
 
@@ -151,10 +154,14 @@ static void on_reports(void *user, const struct gather_result *result)
 
 void activity_serve(struct gatewayd *gw, struct http_req *req)
 {
+    CLEANUP(buf_fini) struct buf argument = BUF_INIT;
     struct query *q = query_new(gw, req);
 
-    q->gather = gather_start(
-        gw, &(struct gather_args){.kind = GATHER_ACTIVITY, .done = on_reports, .user = q});
+    activity_put_argument(gw, &argument);
+    q->gather = gather_start(gw, &(struct gather_args){.kind = GATHER_ACTIVITY,
+                                                       .argument = buf_bytes(&argument),
+                                                       .done = on_reports,
+                                                       .user = q});
 }
 
 /* ---- space ---- */
@@ -164,7 +171,17 @@ static void on_space(struct backend_call *call, int outcome, struct bytes part,
                      uint64_t total_bytes)
 {
     struct probe *p = CONTAINER_OF(call, struct probe, backend);
+    struct gatewayd *gw = p->gw;
+    struct http_req *req = p->req;
 
+    /* The scan may have begun after a change that takes the caller's permission away. */
+    if (outcome == OUT_OK &&
+        CONTAINER_OF(p, struct query, base)->auth_changes != gw->auth_changes) {
+        server_request_of(req)->state = NULL;
+        probe_end(p);
+        guard_request(gw, req, GUARD_ROOT, activity_serve_space);
+        return;
+    }
     if (outcome == OUT_OK)
         server_respond(p->req, 200, "application/json", part);
     else if (outcome == OUT_TOO_MANY_REQUESTS)

@@ -5,15 +5,21 @@
 #include <string.h>
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/backend/probe.h"
+#include "gatewayd/backend/token_gate.h"
 #include "lib/api/errors.h"
 #include "lib/json/json_error.h"
+#include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/request.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 
+enum { DELAY_MS = TOKEN_GATE_MS + 50 }; /* Clocks differ a little in their rate. */
+
 struct logout {
     struct probe base;
+    struct loop_timer *delay;
+    uint64_t applied_ns;
     uint8_t entry[sizeof(uint64_t) + SHA256_BYTES]; /* the body of PROTO_KIND_AUTH_TOKEN */
 };
 
@@ -24,7 +30,10 @@ static struct bytes token_of(const struct http_req *req)
 
 static void logout_free(struct probe *base)
 {
-    free(CONTAINER_OF(base, struct logout, base));
+    struct logout *l = CONTAINER_OF(base, struct logout, base);
+
+    loop_timer_free(l->delay);
+    free(l);
 }
 
 static void fail(struct http_req *req, int outcome)
@@ -36,17 +45,31 @@ static void fail(struct http_req *req, int outcome)
     server_respond(req, json_http_status(status.code), "application/json", buf_bytes(&body));
 }
 
+static void respond_when_due(void *user)
+{
+    struct logout *l = user;
+    uint64_t waited_ms = (loop_clock_ns() - l->applied_ns) / 1000000;
+
+    if (waited_ms < DELAY_MS)
+        loop_timer_start(l->delay, DELAY_MS - waited_ms, 0);
+    else
+        server_respond(l->base.req, 200, "application/json", BYTES_LIT("{\"revoked\":true}\n"));
+}
+
 static void on_applied(struct backend_call *call, int outcome, struct bytes part,
                        uint64_t total_bytes)
 {
     struct logout *l = CONTAINER_OF(call, struct logout, base.backend);
 
     /* entry.h explains the first. A token ends with its user, and with authentication. */
-    if (outcome == OUT_MALFORMED || outcome == OUT_PERMISSION_DENIED ||
-        outcome == OUT_AUTH_NOT_ENABLED)
-        server_respond(l->base.req, 200, "application/json", BYTES_LIT("{\"revoked\":true}\n"));
-    else
+    if (outcome != OUT_MALFORMED && outcome != OUT_PERMISSION_DENIED &&
+        outcome != OUT_AUTH_NOT_ENABLED) {
         fail(l->base.req, outcome != OUT_OK ? outcome : OUT_INTERNAL);
+        return;
+    }
+    l->applied_ns = loop_clock_ns();
+    l->delay = loop_timer_new(l->base.gw->loop, "logout", respond_when_due, l);
+    respond_when_due(l);
 }
 
 static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stamp)
@@ -61,7 +84,7 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
         fail(l->base.req, stamp == NULL ? outcome : OUT_AUTH_NOT_ENABLED);
         return;
     }
-    if (dot == NULL || dot != memrchr(token.data, '.', token.len)) {
+    if (!token_is_revocable(token)) {
         server_respond(l->base.req, 200, "application/json",
                        BYTES_LIT("{\"revoked\":false,\"reason\":\"A JWT cannot be revoked. It is "
                                  "valid until it expires, or until users or roles change.\"}\n"));

@@ -10,6 +10,7 @@
 #include <assert.h>
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/backend.h"
+#include "gatewayd/backend/token_gate.h"
 #include "lib/etcd/fields.h"
 #include "lib/server/call.h"
 #include "lib/wire/pb.h"
@@ -54,6 +55,9 @@ struct grpc_call {
 
     /* identity.c */
     bool auth_again;
+    bool has_read_index;    /* for its token; or, of a stream, it has been admitted */
+    uint64_t login_changes; /* gatewayd's count when the handler ran */
+    struct token_doubt doubt;
     struct auth_stamp *stamp; /* what backend.identity points into */
     struct auth_waiter auth_waiter;
     void (*auth_resolved)(struct grpc_call *call, int outcome);

@@ -152,6 +152,84 @@ void grpc_auth_resolve_v2(struct grpc_call *call, void (*done)(struct grpc_call 
         on_stamp(&call->auth_waiter, OUT_OK, stamp);
 }
 
+/* ---- tokens that another member may have revoked (token_gate.h) ---- */
+
+static bool has_revocable_token(const struct grpc_call *call)
+{
+    return call->stamp != NULL && call->stamp->len > 0 && token_is_revocable(call->base.token);
+}
+
+/* A new password revokes tokens too, and its response does not wait. It outdates their stamps, but
+ * only the check of a key looks at that. */
+static bool checks_keys(const struct etcd_method *m)
+{
+    return m != &etcd_method_compact &&
+           (m->service == etcd_method_put.service || m->service == etcd_method_lock.service ||
+            m->service == etcd_method_campaign.service);
+}
+
+static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
+                          uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    backend_cancel(call->gw->backend, backend);
+    if (outcome != OUT_OK) {
+        grpc_fail_outcome(call, outcome);
+        return;
+    }
+    token_gate_note_success(call->gw->token_gate, backend);
+    call->has_read_index = true;
+    if (!call->base.ended)
+        grpc_auth_run(call);
+}
+
+bool grpc_auth_awaits_read_index(struct grpc_call *call)
+{
+    if (LIKELY(!has_revocable_token(call)) || call->has_read_index)
+        return false;
+    call->has_read_index =
+        checks_keys(call->base.method) && token_gate_is_open(call->gw->token_gate);
+    if (call->has_read_index)
+        return false;
+    call->backend.done = on_read_index;
+    call->backend.deadline_ns = call->base.deadline_ns;
+    token_gate_ask(call->gw->token_gate, &call->backend);
+    return true;
+}
+
+/* Linearizable reads that use grpc_forward_read are held there. Local ones need no quorum. */
+static bool needs_current_token(const struct grpc_call *call)
+{
+    const struct etcd_method *m = call->base.method;
+
+    if (m == &etcd_method_range_stream)
+        return pb_find_u64(call->base.message, PB_RANGE_REQUEST__SERIALIZABLE) == 0;
+    return m == &etcd_method_lease_ttl || m == &etcd_method_lease_list ||
+           m == &etcd_method_leader || m == &etcd_method_observe ||
+           (m != &etcd_method_defragment && !etcd_request_reads(m, call->base.message));
+}
+
+static void on_doubt_revoked(struct token_doubt *d)
+{
+    struct grpc_call *call = CONTAINER_OF(d, struct grpc_call, doubt);
+
+    if (!call->base.ended)
+        grpc_fail_outcome(call, OUT_TIMEOUT_CONN_LOST);
+}
+
+/* Watches and keep-alives outlive their token, and must not wait for a read index. So the stream
+ * ends if a logout turns out to have come first, and its client opens another. stored announces a
+ * logout before the events that follow it. */
+static void doubt_admission(struct grpc_call *call)
+{
+    if (has_revocable_token(call) && (call->handler->token_need != NULL || !call->has_read_index)) {
+        call->has_read_index = true;
+        call->doubt.on_revoked = on_doubt_revoked;
+        token_gate_doubt(call->gw->token_gate, &call->doubt);
+    }
+}
+
 /* ---- the messages of a stream ---- */
 
 static void deliver(struct grpc_call *call, struct bytes message)
@@ -187,6 +265,8 @@ static void on_message_resolved(struct grpc_call *call, int outcome)
         resolve(call, on_message_resolved);
         return;
     }
+    if (outcome == OUT_OK)
+        doubt_admission(call);
     call->auth_outcome = outcome;
     call->auth_waiting = false;
     deliver_queue(call); /* empty when this is still the call of grpc_auth_message */
@@ -248,6 +328,17 @@ void grpc_auth_half_close(struct grpc_call *call)
 
 /* ---- before the handler ---- */
 
+static void run_handler(struct grpc_call *call)
+{
+    call->login_changes = call->gw->login_changes;
+    call->handler->run(call);
+}
+
+bool grpc_auth_is_outdated(const struct grpc_call *call)
+{
+    return call->login_changes != call->gw->login_changes && !call->base.ended;
+}
+
 static bool is_information(const struct grpc_call *call)
 {
     return call->base.method->auth == GRPC_AUTH_INFO || call->base.method->auth == GRPC_AUTH_USER;
@@ -284,7 +375,7 @@ static void on_need(struct backend_call *backend, int outcome, struct bytes part
         return;
     }
     call->backend.body = BYTES_EMPTY;
-    call->handler->run(call);
+    run_handler(call);
 }
 
 static void ask_need(struct grpc_call *call, bool linearizable)
@@ -322,13 +413,16 @@ static void on_resolved(struct grpc_call *call, int outcome)
 {
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);
+    else if (has_revocable_token(call) && needs_current_token(call) &&
+             grpc_auth_awaits_read_index(call))
+        return;
     else if (is_anonymous_write(call) ||
              (changes_members(call) && member_change_needs_read_index(call->gw->backend)))
         ask_need(call, true);
     else if (call->base.method->auth == GRPC_AUTH_STORED ||
              backend_auth_is_off(call->gw->backend) ||
              (is_information(call) && call->gw->conf->auth_open_cluster_info))
-        call->handler->run(call);
+        run_handler(call);
     else
         ask_need(call, false);
 }
@@ -339,7 +433,7 @@ void grpc_auth_run(struct grpc_call *call)
 
     if (auth == GRPC_AUTH_OPEN || auth == GRPC_AUTH_STREAM ||
         (auth == GRPC_AUTH_INFO && call->gw->conf->auth_open_cluster_info))
-        call->handler->run(call);
+        run_handler(call);
     else
         resolve(call, on_resolved);
 }
@@ -363,6 +457,7 @@ bool grpc_auth_again(struct grpc_call *call, int outcome)
 void grpc_auth_end(struct grpc_call *call)
 {
     auth_cache_cancel(&call->auth_waiter);
+    token_gate_forget(&call->doubt);
     set_stamp(call, NULL);
     free_retired(call);
     buf_fini(&call->retired_stamps);

@@ -19,6 +19,12 @@ struct grpc_call;
 void grpc_auth_run(struct grpc_call *call);
 /* Nothing was done, because auth changed under way: runs the call once more, then true. */
 bool grpc_auth_again(struct grpc_call *call, int outcome);
+/* For a handler without state, before a linearizable read. True: the caller's token may have been
+ * revoked at another member, and the call runs again once that is known. */
+bool grpc_auth_awaits_read_index(struct grpc_call *call);
+/* For a method whose caller is checked before the read: the result may be of a state that no longer
+ * admits the caller. The handler then drops it and calls grpc_auth_run. */
+bool grpc_auth_is_outdated(const struct grpc_call *call);
 /* What a stream with GRPC_AUTH_STREAM receives, in order: on_message and on_half_closed follow, at
  * once or when it is known who the caller is. */
 void grpc_auth_message(struct grpc_call *call, struct bytes message);

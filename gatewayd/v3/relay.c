@@ -28,6 +28,13 @@ static void relay_part(struct grpc_call *call, struct bytes part, uint64_t total
         backend_consumed(call->gw->backend, &call->backend);
 }
 
+/* stored serves these reads to anybody, because gatewayd needs them for itself too. */
+static bool is_unchecked(const struct backend_call *c)
+{
+    return c->type == BACKEND_READ &&
+           (c->kind == PROTO_READ_MEMBERS || c->kind == PROTO_READ_ALARMS);
+}
+
 static void on_result(struct backend_call *backend, int outcome, struct bytes part,
                       uint64_t total_bytes)
 {
@@ -35,7 +42,11 @@ static void on_result(struct backend_call *backend, int outcome, struct bytes pa
 
     if (outcome != OUT_OK && grpc_auth_again(call, outcome))
         return;
-    if (outcome == OUT_TIMEOUT && call->handler->on_late != NULL) {
+    if (outcome == OUT_OK && is_unchecked(backend) && !call->base.streaming &&
+        grpc_auth_is_outdated(call)) {
+        backend_cancel(call->gw->backend, backend);
+        grpc_auth_run(call);
+    } else if (outcome == OUT_TIMEOUT && call->handler->on_late != NULL) {
         call->handler->on_late(call);
     } else if (outcome != OUT_OK) {
         grpc_fail_outcome(call, outcome);
@@ -74,6 +85,8 @@ void grpc_forward_proposal_of(struct grpc_call *call, enum proto_kind kind, stru
 
 void grpc_forward_read(struct grpc_call *call, enum proto_read_kind kind, bool linearizable)
 {
+    if (linearizable && grpc_auth_awaits_read_index(call))
+        return;
     call->backend.done = on_result;
     call->backend.body = call->base.message;
     call->backend.deadline_ns = call->base.deadline_ns;

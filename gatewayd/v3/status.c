@@ -98,6 +98,7 @@ static void status_reply(struct grpc_call *call, const struct proto_raft_status 
 
 static void status_part_done(struct status_state *state, int outcome)
 {
+    struct grpc_call *call = state->call;
     struct proto_store_status store;
 
     if (outcome != OUT_OK)
@@ -107,10 +108,15 @@ static void status_part_done(struct status_state *state, int outcome)
     if (state->outcome == OUT_OK &&
         proto_store_status_decode(buf_bytes(&state->store_bytes), &store) != 0)
         state->outcome = OUT_INTERNAL;
-    if (state->outcome != OUT_OK)
-        grpc_fail_outcome(state->call, state->outcome);
-    else
-        status_reply(state->call, &state->raft, &store, NULL);
+    if (state->outcome != OUT_OK) {
+        grpc_fail_outcome(call, state->outcome);
+    } else if (grpc_auth_is_outdated(call)) {
+        TAKE(call->free_state)(call);
+        call->state = NULL;
+        grpc_auth_run(call);
+    } else {
+        status_reply(call, &state->raft, &store, NULL);
+    }
 }
 
 static void on_raft_part(struct backend_call *backend, int outcome, struct bytes part,

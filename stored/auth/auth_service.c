@@ -645,6 +645,12 @@ static void tell(struct stored_auth *auth, struct stored_gateway *gw)
     ipc_link_end(gw->link);
 }
 
+/* Without a body, the message says that a token may have been revoked. */
+static void tell_logout(struct stored_gateway *gw)
+{
+    ipc_link_send(gw->link, PROTO_AUTH_CHANGED, 0, BYTES_EMPTY);
+}
+
 void stored_auth_tell(struct stored_auth *auth)
 {
     uint64_t generation = kv_auth_generation(kv_of(auth));
@@ -653,8 +659,9 @@ void stored_auth_tell(struct stored_auth *auth)
     bool v2_migrated = v2_store_is_migrated(kv_v2(kv_of(auth)));
     bool has_changed = generation != auth->told_generation || v2_in_use != auth->told_v2_in_use ||
                        v2_migrated != auth->told_v2_migrated;
+    bool has_logout = logouts != auth->told_logouts;
 
-    if (LIKELY(!has_changed && logouts == auth->told_logouts))
+    if (LIKELY(!has_changed && !has_logout))
         return;
     auth->told_v2_in_use = v2_in_use;
     auth->told_v2_migrated = v2_migrated;
@@ -668,20 +675,23 @@ void stored_auth_tell(struct stored_auth *auth)
 
         if (gw->generation != 0 && has_changed)
             tell(auth, gw);
-        else if (gw->generation != 0) /* Without a body, it announces only a logout. */
-            ipc_link_send(gw->link, PROTO_AUTH_CHANGED, 0, BYTES_EMPTY);
+        if (gw->generation != 0 && has_logout)
+            tell_logout(gw);
     }
 }
 
 void stored_auth_state_replaced(struct stored_auth *auth)
 {
-    auth->told_generation = UINT64_MAX;
+    auth->told_generation = auth->told_logouts = UINT64_MAX;
 }
 
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)
 {
-    if (kv_of(auth) != NULL)
-        tell(auth, gw);
+    if (kv_of(auth) == NULL)
+        return;
+    tell(auth, gw);
+    if (kv_auth_store(kv_of(auth))->enabled) /* It may have missed one. */
+        tell_logout(gw);
 }
 
 /* ---- the key ---- */

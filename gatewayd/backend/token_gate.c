@@ -1,0 +1,136 @@
+#include "gatewayd/backend/token_gate.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include "gatewayd/backend/backend.h"
+#include "lib/loop/loop.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+
+#define WINDOW_NS (TOKEN_GATE_MS * UINT64_C(1000000))
+
+enum { RETRY_MS = 100 };
+
+struct token_gate {
+    struct loop *loop;
+    struct backend *backend;
+    uint64_t confirmed_ns;      /* when the latest applied read index was requested; 0: none is */
+    uint64_t stored_generation; /* that applied it */
+    struct backend_call refresh;
+    uint64_t refresh_count;
+    struct loop_timer *retry;
+    struct list doubts; /* the oldest first */
+};
+
+static void refresh(struct token_gate *g)
+{
+    if (backend_call_active(&g->refresh) || loop_timer_active(g->retry))
+        return;
+    g->refresh_count++;
+    token_gate_ask(g, &g->refresh);
+}
+
+static void on_retry(void *user)
+{
+    struct token_gate *g = user;
+
+    loop_timer_stop(g->retry);
+    if (!list_empty(&g->doubts))
+        refresh(g);
+}
+
+static void on_refreshed(struct backend_call *call, int outcome, struct bytes part,
+                         uint64_t total_bytes)
+{
+    struct token_gate *g = CONTAINER_OF(call, struct token_gate, refresh);
+
+    backend_cancel(g->backend, call); /* The content does not matter. */
+    if (outcome != OUT_OK) {
+        loop_timer_start(g->retry, RETRY_MS, 0);
+        return;
+    }
+    token_gate_note_success(g, call);
+    while (!list_empty(&g->doubts) &&
+           LIST_ENTRY(g->doubts.next, struct token_doubt, node)->refresh <= g->refresh_count)
+        list_pop_front(&g->doubts);
+    if (!list_empty(&g->doubts))
+        refresh(g);
+}
+
+struct token_gate *token_gate_new(struct loop *loop, struct backend *backend)
+{
+    struct token_gate *g = xcalloc(1, sizeof(*g));
+
+    g->loop = loop;
+    g->backend = backend;
+    g->refresh.done = on_refreshed;
+    g->retry = loop_timer_new(loop, "token gate", on_retry, g);
+    list_init(&g->doubts);
+    return g;
+}
+
+void token_gate_free(struct token_gate *g)
+{
+    if (g == NULL)
+        return;
+    backend_cancel(g->backend, &g->refresh);
+    loop_timer_free(g->retry);
+    free(g);
+}
+
+bool token_is_revocable(struct bytes token)
+{
+    const uint8_t *dot = token.len > 0 ? memchr(token.data, '.', token.len) : NULL;
+
+    return dot != NULL && dot == memrchr(token.data, '.', token.len);
+}
+
+bool token_gate_is_open(struct token_gate *g)
+{
+    /* The loop's time may be from before the request was sent. */
+    uint64_t age_ns = loop_clock_ns() - g->confirmed_ns;
+
+    if (g->confirmed_ns == 0 || age_ns >= WINDOW_NS ||
+        g->stored_generation != backend_stored_generation(g->backend))
+        return false;
+    if (age_ns >= WINDOW_NS / 2)
+        refresh(g);
+    return true;
+}
+
+void token_gate_ask(struct token_gate *g, struct backend_call *call)
+{
+    call->body = BYTES_EMPTY;
+    /* Anybody may list the alarms here, and stored does so in every state. */
+    backend_read(g->backend, call, PROTO_READ_ALARMS, true);
+}
+
+void token_gate_note_success(struct token_gate *g, const struct backend_call *call)
+{
+    g->confirmed_ns = MAX(g->confirmed_ns, call->began_ns);
+    g->stored_generation = backend_stored_generation(g->backend);
+}
+
+void token_gate_doubt(struct token_gate *g, struct token_doubt *d)
+{
+    token_gate_forget(d);
+    d->refresh = g->refresh_count + 1;
+    list_push_back(&g->doubts, &d->node);
+    refresh(g);
+}
+
+void token_gate_forget(struct token_doubt *d)
+{
+    if (d->node.next != NULL)
+        list_remove(&d->node);
+}
+
+void token_gate_note_logout(struct token_gate *g)
+{
+    while (!list_empty(&g->doubts)) {
+        struct token_doubt *d = LIST_ENTRY(list_pop_front(&g->doubts), struct token_doubt, node);
+
+        d->on_revoked(d);
+    }
+}

@@ -1,0 +1,46 @@
+/*
+ * Keeps a member that lags from admitting a token after its logout.
+ *
+ * A logout is acknowledged TOKEN_GATE_MS after it has committed. A member that has applied a read
+ * index which it requested less than that long ago therefore knows of every acknowledged logout.
+ * While requests with tokens arrive, it requests one twice as often, so they wait for nothing.
+ */
+#ifndef CONCLAVE_GATEWAYD_TOKEN_GATE_H
+#define CONCLAVE_GATEWAYD_TOKEN_GATE_H
+
+#include <stdbool.h>
+#include <stdint.h>
+#include "lib/util/bytes.h"
+#include "lib/util/list.h"
+
+struct backend;
+struct backend_call;
+struct loop;
+struct token_gate;
+
+enum { TOKEN_GATE_MS = 500 }; /* a constant, because settings may differ between members */
+
+/* A stream that was admitted without waiting. Its owner embeds and zeroes it. */
+struct token_doubt {
+    struct list node;
+    uint64_t refresh; /* the first one that began afterwards */
+    /* A token was revoked before a read index confirmed the admission. It may be the stream's. */
+    void (*on_revoked)(struct token_doubt *d);
+};
+
+struct token_gate *token_gate_new(struct loop *loop, struct backend *backend);
+void token_gate_free(struct token_gate *g); /* NULL is fine */
+
+bool token_is_revocable(struct bytes token); /* A JWT is not. */
+
+/* Whether stored has announced every logout that has been acknowledged. */
+bool token_gate_is_open(struct token_gate *g);
+/* Starts a read that ends once stored has applied a read index. call->done must report success. */
+void token_gate_ask(struct token_gate *g, struct backend_call *call);
+void token_gate_note_success(struct token_gate *g, const struct backend_call *call);
+
+void token_gate_doubt(struct token_gate *g, struct token_doubt *d);
+void token_gate_forget(struct token_doubt *d);
+void token_gate_note_logout(struct token_gate *g);
+
+#endif

@@ -1,0 +1,125 @@
+"""A member that lags behind a change of permissions, a logout or a new key of a lease grants nothing by its old state."""
+
+import contextlib
+import signal
+
+import grpc
+
+from tests.cluster.shared.auth import BAD_TOKEN, DENIED, EMPTY, READWRITE, login
+from tests.lib import Cluster, Target, expect, options, pb, released_build, until
+from tests.lib.client import ROOT
+from tests.lib.wire.calls import CLUSTER, KV, LEASE, OK, Caller, auth, outcome_of, rng
+from tests.lib.wire.protobuf import fields_of, msg
+from tests.parity.tokens import log_out
+
+FLAGS = ["--bcrypt-cost=4", "--election-timeout=3000"]
+
+
+def add_app(root):
+    root.call("Auth/UserAdd", msg((1, "app"), (2, "pw")))
+    root.call("Auth/RoleAdd", msg((1, "app")))
+    root.call("Auth/RoleGrantPermission", msg((1, "app"), (2, msg((1, READWRITE), (2, "app/"), (3, "app0")))))
+    root.call("Auth/UserGrantRole", msg((1, "app"), (2, "app")))
+
+
+@contextlib.contextmanager
+def secured():
+    """Yields a follower, root's client at the leader, and a caller at the follower who may use app/."""
+    with Cluster(3, FLAGS) as cluster:
+        cluster.start().enable_auth()
+        follower = cluster.followers()[0]
+        with cluster.wait_leader().client() as root, Caller(follower) as app:
+            add_app(root)
+            app.metadata = [("token", login(app, "app", "pw"))]
+            app.must(KV + "Range", rng("app/k"))
+            yield follower, root, app
+
+
+@contextlib.contextmanager
+def lagging(member, caller):
+    """The member's stored gets no entries. What the caller has started meanwhile arrives there before they do."""
+    member.signal("raftd", signal.SIGSTOP)
+    try:
+        yield
+        for _ in range(3):  # Each request passes between gatewayd and stored at most that often.
+            caller.call(KV + "Range", msg((1, "app/k"), (7, 1)))
+    finally:
+        member.signal("raftd", signal.SIGCONT)
+
+
+def start(caller, path, request):
+    return caller.channel.unary_unary(path).future(request, metadata=caller.metadata, timeout=30)
+
+
+def start_stream(caller, path, request):
+    return caller.channel.stream_stream(path)(iter([request]), metadata=caller.metadata, timeout=30)
+
+
+def outcome(future):
+    return outcome_of(future.exception()) if future.exception() else OK
+
+
+def test_keys_of_a_lease_need_the_permission_when_they_are_listed():
+    with secured() as (follower, root, app):
+        lease = root.grant(600)
+        app.must(LEASE + "LeaseTimeToLive", msg((1, lease), (2, 1)))
+        with lagging(follower, app):
+            root.put("secret", "v", lease)
+            listing = start(app, LEASE + "LeaseTimeToLive", msg((1, lease), (2, 1)))
+        expect("the listing", outcome(listing), DENIED)
+
+
+def test_member_list_needs_a_login_once_auth_is_enabled():
+    with Cluster(3, FLAGS) as cluster:
+        follower = cluster.start().followers()[0]
+        with cluster.wait_leader().client() as client, Caller(follower) as stranger:
+            client.call("Auth/UserAdd", msg((1, ROOT[0]), (2, ROOT[1])))
+            client.call("Auth/UserGrantRole", msg((1, ROOT[0]), (2, "root")))
+            with lagging(follower, stranger):
+                client.call("Auth/AuthEnable")
+                cluster.user = ROOT
+                members = start(stranger, CLUSTER + "MemberList", msg((1, 1)))
+            expect("the linearizable list", outcome(members), EMPTY)
+
+
+def test_a_token_is_refused_after_its_logout():
+    with secured() as (follower, root, app):
+        with lagging(follower, app):
+            expect("the logout", log_out(follower.cluster.wait_leader(), app.metadata[0][1]), (200, {"revoked": True}))
+            root.put("app/k", "later")
+            calls = {path: start(app, path, request) for path, request in (
+                (KV + "Range", rng("app/k")), (KV + "Put", msg((1, "app/other"))), (LEASE + "LeaseGrant", msg((1, 600))),
+                (auth("UserGet"), msg((1, "app"))))}
+            watch = start_stream(app, "/etcdserverpb.Watch/Watch", msg((1, rng("app/k"))))
+        expect("the outcomes", {path: outcome(call) for path, call in calls.items()}, dict.fromkeys(calls, BAD_TOKEN))
+        with contextlib.suppress(grpc.RpcError):
+            for response in map(pb.WatchResponse.FromString, watch):
+                expect("the watch's events", list(response.events), [])
+                if response.canceled:
+                    break
+        expect("the write", root.get("app/other")[0], None)
+
+
+def test_the_leader_checks_a_keep_alive():
+    with secured() as (follower, root, app):
+        lease = root.grant(600)
+        with lagging(follower, app):
+            root.put("secret", "v", lease)
+            renewal = start_stream(app, LEASE + "LeaseKeepAlive", msg((1, lease)))
+        with contextlib.suppress(grpc.RpcError):
+            expect("the responses", list(renewal), [])
+        expect("the keep-alive", outcome_of(renewal), DENIED)
+
+
+@options(needs=["install", "released:6f6fbf4"])
+def test_keep_alives_reach_a_leader_of_the_earlier_release():
+    with Cluster(2, FLAGS) as cluster:
+        old, new = cluster.members
+        old.target = Target("conclave", released_build("6f6fbf4"))
+        cluster.start()
+        for leader, follower in (old, new), (new, old):
+            cluster.move_leader(leader)
+            with follower.client() as client, Caller(follower) as caller:
+                lease = client.grant(600)
+                result = until("a keep-alive", lambda c=caller, i=lease: c.first_of_stream(LEASE + "LeaseKeepAlive", msg((1, i)))[1])
+                expect("the TTL", fields_of(result)[3], [600])
