@@ -82,7 +82,7 @@ class Scenario:
 
     @property
     def steer_s(self):
-        """The time after which the lost member gets no more clients, by docs/availability.md."""
+        """The time after which the lost member gets no more clients, by docs/membership.md."""
         return {"hung-disk": 9, "stored-hangs": 9, "gatewayd-hangs": 13}.get(self.state, 6) * self.election_s
 
     @property

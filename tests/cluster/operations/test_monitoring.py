@@ -74,7 +74,7 @@ def test_monitoring_rules(target):
 @options(needs=["install", "packages:prometheus"])
 def test_alert_for_each_unhealthy_state(target):
     """A unit test compares the manual's table with the one in the code."""
-    rows = re.findall(r"^\| `([\w-]+)` \|(?:[^|]*\|){4} (yes|no) \|", (TOP / "docs/availability.md").read_text(), re.M)
+    rows = re.findall(r"^\| `([\w-]+)` \|(?:[^|]*\|){4} (yes|no) \|", (TOP / "docs/membership.md").read_text(), re.M)
     rules = Path(target.program).parent.parent / "share/conclave/alerts.yml"
     with Cluster(target, 1).start() as cluster, urllib.request.urlopen(f"{cluster.members[0].client_url}/metrics") as page:
         states = re.findall(r'^conclave_member_state{state="(.*)"}', page.read().decode(), re.M)
