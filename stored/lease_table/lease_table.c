@@ -251,15 +251,6 @@ static int64_t alias_of(uint64_t number)
     return (int64_t)(LEASE_ALIAS_FIRST + number % LEASE_ALIAS_COUNT);
 }
 
-void lease_table_put_ids(struct buf *b, int64_t id, int64_t client_id)
-{
-    if (lease_is_alias(id)) {
-        wire_put_i64(b, 0);
-        wire_put_i64(b, client_id);
-    }
-    wire_put_i64(b, id);
-}
-
 static struct lease *grant(struct lease_table *t, int64_t id, int64_t client_id, int64_t ttl)
 {
     struct lease *l =
@@ -267,7 +258,7 @@ static struct lease *grant(struct lease_table *t, int64_t id, int64_t client_id,
                    .id = id, .client_id = client_id, .ttl = ttl, .number = ++t->granted});
 
     wire_put_u8(&t->ops, OP_GRANT);
-    lease_table_put_ids(&t->ops, id, client_id);
+    lease_put_ids(&t->ops, id, client_id);
     wire_put_i64(&t->ops, ttl);
     t->change_count++;
     if (t->observer != NULL && t->observer->granted != NULL)

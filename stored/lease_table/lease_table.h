@@ -144,8 +144,6 @@ void lease_table_attach(struct lease_table *t, int64_t id, struct bytes key);
 void lease_table_attach_borrowed(struct lease_table *t, int64_t id, struct bytes key);
 void lease_table_detach(struct lease_table *t, int64_t id, struct bytes key);
 
-/* On disk, an alias follows a zero and the client's ID. Releases without aliases refuse the zero. */
-void lease_table_put_ids(struct buf *b, int64_t id, int64_t client_id);
 /* Replaces the table by what a lease_view encoded: first its head, then the leases in parts.
  * -EBADMSG. */
 int lease_table_load_head(struct lease_table *t, struct bytes head);

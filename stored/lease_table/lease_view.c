@@ -87,6 +87,15 @@ size_t lease_view_read(struct lease_view *v, struct lease_record *ret, size_t ma
     return count;
 }
 
+void lease_put_ids(struct buf *b, int64_t id, int64_t client_id)
+{
+    if (lease_is_alias(id)) {
+        wire_put_i64(b, 0);
+        wire_put_i64(b, client_id);
+    }
+    wire_put_i64(b, id);
+}
+
 void lease_view_encode_head(const struct lease_view *v, struct buf *b)
 {
     wire_put_u64(b, v->clock_ms);
@@ -106,7 +115,7 @@ void lease_view_encode_leases(struct lease_view *v, size_t max, struct buf *b)
 
         max -= some;
         for (size_t i = 0; i < count; i++) {
-            lease_table_put_ids(b, records[i].id, records[i].client_id);
+            lease_put_ids(b, records[i].id, records[i].client_id);
             wire_put_i64(b, records[i].ttl);
             wire_put_u64(b, records[i].number);
             wire_put_u64(b, records[i].deadline_ms);
