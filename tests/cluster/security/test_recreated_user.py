@@ -6,7 +6,8 @@ from tests.lib import Cluster, expect, options, until
 from tests.lib.wire.protobuf import msg
 from tests.parity.tokens import add_reader
 
-FLAGS = ["--bcrypt-cost=4", "--snapshot-count=10", "--snapshot-catchup-entries=5"]
+# A member that is cut off ends its streams after twelve election timeouts.
+FLAGS = ["--bcrypt-cost=4", "--election-timeout=3000", "--snapshot-count=10", "--snapshot-catchup-entries=5"]
 
 
 @options(network=True, not_on_etcd="etcd checks a watch only when it begins")
