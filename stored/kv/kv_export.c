@@ -260,7 +260,7 @@ static void add_meta(struct kv_export *e, const struct kv *kv)
     add_number(e, ETCD_META, "consistent_index", e->index);
     add_number(e, ETCD_META, "term", e->is_frozen ? 1 : kv->applied_term);
     add_conf_state(e, &kv->members);
-    if (kv->compact_revision <= 0)
+    if (kv->compact_revision < 0)
         return;
     add_revision(e, "scheduledCompactRev", kv->compact_revision);
     /* etcd takes the revision from this when all above was deleted. */

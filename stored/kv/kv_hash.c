@@ -221,8 +221,7 @@ int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
     }
     kv_put_header(message, &h->header, h->current);
     pb_put_u64(message, PB_HASH_KV_RESPONSE__HASH, h->crc);
-    pb_put_i64(message, PB_HASH_KV_RESPONSE__COMPACT_REVISION,
-               h->compact_revision > 0 ? h->compact_revision : -1); /* never: -1 */
+    pb_put_i64(message, PB_HASH_KV_RESPONSE__COMPACT_REVISION, h->compact_revision);
     pb_put_i64(message, PB_HASH_KV_RESPONSE__HASH_REVISION, h->revision);
     h->done = true;
     return 0;

@@ -31,7 +31,8 @@ struct kv_import {
     struct auth_store auth;
     struct v2_store v2;
     struct v2_backup_reader v2_reader;
-    int64_t compacted, last_main;
+    int64_t compacted; /* -1: never, which a compaction at revision 0 changes */
+    int64_t last_main;
     uint32_t last_sub;
     struct kv_lineage lineage;
     struct buf batch, value;
@@ -109,7 +110,7 @@ static int read_mark(struct kv_import *m, const char *name, int64_t *ret, char *
     struct bytes value;
     int r = bbolt_get(&m->buckets[ETCD_META], bytes_str(name), &value);
 
-    *ret = 0;
+    *ret = -1;
     if (r == -ENOENT)
         return 0;
     if (r != 0 || value.len < sizeof(uint64_t))
@@ -343,6 +344,7 @@ int kv_import_new(const struct kv_import_args *args, struct kv_import **ret, cha
     int r;
 
     m->args = *args;
+    m->compacted = -1;
     m->last_main = 1; /* an empty store is at revision 1 */
     m->last_sub = UINT32_MAX;
     lease_table_init(&m->leases);
@@ -551,7 +553,7 @@ int kv_import_finish(struct kv_import *m, char **ret_error)
     CLEANUP(buf_fini) struct buf base = BUF_INIT;
     uint8_t key[KV_BATCH_KEY_BYTES];
     int64_t revision = MAX(m->last_main, m->compacted);
-    int64_t compact_revision = m->compacted > 0 ? m->compacted : -1;
+    int64_t compact_revision = m->compacted;
 
     assert(m->versions_over);
     if (m->args.bump_revision > 0) {

@@ -183,7 +183,7 @@ class Search:
                 self.seen["leases"] += 1
             if revision in self.hashes and hash_at(other, revision)[1] <= self.hashes[revision][1]:
                 with contextlib.suppress(RpcError):
-                    other.call("KV/Compact", pb.CompactionRequest(revision=max(self.hashes[revision][1], 0), physical=True))
+                    other.call("KV/Compact", pb.CompactionRequest(revision=self.hashes[revision][1], physical=True))
                 if hash_at(other, revision)[1] == self.hashes[revision][1]:
                     expect(f"the hash at revision {revision}", hash_at(other, revision), self.hashes[revision])
                     self.seen["hashes"] += 1

@@ -92,6 +92,22 @@ Test(kv_import, a_fresh_store)
     harness_fini(&to);
 }
 
+/* It removes nothing, but decides a txn that reads at revision -1. */
+Test(kv_import, a_compaction_at_revision_0_is_kept)
+{
+    CLEANUP(freep) char *error = NULL;
+    struct harness from, to;
+
+    history(&from);
+    cr_assert_eq(harness_compact(&from, 0), OUT_OK);
+    CLEANUP(buf_fini) struct buf file = backup_export(&from);
+    cr_assert_eq(import_with(buf_bytes(&file), 0, &to, &error), 0, "%s", error);
+    cr_assert_eq(state_of(&to).compact_revision, 0);
+    cr_assert_eq(harness_compact(&to, 0), OUT_COMPACTED);
+    harness_fini(&from);
+    harness_fini(&to);
+}
+
 Test(kv_import, raised_revision)
 {
     CLEANUP(freep) char *error = NULL;
