@@ -255,6 +255,8 @@ static void on_created(void *user, struct watcher *w, int outcome, int64_t revis
                             w->refused != OUT_OK ? w->refused : outcome);
     if (outcome == OUT_OK)
         accept(wc, w, revision);
+    else if (w->refusal == IS_COMPACTED) /* etcd reports this before it checks the caller. */
+        respond_refused(wc, revision, refusal_texts[IS_COMPACTED]);
     else if (w->refused != OUT_OK)
         respond_outcome(wc, revision, w->refused);
     else if (outcome == OUT_CANCELED && w->refusal != NOT_REFUSED)
@@ -482,10 +484,10 @@ static enum refusal refusal_of(const struct watches_create_args *args)
 {
     bool is_open = args->range_end.len == 1 && args->range_end.data[0] == 0;
 
-    if (args->range_end.len > 0 && !is_open && bytes_cmp(args->range_end, args->key) <= 0)
-        return RANGE_IS_EMPTY;
     if (args->start_revision < 0)
         return IS_COMPACTED;
+    if (args->range_end.len > 0 && !is_open && bytes_cmp(args->range_end, args->key) <= 0)
+        return RANGE_IS_EMPTY;
     return NOT_REFUSED;
 }
 
