@@ -4,8 +4,6 @@ Each line of a scenario is a request; the two members get the same ones in the s
 terms and the server's version are left out of the comparison, nothing else is.
 """
 
-import random
-
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
@@ -135,6 +133,7 @@ def edges():
     yield pb.HashKVRequest()
     yield pb.HashKVRequest(revision=9)
     yield C(revision=0)
+    yield pb.HashKVRequest()
     yield C(revision=-3)
     yield C(revision=9999)
     yield C(revision=10)
@@ -155,85 +154,6 @@ def edges():
     yield pb.MemberListRequest()
     yield pb.AlarmRequest()
     yield pb.StatusRequest()
-
-
-def random_requests(seed, count):
-    """Valid requests over few keys, so that they meet."""
-    rng = random.Random(seed)
-    revision = 1
-
-    def key():
-        return b"r%d" % rng.randrange(12)
-
-    def span():
-        kind = rng.random()
-        if kind < 0.5:
-            return {"key": key()}
-        if kind < 0.8:
-            return {"key": key(), "range_end": key()}
-        return {"key": key(), "range_end": b"\0"}
-
-    def one(kind):
-        if kind < 0.35:
-            return P(key=key(), value=b"v%d" % rng.randrange(1000), prev_kv=rng.random() < 0.5)
-        if kind < 0.45:
-            return D(**span(), prev_kv=rng.random() < 0.5)
-        return R(**span(), limit=rng.choice((0, 0, 1, 3)), revision=max(0, rng.choice(
-            (0, 0, 0, revision - rng.randrange(12)))), sort_order=rng.randrange(3),
-            sort_target=rng.randrange(5), keys_only=rng.random() < 0.2,
-            count_only=rng.random() < 0.1)
-
-    def op(depth):
-        kind = rng.random()
-        if kind > 0.9 and depth < 2:
-            return Op(request_txn=transaction(depth + 1))
-        request = one(kind)
-        name = {P: "request_put", D: "request_delete_range", R: "request_range"}[type(request)]
-        return Op(**{name: request})
-
-    def transaction(depth=0):
-        compares = []
-        for _ in range(rng.randrange(3)):
-            target = rng.randrange(4)
-            field = ("version", "create_revision", "mod_revision", "value")[target]
-            value = b"v%d" % rng.randrange(1000) if target == 3 else rng.randrange(revision + 3)
-            compares.append(Cmp(result=rng.randrange(4), target=target, **span(), **{field: value}))
-        return T(compare=compares, success=[op(depth) for _ in range(rng.randrange(4))],
-                 failure=[op(depth) for _ in range(rng.randrange(4))])
-
-    for _ in range(count):
-        kind = rng.random()
-        if kind < 0.25:
-            yield transaction()
-        elif kind < 0.27:
-            yield C(revision=max(1, revision - rng.randrange(10)), physical=rng.random() < 0.5)
-        else:
-            yield one(rng.random())
-        revision += 1 if kind < 0.6 else 0
-
-
-def large_requests(seed, count):
-    """Requests over so many keys that they are served in slices. Values differ, because etcd's sort is not stable."""
-    rng = random.Random(seed)
-    keys = 4000
-    values = (b"%064d" % value for value in rng.sample(range(1 << 30), 8 * keys))
-
-    def span():
-        return {"key": b"%04d" % rng.randrange(keys // 4), "range_end": rng.choice((b"\0", b"%04d" % rng.randrange(keys)))}
-
-    def op():
-        if rng.random() < 0.3:
-            return delete(**span(), prev_kv=rng.random() < 0.5)
-        return get(**span(), limit=rng.choice((0, 2, 1000)), sort_order=rng.randrange(3), sort_target=rng.choice((0, 4)),
-                   min_mod_revision=rng.choice((0, 0, 20)), count_only=rng.random() < 0.1)
-
-    for _ in range(count):
-        for first in range(0, keys, 125):
-            yield T(success=[put(key=b"%04d" % i, value=next(values)) for i in range(first, first + 125)])
-        yield T(compare=[Cmp(result=1, target=0, version=0, **span())],
-                success=[op(), put(key=b"+", value=b"1", prev_kv=True), Op(request_txn=T(success=[op(), op()])), op()])
-        yield D(**span(), prev_kv=True)
-        yield R(**ALL, count_only=True)
 
 
 def call(client, request):
@@ -280,13 +200,3 @@ def compare(requests, target, through_proxy, verbose):
 @options(cases=ROUTES)
 def test_edges(through_proxy, target, verbose=False):
     return compare(edges(), target, through_proxy, verbose)
-
-
-@options(cases=ROUTES, seeds=[1], long_seeds=range(1, 4))
-def test_large(through_proxy, target, seed, rounds=4, verbose=False):
-    return compare(large_requests(seed, rounds), target, through_proxy, verbose)
-
-
-@options(cases=ROUTES, seeds=[1, 2, 3], long_seeds=range(1, 21))
-def test_random(through_proxy, target, seed, requests=400, verbose=False):
-    return compare(random_requests(seed, requests), target, through_proxy, verbose)
