@@ -68,7 +68,7 @@ def main() -> None:
             "a build without the console": (Server("without", f"{args.without}/bin/conclave"), "", []),
             "nobody looking": (ours, "", []),
             **{f"one viewer of {screen}": (ours, "", routes) for screen, routes in SCREENS.items()},
-            AUDITED: (ours, f"--audit-log {directory}/audit.log", []),
+            AUDITED: (ours, f"--audit-log {directory}/audit.log --audit-log-best-effort", []),
         }
         clusters = {name: stack.enter_context(running(server, 1, flags=flags))
                     for name, (server, flags, _) in cases.items()}
