@@ -68,6 +68,17 @@ static bool has_empty_range(const struct kv_txn_request *m)
     return false;
 }
 
+bool empty_ranges_is_forged(const struct kv_txn_request *m)
+{
+    for (size_t i = 0; i < m->success_count + m->failure_count; i++) {
+        const struct kv_op *op = op_at(m, i);
+
+        if (op->type == KV_OP_TXN && empty_ranges_is_forged(op->txn))
+            return true;
+    }
+    return m->stands_for != KV_OP_NONE;
+}
+
 /* ---- the keys that a txn puts, as a sorted array of struct bytes ---- */
 
 static int compare_keys(const void *a, const void *b)

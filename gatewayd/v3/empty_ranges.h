@@ -24,4 +24,8 @@
 bool empty_ranges_rewrite_delete(const struct kv_delete_request *m, struct buf *out);
 bool empty_ranges_rewrite_txn(const struct kv_txn_request *m, struct buf *out);
 
+/* Whether a client has set that field itself. It would hide from the response, and so from the audit
+ * log, which branch its txn has taken. */
+bool empty_ranges_is_forged(const struct kv_txn_request *m);
+
 #endif

@@ -76,6 +76,9 @@ static void txn(struct grpc_call *call)
         outcome = kv_check_overlap(&request);
     if (outcome != OUT_OK) {
         grpc_fail_outcome(call, outcome);
+    } else if (empty_ranges_is_forged(&request)) {
+        server_call_end(&call->base, GRPC_INVALID_ARGUMENT,
+                        "conclave: the txn sets a field that is reserved for the server");
     } else if (kv_txn_is_read_only(&request)) {
         grpc_forward_read(call, PROTO_READ_TXN, !kv_txn_is_serializable(&request));
     } else {

@@ -116,6 +116,18 @@ def test_empty_ranges() -> None:
         expect_agreement(cluster)
 
 
+@options(not_on_etcd="etcd ignores the field")
+def test_client_cannot_mark_a_txn_as_rewritten() -> None:
+    """Its response would not say which branch was taken, and the audit log would name the other one."""
+    put, read = msg((2, msg((1, "key")))), msg((1, msg((1, "key"))))
+    with Cluster(1).start() as cluster, cluster.client() as client:
+        for stands_for, op in itertools.product([1, 3], [put, read]):
+            txn = msg((2, op), (18052, stands_for))
+            for request in txn, msg((2, msg((4, txn)))), msg((3, msg((4, msg((2, msg((4, txn)))))))):
+                expect_in("reserved for the server", error_of(client.call, "KV/Txn", request) or "no error")
+        expect("the key", client.get("key")[0], None)
+
+
 def fill_with_leases(cluster: Cluster) -> None:
     with cluster.client() as client:
         for lease in LEASES:
