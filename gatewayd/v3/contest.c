@@ -11,6 +11,7 @@
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
+#include "lib/etcd/lock_queue.h"
 #include "lib/http/http_server.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
@@ -26,7 +27,7 @@ struct withdrawal {
     struct list node; /* in gw->withdrawals */
     struct gatewayd *gw;
     struct backend_call backend;
-    struct buf key, body, identity;
+    struct buf prefix, key, body, identity;
     struct buf answer; /* to the entry, if the call ended before it */
     struct audit_deferred *audit;
 };
@@ -36,6 +37,7 @@ struct withdrawal {
 static void withdrawal_free(struct withdrawal *w)
 {
     list_remove(&w->node);
+    buf_fini(&w->prefix);
     buf_fini(&w->key);
     buf_fini(&w->answer);
     buf_fini(&w->body);
@@ -57,7 +59,7 @@ static void on_withdrawn(struct backend_call *backend, int outcome, struct bytes
 
 /* The deletion may commit late. By then the client may have repeated its call at another member,
  * and hold the lock with that very key. That call has put the key again, so this one fails. */
-static void propose_deletion(struct withdrawal *w, int64_t put_rev)
+static void propose_deletion(struct withdrawal *w, int64_t rev, int64_t put_rev)
 {
     CLEANUP(buf_fini) struct buf delete = BUF_INIT;
     CLEANUP(buf_fini) struct buf compare = BUF_INIT;
@@ -70,6 +72,8 @@ static void propose_deletion(struct withdrawal *w, int64_t put_rev)
     contest_put_op(&w->body,
                    &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
                                         PB_REQUEST_OP__REQUEST_DELETE_RANGE, buf_bytes(&delete)});
+    if (put_rev != rev)
+        lock_queue_spare_first(&w->body, buf_bytes(&w->prefix), rev);
     w->backend = (struct backend_call){
         .done = on_withdrawn, .body = buf_bytes(&w->body), .identity = buf_bytes(&w->identity)};
     backend_propose(w->gw->backend, &w->backend, PROTO_KIND_TXN);
@@ -83,33 +87,34 @@ static int decode_first_kv(struct bytes range, struct contest_kv *ret)
     return r != 0 ? r : contest_decode_kv(kv, ret);
 }
 
-/* The revision at which an entry put its key behind others, or 0. The first key may be held: an
- * earlier call has made it, or a client has adopted it without a put, as etcd's Mutex does. */
-static int64_t queued_by(struct bytes answer)
+/* The key that an entry has put behind others, or zeros. The first key may be held: an earlier call
+ * has made it, or a client has adopted it without a put, as etcd's Mutex does. */
+static struct contest_kv queued_by(struct bytes answer)
 {
     struct contest_txn_answer txn;
     struct contest_kv own, first;
 
     if (contest_decode_txn(answer, &txn) != 0 || txn.range_count != 2 ||
         decode_first_kv(txn.ranges[0], &own) != 0 || decode_first_kv(txn.ranges[1], &first) != 0)
-        return 0;
-    return first.create_revision != own.create_revision ? own.mod_revision : 0;
+        return (struct contest_kv){0};
+    return first.create_revision != own.create_revision ? own : (struct contest_kv){0};
 }
 
 static void on_late_entry(struct backend_call *backend, int outcome, struct bytes part,
                           uint64_t total_bytes)
 {
     struct withdrawal *w = CONTAINER_OF(backend, struct withdrawal, backend);
-    int64_t put_rev;
+    struct contest_kv own = {0};
 
     buf_append_bytes(&w->answer, part);
     if (backend_call_active(backend)) {
         backend_consumed(w->gw->backend, backend);
         return;
     }
-    put_rev = outcome == OUT_OK ? queued_by(buf_bytes(&w->answer)) : 0;
-    if (put_rev != 0)
-        propose_deletion(w, put_rev);
+    if (outcome == OUT_OK)
+        own = queued_by(buf_bytes(&w->answer));
+    if (own.create_revision != 0)
+        propose_deletion(w, own.create_revision, own.mod_revision);
     else
         withdrawal_free(w);
 }
@@ -126,12 +131,13 @@ static void withdraw(struct contest *c)
     struct withdrawal *w = xcalloc(1, sizeof(*w));
 
     w->gw = c->call->gw;
+    buf_append_bytes(&w->prefix, buf_bytes(&c->prefix));
     buf_append_bytes(&w->key, buf_bytes(&c->key));
     buf_append_bytes(&w->identity, c->call->backend.identity);
     w->audit = audit_deferred_new(&c->call->base);
     list_push_back(&w->gw->withdrawals, &w->node);
     if (c->rev != 0) {
-        propose_deletion(w, c->put_rev);
+        propose_deletion(w, c->rev, c->put_rev);
         return;
     }
     buf_append_bytes(&w->answer, buf_bytes(&c->answer));
@@ -278,7 +284,10 @@ static void on_step(struct backend_call *backend, int outcome, struct bytes part
         return;
     }
     if (call->base.ended) {
-        c->rev = c->put_rev = queued_by(buf_bytes(&c->answer));
+        struct contest_kv own = queued_by(buf_bytes(&c->answer));
+
+        c->rev = own.create_revision;
+        c->put_rev = own.mod_revision;
         return;
     }
     audit_step_done(&call->base, buf_bytes(&c->answer));

@@ -15,6 +15,7 @@
 #include "lib/api/methods.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
+#include "lib/etcd/lock_queue.h"
 #include "lib/etcd/v3election.pb-c.h"
 #include "lib/etcd/v3lock.pb-c.h"
 #include "lib/http/http_server.h"
@@ -145,6 +146,8 @@ static void put_txn(const struct contender *c, struct buf *txn)
     if (withdraws) {
         pb_put_bytes(&part, PB_DELETE_RANGE_REQUEST__KEY, key);
         put_op(txn, PB_TXN_REQUEST__SUCCESS, PB_REQUEST_OP__REQUEST_DELETE_RANGE, &part);
+        if (c->put_revision != c->revision)
+            lock_queue_spare_first(txn, bytes_of(key.data, c->name.len + 1), c->revision);
         return;
     }
     put_range_ahead(c, &part, KV_SORT_DESCEND);

@@ -65,6 +65,35 @@ def test_a_repeated_call_that_leaves_during_its_put(place):
             expect("the queue", queue(), [holder])
 
 
+@options(cases=["member", "proxy"])
+def test_a_repeated_call_does_not_withdraw_a_key_that_has_won(place):
+    """The first call still waits, and the turn comes just before the withdrawal."""
+    with Cluster(1, disks=True).start() as cluster, cluster.client() as client:
+        member = cluster.members[0]
+        node = cluster.add_proxy() if place == "proxy" else member
+        for number, path in enumerate(PATHS):
+            name, holder, waiter = f"lock{number}", client.grant(600), client.grant(600)
+
+            def puts(key=f"{name}/{waiter:x}"):
+                return sum(kv.version for kv in client.range(key).kvs)
+
+            with wire.Http2(node.endpoint()) as connection:
+                expect("the holder's call", connection.finish(contend(connection, path, name, holder)).code, 0)
+                first = contend(connection, path, name, waiter)
+                until("the waiter is queued", lambda: puts() == 1)
+                repeated = contend(connection, path, name, waiter)
+                until("its key is put again", lambda: puts() == 2)
+                member.disk.hang()
+                release = connection.start("/etcdserverpb.KV/DeleteRange", wire.msg((1, f"{name}/{holder:x}")), end=True)
+                until("the release is in flight", lambda: member.metric("etcd_server_proposals_pending") == 1)
+                connection.cancel(repeated)
+                until("the withdrawal is in flight", lambda: member.metric("etcd_server_proposals_pending") == 2)
+                member.disk.heal()
+                expect("the release and the first call", [connection.finish(call).code for call in (release, first)], [0, 0])
+            client.put("barrier")
+            expect("the winner's key", puts(), 2)
+
+
 def lock_through_a_flooded_proxy():
     """Returns None after a pause of the host, because a window admits more when its requests have been in flight for long."""
     with Cluster(1, disks=True).start() as cluster, contextlib.ExitStack() as stack:
