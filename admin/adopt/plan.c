@@ -28,6 +28,7 @@
 #include "lib/util/same_file.h"
 #include "lib/util/text.h"
 #include "lib/util/url.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define LOG_DIR "/var/log/conclave"
@@ -250,7 +251,7 @@ static int check_unit(const char *name)
 }
 
 /* With etcd's log, this member would vote without what it has acknowledged under Conclave. A host
- * that is unreachable may have missed the rollback, and return with the log of that Conclave. */
+ * that does not show an etcd may have missed the rollback, and return with that Conclave's log. */
 static int check_not_undone_alone(const struct adoption *a)
 {
     json_auto_t *running = NULL;
@@ -258,14 +259,18 @@ static int check_not_undone_alone(const struct adoption *a)
 
     if (access(admin_path(ADOPT_UNDONE), F_OK) < 0)
         return 0;
-    running = adopt_members_in(a, MEMBER_RUNS_CONCLAVE | MEMBER_UNREACHABLE);
+    running = adopt_members_in(a, MEMBER_RUNS_CONCLAVE | MEMBER_RUNS_UNKNOWN | MEMBER_STOPPED |
+                                      MEMBER_UNREACHABLE);
+    for (size_t i = json_array_size(running); i-- > 0;)
+        if (field_is(json_array_get(running, i), "peer_url", a->peer_url))
+            json_array_remove(running, i);
     if (json_array_size(running) == 0)
         return 0;
     names = adopt_members_describe(running);
     return admin_fail("this host went back to etcd, and its old log could make the cluster of %s "
                       "lose writes. Replace this member (docs/migration.md, \"Going back\"), or "
                       "go back there too with `conclave adopt --undo`. Only if all members did go "
-                      "back, move %s aside",
+                      "back, start their etcd or move %s aside",
                       names, admin_path(ADOPT_UNDONE));
 }
 

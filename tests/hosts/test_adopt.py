@@ -224,6 +224,7 @@ def waiting_host_that_is_cut_off_keeps_etcd(s):
 def host_keeps_etcd_while_the_others_are_stopped(s):
     pid = s.n1.show("MainPID", "etcd")
     at_once(s.hosts[1:], lambda host: host.sh("systemctl stop etcd"))
+    at_once(s.hosts, lambda host: host.sh("rm -f /etc/conclave/adoption-undone"))  # They have not missed the rollback.
     expect("the members to wait for", waits_for(adopt(s.n1)) == ["n2", "n3"])
     expect("the host has switched alone", s.n1.show("MainPID", "etcd") == pid)
     adopt(s.n1, "--undo")
@@ -317,6 +318,7 @@ def host_that_fails_at_the_switch_is_told_how_to_follow(s):
 
 
 def hosts_are_adopted_one_by_one_under_load(s):
+    at_once(s.hosts, lambda host: host.sh("rm -f /etc/conclave/adoption-undone"))  # n1's etcd may be late after its boot.
     with Writer() as writer:
         writer.await_more()
         expect("the members to wait for", waits_for(adopt(s.n1)) == ["n2", "n3"])

@@ -7,16 +7,17 @@ from tests.cluster.shared.adoption import adopt
 from tests.lib import Cluster, Target, expect, options
 
 
-@options(namespaces=True, not_on_etcd="it tests the move from etcd")
-def test_a_host_that_may_have_missed_the_rollback_stops_it() -> None:
-    """This namespace has no route to the learner."""
+@options(cases=["unreachable", "stopped"], namespaces=True, not_on_etcd="it tests the move from etcd")
+def test_a_host_that_may_have_missed_the_rollback_stops_it(state: str) -> None:
+    """This namespace has only its loopback interface."""
+    url = "http://192.0.2.1:2380" if state == "unreachable" else "http://127.0.0.1:1"
     with Cluster(1, target=Target("etcd")).start() as cluster:
         member = cluster.members[0]
         subprocess.run(["etcdctl", f"--endpoints={member.client_url}", "member", "add", "n2", "--learner",
-                        "--peer-urls=http://192.0.2.1:2380"], check=True, capture_output=True)
+                        f"--peer-urls={url}"], check=True, capture_output=True)
         expect("a first adoption", "could make the cluster" in adopt(member, "--dry-run").stderr, False)
         marker = Path(member.dir, "root/etc/conclave/adoption-undone")
         marker.parent.mkdir(parents=True, exist_ok=True)
         marker.touch()
         again = adopt(member, "--dry-run")
-        expect(again.stderr, again.returncode == 1 and "192.0.2.1:2380, unreachable" in again.stderr)
+        expect(again.stderr, again.returncode == 1 and f"{url}, {state}" in again.stderr)
