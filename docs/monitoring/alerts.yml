@@ -38,6 +38,12 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has an alarm and refuses writes"
       description: Run `conclavectl doctor`.
+  - alert: ConclaveAuditLogRefuses
+    expr: increase(conclave_limit_hits_total{job=~"conclave.*",limit="audit-log"}[5m]) > 0
+    labels: {severity: critical}
+    annotations:
+      summary: "{{ $labels.instance }} refuses writes and logins that its audit log cannot record"
+      description: Check the disk of the audit log. The member's log has the cause.
   - alert: ConclaveLeaderChanges
     expr: increase(etcd_server_leader_changes_seen_total{job=~"conclave.*"}[15m]) > 4
     for: 5m

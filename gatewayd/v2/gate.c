@@ -18,6 +18,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/request.h"
 #include "lib/util/macros.h"
 
@@ -147,6 +148,9 @@ void v2_gate_auth_changed(struct gatewayd *gw)
     v2_waits_recheck(gw->v2_waits, !v2_is_served(gw)               ? migrated_text
                                    : auth->enabled && !is_open(gw) ? closed_text
                                                                    : NULL);
+    server_audit_needs_user(gw->server, auth->enabled,
+                            auth->v2_enabled ? !auth->v2_guests_write
+                                             : auth->enabled && !is_open(gw));
     gw->v2_exposed =
         auth->enabled && (auth->v2_guests_read || auth->v2_guests_write) && is_open(gw);
     if (gw->v2_exposed && !was_exposed)

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include <unistd.h>
 
 #include "lib/audit/effects.h"
@@ -54,7 +55,7 @@ struct audit {
 
     const char *setting;
     struct audit_queue *queue; /* NULL: the audit log is off */
-    bool is_strict;
+    bool is_strict, v3_needs_user, v2_needs_user;
     uint64_t queued, written; /* positions in the bytes of all lines */
     uint64_t progress_ms;     /* when `written` last grew, or was equal to `queued` */
     struct list waiters;      /* by position */
@@ -126,10 +127,35 @@ static uint64_t backlog_bytes(const struct audit *a)
     return a->queued - audit_queue_written(a->queue);
 }
 
-/* Refusing requests cannot hold back denials and expiries, so they have a bound of their own. */
+/* Refusing requests cannot hold back expiries, so they have a bound of their own. */
 static bool has_room(const struct audit *a)
 {
     return backlog_bytes(a) < (a->is_strict ? 2 * BACKLOG_BYTES_MAX : BACKLOG_BYTES_MAX);
+}
+
+void audit_set_needs_user(struct audit *a, bool of_v3, bool of_v2)
+{
+    a->v3_needs_user = of_v3;
+    a->v2_needs_user = of_v2;
+}
+
+static bool is_without_effect(const struct audit *a, const struct audit_record *record)
+{
+    if (record->result != AUDIT_UNKNOWN)
+        return record->result != AUDIT_OK;
+    return record->kind == AUDIT_LOGIN ||
+           (record->user.len == 0 &&
+            (strcmp(record->protocol, "v2") == 0 ? a->v2_needs_user : a->v3_needs_user));
+}
+
+/* Anybody can cause lines without an effect. They must not take the part of the queue or of the disk
+ * without which a strict log refuses all clients. */
+static bool takes_line(const struct audit *a, const struct audit_record *record)
+{
+    if (!a->is_strict || record->kind == AUDIT_EXPIRY)
+        return has_room(a);
+    return !is_without_effect(a, record) ||
+           (backlog_bytes(a) < BACKLOG_BYTES_MAX / 2 && !audit_queue_is_low_on_space(a->queue));
 }
 
 static void drop_line(struct audit *a)
@@ -137,7 +163,7 @@ static void drop_line(struct audit *a)
     a->gap++;
     a->dropped++;
     if (log_pace_every(&a->drop_pace, TROUBLE_LOG_MS, loop_now_ms(a->loop), NULL))
-        log_warn("audit log %s: the queue is full, so lines are being dropped; "
+        log_warn("audit log %s: its queue or disk is nearly full, so lines are being dropped; "
                  "conclave_audit_dropped_lines_total counts them",
                  a->setting);
 }
@@ -155,7 +181,7 @@ void audit_write(struct audit *a, const struct audit_record *record)
     if (a->queue == NULL)
         return;
     a->lines++;
-    if (has_room(a) || (a->is_strict && may_have_changed && record->kind != AUDIT_EXPIRY)) {
+    if (takes_line(a, record)) {
         audit_put_line(&a->line, &a->stamp, begin_lines(a), record);
         enqueue_lines(a);
     } else {

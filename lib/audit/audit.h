@@ -26,6 +26,8 @@ int audit_start(struct audit *a, const char *setting, const char *server_name, b
 void audit_free(struct audit *a); /* writes what is queued */
 
 bool audit_is_on(const struct audit *a);
+/* Whether a request of that API can change nothing without a user. Both are false at first. */
+void audit_set_needs_user(struct audit *a, bool of_v3, bool of_v2);
 void audit_write(struct audit *a, const struct audit_record *record);
 bool audit_is_overloaded(const struct audit *a); /* it is strict, and failing or far behind */
 bool audit_must_wait(const struct audit *a);     /* it is strict, and has unwritten lines */

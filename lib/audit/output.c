@@ -6,6 +6,7 @@
 #include <libgen.h>
 #include <limits.h>
 #include <stdlib.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include "lib/audit/target.h"
@@ -107,6 +108,14 @@ int audit_output_reopen(struct audit_output *o)
     if (o->syncs && S_ISREG(o->opened.st_mode))
         sync_directory(o->path);
     return 0;
+}
+
+bool audit_output_is_low_on_space(const struct audit_output *o)
+{
+    struct statvfs fs;
+
+    return o->fd >= 0 && S_ISREG(o->opened.st_mode) && fstatvfs(o->fd, &fs) == 0 &&
+           fs.f_bavail < fs.f_blocks / 10 && (uint64_t)fs.f_bavail * fs.f_frsize < 1 << 30;
 }
 
 static bool is_deleted(const struct audit_output *o)

@@ -23,6 +23,8 @@ struct audit_output {
 /* `path` is copied. A file is opened by the first write. */
 void audit_output_init(struct audit_output *o, const char *path, bool syncs);
 void audit_output_fini(struct audit_output *o);
+/* The file's disk has less than a tenth free, and less than 1 GiB. */
+bool audit_output_is_low_on_space(const struct audit_output *o);
 /* Opens the path again. Returns 0, or a negative errno and keeps the old file. */
 int audit_output_reopen(struct audit_output *o);
 /* Writes lines from the front of *lines and removes them from it. Returns 0 when none is left, or a

@@ -30,6 +30,7 @@ struct audit_queue {
 
     _Atomic uint64_t written;
     atomic_int error, reopen_error;
+    atomic_bool is_low_on_space;
     struct audit_output output; /* the thread's */
 };
 
@@ -53,6 +54,7 @@ static struct bytes write_some(struct audit_queue *q, struct bytes lines, bool m
         return lines;
     r = audit_output_write(&q->output, &lines);
     atomic_store(&q->error, r == -EAGAIN ? 0 : -r);
+    atomic_store(&q->is_low_on_space, q->output.syncs && audit_output_is_low_on_space(&q->output));
     atomic_fetch_add(&q->written, len - lines.len);
     pthread_mutex_lock(&q->lock);
     if (q->on_written != NULL && lines.len < len)
@@ -123,6 +125,11 @@ void audit_queue_add(struct audit_queue *q, struct bytes lines)
 uint64_t audit_queue_written(const struct audit_queue *q)
 {
     return atomic_load(&q->written);
+}
+
+bool audit_queue_is_low_on_space(const struct audit_queue *q)
+{
+    return atomic_load(&q->is_low_on_space);
 }
 
 void audit_queue_reopen(struct audit_queue *q)

@@ -22,8 +22,9 @@ uint64_t audit_queue_free(struct audit_queue *q);
 
 /* Whole lines. The caller bounds the queue. */
 void audit_queue_add(struct audit_queue *q, struct bytes lines);
-uint64_t audit_queue_written(const struct audit_queue *q); /* bytes, of all that were added */
-void audit_queue_reopen(struct audit_queue *q);            /* any thread */
+uint64_t audit_queue_written(const struct audit_queue *q);     /* bytes, of all that were added */
+void audit_queue_reopen(struct audit_queue *q);                /* any thread */
+bool audit_queue_is_low_on_space(const struct audit_queue *q); /* as of the last synced batch */
 /* The errno for which the output cannot be written at present, or 0. */
 int audit_queue_error(const struct audit_queue *q);
 /* The errno for which the file could not be reopened, once; the old file stays in use. */

@@ -8,6 +8,7 @@
 #include "lib/audit/effects.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/server/audit_hold.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
 #include "lib/server/server_private.h"
 #include "lib/util/xmalloc.h"
@@ -57,6 +58,11 @@ static bool is_probe(const struct server_request *r, const struct audit_record *
             names_range(record, BYTES_LIT("b"), BYTES_LIT("a"))) &&
            server_request_is_from_proxy(r) &&
            http_req_header(r->http, SERVER_FORWARDED_FIELD).data == NULL;
+}
+
+void server_audit_needs_user(struct server *s, bool of_v3, bool of_v2)
+{
+    audit_set_needs_user(s->audit, of_v3, of_v2);
 }
 
 static void submit(const struct server_request *r, struct audit_record *record)

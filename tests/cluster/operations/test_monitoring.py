@@ -24,6 +24,7 @@ SERIES = [
     ("etcd_server_has_leader", "", "1+0", "0+0"),
     ("conclave_member_state", 'state="hung"', "0+0", "1+0"),
     ("conclave_alarm_active", "", "0+0", "1+0"),
+    ("conclave_limit_hits_total", 'limit="audit-log"', "9+0", "0+1"),
     ("etcd_server_leader_changes_seen_total", "", "9+0", "0+1"),
     ("etcd_server_proposals_failed_total", "", "9+0", "0+100"),
     ("etcd_disk_wal_fsync_duration_seconds_bucket", 'le="0.008"', "0+9", "0+0"),

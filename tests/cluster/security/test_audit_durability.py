@@ -4,15 +4,21 @@ import contextlib
 import os
 import resource
 import select
+import subprocess
 from collections.abc import Iterator
 
 from tests.cluster.shared.audit_lines import FLAGS, parse, path_of, read, wait_line
-from tests.lib import Cluster, expect, options, until, wire
-from tests.lib.harness import Member
+from tests.cluster.shared.damage import hanging_syncs
+from tests.lib import Cluster, RpcError, expect, options, until, wire
+from tests.lib.harness import Client, Member
+from tests.lib.wire.calls import PUT as PUT_OP, op, txn
 
 NO_AUDIT_LOG = "etcd has no audit log"
 PUT, RANGE = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
 INTERNAL_ERROR, RESOURCE_EXHAUSTED = 2, 8
+MIB = 1 << 20
+DROPPED = "conclave_audit_dropped_lines_total"
+LONG_TXN = txn(success=[op(PUT_OP, wire.msg((1, b"%d" % i + b"\xff" * 1000))) for i in range(8)])  # Its line has over 32 kB.
 
 
 @contextlib.contextmanager
@@ -86,3 +92,73 @@ def test_a_crash_is_marked() -> None:
         with open(path_of(m), "rb") as f:
             expect("the lines", [(line["kind"], line.get("pid")) for line in parse(f.read(), omitted=())],
                    [("start", crashed), ("write", None), ("start", restarted), ("stop", restarted)])
+
+
+@options(not_on_etcd=NO_AUDIT_LOG)
+def test_a_line_is_written_once_after_a_failed_sync() -> None:
+    with Cluster(1, FLAGS).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as connection:
+        m = cluster.members[0]
+        expect("a write before", connection.call(PUT, wire.msg((1, "before"))).code, 0)
+        with subprocess.Popen(["strace", "-f", "-o", "/dev/null", "--trace=fdatasync", "--inject=fdatasync:error=EIO",
+                               f"-p{m.pid('gatewayd')}"], stderr=subprocess.PIPE, text=True) as tracer:
+            try:
+                expect("strace is attached", tracer.stderr is not None and "attached" in tracer.stderr.readline())
+                call = connection.start(PUT, wire.msg((1, "held")), end=True)
+                m.wait_log("cannot be written: Input/output error")
+                expect("a further write", connection.call(PUT, wire.msg((1, "refused"))).code, RESOURCE_EXHAUSTED)
+                expect("the acknowledgement", call.ended, False)
+            finally:
+                tracer.terminate()
+        expect("the response", connection.finish(call).code, 0)
+        expect("the lines", keys_in(m), ["before", "held"])
+
+
+def flood_anonymously(m: Member, count: int, leaves: bool) -> None:
+    """A call that is canceled has an unknown result, and the others are denied."""
+    with wire.Http2(m.endpoint()) as connection:
+        for _ in range(count):
+            call = connection.start("/etcdserverpb.KV/Txn", LONG_TXN, end=True)
+            if leaves:
+                connection.cancel(call)
+            else:
+                connection.finish(call)
+        connection.ping()
+
+
+@options(not_on_etcd=NO_AUDIT_LOG)
+def test_anonymous_requests_leave_room_in_the_queue() -> None:
+    """Their lines would take 10 MiB while the log is stuck."""
+    with Cluster(1, FLAGS).start() as cluster:
+        m = cluster.members[0]
+        cluster.enable_auth()
+        with hanging_syncs(m.pid("gatewayd")):
+            flood_anonymously(m, 150, leaves=False)
+            flood_anonymously(m, 150, leaves=True)
+        with cluster.client() as client:
+            until("a write", lambda: succeeds(client, "after"))
+        expect("what the flood has queued is far below the 8 MiB at which writes are refused", os.path.getsize(path_of(m)) < 4.2 * MIB)
+
+
+@options(not_on_etcd=NO_AUDIT_LOG, namespaces=True)
+def test_anonymous_requests_leave_room_on_the_disk() -> None:
+    with Cluster(1, ["--audit-log=./small/audit.log", "--bcrypt-cost=4"]) as cluster:
+        m = cluster.members[0]
+        small = os.path.join(m.dir, "small")
+        os.mkdir(small)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=8m", "none", small], check=True)
+        try:
+            cluster.start().enable_auth()
+            with cluster.client() as client:
+                for _ in range(30):  # Each write waits until the queue is empty.
+                    flood_anonymously(m, 10, leaves=False)
+                    client.put("k")
+            expect("denials were dropped", m.metric(DROPPED) > 0)
+            wait_line(os.path.join(small, "audit.log"), kind="dropped")
+        finally:
+            subprocess.run(["umount", "--lazy", small], check=True)
+
+
+def succeeds(client: Client, key: str) -> bool:
+    with contextlib.suppress(RpcError):
+        return bool(client.put(key))
+    return False
