@@ -102,6 +102,7 @@ static void grant(struct grpc_call *call)
 {
     struct buf *body;
     int64_t number[3]; /* TTL, ID */
+    int64_t id;
 
     if (decode_numbers(call->base.message, number) != 0) {
         grpc_fail_outcome(call, OUT_MALFORMED);
@@ -113,11 +114,12 @@ static void grant(struct grpc_call *call)
     lease_grant_encode(call->gw, body, number[PB_LEASE_GRANT_REQUEST__ID],
                        number[PB_LEASE_GRANT_REQUEST__TTL]);
     call->base.message = buf_bytes(body);
-    if (number[PB_LEASE_GRANT_REQUEST__ID] == 0) {
-        quota_forward_proposal(call, PROTO_KIND_LEASE_GRANT, GRANT_COST_BYTES);
+    id = number[PB_LEASE_GRANT_REQUEST__ID];
+    if (id == 0 || backend_space(call->gw->backend)->admits_all_grants) {
+        quota_forward_proposal(call, proto_lease_grant_kind(id), GRANT_COST_BYTES);
         return;
     }
-    /* Imported keys may name the ID (stored/upkeep/orphans.h). */
+    /* Imported keys may name the ID (stored/upkeep/orphans.h). Later writes overtake this one. */
     call->backend.done = on_grant_admitted;
     call->backend.body = call->base.message;
     call->backend.deadline_ns = call->base.deadline_ns;

@@ -196,6 +196,7 @@ void proto_space_encode(struct buf *b, const struct proto_space *m)
 {
     wire_put_u64(b, m->used_bytes);
     wire_put_u64(b, m->quota_bytes);
+    wire_put_u8(b, m->admits_all_grants);
 }
 
 int proto_space_decode(struct bytes body, struct proto_space *ret)
@@ -204,6 +205,7 @@ int proto_space_decode(struct bytes body, struct proto_space *ret)
 
     ret->used_bytes = wire_get_u64(&r);
     ret->quota_bytes = wire_get_u64(&r);
+    ret->admits_all_grants = get_bool(&r);
     return wire_reader_done(&r);
 }
 

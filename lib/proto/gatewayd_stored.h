@@ -182,6 +182,7 @@ int proto_lease_end_decode(struct bytes body, struct proto_lease_end *ret);
  * Told again when an eighth of what was left is used up or freed, so it is never far off. */
 struct proto_space {
     uint64_t used_bytes, quota_bytes; /* quota 0: no limit */
+    bool admits_all_grants;           /* PROTO_READ_ADMIT_GRANT need not be asked. */
 };
 void proto_space_encode(struct buf *b, const struct proto_space *m);
 int proto_space_decode(struct bytes body, struct proto_space *ret);

@@ -46,6 +46,11 @@ void kv_orphans_fini(struct kv *kv)
     buf_fini(&kv->granted_with_orphans);
 }
 
+bool kv_orphans_are_ruled_out(const struct kv *kv)
+{
+    return kv->orphans.count == 0 && kv->applied_index > 0;
+}
+
 /* Returns the key's entry if it still is an orphan of this ID. */
 static const struct kv_entry *find_orphan(const struct kv *kv, int64_t lease, struct bytes key)
 {

@@ -17,6 +17,8 @@
 
 struct kv;
 
+/* Whether no key is an orphan, now or later. A store that is still empty may yet receive some. */
+bool kv_orphans_are_ruled_out(const struct kv *kv);
 /* Whether keys name this ID without being attached. If so, and unless `txn` is NULL, it gets a
  * TxnRequest that clears the lease of some. Applying that late or twice does no harm. */
 bool kv_orphans_of(struct kv *kv, int64_t lease, struct buf *txn);

@@ -1,10 +1,10 @@
 /*
  * Proposes the puts that clear the lease of orphans (stored/kv/kv_orphans.h).
  *
- * gatewayd asks before it proposes the grant of an ID that a client has chosen, and that request
- * waits until the ID has no orphans here. They only become fewer, so it has none when the grant is
- * applied. A grant from an earlier release or from etcd's log has not asked, and its orphans are
- * cleared as soon as it has been applied.
+ * While the store may have orphans (proto_space), gatewayd asks before it proposes the grant of an
+ * ID that a client has chosen. That request waits until the ID has no orphans here. They only become
+ * fewer, so it has none when the grant is applied. A grant from an earlier release or from etcd's
+ * log has not asked, and its orphans are cleared as soon as it has been applied.
  */
 #ifndef CONCLAVE_STORED_UPKEEP_ORPHANS_H
 #define CONCLAVE_STORED_UPKEEP_ORPHANS_H

@@ -26,6 +26,7 @@
 #include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_forecast.h"
+#include "stored/kv/kv_orphans.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
@@ -50,9 +51,10 @@ struct waiting_write {
 
 struct stored_space {
     struct stored_space_args args;
-    uint64_t quota_bytes; /* 0: no limit */
-    uint64_t told_bytes;  /* the usage in the last SPACE message */
-    struct list waiting;  /* oldest first */
+    uint64_t quota_bytes;   /* 0: no limit */
+    uint64_t told_bytes;    /* the usage in the last SPACE message */
+    bool admits_all_grants; /* likewise */
+    struct list waiting;    /* oldest first */
     size_t waiting_count;
     uint64_t short_since_ms;  /* since when no write was admitted for lack of room; 0: not so */
     uint64_t raise_after_ms;  /* the alarm was proposed shortly before */
@@ -115,18 +117,24 @@ static void tell(struct stored_space *space, struct stored_gateway *gw)
     if (b == NULL)
         return;
     proto_space_encode(b, &(struct proto_space){.used_bytes = space->told_bytes,
-                                                .quota_bytes = space->quota_bytes});
+                                                .quota_bytes = space->quota_bytes,
+                                                .admits_all_grants = space->admits_all_grants});
     ipc_link_end(gw->link);
+}
+
+static void tell_all(struct stored_space *space)
+{
+    space->told_bytes = used_bytes(space);
+    space->admits_all_grants = kv_orphans_are_ruled_out(kv_of(space));
+    for (uint64_t i = 0; i < space->args.gateways->count; i++)
+        if (space->args.gateways->items[i].generation != 0)
+            tell(space, &space->args.gateways->items[i]);
 }
 
 void stored_space_gateway_up(struct stored_space *space)
 {
-    if (kv_of(space) == NULL)
-        return;
-    space->told_bytes = used_bytes(space);
-    for (uint64_t i = 0; i < space->args.gateways->count; i++)
-        if (space->args.gateways->items[i].generation != 0)
-            tell(space, &space->args.gateways->items[i]);
+    if (kv_of(space) != NULL)
+        tell_all(space);
 }
 
 void stored_space_report(struct stored_space *space)
@@ -257,16 +265,14 @@ void stored_space_changed(struct stored_space *space)
     if (kv_of(space) == NULL)
         return;
     stored_space_report(space);
+    if (space->admits_all_grants != kv_orphans_are_ruled_out(kv_of(space)))
+        tell_all(space);
     if (space->quota_bytes == 0)
         return;
     used = used_bytes(space);
     moved = used > space->told_bytes ? used - space->told_bytes : space->told_bytes - used;
-    if (moved > 0 && moved >= left_bytes(space, space->told_bytes) / TOLD_AGAIN_SHARE) {
-        space->told_bytes = used;
-        for (uint64_t i = 0; i < space->args.gateways->count; i++)
-            if (space->args.gateways->items[i].generation != 0)
-                tell(space, &space->args.gateways->items[i]);
-    }
+    if (moved > 0 && moved >= left_bytes(space, space->told_bytes) / TOLD_AGAIN_SHARE)
+        tell_all(space);
     settle_waiting(space);
 }
 

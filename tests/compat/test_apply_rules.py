@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from etcd3.etcdrpc import auth_pb2
 
 from tests.cluster.shared import snapshots
-from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, until
+from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, until, wire
 from tests.lib.cluster import Member
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -256,6 +256,19 @@ def test_imported_key_with_a_missing_lease() -> None:
             expect_agreement(cluster)
         with cluster.client() as client:
             expect("a key whose ID nobody has granted", client.get(f"orphan{missing[2]}")[0].lease, missing[2])
+
+
+@options(not_on_etcd="etcd runs the calls of a connection in any order")
+def test_put_does_not_overtake_a_grant() -> None:
+    with Cluster(1).start() as cluster, cluster.client() as client, \
+            wire.Http2(wire.Endpoint("member", cluster.members[0].address)) as connection:
+        client.put("applied", "v")
+        frames = b""
+        for stream, path, request in (1, "Lease/LeaseGrant", msg((1, 600), (2, 7))), (3, "KV/Put", msg((1, "key"), (3, 7))):
+            frames += wire.frame(wire.HEADERS, wire.END_HEADERS, stream, wire.header_block(f"/etcdserverpb.{path}"))
+            frames += wire.frame(wire.DATA, wire.END_STREAM, stream, wire.framed(request))
+        connection.send(frames)
+        until("the lease has its key", lambda: keys_of(client, 7) == [b"key"])
 
 
 def test_lease_metrics_count_as_in_etcd() -> None:
