@@ -17,7 +17,6 @@
 #include "archive/retention.h"
 #include "archive/site.h"
 #include "install_dirs.h"
-#include "lib/etcd/history.pb-c.h"
 #include "lib/util/clock.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -80,16 +79,10 @@ static int observe(struct site *s, struct io_error *e)
  * minutes. So that time is no later than the next revision's. */
 static void limit_time(struct member *m, struct backup *b)
 {
-    Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
-    CLEANUP(member_free_response) Conclavepb__TimesResponse *response = NULL;
-    int64_t next = b->revision + 1;
-    struct io_error ignored;
+    int64_t next_ms = member_time_of(m, b->revision + 1);
 
-    request.revisions = &next;
-    request.n_revisions = 1;
-    response = member_call(m, &etcd_method_times, &request.base, &ignored);
-    if (response != NULL && response->n_times_ms == 1 && response->times_ms[0] > 0)
-        b->time_ms = MIN(b->time_ms, response->times_ms[0]);
+    if (next_ms > 0)
+        b->time_ms = MIN(b->time_ms, next_ms);
 }
 
 static int upload(struct site *s, struct bytes content, struct backup *b, uint64_t began_ms,
@@ -107,7 +100,8 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
                           .auth_enabled = base.auth_enabled,
                           .authority_version = authority != NULL ? authority->version : 0,
                           .recipients = site_recipients_digest(s),
-                          .tail = base.tail};
+                          .tail = base.tail,
+                          .made_ms = member_time_of(&s->member, base.revision)};
     b->revision = base.revision;
     limit_time(&s->member, b);
     b->number = s->timeline.fence.number + 1;

@@ -3,14 +3,19 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include "archive/feed.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/clock.h"
 
-enum { COMPARE_MS = 30000 };
+enum {
+    COMPARE_MS = 30000,
+    SAME_TIME_MS = 5000, /* twice as much as two members' times of a revision can differ */
+    UNKNOWN_PERIODS = 4, /* between two looks for a witness */
+};
 
-enum verdict { SAME, DIFFERENT, UNKNOWN, NO_RESPONSE };
+enum verdict { SAME, DIFFERENT, UNKNOWN, NO_RESPONSE, STORE_FAILED };
 
 /* Returns 0 or -1. */
 static int find_last(struct site *s, struct head *ret, struct io_error *e)
@@ -18,21 +23,38 @@ static int find_last(struct site *s, struct head *ret, struct io_error *e)
     const struct backup *b = timeline_newest_backup(&s->timeline);
     struct manifest m = {0};
 
-    *ret = (struct head){.revision = s->timeline.head.revision, .tail = s->timeline.head.tail};
+    *ret = s->timeline.head;
     if (b == NULL || b->revision < ret->revision ||
         (b->revision == ret->revision && ret->tail != 0))
         return 0;
     if (manifest_get(s->store, b->name, &m, e) != 0 && e->code != IO_CORRUPT)
         return -1;
-    *ret = (struct head){.revision = b->revision, .tail = m.tail};
+    *ret = (struct head){.revision = b->revision, .tail = m.tail, .made_ms = m.made_ms};
     return 0;
 }
 
-static enum verdict compare(struct site *s, const struct head *last)
+/* Watches until the member has sent a whole revision from `first` on, or cannot. */
+static struct feed_state read_from(struct site *s, const struct head *first)
 {
     uint64_t deadline_ms = clock_monotonic_ms() + COMPARE_MS;
+    struct feed *f = feed_new(&s->member, s->args->state, first);
     struct feed_state state;
-    struct feed *f;
+
+    do {
+        loop_run_once(s->member.loop, 100);
+        state = feed_state(f);
+    } while (state.is_watching && (!state.is_checked || state.tail == 0) &&
+             clock_monotonic_ms() < deadline_ms);
+    feed_free(f);
+    return state;
+}
+
+/* The fingerprint is in the clear, so it leaves out the values. A disk that has made the same changes
+ * again with other values has made them at another time. */
+static enum verdict compare(struct site *s, const struct head *last)
+{
+    struct feed_state state;
+    int64_t made_ms;
 
     if (last->revision <= 1) /* No key has been written. */
         return SAME;
@@ -40,15 +62,31 @@ static enum verdict compare(struct site *s, const struct head *last)
         return UNKNOWN;
     if (s->member.seen.revision < last->revision)
         return NO_RESPONSE;
-    f = feed_new(&s->member, s->args->state, last);
-    do {
-        loop_run_once(s->member.loop, 100);
-        state = feed_state(f);
-    } while (state.is_watching && !state.is_checked && clock_monotonic_ms() < deadline_ms);
-    feed_free(f);
+    state = read_from(s, last);
     if (state.is_diverged)
         return DIFFERENT;
-    return state.is_checked ? SAME : state.is_compacted ? UNKNOWN : NO_RESPONSE;
+    if (!state.is_checked)
+        return state.is_compacted ? UNKNOWN : NO_RESPONSE;
+    made_ms = last->made_ms > 0 ? member_time_of(&s->member, last->revision) : 0;
+    return made_ms != 0 && llabs(made_ms - last->made_ms) > SAME_TIME_MS ? DIFFERENT : SAME;
+}
+
+static enum verdict compare_witness(struct site *s, const struct head *last, struct io_error *e)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    struct head witness;
+
+    if (b == NULL)
+        return UNKNOWN;
+    if (witness_get(s->store, &s->timeline.id, b->name, &witness, e) != 0)
+        return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT ? UNKNOWN : STORE_FAILED;
+    if (witness.revision <= last->revision)
+        return UNKNOWN;
+    /* It may be newer than the observation. If the next one lacks it too, waiting is of no use. */
+    if (witness.revision > s->member.seen.revision && witness.revision == s->continuity.awaited)
+        return UNKNOWN;
+    s->continuity.awaited = witness.revision;
+    return compare(s, &witness);
 }
 
 static int put_fence(struct site *s, int64_t revision, struct io_error *e)
@@ -76,33 +114,96 @@ static int put_fence(struct site *s, int64_t revision, struct io_error *e)
     return 0;
 }
 
+static const char *mark_of(const struct site *s, const struct backup *b)
+{
+    return b != NULL ? b->name : s->timeline.id.text;
+}
+
 void continuity_note_backup(struct site *s, const struct backup *b)
 {
-    snprintf(s->continuity.backup.text, sizeof(s->continuity.backup.text), "%s",
-             b != NULL ? b->name : s->timeline.id.text);
+    struct continuity *c = &s->continuity;
+
+    snprintf(c->backup.text, sizeof(c->backup.text), "%s", mark_of(s, b));
+    c->witnessed = b != NULL ? b->revision : 0;
+}
+
+static void accept_member(struct site *s)
+{
+    s->continuity.generation = s->member.seen.generation;
+    continuity_note_backup(s, timeline_newest_backup(&s->timeline));
+}
+
+/* Sets *ret_last unless the member is known to continue. */
+static enum verdict judge(struct site *s, struct head *ret_last, struct io_error *e)
+{
+    struct continuity *c = &s->continuity;
+    enum verdict verdict;
+
+    if (c->generation != 0 && c->generation == s->member.seen.generation &&
+        strcmp(mark_of(s, timeline_newest_backup(&s->timeline)), c->backup.text) == 0)
+        return SAME;
+    if (find_last(s, ret_last, e) != 0)
+        return STORE_FAILED;
+    verdict = compare(s, ret_last);
+    if (verdict == UNKNOWN)
+        verdict = compare_witness(s, ret_last, e);
+    c->is_broken = verdict == DIFFERENT;
+    if (verdict == SAME)
+        accept_member(s);
+    return verdict;
 }
 
 int continuity_ensure(struct site *s, struct io_error *e)
 {
-    const struct backup *b = timeline_newest_backup(&s->timeline);
-    uint64_t generation = s->member.seen.generation;
-    enum verdict verdict;
-    struct head last;
+    struct head last = {0};
+    enum verdict verdict = judge(s, &last, e);
 
-    if (generation != 0 && generation == s->continuity.generation &&
-        strcmp(b != NULL ? b->name : s->timeline.id.text, s->continuity.backup.text) == 0)
-        return 0;
-    if (find_last(s, &last, e) != 0)
-        return -1;
-    verdict = compare(s, &last);
-    s->continuity.is_broken = verdict == DIFFERENT;
     if (verdict == DIFFERENT || verdict == NO_RESPONSE)
         return io_fail(e, IO_TRANSIENT,
                        "the member has not shown that it has revision %" PRId64 " of timeline %s",
                        last.revision, s->timeline.id.text);
-    if (verdict == UNKNOWN && put_fence(s, last.revision, e) != 0)
+    if (verdict != UNKNOWN)
+        return verdict == SAME ? 0 : -1;
+    if (put_fence(s, last.revision, e) != 0)
         return -1;
-    s->continuity.generation = generation;
-    continuity_note_backup(s, timeline_newest_backup(&s->timeline));
+    accept_member(s);
     return 0;
+}
+
+static int renew_witness(struct site *s, struct io_error *e)
+{
+    struct continuity *c = &s->continuity;
+    struct feed_state state = read_from(s, &(struct head){.revision = s->member.seen.revision});
+    struct head witness = {.revision = state.last, .tail = state.tail};
+
+    if (state.tail == 0) /* A compaction has overtaken the watch. */
+        return 0;
+    witness.made_ms = member_time_of(&s->member, witness.revision);
+    if (member_observe(&s->member, e) != 0)
+        return -1;
+    if (s->member.seen.generation != c->generation)
+        return 0;
+    if (witness_put(s->store, &s->timeline.id, c->backup.text, &witness, e) != 0)
+        return -1;
+    c->witnessed = witness.revision;
+    c->due_ms = clock_monotonic_ms() + (1 + s->member.seen.rank) * s->args->period_ms;
+    return 0;
+}
+
+int continuity_step(struct site *s, struct io_error *e)
+{
+    const struct observation *o = &s->member.seen;
+    struct continuity *c = &s->continuity;
+    struct head last;
+    enum verdict verdict;
+
+    if (!o->is_current || o->generation == 0 || clock_monotonic_ms() < c->due_ms ||
+        timeline_newest_backup(&s->timeline) == NULL)
+        return 0;
+    verdict = judge(s, &last, e);
+    if (verdict == UNKNOWN) /* Another member may renew the witness before a backup is due here. */
+        c->due_ms = clock_monotonic_ms() + UNKNOWN_PERIODS * s->args->period_ms;
+    if (verdict == SAME && o->revision > c->witnessed)
+        return renew_witness(s, e);
+    return verdict == STORE_FAILED ? -1 : 0;
 }

@@ -2,6 +2,7 @@
  * Makes sure that a member continues its timeline before it writes there. A disk that was rolled back
  * or cloned has the same IDs and WAL, so only the fingerprint of the timeline's last revision tells.
  * If the member has compacted that, a fence keeps its backups from displacing the earlier ones.
+ * Without an archive, that revision is as old as the last backup, so a witness names a recent one.
  */
 #ifndef CONCLAVE_ARCHIVE_CONTINUITY_H
 #define CONCLAVE_ARCHIVE_CONTINUITY_H
@@ -11,6 +12,9 @@
 /* Returns 0 if the member may write, or -1; s->continuity.is_broken then says whether it never may.
  * It costs nothing until the member restarts or the timeline has a new backup. Runs the loop. */
 int continuity_ensure(struct site *s, struct io_error *e);
+/* For a member without an archive: compares while that is still possible, and then renews the
+ * witness. Returns 0 or -1. Runs the loop, and may observe the member again. */
+int continuity_step(struct site *s, struct io_error *e);
 /* The member that was last ensured has made this backup. */
 void continuity_note_backup(struct site *s, const struct backup *b);
 

@@ -447,6 +447,7 @@ struct feed_state feed_state(const struct feed *f)
 
     state.has_revisions = f->open->last >= f->open->first && !f->has_doubt;
     state.is_watching = f->watch != NULL;
+    state.last = f->open->last;
     state.tail = f->tail;
     state.bytes = f->open->whole_bytes;
     state.is_full = f->open->whole_bytes >= SEGMENT_BYTES;
@@ -496,6 +497,7 @@ static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_r
         }
     }
     segment_put_mark(&s->file.pending, &mark);
+    f->sealed.made_ms = mark.is_arrival ? 0 : mark.time_ms;
     return latest_ms;
 }
 

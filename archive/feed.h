@@ -16,7 +16,8 @@ struct feed_state {
     bool is_diverged;            /* it has another one */
     bool is_watching;
     bool is_compacted; /* The member cannot tell any more. */
-    uint32_t tail;     /* the fingerprint of the last revision; 0: unknown */
+    int64_t last;      /* the last whole revision */
+    uint32_t tail;     /* its fingerprint; 0: unknown */
     uint64_t bytes;    /* of the open segment */
     int64_t lost;      /* nonzero: the revisions after the open segment up to this were compacted */
 };
@@ -25,6 +26,7 @@ struct sealed {
     struct segment_object object; /* without a name */
     struct bytes content;
     uint32_t tail;
+    int64_t made_ms; /* of the last revision; 0: unknown */
 };
 
 /* Continues after `head`. The member and the directory are borrowed. */

@@ -351,6 +351,7 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
                          .revision = field_number(o, "revision"),
                          .until_ms = field_number(o, "until_ms"),
                          .tail = (uint32_t)field_number(o, "tail"),
+                         .made_ms = field_number(o, "made_ms"),
                          .gap_ms = field_number(o, "gap_ms"),
                          .gap_first = field_number(o, "gap_first"),
                          .gap_last = field_number(o, "gap_last")};
@@ -360,14 +361,45 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
 int head_put(struct store *store, const struct timeline_id *id, const struct head *h,
              struct io_error *e)
 {
-    return layout_put_json(
-        store, name_of_head(id).text,
-        json_pack("{ss ss sI sI sI sI sI sI sI}", "timeline", id->text, "uploader",
-                  NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
-                  (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
-                  (json_int_t)h->tail, "gap_ms", (json_int_t)h->gap_ms, "gap_first",
-                  (json_int_t)h->gap_first, "gap_last", (json_int_t)h->gap_last),
-        e);
+    return layout_put_json(store, name_of_head(id).text,
+                           json_pack("{ss ss sI sI sI sI sI sI sI sI}", "timeline", id->text,
+                                     "uploader", NAME("%" PRIx64, h->uploader).text, "base",
+                                     (json_int_t)h->base, "revision", (json_int_t)h->revision,
+                                     "until_ms", (json_int_t)h->until_ms, "tail",
+                                     (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms,
+                                     "gap_ms", (json_int_t)h->gap_ms, "gap_first",
+                                     (json_int_t)h->gap_first, "gap_last", (json_int_t)h->gap_last),
+                           e);
+}
+
+static struct name name_of_witness(const struct timeline_id *id)
+{
+    return NAME("%s/witness.json", id->text);
+}
+
+int witness_get(struct store *store, const struct timeline_id *id, const char *backup_name,
+                struct head *ret, struct io_error *e)
+{
+    json_auto_t *o = NULL;
+
+    if (layout_get_json(store, name_of_witness(id).text, &o, e) != 0)
+        return -1;
+    if (!field_is(o, "backup", backup_name))
+        return io_fail(e, IO_NOT_FOUND, "%s has no witness", backup_name);
+    *ret = (struct head){.revision = field_number(o, "revision"),
+                         .tail = (uint32_t)field_number(o, "tail"),
+                         .made_ms = field_number(o, "made_ms")};
+    return 0;
+}
+
+int witness_put(struct store *store, const struct timeline_id *id, const char *backup_name,
+                const struct head *w, struct io_error *e)
+{
+    return layout_put_json(store, name_of_witness(id).text,
+                           json_pack("{ss sI sI sI}", "backup", backup_name, "revision",
+                                     (json_int_t)w->revision, "tail", (json_int_t)w->tail,
+                                     "made_ms", (json_int_t)w->made_ms),
+                           e);
 }
 
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
@@ -388,7 +420,8 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
                              .authority_version = field_number(o, "authority"),
                              .took_ms = field_number(o, "took_ms"),
                              .recipients = field_hex(o, "recipients"),
-                             .tail = (uint32_t)field_number(o, "tail")};
+                             .tail = (uint32_t)field_number(o, "tail"),
+                             .made_ms = field_number(o, "made_ms")};
     for (size_t i = 0; i < SHA256_BYTES; i++)
         ret->packed.sha256[i] = (uint8_t)(16 * text_hex_digit((uint8_t)hex[2 * i]) +
                                           text_hex_digit((uint8_t)hex[2 * i + 1]));
@@ -402,12 +435,13 @@ int manifest_put(struct store *store, const char *backup_name, const struct mani
 
     for (size_t i = 0; i < SHA256_BYTES; i++)
         snprintf(hex + 2 * i, 3, "%02x", m->packed.sha256[i]);
-    return layout_put_json(
-        store, name_of_manifest(backup_name).text,
-        json_pack("{ss sI ss sI sb sI sI ss sI}", "name", backup_name, "bytes",
-                  (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
-                  (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled, "authority",
-                  (json_int_t)m->authority_version, "took_ms", (json_int_t)m->took_ms, "recipients",
-                  NAME("%" PRIx64, m->recipients).text, "tail", (json_int_t)m->tail),
-        e);
+    return layout_put_json(store, name_of_manifest(backup_name).text,
+                           json_pack("{ss sI ss sI sb sI sI ss sI sI}", "name", backup_name,
+                                     "bytes", (json_int_t)m->packed.bytes, "sha256", hex,
+                                     "auth_revision", (json_int_t)m->auth_revision, "auth_enabled",
+                                     m->auth_enabled, "authority", (json_int_t)m->authority_version,
+                                     "took_ms", (json_int_t)m->took_ms, "recipients",
+                                     NAME("%" PRIx64, m->recipients).text, "tail",
+                                     (json_int_t)m->tail, "made_ms", (json_int_t)m->made_ms),
+                           e);
 }

@@ -54,6 +54,7 @@ struct head {
     int64_t revision;  /* up to this one */
     int64_t until_ms;  /* as for a segment; 0: unknown */
     uint32_t tail;     /* the fingerprint of `revision`; 0: unknown */
+    int64_t made_ms;   /* when `revision` was made; 0: unknown */
     int64_t gap_ms, gap_first, gap_last;
 };
 
@@ -125,6 +126,13 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
 int head_put(struct store *store, const struct timeline_id *id, const struct head *head,
              struct io_error *e);
 
+/* A revision of the history that has this backup. Only `revision`, `tail` and `made_ms` are used.
+ * The witness of another backup is IO_NOT_FOUND. */
+int witness_get(struct store *store, const struct timeline_id *id, const char *backup_name,
+                struct head *ret, struct io_error *e);
+int witness_put(struct store *store, const struct timeline_id *id, const char *backup_name,
+                const struct head *witness, struct io_error *e);
+
 /* Written once the backup has been read back. */
 struct manifest {
     struct store_digest packed;
@@ -132,6 +140,7 @@ struct manifest {
     bool auth_enabled;
     uint64_t recipients; /* their digest */
     uint32_t tail;       /* as in a head */
+    int64_t made_ms;     /* likewise */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

@@ -36,9 +36,10 @@ static json_t *describe(const struct reader *r, const struct timeline *t)
                                   json_pack("{sI sI}", "first_revision", (json_int_t)s->last + 1,
                                             "last_revision", (json_int_t)missing));
     }
-    return json_pack("{ss so so so so}", "id", t->id.text, "cluster_id",
+    return json_pack("{ss so so so so so*}", "id", t->id.text, "cluster_id",
                      json_sprintf("%" PRIx64, t->id.cluster_id), "backups", backups, "spans",
-                     restorable, "gaps", gaps);
+                     restorable, "gaps", gaps, "fence_revision",
+                     t->fence.number != 0 ? json_integer(t->fence.revision) : NULL);
 }
 
 static void print_timeline(const json_t *t)
@@ -57,6 +58,10 @@ static void print_timeline(const json_t *t)
     json_array_foreach(json_object_get(t, "gaps"), i, item)
         printf("  gap: revisions %" PRId64 " to %" PRId64 "\n",
                field_number(item, "first_revision"), field_number(item, "last_revision"));
+    if (json_object_get(t, "fence_revision") != NULL)
+        printf("  fence: all up to revision %" PRId64
+               " is kept until you delete %s/backups/fence-*.json\n",
+               field_number(t, "fence_revision"), field_text(t, "id"));
     json_array_foreach(json_object_get(t, "backups"), i, item) {
         CLEANUP(freep) char *size = ctl_text_size((uint64_t)field_number(item, "bytes"));
 

@@ -63,6 +63,19 @@ int64_t member_now_ms(const struct member *m)
                         : clock_unix_ns() / 1000000 + 1;
 }
 
+int64_t member_time_of(struct member *m, int64_t revision)
+{
+    Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
+    CLEANUP(member_free_response) Conclavepb__TimesResponse *response = NULL;
+    struct io_error ignored;
+
+    request.revisions = &revision;
+    request.n_revisions = 1;
+    if (m->seen.is_current)
+        response = member_call(m, &etcd_method_times, &request.base, &ignored);
+    return response != NULL && response->n_times_ms == 1 ? MAX(response->times_ms[0], 0) : 0;
+}
+
 static uint64_t field_id(const json_t *object, const char *name)
 {
     return strtoull(field_text(object, name), NULL, 16);

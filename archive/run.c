@@ -10,6 +10,7 @@
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "archive/continuity.h"
 #include "archive/schedule.h"
 #include "archive/uploader.h"
 #include "lib/log/log.h"
@@ -161,6 +162,8 @@ static int step(struct service *v, struct io_error *e)
         return r;
     if (schedule_step(&v->schedule, s, feed_of(v).is_checked, &is_requested, r == 0 ? e : &later) !=
         0)
+        return -1;
+    if (!s->settings.archive && continuity_step(s, r == 0 ? e : &later) != 0)
         return -1;
     if (r == 0 && v->schedule.failure.code != IO_OK)
         return io_fail(e, IO_FAILED, "%s", v->schedule.failure.text);

@@ -174,6 +174,7 @@ static void begin_chain(struct site *s, int64_t lost)
     head->revision = head->base;
     head->until_ms = o->is_current && o->revision <= head->base ? o->confirmed_ms : 0;
     head->tail = 0;
+    head->made_ms = 0;
 }
 
 int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error *e)
@@ -248,6 +249,7 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     head->revision = sealed->object.last;
     head->until_ms = sealed->object.until_ms;
     head->tail = sealed->tail;
+    head->made_ms = sealed->made_ms;
     u->uploaded = sealed->object;
     u->is_unpublished = true;
     feed_release(u->feed);
@@ -320,8 +322,10 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
         return record_gap(u, s, f.lost, e);
     if (is_idle)
         head->until_ms = o->confirmed_ms;
-    if (is_idle && head->tail == 0)
+    if (is_idle && head->tail == 0 && f.tail != 0) {
         head->tail = f.tail;
+        head->made_ms = member_time_of(&s->member, head->revision);
+    }
     return is_idle || u->is_unpublished ? publish(u, s, e) : 0;
 }
 

@@ -503,6 +503,7 @@ def check_rollback(archive_mode, compaction):
             until("a backup displaces its predecessor", lambda n=newest: [
                 b["revision"] for b in site.backups() if b["revision"] > last] == [n], pause_s=POLL_S)
         expect("timelines and fences", (len(site.timelines()), len(site.files("*/backups/fence-*"))), (1, 1) if compaction else (2, 0))
+        expect("the list names a fence", f"fence: all up to revision {last} " in archive("list", site.location).stdout, bool(compaction))
         site.fetch(last, "--timeline", 1)
         expect("the original history", b"original1" in site.fetched() and b"other" not in site.fetched())
         site.fetch()
@@ -517,6 +518,58 @@ def test_a_rollback_that_has_compacted_displaces_nothing():
 def test_a_rollback_without_an_archive_displaces_nothing():
     for compaction in 0, 3:
         check_rollback(False, compaction)
+
+
+def stored_json(site, pattern):
+    return next((json.loads(read(path)) for path in site.files(pattern)), {})
+
+
+def test_a_restart_without_an_archive_leaves_no_fence():
+    with running(keep=1, archive=False) as (site, archiver, client):
+        put(client, "key")
+        back_up(archiver)
+        for restarts_service in False, True:
+            last = [put(client, "key") for _ in range(2)][-1]
+            until("the witness has the revision", lambda r=last: stored_json(site, "*/witness.json").get("revision") == r)
+            compact(client, last)
+            if restarts_service:
+                archiver.stop()
+            archiver.member.stop()
+            archiver.member.start()
+            archiver.member.wait_healthy()
+            if restarts_service:
+                archiver.start()
+            last = [insist(put, client, "key") for _ in range(2)][-1]
+            until("the witness is renewed", lambda r=last: stored_json(site, "*/witness.json")["revision"] == r)
+            compact(client, last)
+            back_up(archiver)
+            until("the backup displaces its predecessor", lambda r=last: [b["revision"] for b in site.backups()] == [r], pause_s=POLL_S)
+            expect("timelines and fences", (len(site.timelines()), site.files("*/backups/fence-*")), (1, []))
+
+
+def test_a_rollback_that_differs_only_in_values_displaces_nothing():
+    for archive_mode, record in (True, "*/head.json"), (False, "*/backups/0*.json"):
+        with running(keep=1, archive=archive_mode) as (site, archiver, client):
+            member, saved = archiver.member, f"{site.dir}/saved"
+            member.stop()
+            shutil.copytree(member.data_dir, saved)
+            member.start()
+            member.wait_healthy()
+            last = insist(put, client, "key", "original")
+            back_up(archiver)
+            made_ms = until("the revision's time is recorded", lambda r=record: stored_json(site, r).get("made_ms"), despite=FileNotFoundError)
+            archiver.stop()
+            member.crash()
+            shutil.rmtree(member.data_dir)
+            shutil.copytree(saved, member.data_dir)
+            member.start()
+            member.wait_healthy()
+            until("the times can be told apart", lambda t=made_ms: now_ms() > t + 5000)
+            expect("the same revision", insist(put, client, "key", "replaced"), last)
+            archiver.start()
+            until("a second timeline has a backup", lambda: site.files("0002*/backups/0*.json"))
+            site.fetch(last, "--timeline", 1)
+            expect("the original history", b"original" in site.fetched())
 
 
 def test_a_timeline_outlives_its_members_but_not_a_wipe():
