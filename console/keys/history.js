@@ -50,6 +50,8 @@ export class History {
   /** Adds a new version. The oldest ones make room, and can be read again. @param {Version} version */
   add(version) {
     this.revision = version.revision;
+    // A revision may change a key several times, and a read sees only the last change.
+    if (this.versions[0]?.revision === version.revision) this.versions.shift();
     if (this.versions.unshift(version) <= this.#capacity) return;
     this.versions.pop();
     this.end = '';

@@ -80,7 +80,7 @@ export class Watch {
   #seen = 0n;
   #compacted = 1n;
   #cluster = '';
-  /** The last put that was delivered. @type {{key: string, mod_revision: string} | undefined} */
+  /** The last put that was delivered, unless its revision deleted the key again. @type {{key: string, mod_revision: string} | undefined} */
   #witness;
   #retryMs = FIRST_RETRY_MS;
 
@@ -127,6 +127,7 @@ export class Watch {
   async #isRewritten(signal) {
     if (!this.#witness) return false;
     const {key, mod_revision: revision} = this.#witness;
+    if (this.cursors.some(({next, delivered}) => delivered && next === BigInt(revision))) return false;
     try {
       return (await call('kv/range', {key, revision, keys_only: true}, {signal})).kvs?.[0].mod_revision !== revision;
     } catch (error) {
@@ -169,7 +170,10 @@ export class Watch {
       return true;
     });
     this.#advance(cursor, BigInt(events[events.length - 1].kv.mod_revision) - (isFragment ? 1n : 0n));
-    this.#witness = fresh.findLast(({type}) => !type)?.kv ?? this.#witness;
+    for (const {type, kv} of fresh) {
+      if (!type) this.#witness = kv;
+      else if (kv.key === this.#witness?.key && kv.mod_revision === this.#witness?.mod_revision) this.#witness = undefined;
+    }
     if (fresh.length) this.handlers.onEvents(fresh);
   }
 

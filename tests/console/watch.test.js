@@ -92,6 +92,20 @@ test('reports-a-gap', async (t) => {
   await see(page, 'The watch continues after its revision 3.');
 });
 
+test('resumes-after-a-put-that-its-revision-deletes', async (t) => {
+  const cluster = await t.startCluster();
+  const page = await t.open('#/watch?prefix=~twice/', {at: cluster.members[0], user: null});
+  await see(page, 'Live');
+  const key = btoa('~twice/a');
+  await cluster.call('kv/txn', {success: [{request_put: {key}}, {request_delete_range: {key, range_end: btoa('\0')}}]});
+  await see(page, /^2 events$/);
+  await press(page, 'Pause');
+  await cluster.put('~twice/b', 'while paused');
+  await press(page, 'Resume');
+  await see(page, /^3 events$/);
+  assert.equal(await page.getByText('restored or replaced').count(), 0);
+});
+
 test('resumes-within-a-fragmented-revision', async (t) => {
   const {cluster} = t;
   for (let i = 0; i < 6; i++) await cluster.put(`/fragments/${i}`, '.'.repeat(900_000));
