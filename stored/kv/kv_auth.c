@@ -200,8 +200,11 @@ int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease)
         return OUT_OK;
     outcome = who_is(kv, stamp, &who);
     who.revision = kv->auth.revision;
-    return outcome != OUT_OK ? outcome
-                             : auth_check_lease(&kv->auth, &who, lease, AUTH_OP_WRITE, &keys);
+    /* Root needs no walk over the keys, of which a lease may have millions. */
+    if (outcome != OUT_OK ||
+        auth_check(&kv->auth, &who, &(struct auth_op){.type = AUTH_OP_ROOT}) == OUT_OK)
+        return outcome;
+    return auth_check_lease(&kv->auth, &who, lease, AUTH_OP_WRITE, &keys);
 }
 
 int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next)
