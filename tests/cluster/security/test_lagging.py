@@ -1,6 +1,7 @@
 """A member that lags behind a change of permissions, a logout or a new key of a lease grants nothing by its old state."""
 
 import contextlib
+import json
 import signal
 
 import grpc
@@ -80,6 +81,27 @@ def test_member_list_needs_a_login_once_auth_is_enabled():
                 cluster.user = ROOT
                 members = start(stranger, CLUSTER + "MemberList", msg((1, 1)))
             expect("the linearizable list", outcome(members), EMPTY)
+
+
+def test_no_activity_is_reported_to_a_member_that_has_missed_auth():
+    with Cluster(3, FLAGS) as cluster:
+        follower, leader = cluster.start().followers()[0], cluster.wait_leader()
+
+        def reports():
+            status, text = follower.http("/conclave/activity")
+            return status == 200 and leader.name in json.loads(text)["members"]
+        until("the leader reports", reports)
+        with leader.client() as client:
+            client.call("Auth/UserAdd", msg((1, ROOT[0]), (2, ROOT[1])))
+            client.call("Auth/UserGrantRole", msg((1, ROOT[0]), (2, "root")))
+            follower.signal("stored", signal.SIGSTOP)
+            try:
+                client.call("Auth/AuthEnable")
+                cluster.user = ROOT
+                until("the leader wants a login", lambda: leader.http("/conclave/activity")[0] == 401)
+                expect("the leader's report", reports(), False)
+            finally:
+                follower.signal("stored", signal.SIGCONT)
 
 
 def test_a_token_is_refused_after_its_logout():
