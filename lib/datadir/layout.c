@@ -30,7 +30,7 @@ enum {
 
 const struct datadir_entry datadir_entries[] = {
     {DATA_LOCK, TOP, "supervisor", .movers = UNDO},
-    {DATA_FORMAT, TOP, "supervisor", .movers = DATADIR_RESTORE | UNDO},
+    {DATA_FORMAT, TOP, "supervisor, raftd", .movers = DATADIR_RESTORE | UNDO},
     {DATA_FIXTURES, TOP, "supervisor", .movers = UNDO},
     {DATA_ELSEWHERE "*", TOP, "supervisor", .movers = UNDO},
     {DATA_RUN_PREFIX "*", TOP, "supervisor", .movers = UNDO},
