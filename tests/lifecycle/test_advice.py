@@ -76,6 +76,7 @@ ELSEWHERE = {
     "`%s` opens it": "recovery/pipes/snapshots",
     "`age-keygen -y`": "recovery/pipes/packing",
     "it is a v2 backup": "cluster/storage/takeover/takeover-v2-backup",
+    "its snapshot could lack acknowledged": "degradation/joining/member-in-doubt-refuses-a-snapshot",
 }
 # Advice that no test follows, and why.
 UNTESTED = {
