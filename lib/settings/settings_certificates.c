@@ -112,17 +112,17 @@ static int verify_context(const struct review *r, const struct use *use,
     enum tls_verdict own = tls_context_verify_own(tls, &own_why), cas = TLS_ACCEPTED;
     CLEANUP(freep) char *expired = tls_cert_expiry(settings_text(r->settings, use->cert), 0);
     bool is_for_clients = strcmp(use->audience, "clients") == 0;
+    bool is_needed = use->is_vital || is_for_clients;
+    bool fails_migration = own == TLS_REFUSED && r->etcd_members > 0;
 
-    if (use->role == TLS_SERVER && crl_why != NULL)
-        report(r, use, use->crl, false, crl_why);
+    if (use->role == TLS_SERVER && crl_why != NULL &&
+        report(r, use, use->crl, is_needed && fails_migration, crl_why) < 0)
+        return -1;
     if (use->role == TLS_SERVER && given(r->settings, use->ca))
         cas = tls_context_verify_cas(tls, &cas_why);
     /* An unusable CA in a bundle may have been retired, but probably not if ours fails as well. */
     if (cas != TLS_ACCEPTED &&
-        report(r, use, use->ca,
-               (use->is_vital || is_for_clients) &&
-                   (cas == TLS_REFUSED || (own == TLS_REFUSED && r->etcd_members > 0)),
-               cas_why) < 0)
+        report(r, use, use->ca, is_needed && (cas == TLS_REFUSED || fails_migration), cas_why) < 0)
         return -1;
     if (own == TLS_REFUSED || (own != TLS_ACCEPTED && use->knows_cas && expired == NULL)) {
         why = own == TLS_UNKNOWN_CA ? xasprintf("%s. The %s must trust a CA that --%s lacks",

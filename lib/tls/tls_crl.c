@@ -53,19 +53,18 @@ static char *issuer_text(const struct crl *c)
     return xstrdup(text);
 }
 
-/* Returns whether the list names this issuer. */
-static bool try_signer(struct crl *c, const X509_NAME *name, EVP_PKEY *key)
+static void try_key(struct crl *c, EVP_PKEY *key)
 {
-    if (key == NULL || !is_issued_by(c, name))
-        return false;
+    if (key == NULL || c->signer != NULL)
+        return;
     ERR_set_mark();
-    if (c->signer == NULL && X509_CRL_verify(c->list, key) == 1 && EVP_PKEY_up_ref(key) == 1)
+    if (X509_CRL_verify(c->list, key) == 1 && EVP_PKEY_up_ref(key) == 1)
         c->signer = key;
     ERR_pop_to_mark();
-    return true;
 }
 
-/* Returns whether one of the certificates has the name of the list's issuer. */
+/* Returns whether one of the certificates has the name of the list's issuer. The others are tried
+ * too, because Go writes that name anew, in its own order and without an e-mail address. */
 static bool try_signers(struct crl *c, const STACK_OF(X509) * cas)
 {
     bool is_named = false;
@@ -73,7 +72,8 @@ static bool try_signers(struct crl *c, const STACK_OF(X509) * cas)
     for (int i = 0; i < sk_X509_num(cas); i++) {
         X509 *ca = sk_X509_value(cas, i);
 
-        is_named |= try_signer(c, X509_get_subject_name(ca), X509_get0_pubkey(ca));
+        try_key(c, X509_get0_pubkey(ca));
+        is_named |= is_issued_by(c, X509_get_subject_name(ca));
     }
     return is_named;
 }
@@ -86,16 +86,19 @@ static const struct crl *first_unverified(const struct tls_crls *crls)
     return NULL;
 }
 
-/* `key` NULL: any signer, or none. */
-static bool has_list_of(const struct tls_crls *crls, const X509_NAME *name, const EVP_PKEY *key)
+static bool has_list_from(const struct tls_crls *crls, const X509_NAME *issuer)
 {
-    for (size_t i = 0; i < count_of(crls); i++) {
-        const struct crl *c = &crls->items[i];
-
-        if (is_issued_by(c, name) &&
-            (key == NULL || (c->signer != NULL && EVP_PKEY_eq(c->signer, key) == 1)))
+    for (size_t i = 0; i < crls->count; i++)
+        if (is_issued_by(&crls->items[i], issuer))
             return true;
-    }
+    return false;
+}
+
+static bool has_list_signed_by(const struct tls_crls *crls, const EVP_PKEY *key)
+{
+    for (size_t i = 0; i < crls->count; i++)
+        if (crls->items[i].signer != NULL && EVP_PKEY_eq(crls->items[i].signer, key) == 1)
+            return true;
     return false;
 }
 
@@ -116,9 +119,15 @@ static bool is_forged(struct crl *c, SSL_CTX *ssl, const struct tls_crls *in_use
     X509_STORE_CTX_free(store);
     SSL_CTX_get0_chain_certs(ssl, &own);
     is_named |= try_signers(c, own);
-    for (size_t i = 0; i < count_of(in_use); i++)
-        is_named |=
-            try_signer(c, X509_CRL_get_issuer(in_use->items[i].list), in_use->items[i].signer);
+    for (size_t i = 0; i < count_of(in_use); i++) {
+        const struct crl *old = &in_use->items[i];
+
+        try_key(c, old->signer);
+        is_named |= old->signer != NULL && is_issued_by(c, X509_CRL_get_issuer(old->list));
+    }
+    trusted = X509_STORE_get1_all_certs(SSL_CTX_get_cert_store(ssl));
+    try_signers(c, trusted);
+    sk_X509_pop_free(trusted, X509_free);
     return is_named && c->signer == NULL;
 }
 
@@ -136,7 +145,7 @@ static char *defect_of(struct tls_crls *crls, SSL_CTX *ssl, const struct tls_crl
             i + 1, name);
     }
     for (size_t i = 0; first_unverified(crls) != NULL && i < count_of(in_use); i++) {
-        if (has_list_of(crls, X509_CRL_get_issuer(in_use->items[i].list), NULL))
+        if (has_list_from(crls, X509_CRL_get_issuer(in_use->items[i].list)))
             continue;
         name = issuer_text(first_unverified(crls));
         return xasprintf("a revocation list that is in use is gone, and the signature of one from "
@@ -216,11 +225,13 @@ static const struct crl *doubt_about(struct tls_crls *crls, X509 *ca, bool has_i
     const X509_NAME *name = X509_get_subject_name(ca);
     const struct crl *named = NULL;
 
-    for (size_t i = 0; i < crls->count; i++)
-        if (try_signer(&crls->items[i], name, X509_get0_pubkey(ca)) &&
-            crls->items[i].signer == NULL)
-            named = &crls->items[i];
-    if (has_list_of(crls, name, X509_get0_pubkey(ca)))
+    for (struct crl *c = crls->items; c < crls->items + crls->count; c++) {
+        if (!is_issued_by(c, name))
+            continue;
+        try_key(c, X509_get0_pubkey(ca));
+        named = c->signer == NULL ? c : named;
+    }
+    if (has_list_signed_by(crls, X509_get0_pubkey(ca)))
         return NULL;
     return named == NULL && has_issued_leaf ? first_unverified(crls) : named;
 }

@@ -131,7 +131,6 @@ static enum tls_verdict verdict_of(int code)
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID:
     case X509_V_ERR_CERT_REVOKED:
-    case X509_V_ERR_CRL_SIGNATURE_FAILURE:
         return TLS_DOUBTFUL;
     default:
         return TLS_REFUSED;

@@ -6,7 +6,7 @@ import pathlib
 import subprocess
 import tempfile
 
-from tests.lib import Cluster, expect, options, until
+from tests.lib import Cluster, Target, expect, options, until
 from tests.parity.chains import Case, der, distinguished, integer, seq, signer
 from tests.parity.handshakes import Files, admits, check_config, with_tls
 
@@ -102,6 +102,31 @@ def test_list_of_a_ca_that_only_peers_send(kind):
         result = subprocess.run([*member.args(), "--check-config"], capture_output=True, text=True, timeout=60, check=False)
         expect(f"the warning in {result.stderr}", (result.returncode, "cannot be checked" in result.stderr), (0, True))
         expect("a client whose CA has a list", admits(member.client_port, Files(cluster.dir, Case("own"))))
+
+
+def test_list_that_spells_its_ca_differently():
+    """Go's CreateCRL, which cfssl uses, drops parts of the CA's subject."""
+    good, revoked, respelled = Case("spelled"), Case("spelled"), Case("respelled").line[1]
+    revoked.leaf.serial = 100
+    with with_tls(Cluster(1)) as cluster:
+        path = f"{cluster.dir}/crl"
+        install(path, crl(100, ca=respelled, forger=good.line[1]))
+        member = start_with(cluster, path, [good])
+        expect("who is admitted", [admits(member.client_port, Files(cluster.dir, case)) for case in (revoked, good)], [False, True])
+
+
+@options(cases=["peer", "client"])
+def test_list_that_would_refuse_everybody_stops_a_migration(side):
+    with Cluster(1, target=Target("etcd")).start() as cluster:
+        member, path = cluster.members[0], f"{cluster.dir}/crl"
+        member.stop()
+        install(path, crl(ca=Case("stranger", 2).leaf))
+        flags = [*Files(cluster.dir, Case("own")).flags(), f"--{side}-crl-file={path}",
+                 "--listen-client-urls=https://127.0.0.1:3", "--advertise-client-urls=https://127.0.0.1:3"]
+        # The peer certificate of an only member is not needed yet.
+        for more, is_error in ([], side == "peer"), ([f"--data-dir={member.data_dir}"], side == "client"):
+            status, text = check_config(cluster.dir, flags + more)
+            expect(f"with {more}: {text}", (status, "cannot be checked" in text), (int(is_error), True))
 
 
 def test_trusted_intermediate_ca_can_be_revoked():
