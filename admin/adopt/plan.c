@@ -22,8 +22,8 @@
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_table.h"
 #include "lib/datadir/names.h"
-#include "lib/settings/settings.h"
 #include "lib/etcd/closed_settings.h"
+#include "lib/settings/settings.h"
 #include "lib/util/mask.h"
 #include "lib/util/same_file.h"
 #include "lib/util/text.h"
@@ -527,9 +527,6 @@ static int write_config(struct planner *p)
     if (!p->unit.runs_conclave && !admin_setting_is_given(&p->settings, "enable-v2"))
         buf_appendf(&p->config, "# As in etcd, where the v2 API is off by default.\n"
                                 "enable-v2: false\n");
-    if (!p->unit.runs_conclave && !admin_setting_is_on(&p->settings, "enable-grpc-gateway"))
-        buf_appendf(&p->config, "# The console would accept the JSON requests that etcd refused.\n"
-                                "console: \"off\"\n");
     buf_appendf(&p->config, "# Without its data, this member must not bootstrap an empty cluster.\n"
                             "initial-cluster-state: existing\n");
     a->config = text_of(&p->config);
@@ -610,6 +607,27 @@ static void carry_open_member_list(struct adoption *a, const char *version)
     }
 }
 
+/* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. */
+static void keep_json_closed(const struct planner *p, const char *version)
+{
+    bool is_off_by_default = starts_with(version, "3.4.") && *config_file_of(&p->unit) != '\0' &&
+                             !admin_setting_is_given(&p->settings, "enable-grpc-gateway");
+    CLEANUP(buf_fini) struct buf config = BUF_INIT;
+
+    if (p->unit.runs_conclave ||
+        (!is_off_by_default && admin_setting_is_on(&p->settings, "enable-grpc-gateway")))
+        return;
+    buf_appendf(&config, "%s", p->adoption->config);
+    if (is_off_by_default)
+        buf_appendf(&config, "# As in etcd 3.4, whose configuration file did not enable it.\n"
+                             "enable-grpc-gateway: false\n");
+    if (!admin_setting_is_given(&p->settings, "console"))
+        buf_appendf(&config, "# The console would accept the JSON requests that etcd refused.\n"
+                             "console: \"off\"\n");
+    free(p->adoption->config);
+    p->adoption->config = text_of(&config);
+}
+
 /* These releases can record an entry as applied before they have stored its effect. */
 static bool can_convert_live(const char *version)
 {
@@ -659,6 +677,7 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
         carry_open_member_list(ret, version);
         ret->is_live = ret->was_running && can_convert_live(version);
     }
+    keep_json_closed(&p, ret->etcd_version);
     warn_of_dependents(ret->unit);
     return ret->is_converted ? 0 : check_not_undone_alone(ret);
 }

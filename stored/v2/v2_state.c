@@ -153,6 +153,8 @@ struct v2_loader {
     struct v2_node *dirs[DEPTH_SLOTS]; /* where the next node may go: [0] is the root */
     struct v2_name *last[DEPTH_SLOTS]; /* the newest child of each; NULL: none */
     size_t depth;                      /* of the newest node that is a directory, + 1 */
+    uint64_t oldest_modified;          /* of the nodes */
+    bool is_untouched;                 /* The events are those of a migration, and expiries. */
 };
 
 struct v2_loader *v2_loader_new(struct v2_store *s)
@@ -162,6 +164,7 @@ struct v2_loader *v2_loader_new(struct v2_store *s)
     l->store = s;
     l->dirs[0] = s->root;
     l->depth = 1;
+    l->oldest_modified = UINT64_MAX;
     return l;
 }
 
@@ -241,6 +244,7 @@ static int load_node(struct v2_loader *l, struct wire_reader *r)
         return -EBADMSG;
     v2_map_add(&l->dirs[depth - 1]->children.map, n, &l->store->garbage);
     *last = n->name;
+    l->oldest_modified = MIN(l->oldest_modified, n->modified);
     for (size_t i = 0; i < depth; i++) {
         l->dirs[i]->children.count++;
         l->dirs[i]->children.bytes += v2_node_bytes(n);
@@ -254,6 +258,17 @@ static int load_node(struct v2_loader *l, struct wire_reader *r)
     }
     l->nodes_left--;
     return 0;
+}
+
+/* Releases up to 0.3.0 record no migration, but the history shows one for as long as it has a filler.
+ * That counts if a node of etcd is left, or if no client has written since. */
+static void infer_migration(struct v2_loader *l, const struct v2_event *e)
+{
+    bool is_filler = v2_event_is_filler(e);
+
+    l->is_untouched = is_filler || (l->is_untouched && e->action == V2_EXPIRE);
+    if ((is_filler && l->oldest_modified < e->index) || (l->events_left == 0 && l->is_untouched))
+        l->store->migrated = true;
 }
 
 static int load_event(struct v2_loader *l, struct wire_reader *r)
@@ -280,9 +295,8 @@ static int load_event(struct v2_loader *l, struct wire_reader *r)
         return -EBADMSG;
     }
     e.path = v2_name_new(path);
-    /* An earlier release has migrated the store, and nobody has used it since. */
-    if (--l->events_left == 0 && v2_event_is_filler(&e))
-        l->store->migrated = true;
+    l->events_left--;
+    infer_migration(l, &e);
     v2_history_add(&l->store->history, &e, &l->store->garbage);
     return 0;
 }

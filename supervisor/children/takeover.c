@@ -124,12 +124,32 @@ static bool is_release(const char *text)
     return end > 0 && (text[end] == '\0' || text[end] == '-');
 }
 
-static const char *settings_obstacle(const struct settings *s)
+static bool is_of_etcd_3_4(const char *data_dir)
+{
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_ETCD_DB, data_dir);
+    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
+    CLEANUP(freep) char *why = NULL;
+    struct bbolt_bucket root, cluster;
+    struct bytes version;
+
+    if (snapshot_file_open(db, &file, &why) != 0)
+        return false;
+    root = bbolt_root(&file.db);
+    return bbolt_bucket_find(&root, BYTES_LIT("cluster"), &cluster) == 0 &&
+           bbolt_get(&cluster, BYTES_LIT("clusterVersion"), &version) == 0 &&
+           bytes_has_prefix(version, BYTES_LIT("3.4."));
+}
+
+static const char *settings_obstacle(const char *data_dir, const struct settings *s)
 {
     const char *version = settings_text(s, "migrate-from-version");
 
     if (*version != '\0' && !is_release(version))
         return "migrate-from-version must be a release of etcd 3.4 to 3.7, such as 3.5.16";
+    if (s->file != NULL && !settings_is_given(s, "enable-grpc-gateway") && is_of_etcd_3_4(data_dir))
+        return "etcd 3.4 refuses JSON requests if its configuration file does not enable them, and "
+               "Conclave would accept them. Set enable-grpc-gateway to true, or to false with "
+               "console off";
     if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
         return "enable-grpc-gateway is false, but Conclave's web console would accept JSON "
                "requests. Set console to off, or to on if you want it";
@@ -158,7 +178,7 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 force,
                                 NULL};
     CLEANUP(freep) char *why = NULL;
-    const char *obstacle = settings_obstacle(s);
+    const char *obstacle = settings_obstacle(data_dir, s);
     int r;
 
     if (obstacle != NULL) {

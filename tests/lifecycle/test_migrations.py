@@ -243,6 +243,8 @@ class Run:
 
     def migrate(self, target):
         self.cluster.target = target
+        if not self.work.has_v2:  # The checks read v2 keys in any case.
+            self.cluster.flags.append("--enable-v2")
         for node in self.cluster.members:
             os.rename(node.log_path, node.log_path + ".etcd")
         for node in self.nodes if self.is_live else []:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 import shutil
 
 from tests.cluster.shared.snapshots import ctl, restore
@@ -100,6 +101,32 @@ def test_upgrade_closes_what_an_earlier_migration_opened():
             expect_no_v2(cluster.start().members[0])
 
 
+@options(needs=["install", "released:6f6fbf4"], cases=["expired", "written", "replaced"], not_on_etcd="it only opens its own")
+def test_upgrade_after_v2_keys_have_changed(case):
+    """Only a store in which clients have replaced all of etcd's keys stays open."""
+    with etcd() as cluster:
+        store_old_v2_key(cluster)
+        member = cluster.members[0]
+        if case == "expired":
+            NOBODY.must(member, "PUT", "keys/old?ttl=8", "swordfish")
+        switch(cluster, Target("conclave", released_build("6f6fbf4")))
+        cluster.start()
+        if case == "expired":
+            until("the key expires", lambda: member.http("/v2/keys/old?quorum=true")[0] == 404)
+        else:
+            until("a write succeeds", lambda: member.http("/v2/keys/queue?value=1", "")[0] == 201)
+        if case == "replaced":
+            NOBODY.must(member, "DELETE", "keys/old")
+        switch(cluster)
+        cluster.start()
+        if case == "replaced":
+            expect("the clients' keys", member.http("/v2/keys/queue")[0], 200)
+        else:
+            expect_no_v2(member)
+            for line in "conclave_gateway_v2_migrated 1", 'conclave_gateway_setting_info{name="enable-v2",value="false"} 1':
+                expect_in(f"\n{line}\n", member.http("/metrics")[1])
+
+
 # ---- settings ----
 
 @options(not_on_etcd="it only opens its own")
@@ -129,6 +156,33 @@ def test_adoption_keeps_the_settings_closed():
             expect_in(text, result.stdout + result.stderr)
             expect(f"the status with {flags}", result.returncode, status)
             member.stop()
+
+
+@options(not_on_etcd="it only opens its own")
+def test_json_gateway_of_a_configuration_file_stays_as_it_was():
+    with etcd() as cluster:
+        member, file = cluster.members[0], pathlib.Path(cluster.dir, "etcd.yml")
+        text = (f"name: n1\ndata-dir: {member.data_dir}\ninitial-cluster: n1={member.peer_url}\n"
+                f"listen-client-urls: {member.client_url}\nadvertise-client-urls: {member.client_url}\n"
+                f"listen-peer-urls: {member.peer_url}\ninitial-advertise-peer-urls: {member.peer_url}\n")
+        file.write_text(text)
+        member.flags = [f"--config-file={file}"]
+        member.start()
+        until("etcd serves", lambda: member.healthy() and "not_decided" not in member.http("/version")[1])
+        is_off = member.http("/v3/kv/range", '{"key": "aw=="}')[0] == 404
+        result = adopt(member, "--dry-run")
+        expect(f"what {result} disables", [line in result.stdout + result.stderr
+                                           for line in ("enable-grpc-gateway: false", 'console: "off"')], [is_off] * 2)
+        file.write_text(f'{text}enable-grpc-gateway: false\nconsole: "on"\n')  # etcd ignores the second key.
+        result = adopt(member, "--dry-run")
+        expect(f"the settings for the console in {result}", (result.stdout + result.stderr).count("console: "), 1)
+
+        file.write_text(text)
+        switch(cluster, flags=member.flags)
+        if is_off:
+            expect_in("Set enable-grpc-gateway to true", refusal(member) or "it serves")
+            file.write_text(f"{text}enable-grpc-gateway: true\n")
+        expect("the refusal", refusal(member), None)
 
 
 # ---- entries that are only in the log ----

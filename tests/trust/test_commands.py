@@ -10,6 +10,7 @@ import re
 import shlex
 import shutil
 import socketserver
+import ssl
 import subprocess
 import threading
 from functools import partial
@@ -521,3 +522,31 @@ def test_interrupted_restore_of_a_ca_is_repeated():
                lines[:2], [["conclave", "renumber", f"new={new.address}"],
                            ["conclave", "backup", "--to", "/mnt/it's", "--continue", "7", "--encrypt-to", "ssh-ed25519 A Jo's"]])
         expect("whether the former member is revoked", n1.key_id() in new.read("revoked"), True)
+
+
+@needs_driver
+def test_join_copies_the_v2_setting_of_a_migrated_cluster():
+    class Metrics(QuietFiles):
+        def do_GET(self):
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(self.server.text.encode())
+
+    with Estate() as e, http.server.HTTPServer((e.first.address, e.client_port), Metrics) as member:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(*e.first.files[1:])
+        member.socket = context.wrap_socket(member.socket, server_side=True)
+        threading.Thread(target=member.serve_forever, args=(0.1,), daemon=True).start()
+        for is_migrated, shown, written in (1, "true", ["true"]), (1, "false", ["false"]), (0, "true", []):
+            member.text = (f'\nconclave_gateway_v2_migrated {is_migrated}\nconclave_stored_setting_info{{name="none",value=""}} 1\n'
+                           f'conclave_gateway_setting_info{{name="enable-v2",value="{shown}"}} 1\n')
+            host = Host(e, f"new{len(e.hosts)}")
+            (host.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
+            (host.root / "systemctl").write_text("#!/bin/sh\n[ $1 != show ] || echo active\n")
+            (host.root / "systemctl").chmod(0o755)
+            # No unit can start here, so the command fails after it has written the file.
+            said = host.conclave("join", e.token("standby"), "--standby", "--name", host.name, "--address", host.address, status=1)
+            expect(f"whether {said!r} lacks the settings", "no member has shown" in said, False)
+            expect(f"enable-v2 after {said!r}",
+                   re.findall(r"(?m)^enable-v2: \W?(\w+)", (host.root / "etc/conclave/conclave.yml").read_text()), written)
+        member.shutdown()

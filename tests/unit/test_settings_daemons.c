@@ -50,7 +50,7 @@ static bool is_for_supervisor(const char *name)
         "log-format", "debug",              "runtime-dir",         "child-watchdog-timeout",
         "config-file", "version",          "auto-tls",            "self-signed-cert-validity",
         "listen-client-http-urls", "enable-log-rotation", "log-rotation-config-json",
-        "admin-socket", "cluster-role", "cluster-address",
+        "admin-socket", "migrate-from-version", "cluster-role", "cluster-address",
         "cluster-name", "cluster-members", "cluster-spares", "cluster-encrypt", "cluster-client-port",
         "cluster-peer-port", "cluster-proxy", "local-proxy", "is-member", "has-local-proxy", "check-config", "print-config",
         /* clang-format on */
