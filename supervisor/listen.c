@@ -188,8 +188,8 @@ static int open_tcp_socket(const struct listener_set *set, const struct settings
 
     /* An address that two settings name has to fail as it does without the store. */
     if (fd >= 0 && !has_socket(set, fd)) {
-        tcp_set_listening(fd,
-                          true); /* The last supervisor may have been killed while it refused. */
+        /* The last supervisor may have been killed while it refused. */
+        tcp_set_listening(fd, true);
         *ret_fd = fd;
         return 0;
     }

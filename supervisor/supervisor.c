@@ -329,11 +329,15 @@ static void follow_gateways(struct supervisor *sv)
 {
     bool refuses =
         sv->phase == PHASE_RUNNING && sv->role == ROLE_MEMBER && sv->next_role == sv->role;
+    bool one_is_down = false; /* It may have died while it refused connections itself. */
 
-    for (size_t i = 0; i < sv->child_count; i++)
-        if (is_gateway(child_kind(sv->children[i])) && !child_has_failed(sv->children[i]))
-            refuses = false;
-    if (refuses || sv->refuses_clients)
+    for (size_t i = 0; i < sv->child_count; i++) {
+        if (!is_gateway(child_kind(sv->children[i])))
+            continue;
+        refuses = refuses && child_has_failed(sv->children[i]);
+        one_is_down = one_is_down || !child_listens(sv->children[i]);
+    }
+    if (refuses || sv->refuses_clients || one_is_down)
         listener_set_listen(sv->args.listeners, "gatewayd", !refuses);
     if (refuses != sv->refuses_clients)
         log_debug("%s connections of clients", refuses ? "refusing" : "accepting");

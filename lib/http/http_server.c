@@ -15,7 +15,6 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
-#include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
 
 const struct http_limits http_limits_default = {
@@ -314,7 +313,6 @@ int http_server_listen_tagged(struct http_server *server, int fd, struct tls_con
         close(fd);
         return 0;
     }
-    tcp_set_listening(fd, true); /* The process before this one may have died while it refused. */
     l = xcalloc(1, sizeof(*l));
     l->server = server;
     l->fd = fd;

@@ -103,16 +103,35 @@ bool tcp_url_is_reachable(const char *url)
     return !tcp_address(&u, &address, &len) || is_reachable(&address);
 }
 
+static bool is_listening(int fd)
+{
+    int listens = 0;
+
+    (void)getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listens, &(socklen_t){sizeof(int)});
+    return listens != 0;
+}
+
+static void set_reuse(int fd, bool reuses)
+{
+    (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &(int){reuses}, sizeof(int));
+}
+
+/* With SO_REUSEADDR, any process could take the address of a socket that does not listen. But listen
+ * needs that option on this socket and on all its open connections, which inherit it. */
 void tcp_set_listening(int fd, bool listens)
 {
-    int protocol = 0, listened = 0;
+    int protocol = 0;
 
     if (getsockopt(fd, SOL_SOCKET, SO_PROTOCOL, &protocol, &(socklen_t){sizeof(int)}) != 0 ||
-        getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listened, &(socklen_t){sizeof(int)}) != 0 ||
-        protocol != IPPROTO_TCP || (listened != 0) == listens)
+        protocol != IPPROTO_TCP || is_listening(fd) == listens)
         return;
-    if (listens)
+    if (listens) {
+        set_reuse(fd, true);
         (void)listen(fd, TCP_BACKLOG);
-    else
+    } else {
         (void)shutdown(fd, SHUT_RD);
+        set_reuse(fd, false);
+    }
+    if (is_listening(fd)) /* Another process may have changed it meanwhile. */
+        set_reuse(fd, true);
 }

@@ -39,6 +39,7 @@ enum {
     REPAIR_MS_MAX = 500,
     FORGIVE_MS = 10000,
     LOOP_FAILURES = 4, /* The next start is then 400 ms away. */
+    PROBATION_MS = 2500,
     HUNG_SECONDS = 3,
     LOST_CONTROL_MS = 1000, /* a process that closed its channel is on its way out, or useless */
     MESSAGE_BYTES_MAX = 4096,
@@ -62,6 +63,7 @@ struct child {
     struct loop_timer *timer; /* BACKOFF: retry; else: SIGKILL */
 
     bool listens;    /* in this life */
+    bool listened;   /* in the one before */
     bool was_ready;  /* in this life */
     bool ever_ready; /* in any */
     uint64_t started_ms, ready_at_ms;
@@ -325,6 +327,7 @@ static int spawn(struct child *c)
     c->pid = pid;
     c->control_io = loop_io_new(c->args.loop, "child control", c->control_fd, on_control, c);
     loop_io_set(c->control_io, LOOP_READ);
+    c->listened = c->listens || c->was_ready;
     c->was_ready = c->listens = false;
     c->ping_seconds = 0;
     c->is_busy = false;
@@ -638,7 +641,9 @@ bool child_listens(const struct child *c)
 
 bool child_has_failed(const struct child *c)
 {
-    if (child_listens(c))
+    bool is_on_probation = c->listened && loop_clock_ns() / 1000000 - c->started_ms < PROBATION_MS;
+
+    if (child_listens(c) && !is_on_probation)
         return c->ping_seconds > HUNG_SECONDS;
     return c->failures >= LOOP_FAILURES;
 }

@@ -77,7 +77,7 @@ void child_watch(struct child *c);                     /* once a second */
 
 enum child_state child_state(const struct child *c);
 bool child_listens(const struct child *c); /* it is ready, or only waits for other members */
-/* Whether it hangs, or crashes in a loop and is between two lives. A quick restart does not count. */
+/* Whether it hangs, or crashes in a loop and has yet to stay up. A quick restart does not count. */
 bool child_has_failed(const struct child *c);
 const char *child_state_name(const struct child *c);
 const char *child_name(const struct child *c); /* with the index when it is not 0 */
