@@ -9,6 +9,9 @@
 #include <stdint.h>
 #include "lib/util/hmap.h"
 
+/* Stands for the deadline of a call that has none, and that may come back after any time. */
+#define CALL_IS_PATIENT UINT64_MAX
+
 struct call_sighting {
     uint64_t key; /* a hash of the client's host and of what is known of the call */
     uint64_t now_ms;

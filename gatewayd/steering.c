@@ -1,6 +1,7 @@
 /* See steering.h. */
 #include "gatewayd/steering.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 #include "gatewayd/availability.h"
@@ -25,6 +26,7 @@ enum {
     ATTEMPTS_PER_STEP =
         10, /* Holds grow, so that Go's 100 attempts last for a quarter of an hour. */
     ADDRESS_BYTES = 64,
+    PARKED_BYTES_MAX = 64 << 20, /* uncompressed, which lib/http does not see */
 };
 
 /* etcd client/v3/retry.go, isSafeRetryMutableRPC; the same from 3.4 to 3.7 */
@@ -38,6 +40,7 @@ struct steering {
     void (*resume)(void *gw, struct server_call *call);
     struct refused_calls refused;
     struct list parked;
+    size_t parked_bytes;
     struct loop_timer *timer; /* resumes them */
     enum member_state state;  /* at the last change */
     uint64_t http_refusal_ms;
@@ -167,22 +170,49 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
 
 /* ---- other gRPC clients ---- */
 
-/* Without a deadline, a repeated call looks like the next one of a busy client. Streams are rare. */
-static bool has_no_other_member(struct steering *s, struct server_request *r)
+/* Without a deadline, a repeated call looks like the next one of a busy client. The next write mostly
+ * differs, but a client that polls sends the same read again and again. */
+static bool is_known_by_message(const struct steering *s, const struct server_request *r)
 {
-    struct call_sighting sighting = sighting_of(s, r, BYTES_EMPTY);
+    return r->method->type == GRPC_UNARY && (r->method->flags & METHOD_READS) == 0 &&
+           http_req_header(r->http, "grpc-timeout").len == 0 && !member_serves_all(state_of(s));
+}
 
-    if ((sighting.deadline_ms == 0 && r->method->type != GRPC_BIDI_STREAM) ||
-        refused_calls_count(&s->refused, &sighting) <
-            (is_ctl_by_shared_name(s, r) ? SHARED_ATTEMPTS : 1))
+/* `message` is NULL while only the headers have arrived. */
+static struct call_sighting other_sighting_of(const struct steering *s,
+                                              const struct server_request *r,
+                                              const struct bytes *message)
+{
+    struct call_sighting sighting;
+
+    if (message == NULL || !is_known_by_message(s, r) || etcd_request_reads(r->method, *message))
+        return sighting_of(s, r, BYTES_EMPTY);
+    sighting = sighting_of(s, r, *message);
+    sighting.deadline_ms = CALL_IS_PATIENT;
+    return sighting;
+}
+
+static bool has_no_other_member(struct steering *s, struct server_request *r,
+                                const struct bytes *message)
+{
+    struct call_sighting sighting = other_sighting_of(s, r, message);
+    bool is_patient = sighting.deadline_ms == CALL_IS_PATIENT;
+    /* Streams are rare, so a quick return tells enough. */
+    bool is_distinct = is_patient
+                           ? http_req_awaited_connection(r->http)
+                           : sighting.deadline_ms != 0 || r->method->type == GRPC_BIDI_STREAM;
+
+    if (!is_distinct || refused_calls_count(&s->refused, &sighting) <
+                            (is_ctl_by_shared_name(s, r) ? SHARED_ATTEMPTS : 1))
         return http_req_connection_is_kept(r->http);
-    http_req_keep_connection(r->http, MAX(sighting.deadline_ms, sighting.now_ms + 2 * TRIAL_MS));
+    http_req_keep_connection(
+        r->http, MAX(is_patient ? 0 : sighting.deadline_ms, sighting.now_ms + 2 * TRIAL_MS));
     return true;
 }
 
-static void turn_away(struct steering *s, struct server_request *r)
+static void turn_away(struct steering *s, struct server_request *r, const struct bytes *message)
 {
-    struct call_sighting sighting = sighting_of(s, r, BYTES_EMPTY);
+    struct call_sighting sighting = other_sighting_of(s, r, message);
     struct http_return next = {.hold_ms = UINT64_MAX};
 
     if (is_ctl_by_shared_name(s, r))
@@ -194,8 +224,18 @@ static void turn_away(struct steering *s, struct server_request *r)
     r->code = GRPC_UNAVAILABLE;
 }
 
+/* A call that is about to be queued (lib/server/schedule.h) is admitted again at its turn. Until then,
+ * nothing would report that it has closed. */
+static bool may_park(const struct steering *s, const struct grpc_call *call)
+{
+    return call->base.request->has_started &&
+           s->parked_bytes + call->base.message.len <= PARKED_BYTES_MAX;
+}
+
 static void park(struct steering *s, struct grpc_call *call)
 {
+    assert(call->base.request->has_started);
+    s->parked_bytes += call->base.message.len;
     list_push_back(&s->parked, &call->parked);
     server_call_hold(&call->base);
     server_call_waits(&call->base);
@@ -203,8 +243,10 @@ static void park(struct steering *s, struct grpc_call *call)
 
 void steering_forget(struct grpc_call *call)
 {
-    if (call->parked.next != NULL)
-        list_remove(&call->parked);
+    if (call->parked.next == NULL)
+        return;
+    call->gw->steering->parked_bytes -= call->base.message.len;
+    list_remove(&call->parked);
     call->parked = (struct list){0};
 }
 
@@ -222,7 +264,7 @@ static void resume_parked(void *user)
 
         steering_forget(call);
         if (!call->base.ended && http_req_was_reset(r->http)) { /* with an earlier one on trial */
-            turn_away(s, r);
+            turn_away(s, r, &call->base.message);
             server_call_fail(&call->base, OUT_NO_LEADER);
         }
         if (call->base.ended)
@@ -246,15 +288,18 @@ static bool waits_for_service(const struct steering *s, const struct grpc_call *
 
 bool steering_admits_request(struct steering *s, struct server_request *r)
 {
+    /* An HTTP/2 proxy can put a v2 write on the connection of gRPC calls. */
+    if (UNLIKELY(r->method == NULL && http_req_is_on_trial(r->http)))
+        http_req_keep_connection(r->http, 0);
     if (LIKELY(!availability_declines(s->gw->availability, r, NULL)))
         return true;
     if ((r->protocol == SERVER_JSON || r->protocol == SERVER_V2) && target_of(s, r) != TARGET_OWN)
         http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
     /* The sooner a call is turned away, the more likely it is the last one of its connection. */
     if (!should_leave(s, r, NULL) || is_etcd_go_client(r) || http_req_is_on_trial(r->http) ||
-        has_no_other_member(s, r))
+        is_known_by_message(s, r) || has_no_other_member(s, r, NULL))
         return true;
-    turn_away(s, r);
+    turn_away(s, r, NULL);
     return false;
 }
 
@@ -273,19 +318,21 @@ static bool lets_run(struct steering *s, struct grpc_call *call)
         call->stays = call->stays || !send_go_away(s, call);
         return call->stays;
     }
-    call->stays = call->stays || has_no_other_member(s, r);
-    if (call->stays && !waits_for_service(s, call))
+    call->stays = call->stays || has_no_other_member(s, r, &call->base.message);
+    if (call->stays && !(waits_for_service(s, call) && may_park(s, call)))
         return true;
     if (call->trial_end_ms == 0)
         call->trial_end_ms = now_ms + TRIAL_MS;
     if (call->stays) {
         park(s, call);
     } else if (http_req_is_on_trial(r->http) && now_ms < call->trial_end_ms) {
+        if (!may_park(s, call))
+            return true;
         park(s, call);
         if (!loop_timer_active(s->timer))
             loop_timer_start(s->timer, call->trial_end_ms - now_ms, 0);
     } else {
-        turn_away(s, r);
+        turn_away(s, r, &call->base.message);
         server_call_fail(&call->base, OUT_NO_LEADER);
     }
     return false;
@@ -299,7 +346,8 @@ bool steering_admits_call(struct steering *s, struct grpc_call *call)
         return false;
     /* No GOAWAY may exclude this call from now on, or its client would have it applied twice. */
     if (UNLIKELY(http_req_is_on_trial(call->base.request->http)) &&
-        (m->flags & METHOD_READS) == 0 && m != &etcd_method_lease_keep_alive)
+        call->base.request->has_started && (m->flags & METHOD_READS) == 0 &&
+        m != &etcd_method_lease_keep_alive)
         http_req_keep_connection(call->base.request->http, 0);
     return true;
 }
@@ -313,7 +361,7 @@ void steering_on_refusal(struct steering *s, struct grpc_call *call)
     if (is_etcd_go_client(r))
         send_go_away(s, call);
     else
-        turn_away(s, r);
+        turn_away(s, r, &call->base.message);
 }
 
 /* Such a client sees the error, as it would with a list, and its next attempt goes elsewhere. */

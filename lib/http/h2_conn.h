@@ -14,7 +14,7 @@ struct h2 {
     uint32_t last_id;        /* the highest that the client has used */
     uint32_t goaway_id;      /* streams above it are not processed */
     bool is_ending;          /* the connection closes after its last stream */
-    bool has_preface;
+    bool has_preface, has_settings;
 
     /* A request is in at most one of these, by its send_link. */
     struct list fresh;    /* has something to send, and has not had a turn for it */

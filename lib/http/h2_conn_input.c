@@ -64,8 +64,10 @@ static void on_settings_acknowledged(struct h2 *h2)
         h2->window.size < HTTP_CONN_WINDOW_BYTES)
         return_conn_window(h2, HTTP_CONN_WINDOW_BYTES);
     h2->window.settings_ms = 0;
-    if (h2->last_id == 0)
+    if (h2->last_id == 0) {
         h2->conn->awaited_settings = true;
+        h2->conn->usable_ms = h2->conn->read_ms;
+    }
 }
 
 static void use_conn_window(struct h2 *h2, uint32_t bytes)
@@ -378,7 +380,7 @@ static uint32_t take_setting(struct h2 *h2, unsigned int id, uint32_t value)
 
 static uint32_t on_settings(struct h2 *h2, const struct h2_frame *f)
 {
-    uint32_t error = 0;
+    uint32_t error = 0, library = 0;
 
     if ((f->flags & NGHTTP2_FLAG_ACK) != 0) {
         on_settings_acknowledged(h2);
@@ -388,7 +390,11 @@ static uint32_t on_settings(struct h2 *h2, const struct h2_frame *f)
         const uint8_t *p = f->payload.data + at;
 
         error = take_setting(h2, (unsigned int)p[0] << 8 | p[1], wire_load_be32(p + 2));
+        library |= 1U << p[1] % 32;
     }
+    if (!h2->has_settings)
+        http_steer_recognize(h2->conn, library);
+    h2->has_settings = true;
     return error != 0 ? error : acknowledge(h2, NGHTTP2_SETTINGS, BYTES_EMPTY);
 }
 

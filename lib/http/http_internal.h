@@ -327,6 +327,8 @@ struct http_conn {
     uint64_t deadline_ms;          /* 0: none; what for depends on the state */
     uint64_t read_ms;              /* when input last came */
     uint64_t held_until_ms;        /* HTTP/2: nothing is sent before; 0: not held */
+    uint64_t usable_ms;            /* HTTP/2: when awaited_settings was set */
+    uint32_t library;              /* HTTP/2: a hash of which settings the client began with */
     uint64_t kept_until_ms;        /* http_req_keep_connection */
     uint64_t linger_ms;            /* when lingering began */
     bool doomed : 1;               /* to be destroyed at the next safe place */
@@ -410,6 +412,7 @@ void http_server_report(const struct http_server *server, enum http_limit limit,
 void http_steer_init(struct http_server *server);
 void http_steer_fini(struct http_server *server);
 void http_steer_hold(struct http_conn *conn); /* a new HTTP/2 connection, if need be */
+void http_steer_recognize(struct http_conn *conn, uint32_t library); /* at its first SETTINGS */
 void http_steer_release(struct http_conn *conn);
 void http_steer_reopen(struct http_listener *l); /* if this process has made it refuse */
 

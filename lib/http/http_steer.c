@@ -14,10 +14,11 @@ enum {
     HOLD_TICK_MS = 50,
     RETURN_MS = 1000,
     BACKOFF_MS = 4000, /* gRPC waits 1, 1.6 and 2.6 s after failed connections. */
+    AT_ONCE_MS = 200,
     HOSTS_MAX = 65536,
 };
 
-/* The connections of one host that were turned away and have not been replaced yet. */
+/* The connections of one host and library that were turned away and have not been replaced yet. */
 struct returning {
     uint64_t until_ms;
     size_t count;
@@ -29,7 +30,7 @@ static uint64_t host_of(const struct http_conn *conn)
     const char *colon = strrchr(conn->peer, ':');
     size_t len = colon != NULL ? (size_t)(colon - conn->peer) : strlen(conn->peer);
 
-    return (uint64_t)len << 32 | crc32c(0, conn->peer, len);
+    return (uint64_t)len << 32 | crc32c(conn->library, conn->peer, len);
 }
 
 static void forget_hosts(struct http_server *server)
@@ -115,16 +116,23 @@ static void hold_until(struct http_conn *conn, uint64_t until_ms)
 
 void http_steer_hold(struct http_conn *conn)
 {
+    if (conn->server->availability != HTTP_AVAILABLE && !conn->draining)
+        hold_until(conn, loop_now_ms(conn->server->loop) + HTTP_HOLD_MS);
+}
+
+void http_steer_recognize(struct http_conn *conn, uint32_t library)
+{
     struct http_server *server = conn->server;
     uint64_t now_ms = loop_now_ms(server->loop);
     struct returning *r;
 
-    if (server->availability == HTTP_AVAILABLE || conn->draining)
+    conn->library = library;
+    if (conn->held_until_ms == 0)
         return;
     r = hmap_get(&server->returning, host_of(conn));
-    if (r == NULL || r->count == 0 || now_ms >= r->until_ms) {
-        hold_until(conn, now_ms + HTTP_HOLD_MS);
-    } else if (r->next.closes != 0) {
+    if (r == NULL || r->count == 0 || now_ms >= r->until_ms)
+        return;
+    if (r->next.closes != 0) {
         r->next.closes--;
         r->until_ms = now_ms + BACKOFF_MS;
         conn->is_unwelcome = true;
@@ -222,6 +230,11 @@ void http_req_dismiss_connection(struct http_req *req, struct http_return next)
 bool http_req_is_on_trial(const struct http_req *req)
 {
     return req->conn->is_on_trial;
+}
+
+bool http_req_awaited_connection(const struct http_req *req)
+{
+    return req->conn->is_on_trial && http_req_start_ms(req) <= req->conn->usable_ms + AT_ONCE_MS;
 }
 
 void http_req_keep_connection(struct http_req *req, uint64_t until_ms)

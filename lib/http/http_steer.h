@@ -5,7 +5,8 @@
  * call that a GOAWAY has excluded. So an unavailable server holds its SETTINGS back, and turns a
  * call away with GOAWAY. It cannot hold them for good, as a client that only wants its status waits
  * for them too. It holds them briefly, and for longer only from a host that was just turned away:
- * that is the same client reconnecting, and if it knows no other server, its call now waits.
+ * that is the same client reconnecting, and if it knows no other server, its call now waits. The
+ * clients of one host or load balancer are told apart by library, which their SETTINGS give away.
  */
 #ifndef CONCLAVE_HTTP_HTTP_STEER_H
 #define CONCLAVE_HTTP_HTTP_STEER_H
@@ -43,6 +44,8 @@ void http_req_dismiss_connection(struct http_req *req, struct http_return next);
 /* Whether the connection replaces one that was sent away, the server has not been available since,
  * and it was never kept. No request with an effect may run on such a connection. */
 bool http_req_is_on_trial(const struct http_req *req);
+/* Whether it is on trial, and came as soon as the connection was usable, like one that was waiting. */
+bool http_req_awaited_connection(const struct http_req *req);
 /* Notes that the client has no other server, until this time of the loop clock. */
 void http_req_keep_connection(struct http_req *req, uint64_t until_ms);
 bool http_req_connection_is_kept(const struct http_req *req);

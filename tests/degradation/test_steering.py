@@ -1,15 +1,17 @@
 """A member that cannot serve gets no clients, however they reach the cluster, and one that can keeps them."""
 
 import contextlib
+import itertools
 import json
 import socket
+import types
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.degradation.daemons import failing
 from tests.degradation.entries import ENTRIES, PORT, Entry, OnePortCluster
 from tests.degradation.test_joining import start_and_keep_behind
-from tests.lib import Cluster, error_of, expect, options, pb, throughout, until, wire
+from tests.lib import Cluster, Failure, error_of, expect, options, pb, throughout, until, wire
 from tests.lib.cluster import Member
 
 SERVING, NOT_SERVING = wire.msg((1, 1)), wire.msg((1, 2))
@@ -77,9 +79,9 @@ def test_member_gets_no_clients(name: str) -> None:
         member.wait_healthy()
 
 
-def refuses(member: Member) -> bool:
+def refuses(ip: str, port: int) -> bool:
     try:
-        socket.create_connection((member.host.ip, PORT)).close()
+        socket.create_connection((ip, port)).close()
     except (ConnectionRefusedError, ConnectionResetError):
         return True
     return False
@@ -90,7 +92,36 @@ def test_port_refuses_without_a_gatewayd(how: str) -> None:
     with OnePortCluster(1, ["--child-watchdog-timeout=10m"]) as cluster:
         member = cluster.start().members[0]
         with failing(member, "gatewayd", how):
-            until("the port refuses", lambda: refuses(member), pause_s=0.1)
+            until("the port refuses", lambda: refuses(member.host.ip, PORT), pause_s=0.1)
+        member.wait_healthy()
+
+
+@options(not_on_etcd=ONLY_OURS)
+def test_port_that_refuses_cannot_be_taken() -> None:
+    with Cluster(1, ["--child-watchdog-timeout=10m"]) as cluster:
+        member = cluster.start().members[0]
+        ip, port = member.address.split(":")
+        with member.client() as client, socket.socket() as other:
+            client.put("key")  # An open connection must not keep the socket from listening again.
+            with failing(member, "gatewayd", "hangs"):
+                until("the port refuses", lambda: refuses(ip, int(port)), pause_s=0.1)
+                other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                with contextlib.suppress(OSError):
+                    other.bind((ip, int(port)))
+                expect("the port that another program got", other.getsockname()[1], 0)
+            member.wait_healthy()
+
+
+@options(not_on_etcd=ONLY_OURS)
+def test_port_refuses_during_the_lives_of_a_crash_loop() -> None:
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+
+        def lives_without_clients() -> bool:
+            member.kill("gatewayd")
+            throughout("nothing responds", lambda: member.http("/version")[0] == 0, 1.5)
+            return True
+        until("the loop is noticed", lives_without_clients, 60, despite=Failure)
         member.wait_healthy()
 
 
@@ -107,10 +138,20 @@ def test_one_of_two_gatewayds_hangs() -> None:
         member.wait_log("has not responded for 10 s")
 
 
+def put_without_deadline(member: Member) -> str | None:
+    """It is recognized if it follows the handshake at once, which a busy machine can prevent."""
+    with member.client() as client:
+        put = client.channel.unary_unary("/etcdserverpb.KV/Put")
+        for _ in range(4):
+            if (error := error_of(put, wire.msg((1, "patient")), wait_for_ready=True)) is None:
+                break
+        return error
+
+
 @options(network=True, not_on_etcd=ONLY_OURS)
 def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
     """They outlast several reconnections, and the request timeout of 13 s. Keep-alives pass them."""
-    with OnePortCluster(3, ["--election-timeout=4000"], disks=True) as cluster, ThreadPoolExecutor(4) as pool:
+    with OnePortCluster(3, ["--election-timeout=4000"], disks=True) as cluster, ThreadPoolExecutor(5) as pool:
         member = cluster.start().followers()[0]
         with cluster.wait_leader().client() as other:
             lease = other.grant(600)
@@ -120,11 +161,63 @@ def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
         start_and_keep_behind(cluster, member)
         with member.client() as client:
             puts = [pool.submit(error_of, client.put, f"key{i}", timeout=90) for i in range(3)]
+            puts.append(pool.submit(put_without_deadline, member))
             go_put = pool.submit(Entry(cluster, member.address, []).put, "key", 90)
             throughout("the puts wait", lambda: not any(put.done() for put in (*puts, go_put)), 17)
             expect("a keep-alive", client.keep_alive(lease), 600)
             cluster.heal()
-            expect("the errors", [*(put.result() for put in puts), go_put.result()[1]], [None, None, None, ""])
+            expect("the errors", [*(put.result() for put in puts), go_put.result()[1]], [None, None, None, None, ""])
+
+
+@contextlib.contextmanager
+def catching_up() -> Iterator[Member]:
+    with Cluster(3, disks=True) as cluster:
+        member = cluster.start().followers()[0]
+        member.stop()
+        with cluster.wait_leader().client() as other:
+            other.put("missed")
+        start_and_keep_behind(cluster, member)
+        yield member
+        cluster.heal()
+        member.wait_healthy()
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_calls_give_up_in_a_queue_at_the_only_endpoint() -> None:
+    """Only one write that compares a range runs at a time, and the first here waits for the member."""
+    first = json.dumps({"compare": [{"key": "YQ==", "range_end": "eg=="}], "success": [{"request_put": {"key": "YQ=="}}]})
+    later = wire.msg((1, wire.msg((3, "a"), (64, "z"))), (2, wire.msg((2, wire.msg((1, "later"))))))
+    with catching_up() as member:
+        with member.endpoint().send(wire.http_request("POST", "/v3/kv/txn", first.encode())), member.client() as client:
+            expect("the call gives up", error_of(client.call, "KV/Txn", later, timeout=4) is not None)
+        with member.client() as client, ThreadPoolExecutor(1) as pool:
+            put = pool.submit(error_of, client.put, "key", timeout=60)
+            throughout("a put waits", lambda: not put.done(), 3)
+            member.cluster.heal()
+            expect("its error", put.result(), None)
+            expect("the key of the abandoned call", client.get("later")[0], None)
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_libraries_behind_one_balancer_are_told_apart() -> None:
+    """Go's client must not use up the closed connections that get another library to the next member."""
+    shared, put = {":authority": "192.0.2.1:2379"}, wire.msg((1, "key"))
+    with catching_up() as member:
+        endpoint = member.endpoint()
+        like_go = types.SimpleNamespace(send=lambda *_: endpoint.send(wire.PREFACE + wire.frame(wire.SETTINGS, 0, 0)))
+
+        def next_connection_is_closed() -> bool:
+            with wire.Http2(like_go) as go, until("a connection opens", lambda: wire.Http2(endpoint), despite=ConnectionResetError) as other:
+                other.call("/etcdserverpb.KV/Put", put, {**shared, "grpc-timeout": f"{next(timeouts)}S"})
+                declined = go.call("/etcdserverpb.KV/Put", put, {**shared, "user-agent": "grpc-go/1", "client-api-version": "3.5"})
+                expect("Go's error", declined.text, "there is no connection available")
+            try:
+                wire.Http2(endpoint).close()
+            except ConnectionResetError:
+                return True
+            return False
+        timeouts = itertools.count(60, 60)  # Each call is a new one.
+        until("the other library's next connection is closed", next_connection_is_closed)
 
 
 @options(not_on_etcd=ONLY_OURS)
