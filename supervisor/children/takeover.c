@@ -140,16 +140,21 @@ static bool is_of_etcd_3_4(const char *data_dir)
            bytes_has_prefix(version, BYTES_LIT("3.4."));
 }
 
-static const char *settings_obstacle(const char *data_dir, const struct settings *s)
+/* Not a refusal: nobody has chosen this default, and JSON permits nothing that gRPC does not. */
+static void warn_of_json_gateway(const char *data_dir, const struct settings *s)
+{
+    if (s->file != NULL && !settings_is_given(s, "enable-grpc-gateway") && is_of_etcd_3_4(data_dir))
+        log_warn("etcd 3.4 refused JSON requests, because its configuration file does not enable "
+                 "them. Conclave accepts them, with the same permissions as gRPC, unless "
+                 "enable-grpc-gateway is false and console is off");
+}
+
+static const char *settings_obstacle(const struct settings *s)
 {
     const char *version = settings_text(s, "migrate-from-version");
 
     if (*version != '\0' && !is_release(version))
         return "migrate-from-version must be a release of etcd 3.4 to 3.7, such as 3.5.16";
-    if (s->file != NULL && !settings_is_given(s, "enable-grpc-gateway") && is_of_etcd_3_4(data_dir))
-        return "etcd 3.4 refuses JSON requests if its configuration file does not enable them, and "
-               "Conclave would accept them. Set enable-grpc-gateway to true, or to false with "
-               "console off";
     if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
         return "enable-grpc-gateway is false, but Conclave's web console would accept JSON "
                "requests. Set console to off, or to on if you want it";
@@ -178,7 +183,7 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 force,
                                 NULL};
     CLEANUP(freep) char *why = NULL;
-    const char *obstacle = settings_obstacle(data_dir, s);
+    const char *obstacle = settings_obstacle(s);
     int r;
 
     if (obstacle != NULL) {
@@ -187,6 +192,7 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     }
     if (check_certificates(data_dir, s, ret_why) < 0)
         return -EINVAL;
+    warn_of_json_gateway(data_dir, s);
     notify_manager("STATUS=taking over etcd's data in %s", data_dir);
     r = helper_run(&(struct helper_args){
         .argv = argv, .stdin_fd = -1, .out_fd = STDERR_FILENO, .on_line = take_line, .user = &why});

@@ -159,7 +159,7 @@ def test_adoption_keeps_the_settings_closed():
 
 
 @options(not_on_etcd="it only opens its own")
-def test_json_gateway_of_a_configuration_file_stays_as_it_was():
+def test_json_gateway_of_a_configuration_file_is_not_opened_silently():
     with etcd() as cluster:
         member, file = cluster.members[0], pathlib.Path(cluster.dir, "etcd.yml")
         text = (f"name: n1\ndata-dir: {member.data_dir}\ninitial-cluster: n1={member.peer_url}\n"
@@ -179,10 +179,8 @@ def test_json_gateway_of_a_configuration_file_stays_as_it_was():
 
         file.write_text(text)
         switch(cluster, flags=member.flags)
-        if is_off:
-            expect_in("Set enable-grpc-gateway to true", refusal(member) or "it serves")
-            file.write_text(f"{text}enable-grpc-gateway: true\n")
         expect("the refusal", refusal(member), None)
+        expect("a warning that JSON is now accepted", "etcd 3.4 refused JSON requests" in member.log(), is_off)
 
 
 # ---- entries that are only in the log ----
