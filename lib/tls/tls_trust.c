@@ -120,44 +120,52 @@ static bool is_enrolled(const struct tls_stream *s, const char *host_keys)
     return *role != '\0' && s->peer_role >= TLS_PEER_PROXY;
 }
 
-static bool is_still_trusted(const struct tls_stream *s)
+/* NULL, or why the connection has to end. */
+static const char *verify_again(const struct tls_stream *s, bool has_dropped)
 {
     X509 *leaf = SSL_get0_peer_certificate(s->ssl);
     X509_STORE_CTX *store;
     CLEANUP(freep) char *why = NULL;
-    int code;
+    const char *refusal;
 
     if (leaf == NULL)
-        return false;
+        return has_dropped ? ca_dropped : NULL;
     store = X509_STORE_CTX_new();
     if (store == NULL || X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(s->ctx->ssl), leaf,
                                              SSL_get_peer_cert_chain(s->ssl)) != 1)
         PANIC("OpenSSL is out of memory");
-    code = tls_chain_verify(store, s->ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER, &why);
+    if (has_dropped && tls_chain_verify(store, s->ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER,
+                                        &why) != X509_V_OK)
+        refusal = ca_dropped;
+    else
+        refusal = tls_admitted_refusal(s, store);
     X509_STORE_CTX_free(store);
     ERR_clear_error();
-    return code == X509_V_OK;
+    return refusal;
 }
 
 /* A host keeps its connections across renewals, so most have been opened under the dropped CA, and
  * closing them would fail writes in every rotation. But whoever forges a certificate lacks the private
- * keys of the enrolled hosts, so these are spared. Without their list, none is. */
+ * keys of the enrolled hosts, so these are spared. Without their list, none is.
+ * A removal adds a CA, which comes after the file `admitted`, so that ends the open forgeries. */
 void tls_trust_enforce_cas(struct tls_context *ctx, SSL_CTX *former)
 {
     CLEANUP(buf_fini) struct buf host_keys = BUF_INIT;
     CLEANUP(freep) char *ignored = NULL;
+    bool has_dropped = lacks_a_ca(ctx->ssl, former);
 
-    if (!lacks_a_ca(ctx->ssl, former))
+    if (!has_dropped && !lacks_a_ca(former, ctx->ssl))
         return;
     if (tls_read_file(ctx->trust->host_keys_path, &host_keys, &ignored) < 0)
         buf_clear(&host_keys);
     buf_append_u8(&host_keys, '\0');
     LIST_FOREACH(it, &ctx->trust->streams) {
         struct tls_stream *s = LIST_ENTRY(it, struct tls_stream, link);
+        const char *why;
 
         if (*s->peer_key_id != '\0' && !is_enrolled(s, (const char *)host_keys.data) &&
-            !is_still_trusted(s))
-            cut(s, ca_dropped);
+            (why = verify_again(s, has_dropped)) != NULL)
+            cut(s, why);
     }
 }
 

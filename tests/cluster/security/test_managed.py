@@ -194,8 +194,12 @@ def test_managed_forgeries_of_a_former_member(target):
             return host.request(n1, site.client_port, "/version") is not None
 
         expect("a key that is not listed, before a removal", is_accepted(forger), True)
-        n1.write("admitted", "".join(f"{h.key_id} {h.role} {h.name}\n" for h in (n1, app, alice)).encode() + new.pem)
-        n1.write("ca.pem", old.pem + new.pem)
+        with open_watch(site, alice, n1) as of_alice, open_watch(site, forger, n1) as of_forger:
+            n1.write("admitted", "".join(f"{h.key_id} {h.role} {h.name}\n" for h in (n1, app, alice)).encode() + new.pem)
+            n1.write("ca.pem", old.pem + new.pem)
+            wait_closed(of_forger)
+            alice.request(n1, site.client_port, "/v2/keys/never?value=still-open", "PUT")
+            expect("the watch of a listed client", b"still-open" in of_alice.recv(4096), True)
         expect("certificates of the old CA", [is_accepted(host) for host in (app, alice, forger)], [True, True, False])
         for host, claim in ((alice, {"user": "root"}), (alice, {"role": "member"}), (app, {"role": "standby"}),
                             (app, {"role": "client"})):
