@@ -73,12 +73,12 @@ static void give_way(struct trustd *t, const struct visit *v)
     struct trust_error e;
 
     if (v->error.code == TRUST_DENIED) {
-        log_info("%s says that this host is no longer a member; deleting the CA key", v->name);
+        log_info("%s says that this host is no longer a member; setting the CA key aside", v->name);
         if (trust_drop_authority(t->dir, &e) < 0)
             log_error("%s", e.text);
     } else {
         trust_fail(&e, TRUST_REMOVED, "%s was removed from the cluster", t->self.name);
-        log_error("%s says: %s; deleting the CA key", v->name, e.text);
+        log_error("%s says: %s; setting the CA key aside", v->name, e.text);
         trust_note_outcome(t->dir, t->key, &e, has_taken_over(t, v) ? own : v->response);
     }
     identity_follow(t);

@@ -225,7 +225,7 @@ static int confirm(const struct renumber *r, bool yes)
     if (r->meeting.is_dismissed)
         buf_appendf(
             &text,
-            "%s is no longer a member. It continues as a standby, and its copy of the CA key is deleted.\n",
+            "%s is no longer a member. It continues as a standby, and its copy of the CA key is set aside.\n",
             m->host.name);
     if (moves(m))
         buf_appendf(&text, "%s moves from %s to %s, and its %s restarts.\n", m->host.name,

@@ -76,6 +76,11 @@ bool registry_signer_is_exposed(const json_t *registry)
     return registry_is_exposed(registry, registry_signer(registry));
 }
 
+static json_int_t count_lost(const json_t *registry)
+{
+    return (json_int_t)json_object_size(registry_table(registry, "lost"));
+}
+
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
 {
     const char *parent = registry_signer(registry);
@@ -92,10 +97,11 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
         (parent != NULL && (cross = pki_cross_sign(certificate, &issuer)) == NULL))
         return trust_fail(e, TRUST_FAILED, "OpenSSL cannot make the certificate of a new CA");
     registry_put(registry, "authorities", facts.key_id,
-                 json_pack("{sI ss ss* ss* sI sI}", "generation", (json_int_t)generation,
+                 json_pack("{sI ss ss* ss* sI sI sI}", "generation", (json_int_t)generation,
                            "certificate", certificate, "parent", parent, "cross", cross, "expires",
                            (json_int_t)facts.expires, "excludes",
-                           (json_int_t)registry_count_former_keepers(registry)),
+                           (json_int_t)registry_count_former_keepers(registry), "lost",
+                           count_lost(registry)),
                  now);
     registry_put(registry, "keys", facts.key_id, json_pack("{ss}", "key", key), now);
     registry_prune(registry, now);
@@ -345,14 +351,31 @@ static int64_t refresh_ms(const json_t *registry, int64_t lifetime_s)
     return MIN(steps * REFRESH_MS, lifetime_s * 1000 / 20);
 }
 
+/* The CAs whose keys a member has that Raft has removed; NULL if there is none. A rescue may be a
+ * mistake, and a token of an earlier CA takes a host back, so the list begins anew with each. */
+static json_t *list_exposed(const json_t *registry)
+{
+    json_auto_t *ids = json_object();
+    json_t *authority;
+    const char *id;
+
+    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
+        if (field_number(authority, "lost") == count_lost(registry) &&
+            registry_is_exposed(registry, id) && strcmp(id, registry_signer(registry)) != 0)
+            json_object_set(ids, id, json_true());
+    }
+    return json_object_size(ids) > 0 ? TAKE(ids) : NULL;
+}
+
 static json_t *describe_host(const json_t *registry, const char *id, int64_t lifetime_s)
 {
     static const char *const shared[] = {"cluster", "domain", "client_port", "peer_port",
                                          "trust_port"};
     struct pki_subject s = subject_of(registry, id);
     json_t *host =
-        json_pack("{ss ss ss sI}", "name", s.name, "role", trust_role_name(s.role), "address",
-                  s.address, "refresh_ms", (json_int_t)refresh_ms(registry, lifetime_s));
+        json_pack("{ss ss ss sI so*}", "name", s.name, "role", trust_role_name(s.role), "address",
+                  s.address, "refresh_ms", (json_int_t)refresh_ms(registry, lifetime_s), "exposed",
+                  list_exposed(registry));
 
     for (size_t i = 0; i < ARRAY_LEN(shared); i++)
         json_object_set_new(host, shared[i], json_deep_copy(registry_setting(registry, shared[i])));

@@ -90,16 +90,18 @@ bool trust_get(const char *dir, const char *url, const char *path, uint64_t time
     return request_send(&args, ret);
 }
 
-int trust_call(const struct trust_peer *peer, const char *operation, const json_t *request,
-               long timeout_ms, json_t **ret, struct trust_error *e)
+/* The server must satisfy both `authorities` and `key_id`, unless they are NULL. */
+static int call_once(const struct trust_peer *peer, const char *authorities, const char *key_id,
+                     const char *operation, const json_t *request, long timeout_ms, json_t **ret,
+                     struct trust_error *e)
 {
     CLEANUP(freep) char *url = trust_url(peer->address, peer->port);
     CLEANUP(freep) char *path = xasprintf("/v1/%s", operation);
     CLEANUP(freep) char *certificate = pki_self_signed(peer->own_key);
     const struct tls_keyed keyed = {.cert = certificate,
                                     .key = peer->own_key,
-                                    .ca = peer->key_id == NULL ? peer->authorities : NULL,
-                                    .key_id = peer->key_id,
+                                    .ca = authorities,
+                                    .key_id = key_id,
                                     .revoked = peer->revoked};
     const struct request_args args = {
         .url = url, .keyed = &keyed, .path = path, .timeout_ms = (uint64_t)timeout_ms};
@@ -120,4 +122,38 @@ int trust_call(const struct trust_peer *peer, const char *operation, const json_
                           where, status);
     return trust_fail(e, trust_code_parse(field_text(*ret, "code")), "%s",
                       field_text(*ret, "message"));
+}
+
+static bool was_not_verified(json_t *const *response, const struct trust_error *e)
+{
+    return *response == NULL && e->code == TRUST_UNVERIFIED;
+}
+
+/* Members certify themselves with the newest CA, so the first attempt nearly always decides. The
+ * listed keys matter if that CA was lost with its maker. A failed handshake has sent nothing. */
+static int call_admitted(const struct trust_peer *peer, const char *operation,
+                         const json_t *request, long timeout_ms, json_t **ret,
+                         struct trust_error *e)
+{
+    CLEANUP(freep) char *lines = xstrdup(peer->admitted);
+    int r = call_once(peer, peer->admitted, NULL, operation, request, timeout_ms, ret, e);
+
+    for (char *rest = lines, *line;
+         r < 0 && was_not_verified(ret, e) && (line = strsep(&rest, "\n")) != NULL;) {
+        const char *id = strsep(&line, " "), *role = strsep(&line, " ");
+
+        if (line != NULL && (strcmp(role, "member") == 0 || strcmp(role, "standby") == 0))
+            r = call_once(peer, peer->authorities, id, operation, request, timeout_ms, ret, e);
+    }
+    return r;
+}
+
+int trust_call(const struct trust_peer *peer, const char *operation, const json_t *request,
+               long timeout_ms, json_t **ret, struct trust_error *e)
+{
+    if (peer->key_id != NULL)
+        return call_once(peer, NULL, peer->key_id, operation, request, timeout_ms, ret, e);
+    if (peer->admitted != NULL && *peer->admitted != '\0')
+        return call_admitted(peer, operation, request, timeout_ms, ret, e);
+    return call_once(peer, peer->authorities, NULL, operation, request, timeout_ms, ret, e);
 }

@@ -28,6 +28,8 @@ struct trust_peer {
      * authorities (PEM). With neither, any server will do. */
     const char *key_id, *authorities;
     const char *revoked; /* key IDs to which nothing is sent; may be NULL */
+    /* From trust_read_admitted; it limits `authorities`; NULL or "": there is none. */
+    const char *admitted;
 };
 
 /* *ret is also set if the server responded with an error, which may have further fields. */

@@ -210,6 +210,31 @@ static char *fetch_authority(const struct trust_peer *peer, const struct trust_t
     return TAKE(certificate);
 }
 
+/* A removed member can pose as the cluster to the holder of a token whose CA's key it has. A host that
+ * knows of the removal therefore verifies the server by its own files. It still asks, because a join
+ * that has replaced that member may have to be resumed. */
+static int call_by_token(const char *dir, struct trust_peer peer, const struct trust_token *token,
+                         const char *operation, const json_t *request, long timeout_ms,
+                         json_t **ret, struct trust_error *e)
+{
+    json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
+    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
+    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+
+    if (!field_flag(json_object_get(host, "exposed"), token->authority))
+        return trust_call(&peer, operation, request, timeout_ms, ret, e);
+    if (authorities == NULL)
+        return trust_fail(e, TRUST_INVALID,
+                          "the token %s is void, because a member has left or was removed since it "
+                          "was created; create a new one on a member",
+                          token->id);
+    peer.authorities = authorities;
+    peer.revoked = revoked;
+    peer.admitted = admitted;
+    return trust_call(&peer, operation, request, timeout_ms, ret, e);
+}
+
 static int enroll_at(const char *dir, const char *address, const char *key,
                      const struct trust_enroll_args *a, const struct trust_host *own,
                      struct trust_error *e)
@@ -232,7 +257,7 @@ static int enroll_at(const char *dir, const char *address, const char *key,
                           "this host is the %s %s of another cluster than the token's",
                           trust_role_name(own->role), own->name);
     peer.authorities = authority;
-    if (trust_call(&peer, "join", request, JOIN_MS, &bundle, e) == 0) {
+    if (call_by_token(dir, peer, token, "join", request, JOIN_MS, &bundle, e) == 0) {
         /* The token says which side of a split this host belongs to. */
         json_object_set(bundle, "confirmed", json_true());
         return adopt_key(dir, key, bundle, e);
@@ -304,7 +329,7 @@ int trust_request_by_token(const char *dir, const struct trust_token *token, siz
 
     *ret = NULL;
     peer.authorities = authority;
-    return authority != NULL ? trust_call(&peer, operation, NULL, CA_MS, ret, e) : -1;
+    return authority != NULL ? call_by_token(dir, peer, token, operation, NULL, CA_MS, ret, e) : -1;
 }
 
 int trust_become_proxy(const char *dir, struct trust_error *e)

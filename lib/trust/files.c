@@ -171,6 +171,17 @@ int trust_file_remove(const char *dir, const char *name, struct trust_error *e)
     return 0;
 }
 
+/* Only after a removal through Raft. A rescue may be abandoned, and the members that it has declared lost
+ * then take their hosts back with a CA that only the earlier one vouches for. */
+char *trust_read_admitted(const char *dir)
+{
+    json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
+
+    return json_object_get(host, "exposed") != NULL
+               ? trust_file_read(dir, TRUST_ADMITTED_FILE, NULL)
+               : NULL;
+}
+
 int trust_write_offsite(const char *dir, const json_t *registry, struct trust_error *e)
 {
     const json_t *settings = registry_setting(registry, OFFSITE_REGISTRY_SETTING);
@@ -182,7 +193,7 @@ int trust_write_offsite(const char *dir, const json_t *registry, struct trust_er
 }
 
 /* The credentials go first, so that a crash cannot leave them behind. */
-int trust_remove_registry(const char *dir, struct trust_error *e)
+static int remove_registry_in_use(const char *dir, struct trust_error *e)
 {
     if (trust_file_exists(dir, TRUST_REGISTRY_FILE) &&
         trust_file_remove(dir, OFFSITE_SETTINGS_FILE, e) < 0)
@@ -190,11 +201,45 @@ int trust_remove_registry(const char *dir, struct trust_error *e)
     return trust_file_remove(dir, TRUST_REGISTRY_FILE, e);
 }
 
+/* What changes when a keeper gives way. The registry comes first. */
+static const struct {
+    const char *name, *copy;
+} aside[] = {
+    {TRUST_REGISTRY_FILE, PRIVATE_DIR "/registry.json.aside"},
+    {TRUST_REVOKED_FILE, PRIVATE_DIR "/revoked.aside"},
+    {TRUST_HOST_FILE, PRIVATE_DIR "/host.json.aside"},
+};
+
+int trust_remove_registry(const char *dir, struct trust_error *e)
+{
+    for (size_t i = 0; i < ARRAY_LEN(aside); i++)
+        if (trust_file_remove(dir, aside[i].copy, e) < 0)
+            return -1;
+    return remove_registry_in_use(dir, e);
+}
+
+/* No rotation ends the credentials of off-host backups, and their owner has them, so they are not kept. */
+static int copy_aside(const char *dir, struct trust_error *e)
+{
+    json_auto_t *registry = trust_file_read_json(dir, aside[0].name, NULL);
+
+    if (registry == NULL)
+        return 0;
+    json_object_del(registry_table(registry, "settings"), OFFSITE_REGISTRY_SETTING);
+    for (size_t i = 1; i < ARRAY_LEN(aside); i++) {
+        CLEANUP(freep) char *text = trust_file_read(dir, aside[i].name, NULL);
+
+        if (text != NULL && trust_file_write(dir, aside[i].copy, text, e) < 0)
+            return -1;
+    }
+    return trust_file_write_json(dir, aside[0].copy, registry, e);
+}
+
 int trust_drop_authority(const char *dir, struct trust_error *e)
 {
     CLEANUP(closep) int lock = trust_dir_lock(dir, e);
 
-    return lock < 0 ? -1 : trust_remove_registry(dir, e);
+    return lock < 0 || copy_aside(dir, e) < 0 ? -1 : remove_registry_in_use(dir, e);
 }
 
 /* ---- the local proxy's key ---- */
@@ -439,7 +484,8 @@ void trust_note_outcome(const char *dir, const char *key, const struct trust_err
         return;
     json_object_set_new(host, "error", json_string(outcome->text));
     if (outcome->code == TRUST_REMOVED) {
-        if (write_revoked(dir, response, &ignored) < 0 || trust_remove_registry(dir, &ignored) < 0)
+        if (copy_aside(dir, &ignored) < 0 || write_revoked(dir, response, &ignored) < 0 ||
+            remove_registry_in_use(dir, &ignored) < 0)
             return;
         json_object_set(host, "removed", json_true());
     }

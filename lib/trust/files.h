@@ -43,12 +43,16 @@ int trust_file_write_json(const char *dir, const char *name, const json_t *value
                           struct trust_error *e);
 int trust_file_remove(const char *dir, const char *name, struct trust_error *e);
 
+/* For trust_peer; NULL: no limit applies. free() */
+char *trust_read_admitted(const char *dir);
+
 /* Gives conclave-archive the registry's settings. If the registry never had any, the file stays as
  * it was written before `conclave secure`. */
 int trust_write_offsite(const char *dir, const json_t *registry, struct trust_error *e);
-/* Deletes the registry, and with it the CA key and the credentials of off-host backups. */
+/* Deletes the registry and what was set aside, and so the CA key and the credentials of off-host
+ * backups. */
 int trust_remove_registry(const char *dir, struct trust_error *e);
-/* The same, but takes the lock. */
+/* On another host's word, which may be false: sets the registry aside. Takes the lock. */
 int trust_drop_authority(const char *dir, struct trust_error *e);
 
 /* The public key of the local proxy on a member's or standby's host that has this key; free() */
@@ -66,7 +70,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
 int trust_bundle_update(const char *dir, const char *key, const json_t *bundle,
                         struct trust_error *e);
 /* Records the outcome of a refresh in host.json. TRUST_REMOVED with the `response` that said so also
- * fences the host: it takes the list of revoked keys, and deletes the CA key. */
+ * fences the host: it takes the list of revoked keys, and sets the registry aside. */
 void trust_note_outcome(const char *dir, const char *key, const struct trust_error *outcome,
                         const json_t *response);
 

@@ -54,6 +54,7 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
 {
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, e);
     CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
     json_auto_t *owned = members;
     json_auto_t *addresses = json_array();
     struct trust_error best = {0};
@@ -71,6 +72,7 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
     first = arc4random_uniform((uint32_t)count);
     peer->authorities = authorities;
     peer->revoked = revoked;
+    peer->admitted = admitted;
     for (size_t i = 0; i < count; i++) {
         json_decref(TAKE(*ret));
         peer->address = json_string_value(json_array_get(addresses, (first + i) % count));

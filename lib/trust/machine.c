@@ -250,6 +250,7 @@ void trust_announce(const char *dir, const char *standing)
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
     CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
     json_auto_t *members = trust_host_members(dir);
     json_auto_t *request = json_pack("{ss}", "standing", standing);
     struct trust_host host;
@@ -265,7 +266,8 @@ void trust_announce(const char *dir, const char *standing)
                                         .port = host.trust_port,
                                         .own_key = key,
                                         .authorities = authorities,
-                                        .revoked = revoked};
+                                        .revoked = revoked,
+                                        .admitted = admitted};
         json_auto_t *response = NULL;
 
         if (trust_call(&peer, "announce", request, ANNOUNCE_MS, &response, &e) == 0 ||

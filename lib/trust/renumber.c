@@ -178,9 +178,11 @@ json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
     CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
     json_auto_t *members = trust_host_members(dir);
     json_auto_t *sighting = NULL;
-    struct trust_peer peer = {.own_key = key, .authorities = authorities, .revoked = revoked};
+    struct trust_peer peer = {
+        .own_key = key, .authorities = authorities, .revoked = revoked, .admitted = admitted};
     struct trust_error ignored;
     struct trust_host self;
     const char *name;
@@ -246,6 +248,7 @@ int trust_find_members(const char *dir, json_t *plan, struct trust_error *e)
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, e);
     CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
     CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
     json_auto_t *request = json_pack("{ss*}", "certificate", certificate);
     struct trust_error best = {0};
@@ -260,7 +263,8 @@ int trust_find_members(const char *dir, json_t *plan, struct trust_error *e)
                                         .port = self.trust_port,
                                         .own_key = key,
                                         .authorities = authorities,
-                                        .revoked = revoked};
+                                        .revoked = revoked,
+                                        .admitted = admitted};
         json_auto_t *bundle = NULL;
 
         if (strcmp(name, self.name) == 0)

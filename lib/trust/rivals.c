@@ -160,8 +160,9 @@ static void keep_way_back(const char *dir, const struct trust_peer *peer, json_t
                           const json_t *bundle)
 {
     json_auto_t *former =
-        json_pack("{sO so ss ss}", "members", dropped, "keys", read_member_keys(dir), "ca",
-                  peer->authorities, "revoked", peer->revoked != NULL ? peer->revoked : "");
+        json_pack("{sO so ss ss ss*}", "members", dropped, "keys", read_member_keys(dir), "ca",
+                  peer->authorities, "revoked", peer->revoked != NULL ? peer->revoked : "",
+                  "admitted", peer->admitted);
 
     write_former(dir, former);
     open_way_back(dir, bundle);
@@ -172,8 +173,12 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
 {
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
     CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    struct trust_peer peer = {
-        .port = host->trust_port, .own_key = key, .authorities = authorities, .revoked = revoked};
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+    struct trust_peer peer = {.port = host->trust_port,
+                              .own_key = key,
+                              .authorities = authorities,
+                              .revoked = revoked,
+                              .admitted = admitted};
     json_auto_t *dropped = json_deep_copy(known);
     const char *name;
     json_t *address;
@@ -259,7 +264,8 @@ json_t *trust_find_way_back(const char *dir, const char *key, const json_t *requ
     json_auto_t *bundle = NULL;
     struct trust_peer peer = {.own_key = key,
                               .authorities = field_text(former, "ca"),
-                              .revoked = field_text(former, "revoked")};
+                              .revoked = field_text(former, "revoked"),
+                              .admitted = field_text(former, "admitted")};
     struct trust_error ignored;
 
     if (!field_flag(former, "open") || host->has_authority)

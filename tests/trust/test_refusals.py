@@ -148,7 +148,7 @@ def test_removed_member_loses_the_ca():
             until(f"{host} distrusts the CA that n3 has", lambda h=host: n3.read("ca.pem") not in h.read("ca.pem"))
         proxy.reaches(n2)
         n3.start()
-        until("n3 deletes the CA key", lambda: not n3.has_authority())
+        until("n3 gives up the CA key", lambda: not n3.has_authority())
         expect("n3 fences itself", n3.key_id() in n3.read("revoked"), True)
         refuses("denied", "is void", lambda: Host(e, "late").enroll(old_token))
         old_key = n3.key_id()

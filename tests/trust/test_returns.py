@@ -103,3 +103,81 @@ def test_exposed_ca_vouches_only_for_known_keys() -> None:
         until("n3 has caught up", lambda: n3.ask("token-create", role="proxy", ttl_s=60) and n3.key_id() in n1.read("admitted"))
         insist(lambda: n1.ask("rotate", finish=True))
         expect("whether the list outlasts the CA", (n1.dir / "admitted").exists(), False)
+
+
+@needs_driver
+def test_host_that_knows_of_a_removal_is_not_deceived() -> None:
+    with Estate() as e:
+        n1, n2, app = e.first, e.join("n2"), e.join("app", "proxy")
+        e.client("keeps-the-first-ca")
+        token, registry = e.token("proxy"), n2.registry()
+        n2.stop()
+        n2.member_stays = True
+        insist(lambda: n1.ask("remove", name="n2"))
+        until("app knows of the removal", lambda: n2.key_id() in app.revoked() and app.read("admitted"))
+        app.stop()
+        # The removed member's CA, with a key that nobody has revoked.
+        forger = Host(e, "forger")
+        forger.drive("create", "n1", forger.address, e.port, 0, e.client_port)
+        registry["hosts"] = {app.key_id(): n1.registry()["hosts"][app.key_id()], **forger.registry()["hosts"]}
+        forger.write_registry(registry)
+        (forger.dir / "host.json").write_text(json.dumps(json.loads(forger.read("host.json")) | {
+            "domain": json.loads(app.read("host.json"))["domain"]}))
+        forger.raft = {"1": {"ID": "1", "name": "n1", "peerURLs": [forger.peer_url]}}
+        forger.start()
+        until("the forger has the first CA", lambda: forger.read("ca.pem") == n2.read("ca.pem"))
+        app.reaches(forger)
+        members = app.read("members")
+        (app.dir / "members").write_text(f"n1={forger.address}\n")
+        refuses("unverified", "", lambda: app.ask("overview"))
+        (app.dir / "members").write_text(members)
+        for is_finished in (False, True):
+            if is_finished:
+                insist(lambda: n1.ask("rotate", finish=True))
+            insist(lambda: app.enroll(at(token, n1)))
+            expect("whether app has the list", (app.dir / "admitted").exists(), not is_finished)
+            refuses("unverified", "secret was not sent", lambda: app.enroll(at(token, forger)))
+
+
+@needs_driver
+def test_listed_member_is_asked_if_the_later_ca_is_lost() -> None:
+    with Estate() as e:
+        n1, app, other = e.first, e.join("app", "proxy"), Host(e, "other")
+        app.stop()
+        other.drive("create", "n1", other.address, e.port, 0, e.client_port)
+        identity = json.loads(app.read("host.json"))
+        (app.dir / "host.json").write_text(json.dumps(identity | {"exposed": {identity["domain"]: True}}))
+        listed = f"{other.key_id()} member n0\n"
+        (app.dir / "admitted").write_text(listed + other.read("ca.pem"))
+        refuses("unverified", "", lambda: app.ask("overview"))
+        (app.dir / "admitted").write_text(f"{listed}{n1.key_id()} member n1\n{other.read('ca.pem')}")
+        expect("the hosts", sorted(host["name"] for host in app.ask("overview")["hosts"]), ["app", "n1"])
+
+
+@needs_driver
+def test_false_word_of_a_removal_destroys_nothing() -> None:
+    with Estate() as e:
+        n1, n2 = e.first, e.join("n2")
+        keys = n1.registry()["keys"]
+        for host in (n1, n2):
+            host.stop()
+        honest, forged = n2.registry(), n2.registry()
+        forged["hosts"][n1.key_id()]["removed"] = True
+        n2.write_registry(forged)
+        e.force(n2)
+        n2.cut(n1)
+        n2.start()
+        n1.start()
+        until("n1 gives way", lambda: json.loads(n1.read("host.json")).get("removed"))
+        for host in (n1, n2):
+            host.stop()
+        expect("n1's keys", (n1.has_authority(), json.loads(n1.read("authority/registry.json.aside"))["keys"]), (False, keys))
+        for name in ("revoked", "host.json", "authority/registry.json"):
+            shutil.copyfile(n1.dir / f"authority/{name.rpartition('/')[2]}.aside", n1.dir / name)
+        n2.write_registry(honest)
+        (n2.dir / "revoked").write_text("")
+        n2.raft = None
+        e.heal()
+        n2.start()
+        n1.start()
+        e.join("app", "proxy", at(e.token("proxy"), n1))
