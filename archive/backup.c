@@ -100,6 +100,8 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
                           .auth_enabled = base.auth_enabled,
                           .authority_version = authority != NULL ? authority->version : 0,
                           .recipients = site_recipients_digest(s),
+                          .raft_index = base.raft_index,
+                          .raft_term = base.raft_term,
                           .tail = base.tail,
                           .made_ms = member_time_of(&s->member, base.revision)};
     b->revision = base.revision;

@@ -39,6 +39,8 @@ int base_open(struct bytes content, struct base *ret, struct io_error *e)
         return io_fail(e, IO_CORRUPT, "it is not a snapshot");
     ret->compact_revision = MAX(number_in(value_of(ret, ETCD_META, "scheduledCompactRev")),
                                 number_in(value_of(ret, ETCD_META, "finishedCompactRev")));
+    ret->raft_index = number_in(value_of(ret, ETCD_META, "consistent_index"));
+    ret->raft_term = number_in(value_of(ret, ETCD_META, "term"));
     ret->auth_revision = number_in(value_of(ret, ETCD_AUTH, "authRevision"));
     ret->auth_enabled = bytes_eq(value_of(ret, ETCD_AUTH, "authEnabled"), BYTES_LIT("\x01"));
     ret->revision = MAX(ret->compact_revision, 1);

@@ -9,7 +9,8 @@ struct base {
     struct snapshot_file file;
     struct bbolt_bucket keys;
     int64_t revision, compact_revision, auth_revision;
-    uint32_t tail; /* the fingerprint of `revision`; 0 if that has no event */
+    int64_t raft_index, raft_term; /* of the last entry that it reflects */
+    uint32_t tail;                 /* the fingerprint of `revision`; 0 if that has no event */
     bool auth_enabled;
 };
 

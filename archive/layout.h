@@ -138,9 +138,10 @@ struct manifest {
     struct store_digest packed;
     int64_t auth_revision, authority_version, took_ms;
     bool auth_enabled;
-    uint64_t recipients; /* their digest */
-    uint32_t tail;       /* as in a head */
-    int64_t made_ms;     /* likewise */
+    uint64_t recipients;           /* their digest */
+    uint32_t tail;                 /* as in a head */
+    int64_t made_ms;               /* likewise */
+    int64_t raft_index, raft_term; /* of the last entry in the backup; 0: unknown */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

@@ -155,6 +155,21 @@ static int64_t read_clock(struct member *m)
     return response->now_ms;
 }
 
+/* A status that stored has not contributed to lacks the index. */
+static bool read_position(struct member *m, struct observation *o)
+{
+    Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
+    struct io_error ignored;
+    CLEANUP(member_free_response) Etcdserverpb__StatusResponse *status =
+        member_call(m, &etcd_method_status, &request.base, &ignored);
+
+    if (status == NULL)
+        return false;
+    o->raft_index = (int64_t)status->raftappliedindex;
+    o->raft_term = (int64_t)status->raftterm;
+    return o->raft_index != 0 && o->raft_term != 0;
+}
+
 static bool confirm(struct member *m, struct observation *o)
 {
     Etcdserverpb__AuthStatusRequest request = ETCDSERVERPB__AUTH_STATUS_REQUEST__INIT;
@@ -165,7 +180,7 @@ static bool confirm(struct member *m, struct observation *o)
     if (now_ms == 0 || read_revision(m, false, o, &ignored) != 0)
         return false;
     auth = member_call(m, &etcd_method_auth_status, &request.base, &ignored);
-    if (auth == NULL)
+    if (auth == NULL || !read_position(m, o))
         return false;
     o->confirmed_ms = now_ms;
     o->auth_revision = (int64_t)auth->authrevision;

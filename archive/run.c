@@ -105,6 +105,13 @@ static int follow_members(struct service *v, struct io_error *e)
     return v->uploader.is_displaced ? 0 : site_enroll(&v->site, &v->site.timeline.id, e);
 }
 
+/* Users and v2 keys are in a backup too, but make no revision. */
+static bool precedes_backup(const struct observation *o, const struct manifest *m)
+{
+    return o->raft_index < m->raft_index || o->raft_term < m->raft_term ||
+           o->auth_revision < m->auth_revision;
+}
+
 /* A copy of a disk has the same WAL. The timeline was read before the observation. */
 static bool has_other_history(const struct service *v)
 {
@@ -113,7 +120,8 @@ static bool has_other_history(const struct service *v)
     const struct observation *o = &v->site.member.seen;
 
     return (o->is_current && o->revision < MAX(t->head.revision, b != NULL ? b->revision : 0)) ||
-           feed_of(v).is_diverged || v->site.continuity.is_broken;
+           (o->is_current && precedes_backup(o, &v->schedule.manifest)) || feed_of(v).is_diverged ||
+           v->site.continuity.is_broken;
 }
 
 /* Returns 0 once an observation has confirmed the timeline, or -1. */

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 
-from tests.lib import Cluster, expect, pb, throughout, until
+from tests.lib import Cluster, expect, pb, throughout, until, wire
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import (PERIOD_S, Site, archive, at, granted_ttl, hash_at, new_key, now_ms, records, replace_json,
@@ -570,6 +570,39 @@ def test_a_rollback_that_differs_only_in_values_displaces_nothing():
             until("a second timeline has a backup", lambda: site.files("0002*/backups/0*.json"))
             site.fetch(last, "--timeline", 1)
             expect("the original history", b"original" in site.fetched())
+
+
+def test_a_rollback_without_a_revision_displaces_nothing():
+    def add_role(member, name):
+        with member.client() as client:
+            insist(client.call, "Auth/RoleAdd", msg((1, name)))
+
+    def set_v2_key(member, name):
+        status, _ = wire.http_call(member.endpoint(), "PUT", f"/v2/keys/{name}")[:2]
+        expect("the status of a v2 write", status, 201)
+
+    for change, archive_mode in (add_role, False), (set_v2_key, True):
+        with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster, Site(cluster.start(), keep=1, archive=archive_mode) as site:
+            member, saved = cluster.members[0], f"{site.dir}/saved"
+            site.check(member)
+            member.stop()
+            shutil.copytree(member.data_dir, saved)
+            member.start()
+            member.wait_healthy()
+            for i in range(20):
+                change(member, f"lost{i}")
+            archiver = site.archiver(member).start()
+            archiver.reach(1)
+            archiver.stop()
+            backups = site.files("0001*/backups/0*")
+            member.stop()
+            shutil.rmtree(member.data_dir)
+            shutil.copytree(saved, member.data_dir)
+            member.start()
+            member.wait_healthy()
+            archiver.start()
+            until("a second timeline has a backup", lambda s=site: s.files("0002*/backups/0*.json"))
+            expect("the first one's backups", site.files("0001*/backups/0*"), backups)
 
 
 def test_a_timeline_outlives_its_members_but_not_a_wipe():
