@@ -122,7 +122,6 @@ static void make_services(struct stored *s)
         .conf = s->args.conf,
         .turn = s->turn,
         .state = s->state,
-        .raftd = s->raftd,
         .gateways = s->gateways,
     });
     s->v2 = stored_v2_new(&(struct stored_v2_args){

@@ -114,7 +114,6 @@ static void raftd_on_down(void *user)
     stored_raftd_set_up(s->raftd, false);
     stored_apply_reset(s->apply);
     stored_reads_raftd_down(s->reads);
-    stored_watch_raftd_down(s->watch);
     stored_leases_role(s->leases);
     stored_transfer_down(s->transfer);
 }
@@ -148,8 +147,7 @@ static int on_barrier_index(struct stored *s, const struct ipc_frame *f)
     struct proto_barrier_index m;
     int r = proto_barrier_index_decode(f->body, &m);
 
-    if (r == 0 && !stored_leases_barrier_index(s->leases, f->id, &m) &&
-        !stored_watch_barrier_index(s->watch, f->id, &m))
+    if (r == 0 && !stored_leases_barrier_index(s->leases, f->id, &m))
         stored_reads_barrier_index(s->reads, f->id, &m);
     return r;
 }

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/v3/identity.h"
 #include "gatewayd/v3/lease.h"
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/fields.h"
@@ -174,14 +175,21 @@ static void free_contest(struct grpc_call *call)
     free(c);
 }
 
+static void lose_watcher(struct contest *c, int outcome)
+{
+    c->watcher = NULL;
+    if (outcome == OUT_USER_EMPTY)
+        grpc_auth_end_anonymous(c->call);
+    else if (!c->call->base.ended)
+        c->on_watch_lost(c, outcome);
+}
+
 static void on_created(void *user, struct watcher *w, int outcome, int64_t revision)
 {
     struct contest *c = user;
 
-    if (w != c->watcher || outcome == OUT_OK)
-        return;
-    c->watcher = NULL;
-    c->on_watch_lost(c, outcome);
+    if (w == c->watcher && outcome != OUT_OK)
+        lose_watcher(c, outcome);
 }
 
 static void on_events(void *user, struct watcher *w, int64_t revision, struct bytes events)
@@ -197,11 +205,8 @@ static void on_canceled(void *user, struct watcher *w, int outcome, int64_t revi
 {
     struct contest *c = user;
 
-    if (w != c->watcher)
-        return;
-    c->watcher = NULL;
-    if (!c->call->base.ended)
-        c->on_watch_lost(c, outcome);
+    if (w == c->watcher)
+        lose_watcher(c, outcome);
 }
 
 static void on_progress(void *user, struct watcher *w, int64_t revision)

@@ -230,6 +230,13 @@ static void doubt_admission(struct grpc_call *call)
     }
 }
 
+/* After UNAVAILABLE, etcd's Go client logs in and resumes its watches. It gives up a canceled one. */
+void grpc_auth_end_anonymous(struct grpc_call *call)
+{
+    server_call_end(&call->base, GRPC_UNAVAILABLE,
+                    "etcdserver: authentication has been enabled; repeat the call as a user");
+}
+
 /* ---- the messages of a stream ---- */
 
 static void deliver(struct grpc_call *call, struct bytes message)

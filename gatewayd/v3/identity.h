@@ -41,5 +41,7 @@ void grpc_auth_end(struct grpc_call *call); /* the call dies */
  * the end of the call. A call has one lookup at a time. */
 void grpc_auth_resolve_v2(struct grpc_call *call,
                           void (*done)(struct grpc_call *call, int outcome));
+/* Ends a call whose watcher was admitted without a user, now that authentication is enabled. */
+void grpc_auth_end_anonymous(struct grpc_call *call);
 
 #endif

@@ -13,6 +13,7 @@
 #include "gatewayd/activity/traffic.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
+#include "gatewayd/v3/identity.h"
 #include "gatewayd/v3/watch_ids.h"
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/fields.h"
@@ -52,8 +53,9 @@ struct watch_call {
     struct watches_stream *stream;
     struct watch_ids by_id;
     int64_t next_id;
-    size_t asked_count; /* watchers stored has not accepted yet */
-    struct buf out;     /* framed responses of this turn */
+    size_t asked_count;      /* watchers stored has not accepted yet */
+    bool asked_without_auth; /* One of them was sent while authentication seemed to be off. */
+    struct buf out;          /* framed responses of this turn */
     size_t out_count;
     size_t progress_count; /* watchers with progress_notify */
     struct loop_timer *progress_timer;
@@ -222,6 +224,12 @@ static void respond_outcome(struct watch_call *wc, int64_t revision, int outcome
     respond_refused(wc, revision, reason);
 }
 
+static void end_anonymous(struct watch_call *wc)
+{
+    write_out(wc);
+    grpc_auth_end_anonymous(wc->call);
+}
+
 static void start_progress(struct watch_call *wc);
 
 static void accept(struct watch_call *wc, struct watcher *w, int64_t revision)
@@ -249,6 +257,10 @@ static void on_created(void *user, struct watcher *w, int outcome, int64_t revis
     assert(w->asked);
     w->asked = false;
     wc->asked_count--;
+    if (outcome == OUT_USER_EMPTY && wc->asked_without_auth) {
+        end_anonymous(wc);
+        return;
+    }
     if (outcome != OUT_OK)
         audit_watch_refused(&wc->call->base, bytes_of(w->bytes, w->key_len),
                             bytes_of(w->bytes + w->key_len, w->range_end_len),
@@ -317,7 +329,9 @@ static void on_canceled(void *user, struct watcher *w, int outcome, int64_t revi
     watch_ids_remove(&wc->by_id, w);
     if (w->progress_notify && --wc->progress_count == 0)
         loop_timer_stop(wc->progress_timer);
-    if (outcome == OUT_COMPACTED) {
+    if (outcome == OUT_USER_EMPTY) {
+        end_anonymous(wc);
+    } else if (outcome == OUT_COMPACTED) {
         r.revision = 0; /* as etcd */
         r.compact_revision = compact_revision;
     } else if (outcome == OUT_WATCH_TOO_SLOW) {
@@ -514,6 +528,8 @@ static void take_create(struct watch_call *wc, struct bytes message)
         return;
     }
     w->asked = true;
+    wc->asked_without_auth = (wc->asked_without_auth && wc->asked_count > 0) ||
+                             backend_auth_is_off(wc->call->gw->backend);
     wc->asked_count++;
     w->watch_id = options.watch_id;
     w->progress_notify = options.progress_notify;

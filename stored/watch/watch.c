@@ -503,32 +503,6 @@ void watch_hub_cancel(struct watch_hub *hub, uint32_t id)
                   &(struct proto_watch_canceled){.reply = true, .revision = store_revision(hub)});
 }
 
-void watch_hub_mark_open(struct watch_hub *hub, uint32_t stream, uint64_t round)
-{
-    struct watch_stream *s = hmap_get(&hub->streams, stream);
-
-    if (s != NULL)
-        s->open_round = hub->open_round = round;
-}
-
-void watch_hub_cancel_open_after(struct watch_hub *hub, uint64_t round, int outcome)
-{
-    uint64_t number;
-    void *value;
-
-    if (hub->open_round <= round)
-        return;
-    for (size_t pos = 0; hmap_next(&hub->streams, &pos, &number, &value);) {
-        struct watch_stream *s = value;
-
-        while (s->open_round > round && !list_empty(&s->cohorts))
-            watch_cohort_cancel(hub, LIST_ENTRY(s->cohorts.next, struct watch_cohort, stream_node),
-                                outcome);
-        s->open_round = 0;
-    }
-    hub->open_round = 0;
-}
-
 void watch_hub_cancel_refused(struct watch_hub *hub,
                               int (*check)(void *user, struct bytes identity, struct bytes key,
                                            struct bytes range_end),
@@ -540,8 +514,6 @@ void watch_hub_cancel_refused(struct watch_hub *hub,
     for (size_t pos = 0; hmap_next(&hub->streams, &pos, &number, &value);) {
         struct watch_stream *s = value;
 
-        if (s->identity.len == 0)
-            continue;
         LIST_FOREACH_SAFE(it, next, &s->cohorts) {
             struct watch_cohort *c = LIST_ENTRY(it, struct watch_cohort, stream_node);
             const struct watch_range *range = c->group->range;

@@ -59,12 +59,7 @@ void watch_hub_close(struct watch_hub *hub, uint32_t stream);
 void watch_hub_ack(struct watch_hub *hub, uint32_t stream, uint64_t units, uint64_t now_ms);
 void watch_hub_progress(struct watch_hub *hub, uint32_t id, bool whole_stream);
 
-/* A watcher of this stream was admitted because authentication was off. Rounds grow from 1. The
- * second function ends the watchers of all streams that were marked after `round`. */
-void watch_hub_mark_open(struct watch_hub *hub, uint32_t stream, uint64_t round);
-void watch_hub_cancel_open_after(struct watch_hub *hub, uint64_t round, int outcome);
-
-/* Ends each watcher of a stream with an identity for which `check` returns a refusal. */
+/* Ends each watcher for which `check` returns a refusal. An anonymous stream's identity is empty. */
 void watch_hub_cancel_refused(struct watch_hub *hub,
                               int (*check)(void *user, struct bytes identity, struct bytes key,
                                            struct bytes range_end),

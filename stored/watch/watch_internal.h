@@ -47,7 +47,6 @@ struct watch_stream {
     struct list cohorts; /* all: struct watch_cohort.stream_node */
     struct list behind;  /* struct watch_cohort.node; the front is served next */
     struct list node;    /* in client.runnable or hub.waiting, if one is behind and has credit */
-    uint64_t open_round; /* watch_hub_mark_open; 0: none */
     struct buf identity; /* of its last watcher that had one */
     uint64_t sent_units, acked_units;
     uint64_t progress_ms; /* of the last acknowledgement, or when something was sent first */
@@ -83,7 +82,6 @@ struct watch_hub {
     struct list runnable; /* struct watch_client.node */
     struct list waiting;  /* struct watch_stream.node: for the engine to write */
     size_t behind_count;  /* watchers */
-    uint64_t open_round;  /* the highest of its streams */
     uint64_t unacked_units;
     uint64_t now_ms;
     size_t drop_pos; /* in streams: those before it were dropped */

@@ -13,15 +13,12 @@
 #include "lib/metrics/metrics.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
-#include "lib/proto/raftd_stored.h"
 #include "lib/proto/watch.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/auth_store/auth_check.h"
-#include "stored/auth_store/auth_store.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/links/gateways.h"
-#include "stored/links/raftd_link.h"
 #include "stored/stored_conf.h"
 #include "stored/turn/turn.h"
 #include "stored/watch/watch.h"
@@ -95,7 +92,8 @@ static int check_again(void *kv, struct bytes identity, struct bytes key, struct
     return kv_auth_check_again(kv, identity, &(struct auth_op){AUTH_OP_READ, key, range_end});
 }
 
-/* Runs before the events of the same entries are sent, so none follows the loss of a permission. */
+/* Runs before the events of the same entries are sent, so none follows the loss of a permission.
+ * An anonymous watcher loses its permission with `auth enable`. */
 static void end_unpermitted_watchers(struct stored_watch *watch)
 {
     if (LIKELY(watch->auth_generation == kv_auth_generation(kv_of(watch))))
@@ -106,71 +104,17 @@ static void end_unpermitted_watchers(struct stored_watch *watch)
             watch_hub_cancel_refused(watch->lanes[i].hub, check_again, kv_of(watch));
 }
 
-/*
- * A watch is admitted at once, but this member may not have applied an `auth enable` that clients
- * already know of. A read index, requested afterwards, settles that: if authentication is enabled
- * before that index is passed, the watch ends. So does the rest of its stream. Any other watch that
- * is older than `auth enable` continues, as in etcd.
- */
-static void verify_open_watchers(struct stored_watch *watch)
-{
-    if (LIKELY(watch->verified_round == watch->open_round))
-        return;
-    if (kv_auth_store(kv_of(watch))->enabled) {
-        for (uint64_t i = 0; i < watch->args.gateways->count; i++)
-            if (watch->lanes[i].hub != NULL)
-                watch_hub_cancel_open_after(watch->lanes[i].hub, watch->verified_round,
-                                            OUT_PERMISSION_DENIED);
-        watch->verified_round = watch->asked_round = watch->open_round;
-        watch->barrier_id = watch->barrier_index = 0;
-        return;
-    }
-    if (watch->barrier_index != 0 && kv_applied_index(kv_of(watch)) >= watch->barrier_index) {
-        watch->verified_round = watch->asked_round;
-        watch->barrier_id = watch->barrier_index = 0;
-    }
-    if (watch->barrier_id != 0 || watch->verified_round == watch->open_round ||
-        !stored_raftd_has_leader(watch->args.raftd))
-        return;
-    watch->asked_round = watch->open_round;
-    watch->barrier_id = stored_raftd_new_barrier_id(watch->args.raftd);
-    ipc_link_send(stored_raftd_link(watch->args.raftd), PROTO_READ_BARRIER, watch->barrier_id,
-                  BYTES_EMPTY);
-}
-
-bool stored_watch_barrier_index(struct stored_watch *watch, uint64_t id,
-                                const struct proto_barrier_index *m)
-{
-    if (id == 0 || id != watch->barrier_id)
-        return false;
-    if (m->outcome == OUT_OK) {
-        watch->barrier_index = m->index;
-        stored_turn_request(watch->args.turn);
-    } else {
-        watch->barrier_failed = true;
-    }
-    return true;
-}
-
-void stored_watch_raftd_down(struct stored_watch *watch)
-{
-    watch->barrier_id = watch->barrier_index = 0;
-}
-
 static void create(struct watch_lane *lane, uint32_t id, const struct proto_watch_create *m)
 {
     struct stored_watch *watch = lane->watch;
     int outcome = check_rights(watch, m);
 
+    if (outcome == OUT_OK) /* Its identity must not pass for that of older, anonymous watchers. */
+        end_unpermitted_watchers(watch);
     if (outcome != OUT_OK)
         watch_hub_refuse(hub_of(lane), id, outcome);
     else
         watch_hub_create(hub_of(lane), id, m);
-    if (outcome == OUT_OK && !kv_auth_store(kv_of(watch))->enabled &&
-        !stored_raftd_needs_no_barrier(watch->args.raftd)) {
-        watch->open_round = watch->asked_round + 1;
-        watch_hub_mark_open(hub_of(lane), m->stream, watch->open_round);
-    }
     stored_turn_request(lane->watch->args.turn);
 }
 
@@ -259,7 +203,6 @@ void stored_watch_applied(struct stored_watch *watch)
     uint64_t deadline = end_of_slice(watch, DISPATCH_SLICE_NS);
 
     end_unpermitted_watchers(watch);
-    verify_open_watchers(watch);
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
         int r = hub != NULL ? watch_hub_dispatch(hub, deadline, loop_now_ms(watch->args.loop)) : 0;
@@ -289,7 +232,6 @@ bool stored_watch_work(struct stored_watch *watch)
     bool events_left = false;
 
     end_unpermitted_watchers(watch);
-    verify_open_watchers(watch);
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         struct watch_hub *hub = watch->lanes[i].hub;
         int r, more;
@@ -318,11 +260,6 @@ static void on_tick(void *user)
 
     if (kv_of(watch) == NULL || stored_turn_has_failed(watch->args.turn))
         return;
-    if (watch->barrier_failed) {
-        watch->barrier_failed = false;
-        stored_watch_raftd_down(watch);
-        verify_open_watchers(watch);
-    }
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
         if (watch->lanes[i].hub != NULL)
             watch_hub_tick(watch->lanes[i].hub, loop_now_ms(watch->args.loop));

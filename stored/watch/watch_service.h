@@ -9,11 +9,9 @@
 
 struct buf;
 struct loop;
-struct proto_barrier_index;
 struct stored_conf;
 struct stored_gateway;
 struct stored_gateways;
-struct stored_raftd;
 struct stored_state;
 struct stored_turn;
 struct stored_watch;
@@ -24,7 +22,6 @@ struct stored_watch_args {
     const struct stored_conf *conf;
     struct stored_turn *turn;
     struct stored_state *state;
-    struct stored_raftd *raftd;
     struct stored_gateways *gateways;
 };
 
@@ -36,10 +33,6 @@ int stored_watch_frame(struct stored_watch *watch, struct stored_gateway *gw, ui
                        uint64_t id, struct bytes body);
 
 void stored_watch_gateway_down(struct stored_watch *watch, struct stored_gateway *gw);
-/* Returns false if the read index is not for this object. */
-bool stored_watch_barrier_index(struct stored_watch *watch, uint64_t id,
-                                const struct proto_barrier_index *m);
-void stored_watch_raftd_down(struct stored_watch *watch);
 /* Sends the events of the entries that were just executed. */
 void stored_watch_applied(struct stored_watch *watch);
 /* Gives a slice of the turn to the watchers that are behind. Returns whether new events are left for the next turn. */

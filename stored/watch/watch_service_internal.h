@@ -24,12 +24,7 @@ struct stored_watch {
     struct watch_lane *lanes;
     struct watch_log *log;
     struct loop_timer *timer;
-    /* Watchers admitted without authentication, in rounds that share a read index. */
-    uint64_t open_round, asked_round, verified_round;
-    uint64_t barrier_id;      /* of asked_round; 0: none is in flight */
-    uint64_t barrier_index;   /* its result; 0: none */
     uint64_t auth_generation; /* all watchers are permitted as of this one */
-    bool barrier_failed;      /* The next tick asks again. */
 };
 
 static inline struct kv *kv_of(const struct stored_watch *watch)

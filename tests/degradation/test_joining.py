@@ -10,6 +10,7 @@ from tests.lib.wire.protobuf import msg
 
 SECRET = '{"key": "c2VjcmV0", "serializable": true}'
 COUNT = '{"key": "AA==", "range_end": "AA==", "count_only": true, "serializable": true}'
+AUTH_ENABLED = "etcdserver: authentication has been enabled; repeat the call as a user"
 CHEAP_LOGINS = ["--bcrypt-cost=4"]
 
 
@@ -211,8 +212,7 @@ def test_watch_at_a_cut_off_member_ends_with_auth():
         with member.client(user=None) as client, client.watch("secret") as watch:
             expect("the watch is created", next(watch).created)
             cluster.heal()
-            response = next(watch)
-        expect("the events, and the end of the watch", (len(response.events), response.canceled), (0, True))
+            expect("the watch ends without an event", error_of(next, watch), AUTH_ENABLED)
 
 
 def test_watch_at_a_member_that_is_behind_ends_with_auth():
@@ -221,8 +221,6 @@ def test_watch_at_a_member_that_is_behind_ends_with_auth():
         member = cluster.followers()[0]
         with member.client(user=None) as client, client.watch("secret") as older, client.watch("other") as late:
             expect("both streams are open", next(older).created and next(late).created)
-            client.get("secret")
-            client.get("secret")  # The watches' read indexes have arrived before the second of these.
             member.disk.hang()
             cluster.members.remove(member)
             cluster.enable_auth()
@@ -232,6 +230,4 @@ def test_watch_at_a_member_that_is_behind_ends_with_auth():
             late.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"secret")))
             expect("the member does not know of auth yet", next(late).canceled, False)
             cluster.heal()
-            response = next(late)
-            expect("the events, and the end of the later watch", (len(response.events), response.canceled), (0, True))
-            expect("the event of the older watch", next(older).events[0].kv.value, b"value")
+            expect("both streams end without an event", [error_of(next, late), error_of(next, older)], [AUTH_ENABLED] * 2)

@@ -379,7 +379,7 @@ def header_at_a_proxy(x):
 
 def lost_permission(model, session, request):
     """Listed: a watch is canceled when its user loses the permission. Returns the reason, or None.
-    An anonymous one that is older than `auth enable` continues, as in etcd."""
+    An anonymous one is closed before `auth enable`."""
     if not session.name or model.may(session.name, READ, request.key or b"\0", request.range_end):
         return None
     return reason_of(DENIED)

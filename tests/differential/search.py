@@ -155,8 +155,7 @@ class Search:
             return None
         if x.method == "Compact":
             self.before_compaction()
-        if x.method == "AuthEnable" and not self.model.has_auth and (len(self.conclave.cluster.members) > 1 or any(
-                pair.session.name for pair in self.watches.pairs)):
+        if x.method == "AuthEnable" and not self.model.has_auth:
             self.watches.close_older_than_auth()
         if x.method == "Compact" or x.method in AUTH_CHANGES:
             self.watches.check(until_synced=x.method == "Compact")

@@ -133,7 +133,7 @@ class Watches:
             pair.theirs.close()
 
     def close_older_than_auth(self):
-        """Conclave may end such a watch when it has to check it again: at a member that lags, at a proxy, after a restart."""
+        """`auth enable` ends such a stream at Conclave, but not at etcd (tests/parity/test_watch_permissions.py)."""
         self.close([pair for pair in self.pairs if pair.is_older_than_auth])
 
     def create(self, pair, request):

@@ -1,9 +1,14 @@
-"""A watch ends when its user is deleted or loses the permission, and for no other change of auth."""
+"""A watch ends when its user is deleted or loses the permission, an anonymous one at `auth enable`, and none otherwise."""
 
+import contextlib
 import os
 import signal
 
-from tests.lib import Cluster, expect, options, pb
+import grpc
+
+from tests.cluster.security.test_token_renewal import Command
+from tests.lib import Cluster, expect, options, pb, until
+from tests.lib.client import ROOT
 from tests.lib.wire.protobuf import msg
 from tests.parity.tokens import add_reader, flags
 
@@ -34,9 +39,6 @@ def news(stream, count):
 def test_v3():
     with Cluster(3, flags(600)) as cluster:
         nodes = [cluster.start().followers()[0], cluster.add_proxy()]
-        anonymous = [open_watches(cluster, node, None) for node in nodes * 2]  # Two share a watch at the proxy.
-        for member in cluster.members:  # After a read index, a member knows that they are older than `auth enable`.
-            member.client().get("a")
         cluster.enable_auth()
         root = cluster.client()
         streams = {}
@@ -52,7 +54,7 @@ def test_v3():
             for stream in hit:
                 expect(f"after {name}", news(stream, 2), {0: DENIED, 1: name if name == "RoleRevokePermission" else DENIED})
                 stream.close()
-            for stream in anonymous + [s for others in streams.values() for s in others]:
+            for stream in [s for others in streams.values() for s in others]:
                 expect("the watches of others", news(stream, 2), {0: name, 1: name})
 
 
@@ -75,3 +77,58 @@ def test_user_replaced_while_the_member_is_behind():
         finally:
             os.kill(stored, signal.SIGCONT)
         expect("the watches of the deleted user", news(stream, 2), {0: DENIED, 1: DENIED})
+
+
+def end_of(read):
+    """The status code with which a call ends, or else what it has got."""
+    try:
+        return read()
+    except grpc.RpcError as e:
+        return e.code()
+
+
+@options(not_on_etcd=NO_LATER_CHECK)
+def test_auth_enable_ends_anonymous_streams():
+    with Cluster(1, flags(600)) as cluster, contextlib.ExitStack() as stack:
+        nodes = [cluster.start().members[0], cluster.add_proxy()]
+        client = cluster.client(user=None)
+        streams = [open_watches(cluster, node, None) for node in nodes * 2]  # Two share a watch at the proxy.
+        channel = stack.enter_context(grpc.insecure_channel(nodes[0].address))
+        lock = channel.unary_unary("/v3lockpb.Lock/Lock")
+        lock(msg((1, "l"), (2, client.grant(600))), timeout=60)
+        waiter = lock.future(msg((1, "l"), (2, client.grant(600))), timeout=60)
+        observer = channel.unary_stream("/v3electionpb.Election/Observe")(msg((1, "l")), timeout=60)
+        next(observer)
+        until("the waiter is queued", lambda: client.range("l/", prefix=True).count == 2)
+        login = "--user=" + ":".join(ROOT)
+        commands = [Command(stack, node, login, "watch", "--rev=1", "c") for node in nodes]
+        client.put("c", "before")
+        for command in commands:
+            command.wait_for("before")
+
+        cluster.enable_auth()
+        root = cluster.client()
+        for key in "abc":
+            root.put(key, "after")
+        for stream in *streams, observer:
+            expect("the end of a stream", end_of(stream.__next__), grpc.StatusCode.UNAVAILABLE)
+        expect("the waiter fails", end_of(waiter.result) in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNKNOWN))
+        for command in commands:
+            command.wait_for("after")
+            expect("the events of a client with a login", command.output().split(), "PUT c before PUT c after".split())
+
+
+@options(not_on_etcd=NO_LATER_CHECK)
+def test_a_second_auth_enable_checks_users_again():
+    with Cluster(1, flags(600)) as cluster:
+        cluster.start().enable_auth()
+        root = cluster.client()
+        stream = open_watches(cluster, cluster.members[0], add_reader(root, "u", "a", "b"))
+        root.call("Auth/AuthDisable")
+        anonymous = cluster.client(user=None)
+        anonymous.call("Auth/RoleRevokePermission", LOSSES["RoleRevokePermission"]("u"))
+        anonymous.call("Auth/AuthEnable")
+        root = cluster.client()
+        root.put("a", "later")
+        root.put("b", "later")
+        expect("the watches", news(stream, 2), {0: DENIED, 1: "later"})
