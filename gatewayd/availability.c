@@ -12,6 +12,7 @@
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/call.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -39,6 +40,7 @@ struct availability {
     struct loop_timer *stream_timer, *liveness_timer;
     uint64_t unserved_ns; /* Streams from before this time end with the timer. 0: all are kept. */
     bool served_all;      /* at the last change */
+    bool lacks_audit_log;
     struct ping raftd, stored;
 };
 
@@ -62,6 +64,7 @@ static void check_liveness(void *user)
     struct availability *a = user;
 
     backend_check_daemons(a->gw->backend);
+    availability_follow_audit_log(a);
     loop_timer_start_chore(a->liveness_timer,
                            liveness_tick_ms(backend_election_ms(a->gw->backend)));
 }
@@ -112,7 +115,9 @@ void availability_on_change(struct availability *a)
         rules(a)->service != MEMBER_SERVES_NOTHING ? HTTP_PARTLY_AVAILABLE : HTTP_UNAVAILABLE;
     bool serves_all = rules(a)->service == MEMBER_SERVES_ALL;
 
-    server_set_availability(a->gw->server, rules(a)->takes_connections ? HTTP_AVAILABLE : partly);
+    server_set_availability(a->gw->server, rules(a)->takes_connections && !a->lacks_audit_log
+                                               ? HTTP_AVAILABLE
+                                               : partly);
     if (rules(a)->keeps_streams) {
         a->unserved_ns = 0;
         loop_timer_stop(a->stream_timer);
@@ -120,6 +125,14 @@ void availability_on_change(struct availability *a)
         start_stream_timer(a);
     }
     a->served_all = serves_all;
+}
+
+void availability_follow_audit_log(struct availability *a)
+{
+    if (LIKELY(server_audit_is_overloaded(a->gw->server) == a->lacks_audit_log))
+        return;
+    a->lacks_audit_log = !a->lacks_audit_log;
+    availability_on_change(a);
 }
 
 /* Unlike a JWT, it is unknown here if it was issued before the start or has not been applied yet. */
@@ -183,9 +196,11 @@ static bool may_be_served(const struct availability *a, const struct server_requ
 bool availability_declines(const struct availability *a, const struct server_request *r,
                            const struct bytes *message)
 {
-    if (LIKELY(rules(a)->takes_connections) || server_request_is_from_proxy(r) ||
-        server_request_is_admin(r))
+    if (LIKELY(rules(a)->takes_connections && !a->lacks_audit_log) ||
+        server_request_is_from_proxy(r) || server_request_is_admin(r))
         return false;
+    if (rules(a)->takes_connections)
+        return message != NULL && audit_refuses_request(r);
     if (r->protocol == SERVER_V2)
         return strcmp(r->route, "/v2/keys") == 0;
     return is_unwanted(a, r) && r->method != &etcd_method_status && !may_be_served(a, r, message);

@@ -18,6 +18,8 @@ struct availability *availability_new(struct gatewayd *gw);
 void availability_free(struct availability *a);
 void availability_start(struct availability *a);     /* begins to check the daemons */
 void availability_on_change(struct availability *a); /* of the links or the status */
+/* While a strict audit log refuses calls, the member declines those in any state. */
+void availability_follow_audit_log(struct availability *a);
 
 /* Whether another member should serve the request. `message` is NULL while only its headers have
  * arrived. */

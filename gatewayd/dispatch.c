@@ -14,6 +14,7 @@
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
 #include "gatewayd/v3/status.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
 #include "lib/http/http_access.h"
 #include "lib/log/log.h"
@@ -150,6 +151,7 @@ static bool admit_call(void *backend, struct server_call *base)
     call->handler = handlers[base->method->index];
     call->backend.partial_service = call->auth_waiter.partial_service =
         call->handler->partial_service;
+    availability_follow_audit_log(call->gw->availability);
     if (!steering_admits_call(call->gw->steering, call))
         return false;
     if (base->method == &etcd_method_snapshot &&
@@ -165,9 +167,13 @@ static bool admit_call(void *backend, struct server_call *base)
 
 static void run_call(void *backend, struct server_call *base)
 {
+    bool is_unrecordable = server_audit_blocks(base);
+
     if (!admit_call(backend, base))
         return;
-    if (base->method == &etcd_method_status)
+    if (UNLIKELY(is_unrecordable))
+        server_audit_refuse(base->request);
+    else if (base->method == &etcd_method_status)
         grpc_status_begin(call_of(base));
     else
         grpc_auth_run(call_of(base));

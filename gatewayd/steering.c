@@ -51,6 +51,12 @@ static enum member_state state_of(const struct steering *s)
     return backend_status(s->gw->backend)->member_state;
 }
 
+/* Then it declines only what its audit log refuses, and that refusal is final. */
+static bool is_in_service(const struct steering *s)
+{
+    return member_rules(state_of(s))->takes_connections;
+}
+
 /* ---- the client ---- */
 
 static bool has_agent(const struct server_request *r, const char *name)
@@ -148,8 +154,11 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
     unsigned int count = refused_calls_count(&s->refused, &sighting);
     enum target target = target_of(s, r);
     bool has_no_other = count > (target == TARGET_OWN ? 0 : SHARED_ATTEMPTS);
-    struct http_return next = {.hold_ms = target == TARGET_OWN ? UINT64_MAX : HTTP_HOLD_MS};
+    struct http_return next = {.hold_ms = target == TARGET_OWN && !is_in_service(s) ? UINT64_MAX
+                                                                                    : HTTP_HOLD_MS};
 
+    if (has_no_other && is_in_service(s))
+        return false;
     /* As without a quorum, it gets its watch, or learns that there is no leader. */
     if (has_no_other && state_of(s) == MEMBER_CUT_OFF &&
         (call->base.requires_leader || r->method == &etcd_method_watch))
@@ -175,7 +184,8 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
 static bool is_known_by_message(const struct steering *s, const struct server_request *r)
 {
     return r->method->type == GRPC_UNARY && (r->method->flags & METHOD_READS) == 0 &&
-           http_req_header(r->http, "grpc-timeout").len == 0 && !member_serves_all(state_of(s));
+           http_req_header(r->http, "grpc-timeout").len == 0 &&
+           (!member_serves_all(state_of(s)) || is_in_service(s));
 }
 
 /* `message` is NULL while only the headers have arrived. */
@@ -280,7 +290,7 @@ static void resume_parked(void *user)
  * waits by itself. */
 static bool waits_for_service(const struct steering *s, const struct grpc_call *call)
 {
-    return state_of(s) != MEMBER_HUNG && state_of(s) != MEMBER_CUT_OFF &&
+    return !is_in_service(s) && state_of(s) != MEMBER_HUNG && state_of(s) != MEMBER_CUT_OFF &&
            call->base.method->type != GRPC_BIDI_STREAM;
 }
 
@@ -385,7 +395,7 @@ void steering_on_change(struct steering *s)
     if (state_of(s) == s->state)
         return;
     s->state = state_of(s);
-    if (member_rules(s->state)->takes_connections)
+    if (is_in_service(s))
         refused_calls_clear(&s->refused);
     if (!list_empty(&s->parked))
         loop_timer_start(s->timer, 0, 0);

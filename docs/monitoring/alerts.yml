@@ -39,7 +39,9 @@ groups:
       summary: "{{ $labels.instance }} has an alarm and refuses writes"
       description: Run `conclavectl doctor`.
   - alert: ConclaveAuditLogRefuses
-    expr: increase(conclave_limit_hits_total{job=~"conclave.*",limit="audit-log"}[5m]) > 0
+    expr: >-
+      conclave_audit_refusing{job=~"conclave.*"} == 1
+      or on (job, instance) increase(conclave_limit_hits_total{job=~"conclave.*",limit="audit-log"}[5m]) > 0
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.instance }} refuses writes and logins that its audit log cannot record"

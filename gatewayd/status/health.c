@@ -9,6 +9,7 @@
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/gatewayd.h"
 #include "lib/api/errors.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/request.h"
 #include "gatewayd/backend/probe.h"
 #include "lib/http/http_path.h"
@@ -120,7 +121,7 @@ static void respond_checks(struct health_probe *p)
     server_respond(p->base.req, status_of_checks(p), "text/plain; charset=utf-8", buf_bytes(&body));
 }
 
-/* Why the member's state fails the current check, or NULL. */
+/* Why the member's state or its audit log fails the current check, or NULL. */
 static char *state_error(const struct health_probe *p)
 {
     const struct proto_raft_status *raft = backend_status(p->base.gw->backend);
@@ -131,6 +132,8 @@ static char *state_error(const struct health_probe *p)
 
     if (member_is_under_repair(raft->member_state))
         return xasprintf("REPAIR: %s", raft->repair);
+    if (needs_quorum && rules->is_healthy && server_audit_is_overloaded(p->base.gw->server))
+        return xstrdup("AUDIT: " SERVER_AUDIT_FAILURE);
     if (needs_quorum ? rules->is_healthy : rules->service == MEMBER_SERVES_ALL && !is_broken)
         return NULL;
     if (!p->is_serializable && raft->member_state != MEMBER_FAILED &&

@@ -212,6 +212,9 @@ void audit_put_metrics(const struct audit *a, struct buf *out)
     metrics_u64(out, "conclave_audit_dropped_lines_total", "counter",
                 "Lines dropped because the audit log was too slow or could not be written.",
                 a->dropped);
+    metrics_u64(out, "conclave_audit_refusing", "gauge",
+                "1 while requests are refused because the audit log cannot record them.",
+                audit_is_overloaded(a));
 }
 
 /* ---- waiting for a strict log ---- */

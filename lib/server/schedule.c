@@ -9,6 +9,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/http/http_path.h"
 #include "lib/loop/loop.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
 #include "lib/server/server_private.h"
 #include "lib/util/clock.h"
@@ -273,14 +274,13 @@ void server_request_step_aside(struct server_request *r)
 /* A proxy can take the request to a member whose audit log works. */
 static void refuse_unrecordable(struct server_request *r)
 {
-    const struct schedule_ops *ops = r->server->schedule->ops;
-
+    if (!server_request_is_from_proxy(r)) {
+        server_audit_refuse(r);
+        return;
+    }
     limit_hit(LIMIT_AUDIT_LOG, 0, http_req_peer(r->http));
     server_request_step_aside(r);
-    if (server_request_is_from_proxy(r))
-        ops->send_elsewhere(r);
-    else
-        ops->refuse(r);
+    r->server->schedule->ops->send_elsewhere(r);
 }
 
 static void run(struct server_request *r)
@@ -292,7 +292,9 @@ static void run(struct server_request *r)
         server->schedule->ops->send_elsewhere(r);
         return;
     }
-    if (UNLIKELY(audit_refuses_request(r))) {
+    /* The backend handles the other calls (server_audit_blocks). */
+    if (UNLIKELY(audit_refuses_request(r)) &&
+        (r->protocol != SERVER_GRPC || server_request_is_from_proxy(r))) {
         refuse_unrecordable(r);
         return;
     }

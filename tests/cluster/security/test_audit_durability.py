@@ -9,13 +9,14 @@ from collections.abc import Iterator
 
 from tests.cluster.shared.audit_lines import FLAGS, parse, path_of, read, wait_line
 from tests.cluster.shared.damage import hanging_syncs
-from tests.lib import Cluster, RpcError, expect, options, until, wire
+from tests.lib import Cluster, RpcError, error_of, expect, options, until, wire
 from tests.lib.harness import Client, Member
 from tests.lib.wire.calls import PUT as PUT_OP, op, txn
 
 NO_AUDIT_LOG = "etcd has no audit log"
 PUT, RANGE = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
-INTERNAL_ERROR, RESOURCE_EXHAUSTED = 2, 8
+INTERNAL_ERROR, REFUSED_STREAM = 2, 7
+REASON = "the audit log cannot be written, or is too slow"
 MIB = 1 << 20
 DROPPED = "conclave_audit_dropped_lines_total"
 LONG_TXN = txn(success=[op(PUT_OP, wire.msg((1, b"%d" % i + b"\xff" * 1000))) for i in range(8)])  # Its line has over 32 kB.
@@ -55,13 +56,13 @@ def test_responses_wait_for_their_lines() -> None:
             expect("a read on the same connection", connection.call(RANGE, wire.msg((1, "grpc"))).code, 0)
             client.keep_alive(lease)
             expect("acknowledgements", ([call.ended for call in calls], select.select(socks, [], [], 0)[0]), ([False, False], []))
-            expect("a further write", connection.call(PUT, wire.msg((1, "refused"))).code, RESOURCE_EXHAUSTED)
+            expect("a further write is sent away", connection.call(PUT, wire.msg((1, "refused"))).reset, REFUSED_STREAM)
             expect("a further v2 write", wire.http_call(endpoint, "PUT", "/v2/keys/refused", b"value=1")[0], 429)
         expect("the responses", [connection.finish(call).code for call in calls] + [wire.http_response(s).status for s in socks],
                [0, 0, 200, 201])
         expect("their lines", sorted(keys_in(m)), ["/v2", "grpc", "json", f"lock/{lease:x}"])
         expect("what was refused", client.range("refused").count, 0)
-        expect("a write after the recovery", connection.call(PUT, wire.msg((1, "later"))).code, 0)
+        expect("a write after the recovery", succeeds(client, "later"))
 
 
 @options(not_on_etcd=NO_AUDIT_LOG)
@@ -77,6 +78,41 @@ def test_a_proxy_avoids_a_failing_log_and_a_wait_ends() -> None:
             expect("the other member's lines", keys_in(other), list("abcd"))
             expect("the end of the wait", connection.finish(call).reset, INTERNAL_ERROR)
         wait_line(failing, key="unknown", result="ok")
+
+
+@options(not_on_etcd=NO_AUDIT_LOG)
+def test_clients_leave_a_failing_log() -> None:
+    def run(program: str, *members: Member) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([program, "--endpoints=" + ",".join(m.client_url for m in members), "--dial-timeout=30s",
+                               "--command-timeout=30s", "put", "k", "v"], capture_output=True, text=True, check=False)
+
+    with Cluster(2, FLAGS).start() as cluster, wire.Http2(cluster.members[0].endpoint()) as connection, cluster.client() as both:
+        failing, other = cluster.members
+        programs = "etcdctl", cluster.target.program + "ctl"
+        for _ in range(4):
+            both.put("k")
+        with full_log(failing):
+            connection.start(PUT, wire.msg((1, "held")), end=True)
+            failing.wait_log("audit log ./audit.log cannot be written")
+            for path in "/health", "/readyz":
+                status, body = failing.http(path)
+                expect(f"{path} says {body!r}", (status, REASON in str(body)), (503, True))
+            expect("/livez", failing.http("/livez")[0], 200)
+            expect("the metric", failing.metric("conclave_audit_refusing"), 1)
+            for _ in range(4):
+                both.put("k")
+            for program in programs * 2:
+                expect(f"the error of {program} with another member", run(program, failing, other).stderr, "")
+            for program in programs:
+                error = run(program, failing).stderr
+                expect(f"{program} alone names the cause in {error!r}", REASON in error)
+            with failing.client() as alone:
+                expect("the refusal", error_of(alone.put, "k"), "etcdserver: too many requests: " + REASON)
+                expect("a read", alone.range("k").count, 1)
+        failing.wait_healthy()
+        with failing.client() as alone:
+            alone.put("later")
+        expect("the lines since the failure", keys_in(failing)[-2:], ["held", "later"])
 
 
 @options(not_on_etcd=NO_AUDIT_LOG)
@@ -105,7 +141,7 @@ def test_a_line_is_written_once_after_a_failed_sync() -> None:
                 expect("strace is attached", tracer.stderr is not None and "attached" in tracer.stderr.readline())
                 call = connection.start(PUT, wire.msg((1, "held")), end=True)
                 m.wait_log("cannot be written: Input/output error")
-                expect("a further write", connection.call(PUT, wire.msg((1, "refused"))).code, RESOURCE_EXHAUSTED)
+                expect("a further write is sent away", connection.call(PUT, wire.msg((1, "refused"))).reset, REFUSED_STREAM)
                 expect("the acknowledgement", call.ended, False)
             finally:
                 tracer.terminate()
