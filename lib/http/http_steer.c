@@ -15,12 +15,14 @@ enum {
     RETURN_MS = 1000,
     BACKOFF_MS = 4000, /* gRPC waits 1, 1.6 and 2.6 s after failed connections. */
     AT_ONCE_MS = 200,
+    CLOSES_MAX = 32,
     HOSTS_MAX = 65536,
 };
 
 /* The connections of one host and library that were turned away and have not been replaced yet. */
 struct returning {
     uint64_t until_ms;
+    uint64_t closes_until_ms; /* Before this time, neighbors cannot use up the closes. */
     size_t count;
     struct http_return next;
 };
@@ -114,6 +116,11 @@ static void hold_until(struct http_conn *conn, uint64_t until_ms)
     start_timer(conn->server);
 }
 
+static bool is_closing(const struct returning *r, uint64_t now_ms)
+{
+    return now_ms < r->until_ms && (r->next.closes != 0 || now_ms < r->closes_until_ms);
+}
+
 void http_steer_hold(struct http_conn *conn)
 {
     if (conn->server->availability != HTTP_AVAILABLE && !conn->draining)
@@ -132,8 +139,8 @@ void http_steer_recognize(struct http_conn *conn, uint32_t library)
     r = hmap_get(&server->returning, host_of(conn));
     if (r == NULL || r->count == 0 || now_ms >= r->until_ms)
         return;
-    if (r->next.closes != 0) {
-        r->next.closes--;
+    if (is_closing(r, now_ms)) {
+        r->next.closes -= r->next.closes != 0;
         r->until_ms = now_ms + BACKOFF_MS;
         conn->is_unwelcome = true;
         hold_until(conn, now_ms + HOLD_TICK_MS);
@@ -159,7 +166,14 @@ static void expect_return(struct http_conn *conn, struct http_return next)
         hmap_put(&server->returning, host_of(conn), r);
     }
     r->count = now_ms < r->until_ms ? r->count + 1 : 1;
-    r->until_ms = now_ms + RETURN_MS;
+    /* Each client needs its own closes, and one that misses them stays here until its deadline. */
+    if (next.closes == 0 && is_closing(r, now_ms))
+        return;
+    if (next.closes != 0)
+        r->closes_until_ms = now_ms + RETURN_MS;
+    if (is_closing(r, now_ms))
+        next.closes = MIN(next.closes + r->next.closes, (unsigned int)CLOSES_MAX);
+    r->until_ms = now_ms + (next.closes != 0 ? BACKOFF_MS : RETURN_MS);
     r->next = next;
 }
 

@@ -27,7 +27,7 @@ enum {
 struct http_return {
     /* UINT64_MAX: until the server is available, or HTTP_PARTLY_HOLD_MS after it is partly so. */
     uint64_t hold_ms;
-    /* First, so many connections are closed unanswered, which makes it try its next address. */
+    /* First, at least so many connections are closed unanswered, so that it tries another address. */
     unsigned int closes;
 };
 

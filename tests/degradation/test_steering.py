@@ -200,24 +200,32 @@ def test_calls_give_up_in_a_queue_at_the_only_endpoint() -> None:
 
 @options(network=True, not_on_etcd=ONLY_OURS)
 def test_libraries_behind_one_balancer_are_told_apart() -> None:
-    """Go's client must not use up the closed connections that get another library to the next member."""
+    """Neither Go's client nor a neighbor may use up the closed connections that get another library to the next member."""
     shared, put = {":authority": "192.0.2.1:2379"}, wire.msg((1, "key"))
     with catching_up() as member:
         endpoint = member.endpoint()
         like_go = types.SimpleNamespace(send=lambda *_: endpoint.send(wire.PREFACE + wire.frame(wire.SETTINGS, 0, 0)))
 
-        def next_connection_is_closed() -> bool:
-            with wire.Http2(like_go) as go, until("a connection opens", lambda: wire.Http2(endpoint), despite=ConnectionResetError) as other:
-                other.call("/etcdserverpb.KV/Put", put, {**shared, "grpc-timeout": f"{next(timeouts)}S"})
-                declined = go.call("/etcdserverpb.KV/Put", put, {**shared, "user-agent": "grpc-go/1", "client-api-version": "3.5"})
-                expect("Go's error", declined.text, "there is no connection available")
+        def connect() -> wire.Http2:
+            return until("a connection opens", lambda: wire.Http2(endpoint), despite=ConnectionResetError)
+
+        def is_closed() -> bool:
             try:
                 wire.Http2(endpoint).close()
             except ConnectionResetError:
                 return True
             return False
+
+        def next_connections_are_closed() -> bool:
+            with wire.Http2(like_go) as go, connect() as first, connect() as second, connect() as direct:
+                for other in (first, second):
+                    other.call("/etcdserverpb.KV/Put", put, {**shared, "grpc-timeout": f"{next(timeouts)}S"})
+                direct.call("/etcdserverpb.KV/Put", put, {"grpc-timeout": f"{next(timeouts)}S"})
+                declined = go.call("/etcdserverpb.KV/Put", put, {**shared, "user-agent": "grpc-go/1", "client-api-version": "3.5"})
+                expect("Go's error", declined.text, "there is no connection available")
+            return all(is_closed() for _ in range(6))
         timeouts = itertools.count(60, 60)  # Each call is a new one.
-        until("the other library's next connection is closed", next_connection_is_closed)
+        until("three connections of each of the two are closed", next_connections_are_closed)
 
 
 @options(not_on_etcd=ONLY_OURS)
