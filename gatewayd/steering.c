@@ -114,12 +114,15 @@ static struct call_sighting sighting_of(const struct steering *s, const struct s
                                         struct bytes message)
 {
     struct bytes timeout = http_req_header(r->http, "grpc-timeout");
+    struct bytes authority = http_req_authority(r->http);
+    uint32_t seed = (uint32_t)r->method->index;
     struct call_sighting sighting = {.now_ms = loop_now_ms(s->gw->loop)};
     CLEANUP(freep) char *error = NULL;
     uint64_t timeout_ns;
 
-    sighting.key = (uint64_t)crc32c((uint32_t)r->method->index, r->client.data, r->client.len)
-                   << 32;
+    if (authority.len != 0)
+        seed = crc32c(seed, authority.data, authority.len);
+    sighting.key = (uint64_t)crc32c(seed, r->client.data, r->client.len) << 32;
     if (message.len != 0)
         sighting.key |= crc32c(0, message.data, message.len);
     if (timeout.len != 0 &&
