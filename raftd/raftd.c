@@ -31,6 +31,7 @@
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
+#include "raftd/logs/forks.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/contacts.h"
@@ -232,7 +233,15 @@ static void make_members(struct raftd *r)
         .members = roster_members(r->roster),
         .first = &r->first,
     });
+    r->forks = forks_new(&(struct forks_args){
+        .self = &r->self,
+        .consensus = r->consensus,
+        .disk = r->disk,
+        .peers = r->peers,
+        .roster = r->roster,
+    });
     r->logs = peer_logs_new(&(struct peer_logs_args){
+        .forks = r->forks,
         .self = &r->self,
         .consensus = r->consensus,
         .disk = r->disk,
@@ -631,6 +640,7 @@ static void free_objects(struct raftd *r)
     states_free(r->states);
     birth_free(r->birth);
     peer_logs_free(r->logs);
+    forks_free(r->forks);
     contacts_free(r->contacts);
     roster_free(r->roster);
     consensus_free(r->consensus);

@@ -39,6 +39,7 @@ struct raftd {
     struct roster *roster;
     struct contacts *contacts;
     struct healer *healer;
+    struct forks *forks;
     struct peer_logs *logs;
     struct birth *birth;
     struct first_election { /* after a migration; see raftd_turn.c */

@@ -26,6 +26,7 @@
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
+#include "raftd/logs/forks.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/roster.h"
@@ -85,6 +86,7 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
     raftd_members_conf(roster_members(r->roster), &conf);
     raftd_state_open(r);
     consensus_start(r->consensus, hello, &conf);
+    forks_start(r->forks);
     readies_start(r->readies);
     daemon_listening(r->self.daemon);
     return true;
@@ -109,7 +111,11 @@ static void stored_on_hello(void *user, const struct proto_hello *hello)
     log_debug("stored is up, generation %" PRIu64 ", applied index %" PRIu64, hello->generation,
               hello->applied_index);
     if (disk_loss(r->disk, NULL) != NULL) {
-        rejoin_on_hello(r->rejoin, hello);
+        /* A forked keyspace may be ahead of the new log, and would then pass for its continuation. */
+        if (hello->corruption.len == 0 && forks_have_caused(disk_loss(r->disk, NULL)))
+            refetch_discard(r->refetch, "it has applied the entries of a forked log");
+        else
+            rejoin_on_hello(r->rejoin, hello);
         return;
     }
     if (hello->corruption.len == 0 && !refetch_check_keyspace(r->refetch, hello))

@@ -14,6 +14,7 @@
 #include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/snap_receiver.h"
 #include "raftd/keyspace/snap_sender.h"
+#include "raftd/logs/forks.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/admission.h"
 #include "raftd/members/contacts.h"
@@ -117,6 +118,8 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
         return peer_logs_on_logs(r->logs, h, f);
     case PEER_DURABLE:
         return peer_logs_on_durable(r->logs, h, f);
+    case PEER_FORK_CLAIM:
+        return forks_on_claim(r->forks, h->from, f->body);
     case PEER_CONDITION:
         return condition_on_peer(r->condition, h->from, f->body);
     case PEER_FETCH:
@@ -145,7 +148,7 @@ static bool is_introduction(enum peer_type type)
 {
     return type == PEER_HELLO || type == PEER_MEMBERS_QUERY || type == PEER_MEMBERS ||
            type == PEER_LOGS || type == PEER_DURABLE || type == PEER_REJOIN ||
-           type == PEER_REJOIN_GRANT;
+           type == PEER_REJOIN_GRANT || type == PEER_FORK_CLAIM;
 }
 
 static void on_frame(void *user, const struct peer_header *h, const struct peer_frame *f)
@@ -175,6 +178,7 @@ static void on_up(void *user, uint64_t id)
 
     reach_on_up(r->reach, id);
     peer_logs_on_up(r->logs, id);
+    forks_on_up(r->forks, id);
     states_on_up(r->states, id);
     snap_receiver_on_peer_up(r->snap_receiver, id);
     if (!takes_part(r))

@@ -17,6 +17,7 @@
 #include "raftd/keyspace/snap_receiver.h"
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/links/stored_link.h"
+#include "raftd/logs/forks.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
@@ -189,6 +190,7 @@ void raftd_tick(void *user)
     peer_logs_tick(r->logs);
     if (raft == NULL)
         return;
+    forks_tick(r->forks);
     if (peer_logs_may_campaign(r->logs)) {
         raft_tick(raft);
         hurry_first_election(r, raft);

@@ -329,6 +329,9 @@ int birth_on_members(struct birth *bi, uint64_t from, struct bytes body)
         if (m.cluster_id != bi->args.self->cluster_id || own == NULL || !own->removed ||
             identity_is_forcing(disk_identity(bi->args.disk)))
             return 0;
+        /* In one history, this member's removal comes after all that it has applied. */
+        if (raftd_members_has_further_removal(bi->args.members, &members))
+            return 0;
         if (disk_wal(bi->args.disk) == NULL) /* It is part of no quorum. */
             roster_end_removed(bi->args.roster, &members);
         roster_hear_removed(bi->args.roster, from, m.members);

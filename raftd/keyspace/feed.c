@@ -254,6 +254,7 @@ int feed_on_applied(struct feed *f, const struct proto_applied *a)
         pending_free(p);
         conf_changed = true;
     }
+    roster_note_applied(f->args.roster, a->applied_index);
     raft_applied(consensus_raft(f->args.consensus), a->applied_index);
     hashes_note_chain(f->args.hashes, a->applied_index, a->chain_hash);
     if (conf_changed) {

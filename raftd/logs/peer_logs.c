@@ -23,6 +23,7 @@
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/identity/identity.h"
+#include "raftd/logs/forks.h"
 #include "raftd/logs/known_logs.h"
 #include "raftd/logs/log_notes.h"
 #include "raftd/logs/own_log.h"
@@ -184,6 +185,7 @@ void peer_logs_tell(struct peer_logs *l, uint64_t id, enum peer_lane lane)
     uint64_t to = wal_durable_batch(disk_wal(l->args.disk));
     struct buf *b;
 
+    forks_tell(l->args.forks, id, lane);
     if (o == NULL || o->told_to[lane] >= to || !peers_knows_logs(l->args.peers, id))
         return;
     b = peers_begin(l->args.peers, id, lane, PEER_DURABLE);
@@ -442,7 +444,7 @@ bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
 {
     const struct other *o = find_other(l, h->from);
 
-    if (peer_logs_is_out(l))
+    if (peer_logs_is_out(l) || forks_refuses(l->args.forks, h->from))
         return false;
     if (h->lane == PEER_LANE_ENTRIES && (o == NULL || !is_of_claimant(o, h, f)))
         return false; /* Every release that has this lane makes claims. */
@@ -457,7 +459,7 @@ bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
 
 bool peer_logs_refuses(const struct peer_logs *l, uint64_t id)
 {
-    return peer_logs_is_out(l) || is_refused(find_other(l, id));
+    return peer_logs_is_out(l) || is_refused(find_other(l, id)) || forks_refuses(l->args.forks, id);
 }
 
 uint64_t peer_logs_refused_count(const struct peer_logs *l)

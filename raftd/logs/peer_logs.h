@@ -13,6 +13,7 @@
 
 struct consensus;
 struct disk;
+struct forks;
 struct log_claim;
 struct peer_logs;
 struct raftd_members;
@@ -22,6 +23,7 @@ struct peer_logs_args {
     const struct raftd_self *self;
     const struct consensus *consensus;
     struct disk *disk;
+    struct forks *forks;
     struct peers *peers;
     const struct raftd_members *members;
 };

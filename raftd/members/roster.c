@@ -27,7 +27,7 @@ enum {
 struct roster {
     struct roster_args args;
     struct raftd_members members;
-    uint64_t members_index;
+    uint64_t members_index, applied_index;
     uint64_t removed_at_ms;      /* when this member executed its own removal; 0: it has not */
     bool voter_told;             /* to the supervisor of a former spare */
     struct raftd_members notice; /* a peer's table that shows this member as removed */
@@ -64,6 +64,16 @@ uint64_t roster_index(const struct roster *ro)
     return ro->members_index;
 }
 
+uint64_t roster_applied(const struct roster *ro)
+{
+    return ro->applied_index;
+}
+
+void roster_note_applied(struct roster *ro, uint64_t index)
+{
+    ro->applied_index = MAX(ro->applied_index, index);
+}
+
 /* ---- changes ---- */
 
 int roster_load(struct roster *ro, struct bytes list, uint64_t index)
@@ -74,7 +84,7 @@ int roster_load(struct roster *ro, struct bytes list, uint64_t index)
         log_error("stored sent a malformed member list");
         return e;
     }
-    ro->members_index = index;
+    ro->members_index = ro->applied_index = index;
     return 0;
 }
 

@@ -26,6 +26,9 @@ void roster_free(struct roster *ro);
 const struct raftd_members *roster_members(const struct roster *ro);
 /* The index of the entry as of which the table was last loaded or changed. */
 uint64_t roster_index(const struct roster *ro);
+/* No entry after roster_index and up to this one has changed the table. */
+uint64_t roster_applied(const struct roster *ro);
+void roster_note_applied(struct roster *ro, uint64_t index);
 
 /* Replaces the table with a proto_member list from stored. Returns 0, or -EBADMSG after logging. */
 int roster_load(struct roster *ro, struct bytes list, uint64_t index);

@@ -237,6 +237,19 @@ bool raftd_members_is_one_of_two_voters(const struct raftd_members *m, uint64_t 
     return conf.voter_count == 2 && (conf.voters[0] == id || conf.voters[1] == id);
 }
 
+bool raftd_members_has_further_removal(const struct raftd_members *m,
+                                       const struct raftd_members *other)
+{
+    for (size_t i = 0; i < m->count; i++) {
+        const struct raftd_member *there =
+            m->list[i].removed ? raftd_members_find(other, m->list[i].id) : NULL;
+
+        if (m->list[i].removed && (there == NULL || !there->removed))
+            return true;
+    }
+    return false;
+}
+
 size_t raftd_members_count_others(const struct raftd_members *m, uint64_t id)
 {
     size_t others = 0;

@@ -44,6 +44,9 @@ bool raftd_members_urls_are_free(const struct raftd_members *m, struct bytes pee
 /* Whether the table is loaded and has no voter other than `id`. */
 bool raftd_members_is_sole_voter(const struct raftd_members *m, uint64_t id);
 bool raftd_members_is_one_of_two_voters(const struct raftd_members *m, uint64_t id);
+/* Whether `m` has a removed member that `other` does not list as removed. */
+bool raftd_members_has_further_removal(const struct raftd_members *m,
+                                       const struct raftd_members *other);
 /* Counts the members other than `id` that are not removed. */
 size_t raftd_members_count_others(const struct raftd_members *m, uint64_t id);
 /* Lists the voters and learners for the core. */

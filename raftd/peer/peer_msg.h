@@ -62,7 +62,10 @@ enum peer_type {
     /* Only to a member that answered with PEER_HEADER_KNOWS_REVOKED: */
     PEER_REVOKED = 28,         /* key IDs of 64 hex digits each */
     PEER_PROPOSE_FOR_KEY = 29, /* u64: the tag of the client's key; then as PEER_PROPOSE_IN_TERM */
-    PEER_TYPE_MAX = PEER_PROPOSE_FOR_KEY,
+    /* Only to a member that answered with PEER_HEADER_KNOWS_FORKS: u64 process, u64 sequence, u64 the
+     * receiver's process if it is refused, struct fork_claim */
+    PEER_FORK_CLAIM = 30,
+    PEER_TYPE_MAX = PEER_FORK_CLAIM,
 };
 
 /* In `lane` of an answer, where builds that do not know it look at nothing. `generation` is then the
@@ -81,6 +84,7 @@ enum peer_type {
 #define PEER_HEADER_KNOWS_TIMES 0x00400000u   /* Its stored takes PROTO_FORWARD_TIMES. */
 /* Its stored takes PROTO_FORWARD_RENEWALS. */
 #define PEER_HEADER_KNOWS_RENEWALS 0x00100000u
+#define PEER_HEADER_KNOWS_FORKS 0x00008000u
 #define PEER_HEADER_TAKES_OFFERS 0x00020000u
 /* In `lane` of the first header, to a member that takes offers: the receiver may use this connection
  * as its own lane of that kind. `generation` is the port at which the sender listens. */

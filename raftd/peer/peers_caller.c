@@ -119,7 +119,7 @@ static int answer(struct caller *c)
              PEER_HEADER_KNOWS_TERMS | PEER_HEADER_KNOWS_REPAIR | PEER_HEADER_KNOWS_HANDOVER |
              PEER_HEADER_KNOWS_REPORTS | PEER_HEADER_KNOWS_STATES | PEER_HEADER_KNOWS_TIMES |
              PEER_HEADER_TAKES_OFFERS | PEER_HEADER_KNOWS_RENEWALS |
-             PEER_HEADER_KNOWS_RESERVED_LEASES |
+             PEER_HEADER_KNOWS_RESERVED_LEASES | PEER_HEADER_KNOWS_FORKS |
              (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
              (introduces ? PEER_HEADER_INTRODUCES : 0);
     h.generation = c->peers->process;

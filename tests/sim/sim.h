@@ -312,6 +312,7 @@ struct sim_node {
     raft_term led_term;
     raft_index led_last;
     raft_index seen_commit;
+    raft_term commit_seen_in;
     uint64_t seen_conflicts;
 };
 

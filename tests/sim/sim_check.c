@@ -7,6 +7,7 @@
  *   - leader completeness: a new leader has everything that was committed;
  *   - committed entries never change; equal applied index, equal chain hash; every member executes
  *     the agreed entries in order, each once, and every result is what the model says;
+ *   - raftd's rules find no fork between any two logs;
  *   - an acknowledged operation is committed; a refused one never is;
  *   - leases: sim_lease_check.c;
  *   - no answer shows less than what anyone had seen before the question was asked (that, with
@@ -19,6 +20,7 @@
 #include <string.h>
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/logs/fork_rules.h"
 #include "tests/sim/sim_sm.h"
 
 struct known_entry {
@@ -183,6 +185,32 @@ void check_started(struct sim *s, struct sim_node *n)
     n->seen_conflicts = 0;
 }
 
+static struct fork_claim claim_of(const struct sim_node *n)
+{
+    struct fork_claim c = {0};
+    struct raft_status st;
+
+    raft_get_status(n->raft, &st);
+    fork_claim_set_log(&c, &(struct fork_log){n->raft, NULL},
+                       st.commit_index == n->seen_commit ? n->commit_seen_in : st.term);
+    return c;
+}
+
+static void check_no_fork(struct sim *s, const struct sim_node *n)
+{
+    const struct fork_claim own = claim_of(n);
+
+    for (const struct sim_node *o = s->nodes; o != s->nodes + ARRAY_LEN(s->nodes); o++) {
+        struct fork_claim theirs;
+
+        if (o == n || o->raft == NULL)
+            continue;
+        theirs = claim_of(o);
+        CHECK(s, !fork_is_proven(&(struct fork_log){n->raft, NULL}, &own, &theirs),
+              "nodes %" PRIu64 " and %" PRIu64 " are said to have forked", n->id, o->id);
+    }
+}
+
 void check_node(struct sim *s, struct sim_node *n)
 {
     struct raft_status st;
@@ -194,6 +222,8 @@ void check_node(struct sim *s, struct sim_node *n)
     CHECK(s, st.applied_index <= st.commit_index, "applied beyond commit");
     CHECK(s, st.malformed == 0, "node %" PRIu64 " was sent nonsense", n->id);
     if (st.commit_index > n->seen_commit) {
+        bool is_new_term = n->commit_seen_in != st.term;
+
         for (raft_index i = MAX(n->seen_commit + 1, st.first_index); i <= st.commit_index; i++) {
             raft_term term = 0;
 
@@ -208,6 +238,9 @@ void check_node(struct sim *s, struct sim_node *n)
                   "node %" PRIu64 ": snapshot of what was never agreed", n->id);
         }
         n->seen_commit = st.commit_index;
+        n->commit_seen_in = st.term;
+        if (is_new_term || st.commit_index % 16 == 0)
+            check_no_fork(s, n);
     }
     check_leader(s, n, &st);
 }

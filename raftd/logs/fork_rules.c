@@ -1,0 +1,239 @@
+/* Makes, encodes and compares the claims that expose a fork. */
+#include "raftd/logs/fork_rules.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include "lib/util/crc32c.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+#include "raftd/members/table.h"
+#include "raftd/wal/wal.h"
+
+enum {
+    SAMPLE_REACH = 8,   /* entries from the end of the log */
+    SAMPLE_BYTES = 256, /* An entry begins with the ID of its request. */
+};
+
+/* ---- making a claim ---- */
+
+void fork_claim_fini(struct fork_claim *c)
+{
+    free(c->removed);
+    *c = (struct fork_claim){0};
+}
+
+/* Returns false for an entry that is empty or cannot be read, and for those of term 1, which no
+ * leader wrote. */
+static bool take_sample(const struct fork_log *log, raft_index index, struct fork_sample *ret)
+{
+    CLEANUP(wal_entries_fini) struct wal_entries chunk = WAL_ENTRIES_INIT;
+    const struct raft_entry *entry = raft_log_entry(log->raft, index);
+    struct bytes data = BYTES_EMPTY;
+    struct raft_status status;
+    raft_term term;
+
+    raft_get_status(log->raft, &status);
+    if (index < status.first_index || raft_log_term(log->raft, index, &term) != 0 || term <= 1)
+        return false;
+    if (entry != NULL)
+        data = raft_entry_bytes(entry);
+    else if (log->wal != NULL && wal_read_entries(log->wal, index, index, 1, &chunk) == 0 &&
+             chunk.count != 0 && chunk.entries[0].term == term)
+        data = chunk.entries[0].data;
+    if (data.len == 0)
+        return false;
+    *ret = (struct fork_sample){index, term,
+                                crc32c(0, data.data, MIN(data.len, (size_t)SAMPLE_BYTES))};
+    return true;
+}
+
+/* The first index in low..high with the term of `high`. */
+static raft_index find_first(const struct raft *raft, raft_index low, raft_index high,
+                             raft_term term)
+{
+    while (low < high) {
+        raft_index middle = low + (high - low) / 2;
+        raft_term there;
+
+        if (raft_log_term(raft, middle, &there) == 0 && there == term)
+            high = middle;
+        else
+            low = middle + 1;
+    }
+    return high;
+}
+
+void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_term committed_by)
+{
+    struct raft_status status;
+    raft_index oldest, end;
+    raft_term term;
+
+    raft_get_status(log->raft, &status);
+    c->last = end = status.last_index;
+    c->commit = status.commit_index;
+    c->committed_by = committed_by;
+    oldest = MAX(status.first_index - 1, (raft_index)1);
+    while (c->term_count < FORK_TERMS_MAX && end >= oldest &&
+           raft_log_term(log->raft, end, &term) == 0) {
+        end = find_first(log->raft, oldest, end, term);
+        c->terms[c->term_count++] = (struct fork_term){end--, term};
+    }
+    for (raft_index back = 0; back < MIN(c->last, (raft_index)SAMPLE_REACH); back++)
+        if (take_sample(log, c->last - back, &c->sample))
+            break;
+}
+
+static int compare_ids(const void *a, const void *b)
+{
+    const raft_id *x = a, *y = b;
+
+    return (*x > *y) - (*x < *y);
+}
+
+void fork_claim_set_table(struct fork_claim *c, const struct raftd_members *members,
+                          raft_index from, raft_index to)
+{
+    c->table_from = from;
+    c->table_to = to;
+    c->removed = xcalloc(members->count + 1, sizeof(*c->removed));
+    for (size_t i = 0; i < members->count; i++)
+        if (members->list[i].removed)
+            c->removed[c->removed_count++] = members->list[i].id;
+    qsort(c->removed, c->removed_count, sizeof(*c->removed), compare_ids);
+}
+
+/* ---- as bytes ---- */
+
+void fork_claim_encode(struct buf *b, const struct fork_claim *c)
+{
+    wire_put_u64(b, c->last);
+    wire_put_u64(b, c->commit);
+    wire_put_u64(b, c->committed_by);
+    wire_put_u64(b, c->sample.index);
+    wire_put_u64(b, c->sample.term);
+    wire_put_u32(b, c->sample.checksum);
+    wire_put_u64(b, c->table_from);
+    wire_put_u64(b, c->table_to);
+    wire_put_u8(b, (uint8_t)c->term_count);
+    for (size_t i = 0; i < c->term_count; i++) {
+        wire_put_u64(b, c->terms[i].first);
+        wire_put_u64(b, c->terms[i].term);
+    }
+    for (size_t i = 0; i < c->removed_count; i++)
+        wire_put_u64(b, c->removed[i]);
+}
+
+int fork_claim_decode(struct bytes in, struct fork_claim *ret)
+{
+    struct wire_reader r = wire_reader(in);
+
+    *ret = (struct fork_claim){0};
+    ret->last = wire_get_u64(&r);
+    ret->commit = wire_get_u64(&r);
+    ret->committed_by = wire_get_u64(&r);
+    ret->sample.index = wire_get_u64(&r);
+    ret->sample.term = wire_get_u64(&r);
+    ret->sample.checksum = wire_get_u32(&r);
+    ret->table_from = wire_get_u64(&r);
+    ret->table_to = wire_get_u64(&r);
+    ret->term_count = wire_get_u8(&r);
+    if (ret->term_count > FORK_TERMS_MAX)
+        return -EBADMSG;
+    for (size_t i = 0; i < ret->term_count; i++) {
+        ret->terms[i].first = wire_get_u64(&r);
+        ret->terms[i].term = wire_get_u64(&r);
+    }
+    if (r.bad)
+        return -EBADMSG;
+    ret->removed_count = (size_t)(r.end - r.pos) / sizeof(raft_id);
+    ret->removed = xcalloc(ret->removed_count + 1, sizeof(*ret->removed));
+    for (size_t i = 0; i < ret->removed_count; i++) {
+        ret->removed[i] = wire_get_u64(&r);
+        if (i != 0 && ret->removed[i] <= ret->removed[i - 1])
+            return -EBADMSG;
+    }
+    return wire_reader_done(&r);
+}
+
+/* ---- comparing ---- */
+
+static bool has_removed(const struct fork_claim *c, raft_id id)
+{
+    return c->removed_count != 0 &&
+           bsearch(&id, c->removed, c->removed_count, sizeof(id), compare_ids) != NULL;
+}
+
+static bool lacks_a_removal(const struct fork_claim *c, const struct fork_claim *of)
+{
+    for (size_t i = 0; i < of->removed_count; i++)
+        if (!has_removed(c, of->removed[i]))
+            return true;
+    return false;
+}
+
+/* Terms only grow along the committed log. Its term at `index` is at most the result. */
+static raft_term committed_term_bound(const struct fork_claim *c, raft_index index)
+{
+    raft_term bound = c->committed_by;
+
+    for (size_t i = 0; i < c->term_count; i++) {
+        raft_index end = i == 0 ? c->last : c->terms[i - 1].first - 1;
+
+        if (c->terms[i].first <= c->commit && index <= end)
+            bound = c->terms[i].term;
+    }
+    return bound;
+}
+
+/* An uncommitted entry may be of a later term than the committed one at its index, but only if that
+ * one was committed later still: every leader has what earlier terms have committed. */
+static bool contradicts_committed(const struct fork_claim *c, const struct fork_claim *of)
+{
+    if (c->table_to >= of->table_from && lacks_a_removal(c, of))
+        return true;
+    for (const struct fork_term *t = c->terms; t != c->terms + c->term_count; t++) {
+        if (t->first <= of->commit &&
+            t->term >
+                (t->first <= c->commit ? committed_term_bound(of, t->first) : of->committed_by))
+            return true;
+    }
+    return false;
+}
+
+bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
+                    const struct fork_claim *theirs)
+{
+    struct fork_sample here;
+
+    return contradicts_committed(own, theirs) || contradicts_committed(theirs, own) ||
+           (take_sample(log, theirs->sample.index, &here) && here.term == theirs->sample.term &&
+            here.checksum != theirs->sample.checksum);
+}
+
+static bool outranks(const struct fork_claim *c, raft_id self, const struct fork_claim *own)
+{
+    return lacks_a_removal(own, c) && !lacks_a_removal(c, own) && !has_removed(c, self);
+}
+
+/* A fork can remove members too. So one rival is not enough: those that outrank this member must be a
+ * majority of its own voters that they have not removed. */
+bool fork_is_lost(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
+                  const struct fork_rival *rivals, size_t count)
+{
+    for (const struct fork_rival *r = rivals; r != rivals + count; r++) {
+        size_t left = 0, against = 0;
+
+        if (!outranks(r->claim, self, own))
+            continue;
+        for (uint32_t i = 0; i < conf->voter_count; i++)
+            left += !has_removed(r->claim, conf->voters[i]);
+        for (const struct fork_rival *s = rivals; s != rivals + count; s++)
+            against += raft_conf_has_voter(conf, s->id) && !has_removed(r->claim, s->id) &&
+                       outranks(s->claim, self, own);
+        if (2 * against > left)
+            return true;
+    }
+    return false;
+}

@@ -1,0 +1,67 @@
+/*
+ * The rules by which two members find out that their logs cannot be of one Raft history, and which of
+ * them gives way (README.md, "A fork"). They use no clock, file or connection, so the simulator checks
+ * that they hold for every legal history.
+ */
+#ifndef CONCLAVE_RAFTD_LOGS_FORK_RULES_H
+#define CONCLAVE_RAFTD_LOGS_FORK_RULES_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include "lib/util/buf.h"
+#include "raftd/core/raft.h"
+
+struct raftd_members;
+struct wal;
+
+enum { FORK_TERMS_MAX = 16 };
+
+/* A member's log and member table at one moment. A claim stays true, so an old one can be judged too. */
+struct fork_claim {
+    raft_index last, commit;
+    raft_term committed_by; /* All up to `commit` was committed in this term or an earlier one. */
+    size_t term_count;
+    struct fork_term {
+        raft_index first; /* of the entries that the log still has */
+        raft_term term;
+    } terms[FORK_TERMS_MAX]; /* the newest first */
+    /* A late entry with data, which tells two leaders of the same term apart. Index 0: none. */
+    struct fork_sample {
+        raft_index index;
+        raft_term term;
+        uint32_t checksum;
+    } sample;
+    raft_index table_from, table_to; /* The table is that of each index in this range. */
+    size_t removed_count;
+    raft_id *removed; /* ascending */
+};
+
+struct fork_log {
+    const struct raft *raft;
+    struct wal *wal; /* NULL: only the entries in memory are compared */
+};
+
+void fork_claim_fini(struct fork_claim *c);
+/* These two fill an all-zero claim. */
+void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_term committed_by);
+void fork_claim_set_table(struct fork_claim *c, const struct raftd_members *members,
+                          raft_index from, raft_index to);
+void fork_claim_encode(struct buf *b, const struct fork_claim *c);
+/* 0 or -EBADMSG. *ret needs fork_claim_fini in both cases. */
+int fork_claim_decode(struct bytes in, struct fork_claim *ret);
+
+/* Whether no Raft history has both. `own` describes `log`. */
+bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
+                    const struct fork_claim *theirs);
+
+/* A member whose log is proven to be of another history. */
+struct fork_rival {
+    raft_id id;
+    const struct fork_claim *claim;
+};
+/* Whether the member `self`, whose configuration is `conf`, has to give up its log. */
+bool fork_is_lost(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
+                  const struct fork_rival *rivals, size_t count);
+
+#endif
