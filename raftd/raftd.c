@@ -233,6 +233,11 @@ static void make_members(struct raftd *r)
         .members = roster_members(r->roster),
         .first = &r->first,
     });
+    r->revocations = (struct revocations){
+        .self = &r->self,
+        .members = roster_members(r->roster),
+        .peers = r->peers,
+    };
     r->forks = forks_new(&(struct forks_args){
         .self = &r->self,
         .consensus = r->consensus,
@@ -641,6 +646,7 @@ static void free_objects(struct raftd *r)
     birth_free(r->birth);
     peer_logs_free(r->logs);
     forks_free(r->forks);
+    revocations_fini(&r->revocations);
     contacts_free(r->contacts);
     roster_free(r->roster);
     consensus_free(r->consensus);

@@ -10,6 +10,7 @@
 #include "lib/daemon/daemon.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/members/boot_cluster.h"
+#include "raftd/members/revocations.h"
 #include "raftd/raftd_state.h"
 #include "raftd/repair/history.h"
 #include "raftd/requests/reports.h"
@@ -38,6 +39,7 @@ struct raftd {
     struct boot_cluster first; /* initial-cluster; empty unless this process creates the log */
     struct roster *roster;
     struct contacts *contacts;
+    struct revocations revocations;
     struct healer *healer;
     struct forks *forks;
     struct peer_logs *logs;

@@ -137,7 +137,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
         return states_on_peer(r->states, h->from, f->body);
     case PEER_PING: /* The transport answers those of dialled members. */
     case PEER_PONG:
-    case PEER_REVOKED: /* The transport takes these. */
+    case PEER_REVOKED: /* These go to on_revoked. */
         break;
     }
     return 0;
@@ -221,6 +221,14 @@ static void on_bulk_down(void *user, uint64_t id)
         snap_sender_on_peer_down(r->snap_sender, id);
 }
 
+static int on_revoked(void *user, uint64_t from, struct bytes keys)
+{
+    struct raftd *r = user;
+
+    consensus_arm(r->consensus);
+    return revocations_hear(&r->revocations, from, keys);
+}
+
 static struct identity_peer describe(const struct raftd *r, uint64_t id)
 {
     const struct raftd_member *m = raftd_members_find(roster_members(r->roster), id);
@@ -279,6 +287,7 @@ const struct peers_ops raftd_peers_ops = {
     .on_down = on_down,
     .on_gone = on_gone,
     .on_bulk_down = on_bulk_down,
+    .on_revoked = on_revoked,
     .introduce = introduce,
     .accepts = accepts,
     .tell_members = tell_members,

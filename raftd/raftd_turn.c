@@ -143,6 +143,7 @@ void raftd_turn(void *user)
 
     if (raft == NULL || r->self.stopping)
         return;
+    revocations_review(&r->revocations, raft_leader(raft));
     raftd_state_before_delivery(r);
     succession_answer_probe(r->succession);
     reads_flush(r->reads);

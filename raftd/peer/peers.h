@@ -52,6 +52,9 @@ struct peers_ops {
     void (*on_gone)(void *user, uint64_t id);
     /* The bulk connection ended, perhaps alone: of what was said there something may be lost. */
     void (*on_bulk_down)(void *user, uint64_t id);
+    /* Passes the keys that it believes to peers_revoked_take. An error ends the connection. NULL:
+     * none is taken. */
+    int (*on_revoked)(void *user, uint64_t from, struct bytes keys);
     /* Fills in what a caller is told of this member. false, or a NULL function: nothing yet. */
     bool (*introduce)(void *user, uint64_t caller, struct peer_introduction *ret);
     /* Judges that of a dialled member, which is sent nothing unless it is accepted. Set with
@@ -114,6 +117,8 @@ bool peers_knows_revoked(const struct peers *p,
                          uint64_t id); /* up, and takes PEER_PROPOSE_FOR_KEY */
 /* Whether this member knows the key with this tag (lib/tls/tls.h) to be revoked. 0 is no key. */
 bool peers_key_is_revoked(struct peers *p, uint64_t key_tag);
+/* Takes a PEER_REVOKED. After a negative errno, nothing more of its connection may be heard. */
+int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys);
 /* An ability is a PEER_HEADER_KNOWS_* flag. A member that is down lacks none. */
 bool peers_lacks(const struct peers *p, uint64_t id, uint32_t ability);
 bool peers_all_have(const struct peers *p, uint32_t ability);

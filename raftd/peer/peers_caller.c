@@ -319,7 +319,8 @@ static int take_frame(struct caller *c, const struct peer_frame *f)
 
     /* These are sent once, and later frames may count although this one would not. */
     if (f->type == PEER_REVOKED && (ours || p->self.cluster_id == 0))
-        return peers_revoked_take(p, c->header.from, f->body);
+        return p->ops->on_revoked != NULL ? p->ops->on_revoked(p->user, c->header.from, f->body)
+                                          : 0;
     if (f->type == PEER_HELLO && !ours)
         return 0; /* what follows decides */
     if (f->type != PEER_MEMBERS_QUERY && f->type != PEER_MEMBERS && f->type != PEER_HELLO) {

@@ -236,8 +236,6 @@ void peers_revoked_check(struct peers *p); /* repeats a failed write */
 void peers_revoked_stop(struct peers *p);
 /* Queues the revoked keys that have to precede a frame of this type. */
 void peers_revoked_before_frame(struct lane *l, enum peer_type type);
-/* Takes a PEER_REVOKED. After a negative errno, nothing more of its connection may be heard. */
-int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys);
 
 /* ---- peers.c ---- */
 

@@ -94,3 +94,24 @@ def test_captured_proxy_returns(case: str, target: Target) -> None:
             proxy.revoke(n2)
             until("the proxy returns", lambda: value_at(proxy) == "real")
         site.stop()
+
+
+def test_relayed_key_of_a_member_waits_for_its_removal(target: Target) -> None:
+    with Site(target, 3) as site:
+        n1, n2, n3 = site.founders
+        client = site.add("alice", "client")
+        site.list_keys(n1, n2, n3)
+        site.run(n1, n2, n3)
+
+        def is_served(caller: Host) -> bool:
+            return caller.request(n1, site.client_port, "/version") is not None
+
+        until("n1 knows all names", lambda: "unstarted" not in n1.ctl("member", "list")[1])
+        listed = json.loads(n1.ctl("member", "list", "-w", "json")[1])["members"]
+        n3.revoke(n2, client)
+        until("n1 has the keys", lambda: not is_served(client))
+        expect("n1 serves n2's key", is_served(n2))
+        n2.stop()
+        until("n2 is removed", lambda: n1.ctl("member", "remove", next(f"{m['ID']:x}" for m in listed if m["name"] == "n2"))[0] == 0)
+        until("n1 refuses n2's key", lambda: not is_served(n2))
+        site.stop()
