@@ -76,6 +76,58 @@ bool absences_record(struct trustd *t, const json_t *present, int64_t former_kee
     return has_added;
 }
 
+/* The member may have been gone since its last report, so it may not know those that have joined since. */
+static int64_t count_voters_known_to(const struct trustd *t, const char *absent)
+{
+    int64_t seen = field_number(registry_get(t->registry, "reports", absent), "seen"), count = 0;
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host)
+        count += cluster_counts(t, id) &&
+                 (strcmp(id, absent) == 0 || field_number(host, "created") <= seen);
+    return count;
+}
+
+static bool responds(const struct trustd *t, const char *name)
+{
+    json_auto_t *unreached = sync_split_names(t->unreached);
+
+    for (size_t i = 0; i < json_array_size(unreached); i++)
+        if (strcmp(json_string_value(json_array_get(unreached, i)), name) == 0)
+            return false;
+    return true;
+}
+
+int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e)
+{
+    int64_t former_keepers = registry_count_former_keepers(t->registry), absent = 0;
+    const char *key;
+    json_t *record;
+
+    /* An absent member counts towards such a quorum already. */
+    if (!cluster_votes(t, id) || registry_is_absent(t->registry, id))
+        return 0;
+    json_object_foreach(registry_table(t->registry, "hosts"), key, record)
+        absent += cluster_counts(t, key) && registry_is_absent(t->registry, key);
+    json_object_foreach(registry_table(t->registry, "absences"), key, record) {
+        const char *host = field_text(record, "host");
+        const char *name = field_text(registry_get(t->registry, "hosts", host), "name");
+        int64_t missed = former_keepers - field_number(record, "former_keepers") + 1;
+
+        if (field_flag(record, "settled") || !cluster_counts(t, host) ||
+            2 * (missed + 1 + absent) <= count_voters_known_to(t, host) + missed)
+            continue;
+        /* One that responds is about to catch up, so the caller tries again. */
+        return trust_fail(e, responds(t, name) ? TRUST_BUSY : TRUST_CONFLICT,
+                          "%s has missed a removal. After another, removed members with old data "
+                          "could form a second cluster with it. Bring it back, or run `conclave "
+                          "remove %s` first. To go ahead anyway, add --ignore-absent",
+                          name, name);
+    }
+    return 0;
+}
+
 static void settle(struct trustd *t, const char *id, const json_t *copy)
 {
     const char *name;

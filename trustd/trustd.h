@@ -178,6 +178,8 @@ MUST_CHECK int exchange_take_push(struct trustd *t, struct request *r);
 /* Whether `registry` has an absence of the keeper `id` that this keeper's `copy` lacks. */
 bool absences_outdate(const json_t *registry, const char *id, const json_t *copy);
 bool absences_are_due(const struct trustd *t);
+/* Fails if the removal of the keeper `id` would let removed members form a quorum with an absent one. */
+int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e);
 /* After the majority `present` has acknowledged a copy with so many former keepers. Returns whether it
  * has added absences, which need another push. */
 bool absences_record(struct trustd *t, const json_t *present, int64_t former_keepers);

@@ -25,7 +25,7 @@ enum { SURVEY_MS = 3000 };
 
 struct leave {
     struct managed m;
-    bool keep_proxy, force;
+    bool keep_proxy, force, ignore_absent;
     struct quorum quorum; /* Its `self` is this host's member, if that responds and is listed. */
 };
 
@@ -122,8 +122,8 @@ static int confirm(struct leave *l, bool yes)
  * Another member's trustd carries it out, because this host's member is stopped or about to end. */
 static int leave_managed(const struct leave *l)
 {
-    json_auto_t *request =
-        json_pack("{sb ss}", "keep_proxy", l->keep_proxy, "at", l->m.host.address);
+    json_auto_t *request = json_pack("{sb sb ss}", "keep_proxy", l->keep_proxy, "check_absent",
+                                     !l->ignore_absent, "at", l->m.host.address);
     struct cluster_wait w = cluster_wait_begin(l->m.timeout_ms);
     struct trust_error e;
 
@@ -224,7 +224,8 @@ static bool is_copy(const struct managed *m)
 static int run(const struct ctl_args *args)
 {
     CLEANUP(leave_fini) struct leave l = {.keep_proxy = ctl_args_bool(args, "keep-proxy"),
-                                          .force = ctl_args_bool(args, "force")};
+                                          .force = ctl_args_bool(args, "force"),
+                                          .ignore_absent = ctl_args_bool(args, "ignore-absent")};
     CLEANUP(freep) char *name = NULL;
 
     if ((!l.force && standing_require_home() < 0) || managed_open(&l.m, args) < 0 ||
@@ -255,6 +256,10 @@ static const struct ctl_flag flags[] = {
      .initial = "false",
      .usage =
          "do not contact the cluster; for its last member, or a cluster that no longer exists"},
+    {.name = "ignore-absent",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "go ahead although removed members could form a quorum with an absent one"},
     ADMIN_FLAG_TIMEOUT("30s"),
     ADMIN_FLAG_YES,
     {0},

@@ -182,8 +182,9 @@ static int run(const struct ctl_args *args)
     had_ca_key = is_host && field_flag(cluster_find_in(overview, "hosts", "name", name), "keeper");
     if ((is_host || is_client) &&
         cluster_request(m.trust_dir, "remove",
-                        json_pack("{sssb}", "name", name, "client", is_client), m.timeout_ms,
-                        &revoked) < 0)
+                        json_pack("{sssbsb}", "name", name, "client", is_client, "check_absent",
+                                  !ctl_args_bool(args, "ignore-absent")),
+                        m.timeout_ms, &revoked) < 0)
         return -1;
     if (member != NULL && remove_voter(&m, member) < 0)
         return -1;
@@ -197,6 +198,10 @@ static const struct ctl_flag flags[] = {
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "NAME is a client certificate, not a host"},
+    {.name = "ignore-absent",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "go ahead although removed members could form a quorum with an absent one"},
     ADMIN_FLAG_TIMEOUT("30s"),
     ADMIN_FLAG_YES,
     {0},

@@ -6,7 +6,7 @@ import re
 
 from tests.lib import TOP
 
-PROGRAMS = ("admin", "ctl", "discover", "gatewayd", "lib", "proxyd", "raftd", "restore", "stored", "supervisor")
+PROGRAMS = ("admin", "ctl", "discover", "gatewayd", "lib", "proxyd", "raftd", "restore", "stored", "supervisor", "trustd")
 SCRIPTS = ("debian/*.p*", "systemd/restart-in-turn", "oci/*.sh")
 # These hold help texts, which describe commands but advise none.
 MANUALS = re.compile(r"settings_(table|help|sample|page)\.c|ctl/ctl_root\.c|_help\.c")

@@ -60,6 +60,7 @@ ELSEWHERE = {
     "To join again as a new member": "hosts/commands/lost-data-is-replaced-as-the-log-says",
     "`conclave reset`": "hosts/addresses/member-moves-to-another-machine",
     "`conclave renumber ": "hosts/addresses/member-update-points-to-the-command",
+    "has missed a removal. After another": "trust/commands/removal-beside-an-absent-member-is-refused",
     "`conclave leave`": "hosts/commands/abandoned-join-is-named-and-removed",
     "`conclave leave --force`": "hosts/commands/leave-needs-no-configuration",
     "If `conclave rescue` was interrupted": "hosts/commands-after-setup/killed-rescue-is-named-and-finished",
@@ -96,6 +97,7 @@ UNTESTED = {
     "To move to etcd, run": "needs etcdutl, which Debian 12 does not have",
     "`ulimit -Hn`": "only reads",
     "`timedatectl set-ntp true`": "would change the clock of the machine that runs the tests",
+    "and takes no new %s yet": "only names the last step of `conclave secure`, which tests/hosts runs",
     "(systemctl edit)": "opens an editor",
 }
 

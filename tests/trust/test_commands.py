@@ -38,7 +38,7 @@ def member_responds(host, pages):
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            body = json.dumps(pages.get(self.path, {})).encode()
+            body = json.dumps(pages.get(self.path, {}), default=lambda page: page()).encode()
             self.send_response(200 if self.path in pages else 404)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
@@ -234,6 +234,33 @@ def test_restore_asks_a_standby_that_was_a_member_before():
         prepare(n2)
         prepare_restore(n2)
         expect_refusal(n2, "restore backup.db --timeout=1s --expel=n1,spare", "n3: it is a member of the former cluster")
+
+
+@needs_driver
+def test_removal_beside_an_absent_member_is_refused():
+    with Estate(lifetime_s=600) as e:
+        n1, n2, n3, *_ = [*e.three(), e.join("n4"), e.join("n5")]
+        insist(lambda: n3.ask("lifetime", lifetime_s=601))
+        n3.stop()
+        prepare(n1)
+        prepare(n2)
+
+        def view(host):
+            members = [{"id": f"{int(key):x}", "name": m["name"], "connected": m["name"] != "n3"} for key, m in e.raft.items()]
+            ids = {m["name"]: m["id"] for m in members}
+            return {"id": ids[host.name], "leader": ids["n1"], "members": members}
+
+        def run(host, *words, **settings):
+            with member_responds(host, {"/conclave/view": partial(view, host)}):
+                return host.conclave(*words, "--yes", **settings)
+
+        expect_in("n5 is removed", run(n1, "remove", "n5"))
+        for host, words in ((n2, ["leave"]), (n1, ["remove", "n4"])):
+            said = run(host, *words, status=1)
+            expect_in("n3 has missed a removal", said)
+        expect("the members", sorted(m["name"] for m in e.raft.values()), ["n1", "n2", "n3", "n4"])
+        expect_in("n4 is removed", run(n1, "remove", "n4", "--ignore-absent"))
+        expect_in("n3 is removed", run(n1, *re.search(r"`conclave (remove \w+)`", said)[1].split()))
 
 
 @needs_driver
