@@ -1,10 +1,9 @@
-"""Runs conclavectl, or `conclave adopt`, against one member or proxy."""
+"""Runs conclavectl against one member or proxy."""
 
 import os
-import pathlib
 import subprocess
 
-from tests.lib import Target, expect
+from tests.lib import expect
 
 BIN = os.path.join(os.environ["CONCLAVE_PREFIX"], "bin")
 
@@ -33,21 +32,3 @@ def must(member, *words, **settings):
 def refused(done, status, text):
     expect(f"{done.args} ends with {status} and {text!r}, not {done.returncode} and {done.stderr}",
            done.returncode == status and text in done.stderr.decode())
-
-
-def adopt(member, *flags):
-    """Runs `conclave adopt` in a private root, with a systemctl that knows only etcd's unit and fails every change."""
-    root = pathlib.Path(member.dir, "root")
-    root.mkdir(exist_ok=True)
-    (root / "systemctl").write_text(f"""#!/bin/sh
-case "$*" in
-    *"LoadState etcd.service") echo loaded ;;
-    *"Id etcd.service") echo etcd.service ;;
-    *"MainPID etcd.service") echo {member.proc.pid} ;;
-    show*) ;;
-    *) exit 1 ;;
-esac
-""")
-    (root / "systemctl").chmod(0o755)
-    return subprocess.run([Target.from_environment().program, "adopt", "--unit=etcd.service", *flags], text=True, timeout=60,
-                          env={"PATH": str(root), "CONCLAVE_ROOT": str(root)}, capture_output=True, check=False)

@@ -14,7 +14,6 @@ from tests.cluster.shared.adoption import adopt
 from tests.lib import Cluster, Target, expect, options, until
 from tests.parity import chains
 from tests.parity.chains import Case
-from tests.parity.commands import adopt
 from tests.parity.handshakes import Files, admits, check_config, conclavectl, go_minor, server_trusting, trusts, with_tls
 
 BATCH = 100  # A server names all of its CAs in one handshake message.

@@ -5,11 +5,11 @@ import os
 import pathlib
 import shutil
 
+from tests.cluster.shared.adoption import adopt
 from tests.cluster.shared.snapshots import ctl, restore
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, Target, error_of, expect, expect_in, options, pb, released_build, until
 from tests.lib.wire.protobuf import fields_of, msg
-from tests.parity.commands import adopt
 
 QUICK = ["--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300"]
 WRITER = ("writer", "secret")
