@@ -38,7 +38,7 @@ enum {
     BACKOFF_MS_MAX = 5000,
     REPAIR_MS_MAX = 500,
     FORGIVE_MS = 10000,
-    LOOP_FAILURES = 4, /* The next start is then 400 ms away. */
+    LOOP_FAILURES = 6, /* The five restarts before it are quick: together they wait 1.5 s. */
     PROBATION_MS = 2500,
     HUNG_SECONDS = 3,
     LOST_CONTROL_MS = 1000, /* a process that closed its channel is on its way out, or useless */
