@@ -155,7 +155,7 @@ static int64_t read_clock(struct member *m)
     return response->now_ms;
 }
 
-/* A status that stored has not contributed to lacks the index. */
+/* The applied index would fall back if stored restarted meanwhile, but the commit index does not. */
 static bool read_position(struct member *m, struct observation *o)
 {
     Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
@@ -165,7 +165,7 @@ static bool read_position(struct member *m, struct observation *o)
 
     if (status == NULL)
         return false;
-    o->raft_index = (int64_t)status->raftappliedindex;
+    o->raft_index = (int64_t)status->raftindex;
     o->raft_term = (int64_t)status->raftterm;
     return o->raft_index != 0 && o->raft_term != 0;
 }

@@ -30,7 +30,7 @@ struct observation {
     /* Whether a quorum has confirmed it. Only then are the other fields set. */
     bool is_current;
     int64_t confirmed_ms;          /* up to then, no later revision was made */
-    int64_t raft_index, raft_term; /* the applied index, and the current term */
+    int64_t raft_index, raft_term; /* the commit index, and the current term */
     int64_t auth_revision;
     bool auth_enabled;
 };
