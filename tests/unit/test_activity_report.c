@@ -5,6 +5,7 @@
 
 #include "gatewayd/activity/counters.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/backend/backend.h"
 #include "gatewayd/backend/gather.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
@@ -13,6 +14,18 @@
 #include "lib/wire/wire.h"
 
 static struct buf report;
+static struct proto_auth_state auth_state;
+static bool is_refused;
+
+const struct proto_auth_state *backend_auth_state(const struct backend *b)
+{
+    return &auth_state;
+}
+
+void gather_fail(struct gatewayd *gw, const struct gather_job *job)
+{
+    is_refused = true;
+}
 
 void gather_respond(struct gatewayd *gw, const struct gather_job *job, struct bytes part)
 {
@@ -64,6 +77,19 @@ Test(activity_report, the_largest_fits_and_may_be_extended)
     cr_assert_eq(activity_add_report(rates, buf_bytes(&report)), 2000);
     cr_assert_eq(rates->total[ACTIVITY_REQUESTS], 2500 * ACTIVITY_RATE_SCALE);
     cr_assert_eq(rates->lists[ACTIVITY_PREFIXES].count, HITTERS_MAX / 2);
+}
+
+Test(activity_report, is_refused_to_a_member_with_older_permissions)
+{
+    CLEANUP(buf_fini) struct buf argument = BUF_INIT;
+    struct gatewayd gw = {0};
+
+    auth_state = (struct proto_auth_state){.enabled = true, .revision = 7};
+    activity_put_argument(&gw, &argument);
+    auth_state.revision++;
+    activity_report(&gw, NULL, buf_bytes(&argument));
+    cr_assert(is_refused);
+    cr_assert_eq(report.len, 0);
 }
 
 Test(activity_report, a_truncated_one_adds_nothing)
