@@ -98,7 +98,7 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
     o->cluster_id = field_id(view, "cluster_id");
     o->incarnation = field_id(view, "incarnation");
     o->member_id = field_id(view, "id");
-    o->generation = field_id(view, "generation");
+    o->generation = field_id(view, "process");
     o->rank = 0;
     *ret_has_leader = false;
     json_array_foreach(json_object_get(view, "members"), i, other) {

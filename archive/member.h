@@ -23,7 +23,7 @@ static inline bool wals_have(const struct wals *w, uint64_t wal)
 
 struct observation {
     uint64_t cluster_id, incarnation, member_id, wal;
-    uint64_t generation; /* of its raftd, whose disk cannot be exchanged; 0: unknown */
+    uint64_t generation; /* random for each raftd, whose disk cannot be exchanged; 0: unknown */
     struct wals wals;
     unsigned int rank; /* the number of members with a lower ID that this one is connected to */
     int64_t revision;

@@ -132,7 +132,7 @@ void raftd_view(struct raftd *r, struct buf *b)
                 r->self.member_id, r->self.cluster_id, status->term);
     buf_appendf(b, ",\"incarnation\":\"%" PRIx64 "\"",
                 identity_incarnation(disk_identity(r->disk)));
-    buf_appendf(b, ",\"generation\":\"%" PRIx64 "\"", r->self.generation);
+    buf_appendf(b, ",\"process\":\"%" PRIx64 "\"", r->self.process);
     if (status->leader != 0)
         buf_appendf(b, ",\"leader\":\"%" PRIx64 "\"", status->leader);
     if (statvfs(r->self.conf->data_dir, &fs) == 0)
