@@ -210,6 +210,11 @@ static void judge_notice(struct roster *ro)
     uint64_t now = self_now_ms(ro->args.self);
     uint64_t leader = raft_leader(consensus_raft(ro->args.consensus));
 
+    /* The notice of a fork may have arrived before the table that exposes it. */
+    if (raftd_members_has_further_removal(&ro->members, &ro->notice)) {
+        ro->notice_from = ro->notice_due_ms = 0;
+        return;
+    }
     if (ro->notice_due_ms == 0)
         ro->notice_due_ms = now + NOTICE_TIMEOUTS * ro->args.self->conf->election_ms;
     if (leader == ro->notice_from || consensus_lacks_quorum(ro->args.consensus))
