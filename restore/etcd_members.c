@@ -244,8 +244,8 @@ static bool add_snapshot(const struct etcd_members_args *a, struct store_members
     return !r.bad;
 }
 
-/* Whether an entry after the imported state changes this member. */
-static bool changes_later(const struct etcd_members_args *a, uint64_t id)
+/* Whether an entry after the imported state changes this member, or with `only_adds` adds it. */
+static bool changes_later(const struct etcd_members_args *a, uint64_t id, bool only_adds)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     const struct etcd_entry *e;
@@ -255,7 +255,9 @@ static bool changes_later(const struct etcd_members_args *a, uint64_t id)
         CLEANUP(freep) char *why = NULL;
 
         if (e->type != ETCD_ENTRY_NORMAL && etcd_entry_conf_change(e, &change, &text, &why) == 0 &&
-            change.member.id == id)
+            change.member.id == id &&
+            (!only_adds || change.op == PROTO_CONF_ADD_VOTER ||
+             change.op == PROTO_CONF_ADD_LEARNER))
             return true;
     }
     return false;
@@ -275,7 +277,7 @@ static void add_removed(const struct etcd_members_args *a, struct store_members 
         CLEANUP(freep) char *key = xstrndup((const char *)item.key.data, item.key.len);
         uint64_t id = strtoull(key, NULL, 16);
 
-        if (id != 0 && store_members_find(members, id) == NULL && !changes_later(a, id))
+        if (id != 0 && store_members_find(members, id) == NULL && !changes_later(a, id, true))
             store_members_set(members, &(struct proto_member){.id = id, .removed = true});
     }
 }
@@ -363,7 +365,7 @@ int etcd_members_read(const struct etcd_members_args *args, struct store_members
         return -EBADMSG;
     }
     if (own == NULL && etcd_members_of_backup(args->log, args->db) &&
-        !changes_later(args, args->log->member_id))
+        !changes_later(args, args->log->member_id, false))
         return found_cluster(args, ret, ret_error);
     return 0; /* A new member is not listed until it applies the entry that added it. */
 }

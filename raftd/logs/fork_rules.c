@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include "lib/proto/entry.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -23,8 +24,16 @@ void fork_claim_fini(struct fork_claim *c)
     *c = (struct fork_claim){0};
 }
 
-/* Returns false for an entry that is empty or cannot be read, and for those of term 1, which no
- * leader wrote. */
+/* Each host converts etcd's entries by itself, with its own clock, salts and settings. */
+static bool is_from_etcd(struct bytes data)
+{
+    struct proto_payload payload;
+
+    return proto_payload_decode(data, &payload) == 0 && payload.origin_member == PROTO_ORIGIN_ETCD;
+}
+
+/* Returns false for an entry that is empty or cannot be read, and for those that no leader wrote:
+ * the entries of term 1, and etcd's. */
 static bool take_sample(const struct fork_log *log, raft_index index, struct fork_sample *ret)
 {
     CLEANUP(wal_entries_fini) struct wal_entries chunk = WAL_ENTRIES_INIT;
@@ -41,7 +50,7 @@ static bool take_sample(const struct fork_log *log, raft_index index, struct for
     else if (log->wal != NULL && wal_read_entries(log->wal, index, index, 1, &chunk) == 0 &&
              chunk.count != 0 && chunk.entries[0].term == term)
         data = chunk.entries[0].data;
-    if (data.len == 0)
+    if (data.len == 0 || is_from_etcd(data))
         return false;
     *ret = (struct fork_sample){index, term,
                                 crc32c(0, data.data, MIN(data.len, (size_t)SAMPLE_BYTES))};
