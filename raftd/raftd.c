@@ -317,6 +317,7 @@ static void make_keyspace(struct raftd *r)
         .stored = r->stored,
         .feed = r->feed,
         .transfers = &r->transfers,
+        .revocations = &r->revocations,
     });
 }
 

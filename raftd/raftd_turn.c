@@ -69,6 +69,8 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
         messenger_send(r->messenger, &rd->messages_now[i]);
     for (size_t i = 0; i < rd->snapshot_peer_count; i++)
         send_snapshot(r, rd->snapshot_peers[i]);
+    for (size_t i = 0; i < rd->committed_count; i++)
+        revocations_note_entry(&r->revocations, rd->committed[i]);
     feed_deliver(r->feed, rd->committed, rd->committed_count, &observer);
     succession_on_committed(r->succession, rd->committed, rd->committed_count);
     divergence_on_committed(r->divergence, rd->committed, rd->committed_count);
@@ -143,7 +145,7 @@ void raftd_turn(void *user)
 
     if (raft == NULL || r->self.stopping)
         return;
-    revocations_review(&r->revocations, raft_leader(raft));
+    revocations_review(&r->revocations, raft);
     raftd_state_before_delivery(r);
     succession_answer_probe(r->succession);
     reads_flush(r->reads);

@@ -31,6 +31,7 @@
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/links/stored_link.h"
+#include "raftd/members/revocations.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
@@ -266,6 +267,9 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
     in->state = SNAP_IN_STAGED;
     snapshot = (struct raft_snapshot){.index = meta.index, .term = meta.term};
     raftd_members_conf(&members, &snapshot.conf);
+    for (size_t i = 0; i < members.count; i++)
+        if (members.list[i].removed)
+            revocations_note_removal(in->args.revocations, members.list[i].id);
     raftd_members_fini(&members);
     consensus_arm(in->args.consensus);
     if (stored_link_is_repairing(in->args.stored))

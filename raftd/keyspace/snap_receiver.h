@@ -17,6 +17,7 @@ struct ipc_frame;
 struct peers;
 struct raft_snapshot;
 struct raftd_self;
+struct revocations;
 struct snap_receiver;
 struct stored_link;
 struct transfers;
@@ -28,6 +29,7 @@ struct snap_receiver_args {
     struct stored_link *stored;
     struct feed *feed;
     struct transfers *transfers;
+    struct revocations *revocations;
 };
 
 struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args);

@@ -7,9 +7,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/log/log.h"
+#include "lib/proto/entry.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/core/raft.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
@@ -27,6 +29,15 @@ void revocations_fini(struct revocations *v)
     for (size_t i = 0; i < v->held_count; i++)
         free(v->held[i].name);
     free(v->held);
+    free(v->leaving);
+}
+
+static bool is_leaving(const struct revocations *v, uint64_t id)
+{
+    for (size_t i = 0; i < v->leaving_count; i++)
+        if (v->leaving[i] == id)
+            return true;
+    return false;
 }
 
 static bool is_removed(const struct revocations *v, uint64_t id)
@@ -45,9 +56,10 @@ static bool must_wait(const struct revocations *v, const char *name, bool is_fro
     for (size_t i = 0; i < v->members->count; i++) {
         const struct raftd_member *m = &v->members->list[i];
         bool is_named = strcmp(m->name, name) == 0;
+        bool is_gone = m->removed || is_leaving(v, m->id);
 
-        is_member |= !m->removed && is_named;
-        was_member |= m->removed && (is_named || *m->name == '\0');
+        is_member |= !is_gone && is_named;
+        was_member |= is_gone && (is_named || *m->name == '\0');
     }
     return v->members->count == 0 || (is_member && !(was_member && is_from_leader));
 }
@@ -131,16 +143,52 @@ int revocations_hear(struct revocations *v, uint64_t from, struct bytes keys)
     return peers_revoked_take(v->peers, from, buf_bytes(&taken));
 }
 
-void revocations_review(struct revocations *v, uint64_t leader)
+static void release(struct revocations *v)
 {
     for (size_t i = v->held_count; i > 0; i--) {
         struct held_key *h = &v->held[i - 1];
 
         if (!is_removed(v, h->from) &&
-            (must_wait(v, h->name, h->from == leader) ||
+            (must_wait(v, h->name, h->from == v->leader) ||
              peers_revoked_take(v->peers, h->from, bytes_of(h->key, sizeof(h->key))) < 0))
             continue;
         free(h->name);
         *h = v->held[--v->held_count];
     }
+}
+
+void revocations_note_removal(struct revocations *v, uint64_t id)
+{
+    if (is_removed(v, id) || is_leaving(v, id))
+        return;
+    v->leaving = xreallocarray(v->leaving, v->leaving_count + 1, sizeof(*v->leaving));
+    v->leaving[v->leaving_count++] = id;
+    release(v);
+}
+
+void revocations_note_entry(struct revocations *v, const struct raft_entry *e)
+{
+    struct proto_conf_change change;
+    struct proto_payload payload;
+
+    if (e->type == RAFT_ENTRY_CONF && proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
+        proto_conf_change_decode(payload.body, &change) == 0 && change.op == PROTO_CONF_REMOVE)
+        revocations_note_removal(v, change.member.id);
+}
+
+void revocations_review(struct revocations *v, const struct raft *raft)
+{
+    const struct raft_entry *pending = NULL;
+    struct raft_status status;
+
+    v->leader = raft_leader(raft);
+    if (v->held_count == 0)
+        return;
+    /* This member could be elected, and append the key's writes before it commits the removal. */
+    raft_get_status(raft, &status);
+    if (status.pending_conf_index > status.conf_index)
+        pending = raft_log_entry(raft, status.pending_conf_index);
+    if (pending != NULL)
+        revocations_note_entry(v, pending);
+    release(v);
 }

@@ -1,7 +1,8 @@
 /*
  * Decides which of the revoked keys that a peer sends are taken. A member leaves Raft before its key is
- * revoked, so the key of a member that the table still has is held back until the removal is applied.
+ * revoked, so the key of a member that the table still has is held back until its removal arrives.
  * A removed host can therefore not revoke a current member through one that has missed its removal.
+ * The key takes effect before stored gets the removal, so that it sees no later entry.
  */
 #ifndef CONCLAVE_RAFTD_MEMBERS_REVOCATIONS_H
 #define CONCLAVE_RAFTD_MEMBERS_REVOCATIONS_H
@@ -12,6 +13,8 @@
 
 struct held_key;
 struct peers;
+struct raft;
+struct raft_entry;
 struct raftd_members;
 struct raftd_self;
 
@@ -21,12 +24,18 @@ struct revocations {
     struct peers *peers;
     struct held_key *held;
     size_t held_count;
+    uint64_t *leaving; /* members whose removal has arrived, but may not be in the table yet */
+    size_t leaving_count;
+    uint64_t leader;
 };
 
 void revocations_fini(struct revocations *v);
 /* Returns as peers_revoked_take does. */
 int revocations_hear(struct revocations *v, uint64_t from, struct bytes keys);
 /* To be called after the table or the leader may have changed, before entries are delivered. */
-void revocations_review(struct revocations *v, uint64_t leader);
+void revocations_review(struct revocations *v, const struct raft *raft);
+/* To be called before stored gets a committed entry, or activates a snapshot with that removal. */
+void revocations_note_entry(struct revocations *v, const struct raft_entry *e);
+void revocations_note_removal(struct revocations *v, uint64_t id);
 
 #endif
