@@ -50,6 +50,23 @@ def switch(cluster, followers):
         expect("no repair, which would hide a faulty conversion", "repairing" not in member.log())
 
 
+def test_entries_that_each_host_has_converted_are_no_fork():
+    """The log of etcd 3.4 has a new user's password, which each host hashes with its own salt."""
+    with etcd(3) as cluster:
+        cluster.start()
+        cluster.remove_member(cluster.add_member(learner=True))  # Members look for forks only after a removal.
+        followers = [Follower(member) for member in cluster.members]
+        for follower in followers:
+            follower.await_ready()
+        with cluster.wait_leader().client() as client:
+            client.put("key")  # The first entry only marks where the log begins.
+            client.call("Auth/UserAdd", msg((1, "user"), (2, "password")))
+        for member in cluster.members:
+            contents(member)
+        switch(cluster, followers)
+        expect("members that report a fork", [member for member in cluster.members if "have forked" in member.log()], [])
+
+
 def test_first_logins_wait_for_the_first_leader():
     """Only a leader can commit the key with which a member vouches for a user."""
     with etcd(3) as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:

@@ -8,8 +8,7 @@ from collections.abc import Iterator
 
 from tests.cluster.shared.identity import holds, write
 from tests.cluster.shared.membership import ctl
-from tests.cluster.shared.v2 import NOBODY
-from tests.lib import Cluster, Target, expect, options, throughout, until
+from tests.lib import Cluster, expect, options, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd does not detect a fork"
@@ -88,24 +87,3 @@ def test_fork_that_removes_a_real_member_does_not_end_it() -> None:
         throughout(f"{victim} runs without a quorum", lambda: victim.is_running, 5)
         other.start()
         expect_unharmed(real)
-
-
-@options(not_on_etcd=NOT_ETCD)
-def test_entries_that_each_host_has_converted_are_no_fork() -> None:
-    """A v2 write with a TTL that is only in etcd's log gets the time of each host's migration."""
-    with Cluster(3, ["--enable-v2"], target=Target("etcd")) as cluster:
-        cluster.start()
-        cluster.remove_member(cluster.add_member(learner=True))
-        first, *others = cluster.members
-        NOBODY.must(first, "PUT", "keys/brief?ttl=600", "1")
-        for member in others:
-            until(f"{member} has the key", lambda m=member: m.http("/v2/keys/brief")[0] == 200)
-        for member in cluster.members:
-            member.crash()
-        cluster.target = Target.from_environment()
-        for member in cluster.members:
-            member.target = cluster.target
-        cluster.start()
-        for member in cluster.members:
-            write(member, member.name)
-            expect(f"a fork in the log of {member}", FORKED in member.log(), False)
