@@ -12,6 +12,7 @@
 #include <time.h>
 #include "lib/log/log.h"
 #include "lib/trust/renumber.h"
+#include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
 /* The number of former keepers for which a majority has all absences. */
@@ -91,7 +92,7 @@ static int64_t count_voters_known_to(const struct trustd *t, const char *absent)
 
 static bool responds(const struct trustd *t, const char *name)
 {
-    json_auto_t *unreached = sync_split_names(t->unreached);
+    json_auto_t *unreached = absences_split_names(t->unreached);
 
     for (size_t i = 0; i < json_array_size(unreached); i++)
         if (strcmp(json_string_value(json_array_get(unreached, i)), name) == 0)
@@ -188,4 +189,15 @@ void absences_merge(struct trustd *t, const char *id, json_t *copy)
     settle(t, id, copy);
     registry_prune(t->registry, time(NULL));
     t->is_unsaved = true;
+}
+
+json_t *absences_split_names(const char *names)
+{
+    CLEANUP(freep) char *copy = xstrdup(names);
+    json_t *list = json_array();
+
+    for (char *rest = copy, *name; (name = strsep(&rest, ", ")) != NULL;)
+        if (*name != '\0')
+            json_array_append_new(list, json_string(name));
+    return list;
 }

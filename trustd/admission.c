@@ -65,7 +65,7 @@ int op_join_check(struct trustd *t, struct request *r)
 /* Where the host has just shown that it runs, or NULL. The members were asked for this request. */
 static const char *find_running(const struct trustd *t, const char *id, const json_t *host)
 {
-    json_auto_t *unreached = sync_split_names(t->unreached);
+    json_auto_t *unreached = absences_split_names(t->unreached);
     json_t *name;
     size_t i;
 

@@ -177,17 +177,6 @@ int sync_before(struct trustd *t, struct request *r)
     return result.has_majority ? 0 : sync_fail(t, &result, r);
 }
 
-json_t *sync_split_names(const char *names)
-{
-    CLEANUP(freep) char *copy = xstrdup(names);
-    json_t *list = json_array();
-
-    for (char *rest = copy, *name; (name = strsep(&rest, ", ")) != NULL;)
-        if (*name != '\0')
-            json_array_append_new(list, json_string(name));
-    return list;
-}
-
 int sync_after(struct trustd *t, struct request *r)
 {
     struct sync_result result;
@@ -207,6 +196,6 @@ int sync_after(struct trustd *t, struct request *r)
             "%s has recorded the change, but it is not in force until a majority of the members has it; port %u of %s does not respond",
             t->self.name, t->self.trust_port,
             *result.unreached != '\0' ? result.unreached : "a new member");
-    json_object_set_new(r->out, "unreached", sync_split_names(result.unreached));
+    json_object_set_new(r->out, "unreached", absences_split_names(result.unreached));
     return t->is_unsaved ? sync_save(t, &r->error) : 0;
 }

@@ -178,6 +178,7 @@ MUST_CHECK int exchange_take_push(struct trustd *t, struct request *r);
 /* Whether `registry` has an absence of the keeper `id` that this keeper's `copy` lacks. */
 bool absences_outdate(const json_t *registry, const char *id, const json_t *copy);
 bool absences_are_due(const struct trustd *t);
+json_t *absences_split_names(const char *names); /* `unreached` as a new array */
 /* Fails if the removal of the keeper `id` would let removed members form a quorum with an absent one. */
 int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e);
 /* After the majority `present` has acknowledged a copy with so many former keepers. Returns whether it
@@ -209,7 +210,6 @@ int sync_fail(const struct trustd *t, const struct sync_result *result, struct r
 MUST_CHECK int sync_before(struct trustd *t, struct request *r);
 /* After a change: saves it and gives it to a majority, or fails; it then spreads later. Waits. */
 MUST_CHECK int sync_after(struct trustd *t, struct request *r);
-json_t *sync_split_names(const char *names); /* `unreached` as a new array */
 int op_sync_push(struct trustd *t, struct request *r);
 int op_sync(struct trustd *t, struct request *r);
 

@@ -8,7 +8,7 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/backend/gather.h"
 #include "gatewayd/backend/probe.h"
-#include "gatewayd/status/guard.h"
+#include "gatewayd/backend/guard.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/request.h"

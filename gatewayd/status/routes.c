@@ -8,7 +8,7 @@
 #include "gatewayd/status/cluster_samples.h"
 #include "gatewayd/status/cluster_status.h"
 #include "gatewayd/status/debug_vars.h"
-#include "gatewayd/status/guard.h"
+#include "gatewayd/backend/guard.h"
 #include "gatewayd/status/hashes.h"
 #include "gatewayd/status/health.h"
 #include "gatewayd/status/logout.h"

@@ -9,7 +9,6 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/server/audit_hold.h"
 #include "lib/server/audit_needs.h"
-#include "lib/server/limits.h"
 #include "lib/server/client.h"
 #include "lib/server/server_private.h"
 #include "lib/util/xmalloc.h"
@@ -172,18 +171,6 @@ bool server_audit_blocks(struct server_call *call)
 {
     call->audit.has_steps = audit_refuses_request(call->request); /* of which none will begin */
     return call->audit.has_steps;
-}
-
-void server_audit_refuse(struct server_request *r)
-{
-    static const char text[] = "etcdserver: too many requests: " SERVER_AUDIT_FAILURE;
-
-    limit_hit(LIMIT_AUDIT_LOG, 0, http_req_peer(r->http));
-    server_request_step_aside(r);
-    if (r->method != NULL)
-        server_call_end(r->state, GRPC_RESOURCE_EXHAUSTED, text);
-    else
-        server_respond_text(r->http, 429, bytes_str(text));
 }
 
 /* A failed lock may have written in its earlier steps, but it acknowledges none of them. */

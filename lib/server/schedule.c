@@ -275,7 +275,7 @@ void server_request_step_aside(struct server_request *r)
 static void refuse_unrecordable(struct server_request *r)
 {
     if (!server_request_is_from_proxy(r)) {
-        server_audit_refuse(r);
+        r->server->schedule->ops->refuse_unrecordable(r);
         return;
     }
     limit_hit(LIMIT_AUDIT_LOG, 0, http_req_peer(r->http));

@@ -19,6 +19,7 @@ struct schedule_ops {
     /* Both finish it as not applied: in an overload, and at a stop. */
     void (*refuse)(struct server_request *r);
     void (*send_elsewhere)(struct server_request *r);
+    void (*refuse_unrecordable)(struct server_request *r); /* The audit log fails. */
 };
 
 struct schedule *schedule_new(struct loop *loop, const struct schedule_ops *ops);

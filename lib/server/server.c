@@ -13,8 +13,10 @@
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/budget.h"
 #include "lib/server/client.h"
+#include "lib/server/limits.h"
 #include "lib/server/pipeline.h"
 #include "lib/server/server_private.h"
 #include "lib/tls/tls.h"
@@ -53,6 +55,18 @@ static void refuse_waiting(struct server_request *r)
         server_respond_text(r->http, 429, bytes_str(text));
 }
 
+void server_audit_refuse(struct server_request *r)
+{
+    static const char text[] = "etcdserver: too many requests: " SERVER_AUDIT_FAILURE;
+
+    limit_hit(LIMIT_AUDIT_LOG, 0, http_req_peer(r->http));
+    server_request_step_aside(r);
+    if (r->method != NULL)
+        server_call_end(r->state, GRPC_RESOURCE_EXHAUSTED, text);
+    else
+        server_respond_text(r->http, 429, bytes_str(text));
+}
+
 /* After REFUSED_STREAM, proxies and Go's gRPC repeat even a write. */
 static void send_elsewhere(struct server_request *r)
 {
@@ -66,7 +80,7 @@ static void send_elsewhere(struct server_request *r)
 }
 
 static const struct schedule_ops schedule_ops = {server_call_arm_deadline, refuse_waiting,
-                                                 send_elsewhere};
+                                                 send_elsewhere, server_audit_refuse};
 
 struct server *server_new(struct loop *loop, const struct server_conf *conf,
                           const struct server_backend *ops, void *backend)

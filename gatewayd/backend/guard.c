@@ -1,5 +1,5 @@
 /* See guard.h. */
-#include "gatewayd/status/guard.h"
+#include "gatewayd/backend/guard.h"
 
 #include <stdlib.h>
 #include "gatewayd/backend/auth_header.h"

@@ -2,8 +2,8 @@
  * The permission check of the /conclave routes. It needs no quorum. A refusal is text with the status
  * 401 (no valid login), 403 (not permitted) or 503 (stored does not respond).
  */
-#ifndef CONCLAVE_GATEWAYD_STATUS_GUARD_H
-#define CONCLAVE_GATEWAYD_STATUS_GUARD_H
+#ifndef CONCLAVE_GATEWAYD_BACKEND_GUARD_H
+#define CONCLAVE_GATEWAYD_BACKEND_GUARD_H
 
 struct gatewayd;
 struct http_req;
