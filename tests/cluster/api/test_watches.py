@@ -238,6 +238,7 @@ def test_watch_through_a_snapshot(target):
         stream.next()
         pids = late.pause(["supervisor"])
         if not target.is_etcd:
+            pids += late.pause(["gatewayd"])  # It would end the watches of a member without a raftd.
             # stopped, it would find much of what it missed in its sockets; nobody starts it anew yet
             late.signal("raftd", signal.SIGKILL)
         done = bulk_put(cluster.wait_leader(others), 30000, 20)
