@@ -139,7 +139,7 @@ def test_reports_hung_member(target):
         follower, hung = (m for m in cluster.members if m is not leader)
         page, states = Page(follower.address), {m.name: "up" for m in cluster.members}
 
-        paused = hung.pause(["gatewayd"])
+        paused = hung.pause(["supervisor", "gatewayd"])  # The supervisor would close the ports and replace gatewayd.
         wait_for(page, "status", "the timeout", lambda s: by_name(s)[hung.name].get("error") == "no response in time")
         for route in ("status", "samples", "hashes"):  # These clients leave before the response.
             with contextlib.closing(page.connect()) as connection:

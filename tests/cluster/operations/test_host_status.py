@@ -83,7 +83,7 @@ def test_status_through_failures(target):
         name = until("a leader", lambda: shows(app, "healthy").get("leader"))
         leader = next(h for h in voters if h.name == name)
         hung, other = (h for h in voters if h is not leader)
-        paused = hung.pause(DAEMONS)
+        paused = hung.pause(("supervisor", *DAEMONS))  # The supervisor would replace gatewayd.
         for i in range(3):
             must(0, "OK", *leader.admin("put", "k", str(i)))
         status = shows(leader, "degraded", states={hung.name: "voter down"}, failures_tolerated=0, quorum=True, standbys=[spare.peer_url])
@@ -91,7 +91,7 @@ def test_status_through_failures(target):
             expect("the lag of a hung member", next(m["lag"] for m in status["members"] if m["name"] == hung.name) >= 3, True)
         shows(app, "degraded", states={hung.name: "voter down"}, failures_tolerated=0)  # by the leader's metrics
         finds(leader.command("doctor", "--timeout=1s"), quorum="ok", redundancy="warning: voters: 2 of 3.*can take 0")
-        other.pause(DAEMONS)
+        other.pause(("supervisor", *DAEMONS))
         for host in (leader, app):
             shows(host, "failed", states={leader.name: "no leader", hung.name: "down"}, quorum=False)
         screen = until("a screen", lambda: (text := must(2, "", *leader.command("status"))) and "1 of 3 running; no quorum" in text and text)

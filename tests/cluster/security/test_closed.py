@@ -9,6 +9,7 @@ import os
 import pathlib
 import re
 import shutil
+import signal
 import socket
 import ssl
 import tempfile
@@ -29,6 +30,8 @@ READS = ["keys/", "keys/a?wait=true&waitIndex=1&quorum=true", "members", "member
 KEY_WRITES = [("PUT", "keys/a", "1"), ("POST", "keys/queue", "1"), ("DELETE", "keys/a", None)]
 OTHER_WRITES = [("PUT", "auth/users/root", {"user": "root", "password": "mine"}), ("PUT", "auth/enable", None),
                 ("PUT", "auth/roles/r", {"role": "r"}), ("POST", "members", {"peerURLs": ["http://127.0.0.1:1"]})]
+# A running gatewayd would declare the member failed after a few seconds, and the supervisor would replace a paused one.
+RAFTD_AND_MONITORS = ["supervisor", "gatewayd", "raftd"]
 WARNING = "anonymous clients can use v2 keys"
 
 
@@ -190,11 +193,12 @@ def test_member_change_at_a_member_without_a_leader(target):
                 return b"\netcd_server_has_leader 0" in r.read()
 
         until("the member has no leader", has_no_leader)
-        paused = m.pause(["raftd"])
+        paused = m.pause(RAFTD_AND_MONITORS)
         for other, stopped in others:
             other.resume(stopped)
         until("the others serve again", lambda: ctl(others[0][0], "get", "k")[0] == 0)
         enable_auth(others[0][0])
+        m.signal("gatewayd", signal.SIGCONT)
         with socket_to(m) as s:
             body = b'{"peerURLs":["http://127.0.0.1:1"],"isLearner":true}'
             s.sendall(b"POST /v3/cluster/member/add HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
@@ -213,8 +217,9 @@ def test_closed_v2_api_at_a_lagging_member(target):
     nor a new member."""
     with Cluster(target, 3).start() as cluster:
         leader, follower = cluster.pick("leader"), cluster.pick("follower")
-        paused = follower.pause(["raftd"])
+        paused = follower.pause(RAFTD_AND_MONITORS)
         enable_auth(leader)
+        follower.signal("gatewayd", signal.SIGCONT)
         with socket_to(follower) as s, socket_to(follower) as change:
             body = b'{"peerURLs":["http://127.0.0.1:1"],"isLearner":true}'
             change.sendall(b"POST /v3/cluster/member/add HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
