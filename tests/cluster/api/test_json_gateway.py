@@ -89,12 +89,24 @@ def test_json_errors(target):
         plain_errors(asker)
         early_refusals(asker.member)
         stream_errors(asker)
+
+        def watch(**headers):
+            connection = http.client.HTTPConnection(member.address, timeout=WAIT_S)
+            connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("a")}}), headers)
+            lines = connection.getresponse()
+            expect("the watch", json.loads(lines.readline())["result"]["created"], True)
+            return connection, lines
+
         # what ends a watch that runs is a line of it
-        connection = http.client.HTTPConnection(member.address, timeout=WAIT_S)
-        connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("a")}}))
-        lines = connection.getresponse()
-        expect("the watch", json.loads(lines.readline())["result"]["created"], True)
+        connection, lines = watch()
         add_users(Caller(member))
+        text = ("httpproxy: cannot resume the watch: rpc error: code = InvalidArgument desc = etcdserver: user name is empty"
+                if cluster.proxies else "etcdserver: authentication has been enabled; repeat the call as a user")
+        expect("the end of an anonymous watch", json.loads(lines.read().splitlines()[-1]),
+               {"error": streamed(14, 503, "Service Unavailable", text)})
+        connection.close()
+        login = asker.ask("/v3/auth/authenticate", {"name": "root", "password": "pw-root"})[1]
+        connection, lines = watch(Authorization=login["token"])
         text = "etcdserver: invalid auth token"
         expect("a token that is none", asker.ask("/v3/kv/range", {"key": b64("a")},
                                                  Authorization="x.1"), (401, plain(16, text)))
