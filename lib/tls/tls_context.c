@@ -48,12 +48,22 @@ static int choose_protocol(SSL *ssl, const unsigned char **ret, unsigned char *r
     return SSL_TLSEXT_ERR_OK;
 }
 
+/* The chain on trustd's port grows with each rotation, and a client decodes all that it is sent. */
+static int omit_chain_if_pinned(SSL *ssl, void *arg)
+{
+    const char *name = SSL_get_servername(ssl, TLSEXT_NAMETYPE_host_name);
+
+    return name == NULL || strcmp(name, TLS_PINNED_NAME) != 0 || SSL_clear_chain_certs(ssl) == 1;
+}
+
 static void set_up_server(struct tls_context *ctx, SSL_CTX *ssl)
 {
     static const unsigned char session_context[] = "conclave";
 
     SSL_CTX_set_options(ssl, SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_PRIORITIZE_CHACHA);
     SSL_CTX_set_session_id_context(ssl, session_context, sizeof(session_context) - 1);
+    if (ctx->skip_verify)
+        SSL_CTX_set_cert_cb(ssl, omit_chain_if_pinned, NULL);
     if (verifies_peer(ctx)) {
         SSL_CTX_set_verify(ssl, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
         SSL_CTX_set_options(ssl, SSL_OP_NO_TICKET);

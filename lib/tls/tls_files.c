@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -334,16 +335,41 @@ int tls_load_authorities(SSL_CTX *ssl, const char *ca_file, bool server, size_t 
     return 0;
 }
 
+/* Each request has a context of its own, and decoding the pair would cost as much as the handshake. */
+static bool use_keyed_pair(SSL_CTX *ssl, const struct tls_keyed *keyed)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static struct {
+        char *text;
+        X509 *cert;
+        EVP_PKEY *key;
+    } last;
+    CLEANUP(pem_reader_fini) struct pem_reader own = {.rest = bytes_str(keyed->cert)};
+    CLEANUP(freep) char *text = xasprintf("%s%s", keyed->cert, keyed->key);
+    bool ok;
+
+    pthread_mutex_lock(&lock);
+    if (last.cert == NULL || last.key == NULL || strcmp(last.text, text) != 0) {
+        free(last.text);
+        X509_free(last.cert);
+        EVP_PKEY_free(last.key);
+        last.text = TAKE(text);
+        last.cert = next_cert(&own);
+        last.key = decode_key(bytes_str(keyed->key));
+    }
+    ok = last.cert != NULL && last.key != NULL &&
+         SSL_CTX_use_cert_and_key(ssl, last.cert, last.key, NULL, 1) == 1;
+    pthread_mutex_unlock(&lock);
+    return ok;
+}
+
 int tls_load_keyed(SSL_CTX *ssl, const struct tls_keyed *keyed, char **ret_error)
 {
-    CLEANUP(pem_reader_fini) struct pem_reader own = {.rest = bytes_str(keyed->cert)};
     CLEANUP(pem_reader_fini)
     struct pem_reader cas = {.rest = bytes_str(keyed->ca != NULL ? keyed->ca : "")};
-    CLEANUP(cert_freep) X509 *cert = next_cert(&own);
-    CLEANUP(key_freep) EVP_PKEY *key = decode_key(bytes_str(keyed->key));
     size_t count = 0;
 
-    if (cert == NULL || key == NULL || SSL_CTX_use_cert_and_key(ssl, cert, key, NULL, 1) != 1)
+    if (!use_keyed_pair(ssl, keyed))
         return refuse(ret_error, "this host's key", "it cannot be used for TLS");
     for (X509 *ca; (ca = next_cert(&cas)) != NULL; X509_free(ca))
         count += X509_STORE_add_cert(SSL_CTX_get_cert_store(ssl), ca) == 1;

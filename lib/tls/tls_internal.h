@@ -233,4 +233,7 @@ int tls_set_versions(SSL_CTX *ssl, const char *min, const char *max, char **ret_
 /* tls_stream.c */
 BIO_METHOD *tls_bio_method_new(void);
 
+/* The server name by which a client says that it checks only the server's key, and needs no chain. */
+#define TLS_PINNED_NAME "pinned.conclave.invalid"
+
 #endif

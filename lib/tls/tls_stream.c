@@ -190,13 +190,16 @@ int tls_stream_flush(struct tls_stream *s)
  * dot). */
 static void expect_name(struct tls_stream *s, const char *name)
 {
+    const struct tls_keyed *keyed = s->ctx->keyed;
     CLEANUP(freep) char *plain = xstrdup(name);
     size_t len = strlen(plain);
 
     s->server_name = xstrdup(name);
     if (len > 1 && plain[len - 1] == '.')
         plain[len - 1] = '\0';
-    if (!tls_is_address(name))
+    if (keyed != NULL && keyed->key_id != NULL && keyed->ca == NULL)
+        SSL_set_tlsext_host_name(s->ssl, TLS_PINNED_NAME);
+    else if (!tls_is_address(name))
         SSL_set_tlsext_host_name(s->ssl, plain);
 }
 

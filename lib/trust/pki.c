@@ -7,7 +7,9 @@
 #include <openssl/pem.h>
 #include <openssl/rand.h>
 #include <openssl/x509v3.h>
+#include <pthread.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include "lib/util/sha256.h"
@@ -18,6 +20,9 @@ enum {
     SECURITY_BITS_MIN = 112,
     /* 2000-01-01. An authority made by a host whose clock is ahead must be valid for the others. */
     AUTHORITY_NOT_BEFORE = 946684800,
+    MEMO_SLOTS = 2048,
+    /* Strangers choose some of the inputs, so the memory is bounded. */
+    MEMO_TEXT_BYTES_MAX = 2048,
 };
 
 /* OpenSSL's error queue belongs to the thread, and a TLS call would take what is left for its own. */
@@ -36,6 +41,81 @@ static void cert_freep(X509 **cert)
 static void bio_freep(BIO **bio)
 {
     BIO_free(*bio);
+}
+
+/* ---- remembered results ---- */
+
+/* OpenSSL 3.0 takes longer to decode a key or a certificate than to sign, and trustd asks the same in
+ * every round. So a function whose result depends only on its arguments remembers it, by their hash. */
+struct memo {
+    uint8_t question[SHA256_BYTES];
+    char *text;
+    bool is_true;
+    struct pki_facts facts;
+};
+
+static pthread_mutex_t memos_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct memo memos[MEMO_SLOTS];
+
+static struct memo *slot_of(const struct memo *m)
+{
+    return &memos[(m->question[0] << 8 | m->question[1]) % MEMO_SLOTS];
+}
+
+static struct memo memo_copy(struct memo m)
+{
+    m.text = m.text != NULL ? xstrdup(m.text) : NULL;
+    return m;
+}
+
+static struct bytes argument(const char *text)
+{
+    return bytes_str(text != NULL ? text : "");
+}
+
+/* Sets all of *ret, whose text is the caller's. After a miss, the caller adds the result and keeps it. */
+static bool memo_find(const char *function, struct bytes a, struct bytes b, struct memo *ret)
+{
+    uint8_t parts[3][SHA256_BYTES];
+    bool is_found;
+
+    *ret = (struct memo){0};
+    sha256_of(bytes_str(function), parts[0]);
+    sha256_of(a, parts[1]);
+    sha256_of(b, parts[2]);
+    sha256_of(bytes_of(parts, sizeof(parts)), ret->question);
+    pthread_mutex_lock(&memos_lock);
+    is_found = memcmp(slot_of(ret)->question, ret->question, SHA256_BYTES) == 0;
+    if (is_found)
+        *ret = memo_copy(*slot_of(ret));
+    pthread_mutex_unlock(&memos_lock);
+    return is_found;
+}
+
+static void memo_keep(const struct memo *m)
+{
+    if (m->text != NULL && strlen(m->text) > MEMO_TEXT_BYTES_MAX)
+        return;
+    pthread_mutex_lock(&memos_lock);
+    free(slot_of(m)->text);
+    *slot_of(m) = memo_copy(*m);
+    pthread_mutex_unlock(&memos_lock);
+}
+
+/* Returns `text`. A failure is not remembered. */
+static char *memo_keep_text(struct memo *m, char *text)
+{
+    m->text = text;
+    if (text != NULL)
+        memo_keep(m);
+    return text;
+}
+
+static bool memo_keep_truth(struct memo *m, bool is_true)
+{
+    m->is_true = is_true;
+    memo_keep(m);
+    return is_true;
 }
 
 /* ---- PEM ---- */
@@ -135,7 +215,10 @@ char *pki_key_derive(const char *key, const char *purpose)
     CLEANUP(bio_freep) BIO *out = BIO_new(BIO_s_secmem());
     CLEANUP(key_freep) EVP_PKEY *derived = NULL;
     const unsigned char *at = der;
+    struct memo m;
 
+    if (memo_find(__func__, argument(key), argument(purpose), &m))
+        return m.text;
     memcpy(der, head, sizeof(head));
     memcpy(scalar + SHA256_BYTES, curve, sizeof(curve));
     if (HMAC(EVP_sha256(), key, (int)strlen(key), (const unsigned char *)purpose, strlen(purpose),
@@ -146,22 +229,30 @@ char *pki_key_derive(const char *key, const char *purpose)
     OPENSSL_cleanse(der, sizeof(der));
     if (derived == NULL || PEM_write_bio_PrivateKey(out, derived, NULL, NULL, 0, NULL, NULL) != 1)
         PANIC("OpenSSL cannot derive a P-256 key");
-    return text_of(out);
+    return memo_keep_text(&m, text_of(out));
 }
 
 char *pki_public_key(const char *key)
 {
-    CLEANUP(key_freep) EVP_PKEY *pair = read_key(key);
+    CLEANUP(key_freep) EVP_PKEY *pair = NULL;
+    struct memo m;
 
-    return write_public_key(pair);
+    if (memo_find(__func__, argument(key), argument(NULL), &m))
+        return m.text;
+    pair = read_key(key);
+    return memo_keep_text(&m, write_public_key(pair));
 }
 
 char *pki_public_key_from_der(struct bytes der)
 {
     const unsigned char *at = der.data;
-    CLEANUP(key_freep) EVP_PKEY *key = d2i_PUBKEY(NULL, &at, (long)der.len);
+    CLEANUP(key_freep) EVP_PKEY *key = NULL;
+    struct memo m;
 
-    return write_public_key(key);
+    if (memo_find(__func__, der, argument(NULL), &m))
+        return m.text;
+    key = d2i_PUBKEY(NULL, &at, (long)der.len);
+    return memo_keep_text(&m, write_public_key(key));
 }
 
 char *pki_public_key_from_request(const char *request)
@@ -188,9 +279,17 @@ static bool id_of(const EVP_PKEY *key, char ret[PKI_ID_BYTES])
 
 bool pki_key_id(const char *public_key, char ret[PKI_ID_BYTES])
 {
-    CLEANUP(key_freep) EVP_PKEY *key = read_public_key(public_key);
+    CLEANUP(key_freep) EVP_PKEY *key = NULL;
+    struct memo m;
 
-    return id_of(key, ret);
+    if (!memo_find(__func__, argument(public_key), argument(NULL), &m)) {
+        key = read_public_key(public_key);
+        if (!id_of(key, m.facts.key_id))
+            return false;
+        memo_keep(&m);
+    }
+    memcpy(ret, m.facts.key_id, PKI_ID_BYTES);
+    return true;
 }
 
 bool pki_is_strong(const char *public_key)
@@ -263,10 +362,17 @@ static char *sign(X509 *cert, bool is_authority, X509 *issuer, EVP_PKEY *issuer_
 
 char *pki_self_signed(const char *key)
 {
-    CLEANUP(key_freep) EVP_PKEY *pair = read_key(key);
-    CLEANUP(cert_freep) X509 *cert = cert_new(pair, AUTHORITY_NOT_BEFORE, INT32_MAX);
+    CLEANUP(key_freep) EVP_PKEY *pair = NULL;
+    CLEANUP(cert_freep) X509 *cert = NULL;
+    struct memo m;
 
-    return cert != NULL && add_name(cert, "O", "conclave") ? sign(cert, false, cert, pair) : NULL;
+    if (memo_find(__func__, argument(key), argument(NULL), &m))
+        return m.text;
+    pair = read_key(key);
+    cert = cert_new(pair, AUTHORITY_NOT_BEFORE, INT32_MAX);
+    if (cert == NULL || !add_name(cert, "O", "conclave"))
+        return NULL;
+    return memo_keep_text(&m, sign(cert, false, cert, pair));
 }
 
 char *pki_authority(const char *key, const char *cluster, int64_t generation, int64_t expires)
@@ -345,50 +451,81 @@ char *pki_issue(const struct pki_subject *s, int64_t now, int64_t lifetime_s,
 
 char *pki_first_certificate(const char *text)
 {
-    CLEANUP(cert_freep) X509 *cert = read_cert(text);
+    CLEANUP(cert_freep) X509 *cert = NULL;
     CLEANUP(bio_freep) BIO *out = BIO_new(BIO_s_mem());
+    struct memo m;
 
-    return cert != NULL && PEM_write_bio_X509(out, cert) == 1 ? text_of(out) : NULL;
+    if (memo_find(__func__, argument(text), argument(NULL), &m))
+        return m.text;
+    cert = read_cert(text);
+    if (cert == NULL || PEM_write_bio_X509(out, cert) != 1)
+        return NULL;
+    return memo_keep_text(&m, text_of(out));
 }
 
 bool pki_read(const char *certificate, struct pki_facts *ret)
 {
-    CLEANUP(cert_freep) X509 *cert = read_cert(certificate);
+    CLEANUP(cert_freep) X509 *cert = NULL;
+    struct memo m;
 
-    if (cert == NULL)
-        return false;
-    ret->issued = seconds_of(X509_get0_notBefore(cert)) + PKI_BACKDATE_S;
-    ret->expires = seconds_of(X509_get0_notAfter(cert));
-    return id_of(X509_get0_pubkey(cert), ret->key_id);
+    if (!memo_find(__func__, argument(certificate), argument(NULL), &m)) {
+        cert = read_cert(certificate);
+        if (cert == NULL || !id_of(X509_get0_pubkey(cert), m.facts.key_id))
+            return false;
+        m.facts.issued = seconds_of(X509_get0_notBefore(cert)) + PKI_BACKDATE_S;
+        m.facts.expires = seconds_of(X509_get0_notAfter(cert));
+        memo_keep(&m);
+    }
+    *ret = m.facts;
+    return true;
 }
 
 bool pki_is_key_of(const char *key, const char *certificate)
 {
-    CLEANUP(key_freep) EVP_PKEY *pair = read_key(key);
-    CLEANUP(cert_freep) X509 *cert = read_cert(certificate);
+    CLEANUP(key_freep) EVP_PKEY *pair = NULL;
+    CLEANUP(cert_freep) X509 *cert = NULL;
+    struct memo m;
 
-    return pair != NULL && cert != NULL && X509_check_private_key(cert, pair) == 1;
+    if (memo_find(__func__, argument(key), argument(certificate), &m))
+        return m.is_true;
+    pair = read_key(key);
+    cert = read_cert(certificate);
+    return pair != NULL && cert != NULL &&
+           memo_keep_truth(&m, X509_check_private_key(cert, pair) == 1);
 }
 
 bool pki_is_issued_by(const char *certificate, const char *authority)
 {
-    CLEANUP(cert_freep) X509 *cert = read_cert(certificate);
-    CLEANUP(cert_freep) X509 *parent = read_cert(authority);
+    CLEANUP(cert_freep) X509 *cert = NULL;
+    CLEANUP(cert_freep) X509 *parent = NULL;
+    struct memo m;
 
-    return cert != NULL && parent != NULL && X509_check_issued(parent, cert) == X509_V_OK &&
-           X509_verify(cert, X509_get0_pubkey(parent)) == 1;
+    if (memo_find(__func__, argument(certificate), argument(authority), &m))
+        return m.is_true;
+    cert = read_cert(certificate);
+    parent = read_cert(authority);
+    return cert != NULL && parent != NULL &&
+           memo_keep_truth(&m, X509_check_issued(parent, cert) == X509_V_OK &&
+                                   X509_verify(cert, X509_get0_pubkey(parent)) == 1);
 }
 
 bool pki_is_for(const char *certificate, const struct pki_subject *s)
 {
-    CLEANUP(cert_freep) X509 *cert = read_cert(certificate);
-    CLEANUP(key_freep) EVP_PKEY *key = read_public_key(s->public_key);
+    CLEANUP(cert_freep) X509 *cert = NULL;
+    CLEANUP(key_freep) EVP_PKEY *key = NULL;
     CLEANUP(freep) char *names = alternative_names(s);
+    CLEANUP(freep) char *subject = xasprintf("%s\n%s", names, s->public_key);
     X509_EXTENSION *has, *wanted;
+    struct memo m;
     bool is_same;
 
-    if (cert == NULL || key == NULL || !is_valid(s) ||
-        EVP_PKEY_eq(X509_get0_pubkey(cert), key) != 1)
+    if (!is_valid(s))
+        return false;
+    if (memo_find(__func__, argument(certificate), argument(subject), &m))
+        return m.is_true;
+    cert = read_cert(certificate);
+    key = read_public_key(s->public_key);
+    if (cert == NULL || key == NULL || EVP_PKEY_eq(X509_get0_pubkey(cert), key) != 1)
         return false;
     has = X509_get_ext(cert, X509_get_ext_by_NID(cert, NID_subject_alt_name, -1));
     wanted = X509V3_EXT_conf_nid(NULL, NULL, NID_subject_alt_name, names);
@@ -396,5 +533,5 @@ bool pki_is_for(const char *certificate, const struct pki_subject *s)
         has != NULL && wanted != NULL &&
         ASN1_OCTET_STRING_cmp(X509_EXTENSION_get_data(has), X509_EXTENSION_get_data(wanted)) == 0;
     X509_EXTENSION_free(wanted);
-    return is_same;
+    return memo_keep_truth(&m, is_same);
 }
