@@ -40,6 +40,7 @@ DRIVER = os.environ.get("TRUST_DRIVER", GCC_BUILD / "tests/trust/driver")
 NEEDS = ["install", "gcc:tests/trust/driver"]
 FAKETIME = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/faketime/libfaketimeMT.so.1"
 PATIENCE_S = 90
+PINNED_NAME = "pinned.conclave.invalid"  # asks trustd for its certificate without the chain
 CUT_SOURCE = f"""
     #include <arpa/inet.h>
     #include <errno.h>
@@ -101,7 +102,12 @@ def public_bytes(key, encoding):
 
 
 def key_id_in(path):
-    key = serialization.load_pem_private_key(path.read_bytes(), None)
+    return private_key_id(path.read_bytes())
+
+
+@functools.cache
+def private_key_id(pem):
+    key = serialization.load_pem_private_key(pem, None)
     return hashlib.sha256(public_bytes(key, serialization.Encoding.DER)).hexdigest()
 
 
@@ -132,16 +138,28 @@ def new_public_key():
     return public_bytes(ec.generate_private_key(ec.SECP256R1()), serialization.Encoding.PEM).decode()
 
 
-def handshake(client, server, address):
-    """Each side is (ca, certificate, key). Returns the client's certificate as the server has verified it."""
-    ends = []
-    for (ca, certificate, key), protocol in ((client, ssl.PROTOCOL_TLS_CLIENT), (server, ssl.PROTOCOL_TLS_SERVER)):
-        context = ssl.SSLContext(protocol)
+@functools.lru_cache(maxsize=256)
+def tls_context(protocol, authorities, certificate, key):
+    """From the files' content, which OpenSSL is slow to decode. With `authorities` None, it verifies nothing."""
+    context = ssl.SSLContext(protocol)
+    context.set_ecdh_curve("prime256v1")
+    if authorities is None:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    else:
         context.verify_mode = ssl.CERT_REQUIRED
         context.verify_flags |= ssl.VERIFY_X509_STRICT
-        context.load_verify_locations(ca)
-        context.load_cert_chain(certificate, key)
-        ends.append(context)
+        context.load_verify_locations(cadata=authorities)
+    with tempfile.NamedTemporaryFile("w") as certificate_file, tempfile.NamedTemporaryFile("w") as key_file:
+        print(certificate, file=certificate_file, flush=True)
+        print(key, file=key_file, flush=True)
+        context.load_cert_chain(certificate_file.name, key_file.name)
+    return context
+
+
+def handshake(client, server, address):
+    """Each side is (ca, certificate, key). Returns the client's certificate as the server has verified it."""
+    ends = [tls_context(protocol, *(Path(file).read_text() for file in files))
+            for files, protocol in ((client, ssl.PROTOCOL_TLS_CLIENT), (server, ssl.PROTOCOL_TLS_SERVER))]
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     sides = [ends[0].wrap_bio(down, up, server_hostname=address), ends[1].wrap_bio(up, down, server_side=True)]
     for side in sides * 3:
@@ -243,7 +261,9 @@ class Host:
         self.raft = None  # Its own member list, while its member is cut off or is a cluster of its own.
         (self.root / "cuts").mkdir()
         (self.root / "conclave-run-test").mkdir()
-        self.environment = {**os.environ, "LD_PRELOAD": str(cut_library()), "CUTS": str(self.root / "cuts"),
+        # OpenSSL's own defaults, since a system's configuration may prefer a key exchange that costs many times as much.
+        self.environment = {**os.environ, "OPENSSL_CONF": os.devnull,
+                            "LD_PRELOAD": str(cut_library()), "CUTS": str(self.root / "cuts"),
                             "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
         estate.hosts.append(self)
 
@@ -271,15 +291,15 @@ class Host:
 
     def call(self, target, operation, **request):
         """Speaks the protocol itself, as a host that does not follow the rules would."""
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         if not self.files[2].exists():
             self.dir.mkdir(parents=True, exist_ok=True)
             subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
                             "-subj", "/CN=x", "-keyout", self.files[2], "-out", self.files[1]],
                            check=True, capture_output=True)
-        context.load_cert_chain(*self.files[1:])
-        connection = http.client.HTTPSConnection(target.address, self.estate.port, context=context, timeout=30)
+        context = tls_context(ssl.PROTOCOL_TLS_CLIENT, None, *(Path(file).read_text() for file in self.files[1:]))
+        connection = http.client.HTTPConnection(target.address, self.estate.port, timeout=30)
+        connection.connect()
+        connection.sock = context.wrap_socket(connection.sock, server_hostname=PINNED_NAME)
         connection.request("POST", f"/v1/{operation}", json.dumps(request))
         reply = connection.getresponse()
         response = json.load(reply)

@@ -1,9 +1,10 @@
-"""What the commands say of a member that misses a rotation. The responses of the members' API are given."""
+"""The chain on the trust port, and what the commands say of a member that misses a rotation, with given API responses."""
 
 import json
+import subprocess
 
 from tests.lib import expect
-from tests.trust.estate import PATIENCE_S, Estate, needs_driver, until
+from tests.trust.estate import PATIENCE_S, PINNED_NAME, Estate, needs_driver, until
 from tests.trust.scenes import prepare
 from tests.trust.stand_ins import serves
 
@@ -64,3 +65,16 @@ def test_member_that_misses_only_the_end_of_a_rotation_is_named():
         e.isolate(n3)
         result = json.loads(n1.conclave("ca", "rotate", "--finish", "--yes", "-w", "json"))
         expect("the result", (result["rotating"], result.get("unreached")), (False, ["n3"]))
+
+
+@needs_driver
+def test_only_a_caller_that_pins_the_key_gets_no_chain():
+    def count_sent(name):
+        return subprocess.run(["openssl", "s_client", "-showcerts", "-connect", f"{n1.address}:{e.port}", "-servername", name,
+                               "-cert", n1.files[1], "-key", n1.files[2]], stdin=subprocess.DEVNULL, capture_output=True,
+                              text=True, timeout=PATIENCE_S, check=False).stdout.count("BEGIN CERTIFICATE")
+
+    with Estate() as e:
+        n1 = e.first
+        n1.ask("rotate")
+        expect("certificates sent", [count_sent(name) for name in ("n1", PINNED_NAME, "n1")], [2, 1, 2])
