@@ -203,6 +203,20 @@ static bool has_only_clients(const json_t *holders)
     return true;
 }
 
+/* A rotation may wait for months until the clients have new certificates, and those are pushed. */
+bool certificates_rotation_is_active(const struct trustd *t)
+{
+    json_auto_t *behind = NULL;
+    json_auto_t *unused = NULL;
+
+    if (!registry_is_rotating(t->registry))
+        return false;
+    behind = registry_behind(t->registry, time(NULL));
+    unused = chain_unused_authorities(t->registry, time(NULL));
+    return json_array_size(behind) == 0 || !has_only_clients(behind) ||
+           json_object_size(unused) > 0;
+}
+
 /* Release 0.2.0 ends its chains at a retired authority, so this waits until no member runs it. */
 static void retire_unused(struct trustd *t)
 {

@@ -299,6 +299,8 @@ bool certificates_admit_proxy_key(struct trustd *t, struct request *r);
 int certificates_respond(struct trustd *t, struct request *r, const char *id);
 /* Whether a host has shown a certificate of an unknown CA since a majority was last heard. */
 bool certificates_has_new_strays(const struct trustd *t);
+/* Whether a rotation waits for more than the renewal of client certificates. */
+bool certificates_rotation_is_active(const struct trustd *t);
 /* Replaces a signer whose key a removed host may have, unless that could fork the CA in a minority. */
 int certificates_rotate_if_exposed(struct trustd *t, struct trust_error *e);
 /* Also replaces an old signer, and retires the authorities that nobody needs any more. */
