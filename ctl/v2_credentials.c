@@ -12,9 +12,9 @@
 #include "lib/client/v2_http.h"
 #include "lib/datadir/names.h"
 #include "lib/http/http_endpoint.h"
+#include "lib/util/hosts.h"
 #include "lib/util/small_file.h"
 #include "lib/util/snapshot_token.h"
-#include "lib/util/tcp.h"
 #include "lib/util/xmalloc.h"
 
 void v2_credentials_offer_user(const struct ctl *c, struct grpc_channel *channel)
@@ -28,18 +28,6 @@ void v2_credentials_offer_user(const struct ctl *c, struct grpc_channel *channel
 }
 
 /* ---- who runs a server ---- */
-
-static bool is_own_address(const char *host)
-{
-    struct sockaddr_storage address;
-    CLEANUP(closep) int fd = -1;
-    socklen_t len;
-
-    if (!tcp_parse_address(host, 0, &address, &len))
-        return false;
-    fd = socket(address.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    return fd >= 0 && bind(fd, (struct sockaddr *)&address, len) == 0;
-}
 
 /* Whether this host has a listener on the port, and none of another user than `owner` or root. */
 static bool is_port_of(uint16_t port, uid_t owner)
@@ -81,7 +69,7 @@ static bool is_trusted(const struct ctl *c, const char *endpoint, uid_t token_ow
         return stat(e.host, &st) == 0 && (st.st_uid == token_owner || st.st_uid == 0);
     why = http_endpoint_resolve(&e);
     for (size_t i = 0; i < e.address_count; i++)
-        if (!is_own_address(e.addresses[i]))
+        if (host_try_bind(e.addresses[i]) != 0)
             return false;
     return why == NULL && is_port_of(e.port, token_owner);
 }

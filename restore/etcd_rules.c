@@ -83,17 +83,6 @@ static bool has_alarm(const struct applied *a, enum store_alarm_type type)
     return store_alarms_is_active(kv_alarms(a->kv), type);
 }
 
-static struct pb_field field_of(struct bytes message, uint32_t number)
-{
-    struct pb_reader r = pb_reader(message);
-    struct pb_field f, found = {0};
-
-    while (pb_next(&r, &f))
-        if (f.number == number)
-            found = f;
-    return found;
-}
-
 static bool has_put(const struct kv_op *ops, size_t count)
 {
     for (size_t i = 0; i < count; i++)
@@ -135,8 +124,8 @@ static bool may_have_passed_an_alarm(const struct applied *a, bool is_denied)
     if (surely_has(a->rules, checks_during_alarms))
         return false;
     if (p->kind == PROTO_KIND_ALARM)
-        return is_full && field_of(p->body, PB_ALARM_REQUEST__ACTION).value == ALARM_DEACTIVATE &&
-               field_of(p->body, PB_ALARM_REQUEST__ALARM).value == STORE_ALARM_CORRUPT;
+        return is_full && pb_find_u64(p->body, PB_ALARM_REQUEST__ACTION) == ALARM_DEACTIVATE &&
+               pb_find_u64(p->body, PB_ALARM_REQUEST__ALARM) == STORE_ALARM_CORRUPT;
     if (has_alarm(a, STORE_ALARM_CORRUPT))
         return is_denied || a->outcome == OUT_CORRUPT;
     return is_full && is_denied && !needs_space(p);
@@ -201,8 +190,8 @@ static bool txn_spans_permission(const struct applied *a, const struct kv_txn_re
         if (op->type == KV_OP_TXN)
             spans = txn_spans_permission(a, op->txn);
         else if (op->type != KV_OP_PUT)
-            spans = spans_permission(a, field_of(op->request, PB_RANGE_REQUEST__KEY).bytes,
-                                     field_of(op->request, PB_RANGE_REQUEST__RANGE_END).bytes);
+            spans = spans_permission(a, pb_find_bytes(op->request, PB_RANGE_REQUEST__KEY),
+                                     pb_find_bytes(op->request, PB_RANGE_REQUEST__RANGE_END));
     }
     return spans;
 }
@@ -242,7 +231,7 @@ static const char *doubt_about_kind(const struct applied *a, bool is_denied)
         return NULL;
     case PROTO_KIND_ROLE_REVOKE_PERMISSION: /* The import drops such permissions. */
         if (a->outcome == OUT_PERMISSION_NOT_GRANTED &&
-            field_of(p->body, PB_AUTH_ROLE_REVOKE_PERMISSION_REQUEST__KEY).bytes.len == 0)
+            pb_find_bytes(p->body, PB_AUTH_ROLE_REVOKE_PERMISSION_REQUEST__KEY).len == 0)
             return "a permission with an empty key";
         return NULL;
     default:

@@ -11,6 +11,7 @@
 
 #include "lib/audit/target.h"
 #include "lib/log/log_pump.h"
+#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
 void audit_output_init(struct audit_output *o, const char *path, bool syncs)
@@ -82,16 +83,6 @@ static bool ends_within_line(const struct audit_output *o)
     return fd >= 0 && pread(fd, &last, 1, o->opened.st_size - 1) == 1 && last != '\n';
 }
 
-/* The file may be new. A directory that cannot be read cannot be synced either. */
-static void sync_directory(const char *path)
-{
-    CLEANUP(freep) char *copy = xstrdup(path);
-    CLEANUP(closep) int fd = open(dirname(copy), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-
-    if (fd >= 0)
-        (void)fsync(fd);
-}
-
 int audit_output_reopen(struct audit_output *o)
 {
     int fd;
@@ -105,8 +96,12 @@ int audit_output_reopen(struct audit_output *o)
     o->fd = fd;
     (void)fstat(fd, &o->opened);
     o->is_torn = ends_within_line(o);
-    if (o->syncs && S_ISREG(o->opened.st_mode))
-        sync_directory(o->path);
+    if (o->syncs && S_ISREG(o->opened.st_mode)) {
+        CLEANUP(freep) char *copy = xstrdup(o->path);
+
+        /* The file may be new. A directory that cannot be read cannot be synced either. */
+        (void)tree_sync(dirname(copy));
+    }
     return 0;
 }
 

@@ -93,18 +93,20 @@ static void add_revoked_keys(struct audit *a, struct audit_record *record)
         audit_describe_lease_end(record, &end);
 }
 
-/* `call` is NULL if the request was refused by its headers. */
-static void record_call(const struct server_request *r, const struct server_call *call)
+/* `call` is NULL if the request was refused by its headers. `kind` is that of the whole call. */
+static void record_call(const struct server_request *r, const struct server_call *call,
+                        enum audit_kind kind)
 {
     static const struct server_call none;
     const struct server_call *c = call != NULL ? call : &none;
     const struct etcd_method *method = c->audit.step != NULL ? c->audit.step : r->method;
     struct bytes message = c->audit.step != NULL ? c->audit.step_message : c->message;
-    enum audit_kind kind = audit_kind_of_method(method, message);
     struct audit_key keys[AUDIT_KEYS_MAX];
     struct audit_effects *effects = c->audit.streamed;
     struct audit_record record;
 
+    if (c->audit.step != NULL)
+        kind = audit_kind_of_method(method, message);
     if (r->code == GRPC_OK && (kind == AUDIT_READ || (kind == AUDIT_WRITE && !records_writes(r))))
         return;
     record = record_of(r, keys);
@@ -129,7 +131,8 @@ static void record_call(const struct server_request *r, const struct server_call
     submit(r, &record);
 }
 
-static void record_http(const struct server_request *r)
+/* Returns the request's kind. */
+static enum audit_kind record_http(const struct server_request *r)
 {
     struct audit_key key;
     struct audit_record record = record_of(r, &key);
@@ -137,29 +140,38 @@ static void record_http(const struct server_request *r)
     audit_describe_http(&record, r);
     if (record.result != AUDIT_DENIED &&
         (record.kind == AUDIT_READ || (record.kind == AUDIT_WRITE && !records_writes(r))))
-        return;
+        return record.kind;
     if (r->protocol == SERVER_V2)
         audit_describe_v2_path(&record, r, audit_scratch_text(r->server->audit));
     if (r->state != NULL || record.result == AUDIT_DENIED) /* else no handler has seen it */
         submit(r, &record);
+    return record.kind;
 }
 
-static bool needs_line(const struct server_request *r)
+static enum audit_kind kind_of(const struct server_request *r)
 {
     const struct server_call *call = r->state;
     struct audit_record record = {0};
 
-    if (r->method == NULL) {
-        audit_describe_http(&record, r);
-        return record.kind != AUDIT_READ;
-    }
-    return call != NULL && audit_kind_of_method(r->method, call->message) != AUDIT_READ &&
+    if (r->method != NULL)
+        return audit_kind_of_method(r->method, call != NULL ? call->message : BYTES_EMPTY);
+    audit_describe_http(&record, r);
+    return record.kind;
+}
+
+static bool needs_line(const struct server_request *r, enum audit_kind kind)
+{
+    const struct server_call *call = r->state;
+
+    if (kind == AUDIT_READ || r->method == NULL)
+        return kind != AUDIT_READ;
+    return call != NULL &&
            (r->method != &etcd_method_txn || !etcd_request_reads(r->method, call->message));
 }
 
 bool audit_refuses_request(const struct server_request *r)
 {
-    return audit_is_overloaded(r->server->audit) && !r->is_finished && needs_line(r);
+    return audit_is_overloaded(r->server->audit) && !r->is_finished && needs_line(r, kind_of(r));
 }
 
 bool server_audit_is_overloaded(const struct server *s)
@@ -182,14 +194,17 @@ static bool has_succeeded(const struct server_request *r)
 void audit_request_finished(struct server_request *r)
 {
     struct server_call *call = r->method != NULL ? r->state : NULL;
+    enum audit_kind kind;
 
     if (r->is_forwarded)
         return;
-    if (r->method == NULL)
-        record_http(r);
-    else
-        record_call(r, call);
-    if (audit_must_wait(r->server->audit) && has_succeeded(r) && needs_line(r))
+    if (r->method == NULL) {
+        kind = record_http(r);
+    } else {
+        kind = kind_of(r);
+        record_call(r, call, kind);
+    }
+    if (audit_must_wait(r->server->audit) && has_succeeded(r) && needs_line(r, kind))
         audit_hold_begin(r);
     if (call != NULL && call->audit.streamed != NULL) {
         audit_effects_fini(call->audit.streamed);

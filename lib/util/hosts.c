@@ -178,18 +178,21 @@ enum host_place host_locate(const struct host *host, char ret_ip[INET6_ADDRSTRLE
     return place;
 }
 
-bool host_can_bind(const char *ip)
+int host_try_bind(const char *ip)
 {
     CLEANUP(closep) int fd = -1;
     struct sockaddr_storage address;
     socklen_t len;
 
     if (!tcp_parse_address(ip, 0, &address, &len))
-        return false;
+        return -EADDRNOTAVAIL;
     fd = socket(address.ss_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    /* Other errors are the listener's to report. */
-    return fd < 0 || bind(fd, (const struct sockaddr *)&address, len) == 0 ||
-           errno != EADDRNOTAVAIL;
+    return fd >= 0 && bind(fd, (const struct sockaddr *)&address, len) == 0 ? 0 : -errno;
+}
+
+bool host_can_bind(const char *ip)
+{
+    return host_try_bind(ip) != -EADDRNOTAVAIL; /* Other errors are the listener's to report. */
 }
 
 static void add_if_reachable(struct url_list *ips, const struct sockaddr *address)

@@ -36,6 +36,8 @@ enum host_place {
 };
 /* May ask a name server. ret_ip is written unless the result is HOST_IS_UNKNOWN. */
 enum host_place host_locate(const struct host *host, char ret_ip[INET6_ADDRSTRLEN]);
+/* Binds a socket to this IP address, and closes it. Returns 0 or a negative errno. */
+int host_try_bind(const char *ip);
 /* False: no socket can be bound to this IP address now. */
 bool host_can_bind(const char *ip);
 /* Appends this machine's addresses other than loopback and link-local ones. */
