@@ -8,6 +8,9 @@
  * The search tries every chain, and one that passes is enough. It runs from the trusted certificates
  * down, so a key that a stranger has chosen is never computed with. The rules are applied to complete
  * chains only, so a refusal names the defect of a chain that would otherwise have been trusted.
+ *
+ * Go searches from the leaf up, and gives up after 100 signatures. A chain is therefore refused if
+ * that search could take more.
  */
 #include "lib/tls/tls_internal.h"
 
@@ -214,15 +217,24 @@ static bool has_same_alt_names(X509 *a, X509 *b)
     return of_a != NULL && of_b != NULL ? ASN1_STRING_cmp(of_a, of_b) == 0 : of_a == of_b;
 }
 
-/* Also under another issuer, as CAs that have signed each other would otherwise form a loop. */
-static bool is_in_chain(const struct search *s, X509 *cert)
+static bool has_same_key(X509 *a, X509 *b)
 {
-    for (int i = 0; i < sk_X509_num(s->chain); i++) {
-        X509 *other = sk_X509_value(s->chain, i);
+    X509_ALGOR *of_a, *of_b;
+
+    X509_PUBKEY_get0_param(NULL, NULL, NULL, &of_a, X509_get_X509_PUBKEY(a));
+    X509_PUBKEY_get0_param(NULL, NULL, NULL, &of_b, X509_get_X509_PUBKEY(b));
+    return X509_ALGOR_cmp(of_a, of_b) == 0 &&
+           ASN1_STRING_cmp(X509_get0_pubkey_bitstr(a), X509_get0_pubkey_bitstr(b)) == 0;
+}
+
+/* Also under another issuer, as CAs that have signed each other would otherwise form a loop. */
+static bool is_in_chain(const STACK_OF(X509) * chain, X509 *cert)
+{
+    for (int i = 0; i < sk_X509_num(chain); i++) {
+        X509 *other = sk_X509_value(chain, i);
 
         if (tls_is_same_name(X509_get_subject_name(cert), X509_get_subject_name(other)) &&
-            ASN1_STRING_cmp(X509_get0_pubkey_bitstr(cert), X509_get0_pubkey_bitstr(other)) == 0 &&
-            has_same_alt_names(cert, other))
+            has_same_key(cert, other) && has_same_alt_names(cert, other))
             return true;
     }
     return false;
@@ -235,7 +247,7 @@ static bool has_signed(struct search *s, X509 *ca, X509 *cert)
             s->hint = "; its issuer differs from a CA's subject in case, blanks or string type";
         return false;
     }
-    if (is_in_chain(s, cert) || ++s->signature_checks > SIGNATURE_CHECKS_MAX)
+    if (is_in_chain(s->chain, cert) || ++s->signature_checks > SIGNATURE_CHECKS_MAX)
         return false;
     if (X509_get0_pubkey(ca) != NULL && X509_verify(cert, X509_get0_pubkey(ca)) == 1)
         return true;
@@ -325,6 +337,70 @@ static bool find_chain(struct search *s)
                   xasprintf("is signed by an authority that is not trusted here%s", s->hint));
 }
 
+/* ---- Go's limit ---- */
+
+/* An upper bound of the signatures that Go checks. It tries every CA with the issuer's name, and
+ * continues from each sent one that has signed, even after it has found a chain. */
+struct ascent {
+    const struct search *search;
+    STACK_OF(X509) * path;          /* the leaf first */
+    const STACK_OF(X509) * vouched; /* NULL, or certificates whose keys may be computed with */
+    unsigned int signature_checks;
+};
+
+static bool is_candidate(const struct ascent *a, X509 *ca, X509 *cert)
+{
+    return tls_is_same_name(X509_get_subject_name(ca), X509_get_issuer_name(cert)) &&
+           !is_in_chain(a->path, ca);
+}
+
+static bool may_have_signed(const struct ascent *a, X509 *ca, X509 *cert)
+{
+    for (int i = 1; i < sk_X509_num(a->vouched); i++)
+        if (has_same_key(ca, sk_X509_value(a->vouched, i)))
+            return X509_verify(cert, X509_get0_pubkey(sk_X509_value(a->vouched, i))) != 0;
+    return true;
+}
+
+/* Returns false once the limit is exceeded. */
+static bool ascend(struct ascent *a, X509 *cert)
+{
+    CLEANUP(certs_freep) STACK_OF(X509) *anchors =
+        X509_STORE_CTX_get1_certs(a->search->store, X509_get_issuer_name(cert));
+    bool fits;
+
+    if (sk_X509_push(a->path, cert) <= 0)
+        PANIC("OpenSSL is out of memory");
+    for (int i = 0; i < sk_X509_num(anchors); i++)
+        a->signature_checks += is_candidate(a, sk_X509_value(anchors, i), cert);
+    fits = a->signature_checks <= SIGNATURE_CHECKS_MAX;
+    for (int i = 0; fits && i < sk_X509_num(a->search->sent); i++) {
+        X509 *ca = sk_X509_value(a->search->sent, i);
+
+        if (is_candidate(a, ca, cert))
+            fits = ++a->signature_checks <= SIGNATURE_CHECKS_MAX &&
+                   (!may_have_signed(a, ca, cert) || ascend(a, ca));
+    }
+    (void)sk_X509_pop(a->path);
+    return fits;
+}
+
+/* Runs once a chain is found. Names alone nearly always settle it, which costs no signature. */
+static bool is_within_limit(struct search *s)
+{
+    const STACK_OF(X509) *found = X509_STORE_CTX_get0_chain(s->store);
+    struct ascent by_names = {.search = s, .path = s->chain};
+    struct ascent by_keys = {.search = s, .path = s->chain, .vouched = found};
+
+    assert(sk_X509_num(s->chain) == 0);
+    if (sk_X509_num(found) == 1 || ascend(&by_names, s->leaf) || ascend(&by_keys, s->leaf))
+        return true;
+    free(TAKE(s->why)); /* It is about another chain. */
+    return check(s, s->leaf, xstrdup("has too many CAs of one name above it to try them all"));
+}
+
+/* ---- the verdict ---- */
+
 static bool add_sent(struct search *s, X509 *cert)
 {
     const EVP_PKEY *key = X509_get0_pubkey(cert);
@@ -370,7 +446,8 @@ int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_
 
     ERR_set_mark();
     is_valid = check(&s, s.leaf, tls_cert_unusable(s.leaf, s.security_level)) &&
-               allows_role(&s, s.leaf) && add_sent(&s, s.leaf) && collect(&s) && find_chain(&s);
+               allows_role(&s, s.leaf) && add_sent(&s, s.leaf) && collect(&s) && find_chain(&s) &&
+               is_within_limit(&s);
     ERR_pop_to_mark();
     sk_X509_free(s.sent);
     sk_X509_free(s.chain);

@@ -11,7 +11,7 @@ import tempfile
 import threading
 
 from tests.cluster.shared.adoption import adopt
-from tests.lib import Cluster, Target, expect, options, until
+from tests.lib import Cluster, Target, expect, expect_in, options, until
 from tests.parity import chains
 from tests.parity.chains import Case
 from tests.parity.handshakes import Files, admits, check_config, conclavectl, go_minor, server_trusting, trusts, with_tls
@@ -209,6 +209,29 @@ def test_limits_of_a_chain():
             if reason is not None:
                 status, text = check_config(member.dir, Files(member.dir, case).flags("peer-"))
                 expect(f"--check-config of {case}: {text}", (status, reason in text), (1, True))
+
+
+def test_no_chain_is_found_where_go_gives_up():
+    """Certificates for the key of the leaf's issuer come first, and each leads Go to the same dead ends."""
+    def with_detours(label, count):
+        case = Case(label, 1)
+        nowhere = case.new_cert(f"{label} nowhere", None)
+        dead_ends = [case.new_cert(f"{label} detour", nowhere) for _ in range(count)]
+        for _ in range(count):
+            case.add_twin(1, True, "sent", dead_ends[0])
+        case.sent += dead_ends
+        return case
+
+    few, many, same_name = with_detours("few", 8), with_detours("many", 11), Case("same-name", 5)
+    for cert in same_name.line:
+        cert.name = "same-name"
+    rows = [(few, True), (many, False), (same_name, True)]
+    for target in Target("etcd"), None:
+        with server_trusting(target, [case for case, _ in rows]) as member:
+            for case, is_admitted in rows:
+                expect(f"{case.label} at {target or 'Conclave'}", admits(member.client_port, Files(member.dir, case)), is_admitted)
+            if target is None:
+                expect_in("too many CAs of one name", check_config(member.dir, Files(member.dir, many).flags("peer-"))[1])
 
 
 @options(cases=["127.0.0.1", "localhost"])
