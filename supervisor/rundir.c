@@ -14,6 +14,7 @@
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "lib/daemon/run_files.h"
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/tls/tls.h"
@@ -71,6 +72,8 @@ static void remove_runtime_files(int dir_fd)
     }
     unlinkat(dir_fd, SNAPSHOT_TOKEN_FILE, 0);
     unlinkat(dir_fd, TLS_RELAYED_FILE, 0);
+    unlinkat(dir_fd, RUN_USER_AGES, 0);
+    unlinkat(dir_fd, RUN_USER_AGES ".tmp", 0);
     closedir(dir);
 }
 

@@ -43,6 +43,7 @@
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
+#include "stored/state/user_ages.h"
 #include "stored/stored_conf.h"
 #include "stored/turn/turn.h"
 #include "stored/v2/v2_auth.h"
@@ -667,9 +668,11 @@ void stored_auth_tell(struct stored_auth *auth)
     auth->told_v2_migrated = v2_migrated;
     auth->told_generation = generation;
     auth->told_logouts = logouts;
-    if (has_changed)
+    if (has_changed) {
         auth_snapshot_publish(kv_of(auth), stored_state_cluster_id(auth->args.state),
                               auth->args.run_dir);
+        user_ages_save(kv_auth_store(kv_of(auth)), auth->args.run_dir);
+    }
     for (uint64_t i = 0; i < auth->args.gateways->count; i++) {
         struct stored_gateway *gw = &auth->args.gateways->items[i];
 

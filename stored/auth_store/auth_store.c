@@ -279,36 +279,6 @@ int auth_store_decode(struct auth_store *a, struct bytes table)
     return 0;
 }
 
-void auth_store_copy(struct auth_store *to, const struct auth_store *from)
-{
-    CLEANUP(buf_fini) struct buf table = BUF_INIT;
-
-    auth_store_encode(from, &table);
-    if (auth_store_decode(to, buf_bytes(&table)) != 0)
-        PANIC("the auth table does not decode");
-    buf_wipe(&table);
-    for (size_t i = 0; i < to->user_count; i++)
-        to->users[i].added_revision = from->users[i].added_revision;
-}
-
-/* Hashes are salted, so an equal one is the same user's. Another one may also be a new password, which
- * is certain only if the table has changed too little for a deletion and an addition. */
-void auth_store_succeed(const struct auth_store *a, const struct auth_store *previous)
-{
-    for (size_t i = 0; i < a->user_count; i++) {
-        struct auth_user *user = &a->users[i];
-        const struct auth_user *was = auth_store_user(previous, buf_bytes(&user->name));
-
-        if (was == NULL)
-            continue;
-        user->added_revision =
-            a->revision < previous->revision + 2 ||
-                    bytes_eq(buf_bytes(&user->password), buf_bytes(&was->password))
-                ? MIN(was->added_revision, a->revision)
-                : a->revision;
-    }
-}
-
 /* ---- what follows from the roles ---- */
 
 const struct auth_ranges *auth_store_ranges(const struct auth_store *a, struct auth_user *user,

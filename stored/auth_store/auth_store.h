@@ -37,7 +37,7 @@ struct auth_user {
     bool no_password;
     struct buf *roles; /* sorted names; "root" need not exist as a role */
     size_t role_count;
-    /* An older identity with this name was another user's. It is not stored, and 0 after a start. */
+    /* An older identity with this name was another user's. The table omits it (user_ages.h). */
     uint64_t added_revision;
     /* what follows from the roles; made when first asked for after a change */
     bool ranges_known;
@@ -60,10 +60,6 @@ void auth_store_fini(struct auth_store *a);
 
 void auth_store_encode(const struct auth_store *a, struct buf *b);
 int auth_store_decode(struct auth_store *a, struct bytes table); /* replaces; -EBADMSG: as it was */
-
-void auth_store_copy(struct auth_store *to, const struct auth_store *from);
-/* Sets the added_revision of the users of `a`, which has replaced `previous` as a whole. */
-void auth_store_succeed(const struct auth_store *a, const struct auth_store *previous);
 
 /* NULL: there is none. Until the next change. */
 struct auth_user *auth_store_user(const struct auth_store *a, struct bytes name);

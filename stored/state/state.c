@@ -17,11 +17,11 @@
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
-#include "stored/auth_store/auth_store.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/state/stored_dir.h"
+#include "stored/state/user_ages.h"
 #include "stored/stored_conf.h"
 #include "stored/turn/turn.h"
 
@@ -40,8 +40,7 @@ struct stored_state {
     char *corruption;
     struct engine_leveldb *engine;
     struct kv *kv;
-    struct auth_store previous_auth; /* of the keyspace that a snapshot is replacing */
-    struct bytes checkpoint;         /* the file's content, while kv borrows from it */
+    struct bytes checkpoint; /* the file's content, while kv borrows from it */
     void (*durable)(void *user);
     void *durable_user;
 };
@@ -320,7 +319,7 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
 
         return refuse_state(state, r, text);
     }
-    auth_store_succeed(kv_auth_store(state->kv), &state->previous_auth);
+    user_ages_load(kv_auth_store(state->kv), state->args.run_dir);
     kv_get_state(state->kv, &opened);
     kv_get_stats(state->kv, &stats);
     log_info("opened %s in %" PRIu64 " ms: index %" PRIu64 ", revision %" PRId64 ", %" PRIu64
@@ -339,8 +338,6 @@ void stored_state_close(struct stored_state *state)
     if (state->kv != NULL && state->args.exits_after_stop &&
         stored_turn_is_stopping(state->args.turn) && !stored_turn_has_failed(state->args.turn))
         kv_leave_index(state->kv);
-    if (state->kv != NULL)
-        auth_store_copy(&state->previous_auth, kv_auth_store(state->kv));
     kv_free(TAKE(state->kv));
     stored_state_release_checkpoint(state);
     engine_leveldb_close(TAKE(state->engine));
@@ -389,7 +386,6 @@ struct stored_state *stored_state_new(const struct stored_state_args *args)
 
     state->args = *args;
     state->dir = STORED_DIR_NONE;
-    auth_store_init(&state->previous_auth);
     return state;
 }
 
@@ -398,7 +394,6 @@ void stored_state_free(struct stored_state *state)
     if (state == NULL)
         return;
     stored_dir_close(&state->dir);
-    auth_store_fini(&state->previous_auth);
     free(state->corruption);
     free(state);
 }

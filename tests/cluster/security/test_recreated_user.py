@@ -2,12 +2,19 @@
 
 import re
 
-from tests.lib import Cluster, expect, options, until
+from tests.lib import Client, Cluster, expect, options, until
 from tests.lib.wire.protobuf import msg
 from tests.parity.tokens import add_reader
 
 # A member that is cut off ends its streams after twelve election timeouts.
 FLAGS = ["--bcrypt-cost=4", "--election-timeout=3000", "--snapshot-count=10", "--snapshot-catchup-entries=5"]
+
+
+def recreate_ann(root: Client) -> None:
+    root.call("Auth/UserDelete", msg((1, "ann")))
+    root.call("Auth/UserAdd", msg((1, "ann"), (2, "another")))
+    root.call("Auth/UserGrantRole", msg((1, "ann"), (2, "ann")))
+    root.put("k", "secret")
 
 
 @options(network=True, not_on_etcd="etcd checks a watch only when it begins")
@@ -22,10 +29,7 @@ def test_a_snapshot_gives_no_watch_to_a_recreated_user() -> None:
             with ann.watch("k", timeout=120) as of_ann, bob.watch("k", timeout=120) as of_bob:
                 expect("the watches begin", [next(watch).canceled for watch in (of_ann, of_bob)], [False, False])
                 cluster.links.cut(cut_off)
-                root.call("Auth/UserDelete", msg((1, "ann")))
-                root.call("Auth/UserAdd", msg((1, "ann"), (2, "another")))
-                root.call("Auth/UserGrantRole", msg((1, "ann"), (2, "ann")))
-                root.put("k", "secret")
+                recreate_ann(root)
                 missed = leader.status().raftIndex
 
                 def is_compacted() -> bool:
@@ -38,3 +42,31 @@ def test_a_snapshot_gives_no_watch_to_a_recreated_user() -> None:
                 ended = next(of_ann)
                 expect("the former user's watch", (ended.canceled, len(ended.events)), (True, 0))
                 expect("another user's watch", [event.kv.value for event in next(of_bob).events], [b"secret"])
+
+
+@options(not_on_etcd="etcd checks a watch only when it begins")
+def test_a_crash_of_stored_gives_no_watch_to_a_recreated_user() -> None:
+    """The stored that applies the change never hears of the watches, and its successor only loads the result."""
+    with Cluster(3, ["--bcrypt-cost=4", "--checkpoint-interval=100ms", "--log-level=debug"]).start() as cluster:
+        cluster.enable_auth()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        with cluster.client(leader) as root, \
+                member.client(user=add_reader(root, "ann", "k")) as ann, member.client(user=add_reader(root, "bob", "k")) as bob:
+            for client in ann, bob:
+                client.range("k")
+            with ann.watch("k", timeout=120) as of_ann, bob.watch("k", timeout=120) as of_bob:
+                expect("the watches begin", [next(watch).canceled for watch in (of_ann, of_bob)], [False, False])
+                root.call("Auth/UserChangePassword", msg((1, "bob"), (2, "another")))
+                root.put("k", "public")
+                expect("an event", [len(next(watch).events) for watch in (of_ann, of_bob)], [1, 1])
+                paused = member.pause(["gatewayd"])
+                member.kill("stored")
+                recreate_ann(root)
+                changed = leader.status().raftIndex
+                until("the member has a checkpoint with the change",
+                      lambda: any(int(index) >= changed for index in re.findall(r"checkpoint at index (\d+)", member.log())))
+                member.kill("stored")
+                member.resume(paused)
+                ended = next(of_ann)
+                expect("the former user's watch", (ended.canceled, len(ended.events)), (True, 0))
+                expect("the watch of a user with a new password", [event.kv.value for event in next(of_bob).events], [b"secret"])

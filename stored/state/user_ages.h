@@ -1,0 +1,19 @@
+/*
+ * Keeps each user's added_revision across restarts of stored and snapshots. gatewayd resumes its
+ * watches after both, and those of a deleted user must not pass to a new user of the same name.
+ *
+ * The auth table has no room for it, because all releases must read that. It is a file in the run
+ * directory instead, which lasts as long as any gatewayd. A user that the file does not vouch for
+ * counts as just added, so a lost or outdated file can only end more watches. Both functions block.
+ */
+#ifndef CONCLAVE_STORED_STATE_USER_AGES_H
+#define CONCLAVE_STORED_STATE_USER_AGES_H
+
+struct auth_store;
+
+/* Call this after each change of auth. Logs a failure. */
+void user_ages_save(const struct auth_store *a, const char *run_dir);
+/* Sets the added_revision of all users of a table that was just loaded. */
+void user_ages_load(const struct auth_store *a, const char *run_dir);
+
+#endif
