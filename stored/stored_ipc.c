@@ -35,6 +35,7 @@
 #include "stored/turn/turn.h"
 #include "stored/upkeep/space.h"
 #include "stored/serve/v2_service.h"
+#include "stored/upkeep/orphans.h"
 #include "stored/watch/watch_service.h"
 
 /* The context for the callbacks of the link to one gatewayd. */
@@ -138,6 +139,7 @@ static int on_role(struct stored *s, const struct ipc_frame *f)
     stored_auth_propose_key(s->auth);
     stored_steps_check_ready(s);
     stored_leases_role(s->leases);
+    stored_orphans_work(s->orphans);
     stored_turn_request(s->turn);
     return 0;
 }

@@ -172,6 +172,7 @@ struct proto_raft_status {
     bool all_upgraded;
     bool reaches_earlier_release;  /* A member that is connected now runs 0.2.0 or earlier. */
     bool knows_of_earlier_release; /* Likewise, but it may be down, or reach only other members. */
+    bool reaches_0_3;              /* A member that is connected now runs 0.3.0 or earlier. */
     uint64_t leader_changes;       /* seen by this process */
     uint64_t proposals_pending;
     uint64_t proposals_failed; /* since start, as the next */

@@ -86,6 +86,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->all_upgraded = states_all_upgraded(ro->args.states);
     ret->reaches_earlier_release = states_reaches_earlier_release(ro->args.states);
     ret->knows_of_earlier_release = states_knows_of_earlier_release(ro->args.states);
+    ret->reaches_0_3 = states_reaches_0_3(ro->args.states);
 }
 
 bool role_may_grant(const struct role *ro)
@@ -128,6 +129,7 @@ bool role_push(struct role *ro, bool grant)
         told->all_upgraded == states_all_upgraded(ro->args.states) &&
         told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
         told->knows_of_earlier_release == states_knows_of_earlier_release(ro->args.states) &&
+        told->reaches_0_3 == states_reaches_0_3(ro->args.states) &&
         told->bootstrap == identity_bootstrap(ro->args.identity) && grant == ro->granted)
         return false;
     role_get_status(ro, &now);

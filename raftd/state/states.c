@@ -7,6 +7,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
 #include "raftd/members/table.h"
+#include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd_conf.h"
 #include "raftd/self.h"
@@ -252,6 +253,11 @@ bool states_knows_of_earlier_release(const struct states *s)
         if (peers_is_up(s->args.peers, s->rows[i].id) && s->rows[i].report.met_earlier_release)
             return true;
     return has_met_earlier_release(s);
+}
+
+bool states_reaches_0_3(const struct states *s)
+{
+    return !peers_all_have(s->args.peers, PEER_HEADER_KNOWS_RESERVED_LEASES);
 }
 
 bool states_reaches_earlier_release(const struct states *s)

@@ -56,6 +56,7 @@ struct member_report states_of(const struct states *s, uint64_t id);
 /* Whether every other member ran a release that reports states when it was last reached. */
 bool states_all_upgraded(const struct states *s);
 bool states_reaches_earlier_release(const struct states *s);
+bool states_reaches_0_3(const struct states *s); /* Likewise for 0.3.0 or earlier. */
 /* Whether a member ran an earlier release when this one, or one that reports to it, last reached
  * it. A member that none of them has reached does not count. */
 bool states_knows_of_earlier_release(const struct states *s);

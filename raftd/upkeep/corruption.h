@@ -1,6 +1,9 @@
 /*
  * The leader's periodic check for corruption. Every corrupt-check-time it asks all members for a
  * contents hash, and raises the CORRUPT alarm for members whose contents or chain differ.
+ *
+ * Members of 0.3.0 can differ in keys although their chains are equal (stored/kv/kv_orphans.h). So the
+ * hashes are also asked for when the last of them has been upgraded. An outvoted member repairs itself.
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_CORRUPTION_H
 #define CONCLAVE_RAFTD_UPKEEP_CORRUPTION_H

@@ -1,4 +1,4 @@
-/* Keeps one txn in flight, for a lease that exists or else for the oldest grant that waits. */
+/* Keeps one txn in flight, for a lease that is urgent or else for the oldest grant that waits. */
 #include "stored/upkeep/orphans.h"
 
 #include <errno.h>
@@ -38,6 +38,7 @@ struct stored_orphans {
     struct buf proposed;      /* the last txn */
     struct loop_timer *timer; /* runs while there is work */
     struct log_pace pace;
+    bool has_compared;
 };
 
 static void respond(struct stored_orphans *orphans, struct waiting_grant *w, int outcome)
@@ -63,7 +64,7 @@ static bool propose(struct stored_orphans *orphans, struct kv *kv, int64_t lease
     if (log_pace_allows(&orphans->pace, loop_now_ms(orphans->args.loop), NULL))
         log_warn("imported keys name the lease %016" PRIx64
                  ", which their file lacked and a client "
-                 "grants again: putting them without a lease",
+                 "may grant again: putting them without a lease",
                  (uint64_t)lease);
     stored_raftd_propose_own(orphans->args.raftd, 0, PROTO_KIND_TXN, buf_bytes(&txn));
     buf_clear(&orphans->proposed);
@@ -71,17 +72,41 @@ static bool propose(struct stored_orphans *orphans, struct kv *kv, int64_t lease
     return true;
 }
 
+/* An ID that has been granted, or that a member may grant without asking; or 0. */
+static int64_t find_urgent(const struct stored_orphans *orphans, struct kv *kv)
+{
+    int64_t granted = kv_orphans_granted(kv);
+
+    return granted == 0 && stored_raftd_role(orphans->args.raftd)->reaches_0_3 ? kv_orphans_any(kv)
+                                                                               : granted;
+}
+
+static void compare_once(struct stored_orphans *orphans, struct kv *kv)
+{
+    struct stored_raftd *raftd = orphans->args.raftd;
+
+    if (orphans->has_compared || !stored_raftd_is_up(raftd) || !stored_raftd_has_leader(raftd))
+        return;
+    orphans->has_compared = true;
+    if (stored_raftd_role(raftd)->has_others && kv_orphans_any(kv) != 0)
+        stored_raftd_propose_own(raftd, 0, PROTO_KIND_CONTENTS, BYTES_EMPTY);
+}
+
 void stored_orphans_work(struct stored_orphans *orphans)
 {
     struct kv *kv = stored_state_kv(orphans->args.state);
-    int64_t granted = kv != NULL ? kv_orphans_granted(kv) : 0;
+    int64_t urgent;
     bool is_busy;
     int refusal;
 
-    if (kv == NULL || (granted == 0 && list_empty(&orphans->waiting)))
+    if (kv == NULL)
+        return;
+    compare_once(orphans, kv);
+    urgent = find_urgent(orphans, kv);
+    if (urgent == 0 && list_empty(&orphans->waiting))
         return;
     refusal = kv_orphans_check_writable(kv);
-    is_busy = granted != 0 && refusal == OUT_OK && propose(orphans, kv, granted);
+    is_busy = urgent != 0 && refusal == OUT_OK && propose(orphans, kv, urgent);
     LIST_FOREACH_SAFE(it, tmp, &orphans->waiting) {
         struct waiting_grant *w = LIST_ENTRY(it, struct waiting_grant, node);
 

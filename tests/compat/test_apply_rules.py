@@ -232,30 +232,89 @@ def file_with_orphans(path: str, missing: list[int]) -> None:
         f.write(data + hashlib.sha256(data).digest())
 
 
-@options(**WITH_RELEASE)
+def start_with_orphans(cluster: Cluster, missing: list[int], target: Target) -> None:
+    file_with_orphans(os.path.join(cluster.dir, "file"), missing)
+    snapshots.restore(cluster, os.path.join(cluster.dir, "file"))
+    for member in cluster.members:
+        member.target = target
+    cluster.start()
+
+
+@options(not_on_etcd="its members diverge")
 def test_imported_key_with_a_missing_lease() -> None:
-    """Its ID is granted at a new and at an old member, and a member of each release restarts before the revocation."""
-    missing = [0x1122334402, 0x1122334404, 0x1122334406]
+    """Its ID is granted, and a member restarts before the revocation."""
+    missing = [0x1122334402, 0x1122334404]
+    with Cluster(3) as cluster:
+        start_with_orphans(cluster, missing, cluster.target)
+        with cluster.members[0].client(wait_for_ready=True) as client:
+            key = f"orphan{missing[0]}"
+            expect("the lease that the key names", client.get(key)[0].lease, missing[0])
+            grant(client, missing[0])
+            expect("its lease after the grant", client.get(key)[0].lease, 0)
+            restart_as(cluster.members[1], cluster.target)
+            revoke(client, missing[0])
+            expect("its value", client.get(key)[0].value, b"v")
+            expect("a key whose ID nobody has granted", client.get(f"orphan{missing[1]}")[0].lease, missing[1])
+        expect_agreement(cluster)
+
+
+@options(**WITH_RELEASE)
+def test_one_upgraded_member_clears_all_missing_leases() -> None:
+    """It is down when an old member grants the ID, another one restarts, and the lease is revoked."""
+    missing = [0x1122334402, 0x1122334404]
     with Cluster(3) as cluster:
         new, old, other = cluster.members
-        file_with_orphans(os.path.join(cluster.dir, "file"), missing)
-        snapshots.restore(cluster, os.path.join(cluster.dir, "file"))
-        for member in cluster.members:
-            member.target = released()
-        cluster.start()
+        start_with_orphans(cluster, missing, released())
         restart_as(new, cluster.target)
-        for lease, asked, restarted in (missing[0], new, other), (missing[1], old, new):
-            with asked.client(wait_for_ready=True) as client:
-                key = f"orphan{lease}"
-                expect("the lease that the key names", client.get(key)[0].lease, lease)
-                grant(client, lease)
-                until("the key has no lease", lambda k=key, c=client: c.get(k)[0].lease == 0, 0 if asked is new else 30)
-                restart_as(restarted, restarted.target)
-                revoke(client, lease)
-                expect("its value", client.get(key)[0].value, b"v")
-            expect_agreement(cluster)
-        with cluster.client() as client:
-            expect("a key whose ID nobody has granted", client.get(f"orphan{missing[2]}")[0].lease, missing[2])
+        with old.client(wait_for_ready=True) as client:
+            until("no key has a lease", lambda: [client.get(f"orphan{lease}")[0].lease for lease in missing] == [0, 0], 20)
+            new.stop()
+            cluster.wait_leader()
+            grant(client, missing[0])
+            other.stop()
+            other.start()
+            cluster.wait_leader()
+            new.start()
+            cluster.wait_healthy()
+            revoke(client, missing[0])
+            expect("the value", client.get(f"orphan{missing[0]}")[0].value, b"v")
+        expect_agreement(cluster)
+
+
+@options(cases=["rolling", "all-at-once"], **WITH_RELEASE)
+def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> None:
+    """The lease has a second key, so the revisions and chain hashes are equal. A put even leaves no key without its lease."""
+    lease = 0x1122334402
+    key = f"orphan{lease}"
+
+    def versions() -> list[int]:
+        found = []
+        for member in cluster.members:
+            with member.client(wait_for_ready=True) as client:
+                found.append(sum(kv.version for kv in client.range(key).kvs))
+        return found
+
+    with Cluster(3) as cluster:
+        start_with_orphans(cluster, [lease], released())
+        with cluster.members[0].client(wait_for_ready=True) as client:
+            grant(client, lease)
+            client.put("attached", "v", lease)
+            versions()  # All members have applied the grant.
+            restart_as(cluster.members[2], released())
+            revoke(client, lease)
+            if upgrade == "rolling":
+                client.put(key, "again")
+        kept = 2 if upgrade == "rolling" else 1
+        expect("the key's versions under 0.3.0", versions(), [kept, kept, kept - 1])
+        if upgrade == "rolling":
+            for member in cluster.members:
+                restart_as(member, cluster.target)
+        else:
+            for member in cluster.members:
+                member.stop()
+                member.target = cluster.target
+            cluster.start()
+        until("the members agree", lambda: versions() == [kept] * 3, 60, despite=RpcError, pause_s=0.5)
 
 
 @options(not_on_etcd="etcd runs the calls of a connection in any order")
