@@ -2,68 +2,19 @@
  * One full backup, in a child of the service: conclavectl makes and verifies the file, which is then
  * uploaded and read back. Only then is its manifest written, and only after that is anything removed.
  */
-#include <errno.h>
-#include <fcntl.h>
-#include <glob.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
-#include <sys/stat.h>
-#include <sys/wait.h>
-#include <unistd.h>
 #include "archive/base.h"
+#include "archive/capture.h"
 #include "archive/retention.h"
 #include "archive/site.h"
-#include "install_dirs.h"
 #include "lib/util/clock.h"
-#include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
 enum { ABANDONED_S = 86400 };
-
-/* Its reasons go to our standard error. */
-static int run_conclavectl(const char *endpoint, const char *dir, struct io_error *e)
-{
-    const char *bin = getenv("CONCLAVE_BINDIR");
-    CLEANUP(freep) char *program = xasprintf("%s/conclavectl", bin && *bin ? bin : BINDIR);
-    CLEANUP(closep) int null = open("/dev/null", O_WRONLY | O_CLOEXEC);
-    char *const no_environment[] = {NULL};
-    int status;
-    pid_t pid;
-
-    if (access(program, X_OK) != 0)
-        return io_fail_errno(e, errno, program);
-    pid = fork();
-    if (pid == 0) {
-        prctl(PR_SET_PDEATHSIG, SIGKILL);
-        dup2(null, STDOUT_FILENO);
-        execle(program, program, "--endpoints", endpoint, "snapshot", "backup", dir, NULL,
-               no_environment);
-        _exit(127);
-    }
-    if (pid < 0 || waitpid(pid, &status, 0) < 0)
-        return io_fail_errno(e, errno, program);
-    return status == 0 ? 0 : io_fail(e, IO_FAILED, "conclavectl has made no backup");
-}
-
-static int make_file(struct site *s, const char *dir, struct snapshot_file *ret, struct io_error *e)
-{
-    CLEANUP(freep) char *pattern = xasprintf("%s/*.db", dir);
-    CLEANUP(freep) char *why = NULL;
-    CLEANUP(globfree) glob_t found = {0};
-
-    if (mkdir(dir, 0700) != 0)
-        return io_fail_errno(e, errno, dir);
-    if (run_conclavectl(s->args->endpoint, dir, e) != 0)
-        return -1;
-    if (glob(pattern, 0, NULL, &found) != 0)
-        return io_fail(e, IO_FAILED, "conclavectl has left no file in %s", dir);
-    if (snapshot_file_map(found.gl_pathv[0], ret, &why) != 0)
-        return io_fail(e, IO_FAILED, "%s: %s", found.gl_pathv[0], why);
-    return 0;
-}
 
 static int observe(struct site *s, struct io_error *e)
 {
@@ -102,6 +53,9 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
                           .recipients = site_recipients_digest(s),
                           .raft_index = base.raft_index,
                           .raft_term = base.raft_term,
+                          .generation = s->continuity.generation,
+                          .unversioned =
+                              base_unversioned_digest(&base, s->settings.recipient_count > 0),
                           .tail = base.tail,
                           .made_ms = member_time_of(&s->member, base.revision)};
     b->revision = base.revision;
@@ -143,9 +97,7 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
         return STATUS_FAILED;
     if (!s.member.seen.is_current) /* Neither the data nor the time would be the cluster's. */
         return REFUSE(e, STATUS_FAILED, "the member has no quorum");
-    tree_remove(dir);
-    r = make_file(&s, dir, &file, e);
-    tree_remove(dir); /* The mapping keeps the file. */
+    r = capture_snapshot(a->endpoint, dir, &file, e);
     b.time_ms = member_now_ms(&s.member);
     /* The WALs are written again, because the location may have been emptied. */
     if (r != 0 || observe(&s, e) != 0 || site_enroll(&s, &s.timeline.id, e) != 0 ||

@@ -2,8 +2,10 @@
 #include "archive/base.h"
 
 #include "archive/segment.h"
+#include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/etcd_buckets.h"
+#include "stored/v2/v2_backup.h"
 
 static struct bytes value_of(const struct base *b, enum etcd_bucket which, const char *key)
 {
@@ -57,4 +59,48 @@ int base_open(struct bytes content, struct base *ret, struct io_error *e)
         }
     }
     return 0;
+}
+
+/* Adds the values whose keys have the prefix, and returns their number. */
+static size_t add_values(const struct base *b, enum etcd_bucket which, const char *prefix,
+                         struct sha256 *sum)
+{
+    struct bbolt_bucket root = bbolt_root(&b->file.db), bucket;
+    struct bbolt_cursor c;
+    struct bbolt_item item;
+    size_t count = 0;
+
+    if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[which]), &bucket) != 0)
+        return 0;
+    bbolt_cursor_init(&c, &bucket);
+    while (bbolt_cursor_next(&c, &item) == 1) {
+        if (!item.is_bucket && bytes_has_prefix(item.key, bytes_str(prefix))) {
+            sha256_add(sum, item.value);
+            count++;
+        }
+    }
+    return count;
+}
+
+uint64_t base_unversioned_digest(const struct base *b, bool is_secret)
+{
+    struct bytes v2 = v2_backup_content_head(value_of(b, ETCD_CONCLAVE_V2, V2_BACKUP_HEAD));
+    uint8_t digest[SHA256_BYTES];
+    struct sha256 *sum;
+    size_t count;
+
+    if (v2.len > 0 && is_secret)
+        return UNVERSIONED_UNKNOWN;
+    sum = sha256_new();
+    count = add_values(b, ETCD_AUTH_USERS, "", sum);
+    count += add_values(b, ETCD_AUTH_ROLES, "", sum);
+    add_values(b, ETCD_AUTH, "", sum);
+    if (v2.len > 0) {
+        sha256_add(sum, v2);
+        add_values(b, ETCD_CONCLAVE_V2, V2_BACKUP_PART, sum);
+    }
+    sha256_end(sum, digest);
+    sha256_free(sum);
+    return count + v2.len == 0 ? UNVERSIONED_NONE
+                               : MAX(wire_load_be64(digest), UNVERSIONED_NONE + 1U);
 }

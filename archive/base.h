@@ -17,4 +17,9 @@ struct base {
 /* Verifies the SHA-256 and the structure. Borrows the content. Returns 0, or -1 and IO_CORRUPT. */
 int base_open(struct bytes content, struct base *ret, struct io_error *e);
 
+enum { UNVERSIONED_UNKNOWN, UNVERSIONED_NONE };
+/* A digest of what makes no revision: users, roles and the v2 store; or one of the values above. It is
+ * stored in the clear, so it is unknown for a secret v2 store, whose values could be guessed from it. */
+uint64_t base_unversioned_digest(const struct base *b, bool is_secret);
+
 #endif

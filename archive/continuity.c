@@ -4,10 +4,13 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "archive/base.h"
+#include "archive/capture.h"
 #include "archive/feed.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/clock.h"
+#include "lib/util/xmalloc.h"
 
 enum {
     COMPARE_MS = 30000,
@@ -89,6 +92,83 @@ static enum verdict compare_witness(struct site *s, const struct head *last, str
     return compare(s, &witness);
 }
 
+struct sample {
+    const struct arguments *args;
+    int result;
+    uint64_t digest;
+    struct io_error error;
+};
+
+static void take_sample(void *arg)
+{
+    struct sample *sample = arg;
+    CLEANUP(freep) char *dir = xasprintf("%s/" SITE_CHECK_DIR, sample->args->state);
+    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
+    struct base base;
+
+    sample->result = capture_snapshot(sample->args->endpoint, dir, &file, &sample->error);
+    if (sample->result == 0)
+        sample->result = base_open(file.map, &base, &sample->error);
+    if (sample->result == 0)
+        sample->digest = base_unversioned_digest(&base, false);
+}
+
+/* Whether the observed process still has a quorum. The callers' observation stays as it is. */
+static bool is_still_current(struct member *m)
+{
+    struct observation before = m->seen;
+    struct io_error ignored;
+    bool is_current = member_observe(m, &ignored) == 0 && m->seen.is_current &&
+                      m->seen.generation == before.generation;
+
+    m->seen = before;
+    return is_current;
+}
+
+/* Other users or v2 keys may be later changes as well as a rollback, so this never says DIFFERENT. */
+static enum verdict compare_snapshot(struct site *s, const struct backup *b, uint64_t digest)
+{
+    struct continuity *c = &s->continuity;
+    struct sample sample = {.args = s->args};
+
+    if (c->unlike_generation == s->member.seen.generation &&
+        strcmp(c->unlike_backup.text, b->name) == 0)
+        return UNKNOWN;
+    if (!s->member.seen.is_current)
+        return NO_RESPONSE;
+    member_await(&s->member, take_sample, &sample);
+    if (!is_still_current(&s->member))
+        return NO_RESPONSE;
+    if (sample.result != 0)
+        log_to_stderr(LOG_LEVEL_WARN, "cannot compare users and v2 keys with the newest backup: %s",
+                      sample.error.text);
+    else if (sample.digest == digest)
+        return SAME;
+    c->unlike_generation = s->member.seen.generation;
+    snprintf(c->unlike_backup.text, sizeof(c->unlike_backup.text), "%s", b->name);
+    return UNKNOWN;
+}
+
+/* The member has `last`. It has all of the newest backup too if that revision was made later. */
+static enum verdict compare_unversioned(struct site *s, const struct head *last, struct io_error *e)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    struct manifest m = {0};
+    enum verdict verdict;
+
+    if (b == NULL || b->revision < last->revision)
+        return SAME;
+    if (manifest_get(s->store, b->name, &m, e) != 0 && e->code != IO_CORRUPT)
+        return STORE_FAILED;
+    if (m.unversioned == UNVERSIONED_NONE ||
+        (m.generation != 0 && m.generation == s->member.seen.generation))
+        return SAME;
+    verdict = compare_witness(s, last, e);
+    if (verdict == SAME || verdict == STORE_FAILED)
+        return verdict;
+    return m.unversioned == UNVERSIONED_UNKNOWN ? UNKNOWN : compare_snapshot(s, b, m.unversioned);
+}
+
 static int put_fence(struct site *s, int64_t revision, struct io_error *e)
 {
     struct timeline *t = &s->timeline;
@@ -108,7 +188,8 @@ static int put_fence(struct site *s, int64_t revision, struct io_error *e)
     t->fence = fence;
     log_to_stderr(
         LOG_LEVEL_WARN,
-        "revision %" PRId64 " cannot be compared any more, so the member's disk may have "
+        "the state at revision %" PRId64
+        " cannot be compared any more, so the member's disk may have "
         "been rolled back or cloned. The backups up to there are kept until you delete %s",
         revision, name_of_fence(&t->id, &fence).text);
     return 0;
@@ -147,6 +228,8 @@ static enum verdict judge(struct site *s, struct head *ret_last, struct io_error
     verdict = compare(s, ret_last);
     if (verdict == UNKNOWN)
         verdict = compare_witness(s, ret_last, e);
+    else if (verdict == SAME)
+        verdict = compare_unversioned(s, ret_last, e);
     c->is_broken = verdict == DIFFERENT;
     if (verdict == SAME)
         accept_member(s);

@@ -422,6 +422,8 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
                              .raft_term = field_number(o, "raft_term"),
                              .took_ms = field_number(o, "took_ms"),
                              .recipients = field_hex(o, "recipients"),
+                             .generation = field_hex(o, "process"),
+                             .unversioned = field_hex(o, "unversioned"),
                              .tail = (uint32_t)field_number(o, "tail"),
                              .made_ms = field_number(o, "made_ms")};
     for (size_t i = 0; i < SHA256_BYTES; i++)
@@ -439,12 +441,13 @@ int manifest_put(struct store *store, const char *backup_name, const struct mani
         snprintf(hex + 2 * i, 3, "%02x", m->packed.sha256[i]);
     return layout_put_json(
         store, name_of_manifest(backup_name).text,
-        json_pack("{ss sI ss sI sb sI sI ss sI sI sI sI}", "name", backup_name, "bytes",
+        json_pack("{ss sI ss sI sb sI sI ss sI sI sI sI ss ss}", "name", backup_name, "bytes",
                   (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
                   (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled, "authority",
                   (json_int_t)m->authority_version, "took_ms", (json_int_t)m->took_ms, "recipients",
                   NAME("%" PRIx64, m->recipients).text, "tail", (json_int_t)m->tail, "made_ms",
                   (json_int_t)m->made_ms, "raft_index", (json_int_t)m->raft_index, "raft_term",
-                  (json_int_t)m->raft_term),
+                  (json_int_t)m->raft_term, "process", NAME("%" PRIx64, m->generation).text,
+                  "unversioned", NAME("%" PRIx64, m->unversioned).text),
         e);
 }

@@ -142,6 +142,8 @@ struct manifest {
     uint32_t tail;                 /* as in a head */
     int64_t made_ms;               /* likewise */
     int64_t raft_index, raft_term; /* of the last entry in the backup; 0: unknown */
+    uint64_t generation;           /* of the member that made it; 0: unknown */
+    uint64_t unversioned;          /* base_unversioned_digest */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

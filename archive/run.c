@@ -338,6 +338,7 @@ enum status command_run(const struct arguments *a, struct io_error *e)
     static const int signals[] = {SIGTERM, SIGINT, SIGALRM, SIGUSR1};
     CLEANUP(freep) char *status_path = xasprintf("%s/" OFFSITE_STATUS_FILE, a->state);
     CLEANUP(freep) char *work = xasprintf("%s/" SITE_WORK_DIR, a->state);
+    CLEANUP(freep) char *check = xasprintf("%s/" SITE_CHECK_DIR, a->state);
     CLEANUP(closep) int lock = -1;
     struct service v = {.site = {.args = a}, .status_path = status_path};
     int r;
@@ -351,6 +352,7 @@ enum status command_run(const struct arguments *a, struct io_error *e)
     if (flock(lock, LOCK_EX | LOCK_NB) != 0)
         return REFUSE(e, STATUS_FAILED, "another conclave-archive uses %s", a->state);
     tree_remove(work);
+    tree_remove(check);
     r = member_init(&v.site.member, a->endpoint, e);
     if (r == 0)
         serve(&v);

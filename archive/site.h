@@ -8,7 +8,8 @@
 #include "lib/offsite/settings.h"
 #include "lib/stream/pack.h"
 
-#define SITE_WORK_DIR "work" /* in the state directory: the backup that is being made */
+#define SITE_WORK_DIR "work"   /* in the state directory: the backup that is being made */
+#define SITE_CHECK_DIR "check" /* likewise: a snapshot that is being compared */
 
 /* What continuity.c remembers. */
 struct continuity {
@@ -18,6 +19,9 @@ struct continuity {
     int64_t awaited;     /* a witness's revision that the member lacked at the last look */
     int64_t witnessed;   /* the revision of its own last witness of that backup */
     uint64_t due_ms;     /* of continuity_step */
+    /* The users or v2 keys of this generation were found to differ from those of this backup. */
+    uint64_t unlike_generation;
+    struct name unlike_backup;
 };
 
 struct site {

@@ -9,8 +9,8 @@
 
 enum { PART_BYTES = 900 /* four to a page of the file */ };
 
-#define HEAD BYTES_LIT("head")
-#define PART BYTES_LIT("part")
+#define HEAD BYTES_LIT(V2_BACKUP_HEAD)
+#define PART BYTES_LIT(V2_BACKUP_PART)
 #define TTL BYTES_LIT("ttl")
 
 /* ---- writing ---- */

@@ -16,9 +16,13 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
+#include "lib/wire/wire.h"
 #include "stored/v2/v2_state.h"
 
 struct lease_table;
+
+#define V2_BACKUP_HEAD "head"
+#define V2_BACKUP_PART "part"
 
 /* ---- writing ---- */
 
@@ -41,6 +45,27 @@ void v2_backup_lease(struct v2_backup *b, int64_t id, int64_t ttl, int64_t left,
                      struct bytes *ret_key, struct bytes *ret_value);
 
 /* ---- reading ---- */
+
+/* What the value of "head" says about the store, without the entry that it is as of. It is empty if the
+ * store has no keys and never had users. */
+static inline struct bytes v2_backup_content_head(struct bytes head)
+{
+    const size_t entry_bytes = 2 * sizeof(uint64_t);
+    struct wire_reader r;
+    struct bytes auth;
+    uint64_t node_count;
+
+    if (head.len <= entry_bytes)
+        return BYTES_EMPTY;
+    head = bytes_of(head.data + entry_bytes, head.len - entry_bytes);
+    r = wire_reader(head); /* v2_state_head */
+    (void)wire_get_u64(&r);
+    (void)wire_get_u8(&r);
+    node_count = wire_get_u64(&r);
+    (void)wire_get_u32(&r);
+    auth = wire_get_bytes(&r); /* It begins with flags, which are 0 until it is used. */
+    return node_count > 0 || auth.len == 0 || auth.data[0] != 0 ? head : BYTES_EMPTY;
+}
 
 /* Fills a store that is new, and grants the leases of its nodes in a table. */
 struct v2_backup_reader {

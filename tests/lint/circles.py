@@ -23,7 +23,7 @@ TOP = pathlib.Path(__file__).resolve().parents[2]
 PARTS = ["supervisor", "raftd", "stored", "gatewayd", "proxyd", "proxyd/tcp", "ctl", "restore", "discover", "admin", "trustd",
          "archive", "lib"]
 # These tools read and write the daemons' files with the daemons' own code, so that a format has one implementation.
-MAY_INCLUDE = {"ctl": ("stored/kv/",), "restore": ("raftd/", "stored/"), "archive": ("stored/kv/",)}
+MAY_INCLUDE = {"ctl": ("stored/kv/",), "restore": ("raftd/", "stored/"), "archive": ("stored/kv/", "stored/v2/v2_backup.h")}
 # Their folders must not include the process header, whose fields can be used without any symbol.
 HIDE_PROCESS_HEADER = ["supervisor", "raftd", "stored"]
 PART_OF = {

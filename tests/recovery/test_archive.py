@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 
-from tests.lib import Cluster, expect, pb, throughout, until, wire
+from tests.lib import Cluster, expect, options, pb, throughout, until, wire
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import (PERIOD_S, Site, archive, at, granted_ttl, hash_at, new_key, now_ms, records, replace_json,
@@ -572,15 +572,17 @@ def test_a_rollback_that_differs_only_in_values_displaces_nothing():
             expect("the original history", b"original" in site.fetched())
 
 
+def add_role(member, name):
+    with member.client() as client:
+        insist(client.call, "Auth/RoleAdd", msg((1, name)))
+
+
+def set_v2_key(member, name):
+    status, _ = wire.http_call(member.endpoint(), "PUT", f"/v2/keys/{name}")[:2]
+    expect("the status of a v2 write", status, 201)
+
+
 def test_a_rollback_without_a_revision_displaces_nothing():
-    def add_role(member, name):
-        with member.client() as client:
-            insist(client.call, "Auth/RoleAdd", msg((1, name)))
-
-    def set_v2_key(member, name):
-        status, _ = wire.http_call(member.endpoint(), "PUT", f"/v2/keys/{name}")[:2]
-        expect("the status of a v2 write", status, 201)
-
     for change, archive_mode in (add_role, False), (set_v2_key, True):
         with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster, Site(cluster.start(), keep=1, archive=archive_mode) as site:
             member, saved = cluster.members[0], f"{site.dir}/saved"
@@ -603,6 +605,51 @@ def test_a_rollback_without_a_revision_displaces_nothing():
             archiver.start()
             until("a second timeline has a backup", lambda s=site: s.files("0002*/backups/0*.json"))
             expect("the first one's backups", site.files("0001*/backups/0*"), backups)
+
+
+@options(cases={"roles": (add_role, False), "v2-keys": (set_v2_key, True)})
+def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
+    """The Raft index, the term and the auth revision are beyond the backup's before the archiver sees the disk."""
+    change, archive_mode = case
+
+    def restart(exchange=lambda: None):
+        member.stop()
+        exchange()
+        member.start()
+        member.wait_healthy()
+
+    def roll_back():
+        shutil.rmtree(member.data_dir)
+        shutil.copytree(saved, member.data_dir)
+
+    def replace_backup():
+        """Returns the manifests that retention leaves. The claim outlasts it."""
+        before = set(site.files("*/backups/0*.json"))
+        archiver.process.send_signal(signal.SIGUSR1)
+        until("a new backup", lambda: set(site.files("*/backups/0*.json")) - before and not site.files("*/backups/claim.json"))
+        return site.files("*/backups/0*.json")
+
+    with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster, Site(cluster.start(), keep=1, archive=archive_mode) as site:
+        member, saved = cluster.members[0], f"{site.dir}/saved"
+        site.check(member)
+        restart(lambda: shutil.copytree(member.data_dir, saved))
+        change(member, "lost")
+        archiver = site.archiver(member).start()
+        until("the first backup", lambda: site.files("*/backups/0*.json") and not site.files("*/backups/claim.json"))
+        restart()
+        (original,) = replace_backup()
+        expect("fences after a restart alone", site.files("*/backups/fence-*"), [])
+        archiver.stop()
+        restart(roll_back)
+        for i in range(20):
+            change(member, f"other{i}")
+        for _ in range(2):
+            restart()
+        os.remove(f"{archiver.state}/status.json")
+        archiver.start()
+        until("the archiver handles signals", archiver.status)
+        expect("the original backup is kept", original in replace_backup())
+        expect("timelines and fences", (len(site.timelines()), len(site.files("*/backups/fence-*"))), (1, 1))
 
 
 def test_a_timeline_outlives_its_members_but_not_a_wipe():
