@@ -14,6 +14,7 @@
 #include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -413,6 +414,22 @@ static int build(struct takeover *t, struct loop *loop)
     return e;
 }
 
+/* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. An earlier migration
+ * that was rolled back may have left the mark. */
+static int mark_json_default(const struct takeover *t)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_JSON_OFF, t->place.data_dir);
+    int e = 0;
+
+    if (t->args->is_json_unset && !t->is_3_5_or_later)
+        e = atomic_file_write(path, BYTES_EMPTY, 0600, true);
+    else if (unlink(path) != 0 && errno != ENOENT)
+        e = -errno;
+    if (e != 0)
+        *t->error = xasprintf("%s: %s", path, strerror(-e));
+    return e;
+}
+
 /* etcd serves a history with gaps, and some of its releases leave them. A migration has no other
  * file to turn to, so gaps are reported and not refused. */
 static void describe(const struct takeover *t)
@@ -492,6 +509,8 @@ int takeover(const struct takeover_args *args, char **ret_error)
     }
     if (e == 0 && is_new)
         e = build(&t, loop);
+    if (e == 0 && is_new)
+        e = mark_json_default(&t);
     if (e == 0)
         e = takeover_place_exchange(&t.place, ret_error);
     if (e == 0 && is_new)

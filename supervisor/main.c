@@ -196,7 +196,7 @@ static const char *libexec_dir(void)
 }
 
 /* The log, which is locked, and what an etcd left. A log inside the directory is not there before that. */
-static int take_member(struct datadir *d, const struct settings *s, char **ret_why)
+static int take_member(struct datadir *d, struct settings *s, char **ret_why)
 {
     const char *wal_dir = settings_text(s, "wal-dir");
     bool is_inside = *wal_dir == '\0';
@@ -204,6 +204,8 @@ static int take_member(struct datadir *d, const struct settings *s, char **ret_w
 
     if (r == 0 && d->is_etcds)
         r = takeover_run(d->path, s, libexec_dir(), ret_why);
+    if (r == 0)
+        takeover_keep_defaults(d->path, s);
     return r == 0 && is_inside ? datadir_lock_wal(d, ret_why) : r;
 }
 

@@ -21,7 +21,7 @@
 #include "admin/host/yaml_edit.h"
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_table.h"
-#include "lib/datadir/names.h"
+#include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
 #include "lib/settings/settings.h"
 #include "lib/util/mask.h"
@@ -607,14 +607,23 @@ static void carry_open_member_list(struct adoption *a, const char *version)
     }
 }
 
-/* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. */
+/* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. An unknown release
+ * may be 3.4, and a migration in place leaves a mark. */
+static bool has_json_off_by_default(const struct planner *p, const char *version)
+{
+    if (p->unit.runs_conclave || p->adoption->is_converted)
+        return datadir_has(p->adoption->old_data_dir, DATA_JSON_OFF);
+    return (*version == '\0' || starts_with(version, "3.4.")) && *config_file_of(&p->unit) != '\0';
+}
+
 static void keep_json_closed(const struct planner *p, const char *version)
 {
-    bool is_off_by_default = starts_with(version, "3.4.") && *config_file_of(&p->unit) != '\0' &&
-                             !admin_setting_is_given(&p->settings, "enable-grpc-gateway");
+    bool was_off = has_json_off_by_default(p, version);
+    bool is_off_by_default =
+        was_off && !admin_setting_is_given(&p->settings, "enable-grpc-gateway");
     CLEANUP(buf_fini) struct buf config = BUF_INIT;
 
-    if (p->unit.runs_conclave ||
+    if ((p->unit.runs_conclave && !was_off) ||
         (!is_off_by_default && admin_setting_is_on(&p->settings, "enable-grpc-gateway")))
         return;
     buf_appendf(&config, "%s", p->adoption->config);

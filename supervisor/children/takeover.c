@@ -124,31 +124,6 @@ static bool is_release(const char *text)
     return end > 0 && (text[end] == '\0' || text[end] == '-');
 }
 
-static bool is_of_etcd_3_4(const char *data_dir)
-{
-    CLEANUP(freep) char *db = xasprintf("%s/" DATA_ETCD_DB, data_dir);
-    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
-    CLEANUP(freep) char *why = NULL;
-    struct bbolt_bucket root, cluster;
-    struct bytes version;
-
-    if (snapshot_file_open(db, &file, &why) != 0)
-        return false;
-    root = bbolt_root(&file.db);
-    return bbolt_bucket_find(&root, BYTES_LIT("cluster"), &cluster) == 0 &&
-           bbolt_get(&cluster, BYTES_LIT("clusterVersion"), &version) == 0 &&
-           bytes_has_prefix(version, BYTES_LIT("3.4."));
-}
-
-/* Not a refusal: nobody has chosen this default, and JSON permits nothing that gRPC does not. */
-static void warn_of_json_gateway(const char *data_dir, const struct settings *s)
-{
-    if (s->file != NULL && !settings_is_given(s, "enable-grpc-gateway") && is_of_etcd_3_4(data_dir))
-        log_warn("etcd 3.4 refused JSON requests, because its configuration file does not enable "
-                 "them. Conclave accepts them, with the same permissions as gRPC, unless "
-                 "enable-grpc-gateway is false and console is off");
-}
-
 static const char *settings_obstacle(const struct settings *s)
 {
     const char *version = settings_text(s, "migrate-from-version");
@@ -170,6 +145,7 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     CLEANUP(freep) char *path = xasprintf("%s/conclave-restore", libexec_dir);
     CLEANUP(freep) char *election_ms = xasprintf("%" PRIu64, settings_u64(s, "election-timeout"));
     const char *force = settings_bool(s, "force-new-cluster") ? "--force-new-cluster" : NULL;
+    bool is_json_unset = s->file != NULL && !settings_is_given(s, "enable-grpc-gateway");
     const char *const argv[] = {path,
                                 "--json",
                                 "--take-over",
@@ -180,6 +156,8 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 election_ms,
                                 "--etcd-version",
                                 settings_text(s, "migrate-from-version"),
+                                "--grpc-gateway-unset",
+                                is_json_unset ? "true" : "false",
                                 force,
                                 NULL};
     CLEANUP(freep) char *why = NULL;
@@ -192,7 +170,6 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     }
     if (check_certificates(data_dir, s, ret_why) < 0)
         return -EINVAL;
-    warn_of_json_gateway(data_dir, s);
     notify_manager("STATUS=taking over etcd's data in %s", data_dir);
     r = helper_run(&(struct helper_args){
         .argv = argv, .stdin_fd = -1, .out_fd = STDERR_FILENO, .on_line = take_line, .user = &why});
@@ -203,4 +180,19 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
             "run `conclave restore FILE --config-file= FLAGS_OF_THE_MEMBER`, which keeps etcd's files",
             data_dir, why != NULL ? why : "see above");
     return r;
+}
+
+void takeover_keep_defaults(const char *data_dir, struct settings *s)
+{
+    if (!datadir_has(data_dir, DATA_JSON_OFF))
+        return;
+    if (!settings_is_given(s, "enable-grpc-gateway")) {
+        settings_override(s, "enable-grpc-gateway", "false");
+        log_warn("JSON requests are refused, as by etcd 3.4 with a configuration file, from which "
+                 "this member was migrated: set enable-grpc-gateway to true to serve them, or to "
+                 "false to confirm this");
+    }
+    /* The console would accept JSON requests too. */
+    if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
+        settings_override(s, "console", "off");
 }

@@ -5,10 +5,12 @@ import os
 import pathlib
 import shutil
 
+from tests.cluster.shared import logins
 from tests.cluster.shared.adoption import adopt
 from tests.cluster.shared.snapshots import ctl, restore
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, Target, error_of, expect, expect_in, options, pb, released_build, until
+from tests.lib.ports import free_port
 from tests.lib.wire.protobuf import fields_of, msg
 
 QUICK = ["--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300"]
@@ -127,7 +129,33 @@ def test_upgrade_after_v2_keys_have_changed(case):
                 expect_in(f"\n{line}\n", member.http("/metrics")[1])
 
 
+@options(needs=["install", "released:6f6fbf4"], not_on_etcd="it only opens its own")
+def test_v2_api_that_stays_open_is_reported():
+    """After 1,000 changes under 0.3.0, nothing tells etcd's keys from those of the clients."""
+    with etcd() as cluster:
+        store_old_v2_key(cluster)
+        member = cluster.members[0]
+        switch(cluster, Target("conclave", released_build("6f6fbf4")))
+        cluster.start()
+        until("a write succeeds", lambda: member.http("/v2/keys/queue?value=1", "")[0] == 201)
+        for _ in range(1000):
+            NOBODY.must(member, "PUT", "keys/used", "1")
+        cluster.enable_auth()
+        switch(cluster)
+        earlier = len(member.log())
+        cluster.start()
+        expect("the clients' key", member.http("/v2/keys/used")[0], 200)
+        until("the start warns", lambda: "anonymous clients can use v2 keys" in member.log()[earlier:])
+        report = logins.ctl(member, f"--user={':'.join(cluster.user)}", "doctor", "--sample=0", "-w", "json")[1]
+        expect("the doctor's finding", json.loads(report)["checks"]["v2-access"]["status"], "warning")
+
+
 # ---- settings ----
+
+def json_routes(member):
+    """Whether the JSON gateway exists, and the console's."""
+    return [member.http(f"{top}/v3/kv/range", '{"key": "aw=="}')[0] != 404 for top in ("", "/console")]
+
 
 @options(not_on_etcd="it only opens its own")
 def test_settings_that_would_open_something_are_refused():
@@ -141,7 +169,7 @@ def test_settings_that_would_open_something_are_refused():
             expect_in(remedy, refusal(member) or "it serves")
         switch(cluster, flags=["--enable-grpc-gateway=false", "--console=off"])
         expect("with the remedy", refusal(member), None)
-        expect("JSON", [member.http(f"{top}/v3/kv/range", "{}")[0] for top in ("", "/console")], [404, 404])
+        expect("JSON", json_routes(member), [False, False])
 
 
 @options(not_on_etcd="it only opens its own")
@@ -159,7 +187,7 @@ def test_adoption_keeps_the_settings_closed():
 
 
 @options(not_on_etcd="it only opens its own")
-def test_json_gateway_of_a_configuration_file_is_not_opened_silently():
+def test_json_gateway_of_a_configuration_file_stays_off():
     with etcd() as cluster:
         member, file = cluster.members[0], pathlib.Path(cluster.dir, "etcd.yml")
         text = (f"name: n1\ndata-dir: {member.data_dir}\ninitial-cluster: n1={member.peer_url}\n"
@@ -179,8 +207,15 @@ def test_json_gateway_of_a_configuration_file_is_not_opened_silently():
 
         file.write_text(text)
         switch(cluster, flags=member.flags)
-        expect("the refusal", refusal(member), None)
-        expect("a warning that JSON is now accepted", "etcd 3.4 refused JSON requests" in member.log(), is_off)
+        for _ in range(2):
+            expect("the refusal", refusal(member), None)
+            expect("JSON", json_routes(member), [not is_off] * 2)
+            member.stop()
+        expect("a warning that names the setting", "set enable-grpc-gateway to true" in member.log(), is_off)
+        file.write_text(f"{text}enable-grpc-gateway: true\n")
+        member.start()
+        member.wait_healthy()
+        expect("JSON once it is set", json_routes(member), [True, True])
 
 
 # ---- entries that are only in the log ----
@@ -315,3 +350,29 @@ def test_log_has_etcds_effect_or_is_refused(case):
             why = refusal(member)
         expect("the refusal", why, None)
         expect("the state", state(cluster), wanted)
+
+
+@options(not_on_etcd="it only opens its own")
+def test_repeated_removal_in_the_log_keeps_the_tombstone():
+    """The first removal precedes etcd's snapshot, and the second one is only in its log."""
+    with etcd() as cluster:
+        member = cluster.members[0]
+        member.flags, snap = ["--snapshot-count=5"], pathlib.Path(member.data_dir, "member/snap")
+        with cluster.start().client() as client:
+            added = client.call("Cluster/MemberAdd", msg((1, f"http://127.0.0.1:{free_port()}"), (2, 1)), pb.MemberAddResponse).member.ID
+            client.call("Cluster/MemberRemove", msg((1, added)))
+            removed_at = member.status().raftIndex
+            until("etcd takes a snapshot", lambda: client.put("key") and any(
+                int(file.stem.split("-")[1], 16) >= removed_at for file in snap.glob("*.snap")))
+        switch(cluster, Target("etcd"))
+        with cluster.start().client() as client:
+            client.put("key")
+            client.call("Maintenance/Hash")  # makes etcd write its database
+            shutil.copy(snap / "db", f"{member.dir}/earlier")
+            client.put("key")
+            expect("etcd refuses the second removal", error_of(client.call, "Cluster/MemberRemove", msg((1, added))) is not None)
+        switch(cluster)
+        shutil.copy(f"{member.dir}/earlier", snap / "db")
+        expect("the refusal", refusal(member), None)
+        ctl(member, "snapshot", "save", f"{cluster.dir}/backup.db")
+        expect("the member's tombstone", f"{added:x}removed".encode() in pathlib.Path(cluster.dir, "backup.db").read_bytes())
