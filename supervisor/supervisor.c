@@ -37,8 +37,6 @@
 enum {
     CHILD_COUNT_MAX = 19, /* raftd, stored, proxyd, 16 gatewayds */
     WATCH_MS = 1000,
-    /* A gatewayd that hangs blinds its watchers, and nothing is lost when it is killed. */
-    GATEWAY_WATCHDOG_DIVISOR = 3,
     CERTIFICATES_MS = 24 * 3600 * 1000,
 };
 /* a second signal within this time is the first one, sent twice */
@@ -632,8 +630,9 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
     CLEANUP(freep) char *path = xasprintf("%s/%s", sv->args.libexec_dir, kind->name);
     uint64_t watchdog_ms = settings_duration_ms(sv->args.settings, "child-watchdog-timeout");
 
-    if (is_gateway(kind->name) && !settings_is_given(sv->args.settings, "child-watchdog-timeout"))
-        watchdog_ms /= GATEWAY_WATCHDOG_DIVISOR;
+    if (kind->watchdog_divisor != 0 &&
+        !settings_is_given(sv->args.settings, "child-watchdog-timeout"))
+        watchdog_ms /= kind->watchdog_divisor;
     return child_new(&(struct child_args){
         .loop = sv->loop,
         .name = kind->name,
@@ -643,7 +642,7 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
         .inherited_fd = sv->args.datadir->lock_fd,
         .listeners = sv->args.listeners,
         .watchdog_ms = watchdog_ms,
-        .is_watched_early = is_gateway(kind->name),
+        .is_watched_early = kind->is_watched_early,
         .stop_ms = kind->stop_ms,
         .prng = &sv->prng,
         .ops = &child_ops,

@@ -35,6 +35,9 @@ const struct daemon_kind daemon_kinds[] = {
         .mask = FOR_GATEWAYD,
         .count = "gateway-count",
         .stop_ms = 5000,
+        /* One that hangs blinds its watchers, and nothing is lost when it is killed. */
+        .watchdog_divisor = 3,
+        .is_watched_early = true,
         .lists = {{"listen-client-urls", "", "grpc+"},
                   {"listen-client-http-urls", "http+", NULL},
                   {"listen-metrics-urls", "metrics+", NULL},

@@ -27,12 +27,14 @@ struct daemon_list {
 
 struct daemon_kind {
     const char *name;
-    unsigned int roles; /* in which it runs: enum host_role */
-    unsigned int mask;  /* of the settings it gets: enum setting_daemon */
-    const char *count;  /* setting that says how many run; NULL: one */
-    unsigned int step;  /* at a stop: those of one step together, from 0 on */
-    uint64_t stop_ms;   /* until it is killed */
-    bool hands_over;    /* leadership, before anything stops */
+    unsigned int roles;            /* in which it runs: enum host_role */
+    unsigned int mask;             /* of the settings it gets: enum setting_daemon */
+    const char *count;             /* setting that says how many run; NULL: one */
+    unsigned int step;             /* at a stop: those of one step together, from 0 on */
+    uint64_t stop_ms;              /* until it is killed */
+    bool hands_over;               /* leadership, before anything stops */
+    unsigned int watchdog_divisor; /* of the default child-watchdog-timeout; 0: none */
+    bool is_watched_early;         /* as in struct child_args */
     struct daemon_list lists[DAEMON_LISTS_MAX];
 };
 extern const struct daemon_kind daemon_kinds[];
