@@ -162,8 +162,9 @@ def write(members, path, value):
 
 @options(not_on_etcd="etcd's polls end with its process")
 def test_v2_polls_outlive_stored(target):
-    """Killed while nothing happens, while events are missed, and again: each poll gets its one event."""
-    with Cluster(target, 3, flags(target)).start() as cluster:
+    """Killed while nothing happens, while events are missed, and again: each poll gets its one event.
+    Polls end if stored stays away for three election timeouts, which a slow machine must not reach."""
+    with Cluster(target, 3, flags(target, "--election-timeout=5000")).start() as cluster:
         member = cluster.members[0]
         keys = Keys(member)
         polls = [Poll(keys, f"/polls/{i}") for i in range(60)]
