@@ -7,6 +7,7 @@
 #include "gatewayd/availability.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/refused_calls.h"
+#include "gatewayd/targets.h"
 #include "gatewayd/v3/call.h"
 #include "lib/grpc/grpc_timeout.h"
 #include "lib/http/http_server.h"
@@ -14,30 +15,29 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/crc32c.h"
-#include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
 enum {
     /* A client sends all its waiting calls at once, and the repeated one need not be the first. */
     TRIAL_MS = 50,
-    SHARED_ATTEMPTS = 3, /* to get a client of a shared name to another member */
-    REFUSAL_MS = 300,    /* for the first of them, and twice as long for each further one */
+    SHARED_ATTEMPTS = 3,     /* to get a client of a shared name to another member */
+    REFUSAL_MS = 100,        /* for the first of them, and twice as long for each further one */
+    CLOSES_MS = 10000,       /* gRPC connects five times within that time. */
+    PATIENT_HOLD_MS = 15000, /* gRPC gives up a connection after 20 s. */
+    HTTP_REFUSAL_MS = 300,
     HTTP_REFUSAL_INTERVAL_MS = 2000,
     ATTEMPTS_PER_STEP =
         10, /* Holds grow, so that Go's 100 attempts last for a quarter of an hour. */
-    ADDRESS_BYTES = 64,
     PARKED_BYTES_MAX = 64 << 20, /* uncompressed, which lib/http does not see */
 };
 
 /* etcd client/v3/retry.go, isSafeRetryMutableRPC; the same from 3.4 to 3.7 */
 static const char go_repeats_text[] = "there is no connection available";
 
-/* What a client has asked for. With a list, some libraries name its first endpoint to all. */
-enum target { TARGET_OWN, TARGET_OTHER_ADDRESS, TARGET_OTHER_NAME };
-
 struct steering {
     struct gatewayd *gw;
     void (*resume)(void *gw, struct server_call *call);
+    struct targets *targets;
     struct refused_calls refused;
     struct list parked;
     size_t parked_bytes;
@@ -71,43 +71,15 @@ static bool is_etcd_go_client(const struct server_request *r)
     return http_req_header(r->http, "client-api-version").len != 0 && has_agent(r, "grpc-go/");
 }
 
-static bool is_advertised(const struct steering *s, const char *authority)
+/* grpc-go always waits for them, but its first call can overtake the acknowledgment. */
+static bool awaits_settings(const struct server_request *r)
 {
-    CLEANUP(url_list_fini) struct url_list urls = {0};
-
-    url_list_split(bytes_str(s->gw->conf->server.advertise_client_urls), &urls);
-    for (size_t i = 0; i < urls.count; i++) {
-        const char *host = strstr(urls.items[i], "://");
-
-        if (host != NULL && strcasecmp(host + strlen("://"), authority) == 0)
-            return true;
-    }
-    return false;
+    return http_req_awaited_settings(r->http) || has_agent(r, "grpc-go/");
 }
 
 static enum target target_of(const struct steering *s, const struct server_request *r)
 {
-    struct bytes given = http_req_authority(r->http);
-    char local[ADDRESS_BYTES];
-    CLEANUP(freep) char *authority = NULL;
-    const char *port;
-
-    http_req_local_address(r->http, local, sizeof(local));
-    port = strrchr(local, ':');
-    if (given.len == 0 || port == NULL)
-        return TARGET_OWN;
-    authority = xstrndup((const char *)given.data, given.len);
-    if (strcmp(authority, local) == 0 || is_advertised(s, authority))
-        return TARGET_OWN;
-    if (strncmp(authority, "localhost", strlen("localhost")) == 0) {
-        const char *rest = authority + strlen("localhost");
-
-        if (*rest == '\0' || strcmp(rest, port) == 0)
-            return TARGET_OWN;
-    }
-    return *authority == '[' || authority[strspn(authority, "0123456789.:,")] == '\0'
-               ? TARGET_OTHER_ADDRESS
-               : TARGET_OTHER_NAME;
+    return targets_classify(s->targets, r->http);
 }
 
 static struct call_sighting sighting_of(const struct steering *s, const struct server_request *r,
@@ -136,7 +108,7 @@ static struct call_sighting sighting_of(const struct steering *s, const struct s
 static bool is_ctl_by_shared_name(const struct steering *s, const struct server_request *r)
 {
     return !http_req_awaited_settings(r->http) && has_agent(r, "conclavectl") &&
-           target_of(s, r) != TARGET_OWN;
+           target_of(s, r) != TARGET_MEMBER;
 }
 
 static bool should_leave(const struct steering *s, const struct server_request *r,
@@ -144,7 +116,7 @@ static bool should_leave(const struct steering *s, const struct server_request *
 {
     return UNLIKELY(availability_declines(s->gw->availability, r, message)) &&
            r->protocol == SERVER_GRPC && http_req_can_turn_away(r->http) &&
-           (http_req_awaited_settings(r->http) || is_ctl_by_shared_name(s, r));
+           (awaits_settings(r) || is_ctl_by_shared_name(s, r));
 }
 
 /* ---- etcd's Go client ---- */
@@ -156,9 +128,8 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
     struct call_sighting sighting = sighting_of(s, r, call->base.message);
     unsigned int count = refused_calls_count(&s->refused, &sighting);
     enum target target = target_of(s, r);
-    bool has_no_other = count > (target == TARGET_OWN ? 0 : SHARED_ATTEMPTS);
-    struct http_return next = {.hold_ms = target == TARGET_OWN && !is_in_service(s) ? UINT64_MAX
-                                                                                    : HTTP_HOLD_MS};
+    bool has_no_other = count > (target == TARGET_MEMBER ? 0 : SHARED_ATTEMPTS);
+    struct http_return next = {.hold_ms = HTTP_HOLD_MS};
 
     if (has_no_other && is_in_service(s))
         return false;
@@ -166,10 +137,14 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
     if (has_no_other && state_of(s) == MEMBER_CUT_OFF &&
         (call->base.requires_leader || r->method == &etcd_method_watch))
         return false;
-    if (has_no_other && (target != TARGET_OWN || count >= ATTEMPTS_PER_STEP))
+    next.awaits_service = target == TARGET_MEMBER && !is_in_service(s) && count < ATTEMPTS_PER_STEP;
+    if (has_no_other || next.awaits_service)
         next.hold_ms = HTTP_PARTLY_HOLD_MS * MIN(1 + count / ATTEMPTS_PER_STEP, 9U);
-    if (target == TARGET_OTHER_NAME && count != 0 && !has_no_other)
-        http_req_refuse_connections(r->http, (uint64_t)REFUSAL_MS << (count - 1));
+    /* It never stops for good: the client may have been too slow, or the other members down. */
+    if (target == TARGET_SHARED_NAME && count != 0 &&
+        (!has_no_other || count % SHARED_ATTEMPTS == 0))
+        http_req_refuse_connections(
+            r->http, (uint64_t)REFUSAL_MS << (MIN(count, (unsigned int)SHARED_ATTEMPTS) - 1));
     refused_calls_add(&s->refused, &sighting);
     /* A call with many responses is repeated only by gRPC itself. */
     if (r->method->type == GRPC_SERVER_STREAM)
@@ -223,15 +198,28 @@ static bool has_no_other_member(struct steering *s, struct server_request *r,
     return true;
 }
 
+/* Such a call would not be recognized, and would fail, if it came back before the member serves. So
+ * it waits for its connection, which costs a client with a list nothing. */
+static bool waits_for_connection(const struct steering *s, const struct server_request *r,
+                                 const struct call_sighting *sighting)
+{
+    return sighting->deadline_ms == 0 && r->method->type != GRPC_BIDI_STREAM &&
+           (!member_serves_all(state_of(s)) || state_of(s) == MEMBER_LAGGING);
+}
+
 static void turn_away(struct steering *s, struct server_request *r, const struct bytes *message)
 {
     struct call_sighting sighting = other_sighting_of(s, r, message);
-    struct http_return next = {.hold_ms = UINT64_MAX};
+    uint64_t end_ms = sighting.deadline_ms != 0 ? sighting.deadline_ms : UINT64_MAX;
+    struct http_return next = {.hold_ms = HTTP_HOLD_MS};
 
-    if (is_ctl_by_shared_name(s, r))
-        next.hold_ms = HTTP_HOLD_MS;
-    else if (target_of(s, r) != TARGET_OWN)
-        next = (struct http_return){.hold_ms = HTTP_PARTLY_HOLD_MS, .closes = SHARED_ATTEMPTS};
+    if (target_of(s, r) == TARGET_MEMBER) {
+        next.awaits_service = true;
+        next.hold_ms =
+            waits_for_connection(s, r, &sighting) ? PATIENT_HOLD_MS : HTTP_PARTLY_HOLD_MS;
+    } else if (!is_ctl_by_shared_name(s, r) && end_ms > sighting.now_ms) {
+        next.closes_ms = MIN(end_ms - sighting.now_ms, (uint64_t)CLOSES_MS);
+    }
     refused_calls_add(&s->refused, &sighting);
     http_req_turn_away(r->http, next);
     r->code = GRPC_UNAVAILABLE;
@@ -297,7 +285,56 @@ static bool waits_for_service(const struct steering *s, const struct grpc_call *
            call->base.method->type != GRPC_BIDI_STREAM;
 }
 
+/* ---- etcd's v2 client ---- */
+
+/* A member that serves its old data can still respond to a read. */
+static bool is_bound_to_fail(const struct steering *s, const struct server_request *r)
+{
+    enum member_state state = state_of(s);
+
+    return member_is_under_repair(state) ||
+           ((state == MEMBER_FAILED || state == MEMBER_HUNG || state == MEMBER_CUT_OFF) &&
+            !server_request_verb_is(r, "GET") && !server_request_verb_is(r, "HEAD"));
+}
+
+/* With a list, that client hides an error by trying the next member. With one name, only a redirect
+ * makes it try again. Others, such as curl, could take one for a success. The URL has to be absolute,
+ * and only an advertised one cannot lead the client of a balancer with TLS to plain HTTP. */
+static bool should_redirect(const struct steering *s, const struct server_request *r)
+{
+    return r->protocol == SERVER_V2 && has_agent(r, "Go-http-client/") && is_bound_to_fail(s, r) &&
+           targets_is_advertised(s->targets, r->http);
+}
+
+static void redirect_to_same_url(struct server_request *r)
+{
+    CLEANUP(buf_fini) struct buf url = BUF_INIT;
+
+    buf_append_bytes(&url, http_req_scheme(r->http));
+    buf_append_bytes(&url, BYTES_LIT("://"));
+    buf_append_bytes(&url, http_req_authority(r->http));
+    buf_append_bytes(&url, http_req_path(r->http));
+    server_respond_with(r->http, 307, NULL,
+                        &(struct http_header){BYTES_LIT("location"), buf_bytes(&url)}, 1,
+                        BYTES_EMPTY);
+}
+
 /* ---- admission ---- */
+
+static bool admits_http_request(struct steering *s, struct server_request *r)
+{
+    enum target target = target_of(s, r);
+    bool redirects = target != TARGET_MEMBER && should_redirect(s, r);
+
+    if (target == TARGET_MEMBER)
+        return true;
+    if (redirects && target == TARGET_SHARED_NAME)
+        http_req_refuse_connections(r->http, HTTP_REFUSAL_MS);
+    http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
+    if (redirects)
+        redirect_to_same_url(r);
+    return !redirects;
+}
 
 bool steering_admits_request(struct steering *s, struct server_request *r)
 {
@@ -306,8 +343,8 @@ bool steering_admits_request(struct steering *s, struct server_request *r)
         http_req_keep_connection(r->http, 0);
     if (LIKELY(!availability_declines(s->gw->availability, r, NULL)))
         return true;
-    if ((r->protocol == SERVER_JSON || r->protocol == SERVER_V2) && target_of(s, r) != TARGET_OWN)
-        http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
+    if (r->protocol == SERVER_JSON || r->protocol == SERVER_V2)
+        return admits_http_request(s, r);
     /* The sooner a call is turned away, the more likely it is the last one of its connection. */
     if (!should_leave(s, r, NULL) || is_etcd_go_client(r) || http_req_is_on_trial(r->http) ||
         is_known_by_message(s, r) || has_no_other_member(s, r, NULL))
@@ -387,9 +424,9 @@ void steering_on_finished(struct steering *s, const struct server_request *r)
         return;
     if ((r->code == GRPC_UNAVAILABLE || http_req_status(r->http) >= 500) &&
         now_ms >= s->http_refusal_ms + HTTP_REFUSAL_INTERVAL_MS &&
-        target_of(s, r) == TARGET_OTHER_NAME) {
+        target_of(s, r) == TARGET_SHARED_NAME) {
         s->http_refusal_ms = now_ms;
-        http_req_refuse_connections(r->http, REFUSAL_MS);
+        http_req_refuse_connections(r->http, HTTP_REFUSAL_MS);
     }
 }
 
@@ -398,6 +435,7 @@ void steering_on_change(struct steering *s)
     if (state_of(s) == s->state)
         return;
     s->state = state_of(s);
+    targets_refresh(s->targets);
     if (is_in_service(s))
         refused_calls_clear(&s->refused);
     if (!list_empty(&s->parked))
@@ -411,6 +449,7 @@ struct steering *steering_new(struct gatewayd *gw,
 
     s->gw = gw;
     s->resume = resume;
+    s->targets = targets_new(gw);
     list_init(&s->parked);
     s->timer = loop_timer_new(gw->loop, "parked calls", resume_parked, s);
     return s;
@@ -421,6 +460,7 @@ void steering_free(struct steering *s)
     if (s == NULL)
         return;
     refused_calls_clear(&s->refused);
+    targets_free(s->targets);
     loop_timer_free(s->timer);
     free(s);
 }

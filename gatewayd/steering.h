@@ -5,13 +5,15 @@
  * - etcd's Go client repeats even a write, up to 100 times, after one particular error.
  * - Other gRPC clients repeat a call once, if a GOAWAY has excluded it (lib/http/http_steer.h). If
  *   it comes back, its client has no other member, and it is parked until this one serves.
- * - A client that has asked for another name than this member's own may have come through a load
- *   balancer or a DNS name of all members. It is made to connect again without delay.
+ * - A client that may have come through a load balancer or a DNS name of all members (targets.h)
+ *   is made to connect again without delay.
  * - Go's dialer takes the first address of a name that accepts TCP. If its call comes back, the port
  *   refuses connections for a moment.
+ * - etcd's v2 client repeats a request that is redirected, also to the same URL.
  *
  * Forwarding was rejected: it would lose the client's certificate or address, report another member's
- * health as this one's, and fail at a member that is cut off.
+ * health as this one's, and fail at a member that is cut off. So was refusing connections for as long
+ * as the member is unhealthy, which would hide its status and metrics when they are needed.
  */
 #ifndef CONCLAVE_GATEWAYD_STEERING_H
 #define CONCLAVE_GATEWAYD_STEERING_H

@@ -341,6 +341,7 @@ static uint32_t on_ping(struct h2 *h2, const struct h2_frame *f)
     uint32_t error;
 
     if ((f->flags & NGHTTP2_FLAG_ACK) != 0) {
+        h2->conn->unheard_until_ms = 0;
         h2_drain_finally(h2);
         return 0;
     }

@@ -327,13 +327,16 @@ struct http_conn {
     uint64_t deadline_ms;          /* 0: none; what for depends on the state */
     uint64_t read_ms;              /* when input last came */
     uint64_t held_until_ms;        /* HTTP/2: nothing is sent before; 0: not held */
-    uint64_t usable_ms;            /* HTTP/2: when awaited_settings was set */
-    uint32_t library;              /* HTTP/2: a hash of which settings the client began with */
-    uint64_t kept_until_ms;        /* http_req_keep_connection */
-    uint64_t linger_ms;            /* when lingering began */
-    bool doomed : 1;               /* to be destroyed at the next safe place */
-    bool finish : 1;               /* close when the output has left */
-    bool lingering : 1;            /* output shut down; reading until the peer closes too */
+    uint64_t partly_hold_ms;   /* what remains of an endless hold once the server serves partly */
+    uint64_t refusal_ms;       /* of its listener, after the client has seen the GOAWAY */
+    uint64_t unheard_until_ms; /* for how long that is awaited; 0: it is not */
+    uint64_t usable_ms;        /* HTTP/2: when awaited_settings was set */
+    uint32_t library;          /* HTTP/2: a hash of which settings the client began with */
+    uint64_t kept_until_ms;    /* http_req_keep_connection */
+    uint64_t linger_ms;        /* when lingering began */
+    bool doomed : 1;           /* to be destroyed at the next safe place */
+    bool finish : 1;           /* close when the output has left */
+    bool lingering : 1;        /* output shut down; reading until the peer closes too */
     bool read_closed : 1;
     bool read_paused : 1; /* by the protocol */
     bool draining : 1;

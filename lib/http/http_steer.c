@@ -13,18 +13,19 @@
 enum {
     HOLD_TICK_MS = 50,
     RETURN_MS = 1000,
-    BACKOFF_MS = 4000, /* gRPC waits 1, 1.6 and 2.6 s after failed connections. */
+    BACKOFF_MS = 10000, /* the longest that gRPC waits after the closes of as long a time */
+    UNHEARD_MS = 500,
     AT_ONCE_MS = 200,
-    CLOSES_MAX = 32,
     HOSTS_MAX = 65536,
 };
 
 /* The connections of one host and library that were turned away and have not been replaced yet. */
 struct returning {
     uint64_t until_ms;
-    uint64_t closes_until_ms; /* Before this time, neighbors cannot use up the closes. */
+    uint64_t closes_until_ms;
     size_t count;
     struct http_return next;
+    uint64_t next_until_ms; /* Before this time, no longer hold replaces that one. */
 };
 
 static uint64_t host_of(const struct http_conn *conn)
@@ -65,6 +66,18 @@ void http_steer_reopen(struct http_listener *l)
     loop_io_set(l->io, LOOP_READ);
 }
 
+static void refuse_for(struct http_conn *conn, uint64_t for_ms)
+{
+    LIST_FOREACH(it, &conn->server->listeners) {
+        struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
+
+        if (l->fd != conn->listener_fd)
+            continue;
+        l->refuses_until_ms = MAX(l->refuses_until_ms, loop_now_ms(conn->server->loop) + for_ms);
+        tcp_set_listening(l->fd, false);
+    }
+}
+
 static void release_due(void *user)
 {
     struct http_server *server = user;
@@ -73,6 +86,8 @@ static void release_due(void *user)
     LIST_FOREACH(it, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
 
+        if (conn->unheard_until_ms > loop_now_ms(server->loop))
+            refuse_for(conn, HOLD_TICK_MS + conn->refusal_ms);
         if (conn->held_until_ms <= loop_now_ms(server->loop)) {
             if (conn->is_unwelcome)
                 http_conn_doom(conn);
@@ -116,11 +131,6 @@ static void hold_until(struct http_conn *conn, uint64_t until_ms)
     start_timer(conn->server);
 }
 
-static bool is_closing(const struct returning *r, uint64_t now_ms)
-{
-    return now_ms < r->until_ms && (r->next.closes != 0 || now_ms < r->closes_until_ms);
-}
-
 void http_steer_hold(struct http_conn *conn)
 {
     if (conn->server->availability != HTTP_AVAILABLE && !conn->draining)
@@ -137,20 +147,24 @@ void http_steer_recognize(struct http_conn *conn, uint32_t library)
     if (conn->held_until_ms == 0)
         return;
     r = hmap_get(&server->returning, host_of(conn));
-    if (r == NULL || r->count == 0 || now_ms >= r->until_ms)
+    if (r == NULL || now_ms >= r->until_ms)
         return;
-    if (is_closing(r, now_ms)) {
-        r->next.closes -= r->next.closes != 0;
-        r->until_ms = now_ms + BACKOFF_MS;
+    if (now_ms < r->closes_until_ms) {
         conn->is_unwelcome = true;
         hold_until(conn, now_ms + HOLD_TICK_MS);
-    } else {
+    } else if (r->count != 0) {
         r->count--;
         conn->is_on_trial = true;
-        hold_until(conn, r->next.hold_ms != UINT64_MAX              ? now_ms + r->next.hold_ms
-                         : server->availability == HTTP_UNAVAILABLE ? UINT64_MAX
-                                                                    : now_ms + HTTP_PARTLY_HOLD_MS);
+        conn->partly_hold_ms = r->next.hold_ms;
+        hold_until(conn, r->next.awaits_service && server->availability == HTTP_UNAVAILABLE
+                             ? UINT64_MAX
+                             : now_ms + r->next.hold_ms);
     }
+}
+
+static bool holds_longer(struct http_return a, struct http_return b)
+{
+    return a.awaits_service != b.awaits_service ? a.awaits_service : a.hold_ms > b.hold_ms;
 }
 
 static void expect_return(struct http_conn *conn, struct http_return next)
@@ -166,29 +180,24 @@ static void expect_return(struct http_conn *conn, struct http_return next)
         hmap_put(&server->returning, host_of(conn), r);
     }
     r->count = now_ms < r->until_ms ? r->count + 1 : 1;
-    /* Each client needs its own closes, and one that misses them stays here until its deadline. */
-    if (next.closes == 0 && is_closing(r, now_ms))
+    r->until_ms = MAX(r->until_ms, now_ms + RETURN_MS);
+    if (next.closes_ms != 0) {
+        r->closes_until_ms = MAX(r->closes_until_ms, now_ms + next.closes_ms);
+        r->until_ms = r->closes_until_ms + BACKOFF_MS;
+    }
+    if (now_ms < r->next_until_ms && holds_longer(next, r->next))
         return;
-    if (next.closes != 0)
-        r->closes_until_ms = now_ms + RETURN_MS;
-    if (is_closing(r, now_ms))
-        next.closes = MIN(next.closes + r->next.closes, (unsigned int)CLOSES_MAX);
-    r->until_ms = now_ms + (next.closes != 0 ? BACKOFF_MS : RETURN_MS);
     r->next = next;
+    r->next_until_ms = now_ms + RETURN_MS;
 }
 
 void http_server_set_availability(struct http_server *server, enum http_availability availability)
 {
-    uint64_t until_ms;
-
     if (server->availability == availability)
         return;
     server->availability = availability;
     if (availability == HTTP_UNAVAILABLE)
         return;
-    /* A call that is released now would fail if it were turned away again, and the server may be
-     * available in a moment. */
-    until_ms = loop_now_ms(server->loop) + HTTP_PARTLY_HOLD_MS;
     if (availability == HTTP_AVAILABLE)
         forget_hosts(server);
     LIST_FOREACH(it, &server->conns) {
@@ -196,10 +205,12 @@ void http_server_set_availability(struct http_server *server, enum http_availabi
 
         if (availability == HTTP_AVAILABLE) {
             conn->is_on_trial = false;
-            conn->kept_until_ms = 0;
+            conn->kept_until_ms = conn->unheard_until_ms = 0;
             http_steer_release(conn);
-        } else if (conn->held_until_ms > until_ms) {
-            hold_until(conn, until_ms);
+        } else if (conn->held_until_ms == UINT64_MAX) {
+            /* A call that is released now would fail if it were turned away again, and the server
+             * may be available in a moment. */
+            hold_until(conn, loop_now_ms(server->loop) + conn->partly_hold_ms);
         }
     }
 }
@@ -273,15 +284,11 @@ void http_req_local_address(const struct http_req *req, char *ret, size_t size)
 
 void http_req_refuse_connections(struct http_req *req, uint64_t for_ms)
 {
-    struct http_server *server = req->conn->server;
+    struct http_conn *conn = req->conn;
 
-    LIST_FOREACH(it, &server->listeners) {
-        struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
-
-        if (l->fd != req->conn->listener_fd)
-            continue;
-        l->refuses_until_ms = MAX(l->refuses_until_ms, loop_now_ms(server->loop) + for_ms);
-        tcp_set_listening(l->fd, false);
-        start_timer(server);
-    }
+    if (req->version == HTTP_VERSION_2 && !conn->draining)
+        conn->unheard_until_ms = loop_now_ms(conn->server->loop) + UNHEARD_MS;
+    conn->refusal_ms = MAX(conn->refusal_ms, for_ms);
+    refuse_for(conn, for_ms);
+    start_timer(conn->server);
 }

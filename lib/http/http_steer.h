@@ -7,6 +7,8 @@
  * for them too. It holds them briefly, and for longer only from a host that was just turned away:
  * that is the same client reconnecting, and if it knows no other server, its call now waits. The
  * clients of one host or load balancer are told apart by library, which their SETTINGS give away.
+ * Those of one library cannot be, so what awaits them does not depend on who connects first: all
+ * their connections are closed if one client needs that, and otherwise the shortest hold applies.
  */
 #ifndef CONCLAVE_HTTP_HTTP_STEER_H
 #define CONCLAVE_HTTP_HTTP_STEER_H
@@ -25,10 +27,10 @@ enum {
 
 /* What awaits a client that reconnects after it was sent away. */
 struct http_return {
-    /* UINT64_MAX: until the server is available, or HTTP_PARTLY_HOLD_MS after it is partly so. */
     uint64_t hold_ms;
-    /* First, at least so many connections are closed unanswered, so that it tries another address. */
-    unsigned int closes;
+    bool awaits_service; /* The hold counts from when the server is at least partly available. */
+    /* First, its connections are closed unanswered for so long, so that it tries another address. */
+    uint64_t closes_ms;
 };
 
 /* Whether the server is unavailable and the request unanswered. */
@@ -52,8 +54,10 @@ bool http_req_connection_is_kept(const struct http_req *req);
 
 /* The address at which the client has arrived, in the form of http_req_peer. */
 void http_req_local_address(const struct http_req *req, char *ret, size_t size);
-/* Makes the TCP port of this request refuse connections for a moment, in all processes that share it.
- * Nothing else gets a dialer past the first address of a name. Open connections are not affected. */
+/* Makes the TCP port of this request refuse connections, in all processes that share it. Nothing else
+ * gets a dialer past the first address of a name, and without privileges it cannot be done for one
+ * host. Open connections are not affected. Call it before the client is sent away: with HTTP/2, the
+ * time counts from when it has acknowledged that, which is awaited for half a second. */
 void http_req_refuse_connections(struct http_req *req, uint64_t for_ms);
 
 #endif

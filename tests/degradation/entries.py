@@ -15,6 +15,14 @@ from tests.lib.cluster import SHARED_NAME, Member
 PORT = 2379
 
 
+def refuses(ip: str, port: int) -> bool:
+    try:
+        socket.create_connection((ip, port)).close()
+    except (ConnectionRefusedError, ConnectionResetError):
+        return True
+    return False
+
+
 class OnePortCluster(Cluster):
     """All members have the same client port, as they must behind one name."""
 

@@ -10,6 +10,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.degradation.daemons import failing
+from tests.degradation.entries import PORT, refuses
 from tests.degradation.scenario import DAEMON_STATES
 from tests.lib import Failure, until
 
@@ -27,6 +28,7 @@ class Steady:
         self.leader, self.followers = cluster.wait_leader(), cluster.followers()
         self.victim = self.leader if scenario.loses_a_member and scenario.victim == "leader" else self.followers[0]
         self.floor = 0  # The victim may serve no revision below this.
+        self.faults = contextlib.ExitStack()  # those that cluster.heal() does not end
 
     def prepare(self):
         pass
@@ -36,6 +38,10 @@ class Steady:
 
     def endpoints(self):
         return self.cluster.members
+
+    def is_noticed(self):
+        """Whether a lost victim has found out, so that it may get no more clients."""
+        return self.victim.state_name() in ("failed", "cut-off", "lagging", "hung")
 
     def write(self, count, value_bytes):
         with self.cluster.client(self.leader) as client, ThreadPoolExecutor(16) as pool:
@@ -164,8 +170,12 @@ class FailingDaemon(Steady):
         if self.cluster.target.is_etcd:
             (self.victim.crash if how == "crashes" else self.victim.freeze)()
             return
-        with failing(self.victim, daemon, how):
-            time.sleep(max(0, deadline - time.monotonic()))
+        self.faults.enter_context(failing(self.victim, daemon, how))
+
+    def is_noticed(self):
+        if self.scenario.state == "gatewayd-hangs":  # It keeps its open connections until then.
+            return "killing it" in self.victim.log()
+        return refuses(self.victim.host.ip, PORT) if self.scenario.state == "gatewayd-crashes" else super().is_noticed()
 
 
 class DownDuringChange(Steady):

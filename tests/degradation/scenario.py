@@ -81,17 +81,10 @@ class Scenario:
         return 1 + 2 * self.election_s if self.loses_a_member else 0
 
     @property
-    def steer_s(self):
-        """The time after which the lost member gets no more clients, by docs/membership.md."""
-        return {"hung-disk": 9, "stored-hangs": 9, "gatewayd-hangs": 13}.get(self.state, 6) * self.election_s
-
-    @property
     def is_steered(self):
         """A paused host can do nothing for its clients."""
         return bool(self.entry) and self.loses_a_member and self.state != "paused" and self.is_mild and not self.round_trip_s
 
     @property
     def duration_s(self):
-        if self.is_steered:
-            return self.steer_s + self.bound_s + 6
         return self.ttl_s + 6 if self.is_outage else max(self.ttl_s + 4, self.settle_s + self.bound_s + 7)

@@ -10,7 +10,7 @@ from tests.degradation.scenario import STATES, STEERING_SEED, STEERING_STATES, S
 from tests.degradation.trial import played
 from tests.lib import Failure, Skip, Target, options
 
-# Each has found a fault in release 0.2.0.
+# Each of those below 1000 has found a fault in release 0.2.0.
 SEEDS = [
     58,  # a removal while a repair backs off
     78,  # bulk writes at 20 Mbit/s
@@ -24,6 +24,13 @@ SEEDS = [
     89,  # a partition that is longer than the TTL
     74,  # a hung disk
     125,  # a member that is cut off
+    1114,  # raftd crashes; by list
+    1020,  # raftd hangs; by balancer
+    1002,  # stored crashes; by balancer
+    1079,  # stored hangs; by name
+    1061,  # gatewayd crashes; by name
+    1081,  # gatewayd hangs; by list
+    1052,  # a member that is cut off; by name
 ]
 ROUTES, KINDS = ("direct", "proxy"), ("put", "read", "keep-alive")
 # By this much the share of served requests may be below etcd's. A lost member takes up to a third from both.
@@ -47,12 +54,14 @@ def broken_promises(ours):
         yield f"errors while a member joined or came back: {errors}"
     if scenario.loses_a_member and (share := ours.share_served("proxy", "put", scenario.bound_s)) < 1 - MILD_MARGIN:
         yield f"the proxy served {share:.0%} of the puts after it could have noticed the lost member"
-    for route, kind in itertools.product(("direct", "shared"), ("put", "read")) if scenario.is_steered else ():
-        # A client of a shared name may have to connect several times.
-        within_s = scenario.bound_s * (2 if route == "shared" else 1)
-        if (share := ours.share_served(route, kind, within_s, scenario.steer_s)) < 1 - MILD_MARGIN:
-            yield (f"{route} {kind}: {share:.0%} served when the lost member should have got no clients; "
-                   f"errors: {errors_of(ours.select(route, kind))}")
+
+
+def kept_clients(ours):
+    """No time counts here. The margin is for an election on a busy machine."""
+    for route, kind in itertools.product(("direct", "shared"), ("put", "read")):
+        requests = [r for r in ours.steered if (r.route, r.kind) == (route, kind)]
+        if (count := sum(bool(r.error) for r in requests)) > MILD_MARGIN * len(requests):
+            yield f"{route} {kind}: {count} of {len(requests)} failed when the lost member should have got no clients: {errors_of(requests)}"
 
 
 def shortfalls(ours, etcd):
@@ -102,10 +111,15 @@ def test_search(seed, dry_run=False):
             print(f"shared {kind}s:", *(f"{r.start - ours.start:.1f}+{r.seconds:.1f}" for r in ours.select("shared", kind)))
         is_timely = ours.longest_pause_s < PAUSE_MAX_S
         found = [f"{kind}: {text}" for kind, text in ours.faults.items() if is_timely or kind not in DEPEND_ON_TIME]
+        found += kept_clients(ours)
         if is_timely:
             found += [*broken_promises(ours), *shortfalls(ours, etcd)]
         if found:
             raise Failure("\n".join([*found, *remarks[1:]]))
+    if ours.steered:
+        remarks.append(f"{sum(bool(r.error) for r in ours.steered)} of {len(ours.steered)} steered requests failed")
     if not is_timely:
-        raise Skip(f"the machine paused the clients for {ours.longest_pause_s:.1f} s, so availability was not checked")
+        remarks.append(f"the machine paused the clients for {ours.longest_pause_s:.1f} s, so latencies were not checked")
+        if not ours.steered:
+            raise Skip(remarks[-1])
     return "; ".join(remarks)

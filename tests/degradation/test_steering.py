@@ -4,17 +4,22 @@ import contextlib
 import itertools
 import json
 import socket
+import subprocess
+import time
 import types
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.degradation.daemons import failing
-from tests.degradation.entries import ENTRIES, PORT, Entry, OnePortCluster
+from tests.degradation.entries import ENTRIES, PORT, Entry, Name, OnePortCluster, refuses
+from tests.degradation.scenario import DAEMON_STATES, Scenario
 from tests.degradation.test_joining import start_and_keep_behind
+from tests.degradation.test_search import SEEDS
 from tests.lib import Cluster, Failure, error_of, expect, options, pb, throughout, until, wire
-from tests.lib.cluster import Member
+from tests.lib.cluster import SHARED_NAME, Member
 
 SERVING, NOT_SERVING = wire.msg((1, 1)), wire.msg((1, 2))
+LIKE_GO = {"user-agent": "grpc-go/1", "client-api-version": "3.5"}
 ONLY_OURS = "etcd has no daemons or states"
 STATES = {"raftd-crashes": ("failed",), "raftd-hangs": ("failed",), "stored-crashes": ("failed",), "cut-off": ("cut-off",),
           "stored-hangs": ("hung",)}
@@ -29,6 +34,12 @@ def trouble(member: Member, name: str) -> Iterator[None]:
     else:
         with failing(member, *name.split("-")):
             yield
+
+
+def test_usual_seeds_cover_daemons_and_entries() -> None:
+    steered = [scenario for scenario in map(Scenario.of_seed, SEEDS) if scenario.is_steered]
+    expect("the failures of daemons without a seed", set(DAEMON_STATES) - {s.state for s in steered}, set())
+    expect("the ways in", {s.entry for s in steered}, {"list", *ENTRIES})
 
 
 def grpc_health(member: Member) -> bytes:
@@ -79,12 +90,28 @@ def test_member_gets_no_clients(name: str) -> None:
         member.wait_healthy()
 
 
-def refuses(ip: str, port: int) -> bool:
-    try:
-        socket.create_connection((ip, port)).close()
-    except (ConnectionRefusedError, ConnectionResetError):
-        return True
-    return False
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_name_that_all_members_advertise() -> None:
+    """The v2 client does not ask for the members here. The tools get the member's status while its port refuses at times."""
+    url = f"http://{SHARED_NAME}:{PORT}"
+    with OnePortCluster(3, ["--enable-v2", f"--advertise-client-urls={url}"]) as cluster, ThreadPoolExecutor(1) as pool:
+        member = cluster.start().followers()[0]
+        until("it knows the others' URLs", lambda: member.http("/conclave/view")[1].count(url) == 3)
+
+        def error_from(api: str, *words: str) -> str:
+            done = subprocess.run(words, capture_output=True, text=True, check=False, env={"ETCDCTL_API": api, "PATH": "/usr/bin"})
+            return done.stderr if done.returncode else ""
+        with trouble(member, "cut-off"), contextlib.closing(Name(cluster, sorted(cluster.members, key=lambda m: m is not member))) as name:
+            member.wait_state("cut-off")
+            expect("the error of the v2 client",
+                   error_from("2", "etcdctl", "--no-sync", "--timeout=20s", "--total-timeout=20s", f"--endpoints={url}", "set", "key", "value"), "")
+            puts = pool.submit(lambda: [name.put("key")[1] for _ in range(3)])
+            for program in itertools.cycle(("etcdctl", cluster.target.program + "ctl")):
+                expect(f"the error of {program}'s status", error_from("3", program, f"--endpoints={member.address}", "--dial-timeout=20s",
+                                                                      "--command-timeout=20s", "endpoint", "status"), "")
+                if puts.done():
+                    break
+            expect("the errors of the v3 client", puts.result(), ["", "", ""])
 
 
 @options(network=True, cases=("crashes", "hangs"), not_on_etcd=ONLY_OURS)
@@ -199,8 +226,52 @@ def test_calls_give_up_in_a_queue_at_the_only_endpoint() -> None:
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
+def test_read_without_a_deadline_waits_at_the_only_endpoint() -> None:
+    with catching_up() as member, member.client(connect_timeout_s=20) as client, ThreadPoolExecutor(1) as pool:
+        read = pool.submit(error_of, client.channel.unary_unary("/etcdserverpb.KV/Range"), wire.msg((1, "missed")))
+        try:
+            throughout("the read waits", lambda: not read.done(), 4)
+        finally:
+            member.cluster.heal()
+        expect("its error", read.result(), None)
+
+
+class LateAcknowledger(wire.Http2):
+    """Like grpc-go on a busy machine, it sends its first call before it acknowledges the server's SETTINGS."""
+
+    def send(self, data: bytes) -> None:
+        if data != wire.frame(wire.SETTINGS, 1, 0):
+            super().send(data)
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_go_call_that_overtakes_the_settings_is_sent_away() -> None:
+    with catching_up() as member, LateAcknowledger(member.endpoint()) as go:
+        expect("the error", go.call("/etcdserverpb.KV/Put", wire.msg((1, "key")), LIKE_GO).text, "there is no connection available")
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_port_refuses_whenever_go_is_stuck_at_a_name() -> None:
+    """A client that misses the first refusals gets more, but no other client causes one."""
+    with catching_up() as member:
+        ip, port = member.address.split(":")
+        deadline = time.monotonic() + 600
+
+        def causes_refusal(authority: str, key: str) -> bool:
+            with until("a connection opens", lambda: wire.Http2(member.endpoint()), despite=OSError) as go:
+                go.answers_pings = False
+                timeout = f"{round((deadline - time.monotonic()) * 1000)}m"
+                go.call("/etcdserverpb.KV/Put", wire.msg((1, key)), {**LIKE_GO, ":authority": authority, "grpc-timeout": timeout})
+                return refuses(ip, int(port))
+        expect("a refusal for a call that has not come back", causes_refusal(SHARED_NAME, "once"), False)
+        expect("refusals for the member's own address", [causes_refusal(member.address, "own") for _ in range(2)], [False, False])
+        refusals = itertools.accumulate(causes_refusal(SHARED_NAME, "again") for _ in itertools.count())
+        until("the fourth refusal", lambda: next(refusals) >= 4, 60)
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
 def test_libraries_behind_one_balancer_are_told_apart() -> None:
-    """Neither Go's client nor a neighbor may use up the closed connections that get another library to the next member."""
+    """Neither Go's client nor any number of neighbors may end the closing that gets another library to the next member."""
     shared, put = {":authority": "192.0.2.1:2379"}, wire.msg((1, "key"))
     with catching_up() as member:
         endpoint = member.endpoint()
@@ -221,25 +292,28 @@ def test_libraries_behind_one_balancer_are_told_apart() -> None:
                 for other in (first, second):
                     other.call("/etcdserverpb.KV/Put", put, {**shared, "grpc-timeout": f"{next(timeouts)}S"})
                 direct.call("/etcdserverpb.KV/Put", put, {"grpc-timeout": f"{next(timeouts)}S"})
-                declined = go.call("/etcdserverpb.KV/Put", put, {**shared, "user-agent": "grpc-go/1", "client-api-version": "3.5"})
+                declined = go.call("/etcdserverpb.KV/Put", put, {**shared, **LIKE_GO})
                 expect("Go's error", declined.text, "there is no connection available")
-            return all(is_closed() for _ in range(6))
+            return all(is_closed() for _ in range(40))
         timeouts = itertools.count(60, 60)  # Each call is a new one.
-        until("three connections of each of the two are closed", next_connections_are_closed)
+        until("the next connections are closed", next_connections_are_closed)
 
 
-@options(not_on_etcd=ONLY_OURS)
-def test_quick_restarts_and_a_paused_machine_end_no_watch() -> None:
-    with Cluster(3) as cluster:
+@options(cases=("quick-restarts", "paused-machine"), not_on_etcd=ONLY_OURS)
+def test_watch_outlasts(what: str) -> None:
+    """The election timeouts leave a slow machine over 10 s for a restart, and 6 s to pause or resume all members."""
+    with Cluster(3, [f"--election-timeout={5000 if what == 'quick-restarts' else 2000}"]) as cluster:
         member = cluster.start().followers()[0]
         with member.client() as client, client.watch("key", timeout=120) as watch:
             expect("the watch is created", next(watch).created)
-            for daemon in ("raftd", "stored"):
-                member.kill_and_recover(daemon)
-            for each in cluster.members:
-                each.freeze()
-            throughout("all are paused", lambda: all(each.is_paused for each in cluster.members), 5)
-            cluster.heal()
+            if what == "quick-restarts":
+                for daemon in ("raftd", "stored"):
+                    member.kill_and_recover(daemon)
+            else:
+                for each in cluster.members:
+                    each.freeze()
+                throughout("all are paused for longer than a daemon may hang", lambda: all(each.is_paused for each in cluster.members), 8)
+                cluster.heal()
             cluster.wait_healthy()
             client.put("key", "value")
             expect("the event", next(watch).events[0].kv.value, b"value")

@@ -11,6 +11,7 @@ from tests.degradation.workload import PREFIX, Probe, Service, Visitors, Workloa
 from tests.lib import Failure, RpcError, Target, error_of, links, pb, until, wire
 
 RECOVERY_S = 60
+STEERED_S = 7
 
 
 @dataclass
@@ -19,6 +20,7 @@ class Result:
     directory: str
     faults: dict = field(default_factory=dict)  # the first of each kind
     requests: list = field(default_factory=list)  # those that started while the conditions lasted
+    steered: list = field(default_factory=list)  # those that no lost member may have kept
     start: float = 0
     end: float = 0
     elections: int = 0
@@ -32,9 +34,9 @@ class Result:
     def completed(self, route, kind):
         return sum(r.end <= self.end and not r.error for r in self.select(route, kind))
 
-    def share_served(self, route, kind, within_s, settle_s=0):
+    def share_served(self, route, kind, within_s):
         """Of the requests that the end of the conditions cannot have helped."""
-        first, last = self.start + max(settle_s, self.scenario.settle_s), self.end - self.scenario.bound_s
+        first, last = self.start + self.scenario.settle_s, self.end - self.scenario.bound_s
         served = [r.seconds <= within_s for r in self.select(route, kind) if first <= r.start <= last]
         return sum(served) / len(served) if served else 1
 
@@ -105,12 +107,25 @@ class Trial:
         bulk = self.load.start_bulk(targets) if self.scenario.bulk else None
         try:
             self.episode.play(result.start + duration_s)
+            if self.scenario.is_steered and not self.is_etcd:
+                self.await_steering()
             time.sleep(max(0, result.start + duration_s - time.monotonic()))
         finally:
+            self.episode.faults.close()
             if bulk:
                 bulk.set()
         result.end = time.monotonic()
         result.requests = [r for r in self.load.requests if r.start >= result.start]
+
+    def await_steering(self):
+        """The member stays lost until the requests have ended, so one that it keeps fails, however slow the machine is."""
+        until("the lost member notices", self.episode.is_noticed, RECOVERY_S, pause_s=0.2)
+        others = self.load.client(*(m for m in self.cluster.members if m is not self.episode.victim))
+        self.eventually("the others have a leader", lambda: others.put("led", timeout=5))
+        first = len(self.load.requests)
+        time.sleep(STEERED_S)
+        self.result.steered = [r for r in self.load.requests[first:] if r.route != "proxy" and r.kind in ("put", "read")]
+        until("those requests end", lambda: all(r.end < float("inf") for r in self.result.steered), 2 * RECOVERY_S)
 
     def eventually(self, what, function):
         """Repeats the function until it returns something true without an error."""
