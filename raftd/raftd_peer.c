@@ -154,6 +154,7 @@ static bool is_introduction(enum peer_type type)
 static void on_frame(void *user, const struct peer_header *h, const struct peer_frame *f)
 {
     struct raftd *r = user;
+    const struct raft *raft;
 
     if (r->self.stopping)
         return;
@@ -167,6 +168,10 @@ static void on_frame(void *user, const struct peer_header *h, const struct peer_
         return;
     if (dispatch(r, h, f) < 0)
         r->nonsense++;
+    /* A new leader may append before its next turn, which repeats a review that has failed. */
+    raft = consensus_raft(r->consensus);
+    if (raft != NULL && raft_leader(raft) != r->revocations.leader)
+        (void)revocations_review(&r->revocations, raft);
     /* Only a heartbeat proves that this process leads, and not another one with the same ID. */
     if (peer_frame_is_heartbeat(f) && takes_part(r) && !peers_is_up(r->peers, h->from))
         contacts_find_leader(r->contacts, h->from, f->hello);

@@ -143,9 +143,8 @@ void raftd_turn(void *user)
     struct raft *raft = consensus_raft(r->consensus);
     bool soft_changed, leader_known;
 
-    if (raft == NULL || r->self.stopping)
+    if (raft == NULL || r->self.stopping || revocations_review(&r->revocations, raft) < 0)
         return;
-    revocations_review(&r->revocations, raft);
     raftd_state_before_delivery(r);
     succession_answer_probe(r->succession);
     reads_flush(r->reads);

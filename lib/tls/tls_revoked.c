@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/tls/tls_relay.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -46,7 +47,7 @@ static void sort(struct buf *ids)
         qsort(ids->data, ids->len / TLS_KEY_ID_CHARS, TLS_KEY_ID_CHARS, compare_ids);
 }
 
-static bool are_ids(struct bytes ids)
+bool tls_keys_are_ids(struct bytes ids)
 {
     for (size_t i = 0; i < ids.len; i++) {
         if (ids.data[i] == '\0' || strchr("0123456789abcdef", ids.data[i]) == NULL)
@@ -64,6 +65,15 @@ void tls_keys_subtract(struct bytes keys, struct bytes sorted, struct buf *ret)
     }
 }
 
+void tls_keys_add(struct buf *sorted, struct bytes keys)
+{
+    CLEANUP(buf_fini) struct buf news = BUF_INIT;
+
+    tls_keys_subtract(keys, buf_bytes(sorted), &news);
+    buf_append_bytes(sorted, buf_bytes(&news));
+    sort(sorted);
+}
+
 /* ---- the files ---- */
 
 static int read_ids(const char *path, struct buf *ret, char **ret_error)
@@ -78,7 +88,8 @@ static int read_ids(const char *path, struct buf *ret, char **ret_error)
     buf_append_u8(&text, '\0');
     for (rest = (char *)text.data; (line = strsep(&rest, "\n")) != NULL;) {
         number++;
-        if (*line != '\0' && (strlen(line) != TLS_KEY_ID_CHARS || !are_ids(bytes_str(line)))) {
+        if (*line != '\0' &&
+            (strlen(line) != TLS_KEY_ID_CHARS || !tls_keys_are_ids(bytes_str(line)))) {
             *ret_error =
                 xasprintf("%s:%zu: expected a key ID of 64 lowercase hex digits", path, number);
             return -EINVAL;
@@ -93,8 +104,7 @@ static void unite(struct tls_trust *t)
 {
     buf_clear(&t->revoked);
     buf_append_bytes(&t->revoked, buf_bytes(&t->own.ids));
-    tls_keys_subtract(buf_bytes(&t->relayed.ids), buf_bytes(&t->own.ids), &t->revoked);
-    sort(&t->revoked);
+    tls_keys_add(&t->revoked, buf_bytes(&t->relayed.ids));
     t->version++;
 }
 
@@ -136,6 +146,18 @@ static int write_ids(const char *path, struct bytes ids, char **ret_error)
     return r;
 }
 
+static int replace_relayed(struct tls_context *ctx, struct bytes ids, char **ret_error)
+{
+    struct tls_trust *t = ctx->trust;
+    int r = write_ids(t->relayed.path, ids, ret_error);
+
+    if (r == 0)
+        r = tls_trust_load(t, &t->relayed, ret_error);
+    if (r == 0)
+        tls_trust_enforce(t, SSL_CTX_get0_certificate(ctx->ssl));
+    return r;
+}
+
 int tls_context_add_revoked(struct tls_context *ctx, struct bytes keys, char **ret_error)
 {
     struct tls_trust *t = ctx->trust;
@@ -145,7 +167,7 @@ int tls_context_add_revoked(struct tls_context *ctx, struct bytes keys, char **r
 
     assert(t != NULL);
     assert(*t->relayed.path != '\0');
-    if (!are_ids(keys)) {
+    if (!tls_keys_are_ids(keys)) {
         *ret_error = xstrdup("not a list of key IDs");
         return -EBADMSG;
     }
@@ -159,13 +181,22 @@ int tls_context_add_revoked(struct tls_context *ctx, struct bytes keys, char **r
         *ret_error = xasprintf("more than %d keys", RELAYED_KEYS_MAX);
         return -E2BIG;
     }
-    r = write_ids(t->relayed.path, buf_bytes(&ids), ret_error);
-    if (r == 0)
-        r = tls_trust_load(t, &t->relayed, ret_error);
-    if (r < 0)
-        return r;
-    tls_trust_enforce(t, SSL_CTX_get0_certificate(ctx->ssl));
-    return (int)added;
+    r = replace_relayed(ctx, buf_bytes(&ids), ret_error);
+    return r < 0 ? r : (int)added;
+}
+
+int tls_context_keep_relayed(struct tls_context *ctx, struct bytes sorted, char **ret_error)
+{
+    CLEANUP(buf_fini) struct buf dropped = BUF_INIT, kept = BUF_INIT;
+    struct bytes relayed = buf_bytes(&ctx->trust->relayed.ids);
+    int r;
+
+    tls_keys_subtract(relayed, sorted, &dropped);
+    if (dropped.len == 0)
+        return 0;
+    tls_keys_subtract(relayed, buf_bytes(&dropped), &kept);
+    r = replace_relayed(ctx, buf_bytes(&kept), ret_error);
+    return r < 0 ? r : (int)(dropped.len / TLS_KEY_ID_CHARS);
 }
 
 int tls_context_add_revoked_file(struct tls_context *ctx, const char *path, char **ret_error)
@@ -209,6 +240,11 @@ bool tls_context_has_revoked(const struct tls_context *ctx, uint64_t key_tag)
 struct bytes tls_context_revoked_keys(const struct tls_context *ctx)
 {
     return buf_bytes(&ctx->trust->revoked);
+}
+
+struct bytes tls_context_own_revoked_keys(const struct tls_context *ctx)
+{
+    return buf_bytes(&ctx->trust->own.ids);
 }
 
 uint64_t tls_context_revoked_version(const struct tls_context *ctx)

@@ -1,4 +1,5 @@
-/* Tells the keys of members by the trust directory's `host-keys`, and keeps those that have to wait. */
+/* Keeps what each peer has sent until it is believed. The trust directory's `host-keys` tells the keys of
+ * members. */
 #include "raftd/members/revocations.h"
 
 #include <errno.h>
@@ -8,6 +9,7 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
+#include "lib/tls/tls_relay.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -16,7 +18,13 @@
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
 
-enum { KEY_CHARS = 64, HELD_MAX = 4096 };
+enum { KEY_CHARS = 64, HELD_MAX = 4096, SENT_KEYS_MAX = 500000 };
+
+struct key_sender {
+    uint64_t id;
+    struct buf keys; /* all that it has sent, sorted */
+    bool is_due;     /* they may not all be taken or held */
+};
 
 struct held_key {
     uint64_t from;
@@ -28,6 +36,9 @@ void revocations_fini(struct revocations *v)
 {
     for (size_t i = 0; i < v->held_count; i++)
         free(v->held[i].name);
+    for (size_t i = 0; i < v->sender_count; i++)
+        buf_fini(&v->senders[i].keys);
+    free(v->senders);
     free(v->held);
     free(v->leaving);
 }
@@ -37,7 +48,7 @@ static bool is_leaving(const struct revocations *v, uint64_t id)
     for (size_t i = 0; i < v->leaving_count; i++)
         if (v->leaving[i] == id)
             return true;
-    return false;
+    return id == v->proposed;
 }
 
 static bool is_removed(const struct revocations *v, uint64_t id)
@@ -45,6 +56,15 @@ static bool is_removed(const struct revocations *v, uint64_t id)
     const struct raftd_member *m = raftd_members_find(v->members, id);
 
     return m != NULL && m->removed;
+}
+
+/* A leader has every committed removal in its log. */
+static bool is_believed(const struct revocations *v, uint64_t id)
+{
+    if (id == 0 || is_removed(v, id))
+        return false;
+    return v->leads ? raftd_members_find(v->members, id) != NULL && !is_leaving(v, id)
+                    : id == v->leader;
 }
 
 /* A later member may have the name of a removed one, and `host-keys` may be older than both. Only the
@@ -112,35 +132,64 @@ static int hold(struct revocations *v, uint64_t from, const uint8_t *key, const 
     return 0;
 }
 
-int revocations_hear(struct revocations *v, uint64_t from, struct bytes keys)
+static int take(struct revocations *v, struct key_sender *s)
 {
-    const char *dir = v->self->conf->tls.trust_dir;
     CLEANUP(buf_fini) struct buf host_keys = BUF_INIT, taken = BUF_INIT;
-    CLEANUP(freep) char *path = NULL;
-    int e;
+    CLEANUP(freep) char *path = xasprintf("%s/host-keys", v->self->conf->tls.trust_dir);
+    int e = read_members(path, &host_keys);
 
-    if (*dir == '\0' || is_removed(v, from))
-        return 0;
-    if (keys.len % KEY_CHARS != 0)
-        return -EBADMSG;
-    path = xasprintf("%s/host-keys", dir);
-    e = read_members(path, &host_keys);
-    if (e < 0 && e != -ENOENT) {
+    if (e < 0 && e != -ENOENT && !v->cannot_read)
         log_error("cannot read %s, and so cannot judge the revoked keys that member %016" PRIx64
                   " sent: %s",
-                  path, from, strerror(-e));
+                  path, s->id, strerror(-e));
+    v->cannot_read = e < 0 && e != -ENOENT;
+    if (v->cannot_read)
         return e;
-    }
     buf_append_u8(&host_keys, '\0');
-    for (const uint8_t *key = keys.data; key != keys.data + keys.len; key += KEY_CHARS) {
+    for (size_t at = 0; at < s->keys.len; at += KEY_CHARS) {
+        const uint8_t *key = s->keys.data + at;
         CLEANUP(freep) char *name = find_host(buf_bytes(&host_keys), key);
 
         if (name == NULL || !must_wait(v, name, false))
             buf_append(&taken, key, KEY_CHARS);
-        else if (hold(v, from, key, name) < 0)
+        else if (hold(v, s->id, key, name) < 0)
             return -E2BIG;
     }
-    return peers_revoked_take(v->peers, from, buf_bytes(&taken));
+    e = peers_revoked_take(v->peers, s->id, buf_bytes(&taken));
+    s->is_due = e < 0;
+    return e;
+}
+
+static struct key_sender *find_sender(const struct revocations *v, uint64_t id)
+{
+    for (size_t i = 0; i < v->sender_count; i++)
+        if (v->senders[i].id == id)
+            return &v->senders[i];
+    return NULL;
+}
+
+int revocations_hear(struct revocations *v, uint64_t from, struct bytes keys)
+{
+    struct key_sender *s = find_sender(v, from);
+    size_t bytes = keys.len;
+
+    if (*v->self->conf->tls.trust_dir == '\0' || is_removed(v, from) || keys.len == 0)
+        return 0;
+    if (!tls_keys_are_ids(keys))
+        return -EBADMSG;
+    for (size_t i = 0; i < v->sender_count; i++)
+        bytes += v->senders[i].keys.len;
+    if (bytes / KEY_CHARS > SENT_KEYS_MAX)
+        return -E2BIG;
+    if (s == NULL) {
+        v->senders = xreallocarray(v->senders, v->sender_count + 1, sizeof(*v->senders));
+        s = &v->senders[v->sender_count++];
+        *s = (struct key_sender){.id = from, .keys = BUF_INIT};
+    }
+    tls_keys_add(&s->keys, keys);
+    s->is_due = true;
+    /* A leader that was stalled may be deposed by the rest of this turn's input, so it waits for that. */
+    return !v->leads && is_believed(v, from) ? take(v, s) : 0;
 }
 
 static void release(struct revocations *v)
@@ -149,7 +198,7 @@ static void release(struct revocations *v)
         struct held_key *h = &v->held[i - 1];
 
         if (!is_removed(v, h->from) &&
-            (must_wait(v, h->name, h->from == v->leader) ||
+            (!is_believed(v, h->from) || must_wait(v, h->name, h->from == v->leader) ||
              peers_revoked_take(v->peers, h->from, bytes_of(h->key, sizeof(h->key))) < 0))
             continue;
         free(h->name);
@@ -157,38 +206,79 @@ static void release(struct revocations *v)
     }
 }
 
+/* The removed member may have passed for the leader, in a second cluster or after a stall. The present
+ * one has sent every key that is in force. */
+static int purge(struct revocations *v)
+{
+    const struct key_sender *s = find_sender(v, v->leader);
+    int e;
+
+    if (!v->is_purge_due || v->leads || !peers_knows_revoked(v->peers, v->leader))
+        return 0;
+    e = peers_revoked_keep(v->peers, s != NULL ? buf_bytes(&s->keys) : bytes_str(""));
+    v->is_purge_due = e < 0;
+    for (size_t i = 0; i < v->sender_count; i++)
+        v->senders[i].is_due = true;
+    return e;
+}
+
 void revocations_note_removal(struct revocations *v, uint64_t id)
 {
-    if (is_removed(v, id) || is_leaving(v, id))
+    if (is_removed(v, id))
         return;
+    for (size_t i = 0; i < v->leaving_count; i++)
+        if (v->leaving[i] == id)
+            return;
     v->leaving = xreallocarray(v->leaving, v->leaving_count + 1, sizeof(*v->leaving));
     v->leaving[v->leaving_count++] = id;
+    v->is_purge_due = true;
     release(v);
 }
 
-void revocations_note_entry(struct revocations *v, const struct raft_entry *e)
+/* 0 unless the entry removes a member. */
+static uint64_t removed_by(const struct raft_entry *e)
 {
     struct proto_conf_change change;
     struct proto_payload payload;
 
-    if (e->type == RAFT_ENTRY_CONF && proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
+    if (e != NULL && e->type == RAFT_ENTRY_CONF &&
+        proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
         proto_conf_change_decode(payload.body, &change) == 0 && change.op == PROTO_CONF_REMOVE)
-        revocations_note_removal(v, change.member.id);
+        return change.member.id;
+    return 0;
 }
 
-void revocations_review(struct revocations *v, const struct raft *raft)
+void revocations_note_entry(struct revocations *v, const struct raft_entry *e)
 {
-    const struct raft_entry *pending = NULL;
+    uint64_t id = removed_by(e);
+
+    if (id != 0)
+        revocations_note_removal(v, id);
+}
+
+int revocations_review(struct revocations *v, const struct raft *raft)
+{
     struct raft_status status;
+    int e = 0;
 
     v->leader = raft_leader(raft);
-    if (v->held_count == 0)
-        return;
-    /* This member could be elected, and append the key's writes before it commits the removal. */
+    if (*v->self->conf->tls.trust_dir == '\0')
+        return 0;
     raft_get_status(raft, &status);
-    if (status.pending_conf_index > status.conf_index)
-        pending = raft_log_entry(raft, status.pending_conf_index);
-    if (pending != NULL)
-        revocations_note_entry(v, pending);
+    v->leads = status.state == RAFT_LEADER;
+    /* This member could be elected, and append the key's writes before it commits the removal. */
+    v->proposed = status.pending_conf_index > status.conf_index
+                      ? removed_by(raft_log_entry(raft, status.pending_conf_index))
+                      : 0;
+    for (size_t i = 0; i < v->sender_count && e == 0; i++) {
+        struct key_sender *s = &v->senders[i];
+
+        if (is_removed(v, s->id))
+            buf_clear(&s->keys);
+        if (s->is_due && is_believed(v, s->id))
+            e = take(v, s);
+    }
     release(v);
+    peers_revoked_lead(v->peers, v->leads);
+    return e < 0 ? e : purge(v);
 }

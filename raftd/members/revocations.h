@@ -1,17 +1,22 @@
 /*
- * Decides which of the revoked keys that a peer sends are taken. A member leaves Raft before its key is
- * revoked, so the key of a member that the table still has is held back until its removal arrives.
- * A removed host can therefore not revoke a current member through one that has missed its removal.
- * The key takes effect before stored gets the removal, so that it sees no later entry.
+ * Decides which of the revoked keys that a peer sends are taken. A removed member may send any to one
+ * that has missed its removal, but cannot be its leader or make it one. So a follower believes only its
+ * leader, and a leader the members of its table. The keys of other senders wait without effect.
+ *
+ * A member leaves Raft before its key is revoked, so the key of a member that the table still has is
+ * held back until its removal arrives. It takes effect before stored gets the removal, so that it sees
+ * no later entry.
  */
 #ifndef CONCLAVE_RAFTD_MEMBERS_REVOCATIONS_H
 #define CONCLAVE_RAFTD_MEMBERS_REVOCATIONS_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
 struct held_key;
+struct key_sender;
 struct peers;
 struct raft;
 struct raft_entry;
@@ -22,18 +27,25 @@ struct revocations {
     const struct raftd_self *self;
     const struct raftd_members *members;
     struct peers *peers;
+    struct key_sender *senders;
+    size_t sender_count;
     struct held_key *held;
     size_t held_count;
     uint64_t *leaving; /* members whose removal has arrived, but may not be in the table yet */
     size_t leaving_count;
+    uint64_t proposed; /* the member that the log's pending change removes, or 0 */
     uint64_t leader;
+    bool leads;
+    bool is_purge_due; /* a removal has arrived, and keys of that member may have been taken */
+    bool cannot_read;  /* as last logged */
 };
 
 void revocations_fini(struct revocations *v);
 /* Returns as peers_revoked_take does. */
 int revocations_hear(struct revocations *v, uint64_t from, struct bytes keys);
-/* To be called after the table or the leader may have changed, before entries are delivered. */
-void revocations_review(struct revocations *v, const struct raft *raft);
+/* To be called after the table or the leader may have changed, before entries are appended or
+ * delivered. After a negative errno, none may be delivered. */
+int revocations_review(struct revocations *v, const struct raft *raft);
 /* To be called before stored gets a committed entry, or activates a snapshot with that removal. */
 void revocations_note_entry(struct revocations *v, const struct raft_entry *e);
 void revocations_note_removal(struct revocations *v, uint64_t id);

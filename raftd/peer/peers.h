@@ -119,6 +119,10 @@ bool peers_knows_revoked(const struct peers *p,
 bool peers_key_is_revoked(struct peers *p, uint64_t key_tag);
 /* Takes a PEER_REVOKED. After a negative errno, nothing more of its connection may be heard. */
 int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys);
+/* While it leads, this member also sends the keys that it has taken. */
+void peers_revoked_lead(struct peers *p, bool leads);
+/* Drops the taken keys that `sorted` lacks. 0 or a negative errno. */
+int peers_revoked_keep(struct peers *p, struct bytes sorted);
 /* An ability is a PEER_HEADER_KNOWS_* flag. A member that is down lacks none. */
 bool peers_lacks(const struct peers *p, uint64_t id, uint32_t ability);
 bool peers_all_have(const struct peers *p, uint32_t ability);

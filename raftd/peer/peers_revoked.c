@@ -4,7 +4,7 @@
  *
  * The set is that of the TLS contexts: the keys of this host's trust directory, and those that other
  * members have sent, which are kept in the run directory for gatewayd, and copied to member/revoked-keys
- * for the next start.
+ * for the next start. Only a leader passes the latter on.
  */
 #include <assert.h>
 #include <errno.h>
@@ -14,7 +14,7 @@
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/tls/tls.h"
+#include "lib/tls/tls_relay.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peers_internal.h"
@@ -63,7 +63,8 @@ static void catch_up(struct peers *p)
     if (tls_context_revoked_version(p->tls.server) == p->revoked_version)
         return;
     p->revoked_version = tls_context_revoked_version(p->tls.server);
-    all = tls_context_revoked_keys(p->tls.server);
+    all = p->passes_relayed_keys ? tls_context_revoked_keys(p->tls.server)
+                                 : tls_context_own_revoked_keys(p->tls.server);
     tls_keys_subtract(all, buf_bytes(&p->revoked_keys), &news);
     buf_clear(&p->revoked_keys);
     buf_append_bytes(&p->revoked_keys, all);
@@ -188,6 +189,32 @@ int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys)
         return added;
     log_info("member %016" PRIx64 " reports %d revoked %s that this host's trust directory lacks",
              from, added, added == 1 ? "key" : "keys");
+    copy_begin(p);
+    catch_up(p);
+    return 0;
+}
+
+void peers_revoked_lead(struct peers *p, bool leads)
+{
+    if (!relays(p) || p->passes_relayed_keys == leads)
+        return;
+    p->passes_relayed_keys = leads;
+    p->revoked_version = 0;
+    catch_up(p);
+}
+
+int peers_revoked_keep(struct peers *p, struct bytes sorted)
+{
+    CLEANUP(freep) char *error = NULL;
+    int dropped = relays(p) ? tls_context_keep_relayed(p->tls.server, sorted, &error) : 0;
+
+    if (dropped < 0 && !p->revoked_keys_failed)
+        log_error("cannot drop the revoked keys that the leader lacks: %s", error);
+    p->revoked_keys_failed = dropped < 0;
+    if (dropped <= 0)
+        return dropped;
+    log_warn("dropped %d revoked %s that the leader does not confirm", dropped,
+             dropped == 1 ? "key" : "keys");
     copy_begin(p);
     catch_up(p);
     return 0;
