@@ -90,16 +90,6 @@ static int64_t count_voters_known_to(const struct trustd *t, const char *absent)
     return count;
 }
 
-static bool responds(const struct trustd *t, const char *name)
-{
-    json_auto_t *unreached = absences_split_names(t->unreached);
-
-    for (size_t i = 0; i < json_array_size(unreached); i++)
-        if (strcmp(json_string_value(json_array_get(unreached, i)), name) == 0)
-            return false;
-    return true;
-}
-
 int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e)
 {
     int64_t former_keepers = registry_count_former_keepers(t->registry), absent = 0;
@@ -120,7 +110,7 @@ int absences_check_removal(const struct trustd *t, const char *id, struct trust_
             2 * (missed + 1 + absent) <= count_voters_known_to(t, host) + missed)
             continue;
         /* One that responds is about to catch up, so the caller tries again. */
-        return trust_fail(e, responds(t, name) ? TRUST_BUSY : TRUST_CONFLICT,
+        return trust_fail(e, exchange_has_missed(t, name) ? TRUST_CONFLICT : TRUST_BUSY,
                           "%s has missed a removal. After another, removed members with old data "
                           "could form a second cluster with it. Bring it back, or run `conclave "
                           "remove %s` first. To go ahead anyway, add --ignore-absent",
@@ -189,15 +179,4 @@ void absences_merge(struct trustd *t, const char *id, json_t *copy)
     settle(t, id, copy);
     registry_prune(t->registry, time(NULL));
     t->is_unsaved = true;
-}
-
-json_t *absences_split_names(const char *names)
-{
-    CLEANUP(freep) char *copy = xstrdup(names);
-    json_t *list = json_array();
-
-    for (char *rest = copy, *name; (name = strsep(&rest, ", ")) != NULL;)
-        if (*name != '\0')
-            json_array_append_new(list, json_string(name));
-    return list;
 }

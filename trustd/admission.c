@@ -15,6 +15,9 @@ int op_ca(struct trustd *t, struct request *r)
     json_object_update_new(r->out,
                            json_pack("{ss ss}", "certificate", field_text(authority, "certificate"),
                                      "domain", t->self.domain));
+    json_object_set(r->out, "takes_former_key", json_true());
+    if (json_object_get(r->in, "id") != NULL)
+        tokens_vouch(t, r);
     return 0;
 }
 
@@ -28,14 +31,41 @@ static bool is_enrolled_as_asked(const struct trustd *t, const struct request *r
            field_is(host, "address", field_text(r->in, "address"));
 }
 
+/* A proxy host's key is readable by its proxy, so the host brings a new one for a higher role. The token
+ * of that role is reason enough to believe it. Returns whether `id` is the key that it gives up. */
+static bool is_former_key(const struct trustd *t, const struct request *r, const char *id)
+{
+    const json_t *host = registry_get(t->registry, "hosts", id);
+
+    return field_is(r->in, "former_key", id) && !field_is(r->in, "role", "proxy") &&
+           strcmp(id, r->caller) != 0 && registry_is_live(host) &&
+           field_is(host, "role", "proxy") && field_is(host, "name", field_text(r->in, "name"));
+}
+
+/* Not at the join, whose interruption would leave the proxy without a key. It stays valid for a moment
+ * longer, because revoking it closes the proxy's connections. */
+void admission_retire_former_key(struct trustd *t, const char *id)
+{
+    const char *former = field_text(registry_get(t->registry, "hosts", id), "former_key");
+    json_t *leaving;
+
+    if (!registry_is_live(registry_get(t->registry, "hosts", former)))
+        return;
+    leaving = json_deep_copy(registry_get(t->registry, "hosts", former));
+    json_object_set_new(leaving, "leaves", json_integer(time(NULL) + TRUST_HANDOVER_S));
+    registry_put(t->registry, "hosts", former, leaving, time(NULL));
+}
+
 /* Runs on the loop, so that a caller without a token cannot occupy the workers. */
 int op_join_check(struct trustd *t, struct request *r)
 {
     const char *address = field_text(r->in, "address"), *replace = field_text(r->in, "replace");
+    const char *former = field_text(r->in, "former_key");
     const json_t *own = registry_get(t->registry, "hosts", r->caller);
     enum trust_role role;
 
-    if (copies_refuse_shared(t, r) < 0)
+    if (copies_refuse_shared(t, r) < 0 ||
+        (is_former_key(t, r, former) && copies_refuse_shared_key(t, former, &r->error) < 0))
         return -1;
     r->needs_turn = true;
     if (!trust_role_parse(field_text(r->in, "role"), &role) || role == TRUST_CLIENT ||
@@ -50,9 +80,12 @@ int op_join_check(struct trustd *t, struct request *r)
         return 0;
     if (tokens_check(t, r) < 0)
         return -1;
-    /* Certificates of the old role stay valid for this key, so its rights can only grow. */
+    /* Certificates of the old role stay valid for this key, so its rights can only grow. Release 0.3.0
+     * and earlier ones send no `former_key`, and would go on with the key of their proxy. */
     if (own != NULL && (field_is(own, "role", "client") || !registry_is_live(own) ||
                         (!field_is(own, "role", "proxy") && role == TRUST_PROXY) ||
+                        (field_is(own, "role", "proxy") && role != TRUST_PROXY &&
+                         json_object_get(r->in, "former_key") == NULL) ||
                         (field_flag(own, "keeper") && !is_enrolled_as_asked(t, r))))
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "this host is the %s %s%s%s; it has to leave before it joins as another",
@@ -65,17 +98,9 @@ int op_join_check(struct trustd *t, struct request *r)
 /* Where the host has just shown that it runs, or NULL. The members were asked for this request. */
 static const char *find_running(const struct trustd *t, const char *id, const json_t *host)
 {
-    json_auto_t *unreached = absences_split_names(t->unreached);
-    json_t *name;
-    size_t i;
-
     if (!cluster_counts(t, id))
         return copies_last_address(t, id);
-    json_array_foreach(unreached, i, name) {
-        if (field_is(host, "name", json_string_value(name)))
-            return NULL;
-    }
-    return field_text(host, "address");
+    return exchange_has_missed(t, field_text(host, "name")) ? NULL : field_text(host, "address");
 }
 
 /* A clone that was reset still has its original's name. Silence at this member proves no loss. */
@@ -112,7 +137,7 @@ static int check_others(const struct trustd *t, struct request *r)
         CLEANUP(freep) char *conflict = NULL;
 
         if (!registry_is_live(host) || field_is(host, "role", "client") ||
-            strcmp(id, r->caller) == 0)
+            strcmp(id, r->caller) == 0 || is_former_key(t, r, id))
             continue;
         if (strcmp(other, replace) == 0) {
             if (field_is(r->in, "role", "member") ||
@@ -168,6 +193,7 @@ static int withdraw(struct trustd *t, struct request *r, const char *claim, enum
 static int admit(struct trustd *t, struct request *r, const char *claim)
 {
     const char *role = field_text(r->in, "role"), *name = field_text(r->in, "name");
+    const char *former = field_text(r->in, "former_key");
     int64_t now = time(NULL);
 
     if (strcmp(role, "member") != 0 &&
@@ -176,9 +202,11 @@ static int admit(struct trustd *t, struct request *r, const char *claim)
                           TRUSTD_RECORDS_MAX);
     if (!is_enrolled_as_asked(t, r)) {
         registry_put(t->registry, "hosts", r->caller,
-                     json_pack("{ss ss ss ss ss sI}", "name", name, "role", role, "address",
-                               field_text(r->in, "address"), "public_key", r->public_key, "token",
-                               field_text(r->in, "id"), "created", (json_int_t)now),
+                     json_pack("{ss* ss ss ss ss ss sI}", "former_key",
+                               is_former_key(t, r, former) ? former : NULL, "name", name, "role",
+                               role, "address", field_text(r->in, "address"), "public_key",
+                               r->public_key, "token", field_text(r->in, "id"), "created",
+                               (json_int_t)now),
                      now);
         log_info("admitted %s as a %s, from %s with the token %s", name, role, r->peer,
                  field_text(r->in, "id"));

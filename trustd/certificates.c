@@ -85,6 +85,7 @@ bool certificates_admit_proxy_key(struct trustd *t, struct request *r)
 int op_refresh(struct trustd *t, struct request *r)
 {
     copies_note_refresh(t, r);
+    admission_retire_former_key(t, r->caller);
     /* After a long absence its copy would take the caller back to old members and authorities. */
     if (!t->has_synced)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);

@@ -193,9 +193,20 @@ const char *copies_last_address(const struct trustd *t, const char *id)
     return last != NULL ? field_text(last, "address") : NULL;
 }
 
+int copies_refuse_shared_key(const struct trustd *t, const char *id, struct trust_error *e)
+{
+    const json_t *shared = recent(t, id, "shared");
+
+    if (shared == NULL)
+        return 0;
+    return trust_fail(
+        e, TRUST_CONFLICT,
+        "the machines at %s both use the key of %s; reset the copy first: see --this-is-a-copy in conclave reset --help",
+        field_text(shared, "where"), field_text(registry_get(t->registry, "hosts", id), "name"));
+}
+
 int copies_refuse_shared(const struct trustd *t, struct request *r)
 {
-    const json_t *shared = recent(t, r->caller, "shared");
     const json_t *host = registry_get(t->registry, "hosts", r->caller);
 
     /* The machine that a host has moved away from may not have heard of that. */
@@ -205,12 +216,7 @@ int copies_refuse_shared(const struct trustd *t, struct request *r)
                           "and see conclave status",
                           field_text(host, "name"), field_text(host, "address"),
                           field_text(r->in, "at"));
-    if (shared == NULL)
-        return 0;
-    return trust_fail(
-        &r->error, TRUST_CONFLICT,
-        "the machines at %s both use the key of %s; reset the copy first: see --this-is-a-copy in conclave reset --help",
-        field_text(shared, "where"), field_text(host, "name"));
+    return copies_refuse_shared_key(t, r->caller, &r->error);
 }
 
 void copies_describe(const struct trustd *t, const char *id, json_t *host)

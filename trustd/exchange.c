@@ -184,22 +184,16 @@ void exchange_take_revocation(struct trustd *t, const char *id)
     t->is_unsaved = true;
 }
 
-/* Without Raft's word, the others can only take access away: after a rescue anybody's, since no other host
- * votes, and otherwise a client's, so that a member which is about to start refuses it. */
-static void take_revocations(const struct exchange *x, struct trustd *t, bool of_hosts)
+/* After a rescue no other host votes, so the others can only take access away. */
+static void take_revocations(const struct exchange *x, struct trustd *t)
 {
     for (struct visit *v = x->visits; v != end_of(x); v++) {
         json_auto_t *keys = registry_revoked_keys(copy_of(v));
 
         if (exchange_is_disowned(x, t, v) || is_outdated(x, t, v))
             continue;
-        for (size_t i = 0; i < json_array_size(keys); i++) {
-            const char *id = json_string_value(json_array_get(keys, i));
-            const json_t *host = host_of(t, id);
-
-            if (of_hosts || (field_is(host, "role", "client") && !registry_is_proxy_key(host)))
-                exchange_take_revocation(t, id);
-        }
+        for (size_t i = 0; i < json_array_size(keys); i++)
+            exchange_take_revocation(t, json_string_value(json_array_get(keys, i)));
     }
 }
 
@@ -287,6 +281,24 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     return has_new_voter;
 }
 
+json_t *exchange_list_names(const char *unreached)
+{
+    CLEANUP(freep) char *copy = xstrdup(unreached);
+    json_t *list = json_array();
+
+    for (char *rest = copy, *name; (name = strsep(&rest, ", ")) != NULL;)
+        if (*name != '\0')
+            json_array_append_new(list, json_string(name));
+    return list;
+}
+
+bool exchange_has_missed(const struct trustd *t, const char *name)
+{
+    json_auto_t *unreached = exchange_list_names(t->unreached);
+
+    return list_has_text(unreached, name);
+}
+
 static void remember(struct trustd *t, const struct sync_result *result)
 {
     t->has_synced = true;
@@ -320,9 +332,8 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
     if (exchange_run(&x, t, e) < 0 || cluster_confirm(t, &is_confirmed, e) < 0)
         return -1;
     split_hear_refusals(&x, t, args->takes_over, is_confirmed && !args->takes_over);
-    if (args->takes_over ||
-        (!is_confirmed && 2 * exchange_count_heard(&x, t) > cluster_count_voters(t)))
-        take_revocations(&x, t, args->takes_over);
+    if (args->takes_over)
+        take_revocations(&x, t);
     /* A response without a copy says only that it equals one that no longer exists. */
     if (is_confirmed && t->replacements == replacements)
         merge_voters(&x, t);

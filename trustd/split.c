@@ -7,16 +7,21 @@
  * must have run without one for DOUBT_MS. Otherwise it stays and reports the split. Once Raft has
  * contradicted such a host, the registry's table `splits` has it, and it is never believed, not even
  * during a later outage.
+ *
+ * Without a quorum, the word may be that of a host whose removal this one has missed. So the files are
+ * only set aside, and are taken back once a keeper accepts this host and has removed the informant.
  */
 #include <time.h>
 #include <unistd.h>
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/trust/rivals.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange_internal.h"
 
+enum { ASK_MS = 2000 };
 enum { WATCH_MS = 10000, WATCH_SPLIT_MS = 1000, NOTICE_MS = 3 * WATCH_MS, DOUBT_MS = 30000 };
 
 static json_int_t now_ms(void)
@@ -66,10 +71,11 @@ static bool refuses(const struct trustd *t, const struct visit *v)
     return v->error.code == TRUST_REMOVED || has_sent_notice(t, v);
 }
 
-/* A host that took over has revoked members that may be healthy, so only this host's keys are taken. */
+/* The informant may have revoked hosts that are healthy, so only this host's keys are taken. */
 static void give_way(struct trustd *t, const struct visit *v)
 {
-    json_auto_t *own = json_pack("{so}", "revoked", registry_keys_of(t->registry, t->self.key_id));
+    json_auto_t *own = json_pack("{so ss}", "revoked",
+                                 registry_keys_of(t->registry, t->self.key_id), "informant", v->id);
     struct trust_error e;
 
     if (v->error.code == TRUST_DENIED) {
@@ -79,7 +85,7 @@ static void give_way(struct trustd *t, const struct visit *v)
     } else {
         trust_fail(&e, TRUST_REMOVED, "%s was removed from the cluster", t->self.name);
         log_error("%s says: %s; setting the CA key aside", v->name, e.text);
-        trust_note_outcome(t->dir, t->key, &e, has_taken_over(t, v) ? own : v->response);
+        trust_note_outcome(t->dir, t->key, &e, own);
     }
     identity_follow(t);
 }
@@ -169,6 +175,37 @@ void split_take_notice(struct trustd *t, struct request *r)
     /* A member that has never had a quorum beside the caller's is only waiting to give way. */
     json_object_set_new(r->out, "split",
                         json_boolean(registry_get(t->registry, "splits", r->caller) != NULL));
+}
+
+void split_reconsider(const struct trustd *t)
+{
+    json_auto_t *own = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
+    json_auto_t *registry = trust_file_read_json(t->dir, TRUST_ASIDE_REGISTRY_FILE, NULL);
+    const char *informant = field_text(own, "informant"), *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        const struct trust_peer peer = {.address = field_text(host, "address"),
+                                        .port = t->self.trust_port,
+                                        .own_key = t->key,
+                                        .key_id = id};
+        json_auto_t *response = NULL;
+        struct trust_error e;
+
+        if (*informant == '\0' || !registry_is_keeper(host) || strcmp(id, informant) == 0 ||
+            strcmp(id, t->self.key_id) == 0 ||
+            trust_call(&peer, "sync", NULL, ASK_MS, &response, &e) < 0 ||
+            !field_flag(registry_get(json_object_get(response, "registry"), "hosts", informant),
+                        "removed"))
+            continue;
+        log_warn("%s says that this host is a member, and that %s, which said otherwise, was "
+                 "removed; taking the CA key back",
+                 field_text(host, "name"),
+                 field_text(registry_get(registry, "hosts", informant), "name"));
+        if (trust_take_back(t->dir, t->key, &e) < 0)
+            log_error("%s", e.text);
+        return;
+    }
 }
 
 /* ---- the side that took over ---- */

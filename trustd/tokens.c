@@ -188,6 +188,24 @@ void tokens_note_replacer(struct trustd *t, const struct request *r)
                  json_pack("{ss}", "token", field_text(r->in, "id")), time(NULL));
 }
 
+void tokens_vouch(const struct trustd *t, struct request *r)
+{
+    const char *id = field_text(r->in, "id"), *authority = field_text(r->in, "authority");
+    const json_t *host = registry_get(t->registry, "hosts", r->caller);
+
+    if (registry_get(t->registry, "tokens", id) != NULL)
+        json_object_set_new(r->out, "has_majority", json_boolean(sync_is_fresh(t)));
+    if (!registry_is_exposed(t->registry, authority))
+        return;
+    json_object_set(r->out,
+                    registry_is_exposed_by_removal(t->registry, authority) ? "void" : "rescued",
+                    json_true());
+    /* These may finish their join, but not at the former member. */
+    if ((registry_is_live(host) && !field_is(host, "role", "client")) ||
+        (host == NULL && field_is(registry_get(t->registry, "replacers", r->caller), "token", id)))
+        json_object_set_new(r->out, "members", cluster_addresses(t));
+}
+
 int tokens_check(const struct trustd *t, struct request *r)
 {
     const json_t *token = registry_get(t->registry, "tokens", field_text(r->in, "id"));

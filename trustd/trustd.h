@@ -168,6 +168,10 @@ struct sync_result {
 MUST_CHECK int exchange_with_keepers(struct trustd *t, const struct sync_args *args,
                                      struct sync_result *ret, struct trust_error *e);
 
+json_t *exchange_list_names(const char *unreached); /* a new array */
+/* Whether the voter with this name did not respond in the last exchange. */
+bool exchange_has_missed(const struct trustd *t, const char *name);
+
 /* Revokes a key on another's word, unless it is one of this host's. */
 void exchange_take_revocation(struct trustd *t, const char *id);
 /* Merges the `registry` that the caller has pushed, or fails. Waits. */
@@ -178,7 +182,6 @@ MUST_CHECK int exchange_take_push(struct trustd *t, struct request *r);
 /* Whether `registry` has an absence of the keeper `id` that this keeper's `copy` lacks. */
 bool absences_outdate(const json_t *registry, const char *id, const json_t *copy);
 bool absences_are_due(const struct trustd *t);
-json_t *absences_split_names(const char *names); /* `unreached` as a new array */
 /* Fails if the removal of the keeper `id` would let removed members form a quorum with an absent one. */
 int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e);
 /* After the majority `present` has acknowledged a copy with so many former keepers. Returns whether it
@@ -193,6 +196,9 @@ void split_take_notice(struct trustd *t, struct request *r);
 /* Asks the members that were declared lost whether they go on. Waits. */
 MUST_CHECK int split_watch(struct trustd *t, struct trust_error *e);
 json_t *split_describe(const struct trustd *t); /* a new array */
+/* Called without the lock, on a host that was told that it was removed. Takes its files back if that
+ * was the word of a host that has itself been removed. */
+void split_reconsider(const struct trustd *t);
 
 /* ---- sync.c: the registry on disk and at the other keepers ---- */
 
@@ -248,6 +254,8 @@ MUST_CHECK int cluster_promote(struct trustd *t, struct request *r);
 
 /* ---- tokens.c ---- */
 
+/* Adds to the response to `ca` whether the caller may send its join to the addresses of its token. */
+void tokens_vouch(const struct trustd *t, struct request *r);
 /* Fails unless the token of a join admits its caller. */
 int tokens_check(const struct trustd *t, struct request *r);
 /* Keeps the token of a join valid for its caller, which is about to remove a member. */
@@ -273,6 +281,8 @@ void token_uses_withdraw_open(struct trustd *t);
 
 /* ---- admission.c ---- */
 
+/* The key `id` is in use, so the one that its host had as a proxy is to be revoked. */
+void admission_retire_former_key(struct trustd *t, const char *id);
 int op_ca(struct trustd *t, struct request *r);
 int op_join_check(struct trustd *t, struct request *r);
 int op_join(struct trustd *t, struct request *r);
@@ -322,7 +332,9 @@ void copies_note_standing(struct trustd *t, const struct request *r);
 void copies_note_refresh(struct trustd *t, const struct request *r);
 /* From where the key `id` has recently asked this member for a refresh, or NULL. */
 const char *copies_last_address(const struct trustd *t, const char *id);
-/* Fails while two machines use the caller's key, or if the request is `at` a former address. */
+/* Fails while two machines use the key `id`. */
+int copies_refuse_shared_key(const struct trustd *t, const char *id, struct trust_error *e);
+/* The same for the caller's key, or if the request is `at` a former address. */
 int copies_refuse_shared(const struct trustd *t, struct request *r);
 /* Adds the sightings of key `id` to its entry in the overview. */
 void copies_describe(const struct trustd *t, const char *id, json_t *host);

@@ -76,6 +76,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     renumber_finish(t);
     if (sync.is_first && sync.has_majority)
         cluster_dismiss_keepers(t);
+    admission_retire_former_key(t, t->self.key_id);
     removal_finish_handovers(t);
     if (certificates_tend_authorities(t, &sync, e) < 0)
         return -1;
@@ -109,6 +110,8 @@ static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
 {
     json_auto_t *host = NULL;
 
+    if (t->self.is_removed)
+        return KEEPER_PAUSE_MS;
     if (t->registry != NULL)
         return keeper_pause_ms(t, u);
     if (t->self.role == TRUST_MEMBER && now_ms() < u->started_ms + CANDIDATE_FOR_MS)
@@ -208,8 +211,11 @@ void *upkeep_run(void *arg)
         sd_notify(0, "STATUS=removed from the cluster");
     }
     for (uint64_t last_ms = 0;; usleep(TICK_MS * 1000)) {
-        if (!t->self.is_removed && (last_ms == 0 || now_ms() >= last_ms + pause_ms(t, &u))) {
-            run_round(t, &u);
+        if (last_ms == 0 || now_ms() >= last_ms + pause_ms(t, &u)) {
+            if (t->self.is_removed)
+                split_reconsider(t);
+            else
+                run_round(t, &u);
             last_ms = now_ms();
         }
         identity_follow(t);

@@ -373,6 +373,7 @@ static int get_identity(struct join *j)
     struct managed *m = &j->m;
     CLEANUP(freep) char *staging = managed_staging_dir(m);
     bool had_config = m->has_config;
+    bool was_proxy = m->is_enrolled && m->host.role == TRUST_PROXY && j->token.role != TRUST_PROXY;
 
     if (j->list == NULL && (m->is_enrolled || m->has_config)) {
         if (admin_make_dir(m->trust_dir, 0750) < 0 || exchange_identity(j, staging) < 0)
@@ -382,6 +383,10 @@ static int get_identity(struct join *j)
     }
     tree_remove(staging);
     if (managed_configure(m, false) < 0)
+        return -1;
+    /* The restart ends the connections that were opened with the old key. */
+    if (was_proxy && admin_unit_is_running(UNIT_PROXY) &&
+        managed_start(UNIT_PROXY, true, m->timeout_ms) < 0)
         return -1;
     return j->has_current_data || !trust_role_serves(m->host.role)
                ? 0

@@ -242,6 +242,20 @@ void tls_context_check_revoked(struct tls_context *ctx)
     refresh_revoked(ctx, false);
 }
 
+static void refresh_absences(struct tls_context *ctx)
+{
+    struct tls_stamp now;
+    bool young = false;
+
+    if (ctx->trust == NULL)
+        return;
+    now = stamp_of(ctx->trust->host_keys_path, &young);
+    if (same_stamps(&now, &ctx->trust->host_keys_stamp, 1))
+        return;
+    ctx->trust->host_keys_stamp = now;
+    tls_trust_enforce_absences(ctx);
+}
+
 void tls_context_refresh(struct tls_context *ctx)
 {
     struct tls_stamp now[TLS_FILES];
@@ -250,6 +264,7 @@ void tls_context_refresh(struct tls_context *ctx)
     int r;
 
     refresh_revoked(ctx, true);
+    refresh_absences(ctx);
     take_stamps(ctx, now, &young);
     changed = !same_stamps(now, ctx->stamps, TLS_FILES);
     if (!changed &&

@@ -41,6 +41,7 @@ struct tls_key_file {
 struct tls_trust {
     struct tls_key_file own, relayed;
     char *host_keys_path;
+    struct tls_stamp host_keys_stamp;
     struct buf revoked; /* the union of their IDs, sorted */
     uint64_t version;   /* changes with it */
     bool is_fenced;     /* the own key is among them */
@@ -107,6 +108,8 @@ void tls_trust_free(struct tls_trust *t);
 void tls_trust_enforce(struct tls_trust *t, X509 *own); /* after either has changed */
 /* After a reload: shuts down the streams that only a CA of `former` had admitted. */
 void tls_trust_enforce_cas(struct tls_context *ctx, SSL_CTX *former);
+/* After `host-keys` has changed: verifies the members again that have missed a removal. */
+void tls_trust_enforce_absences(struct tls_context *ctx);
 void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s);
 /* For a certificate whose chain is verified: X509_V_OK, or the code of the refusal. */
 int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);

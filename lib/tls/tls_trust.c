@@ -109,15 +109,20 @@ static bool lacks_a_ca(SSL_CTX *now, SSL_CTX *former)
     return false;
 }
 
+static bool is_listed_as(const struct tls_stream *s, const char *host_keys, const char *role)
+{
+    const char *line = strstr(host_keys, s->peer_key_id);
+
+    return line != NULL && strncmp(line + TLS_KEY_ID_CHARS, role, strlen(role)) == 0;
+}
+
 /* Whether the registry gives the peer's key the rights that its certificate has claimed. */
 static bool is_enrolled(const struct tls_stream *s, const char *host_keys)
 {
-    const char *line = strstr(host_keys, s->peer_key_id);
-    const char *role = line != NULL ? line + TLS_KEY_ID_CHARS : "";
-
-    if (strncmp(role, " proxy ", strlen(" proxy ")) == 0)
+    if (is_listed_as(s, host_keys, " proxy "))
         return s->peer_role == TLS_PEER_PROXY;
-    return *role != '\0' && s->peer_role >= TLS_PEER_PROXY;
+    return (is_listed_as(s, host_keys, " member ") || is_listed_as(s, host_keys, " standby ")) &&
+           s->peer_role >= TLS_PEER_PROXY;
 }
 
 /* NULL, or why the connection has to end. */
@@ -144,29 +149,46 @@ static const char *verify_again(const struct tls_stream *s, bool has_dropped)
     return refusal;
 }
 
+static void verify_streams_again(struct tls_context *ctx, bool only_absent, bool has_dropped)
+{
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    CLEANUP(freep) char *ignored = NULL;
+    const char *host_keys;
+
+    if (tls_read_file(ctx->trust->host_keys_path, &text, &ignored) < 0)
+        buf_clear(&text);
+    buf_append_u8(&text, '\0');
+    host_keys = (const char *)text.data;
+    if (only_absent && strstr(host_keys, " absent ") == NULL)
+        return;
+    LIST_FOREACH(it, &ctx->trust->streams) {
+        struct tls_stream *s = LIST_ENTRY(it, struct tls_stream, link);
+        const char *why;
+
+        if (*s->peer_key_id != '\0' &&
+            (only_absent ? is_listed_as(s, host_keys, " absent ") : !is_enrolled(s, host_keys)) &&
+            (why = verify_again(s, has_dropped)) != NULL)
+            cut(s, why);
+    }
+}
+
 /* A host keeps its connections across renewals, so most have been opened under the dropped CA, and
  * closing them would fail writes in every rotation. But whoever forges a certificate lacks the private
  * keys of the enrolled hosts, so these are spared. Without their list, none is.
  * A removal adds a CA, which comes after the file `admitted`, so that ends the open forgeries. */
 void tls_trust_enforce_cas(struct tls_context *ctx, SSL_CTX *former)
 {
-    CLEANUP(buf_fini) struct buf host_keys = BUF_INIT;
-    CLEANUP(freep) char *ignored = NULL;
     bool has_dropped = lacks_a_ca(ctx->ssl, former);
 
-    if (!has_dropped && !lacks_a_ca(former, ctx->ssl))
-        return;
-    if (tls_read_file(ctx->trust->host_keys_path, &host_keys, &ignored) < 0)
-        buf_clear(&host_keys);
-    buf_append_u8(&host_keys, '\0');
-    LIST_FOREACH(it, &ctx->trust->streams) {
-        struct tls_stream *s = LIST_ENTRY(it, struct tls_stream, link);
-        const char *why;
+    if (has_dropped || lacks_a_ca(former, ctx->ssl))
+        verify_streams_again(ctx, false, has_dropped);
+}
 
-        if (*s->peer_key_id != '\0' && !is_enrolled(s, (const char *)host_keys.data) &&
-            (why = verify_again(s, has_dropped)) != NULL)
-            cut(s, why);
-    }
+/* Such a member accepts the certificates that the removed one forges, and would pass their requests on.
+ * A certificate of a later CA shows that it has heard of the removal. */
+void tls_trust_enforce_absences(struct tls_context *ctx)
+{
+    verify_streams_again(ctx, true, true);
 }
 
 void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s)

@@ -81,6 +81,12 @@ static json_int_t count_lost(const json_t *registry)
     return (json_int_t)json_object_size(registry_table(registry, "lost"));
 }
 
+bool registry_is_exposed_by_removal(const json_t *registry, const char *authority)
+{
+    return field_number(authority_of(registry, authority), "lost") == count_lost(registry) &&
+           registry_is_exposed(registry, authority);
+}
+
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
 {
     const char *parent = registry_signer(registry);
@@ -360,8 +366,8 @@ static json_t *list_exposed(const json_t *registry)
     const char *id;
 
     json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-        if (field_number(authority, "lost") == count_lost(registry) &&
-            registry_is_exposed(registry, id) && strcmp(id, registry_signer(registry)) != 0)
+        if (registry_is_exposed_by_removal(registry, id) &&
+            strcmp(id, registry_signer(registry)) != 0)
             json_object_set(ids, id, json_true());
     }
     return json_object_size(ids) > 0 ? TAKE(ids) : NULL;
@@ -382,7 +388,8 @@ static json_t *describe_host(const json_t *registry, const char *id, int64_t lif
     return host;
 }
 
-/* Lines of "KEY-ID ROLE NAME" for the hosts that a host of this role has connections with. */
+/* Lines of "KEY-ID ROLE NAME" for the hosts that a host of this role has connections with. A keeper
+ * that has missed a removal has the role "absent". */
 static json_t *list_host_keys(const json_t *registry, enum trust_role reader)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
@@ -394,7 +401,10 @@ static json_t *list_host_keys(const json_t *registry, enum trust_role reader)
 
         if (!field_flag(host, "removed") && strcmp(role, "client") != 0 &&
             (strcmp(role, "proxy") != 0 || trust_role_serves(reader)))
-            buf_appendf(&text, "%s %s %s\n", id, role, field_text(host, "name"));
+            buf_appendf(&text, "%s %s %s\n", id,
+                        registry_is_keeper(host) && registry_is_absent(registry, id) ? "absent"
+                                                                                     : role,
+                        field_text(host, "name"));
     }
     buf_append_u8(&text, '\0');
     return json_string((const char *)text.data);

@@ -13,6 +13,8 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e);
 int64_t registry_count_former_keepers(const json_t *registry);
 /* Whether such a host may have the key of this authority, or of the signer. */
 bool registry_is_exposed(const json_t *registry, const char *authority);
+/* The same, unless a rescue or restore came later, which may be a mistake. */
+bool registry_is_exposed_by_removal(const json_t *registry, const char *authority);
 bool registry_signer_is_exposed(const json_t *registry);
 bool registry_is_rotating(const json_t *registry);
 /* The hosts and clients whose unexpired certificate is from an earlier authority: a new array of

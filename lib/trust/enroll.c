@@ -7,10 +7,11 @@
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
+#include "lib/trust/introduction.h"
 #include "lib/util/hosts.h"
 #include "lib/util/xmalloc.h"
 
-enum { CA_MS = 5000, JOIN_MS = 30000 };
+enum { JOIN_MS = 30000 };
 
 static int remove_files(const char *dir, struct trust_error *e)
 {
@@ -181,58 +182,10 @@ static int adopt_key(const char *dir, const char *key, const json_t *bundle, str
     return trust_file_remove(dir, TRUST_NEXT_KEY_FILE, e);
 }
 
-/* The connection is not verified, so only a certificate with the token's key ID is believed.
- * *ret_domain is what the server claims. */
-static char *fetch_authority(const struct trust_peer *peer, const struct trust_token *token,
-                             char **ret_domain, struct trust_error *e)
+/* Its proxy can read its key, so it needs another. */
+static bool is_promoted(const struct trust_host *own, const struct trust_token *token)
 {
-    json_auto_t *request = json_pack("{ss}", "authority", token->authority);
-    json_auto_t *response = NULL;
-    CLEANUP(freep) char *certificate = NULL;
-    struct pki_facts facts;
-
-    if (trust_call(peer, "ca", request, CA_MS, &response, e) < 0 && e->code != TRUST_NOT_FOUND) {
-        /* Whatever else it says is no reason to act. */
-        e->code = TRUST_UNREACHABLE;
-        return NULL;
-    }
-    certificate = pki_first_certificate(field_text(response, "certificate"));
-    if (certificate == NULL || !pki_read(certificate, &facts) ||
-        strcmp(facts.key_id, token->authority) != 0) {
-        trust_fail(
-            e, TRUST_UNVERIFIED,
-            "%s does not have the CA that the token names: the token is of another cluster, or "
-            "was altered. Its secret was not sent",
-            peer->address);
-        return NULL;
-    }
-    *ret_domain = xstrdup(field_text(response, "domain"));
-    return TAKE(certificate);
-}
-
-/* A removed member can pose as the cluster to the holder of a token whose CA's key it has. A host that
- * knows of the removal therefore verifies the server by its own files. It still asks, because a join
- * that has replaced that member may have to be resumed. */
-static int call_by_token(const char *dir, struct trust_peer peer, const struct trust_token *token,
-                         const char *operation, const json_t *request, long timeout_ms,
-                         json_t **ret, struct trust_error *e)
-{
-    json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
-    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
-
-    if (!field_flag(json_object_get(host, "exposed"), token->authority))
-        return trust_call(&peer, operation, request, timeout_ms, ret, e);
-    if (authorities == NULL)
-        return trust_fail(e, TRUST_INVALID,
-                          "the token %s is void, because a member has left or was removed since it "
-                          "was created; create a new one on a member",
-                          token->id);
-    peer.authorities = authorities;
-    peer.revoked = revoked;
-    peer.admitted = admitted;
-    return trust_call(&peer, operation, request, timeout_ms, ret, e);
+    return own != NULL && own->role == TRUST_PROXY && trust_role_serves(token->role);
 }
 
 static int enroll_at(const char *dir, const char *address, const char *key,
@@ -241,43 +194,52 @@ static int enroll_at(const char *dir, const char *address, const char *key,
 {
     const struct trust_token *token = a->token;
     struct trust_peer peer = {.address = address, .port = token->port, .own_key = key};
-    CLEANUP(freep) char *domain = NULL;
-    CLEANUP(freep) char *authority = fetch_authority(&peer, token, &domain, e);
+    json_auto_t *claims = NULL;
+    CLEANUP(freep) char *authority = trust_fetch_authority(&peer, token, &claims, e);
     CLEANUP(freep) char *proxy_key = trust_proxy_public_key(key);
     json_auto_t *request =
-        json_pack("{ss ss ss ss ss* ss* ss sb}", "id", token->id, "secret", token->secret, "role",
-                  trust_role_name(token->role), "name", a->name, "address", a->address, "replace",
-                  a->replace, "proxy_key", proxy_key, "needs_secured", a->needs_secured);
+        json_pack("{ss ss ss ss ss* ss* ss ss sb}", "id", token->id, "secret", token->secret,
+                  "role", trust_role_name(token->role), "name", a->name, "address", a->address,
+                  "replace", a->replace, "proxy_key", proxy_key, "former_key",
+                  is_promoted(own, token) ? own->key_id : "", "needs_secured", a->needs_secured);
     json_auto_t *bundle = NULL;
 
     if (authority == NULL)
         return -1;
-    if (own != NULL && strcmp(own->domain, domain) != 0)
+    if (own != NULL && !field_is(claims, "domain", own->domain))
         return trust_fail(e, TRUST_FOREIGN,
                           "this host is the %s %s of another cluster than the token's",
                           trust_role_name(own->role), own->name);
+    if (is_promoted(own, token) && !own->is_removed && !field_flag(claims, "takes_former_key"))
+        return trust_fail(
+            e, TRUST_UNVERIFIED,
+            "%s runs an earlier release, which cannot give an application host the new "
+            "key that a %s needs. Upgrade a member, or run `conclave leave` here first",
+            address, trust_role_name(token->role));
     peer.authorities = authority;
-    if (call_by_token(dir, peer, token, "join", request, JOIN_MS, &bundle, e) == 0) {
-        /* The token says which side of a split this host belongs to. */
-        json_object_set(bundle, "confirmed", json_true());
-        return adopt_key(dir, key, bundle, e);
-    }
-    if (e->code == TRUST_UNVERIFIED)
-        trust_fail(
-            e, e->code,
-            "%s. The token's secret was not sent. If this host's clock is right, that server "
-            "is not a member of the token's cluster",
-            e->text);
-    return -1;
+    if (trust_call_by_token(dir, peer, token, "join", request, JOIN_MS, &bundle, e) < 0)
+        return -1;
+    /* The proxy would be given the host's key meanwhile. */
+    if (is_promoted(own, token) && field_flag(claims, "takes_former_key") &&
+        field_is(bundle, "proxy_certificate", ""))
+        return trust_fail(e, TRUST_BUSY, "the members have not certified the proxy's new key yet");
+    /* The token says which side of a split this host belongs to. */
+    json_object_set(bundle, "confirmed", json_true());
+    return adopt_key(dir, key, bundle, e);
 }
 
-static int enroll_with(const char *dir, const char *key, const struct trust_enroll_args *a,
-                       const struct trust_host *own, struct trust_error *e)
+/* A host that keeps its key needs no valid token, so most members in it may be gone. */
+static int enroll_with(const char *dir, const char *key, bool is_new_key,
+                       const struct trust_enroll_args *a, const struct trust_host *own,
+                       struct trust_error *e)
 {
+    struct trust_token usable = *a->token;
     struct trust_error best = {0};
 
-    for (size_t i = 0; i < a->token->address_count; i++) {
-        if (enroll_at(dir, a->token->addresses[i], key, a, own, e) == 0)
+    if (trust_confirm_token(dir, key, is_new_key, &usable, e) < 0)
+        return -1;
+    for (size_t i = 0; i < usable.address_count; i++) {
+        if (enroll_at(dir, usable.addresses[i], key, a, own, e) == 0)
             return 0;
         if (!trust_keep_asking(&best, e))
             return -1;
@@ -296,11 +258,12 @@ int trust_enroll(const char *dir, const struct trust_enroll_args *a, struct trus
         return -1;
     if (a->replace != NULL && check_subject(a->replace, NULL, e) < 0)
         return -1;
-    if (trust_host_read(dir, &host, e) == 0) {
+    if (trust_host_read(dir, &host, e) == 0)
         own = &host;
+    if (own != NULL && !is_promoted(own, a->token)) {
         if ((key = trust_file_read(dir, TRUST_KEY_FILE, e)) == NULL)
             return -1;
-        if (enroll_with(dir, key, a, own, e) == 0)
+        if (enroll_with(dir, key, false, a, own, e) == 0)
             return 0;
         if (e->code != TRUST_REMOVED)
             return -1;
@@ -310,26 +273,12 @@ int trust_enroll(const char *dir, const struct trust_enroll_args *a, struct trus
         free(key);
         if ((key = next_key(dir, e)) == NULL)
             return -1;
-        if (enroll_with(dir, key, a, own, e) == 0)
+        if (enroll_with(dir, key, true, a, own, e) == 0)
             return 0;
         if (e->code != TRUST_REMOVED || trust_file_remove(dir, TRUST_NEXT_KEY_FILE, e) < 0)
             return -1;
     }
     return -1;
-}
-
-int trust_request_by_token(const char *dir, const struct trust_token *token, size_t address,
-                           const char *operation, json_t **ret, struct trust_error *e)
-{
-    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
-    struct trust_peer peer = {
-        .address = token->addresses[address], .port = token->port, .own_key = key};
-    CLEANUP(freep) char *domain = NULL;
-    CLEANUP(freep) char *authority = key != NULL ? fetch_authority(&peer, token, &domain, e) : NULL;
-
-    *ret = NULL;
-    peer.authorities = authority;
-    return authority != NULL ? call_by_token(dir, peer, token, operation, NULL, CA_MS, ret, e) : -1;
 }
 
 int trust_become_proxy(const char *dir, struct trust_error *e)

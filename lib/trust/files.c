@@ -205,17 +205,22 @@ static int remove_registry_in_use(const char *dir, struct trust_error *e)
 static const struct {
     const char *name, *copy;
 } aside[] = {
-    {TRUST_REGISTRY_FILE, PRIVATE_DIR "/registry.json.aside"},
+    {TRUST_REGISTRY_FILE, TRUST_ASIDE_REGISTRY_FILE},
     {TRUST_REVOKED_FILE, PRIVATE_DIR "/revoked.aside"},
     {TRUST_HOST_FILE, PRIVATE_DIR "/host.json.aside"},
 };
 
-int trust_remove_registry(const char *dir, struct trust_error *e)
+static int remove_aside(const char *dir, struct trust_error *e)
 {
     for (size_t i = 0; i < ARRAY_LEN(aside); i++)
         if (trust_file_remove(dir, aside[i].copy, e) < 0)
             return -1;
-    return remove_registry_in_use(dir, e);
+    return 0;
+}
+
+int trust_remove_registry(const char *dir, struct trust_error *e)
+{
+    return remove_aside(dir, e) < 0 ? -1 : remove_registry_in_use(dir, e);
 }
 
 /* No rotation ends the credentials of off-host backups, and their owner has them, so they are not kept. */
@@ -382,6 +387,18 @@ json_t *trust_host_members(const char *dir)
     return members;
 }
 
+bool trust_lists_address(json_t *members, const char *address)
+{
+    const char *name;
+    json_t *value;
+
+    json_object_foreach(members, name, value) {
+        if (field_is(members, name, address))
+            return true;
+    }
+    return false;
+}
+
 static int write_members(const char *dir, json_t *members, struct trust_error *e)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
@@ -410,12 +427,14 @@ static int forget_split(const char *dir, const json_t *bundle, struct trust_erro
     return trust_file_remove(dir, TRUST_SPLIT_FILE, e);
 }
 
-/* lib/tls/tls_admitted.c reads it. It comes before the CAs, and goes after them. */
+/* lib/tls/tls_admitted.c reads it. It comes before the hosts' keys and the CAs, whose change makes
+ * the daemons apply it to open connections, and goes after them. */
 static int write_authorities(const char *dir, const json_t *bundle, struct trust_error *e)
 {
     const char *admitted = field_text(bundle, "admitted");
 
     if ((*admitted != '\0' && trust_file_write(dir, TRUST_ADMITTED_FILE, admitted, e) < 0) ||
+        trust_file_write(dir, TRUST_HOST_KEYS_FILE, field_text(bundle, "host_keys"), e) < 0 ||
         trust_file_write(dir, TRUST_CA_FILE, field_text(bundle, "ca"), e) < 0)
         return -1;
     return *admitted != '\0' ? 0 : trust_file_remove(dir, TRUST_ADMITTED_FILE, e);
@@ -434,7 +453,6 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
         !json_is_object(json_object_get(bundle, "host")))
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
     if (write_revoked(dir, bundle, e) < 0 || forget_split(dir, bundle, e) < 0 ||
-        trust_file_write(dir, TRUST_HOST_KEYS_FILE, field_text(bundle, "host_keys"), e) < 0 ||
         write_authorities(dir, bundle, e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||
@@ -472,6 +490,24 @@ int trust_bundle_update(const char *dir, const char *key, const json_t *bundle,
     return still_has(dir, key) ? trust_bundle_install(dir, key, bundle, e) : 0;
 }
 
+/* host.json comes last, so that an interrupted attempt is repeated. */
+int trust_take_back(const char *dir, const char *key, struct trust_error *e)
+{
+    CLEANUP(closep) int lock = trust_dir_lock(dir, e);
+
+    if (lock < 0)
+        return -1;
+    if (!still_has(dir, key))
+        return 0;
+    for (size_t i = 0; i < ARRAY_LEN(aside); i++) {
+        CLEANUP(freep) char *text = trust_file_read(dir, aside[i].copy, e);
+
+        if (text == NULL || trust_file_write(dir, aside[i].name, text, e) < 0)
+            return -1;
+    }
+    return remove_aside(dir, e);
+}
+
 /* What cannot be written now is written after the next refresh. */
 void trust_note_outcome(const char *dir, const char *key, const struct trust_error *outcome,
                         const json_t *response)
@@ -488,6 +524,7 @@ void trust_note_outcome(const char *dir, const char *key, const struct trust_err
             remove_registry_in_use(dir, &ignored) < 0)
             return;
         json_object_set(host, "removed", json_true());
+        json_object_set(host, "informant", json_object_get(response, "informant"));
     }
     trust_file_write_json(dir, TRUST_HOST_FILE, host, &ignored);
 }

@@ -25,6 +25,7 @@
 #define TRUST_DOUBT_FILE "authority/doubt.json"
 #define TRUST_FORMER_FILE "authority/former.json"
 #define TRUST_REGISTRY_FILE "authority/registry.json"
+#define TRUST_ASIDE_REGISTRY_FILE "authority/registry.json.aside"
 /* A copy that a repeated join has brought, for a keeper that knows none of the present ones. */
 #define TRUST_RECEIVED_FILE "authority/received.json"
 #define TRUST_SERVER_FILE "authority/server.pem"
@@ -43,6 +44,9 @@ int trust_file_write_json(const char *dir, const char *name, const json_t *value
                           struct trust_error *e);
 int trust_file_remove(const char *dir, const char *name, struct trust_error *e);
 
+/* Whether a {NAME: ADDRESS}, which may be NULL, has the address. */
+bool trust_lists_address(json_t *members, const char *address);
+
 /* For trust_peer; NULL: no limit applies. free() */
 char *trust_read_admitted(const char *dir);
 
@@ -54,6 +58,8 @@ int trust_write_offsite(const char *dir, const json_t *registry, struct trust_er
 int trust_remove_registry(const char *dir, struct trust_error *e);
 /* On another host's word, which may be false: sets the registry aside. Takes the lock. */
 int trust_drop_authority(const char *dir, struct trust_error *e);
+/* Puts back what was set aside, unless the host has got another key. Takes the lock. */
+int trust_take_back(const char *dir, const char *key, struct trust_error *e);
 
 /* The public key of the local proxy on a member's or standby's host that has this key; free() */
 char *trust_proxy_public_key(const char *key);
@@ -70,7 +76,8 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
 int trust_bundle_update(const char *dir, const char *key, const json_t *bundle,
                         struct trust_error *e);
 /* Records the outcome of a refresh in host.json. TRUST_REMOVED with the `response` that said so also
- * fences the host: it takes the list of revoked keys, and sets the registry aside. */
+ * fences the host: it takes the list of revoked keys, notes the key of the `informant` if that is
+ * given, and sets the registry aside. */
 void trust_note_outcome(const char *dir, const char *key, const struct trust_error *outcome,
                         const json_t *response);
 

@@ -296,9 +296,13 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
         return 0;
     }
     if (ask_for_bundle(dir, key, request, &response, e) == 0 &&
-        stay_with_quorum(dir, key, request, &response, e) == 0 &&
-        trust_bundle_update(dir, key, response, e) == 0)
-        return 0;
+        stay_with_quorum(dir, key, request, &response, e) == 0) {
+        /* A member passes its file on, and the sender may be one whose removal it has missed. */
+        if (field_flag(request, "has_registry"))
+            json_object_del(response, "revoked");
+        if (trust_bundle_update(dir, key, response, e) == 0)
+            return 0;
+    }
     /* One member's word does not take the CA key from another; trustd decides that. */
     if (e->code != TRUST_REMOVED || !trust_file_exists(dir, TRUST_REGISTRY_FILE))
         trust_note_outcome(dir, key, e, response);

@@ -62,8 +62,9 @@ struct trust_enroll_args {
 };
 
 /* Makes the directory and a key, verifies the cluster, and gets a certificate. One attempt at each
- * of the token's addresses. A host that was removed gets a new key; a proxy may become a member or
- * standby. TRUST_FOREIGN: it is enrolled in another cluster. */
+ * of the token's addresses. A host that was removed gets a new key, and so does a proxy that becomes a
+ * member or standby; its old key is revoked TRUST_HANDOVER_S after the next refresh. TRUST_FOREIGN: it is enrolled in
+ * another cluster. */
 int trust_enroll(const char *dir, const struct trust_enroll_args *args, struct trust_error *e);
 
 /* After the operation `leave` with keep_proxy, or on a standby: exchanges key and certificate for a

@@ -5,7 +5,8 @@
  * It is a JSON object of tables, and a table is an object of records:
  *   hosts        key ID: name, role, address, public_key, created; keeper, removed, leaves;
  *                dismissed, dismissals; owner, for the key of a member's or standby's local proxy;
- *                predecessor, for a new proxy's key; revoked, if the host is gone, not only this key
+ *                predecessor, for a new proxy's key; revoked, if the host is gone, not only this key;
+ *                former_key, which a member or standby had as an application host
  *   reports      key ID: the authority and expiry of the certificate in use, and when it was seen
  *   earlier      key ID: the report of a client before its key was certified by a newer authority
  *   certificates KEY ID:AUTHORITY: key, authority, anchor, issued and expires of a client's

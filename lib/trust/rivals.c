@@ -15,18 +15,6 @@ enum { FORMER_MS = 2000, TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 
 
 enum sign { SIGN_NONE, SIGN_SILENT, SIGN_RESPONDS, SIGN_READY };
 
-static bool has_address(json_t *members, const char *address)
-{
-    const char *name;
-    json_t *value;
-
-    json_object_foreach(members, name, value) {
-        if (field_is(members, name, address))
-            return true;
-    }
-    return false;
-}
-
 static bool revokes_more(const json_t *bundle, const char *revoked)
 {
     json_t *key;
@@ -188,7 +176,7 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
 
     open_way_back(dir, bundle);
     json_object_foreach_safe(dropped, next, name, address) {
-        if (has_address(json_object_get(bundle, "members"), json_string_value(address)))
+        if (trust_lists_address(json_object_get(bundle, "members"), json_string_value(address)))
             json_object_del(dropped, name);
     }
     if (authorities == NULL || 2 * json_object_size(dropped) <= json_object_size(known) ||

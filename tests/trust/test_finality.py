@@ -52,16 +52,27 @@ def test_stale_member_grants_nothing():
 
 
 @needs_driver
-def test_member_is_ready_only_with_the_revocations():
+def test_member_takes_no_revocation_that_raft_has_not_confirmed():
     with Estate() as e:
         (n1, n2, n3), alice = e.three(), e.client("alice")
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        for host in (n2, n3):
+            host.stop()
+        old, n2.raft, n3.raft = n2.registry(), copy.deepcopy(e.raft), copy.deepcopy(e.raft)
+        old["hosts"][alice.key_id()]["removed"] = True
+        n2.write_registry(old)
+        e.isolate(n1)
+        n2.start()
+        n3.start()  # Its member has not started, and n2 may have been removed meanwhile.
+        expect("revoked keys at the two", (n2.revoked(), n3.revoked()), ({alice.key_id()}, set()))
         n3.stop()
-        n1.conclave("cert", "revoke", "alice", "--yes")
+        n3.conclave("cert", "renew")
         n2.stop()
-        n3.raft = copy.deepcopy(e.raft)  # Its member has not started.
-        with socket.create_server((n2.address, e.port)):  # Like a host that is down, it does not respond.
-            n3.start()
-            expect("revoked keys when the member may start", n3.read("revoked").split(), [alice.key_id()])
+        n3.raft = None
+        e.heal()
+        n3.start()
+        insist(lambda: n3.ask("lifetime", lifetime_s=86401))
+        expect("revoked keys in the cluster", n1.revoked() | n3.revoked(), set())
 
 
 @needs_driver

@@ -1,5 +1,7 @@
 """Nothing that a removed host makes or knows gives access, even next to a member that has missed its removal."""
 
+import copy
+import itertools
 import json
 import shutil
 
@@ -97,6 +99,7 @@ def test_exposed_ca_vouches_only_for_known_keys() -> None:
             admitted = host.read("admitted")
             expect(f"whom {host} admits", [h for h in (n1, n2, n3, n4, app, kube) if h.key_id() in admitted], [n1, n2, app, kube])
             expect(f"the CAs that {host} admits", (admitted.count("BEGIN"), first in admitted), (1, False))
+            expect_in(f"{n3.key_id()} absent n3", host.read("host-keys"))
         until("the application host has the members' keys", lambda: n2.key_id() in app.read("admitted"))
         n3.member_stays = False
         n3.start()
@@ -181,3 +184,87 @@ def test_false_word_of_a_removal_destroys_nothing() -> None:
         n2.start()
         n1.start()
         e.join("app", "proxy", at(e.token("proxy"), n1))
+
+
+@needs_driver
+def test_member_returns_from_the_word_of_a_removed_one() -> None:
+    with Estate() as e:
+        n1, n2, n3, n4 = *e.three(), e.join("n4")
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        n4.member_stays = True
+        for host in (n3, n4):
+            host.stop()
+        old_list, forged = copy.deepcopy(e.raft), n4.registry()
+        insist(lambda: n1.ask("remove", name="n4"))
+        forged["hosts"][n3.key_id()]["removed"] = True
+        n4.write_registry(forged)
+        n3.raft, n4.raft = old_list, copy.deepcopy(old_list)
+        for host in (n3, n4):
+            host.cut(n1, n2)
+        n4.start()
+        n3.start()
+        until("n3 gives way", lambda: json.loads(n3.read("host.json")).get("removed"))
+        n3.stop()
+        n3.raft = None
+        e.heal()
+        n4.stop()
+        n3.start()
+        until("n3 is back", lambda: n3.has_authority() and n3.call(n3, "token-create", role="proxy", ttl_s=60))
+        expect("the revoked keys", [host.revoked() for host in (n1, n2, n3)], [n4.key_ids()] * 3)
+
+
+@needs_driver
+def test_removed_member_does_not_pose_to_a_new_host() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        token, new = e.token("proxy", at=n3), Host(e, "new")  # It names n3 first.
+        n2.stop()
+        early = e.join("early", "proxy", token)
+        early.stop()
+        n2.start()
+        n3.stop()
+        insist(lambda: n1.ask("remove", name="n3"))
+        # As a cluster of its own, with its old CA and tokens.
+        registry = n3.registry()
+        registry["hosts"] = {host.key_id(): registry["hosts"][host.key_id()] for host in (n3, early)}
+        n3.write_registry(registry)
+        n3.raft = {"1": {"ID": "1", "name": "n3", "peerURLs": [n3.peer_url]}}
+        n3.start()
+        insist(lambda: Host(e, "deceived").enroll(at(token, n3)))
+        insist(lambda: early.enroll(token))
+        expect("whether a repeated join has gone to the cluster", n3.key_id() in early.revoked(), True)
+        new.cut(n1)
+        refuses("denied", "is void", lambda: new.enroll(token))
+        new.cut(n2)
+        refuses("unreachable", "does not confirm", lambda: new.enroll(token))
+        expect("whether the new host has a certificate", new.files[1].exists(), False)
+
+
+@needs_driver
+def test_proxy_host_gets_a_new_key_for_a_higher_role() -> None:
+    with Estate() as e:
+        n1, app, thief = e.first, e.join("app", "proxy"), Host(e, "thief")
+        app.stop()
+        n1.stop()
+        n1.set_clock(0)
+        n1.start()
+        shutil.copytree(app.dir, thief.dir)
+        old_key, token = app.key_id(), e.token("standby")
+        fields = token.split("_")
+        refuses("conflict", "has to leave", lambda: thief.call(
+            n1, "join", id=fields[5], secret=fields[6], role="standby", name="app", address=app.address))
+        app.enroll(token)
+        new_key = app.read("host.key")
+        expect("whether the old key is still in use", old_key in app.key_ids(), False)
+        # The response was lost, so the proxy goes on with the old key until the command is repeated.
+        shutil.rmtree(app.dir)
+        shutil.copytree(thief.dir, app.dir)
+        (app.dir / "authority/next.key").write_text(new_key)
+        expect("the role of the old key", thief.call(n1, "refresh")["host"]["role"], "proxy")
+        app.enroll(token)
+        expect("the key and the role", (app.read("host.key"), json.loads(app.read("host.json"))["role"]), (new_key, "standby"))
+        app.start()
+        until("the old key is leaving", lambda: [h["role"] for h in app.ask("overview")["hosts"] if h["name"] == "app"] == ["standby"])
+        ahead_s = itertools.count(1)
+        until("the old key is revoked", lambda: n1.set_clock(next(ahead_s)) or old_key in n1.revoked())
+        expect("the revoked keys", n1.revoked(), {old_key})

@@ -2,9 +2,11 @@
 
 import contextlib
 import json
+import re
+import shutil
 import ssl
 
-from tests.cluster.shared.managed_hosts import Authority, Host, Site
+from tests.cluster.shared.managed_hosts import Authority, Host, Site, replace
 from tests.lib import expect, options, throughout, until
 from tests.lib.harness import Target
 
@@ -114,4 +116,74 @@ def test_relayed_key_of_a_member_waits_for_its_removal(target: Target) -> None:
         n2.stop()
         until("n2 is removed", lambda: n1.ctl("member", "remove", next(f"{m['ID']:x}" for m in listed if m["name"] == "n2"))[0] == 0)
         until("n1 refuses n2's key", lambda: not is_served(n2))
+        site.stop()
+
+
+def serves(site: Site, member: Host, caller: Host) -> bool:
+    return caller.request(member, site.client_port, "/version") is not None
+
+
+def remove(asked: Host, name: str) -> None:
+    def find() -> str:
+        listed = json.loads(asked.ctl("member", "list", "-w", "json")[1])["members"]
+        return next((f"{m['ID']:x}" for m in listed if m.get("name") == name), "")
+
+    member_id = until(f"{asked.name} knows {name}", find)
+    until(f"{name} is removed", lambda: asked.ctl("member", "remove", member_id)[0] == 0 or not find())
+
+
+@options(cases=("sent", "taken"))
+def test_revocations_of_a_removed_member_neither_last_nor_spread(case: str, target: Target) -> None:
+    """In the case `taken`, the absent member has the key already, as from a removed member that passed for its leader."""
+    with Site(target, 4) as site:
+        n1, n2, absent, removed = site.founders
+        alice, bob = site.add("alice", "client"), site.add("bob", "client")
+        site.run(*site.founders)
+        for host in absent, removed:
+            host.stop()
+        shutil.copytree(removed.data_dir, removed.dir + "/old")
+        site.run(removed)
+        remove(n1, removed.name)
+        for host in n1, n2:
+            host.stop()
+        removed.stop()
+        shutil.rmtree(removed.data_dir)
+        shutil.move(removed.dir + "/old", removed.data_dir)
+        if case == "taken":
+            replace(absent.data_dir + "/member/revoked-keys", alice.key_id.encode() + b"\n")
+        else:
+            removed.revoke(alice)
+            removed.start()
+        absent.start()
+        if case == "sent":
+            until("the absent member has had a Raft message", lambda: serves(site, absent, bob) and re.search(
+                r"^etcd_network_peer_received_bytes_total\S* [1-9]", bob.request(absent, site.client_port, "/metrics").text, re.M))
+            removed.stop()
+        else:
+            until("the absent member runs", lambda: serves(site, absent, bob))
+            expect("whether it serves alice at first", serves(site, absent, alice), False)
+        site.run(n1, n2)
+        until("the absent member has the removal", lambda: absent.healthy() and removed.name not in absent.ctl("member", "list")[1])
+        for member in n1, n2, absent:
+            until(f"{member.name} serves alice", lambda m=member: serves(site, m, alice))
+        site.stop()
+
+
+def test_member_that_missed_a_removal_loses_its_connections(target: Target) -> None:
+    with Site(target, 3) as site:
+        n1, n2, n3 = site.founders
+        site.list_keys(n1, n2, n3)
+        site.run(n1, n2, n3)
+        old, new = site.ca, Authority(site.dir, "second")
+        for host in n1, n2:
+            host.write("admitted", "".join(f"{h.key_id} member {h.name}\n" for h in (n1, n2)).encode() + new.pem)
+            host.write("host-keys", f"{n1.key_id} member n1\n{n2.key_id} member n2\n{n3.key_id} absent n3\n".encode())
+        until("n3 passes no write on", lambda: n3.ctl("--command-timeout=1s", "put", "a", "1")[0] != 0)
+        until("the others serve", lambda: n1.ctl("put", "a", "2")[0] == 0)
+        expect("a write at n3 meanwhile", n3.ctl("--command-timeout=1s", "put", "a", "3")[0] != 0)
+        site.ca = new
+        for host in site.founders:
+            host.write("ca.pem", old.pem + new.pem)
+        n3.certify(chain=old.cross_sign(new))
+        until("n3 takes part with a certificate of the new CA", n3.healthy)
         site.stop()
