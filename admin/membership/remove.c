@@ -7,8 +7,12 @@
 #include "admin/membership/quorum.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
+
+/* A host asks every five seconds, and shows its new certificate the next time. */
+enum { HOSTS_MS = 15000, HOSTS_POLL_MS = 300 };
 
 static const struct listed *find_by_name(const struct view *view, const char *name)
 {
@@ -91,11 +95,51 @@ static int confirm(struct quorum *q, const struct listed *member, bool has_key, 
 }
 
 /* The removed member's copy of the old CA stays trusted until the rotation is finished. */
-static void warn_of_clients(const json_t *overview)
+static void warn_of_clients(const json_t *overview, const char *name)
 {
     if (json_array_size(json_object_get(overview, "clients")) > 0)
         admin_warn(
-            "the old CA stays trusted while client certificates depend on it. Issue them again, then see --finish in conclave ca rotate --help.");
+            "the old CA stays trusted while client certificates depend on it, and %s can pose as the cluster to a client that has the old ca.pem. Issue them again, install each with its new ca.pem, then see --finish in conclave ca rotate --help.",
+            name);
+}
+
+/* The application hosts and standbys that lack a certificate of a CA after `generation`; free(). Such a
+ * certificate comes together with the revocation. */
+static char *find_uninformed(const json_t *overview, int64_t generation)
+{
+    json_auto_t *hosts = json_array();
+    json_t *host;
+    size_t i;
+
+    json_array_foreach(json_object_get(overview, "hosts"), i, host) {
+        if (!field_flag(host, "keeper") && field_number(host, "generation") <= generation)
+            json_array_append(hosts, host);
+    }
+    return cluster_names(hosts);
+}
+
+/* A host that is off is no failure, and the removal is done, so nothing in here fails the command. */
+static void await_hosts(const struct managed *m, const json_t *before, const char *name)
+{
+    int64_t generation = field_number(json_object_get(before, "authority"), "generation");
+    uint64_t end_ms = clock_monotonic_ms() + MIN(m->timeout_ms, (uint64_t)HOSTS_MS);
+    CLEANUP(freep) char *names = find_uninformed(before, generation);
+
+    while (*names != '\0' && clock_monotonic_ms() < end_ms) {
+        json_auto_t *overview = NULL;
+        struct trust_error ignored;
+
+        admin_waiting("Waiting for %s to learn of the removal.", names);
+        admin_sleep_ms(HOSTS_POLL_MS);
+        if (trust_request(m->trust_dir, "overview", NULL, CLUSTER_CALL_MS, &overview, &ignored) < 0)
+            continue;
+        free(names);
+        names = find_uninformed(overview, generation);
+    }
+    if (*names != '\0')
+        admin_warn(
+            "these hosts have not confirmed the removal: %s. They still trust %s until they reach a member, so keep it off or away from them until `conclave cert list` shows them with the new CA.",
+            names, name);
 }
 
 /* trustd removes the member that it takes for the host's, and one of an earlier release may find
@@ -188,8 +232,10 @@ static int run(const struct ctl_args *args)
         return -1;
     if (member != NULL && remove_voter(&m, member) < 0)
         return -1;
-    if (had_ca_key)
-        warn_of_clients(overview);
+    if (had_ca_key) {
+        await_hosts(&m, overview, name);
+        warn_of_clients(overview, name);
+    }
     return report(name, member != NULL, had_ca_key, revoked);
 }
 

@@ -264,6 +264,28 @@ def test_removal_beside_an_absent_member_is_refused():
 
 
 @needs_driver
+def test_removal_names_who_still_trusts_the_member():
+    with Estate(lifetime_s=30) as e:  # Hosts then ask every 1.5 s.
+        n1, n2, off = e.first, e.join("n2"), e.join("off", "proxy")
+        app = e.join("app", "proxy")
+        e.client("kube")
+        off.stop()
+        prepare(n1)
+
+        def view():
+            members = [{"id": f"{int(key):x}", "name": m["name"], "connected": True} for key, m in e.raft.items()]
+            return {"id": members[0]["id"], "leader": members[0]["id"], "members": members}
+
+        with member_responds(n1, {"/conclave/view": view}):
+            said = n1.conclave("remove", "n2", "--yes", "--timeout=6s", status=None)
+        names = re.search(r"have not confirmed the removal: (.*?)\.", said)
+        expect(f"whether {said!r} names the host that is off", bool(names) and "off" in names[1], True)
+        expect("whether the other knows or is named", n2.key_id() in app.revoked() or "app" in names[1], True)
+        expect_in("new ca.pem", said)
+        expect_in("n2 is removed", said)
+
+
+@needs_driver
 def test_replaced_member_moves_as_a_standby_and_is_not_taken_for_another():
     with Estate(lifetime_s=600) as e:
         (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
