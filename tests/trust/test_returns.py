@@ -117,7 +117,7 @@ def test_host_that_knows_of_a_removal_is_not_deceived() -> None:
         n2.stop()
         n2.member_stays = True
         insist(lambda: n1.ask("remove", name="n2"))
-        until("app knows of the removal", lambda: n2.key_id() in app.revoked() and app.read("admitted"))
+        until("app knows of the removal", lambda: "exposed" in app.read("host.json"))  # That file is written last.
         app.stop()
         # The removed member's CA, with a key that nobody has revoked.
         forger = Host(e, "forger")
