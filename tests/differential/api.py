@@ -15,6 +15,7 @@ Error = collections.namedtuple("Error", "code text")  # a call's outcome if it i
 DENIED = Error("PERMISSION_DENIED", "etcdserver: permission denied")
 NO_USER = Error("INVALID_ARGUMENT", "etcdserver: user name is empty")
 BAD_TOKEN = Error("UNAUTHENTICATED", "etcdserver: invalid auth token")
+LEASE_NOT_FOUND = Error("NOT_FOUND", "etcdserver: requested lease not found")
 
 OPEN = b"\0"  # as a range_end: all keys from the first on
 ALL = {"key": b"\0", "range_end": OPEN}

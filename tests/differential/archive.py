@@ -24,6 +24,7 @@ def _restored(path):
         with contextlib.closing(Connection(f"unix:{member.dir}/admin.sock")) as connection:
             until("the restored member serves", lambda: api.is_a(connection.call("Range", api.RangeRequest(key=b"a")), "RangeResponse"))
             yield connection
+        cluster.stop()  # An instrumented member then writes its counts.
 
 
 def _check_history(search, connection, first, last):

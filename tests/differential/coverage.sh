@@ -19,14 +19,15 @@ else
     rm -rf "$build"
     cp -a build/check-gcc "$build"
     rm "$build"/stored/{kv,watch,lease,auth,auth_store}/*.o
-    make -s -C "$build" -j"$(nproc)" CFLAGS="-O0 -w -U_FORTIFY_SOURCE --coverage" stored/stored conclave-restore >"$build.log" 2>&1 ||
-        { cat "$build.log" && false; }
+    gcc -c tests/differential/coverage_dump.c -o "$build/coverage_dump.o"
+    make -s -C "$build" -j"$(nproc)" CFLAGS="-O0 -w -U_FORTIFY_SOURCE --coverage" LDFLAGS=coverage_dump.o stored/stored conclave-restore \
+        >"$build.log" 2>&1 || { cat "$build.log" && false; }
 fi
 rm -rf "$prefix"
 cp -a build/check-root "$prefix"
 cp "$build/stored/stored" "$build/conclave-restore" "$prefix/libexec/conclave"
 
-[ $# -gt 0 ] || set -- differential --seeds 1..6 --with episodes=all
+[ $# -gt 0 ] || set -- differential --seeds 4..12 --with episodes=long --with steps=200
 status=0
 CONCLAVE_PREFIX=$prefix CONCLAVE_LIBEXECDIR=$prefix/libexec/conclave ./check "$@" || status=$?
 python3 -B -m tests.differential.coverage_report "$build"

@@ -116,6 +116,13 @@ def permission_granted_again(x):
     return x.is_omitted
 
 
+@row(BEFORE, "RoleRevokePermission")
+def revocation_of_an_empty_key(x):
+    """It stays out of a log to migrate, which would be refused for it: the import drops a permission without a key."""
+    x.is_omitted = x.search.is_etcd_alone and not x.request.key
+    return x.is_omitted
+
+
 @row(BEFORE, "UserAdd", "UserChangePassword")
 def hashed_password(x):
     """Listed: UserAdd uses hashedPassword. etcd 3.4 lacks the field, so etcd gets the password itself."""
@@ -286,6 +293,16 @@ def internal_form_of_a_refusal(x):
 def login_before_validation(x):
     """Listed: an invalid request without a login may be refused for that, before it is read."""
     if isinstance(x.theirs, Error) and x.ours == _login_error(x) and x.theirs.text.endswith(INVALID_REQUESTS):
+        x.ours = x.theirs
+        return True
+    return False
+
+
+@row(AFTER)
+def jwt_of_a_deleted_user(x):
+    """Listed: it is denied what needs root. etcd reports that the user is not found."""
+    if x.ours == DENIED and x.model.has_jwt and x.session.name not in ("", *x.model.users) and (
+            x.theirs == Error("FAILED_PRECONDITION", "etcdserver: user name not found")):
         x.ours = x.theirs
         return True
     return False

@@ -18,7 +18,7 @@ def expiry(search):
           connection.call("LeaseLeases", api.LeaseLeasesRequest(), token).leases, pause_s=0.1)
     with search.etcd_alone():
         search.must(api.LeaseGrantRequest(ID=lease, TTL=LONG_TTL_S))
-    if written != api.Error("NOT_FOUND", "etcdserver: requested lease not found"):
+    if written != api.LEASE_NOT_FOUND:
         search.must(puts, ours=written)
     with search.etcd_alone():
         search.must(api.LeaseRevokeRequest(ID=lease))
@@ -33,13 +33,3 @@ def chosen_again(search):
         search.must(api.LeaseGrantRequest(ID=lease, TTL=LONG_TTL_S + search.rng.randrange(1000)))
         search.must(api.PutRequest(key=search.rng.choice(KEYS), lease=lease))
         search.must(api.LeaseTimeToLiveRequest(ID=lease, keys=True))
-
-
-def no_space(search):
-    """An alarm refuses what needs space. Only root asks, because etcd then checks no permissions."""
-    generator, alarm = search.generator, {"memberID": 7, "alarm": "NOSPACE"}
-    search.must(api.AlarmRequest(action="ACTIVATE", **alarm))
-    for _ in range(15):
-        search.send(generator.one_of(generator.put, generator.delete, generator.range, generator.lease_request, generator.changed_twice)())
-    search.must(api.AlarmRequest(action="GET"))
-    search.must(api.AlarmRequest(action="DEACTIVATE", **alarm))

@@ -61,5 +61,9 @@ def permission_races(search, rounds=12):
     leader = search.conclave.cluster.wait_leader()
     for _ in range(rounds):
         _round(search, leader, api.prefix(b"race/%d/" % search.step))
+    session = search.session(USER)
     search.must(api.AuthUserDeleteRequest(name=USER))
+    for request in (api.AuthUserGetRequest(name=USER), api.AuthUserGetRequest(name="root"), api.AuthRoleGetRequest(role=USER),
+                    api.AuthUserListRequest()):
+        search.send(request, session)  # A JWT outlives its user.
     search.must(api.AuthRoleDeleteRequest(role=USER))

@@ -67,6 +67,10 @@ class Exchange:
         return parts
 
     @property
+    def writes(self):
+        return self.method not in READS or self.parts["PutRequest"] or self.parts["DeleteRangeRequest"]
+
+    @property
     def has_responses(self):
         return not isinstance(self.ours, api.Error) and not isinstance(self.theirs, api.Error)
 
@@ -114,6 +118,10 @@ class Search:
                 expect(f"a read at {member}: {outcome}", not isinstance(outcome, api.Error))
                 self._caught_up.add(member)
 
+    def exchange(self, request):
+        """Of root, and without the table's changes."""
+        return Exchange(self, api.method_of(request), request, self.root())
+
     def plan(self, method, request, session):
         x = Exchange(self, method, request, session)
         is_lax = self.is_etcd_alone and "laxer-log" not in self.generator.without
@@ -137,10 +145,8 @@ class Search:
                       x.request, x.ours, x.theirs)
 
     def _ask_conclave(self, x, endpoint, meanwhile):
-        writes = x.method not in READS or x.parts["PutRequest"] or x.parts["DeleteRangeRequest"]
-        if writes:
-            self._caught_up.clear()
-        elif x.method in ("HashKV", "Txn", "Range", "RangeStream") and all(part.serializable for part in x.parts["RangeRequest"]):
+        if not x.writes and x.method in ("HashKV", "Txn", "Range", "RangeStream") and all(
+                part.serializable for part in x.parts["RangeRequest"]):
             self.catch_up()
         outcome = self.conclave.connection(endpoint).begin(x.method, x.request, x.session.tokens.get(self.conclave), bool(meanwhile))
         if meanwhile:
@@ -162,6 +168,8 @@ class Search:
         if not self.is_etcd_alone:
             endpoint = endpoint or self.any_endpoint()
             x.ours = self._ask_conclave(x, endpoint, meanwhile) if ours is None else ours
+        if x.writes:
+            self._caught_up.clear()
         if x.method == "LeaseGrant" and not request.ID and api.is_a(x.ours, "LeaseGrantResponse"):
             expect("the ID that Conclave has chosen is positive", x.ours.ID > 0)
             x.change_for_etcd(ID=x.ours.ID)

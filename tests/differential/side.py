@@ -95,16 +95,16 @@ class Side:
     def members(self):
         return [member for member in self.cluster.members if member.is_running]
 
-    def connection(self, member=None):
-        member = member or self.members[0]
-        if member not in self._connections:
-            self._connections[member] = Connection(member.address)
-        return self._connections[member]
+    def connection(self, member=None, number=0):
+        """Those with different numbers may be served by different gatewayd."""
+        key = member or self.members[0], number
+        if key not in self._connections:
+            self._connections[key] = Connection(key[0].address)
+        return self._connections[key]
 
     def disconnect(self, *members):
-        for member in members or list(self._connections):
-            if member in self._connections:
-                self._connections.pop(member).close()
+        for key in [key for key in self._connections if key[0] in members or not members]:
+            self._connections.pop(key).close()
 
     def version(self):
         return json.loads(self.members[0].http("/version")[1])["etcdserver"]

@@ -6,7 +6,7 @@ import random
 import tempfile
 
 from tests.compat.comparison import etcd_target, program_of_35
-from tests.differential import api, archive, bursts, faults, leases, races, transfers
+from tests.differential import api, archive, bursts, faults, leases, limits, maintenance, races, transfers
 from tests.differential.generator import FEATURES, Generator
 from tests.differential.model import Model
 from tests.differential.search import Search
@@ -14,18 +14,21 @@ from tests.differential.side import Side
 from tests.lib import Failure, expect, options
 
 EPISODES = {function.__name__.replace("_", "-"): function for function in (
-    bursts.many_keys, bursts.large_values, bursts.long_history, leases.expiry, leases.no_space, races.permission_races,
-    faults.restart, faults.kill_daemon, faults.absence, transfers.snapshot_from_etcd, transfers.snapshot_to_etcd,
-    transfers.own_snapshot, transfers.migration, archive.point_in_time)}
+    bursts.many_keys, bursts.large_values, bursts.long_history, limits.huge_deletions, limits.huge_values, limits.many_leases,
+    leases.expiry, maintenance.alarms, maintenance.repeated_hashes, races.permission_races,
+    faults.restart, faults.kill_daemon, faults.absence, faults.lag, transfers.snapshot_from_etcd,
+    transfers.snapshot_to_etcd, transfers.own_snapshot, transfers.migration, archive.point_in_time)}
 BURSTS = ["large-values", "many-keys", "long-history"]  # They cost the most, so in the usual run each seed has one.
+LIMITS = ["many-leases", "huge-deletions", "huge-values"]  # In the long run each seed has one, and nine pair each with each shape.
 SHAPES = [(3, True), (1, False), (3, False)]  # by seed: the number of members, and whether clients use a proxy
 # etcd's one member waits for an election at each start, and copies its unwritten batch for each prev_kv of an event.
 ETCD_FLAGS = ["--heartbeat-interval=40", "--election-timeout=200", "--backend-batch-limit=200"]
 
 
-def _flags(rng):
+def _flags(rng, has_many_keys):
     """Small values bring evictions, checkpoints and snapshots between members into a short run."""
-    choices = ["--value-cache-bytes=65536", "--checkpoint-entries=200", "--compaction-batch-limit=10", "--gateway-count=2"]
+    choices = ["--value-cache-bytes=65536", "--checkpoint-entries=200", f"--compaction-batch-limit={200 if has_many_keys else 10}",
+               "--gateway-count=2"]
     return ["--snapshot-count=50", f"--snapshot-catchup-entries={faults.CATCH_UP_ENTRIES}",
             *(flag for flag in choices if rng.random() < 0.5)]
 
@@ -59,12 +62,13 @@ def _run(search, episodes, rounds, steps):
 
 def _search(seed, target, program, rounds, steps, episodes, without):
     without = without.split(",") if without else []
-    left_out = [name for name in BURSTS if name != BURSTS[seed % len(BURSTS)]] if episodes == "usual" else []
-    episodes = [name for name in EPISODES if name not in without + left_out] if episodes in ("usual", "all") else episodes.split(",")
+    left_out = {"usual": {*BURSTS, *LIMITS} - {BURSTS[seed % len(BURSTS)]},
+                "long": {*LIMITS} - {LIMITS[seed // len(SHAPES) % len(LIMITS)]}, "all": set()}.get(episodes)
+    episodes = episodes.split(",") if left_out is None else [name for name in EPISODES if name not in {*without, *left_out}]
     expect("unknown names", {*episodes} - {*EPISODES} | {*without} - {*EPISODES, *FEATURES}, set())
     has_jwt = seed % 4 == 2
     with _token_flags(has_jwt) as flags, Side("etcd", etcd_target(program), flags + ETCD_FLAGS) as etcd, \
-            Side("Conclave", target, flags + _flags(random.Random(seed))) as conclave:
+            Side("Conclave", target, flags + _flags(random.Random(seed), bool({*episodes} & {*LIMITS}))) as conclave:
         size, has_proxy = shape = SHAPES[seed % len(SHAPES)]
         etcd.replace(1)
         conclave.replace(size, has_proxy=has_proxy)
@@ -77,14 +81,14 @@ def _search(seed, target, program, rounds, steps, episodes, without):
     return ", ".join(f"{count} {what}" for what, count in sorted(search.counts.items()))
 
 
-@options(seeds=[1, 2, 3], long_seeds=range(4, 13), in_long={"steps": 200, "episodes": "all"}, timeout_s=600,
+@options(seeds=[1, 2, 3], long_seeds=range(4, 13), in_long={"steps": 200, "episodes": "long"}, timeout_s=900,
          not_on_etcd="it compares with etcd")
 def test_search(seed, target, etcd="", rounds=1, steps=60, episodes="usual", without=""):
     return _search(seed, target, etcd, rounds, steps, episodes, without)
 
 
-@options(seeds=[1, 2, 3], when="named", timeout_s=600)
-def test_etcd35(seed, target, rounds=1, steps=100, episodes="all", without=""):
+@options(seeds=[1, 2, 3], when="named", timeout_s=900)
+def test_etcd35(seed, target, rounds=1, steps=100, episodes="long", without=""):
     return _search(seed, target, program_of_35("etcd"), rounds, steps, episodes, without)
 
 

@@ -4,7 +4,7 @@ import shutil
 import tempfile
 
 from tests.cluster.shared.snapshots import restore
-from tests.differential import api
+from tests.differential import api, maintenance
 from tests.lib import expect, expect_in, until
 from tests.parity.agreement import snapshot
 
@@ -80,6 +80,7 @@ def migration(search, steps=150):
         expect("etcd keeps the v2 API closed", _v2_is_closed(etcd))
         search.watches.open_journal()
         search.random_steps(steps)
+        maintenance.alarms(search, ["NOSPACE"])  # A log with writes during CORRUPT is refused.
         search.enable_auth()
 
     def copy(cluster):

@@ -26,7 +26,7 @@ class Watch:
 class Pair:
     def __init__(self, search, session, endpoint):
         self.session, self.endpoint, self.watches = session, endpoint, {}
-        self.ours = Feed(search.conclave.connection(endpoint), session.tokens.get(search.conclave))
+        self.ours = Feed(search.conclave.connection(endpoint, search.step % 3), session.tokens.get(search.conclave))
         self.theirs = Feed(search.etcd.connection(), session.tokens.get(search.etcd))
         self.is_older_than_auth = False  # It has got a watch while authentication was off.
         self.may_break = False  # after a fault. It then gets no more requests.
@@ -121,8 +121,8 @@ class Watches:
         x.ours, x.theirs = ours, theirs
         self.search.compare(x, pair.endpoint)
 
-    def open(self, session):
-        self.pairs.append(Pair(self.search, session, self.search.any_endpoint()))
+    def open(self, session, endpoint=None):
+        self.pairs.append(Pair(self.search, session, endpoint or self.search.any_endpoint()))
         return self.pairs[-1]
 
     def close(self, pairs=None):
