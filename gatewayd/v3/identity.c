@@ -188,6 +188,7 @@ bool grpc_auth_awaits_read_index(struct grpc_call *call)
 {
     if (LIKELY(!has_revocable_token(call)) || call->has_read_index)
         return false;
+    token_gate_forget(&call->doubt);
     call->has_read_index =
         checks_keys(call->base.method) && token_gate_is_open(call->gw->token_gate);
     if (call->has_read_index)
@@ -416,8 +417,36 @@ static bool changes_members(const struct grpc_call *call)
            m == &etcd_method_member_update || m == &etcd_method_member_promote;
 }
 
+static void on_read_doubt_revoked(struct token_doubt *d)
+{
+    struct grpc_call *call = CONTAINER_OF(d, struct grpc_call, doubt);
+
+    if (call->base.ended || call->base.streaming || call->state != NULL ||
+        !backend_call_active(&call->backend)) {
+        on_doubt_revoked(d);
+        return;
+    }
+    backend_cancel(call->gw->backend, &call->backend);
+    grpc_auth_run(call);
+}
+
+/* A local read waits for no read index, but stored may apply a logout, and later writes, before it
+ * serves the read. It announces the logout first, so the token is then checked again. Status and
+ * the member list do that by themselves (grpc_auth_is_outdated). */
+static void doubt_local_read(struct grpc_call *call)
+{
+    if (!has_revocable_token(call) || needs_current_token(call) || call->has_read_index ||
+        call->base.method->auth == GRPC_AUTH_INFO ||
+        (checks_keys(call->base.method) && token_gate_is_open(call->gw->token_gate)))
+        return;
+    call->doubt.on_revoked = on_read_doubt_revoked;
+    token_gate_doubt(call->gw->token_gate, &call->doubt);
+}
+
 static void on_resolved(struct grpc_call *call, int outcome)
 {
+    if (outcome == OUT_OK)
+        doubt_local_read(call);
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);
     else if (has_revocable_token(call) && needs_current_token(call) &&

@@ -1,7 +1,10 @@
 """A member that lags behind a change of permissions, a logout or a new key of a lease grants nothing by its old state."""
 
+import base64
 import contextlib
+import http.client
 import json
+import os
 import signal
 
 import grpc
@@ -120,6 +123,22 @@ def test_a_token_is_refused_after_its_logout():
                 if response.canceled:
                     break
         expect("the write", root.get("app/other")[0], None)
+
+
+def test_a_serializable_read_shows_nothing_after_the_logout():
+    """gatewayd admits the read from its cache, and the next stored applies the logout and a write before it serves it."""
+    body = json.dumps({"key": base64.b64encode(b"app/k").decode(), "serializable": True})
+    with secured() as (follower, root, app), contextlib.closing(http.client.HTTPConnection(follower.address, timeout=30)) as c:
+        leader, stored, token = follower.cluster.wait_leader(), follower.pid("stored"), login(app, "app", "pw")
+        c.request("POST", "/v3/kv/range", body, {"Authorization": token})
+        expect("the read before the logout", "header" in json.load(c.getresponse()))
+        os.kill(stored, signal.SIGSTOP)
+        expect("the logout", log_out(leader, token), (200, {"revoked": True}))
+        c.request("POST", "/v3/kv/range", body, {"Authorization": token})
+        for _ in range(3):  # The later ones give the first time to reach the follower.
+            root.put("app/k", "later")
+        follower.kill("stored")
+        expect("the keys that the read returns", json.load(c.getresponse()).get("kvs", []), [])
 
 
 def test_the_leader_checks_a_keep_alive():
