@@ -98,6 +98,31 @@ def test_captured_proxy_returns(case: str, target: Target) -> None:
         site.stop()
 
 
+def test_held_key_is_refused_before_stored_applies_the_removal(target: Target) -> None:
+    with Site(target, 3) as site:
+        n1, n2, n3 = site.founders
+        n1.flags = ["--child-watchdog-timeout=1h"]
+        site.list_keys(n1, n2, n3)
+        site.run(n1, n2, n3)
+
+        def is_served(caller: Host) -> bool:
+            return caller.request(n1, site.peer_port, "/members") is not None
+
+        until("n1 knows all names", lambda: "unstarted" not in n1.ctl("member", "list")[1])
+        ids = {m["name"]: f"{m['ID']:x}" for m in json.loads(n1.ctl("member", "list", "-w", "json")[1])["members"]}
+        until("n3 leads", lambda: any(host.ctl("move-leader", ids["n3"])[0] == 0 for host in site.founders))
+        n3.revoke(n2)
+        n1.wait_log("reports the key of n2 as revoked")
+        expect("n1 serves n2's key", is_served(n2))
+        n2.stop()
+        stored = n1.pause(["stored"])
+        until("n2 is removed", lambda: n3.ctl("member", "remove", ids["n2"])[0] == 0)
+        until("n1 refuses n2's key", lambda: not is_served(n2))
+        expect("n1 still lists n2", n2.ip in n3.request(n1, site.peer_port, "/members").text)
+        n1.resume(stored)
+        site.stop()
+
+
 def test_relayed_key_of_a_member_waits_for_its_removal(target: Target) -> None:
     with Site(target, 3) as site:
         n1, n2, n3 = site.founders
