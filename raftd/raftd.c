@@ -36,6 +36,7 @@
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
+#include "raftd/members/known_tables.h"
 #include "raftd/members/roster.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd_ipc.h"
@@ -222,9 +223,11 @@ static void make_links(struct raftd *r)
 
 static void make_members(struct raftd *r)
 {
+    r->tables = known_tables_new(r->self.loop, disk_member_dir(r->disk));
     r->roster = roster_new(&(struct roster_args){
         .self = &r->self,
         .consensus = r->consensus,
+        .tables = r->tables,
     });
     r->contacts = contacts_new(&(struct contacts_args){
         .self = &r->self,
@@ -338,6 +341,7 @@ static void make_proposer(struct raftd *r)
     });
     r->changes = changes_new(&(struct changes_args){
         .self = &r->self,
+        .tables = r->tables,
         .consensus = r->consensus,
         .peers = r->peers,
         .members = roster_members(r->roster),
@@ -554,6 +558,7 @@ static void make_upkeep(struct raftd *r)
         .heartbeat_ms = r->self.conf->heartbeat_ms,
         .election_ms = r->self.conf->election_ms,
         .is_there = changes_member_is_there,
+        .find_fork_risk = changes_find_fork_risk,
         .propose = changes_append_own,
         .user = r->changes,
         .is_under_repair = is_under_repair,
@@ -650,6 +655,7 @@ static void free_objects(struct raftd *r)
     revocations_fini(&r->revocations);
     contacts_free(r->contacts);
     roster_free(r->roster);
+    known_tables_free(r->tables);
     consensus_free(r->consensus);
 }
 

@@ -111,11 +111,7 @@ static void stored_on_hello(void *user, const struct proto_hello *hello)
     log_debug("stored is up, generation %" PRIu64 ", applied index %" PRIu64, hello->generation,
               hello->applied_index);
     if (disk_loss(r->disk, NULL) != NULL) {
-        /* A forked keyspace may be ahead of the new log, and would then pass for its continuation. */
-        if (hello->corruption.len == 0 && forks_have_caused(disk_loss(r->disk, NULL)))
-            refetch_discard(r->refetch, "it has applied the entries of a forked log");
-        else
-            rejoin_on_hello(r->rejoin, hello);
+        rejoin_on_hello(r->rejoin, hello);
         return;
     }
     if (hello->corruption.len == 0 && !refetch_check_keyspace(r->refetch, hello))

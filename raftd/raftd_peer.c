@@ -19,6 +19,7 @@
 #include "raftd/members/admission.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
+#include "raftd/members/known_tables.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -63,6 +64,16 @@ static int on_hash(struct raftd *r, uint64_t from, struct bytes body)
     hashes_on_peer(r->hashes, from, &m);
     succession_on_peer_applied(r->succession, from, m.index);
     return 0;
+}
+
+static int on_state(struct raftd *r, uint64_t from, struct bytes body)
+{
+    int e = states_on_peer(r->states, from, body);
+
+    consensus_arm(r->consensus);
+    if (states_of(r->states, from).applied_index >= roster_index(r->roster))
+        known_tables_note(r->tables, roster_members(r->roster), from);
+    return e;
 }
 
 static int dispatch_snapshot(struct raftd *r, uint64_t from, const struct peer_frame *f)
@@ -133,8 +144,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
     case PEER_REPORT:
         return reports_on_peer_report(&r->reports, h->from, f->body);
     case PEER_STATE:
-        consensus_arm(r->consensus);
-        return states_on_peer(r->states, h->from, f->body);
+        return on_state(r, h->from, f->body);
     case PEER_PING: /* The transport answers those of dialled members. */
     case PEER_PONG:
     case PEER_REVOKED: /* These go to on_revoked. */

@@ -88,6 +88,7 @@ static bool carry_out_readies(struct raftd *r)
 
     while ((rd = readies_take(r->readies)) != NULL) {
         soft_changed = soft_changed || rd->soft_changed;
+        forks_refresh(r->forks);
         act_on(r, rd);
         readies_submit(r->readies);
         readies_finish(r->readies); /* A ready without a write is done when those before it are. */
@@ -174,6 +175,16 @@ void raftd_turn(void *user)
     }
 }
 
+static void judge_removal_notice(struct raftd *r)
+{
+    uint64_t accuser = roster_judge_notice(r->roster);
+
+    if (accuser == 0)
+        return;
+    forks_check_accuser(r->forks, accuser);
+    roster_end_by_notice(r->roster);
+}
+
 void raftd_tick(void *user)
 {
     struct raftd *r = user;
@@ -219,6 +230,7 @@ void raftd_tick(void *user)
     refetch_tick(r->refetch);
     condition_tick(r->condition);
     healer_tick(r->healer, raft, self_now_ms(&r->self));
+    judge_removal_notice(r);
     roster_tick(r->roster);
     consensus_arm(r->consensus);
 }

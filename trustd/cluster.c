@@ -9,6 +9,7 @@
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/removal.h"
 #include "lib/tls/tls.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
@@ -396,8 +397,12 @@ int cluster_move(struct trustd *t, const json_t *member, const char *address, st
 }
 
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
-                   struct trust_error *e)
+                   struct request *r)
 {
+    const char *path = json_is_false(json_object_get(r->in, "check_absent"))
+                           ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
+                           : "/v3/cluster/member/remove";
+    struct trust_error *e = &r->error;
     const json_t *member;
 
     if (read_list(t, true, e) < 0)
@@ -406,9 +411,12 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
     *ret_was_member |= member != NULL;
     if (member == NULL)
         return 0;
-    if (change(t, "/v3/cluster/member/remove", id_request(member), e) < 0)
+    if (change(t, path, id_request(member), e) < 0)
         return trust_fail(e, e->code == TRUST_NOT_FOUND ? TRUST_BUSY : e->code,
-                          "the cluster cannot remove %s now: %s", name, e->text);
+                          "the cluster cannot remove %s now: %s%s", name, e->text,
+                          e->code == TRUST_BUSY
+                              ? ". If another member is absent, bring it back or remove it first"
+                              : "");
     log_info("removed the member %s", name);
     return 0;
 }
@@ -467,7 +475,7 @@ int op_add(struct trustd *t, struct request *r)
         if (strcmp(r->caller, t->self.key_id) == 0)
             return trust_fail(&r->error, TRUST_UNREACHABLE, "another member has to replace %s",
                               name);
-        if (cluster_remove(t, name, address, &was_member, &r->error) < 0)
+        if (cluster_remove(t, name, address, &was_member, r) < 0)
             return -1;
         existed = false;
     }

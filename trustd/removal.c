@@ -94,8 +94,8 @@ static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
     if (field_flag(r->in, "check_absent") && absences_check_removal(t, id, &r->error) < 0)
         return -1;
     if (*field_text(host, "address") != '\0' && registry_is_live(host) &&
-        cluster_remove(t, field_text(host, "name"), field_text(host, "address"), &was_member,
-                       &r->error) < 0)
+        cluster_remove(t, field_text(host, "name"), field_text(host, "address"), &was_member, r) <
+            0)
         return -1;
     if (was_member && await_exit(t, field_text(host, "address"), &r->error) < 0)
         return -1;
@@ -122,7 +122,7 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
     }
     /* A member that was added by hand has no record. */
     if (!is_client && !is_live && cluster_find(t, "name", name) != NULL &&
-        cluster_remove(t, name, "", &was_member, &r->error) < 0)
+        cluster_remove(t, name, "", &was_member, r) < 0)
         return -1;
     if (!is_known && !was_member)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "the cluster has no %s named %s",

@@ -246,7 +246,7 @@ int cluster_move(struct trustd *t, const json_t *member, const char *address,
                  struct trust_error *e);
 /* Removes the member with this name or address, if there is one. Waits. */
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
-                   struct trust_error *e);
+                   struct request *r);
 int op_members(struct trustd *t, struct request *r);
 int op_add(struct trustd *t, struct request *r);
 /* Makes the caller a voter and a keeper. Waits. */

@@ -14,6 +14,7 @@
 #include "gatewayd/v3/relay.h"
 #include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/removal.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
@@ -91,7 +92,7 @@ static void member_add(struct grpc_call *call)
 static_assert(PB_MEMBER_REMOVE_REQUEST__ID == PB_MEMBER_PROMOTE_REQUEST__ID,
               "change_of_id serves both");
 
-static void change_of_id(struct grpc_call *call, enum proto_conf_op op)
+static void change_of_id(struct grpc_call *call, enum proto_conf_op op, const char *name)
 {
     if (!decodes(call->base.message)) {
         grpc_fail_outcome(call, OUT_MALFORMED);
@@ -100,17 +101,24 @@ static void change_of_id(struct grpc_call *call, enum proto_conf_op op)
     propose_change(
         call, &(struct proto_conf_change){
                   .op = op,
-                  .member = {.id = pb_find_u64(call->base.message, PB_MEMBER_REMOVE_REQUEST__ID)}});
+                  .member = {.id = pb_find_u64(call->base.message, PB_MEMBER_REMOVE_REQUEST__ID),
+                             .name = bytes_str(name)}});
 }
 
 static void member_remove(struct grpc_call *call)
 {
-    change_of_id(call, PROTO_CONF_REMOVE);
+    const struct server_request *r = call->base.request;
+    bool ignores_absent =
+        server_request_is_admin(r) &&
+        bytes_eq(http_req_path(r->http),
+                 bytes_str("/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT));
+
+    change_of_id(call, PROTO_CONF_REMOVE, ignores_absent ? PROTO_REMOVAL_IGNORES_ABSENT : "");
 }
 
 static void member_promote(struct grpc_call *call)
 {
-    change_of_id(call, PROTO_CONF_PROMOTE);
+    change_of_id(call, PROTO_CONF_PROMOTE, "");
 }
 
 /* etcd takes any text here, and its members end when they cannot dial it: it is checked as in an

@@ -44,6 +44,8 @@
 #define DATA_MET_CLUSTER "met-cluster"
 #define DATA_SERVED "served"
 #define DATA_KNOWN_LOGS "known-logs"
+#define DATA_KNOWN_TABLES "known-tables"
+#define DATA_FORKED "forked"
 #define DATA_REVOKED "revoked-keys"
 #define DATA_REPAIRS "repairs"
 #define DATA_TIMES "times"

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/layout.h"
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
 #include "lib/loop/loop.h"
@@ -32,6 +33,7 @@
 enum {
     ASK_NEW_MS = 1500, /* the other members of a new cluster may not have started yet */
     ASK_RETRY_MS = 100,
+    REMIND_MS = 30000,
 };
 
 struct birth {
@@ -43,7 +45,7 @@ struct birth {
     uint64_t deadline_ms;        /* of a new cluster's member */
     struct join *join;           /* NULL: there is a log, or nobody to ask */
     struct loop_timer *timer;
-    struct log_pace other_cluster;
+    struct log_pace other_cluster, waiting;
 };
 
 static bool is_existing(const struct raftd_self *self)
@@ -91,6 +93,23 @@ void birth_free(struct birth *bi)
     free(bi);
 }
 
+static void check_host_is_new(const struct birth *bi)
+{
+    const struct raftd_self *self = bi->args.self;
+    CLEANUP(freep) char *aside = NULL;
+
+    if (*self->conf->bootstrap_refusal != '\0')
+        daemon_fatal(self->daemon, "%s", self->conf->bootstrap_refusal);
+    if (!identity_names_log(disk_identity(bi->args.disk)))
+        return;
+    aside = advice_set_aside(self->conf->data_dir, self->conf->wal_dir);
+    daemon_fatal(self->daemon,
+                 "%s/" DATA_IDENTITY " shows that this host has been a member, but its WAL and "
+                 "keyspace are gone: put them back, or replace the member. To bootstrap an empty "
+                 "cluster instead, run `%s`",
+                 disk_member_dir(bi->args.disk), aside);
+}
+
 /* A new cluster's log begins with one committed configuration entry per member. A joining
  * member's log begins empty. */
 static void create_log(struct birth *bi)
@@ -102,8 +121,8 @@ static void create_log(struct birth *bi)
     struct wal_batch batch = {
         .entries = entries, .entry_count = bi->args.first->count, .hard_state = &hs};
 
-    if (!bi->joins && *bi->args.self->conf->bootstrap_refusal != '\0')
-        daemon_fatal(bi->args.self->daemon, "%s", bi->args.self->conf->bootstrap_refusal);
+    if (!bi->joins)
+        check_host_is_new(bi);
     boot_cluster_entries(bi->args.first, &data, ends);
     for (size_t i = 0; i < bi->args.first->count; i++) {
         size_t start = i != 0 ? ends[i - 1] : 0;
@@ -129,18 +148,61 @@ static void finish(struct birth *bi)
     bi->args.done(bi->args.user);
 }
 
-/* A restore may have changed all IDs, so the member is found in `members` by its peer URLs. */
+static const struct raftd_member *find_by_own_urls(const struct raftd_self *self,
+                                                   const struct raftd_members *members)
+{
+    for (size_t i = 0; i < members->count; i++)
+        if (!members->list[i].removed &&
+            url_list_eq(&members->list[i].peer_urls, &self->advertise_urls))
+            return &members->list[i];
+    return NULL;
+}
+
+/* The IDs of that cluster may differ from those that the settings give. */
+NORETURN static void end_beside_cluster(struct birth *bi, const struct raftd_members *members,
+                                        const char *what)
+{
+    struct raftd_self *self = bi->args.self;
+    const struct raftd_member *own = find_by_own_urls(self, members);
+
+    if (own != NULL && raftd_members_find(members, self->member_id) == NULL)
+        self->member_id = own->id;
+    own_log_end_member(self, members, what);
+}
+
 NORETURN static void end_beside_later_incarnation(struct birth *bi,
                                                   const struct raftd_members *members)
 {
-    struct raftd_self *self = bi->args.self;
+    end_beside_cluster(bi, members, "has no data, but its cluster was restored or rescued");
+}
 
-    for (size_t i = 0; i < members->count && raftd_members_find(members, self->member_id) == NULL;
-         i++)
-        if (!members->list[i].removed &&
-            url_list_eq(&members->list[i].peer_urls, &self->advertise_urls))
-            self->member_id = members->list[i].id;
-    own_log_end_member(self, members, "has no data, but its cluster was restored or rescued");
+/* A member has no list until it has opened its keyspace, which can take minutes. */
+static bool owes_list(const struct birth *bi, uint64_t id)
+{
+    return peers_is_up(bi->args.peers, id) &&
+           identity_peer_has_log(disk_identity(bi->args.disk), id);
+}
+
+static bool awaits_list(struct birth *bi)
+{
+    for (size_t i = 0; i < bi->args.first->count; i++) {
+        if (!owes_list(bi, bi->args.first->list[i].id))
+            continue;
+        if (log_pace_every(&bi->waiting, REMIND_MS, self_now_ms(bi->args.self), NULL))
+            log_warn("not bootstrapping: %s has data, and has not said yet whether this member has "
+                     "run before",
+                     bi->args.first->list[i].name);
+        return true;
+    }
+    return false;
+}
+
+static bool has_asked_enough(struct birth *bi)
+{
+    bool is_over = bi->roll_call != NULL ? roll_call_is_over(bi->roll_call)
+                                         : self_now_ms(bi->args.self) >= bi->deadline_ms;
+
+    return is_over && !awaits_list(bi);
 }
 
 static void ask(void *user)
@@ -150,8 +212,7 @@ static void ask(void *user)
 
     if (bi->joins) {
         join_tick(bi->join);
-    } else if (bi->roll_call != NULL ? roll_call_is_over(bi->roll_call)
-                                     : self_now_ms(bi->args.self) >= bi->deadline_ms) {
+    } else if (has_asked_enough(bi)) {
         if (identity_has_met_later_incarnation(disk_identity(bi->args.disk)))
             end_beside_later_incarnation(bi, bi->args.members);
         /* Claims about logs are made on new connections, and those so far came before our log. */
@@ -283,8 +344,11 @@ static void hear_new_cluster(struct birth *bi, uint64_t from, uint64_t cluster_i
 {
     struct raftd_self *self = bi->args.self;
     const struct raftd_member *own = raftd_members_find(members, self->member_id);
+    const struct raftd_member *here = find_by_own_urls(self, members);
     uint64_t untold;
 
+    if (cluster_id == 0 && owes_list(bi, from))
+        return;
     if (bi->roll_call != NULL && was_added(self, members)) {
         join_instead(bi, cluster_id);
         return;
@@ -299,10 +363,14 @@ static void hear_new_cluster(struct birth *bi, uint64_t from, uint64_t cluster_i
         own_log_end_member(self, members, "has lost its log");
     if (cluster_id != 0 && identity_incarnation_of(disk_identity(bi->args.disk), from) != 0)
         end_beside_later_incarnation(bi, members);
+    if (cluster_id == self->cluster_id && own != NULL && own->removed)
+        own_log_end_member(self, members, "was removed from its cluster and has no log");
     if (bi->roll_call != NULL && cluster_id != 0 && cluster_id != self->cluster_id) {
         join_instead(bi, cluster_id);
         return;
     }
+    if (here != NULL && here->client_urls[0] != '\0')
+        end_beside_cluster(bi, members, "has run at this host's peer URLs, but has lost its log");
     /* A member of another cluster sends no list either until it has loaded its own. */
     if (bi->roll_call != NULL && cluster_id == 0 &&
         peers_cluster_of(bi->args.peers, from) != self->cluster_id)

@@ -22,7 +22,7 @@
 
 struct met {
     uint64_t member_id, incarnation;
-    bool is_presumed;
+    bool is_presumed, has_log;
 };
 
 struct identity {
@@ -193,6 +193,11 @@ void identity_bind_log(struct identity *id, const struct wal *wal)
     save_or_warn(id);
 }
 
+bool identity_names_log(const struct identity *id)
+{
+    return id->record.log != 0;
+}
+
 bool identity_is_restored(const struct identity *id)
 {
     return id->record.origin == ORIGIN_RESTORE;
@@ -305,7 +310,7 @@ static bool note_met(struct identity *id, uint64_t member_id,
 
     if (row == NULL)
         row = &id->met[id->met_next++ % ARRAY_LEN(id->met)];
-    *row = (struct met){member_id, theirs->incarnation, theirs->is_presumed};
+    *row = (struct met){member_id, theirs->incarnation, theirs->is_presumed, theirs->own_log != 0};
     return is_news;
 }
 
@@ -364,6 +369,13 @@ uint64_t identity_incarnation_of(const struct identity *id, uint64_t member_id)
     const struct met *row = find_met(id, member_id);
 
     return row != NULL ? row->incarnation : 0;
+}
+
+bool identity_peer_has_log(const struct identity *id, uint64_t member_id)
+{
+    const struct met *row = find_met(id, member_id);
+
+    return row != NULL && row->has_log;
 }
 
 bool identity_has_met_later_incarnation(const struct identity *id)

@@ -42,6 +42,8 @@ bool identity_is_restored(const struct identity *id);
 bool identity_is_migrated(const struct identity *id);
 /* Whether this member is in a restored or rescued cluster. */
 bool identity_is_in_later_incarnation(const struct identity *id);
+/* Whether the record belongs to a WAL, which may be gone. */
+bool identity_names_log(const struct identity *id);
 /* The member whose cluster this process has joined, or 0. */
 uint64_t identity_sponsor(const struct identity *id);
 
@@ -78,6 +80,8 @@ bool identity_accepts(struct identity *id, const struct identity_peer *peer,
                       const struct peer_introduction *theirs);
 /* For a member without a WAL: whether a dialled member is of a restored or rescued cluster. */
 bool identity_has_met_later_incarnation(const struct identity *id);
+/* Likewise: whether that member had a WAL when it was dialled. */
+bool identity_peer_has_log(const struct identity *id, uint64_t member_id);
 /* For a member without a WAL: the incarnation that another member has named, or 0. */
 uint64_t identity_incarnation_of(const struct identity *id, uint64_t member_id);
 

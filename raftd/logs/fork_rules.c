@@ -168,7 +168,7 @@ int fork_claim_decode(struct bytes in, struct fork_claim *ret)
 
 /* ---- comparing ---- */
 
-static bool has_removed(const struct fork_claim *c, raft_id id)
+bool fork_claim_has_removed(const struct fork_claim *c, raft_id id)
 {
     return c->removed_count != 0 &&
            bsearch(&id, c->removed, c->removed_count, sizeof(id), compare_ids) != NULL;
@@ -177,7 +177,7 @@ static bool has_removed(const struct fork_claim *c, raft_id id)
 static bool lacks_a_removal(const struct fork_claim *c, const struct fork_claim *of)
 {
     for (size_t i = 0; i < of->removed_count; i++)
-        if (!has_removed(c, of->removed[i]))
+        if (!fork_claim_has_removed(c, of->removed[i]))
             return true;
     return false;
 }
@@ -223,13 +223,13 @@ bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
 
 static bool outranks(const struct fork_claim *c, raft_id self, const struct fork_claim *own)
 {
-    return lacks_a_removal(own, c) && !lacks_a_removal(c, own) && !has_removed(c, self);
+    return lacks_a_removal(own, c) && !lacks_a_removal(c, own) && !fork_claim_has_removed(c, self);
 }
 
 /* A fork can remove members too. So one rival is not enough: those that outrank this member must be a
  * majority of its own voters that they have not removed. */
-bool fork_is_lost(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
-                  const struct fork_rival *rivals, size_t count)
+bool fork_must_stop(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
+                    const struct fork_rival *rivals, size_t count)
 {
     for (const struct fork_rival *r = rivals; r != rivals + count; r++) {
         size_t left = 0, against = 0;
@@ -237,10 +237,10 @@ bool fork_is_lost(raft_id self, const struct raft_conf *conf, const struct fork_
         if (!outranks(r->claim, self, own))
             continue;
         for (uint32_t i = 0; i < conf->voter_count; i++)
-            left += !has_removed(r->claim, conf->voters[i]);
+            left += !fork_claim_has_removed(r->claim, conf->voters[i]);
         for (const struct fork_rival *s = rivals; s != rivals + count; s++)
-            against += raft_conf_has_voter(conf, s->id) && !has_removed(r->claim, s->id) &&
-                       outranks(s->claim, self, own);
+            against += raft_conf_has_voter(conf, s->id) &&
+                       !fork_claim_has_removed(r->claim, s->id) && outranks(s->claim, self, own);
         if (2 * against > left)
             return true;
     }

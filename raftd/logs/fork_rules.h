@@ -1,6 +1,6 @@
 /*
  * The rules by which two members find out that their logs cannot be of one Raft history, and which of
- * them gives way (README.md, "A fork"). They use no clock, file or connection, so the simulator checks
+ * them stops (README.md, "A fork"). They use no clock, file or connection, so the simulator checks
  * that they hold for every legal history.
  */
 #ifndef CONCLAVE_RAFTD_LOGS_FORK_RULES_H
@@ -51,6 +51,7 @@ void fork_claim_encode(struct buf *b, const struct fork_claim *c);
 /* 0 or -EBADMSG. *ret needs fork_claim_fini in both cases. */
 int fork_claim_decode(struct bytes in, struct fork_claim *ret);
 
+bool fork_claim_has_removed(const struct fork_claim *c, raft_id id);
 /* Whether no Raft history has both. `own` describes `log`. */
 bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
                     const struct fork_claim *theirs);
@@ -60,8 +61,8 @@ struct fork_rival {
     raft_id id;
     const struct fork_claim *claim;
 };
-/* Whether the member `self`, whose configuration is `conf`, has to give up its log. */
-bool fork_is_lost(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
-                  const struct fork_rival *rivals, size_t count);
+/* Whether the member `self`, whose configuration is `conf`, has to stop serving. */
+bool fork_must_stop(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
+                    const struct fork_rival *rivals, size_t count);
 
 #endif

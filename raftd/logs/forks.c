@@ -9,24 +9,28 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/daemon/daemon.h"
+#include "lib/datadir/member_files.h"
 #include "lib/log/log.h"
+#include "lib/util/advice.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "raftd/advice.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
+#include "raftd/identity/identity.h"
 #include "raftd/logs/fork_rules.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 
-#define FINDING "it has forked from the cluster's: removed members have returned with old data"
-
 enum { TELL_MS = 1000 };
 
-struct told {
+/* What a claim is made of. */
+struct position {
     raft_term term, last_term;
-    raft_index table_from;
+    raft_index table_from, table_to, last, commit;
 };
 
 struct other {
@@ -35,7 +39,7 @@ struct other {
     struct fork_claim claim;
     bool is_proven_here, is_proven_there;
     bool is_logged;
-    struct told told[PEER_LANE_COUNT];
+    uint64_t told_edition[PEER_LANE_COUNT];
 };
 
 struct forks {
@@ -43,24 +47,43 @@ struct forks {
     struct other others[PEERS_MAX];
     size_t count;
     uint64_t sequence;        /* The lanes overtake each other. */
-    raft_index commit;        /* as last seen, */
-    raft_term commit_seen_in; /* and the term in which it was first seen */
+    struct position seen;     /* by the last forks_refresh */
+    uint64_t edition;         /* counts the changes of its terms and its table */
+    raft_term commit_seen_in; /* the term in which its commit index was first seen */
+    struct fork_claim own;
+    struct position claimed; /* by `own` */
     uint64_t tell_at_ms;
-    bool is_lost; /* at the last tick, whose claims let the others log the fork too */
+    bool must_stop; /* at the last tick, whose claims let the others log the fork too */
 };
+
+/* Without the mark, a restart would serve the fork until the other side is in reach again. */
+static void check_mark(const struct forks *f)
+{
+    const char *dir = disk_member_dir(f->args.disk);
+    CLEANUP(freep) char *text = finding_read(dir, DATA_FORKED);
+
+    if (text != NULL && identity_is_forcing(disk_identity(f->args.disk)))
+        finding_remove(dir, DATA_FORKED);
+    else if (text != NULL)
+        daemon_exit(f->args.self->daemon, DAEMON_EXIT_CORRUPT, "%s", text);
+}
 
 struct forks *forks_new(const struct forks_args *args)
 {
     struct forks *f = xcalloc(1, sizeof(*f));
 
     f->args = *args;
+    check_mark(f);
     return f;
 }
 
 void forks_free(struct forks *f)
 {
-    for (size_t i = 0; f != NULL && i < f->count; i++)
+    if (f == NULL)
+        return;
+    for (size_t i = 0; i < f->count; i++)
         fork_claim_fini(&f->others[i].claim);
+    fork_claim_fini(&f->own);
     free(f);
 }
 
@@ -88,42 +111,56 @@ static struct fork_log own_log(const struct forks *f)
     return (struct fork_log){consensus_raft(f->args.consensus), disk_wal(f->args.disk)};
 }
 
-static struct fork_claim own_claim(struct forks *f)
+void forks_refresh(struct forks *f)
+{
+    const struct raft *raft = consensus_raft(f->args.consensus);
+    struct raft_status status;
+    struct position now;
+
+    raft_get_status(raft, &status);
+    now = (struct position){.term = status.term,
+                            .table_from = roster_index(f->args.roster),
+                            .table_to = roster_applied(f->args.roster),
+                            .last = status.last_index,
+                            .commit = status.commit_index};
+    (void)raft_log_term(raft, now.last, &now.last_term);
+    if (now.commit != f->seen.commit)
+        f->commit_seen_in = now.term;
+    f->edition += now.term != f->seen.term || now.last_term != f->seen.last_term ||
+                  now.table_from != f->seen.table_from;
+    f->seen = now;
+}
+
+/* Valid until the core or the table changes. */
+static const struct fork_claim *own_claim(struct forks *f)
 {
     const struct fork_log log = own_log(f);
-    const struct roster *roster = f->args.roster;
-    struct fork_claim c = {0};
-    struct raft_status status;
 
-    raft_get_status(log.raft, &status);
-    if (status.commit_index != f->commit) {
-        f->commit = status.commit_index;
-        f->commit_seen_in = status.term;
-    }
-    fork_claim_set_log(&c, &log, f->commit_seen_in);
-    fork_claim_set_table(&c, roster_members(roster), roster_index(roster), roster_applied(roster));
-    return c;
+    forks_refresh(f);
+    if (memcmp(&f->seen, &f->claimed, sizeof(f->seen)) == 0)
+        return &f->own;
+    f->claimed = f->seen;
+    fork_claim_fini(&f->own);
+    fork_claim_set_log(&f->own, &log, f->commit_seen_in);
+    fork_claim_set_table(&f->own, roster_members(f->args.roster), f->seen.table_from,
+                         f->seen.table_to);
+    return &f->own;
 }
 
 /* ---- telling ---- */
 
-static void tell(struct forks *f, struct other *o, enum peer_lane lane, bool is_due)
+static void tell(struct forks *f, struct other *o, enum peer_lane lane)
 {
-    const struct raft *raft = consensus_raft(f->args.consensus);
-    CLEANUP(fork_claim_fini) struct fork_claim own = {0};
-    struct raft_status status;
-    struct told now = {0};
+    const struct fork_claim *own;
     struct buf *b;
 
-    if (o == NULL || raft == NULL || !peers_is_up(f->args.peers, o->id) ||
-        peers_lacks(f->args.peers, o->id, PEER_HEADER_KNOWS_FORKS))
+    if (consensus_raft(f->args.consensus) == NULL)
         return;
-    raft_get_status(raft, &status);
-    now.term = status.term;
-    (void)raft_log_term(raft, status.last_index, &now.last_term);
-    now.table_from = roster_index(f->args.roster);
-    if (!is_due && memcmp(&now, &o->told[lane], sizeof(now)) == 0)
+    if (!peers_is_up(f->args.peers, o->id) ||
+        peers_lacks(f->args.peers, o->id, PEER_HEADER_KNOWS_FORKS)) {
+        o->told_edition[lane] = f->edition; /* until forks_on_up */
         return;
+    }
     own = own_claim(f);
     b = peers_begin(f->args.peers, o->id, lane, PEER_FORK_CLAIM);
     if (b == NULL)
@@ -131,14 +168,17 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane, bool is_
     wire_put_u64(b, f->args.self->process);
     wire_put_u64(b, ++f->sequence);
     wire_put_u64(b, o->is_proven_here ? o->process : 0);
-    fork_claim_encode(b, &own);
+    fork_claim_encode(b, own);
     peers_end(f->args.peers);
-    o->told[lane] = now;
+    o->told_edition[lane] = f->edition;
 }
 
 void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane)
 {
-    tell(f, get_other(f, id), lane, false);
+    struct other *o = get_other(f, id);
+
+    if (o != NULL && o->told_edition[lane] != f->edition)
+        tell(f, o, lane);
 }
 
 void forks_on_up(struct forks *f, uint64_t id)
@@ -147,13 +187,13 @@ void forks_on_up(struct forks *f, uint64_t id)
 
     if (o == NULL)
         return;
-    memset(o->told, 0, sizeof(o->told));
+    memset(o->told_edition, 0, sizeof(o->told_edition));
     /* A process of an earlier release would never take its predecessor's claim back. */
     if (peers_lacks(f->args.peers, id, PEER_HEADER_KNOWS_FORKS)) {
         fork_claim_fini(&o->claim);
         *o = (struct other){.id = id};
     }
-    tell(f, o, PEER_LANE_MAIN, true);
+    tell(f, o, PEER_LANE_MAIN);
 }
 
 /* ---- hearing ---- */
@@ -167,19 +207,20 @@ static bool is_refused(const struct other *o)
 static void judge(struct forks *f, struct other *o)
 {
     const struct fork_log log = own_log(f);
-    CLEANUP(fork_claim_fini) struct fork_claim own = {0};
+    const struct fork_claim *own;
 
     if (log.raft == NULL || o->sequence == 0)
         return;
     own = own_claim(f);
     o->is_proven_here =
-        own.removed_count + o->claim.removed_count != 0 && fork_is_proven(&log, &own, &o->claim);
-    if (is_refused(o) && !o->is_logged)
+        own->removed_count + o->claim.removed_count != 0 && fork_is_proven(&log, own, &o->claim);
+    if (is_refused(o) && !o->is_logged) {
         log_error("the logs of member %016" PRIx64 " and of this member have forked, as when "
-                  "removed members return with old data. They ignore each other. Unless the member "
-                  "that has missed the removal repairs itself, keep the side that has the right "
-                  "data, and replace the members of the other side",
+                  "removed members return with old data. They ignore each other. Keep the side "
+                  "that has the right data, and replace the members of the other side",
                   o->id);
+        tell(f, o, PEER_LANE_MAIN); /* It may be about to believe a notice of its removal. */
+    }
     o->is_logged = is_refused(o);
 }
 
@@ -218,11 +259,50 @@ bool forks_refuses(const struct forks *f, uint64_t id)
     return is_refused(find_other(f, id));
 }
 
-/* ---- giving way ---- */
+/* ---- stopping ---- */
 
-static bool is_lost(struct forks *f)
+/* The advice must not send the operator to members that the other side has removed. */
+static char *advise_replacement(const struct forks *f)
 {
-    CLEANUP(fork_claim_fini) struct fork_claim own = own_claim(f);
+    CLEANUP(raftd_members_fini) struct raftd_members members = {0};
+    CLEANUP(buf_fini) struct buf list = BUF_INIT;
+
+    raftd_members_encode(roster_members(f->args.roster), &list);
+    (void)raftd_members_load(&members, buf_bytes(&list));
+    for (struct raftd_member *m = members.list; m != members.list + members.count; m++)
+        for (const struct other *o = f->others; o != f->others + f->count; o++)
+            m->removed |= is_refused(o) && fork_claim_has_removed(&o->claim, m->id);
+    return raftd_advice_replace(f->args.self, &members);
+}
+
+/* Both sides may have acknowledged writes, and a fork can make the same removals as the cluster. So
+ * nothing proves which side is right, and no file is given up. */
+NORETURN static void stop(const struct forks *f)
+{
+    const char *dir = disk_member_dir(f->args.disk);
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORKED, dir);
+    CLEANUP(freep) char *mark = advice_path(path);
+    CLEANUP(freep) char *advice = advise_replacement(f);
+    CLEANUP(freep) char *text = xasprintf(
+        "this member has stopped, because its log has forked from that of members with removals "
+        "that it lacks. Each side may have the only copy of some writes. To keep this side, stop "
+        "the members of the other, run `rm %s` and start again. %s",
+        mark, advice);
+    int e = finding_write(dir, DATA_FORKED, text, !f->args.self->conf->unsafe_no_fsync);
+
+    if (e != 0)
+        log_error("cannot write %s: %s", path, strerror(-e));
+    daemon_exit(f->args.self->daemon, DAEMON_EXIT_CORRUPT, "%s", text);
+}
+
+void forks_check_accuser(const struct forks *f, uint64_t id)
+{
+    if (forks_refuses(f, id))
+        stop(f);
+}
+
+static bool must_stop(struct forks *f)
+{
     struct fork_rival rivals[PEERS_MAX];
     struct raft_conf conf;
     size_t count = 0;
@@ -231,13 +311,13 @@ static bool is_lost(struct forks *f)
         if (is_refused(o) && peers_process(f->args.peers, o->id) == o->process)
             rivals[count++] = (struct fork_rival){o->id, &o->claim};
     raftd_members_conf(roster_members(f->args.roster), &conf);
-    return fork_is_lost(f->args.self->member_id, &conf, &own, rivals, count);
+    return fork_must_stop(f->args.self->member_id, &conf, own_claim(f), rivals, count);
 }
 
 void forks_tick(struct forks *f)
 {
     uint64_t now = self_now_ms(f->args.self);
-    bool was_lost = f->is_lost;
+    bool had_to_stop = f->must_stop;
 
     if (now < f->tell_at_ms)
         return;
@@ -246,18 +326,13 @@ void forks_tick(struct forks *f)
         struct other *o = &f->others[i - 1];
 
         if (peers_has(f->args.peers, o->id)) {
-            tell(f, o, PEER_LANE_MAIN, true);
+            tell(f, o, PEER_LANE_MAIN);
         } else if (!is_refused(o) || f->count > PEERS_MAX / 2) {
             fork_claim_fini(&o->claim);
             *o = f->others[--f->count];
         }
     }
-    f->is_lost = is_lost(f);
-    if (f->is_lost && was_lost)
-        disk_report_corruption(f->args.disk, FINDING);
-}
-
-bool forks_have_caused(const char *loss)
-{
-    return strstr(loss, FINDING) != NULL;
+    f->must_stop = must_stop(f);
+    if (f->must_stop && had_to_stop)
+        stop(f);
 }

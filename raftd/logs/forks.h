@@ -1,6 +1,6 @@
 /*
- * Keeps members apart whose logs have forked, and begins the repair of this one if it is on the side
- * that has missed a removal (README.md, "A fork").
+ * Keeps members apart whose logs have forked, and stops this one if it seems to be on the side that
+ * has missed a removal (README.md, "A fork").
  */
 #ifndef CONCLAVE_RAFTD_LOGS_FORKS_H
 #define CONCLAVE_RAFTD_LOGS_FORKS_H
@@ -23,10 +23,13 @@ struct forks_args {
     const struct roster *roster;
 };
 
+/* Ends the process if an earlier one has stopped for a fork. */
 struct forks *forks_new(const struct forks_args *args);
 void forks_free(struct forks *f);
 
 void forks_on_up(struct forks *f, uint64_t id);
+/* To be called after each ready is taken, and before its messages are sent. */
+void forks_refresh(struct forks *f);
 /* To be called before each Raft message to the member, with the lane of that message. */
 void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane);
 int forks_on_claim(struct forks *f, uint64_t from, struct bytes body); /* 0 or -EBADMSG */
@@ -36,8 +39,8 @@ void forks_start(struct forks *f);
 bool forks_refuses(const struct forks *f, uint64_t id);
 /* Needs the core. May end the process. */
 void forks_tick(struct forks *f);
-
-/* Whether a fork is the reason for this loss of the log (disk_loss). The keyspace has forked too then. */
-bool forks_have_caused(const char *loss);
+/* To be called before that member's notice of this one's removal is believed, which may set the files
+ * aside. Ends the process instead if the notice is of another history. */
+void forks_check_accuser(const struct forks *f, uint64_t id);
 
 #endif

@@ -148,6 +148,13 @@ static struct replacement_health health_of(void *user, uint64_t id)
     };
 }
 
+static bool risks_fork(void *user, uint64_t id)
+{
+    const struct healer *h = user;
+
+    return h->args.find_fork_risk(h->args.user, id) != 0;
+}
+
 /* ---- steps ---- */
 
 static bool propose(struct healer *h, enum proto_conf_op op, uint64_t id, const char *peer_urls)
@@ -183,6 +190,16 @@ static void warn_stuck(struct healer *h, uint64_t lost, const char *why, uint64_
         log_warn("member %" PRIx64 " has been unreachable for %" PRIu64
                  " s and cannot be replaced: %s",
                  lost, away_ms(h, lost) / 1000, why);
+}
+
+static void warn_held(struct healer *h, uint64_t lost, uint64_t now_ms)
+{
+    CLEANUP(freep) char *why =
+        xasprintf("removed members with old data could then form a second cluster with the absent "
+                  "member %" PRIx64 ". Bring that one back or remove it first",
+                  h->args.find_fork_risk(h->args.user, lost));
+
+    warn_stuck(h, lost, why, now_ms);
 }
 
 static void add_successor(struct healer *h, const struct replacement_step *step, uint64_t now_ms)
@@ -242,6 +259,9 @@ static void take_step(struct healer *h, const struct replacement_step *step, uin
                       "reached at its peer URLs and is removed",
                       step->lost, step->successor);
         break;
+    case REPLACEMENT_HOLD:
+        warn_held(h, step->lost, now_ms);
+        break;
     case REPLACEMENT_GIVE_UP:
         warn_stuck(h, step->lost, "too many attempts have failed; use member remove and member add",
                    now_ms);
@@ -255,6 +275,7 @@ void healer_tick(struct healer *h, const struct raft *raft, uint64_t now_ms)
         .members = h->args.members,
         .after_ms = h->args.replace_after_ms,
         .health = health_of,
+        .risks_fork = risks_fork,
         .user = h,
     };
     uint64_t refused_ms = h->refused_ms;

@@ -21,6 +21,7 @@ struct healer_args {
     uint64_t replace_after_ms;           /* 0: no member is replaced */
     uint64_t heartbeat_ms, election_ms;
     bool (*is_there)(void *user, uint64_t id);
+    uint64_t (*find_fork_risk)(void *user, uint64_t id); /* as in reconfig.h */
     /* True: the change has entered the log. */
     bool (*propose)(void *user, const struct proto_conf_change *change);
     void *user;

@@ -99,6 +99,35 @@ static int may_remove(const struct reconfig_view *v, uint64_t id)
                : OUT_UNHEALTHY;
 }
 
+static bool is_absent_voter(const struct reconfig_view *v, const struct raftd_member *m)
+{
+    return is_voter(m) && m->id != v->self && counts_of(v, m->id) == MEMBER_COUNTS_NOT;
+}
+
+/* The table of an absent voter has V voters and R removed ones, and so the version V + 2R. Removed
+ * members with old data are a quorum with it if `gone` - R is above V / 2. If they are not, they are
+ * none of any later table either. */
+uint64_t reconfig_find_fork_risk(const struct reconfig_view *v, uint64_t id)
+{
+    const struct raftd_member *leaving = raftd_members_find(v->members, id);
+    const struct raftd_member *end = v->members->list + v->members->count;
+    uint64_t gone = 0, oldest = 0, version = UINT64_MAX;
+
+    if (!v->strict || v->known_version == NULL || leaving == NULL || !is_voter(leaving))
+        return 0;
+    for (const struct raftd_member *m = v->members->list; m != end; m++) {
+        gone += m == leaving || is_absent_voter(v, m) || (m->removed && !m->is_learner);
+        if (m != leaving && is_absent_voter(v, m) && v->known_version(v->user, m->id) < version) {
+            oldest = m->id;
+            version = v->known_version(v->user, m->id);
+        }
+    }
+    /* One that has been absent as long counts towards that quorum already. */
+    if (is_absent_voter(v, leaving) && v->known_version(v->user, id) <= version)
+        return 0;
+    return 2 * gone > version ? oldest : 0;
+}
+
 /* No setting allows this: a repair needs a source. */
 static bool removes_last_keyspace(const struct reconfig_view *v, uint64_t id)
 {
@@ -138,6 +167,8 @@ static int may_promote(const struct reconfig_view *v, uint64_t id)
 
 static int check_strict(const struct reconfig_view *v, const struct proto_conf_change *c)
 {
+    int out;
+
     switch (c->op) {
     case PROTO_CONF_ADD_VOTER:
     case PROTO_CONF_ADD_LEARNER:
@@ -145,7 +176,8 @@ static int check_strict(const struct reconfig_view *v, const struct proto_conf_c
     case PROTO_CONF_REMOVE:
         if (removes_last_keyspace(v, c->member.id))
             return OUT_UNHEALTHY;
-        return v->strict ? may_remove(v, c->member.id) : 0;
+        out = v->strict ? may_remove(v, c->member.id) : 0;
+        return out == 0 && reconfig_find_fork_risk(v, c->member.id) != 0 ? OUT_UNHEALTHY : out;
     case PROTO_CONF_PROMOTE:
         return may_promote(v, c->member.id);
     case PROTO_CONF_UPDATE:

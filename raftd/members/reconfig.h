@@ -1,9 +1,9 @@
 /*
  * The rules for whether a membership change may be tried now. As etcd's strict-reconfig-check, they
  * refuse a change that could cost the cluster its quorum, and a member counts only as far as its
- * state allows. They also refuse to promote a learner that is far behind, and to remove the last
- * intact keyspace. The leader asks them before it makes an entry; raftd_members_check decides again
- * when the entry is executed.
+ * state allows. They also refuse to promote a learner that is far behind, to remove the last
+ * intact keyspace, and a removal that allows a fork. The leader asks them before it makes an entry;
+ * raftd_members_check decides again when the entry is executed.
  */
 #ifndef CONCLAVE_RAFTD_MEMBERS_RECONFIG_H
 #define CONCLAVE_RAFTD_MEMBERS_RECONFIG_H
@@ -33,11 +33,16 @@ struct reconfig_view {
     enum member_state (*state)(void *user, uint64_t id);
     /* Returns false for a member that is not in the configuration. */
     bool (*match)(void *user, uint64_t id, uint64_t *ret_index);
+    /* The version of the newest table that a member is known to have. NULL: forks are allowed. */
+    uint64_t (*known_version)(void *user, uint64_t id);
     void *user;
 };
 
 /* 0; OUT_MEMBER_NOT_ENOUGH_STARTED, OUT_UNHEALTHY, OUT_LEARNER_NOT_READY; then those of
  * raftd_members_check; then OUT_TOO_MANY_LEARNERS. The order is etcd's. */
 int reconfig_check(const struct reconfig_view *v, const struct proto_conf_change *c);
+/* Returns an absent voter with which removed members could form a quorum after the removal of `id`,
+ * or 0. reconfig_check refuses such a removal with OUT_UNHEALTHY. */
+uint64_t reconfig_find_fork_risk(const struct reconfig_view *v, uint64_t id);
 
 #endif

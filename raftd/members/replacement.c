@@ -72,6 +72,11 @@ static bool may_change(const struct replacement_view *v)
     return voters > 1 && there > voters / 2;
 }
 
+static bool risks_fork(const struct replacement_view *v, uint64_t id)
+{
+    return v->risks_fork != NULL && v->risks_fork(v->user, id);
+}
+
 static struct replacement_step begin(const struct replacement_view *v, uint64_t lost)
 {
     for (unsigned int attempt = 0; attempt < REPLACEMENT_ATTEMPTS_MAX; attempt++) {
@@ -102,7 +107,7 @@ static struct replacement_step carry_on(const struct replacement_view *v,
     else if (is_lost(v, successor))
         step.action = REPLACEMENT_DROP;
     else if (is_ready && is_lost(v, lost))
-        step.action = REPLACEMENT_REMOVE;
+        step.action = risks_fork(v, lost->id) ? REPLACEMENT_HOLD : REPLACEMENT_REMOVE;
     return step;
 }
 
@@ -126,7 +131,12 @@ struct replacement_step replacement_next(const struct replacement_view *v)
         const struct raftd_member *m = &members->list[i];
 
         /* An operator who promotes the successor by hand also decides about the lost member. */
-        if (is_voter(m) && is_lost(v, m) && !replacement_has_successor(members, m->id))
+        if (!is_voter(m) || !is_lost(v, m) || replacement_has_successor(members, m->id))
+            continue;
+        /* The search continues, because the member that is in the way can be replaced first. */
+        if (risks_fork(v, m->id))
+            step = (struct replacement_step){.action = REPLACEMENT_HOLD, .lost = m->id};
+        else
             step = begin(v, m->id);
     }
     return step;

@@ -36,6 +36,8 @@ struct replacement_view {
     const struct raftd_members *members;
     uint64_t after_ms; /* replace-after; 0: no member counts as lost */
     struct replacement_health (*health)(void *user, uint64_t id);
+    /* Whether the removal of that voter would allow a fork (reconfig.h). May be NULL. */
+    bool (*risks_fork)(void *user, uint64_t id);
     void *user;
 };
 
@@ -47,6 +49,7 @@ enum replacement_action {
     REPLACEMENT_CALL_OFF, /* remove the successor: the lost member is back */
     REPLACEMENT_DROP,     /* remove the successor: it does not answer either */
     REPLACEMENT_GIVE_UP,  /* all attempts are used up */
+    REPLACEMENT_HOLD,     /* the removal of the lost member would allow a fork */
 };
 
 struct replacement_step {

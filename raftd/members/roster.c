@@ -13,6 +13,7 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/advice.h"
+#include "raftd/members/known_tables.h"
 #include "raftd/members/replacement.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
@@ -124,6 +125,8 @@ void roster_execute(struct roster *ro, uint64_t index, struct bytes data)
             change.op = raftd_members_conf_op(c.op);
             change.id = c.member.id;
             log_info("%s %016" PRIx64 " at index %" PRIu64, change_text(c.op), c.member.id, index);
+            if (c.op == PROTO_CONF_ADD_VOTER || c.op == PROTO_CONF_ADD_LEARNER)
+                known_tables_note_addition(ro->args.tables, &ro->members, c.member.id);
         } else {
             log_warn("membership change at index %" PRIu64 " has no effect: %s", index,
                      outcome_name(out));
@@ -205,28 +208,41 @@ void roster_hear_removed(struct roster *ro, uint64_t from, struct bytes list)
 
 /* A removed member gets no heartbeats, and is told again for as long as it calls. So a member that
  * still has a leader can drop the notice, unless the leader sent it. */
-static void judge_notice(struct roster *ro)
+uint64_t roster_judge_notice(struct roster *ro)
 {
     uint64_t now = self_now_ms(ro->args.self);
     uint64_t leader = raft_leader(consensus_raft(ro->args.consensus));
 
+    if (ro->notice_from == 0)
+        return 0;
     /* The notice of a fork may have arrived before the table that exposes it. */
     if (raftd_members_has_further_removal(&ro->members, &ro->notice)) {
         ro->notice_from = ro->notice_due_ms = 0;
-        return;
+        return 0;
     }
     if (ro->notice_due_ms == 0)
         ro->notice_due_ms = now + NOTICE_TIMEOUTS * ro->args.self->conf->election_ms;
-    if (leader == ro->notice_from || consensus_lacks_quorum(ro->args.consensus))
-        roster_end_removed(ro, &ro->notice);
-    if (leader == 0 || now < ro->notice_due_ms)
-        return;
+    if (leader == ro->notice_from)
+        return ro->notice_from;
+    /* Meanwhile the two compare their logs, which may show a fork. */
+    if (now < ro->notice_due_ms)
+        return 0;
+    if (consensus_lacks_quorum(ro->args.consensus))
+        return ro->notice_from;
+    if (leader == 0)
+        return 0;
     if (!ro->notice_logged)
         log_warn("member %016" PRIx64 " lists this member as removed, but a quorum does not: was "
                  "it started with force-new-cluster? It is ignored",
                  ro->notice_from);
     ro->notice_logged = true;
     ro->notice_from = ro->notice_due_ms = 0;
+    return 0;
+}
+
+NORETURN void roster_end_by_notice(struct roster *ro)
+{
+    roster_end_removed(ro, &ro->notice);
 }
 
 /* A learner refuses most requests, so a former spare keeps its proxy until this member votes. */
@@ -255,8 +271,6 @@ bool roster_is_denied_by(const struct roster *ro, uint64_t id)
 void roster_tick(struct roster *ro)
 {
     tell_promotion(ro);
-    if (ro->notice_from != 0)
-        judge_notice(ro);
     if (ro->removed_at_ms != 0 && self_now_ms(ro->args.self) - ro->removed_at_ms >= REMOVED_EXIT_MS)
         roster_end_removed(ro, &ro->members);
 }

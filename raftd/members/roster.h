@@ -11,6 +11,7 @@
 #include "lib/util/macros.h"
 
 struct consensus;
+struct known_tables;
 struct raftd_members;
 struct raftd_self;
 struct roster;
@@ -18,6 +19,7 @@ struct roster;
 struct roster_args {
     const struct raftd_self *self;
     struct consensus *consensus;
+    struct known_tables *tables;
 };
 
 struct roster *roster_new(const struct roster_args *args);
@@ -49,6 +51,9 @@ void roster_check_removed(struct roster *ro);
 /* Takes another member's word that this one was removed. `list` is that member's table. The word
  * counts only if this member then finds no leader. */
 void roster_hear_removed(struct roster *ro, uint64_t from, struct bytes list);
+/* Returns that member once its word counts, and otherwise 0. To be called at each tick. */
+uint64_t roster_judge_notice(struct roster *ro);
+NORETURN void roster_end_by_notice(struct roster *ro);
 /* Whether that member has lately said that this one was removed. */
 bool roster_is_denied_by(const struct roster *ro, uint64_t id);
 /* Whether a peer has reported this member as removed, and no quorum has contradicted it yet. */

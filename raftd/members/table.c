@@ -250,6 +250,16 @@ bool raftd_members_has_further_removal(const struct raftd_members *m,
     return false;
 }
 
+uint64_t raftd_members_version(const struct raftd_members *m)
+{
+    uint64_t version = 0;
+
+    for (size_t i = 0; i < m->count; i++)
+        if (!m->list[i].is_learner)
+            version += m->list[i].removed ? 2 : 1;
+    return version;
+}
+
 size_t raftd_members_count_others(const struct raftd_members *m, uint64_t id)
 {
     size_t others = 0;

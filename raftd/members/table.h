@@ -47,6 +47,8 @@ bool raftd_members_is_one_of_two_voters(const struct raftd_members *m, uint64_t 
 /* Whether `m` has a removed member that `other` does not list as removed. */
 bool raftd_members_has_further_removal(const struct raftd_members *m,
                                        const struct raftd_members *other);
+/* Counts the additions and removals of voters that have made this table. */
+uint64_t raftd_members_version(const struct raftd_members *m);
 /* Counts the members other than `id` that are not removed. */
 size_t raftd_members_count_others(const struct raftd_members *m, uint64_t id);
 /* Lists the voters and learners for the core. */

@@ -2,15 +2,20 @@
 #include "raftd/requests/changes.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
+#include "lib/log/log.h"
+#include "lib/log/log_pace.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/removal.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/logs/peer_logs.h"
+#include "raftd/members/known_tables.h"
 #include "raftd/members/reconfig.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -40,6 +45,7 @@ struct changes {
     uint64_t own_update_index; /* of the newest update of its own peer URLs that it has appended */
     struct proof proofs[PROOFS_MAX]; /* of the changes that wait */
     const struct proof *checked;     /* of the one that is being checked */
+    struct log_pace fork_pace;
 };
 
 struct changes *changes_new(const struct changes_args *args)
@@ -136,6 +142,46 @@ static enum member_state proven_state_of(void *user, uint64_t id)
     return state_of(user, id);
 }
 
+static uint64_t known_version(void *user, uint64_t id)
+{
+    const struct changes *ch = user;
+
+    return known_tables_version(ch->args.tables, id);
+}
+
+static struct reconfig_view view_of(struct changes *ch)
+{
+    return (struct reconfig_view){
+        .members = ch->args.members,
+        .self = ch->args.self->member_id,
+        .strict = ch->args.self->conf->strict_reconfig_check,
+        .self_is_at_former_url = self_is_at_former_url(ch),
+        .learners_max = ch->args.self->conf->max_learners,
+        .leader_match = consensus_status(ch->args.consensus)->stored_index,
+        .connected = connected,
+        .seen = seen,
+        .state = state_of,
+        .match = match,
+        .known_version = known_version,
+        .user = ch,
+    };
+}
+
+/* The client is told only that the cluster is unhealthy, as by etcd. */
+static void explain_refusal(struct changes *ch, struct reconfig_view view,
+                            const struct proto_conf_change *c)
+{
+    uint64_t absent = c->op == PROTO_CONF_REMOVE ? reconfig_find_fork_risk(&view, c->member.id) : 0;
+
+    view.known_version = NULL;
+    if (absent != 0 && reconfig_check(&view, c) == 0 &&
+        log_pace_allows(&ch->fork_pace, self_now_ms(ch->args.self), NULL))
+        log_warn("refusing to remove member %" PRIx64 ": removed members with old data could then "
+                 "form a second cluster with the absent member %" PRIx64
+                 ". Bring that one back or remove it first",
+                 c->member.id, absent);
+}
+
 /* A proof holds for one change, in one term, and for as long as its request can wait. */
 static struct proof *proof_of(struct changes *ch, const struct proto_conf_change *c)
 {
@@ -158,25 +204,18 @@ static struct proof *proof_of(struct changes *ch, const struct proto_conf_change
  * after it came. An empty one serves for that, as the log may be idle. */
 static int check_change(struct changes *ch, const struct proto_conf_change *c)
 {
-    struct reconfig_view view = {.members = ch->args.members,
-                                 .self = ch->args.self->member_id,
-                                 .strict = ch->args.self->conf->strict_reconfig_check,
-                                 .self_is_at_former_url = self_is_at_former_url(ch),
-                                 .learners_max = ch->args.self->conf->max_learners,
-                                 .leader_match = consensus_status(ch->args.consensus)->stored_index,
-                                 .connected = connected,
-                                 .seen = seen,
-                                 .state = state_of,
-                                 .match = match,
-                                 .user = ch};
+    struct reconfig_view view = view_of(ch);
     struct proof *p = proof_of(ch, c);
     int out;
 
+    if (bytes_eq(c->member.name, bytes_str(PROTO_REMOVAL_IGNORES_ABSENT)))
+        view.known_version = NULL;
     /* In a short log, that entry alone would make a learner count as behind. */
     if (p->entry.term != 0)
         view.leader_match = MIN(view.leader_match, p->entry.index - 1);
     out = reconfig_check(&view, c);
     if (out != 0) {
+        explain_refusal(ch, view, c);
         *p = (struct proof){0};
         return out;
     }
@@ -302,6 +341,13 @@ bool changes_member_is_there(void *user, uint64_t id)
     const struct changes *ch = user;
 
     return id == ch->args.self->member_id || is_alive(ch, id, 0);
+}
+
+uint64_t changes_find_fork_risk(void *user, uint64_t id)
+{
+    const struct reconfig_view view = view_of(user);
+
+    return reconfig_find_fork_risk(&view, id);
 }
 
 bool changes_append_own(void *user, const struct proto_conf_change *change)

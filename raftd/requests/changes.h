@@ -11,6 +11,7 @@
 
 struct changes;
 struct consensus;
+struct known_tables;
 struct peer_logs;
 struct peers;
 struct proto_conf_change;
@@ -24,6 +25,7 @@ struct changes_args {
     struct consensus *consensus;
     struct peers *peers;
     const struct raftd_members *members;
+    const struct known_tables *tables;
     struct peer_logs *logs;
     const struct states *states;
     struct role *role;
@@ -41,6 +43,7 @@ bool changes_has_handed_over(const struct changes *ch);
 
 /* The callbacks of the healer (members/healer.h); `user` is this object. */
 bool changes_member_is_there(void *user, uint64_t id);
+uint64_t changes_find_fork_risk(void *user, uint64_t id);
 bool changes_append_own(void *user, const struct proto_conf_change *change);
 
 #endif

@@ -201,7 +201,7 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
         request, own = json.loads(self.rfile.read(int(self.headers["Content-Length"]))), self.server.host
         estate = own.estate
         with estate.lock:
-            members, method, error = own.raft or estate.raft, self.path.rsplit("/", 1)[1], None
+            members, method, error = own.raft or estate.raft, self.path.partition("?")[0].rsplit("/", 1)[1], None
             voters = [m for m in members.values() if not m.get("isLearner")]
             listed = {m["peerURLs"][0] for m in members.values()}
             peers = [host for host in own.peers() if host.peer_url in listed]

@@ -5,7 +5,7 @@ import json
 import shutil
 import subprocess
 
-from tests.lib import expect
+from tests.lib import Failure, expect
 from tests.lib.ports import free_port
 from tests.trust.estate import Estate, Host, Refused, insist, needs_driver, refuses, until
 from tests.trust.returns import at, records
@@ -89,8 +89,14 @@ def test_removed_members_with_old_files_do_not_vote_again() -> None:
             until(f"{host} is back", lambda h=host: has_quorum(h))
         insist(lambda: n3.ask("lifetime", lifetime_s=86400))
         site.halt(n3)
-        for host in removed:
-            insist(lambda h=host: m1.ask("remove", name=h.name))
+        insist(lambda: m1.ask("remove", name=removed[0].name))
+
+        def is_refused() -> bool:
+            refuses("busy", "unhealthy cluster. If another member is absent", lambda: m1.ask("remove", name=removed[1].name))
+            return any("could then form a second cluster" in (h.root / "member.log").read_text() for h in (m1, app, removed[1]))
+
+        until("the leader refuses the second removal", is_refused)
+        insist(lambda: m1.ask("remove", name=removed[1].name, check_absent=False))
         insist(lambda: m1.ask("rotate", finish=True))
         site.halt(*removed)
         site.separate([n3, *removed], [m1, app])
@@ -106,9 +112,15 @@ def test_removed_members_with_old_files_do_not_vote_again() -> None:
                 tokens.append(removed[0].call(removed[0], "token-create", role="member", ttl_s=3600)["token"])
         made = records(removed[0]) - known
         e.heal()
-        until("n3 is back", lambda: removed[0].key_id() in n3.revoked() and has_quorum(n3) and n3.ask("lifetime", lifetime_s=86401))
-        for member in (m1, app, n3):
+        until("the member of n3 stops", lambda: site.running[n3].poll() is not None)
+        expect("its reason", "its log has forked" in (n3.root / "member.log").read_text())
+        insist(lambda: m1.ask("lifetime", lifetime_s=86401))
+        for member in (m1, app):
             expect(f"records of a removed host at {member}", records(member) & made, set())
             for token in tokens:
                 refuses("denied", "token", lambda t=token, m=member: insist(lambda: Host(e, "intruder").enroll(at(t, m))))
-        expect("the members", sorted(m["name"] for m in n3.ask("members")["members"]), ["app", "n1", "n3"])
+        for token in tokens:
+            with contextlib.suppress(Refused):
+                Host(e, "intruder").enroll(at(token, n3))
+                raise Failure("n3 admits a host without its member")
+        expect("the members", sorted(m["name"] for m in m1.ask("members")["members"]), ["app", "n1", "n3"])

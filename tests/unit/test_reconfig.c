@@ -18,6 +18,7 @@ struct world {
     uint64_t learners_max;
     /* Per member: 'k' repairs its keyspace, 'w' its WAL, 'c' catches up, 's' is slow, 'f' has a full disk, else serving. */
     const char *states;
+    const char *versions; /* per member: the digit of its known table; NULL: forks are allowed */
 };
 
 static enum member_state state(void *user, uint64_t id)
@@ -64,6 +65,13 @@ static bool match(void *user, uint64_t id, uint64_t *ret_index)
     return true;
 }
 
+static uint64_t known_version(void *user, uint64_t id)
+{
+    const struct world *w = user;
+
+    return (uint64_t)(w->versions[id - 1] - '0');
+}
+
 static int check(const struct world *w, enum proto_conf_op op, uint64_t id, const char *url)
 {
     struct buf list = BUF_INIT;
@@ -77,6 +85,7 @@ static int check(const struct world *w, enum proto_conf_op op, uint64_t id, cons
                                  .seen = seen,
                                  .state = state,
                                  .match = match,
+                                 .known_version = w->versions != NULL ? known_version : NULL,
                                  .user = (void *)(uintptr_t)w};
     struct proto_conf_change change = {.op = op, .member = {.id = id, .peer_urls = bytes_str(url)}};
     int out;
@@ -205,6 +214,19 @@ Test(reconfig, table)
         {{"VVVL", "++++", .match = 1000, .states = "..w."}, PROTO_CONF_PROMOTE, 4, "", 0},
         {{"VVVL", "++++", .match = 1000, .states = ".kw."}, PROTO_CONF_PROMOTE, 4, "",
          OUT_UNHEALTHY},
+        /* removals that allow a fork with an absent member */
+        {{"VVVVV", "++++-", .versions = "55555"}, PROTO_CONF_REMOVE, 4, "", 0},
+        {{"VVVXV", "+++--", .versions = "66605"}, PROTO_CONF_REMOVE, 3, "", OUT_UNHEALTHY},
+        {{"VVVXV", "+++--", .versions = "66605", .lax = true}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVVXV", "+++--", .versions = "66606"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVVXV", "+++-+", .versions = "66605"}, PROTO_CONF_REMOVE, 3, "", 0},
+        {{"VVVXV", "+++--", .versions = "66605"}, PROTO_CONF_REMOVE, 5, "", 0},
+        {{"VVVXVL", "+++--+", .versions = "666056"}, PROTO_CONF_REMOVE, 6, "", 0},
+        {{"VVVXVV", "++---+", .versions = "777057"}, PROTO_CONF_REMOVE, 3, "", OUT_UNHEALTHY},
+        {{"VVVXVV", "++---+", .versions = "777057"}, PROTO_CONF_REMOVE, 5, "", 0},
+        {{"VVVV", "++-+", .versions = "4434"}, PROTO_CONF_REMOVE, 2, "", OUT_UNHEALTHY},
+        {{"VVVVV", "+++--", .versions = "55555"}, PROTO_CONF_REMOVE, 4, "", 0},
+        {{"VVVXVV", "+++---", .versions = "777044"}, PROTO_CONF_REMOVE, 5, "", 0},
         /* moving */
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://x:1", 0},
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://2:1", 0},

@@ -16,6 +16,8 @@ enum { AFTER_MS = 60000, STEPS = 400 };
 static struct raftd_members members;
 static struct replacement_health healths[STEPS + 8]; /* by place in the table */
 
+static uint64_t risky_id; /* whose removal would allow a fork */
+
 static void fini(void)
 {
     raftd_members_fini(&members);
@@ -31,6 +33,11 @@ static struct replacement_health *health(uint64_t id)
 static struct replacement_health health_of(void *user, uint64_t id)
 {
     return *health(id);
+}
+
+static bool risks_fork(void *user, uint64_t id)
+{
+    return id == risky_id;
 }
 
 static void change(enum proto_conf_op op, uint64_t id)
@@ -55,8 +62,8 @@ static void make_voters(uint64_t count)
 
 static struct replacement_step take_step(uint64_t after_ms)
 {
-    struct replacement_step step = replacement_next(
-        &(struct replacement_view){.members = &members, .after_ms = after_ms, .health = health_of});
+    struct replacement_step step = replacement_next(&(struct replacement_view){
+        .members = &members, .after_ms = after_ms, .health = health_of, .risks_fork = risks_fork});
 
     if (step.action == REPLACEMENT_ADD)
         change(PROTO_CONF_ADD_LEARNER, step.successor);
@@ -150,6 +157,24 @@ Test(replacement, attempts_are_limited)
         expect(REPLACEMENT_DROP);
     }
     expect(REPLACEMENT_GIVE_UP);
+}
+
+Test(replacement, no_step_allows_a_fork)
+{
+    uint64_t successor;
+
+    make_voters(5);
+    risky_id = 4;
+    health(4)->away_ms = AFTER_MS;
+    expect(REPLACEMENT_HOLD);
+    health(5)->away_ms = AFTER_MS;
+    successor = expect(REPLACEMENT_ADD);
+    cr_assert_eq(successor, replacement_successor_id(5, 0));
+    health(successor)->caught_up = true;
+    risky_id = 5;
+    expect(REPLACEMENT_HOLD);
+    risky_id = 0;
+    expect(REPLACEMENT_REMOVE);
 }
 
 struct census {

@@ -1,29 +1,31 @@
 """Removed members return with old data, and elect a leader with a member that has missed their removal."""
 
 import contextlib
+import glob
 import os
+import pathlib
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
 
-from tests.cluster.shared.identity import holds, write
-from tests.cluster.shared.membership import ctl
+from tests.cluster.shared.identity import FORCE, holds, write
+from tests.cluster.shared.membership import etcdctl
 from tests.lib import Cluster, expect, options, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd does not detect a fork"
 FORKED = "and of this member have forked"
-REPAIRS = "it has forked from the cluster's"
+STOPPED = "this member has stopped, because its log has forked"
 
 
 @contextlib.contextmanager
-def fork(real_writes: int, forked_writes: int) -> Iterator[tuple[list[Member], Member, list[Member]]]:
-    """Yields the two real members, which are stopped, and the running fork: the absent member and the removed ones."""
-    with Cluster(5) as cluster:
+def fork(real_writes: int, forked_writes: int, size: int = 5) -> Iterator[tuple[list[Member], list[Member], list[Member]]]:
+    """Yields the real members, which are stopped, and the running fork: the absent members and the two removed ones."""
+    with Cluster(size, ["--strict-reconfig-check=false"]) as cluster:
         cluster.start()
-        *real, absent, first, second = cluster.members
-        removed = [first, second]
-        for member in (absent, *removed):
+        real, absent, removed = cluster.members[:size // 2], cluster.members[size // 2:-2], cluster.members[-2:]
+        for member in (*absent, *removed):
             member.stop()
         for member in removed:
             shutil.copytree(member.data_dir, member.data_dir + ".copy")
@@ -41,11 +43,18 @@ def fork(real_writes: int, forked_writes: int) -> Iterator[tuple[list[Member], M
             holds(member, "real")
         for member in real:
             member.stop()
-        for member in (absent, *removed):
+        for member in (*absent, *removed):
             member.start()
         for _ in range(forked_writes):
-            write(absent, "forked")
+            write(absent[0], "forked")
         yield real, absent, removed
+
+
+def remove(via: Member, member: Member) -> None:
+    def is_gone() -> bool:
+        status, said = etcdctl(via, "member", "remove", f"{member.id:x}")
+        return status == 0 or "member not found" in said
+    until(f"{via} removes {member}", is_gone, pause_s=0.3)
 
 
 def expect_unharmed(real: list[Member]) -> None:
@@ -53,37 +62,70 @@ def expect_unharmed(real: list[Member]) -> None:
         write(member, member.name)
         holds(member, "real")
         holds(member, "forked", False)
-        expect(f"a repair of {member}", REPAIRS in member.log(), False)
+
+
+def expect_stop(member: Member) -> None:
+    until(f"{member} stops", lambda: not member.is_running or glob.glob(member.data_dir + "/member/db.corrupt*"))
+    expect(f"the files that {member} has set aside", glob.glob(member.data_dir + "/**/*corrupt*", recursive=True), [])
+    expect(f"{member} says why", STOPPED in member.log().split("==== start")[-1])
+
+
+def keep_its_side(member: Member) -> None:
+    subprocess.run(re.findall(r"To keep this side, .*? run `(.*?)`", member.log())[-1], shell=True, check=True)
+    member.start()
 
 
 @options(cases=("longer-and-running", "shorter-and-stopped"), not_on_etcd=NOT_ETCD)
-def test_absent_member_gives_up_its_fork(case: str) -> None:
+def test_absent_member_stops_and_keeps_its_fork(case: str) -> None:
     is_longer = case == "longer-and-running"
-    with fork(1 if is_longer else 30, 30 if is_longer else 1) as (real, absent, removed):
+    with fork(1 if is_longer else 30, 30 if is_longer else 1) as (real, (absent,), removed):
         for member in [] if is_longer else removed:
             member.stop()
         for member in real:
             member.start()
         for member in (*real, absent):
-            until(f"{member} logs the fork", lambda m=member: FORKED in m.log())
-        until(f"{absent} sets its files aside", lambda: os.path.exists(absent.data_dir + "/member/db.corrupt"))
-        expect("its WAL is kept", bool(os.listdir(absent.data_dir + "/member/wal/corrupt")))
+            member.wait_log(FORKED)
+        expect_stop(absent)
+        expect("the endpoints in its advice", sorted(re.findall(r"--endpoints='?([^' ]+)", absent.log())[0].split(",")),
+               sorted(member.client_url for member in real))
         expect_unharmed(real)
-        holds(absent, "real")
-        holds(absent, "forked", False)
-        expect("the members that it lists", len(ctl(absent, "member", "list").splitlines()), 3)
-        absent.cluster.check_equal()
+        for member in removed if is_longer else []:
+            expect_stop(member)
+        for member in real:
+            member.stop()
+        absent.start()
+        expect_stop(absent)
+        absent.own_way = [*absent.cluster.way(), *FORCE]
+        absent.start()
+        holds(absent, "forked")
+        expect("the mark after a forced start", pathlib.Path(absent.data_dir, "member/forked").exists(), False)
 
 
 @options(not_on_etcd=NOT_ETCD)
 def test_fork_that_removes_a_real_member_does_not_end_it() -> None:
-    with fork(1, 1) as (real, absent, _):
+    with fork(1, 1) as (real, (absent,), _):
         victim, other = real
-        until("the fork removes a real member", lambda: subprocess.run(
-            [absent.cluster.target.program + "ctl", "--endpoints", absent.address, "member", "remove", f"{victim.id:x}"],
-            capture_output=True, check=False).returncode == 0, pause_s=0.3)
+        remove(absent, victim)
         victim.start()
-        until(f"{victim} logs the fork", lambda: FORKED in victim.log())
+        victim.wait_log(FORKED)
         throughout(f"{victim} runs without a quorum", lambda: victim.is_running, 5)
         other.start()
+        expect_unharmed(real)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_fork_that_looks_like_the_cluster_destroys_nothing() -> None:
+    """It has made the cluster's removals too, and has removed all real members but one."""
+    with fork(1, 1, size=7) as (real, absent, removed):
+        for member in (*real[1:], *removed):
+            remove(absent[0], member)
+        for member in real[:2]:
+            member.start()
+        for member in real[:2]:
+            expect_stop(member)
+        for member in absent:
+            member.stop()
+        for member in real[:2]:
+            keep_its_side(member)
+        real[2].start()
         expect_unharmed(real)

@@ -1,7 +1,11 @@
-"""Hosts without data bootstrap a second cluster with the same IDs. Neither members nor proxies mix the two."""
+"""Hosts without data bootstrap a second cluster only if they cannot know better. Neither members nor proxies mix the two."""
 
+import glob
+import re
 import shutil
+import subprocess
 
+from tests.cluster.shared.bootstrap import ends
 from tests.lib import Cluster, error_of, expect, options, throughout, until
 from tests.lib.cluster import Member
 
@@ -25,6 +29,51 @@ def wipe(*members: Member) -> None:
     for member in members:
         member.stop()
         shutil.rmtree(member.data_dir)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_refused_beside_a_member_that_is_still_starting() -> None:
+    with Cluster(3) as cluster:
+        survivor, *wiped = cluster.start().members
+        wipe(*wiped)
+        stored = survivor.pause(["stored"])
+        survivor.kill("raftd")  # Its successor has no member list.
+        for member in wiped:
+            member.start()
+        for member in wiped:
+            until(f"{member} decides", lambda m=member: "not bootstrapping" in m.log() or m.log().count("starting member") == 2)
+            expect(f"the bootstraps of {member}", member.log().count("starting member"), 1)
+        survivor.resume(stored)
+        for member in wiped:
+            expect(f"the exit status of {member}", member.proc.wait(60), 1)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_refused_with_other_ids_or_after_a_removal() -> None:
+    with Cluster(3) as cluster:
+        survivor, renamed, removed = cluster.start().members
+        removed.own_way = renamed.own_way = cluster.way()
+        wipe(removed)
+        cluster.remove_member(removed)
+        wipe(renamed)
+        survivor.kill("raftd")  # Its successor knows only the ID of a removed member.
+        renamed.flags = ["--initial-cluster-token=another"]
+        ends(renamed, "has run at this host's peer URLs, but has lost its log")
+        ends(removed, "was removed from its cluster and has no log")
+        for member in renamed, removed:
+            expect(f"the WAL of {member}", glob.glob(member.data_dir + "/member/wal/*.wal"), [])
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_refused_on_a_host_with_an_identity() -> None:
+    with Cluster(1) as cluster:
+        member, = cluster.start().members
+        member.stop()
+        subprocess.run("rm -r member/wal member/snap member/db*", shell=True, cwd=member.data_dir, check=True)
+        ends(member, "shows that this host has been a member")
+        subprocess.run(re.findall(r"To bootstrap an empty cluster instead, run `(.*?)`", member.log())[-1], shell=True, check=True)
+        member.start()
+        write(member, "new")
 
 
 @options(not_on_etcd=NOT_ETCD)

@@ -1,0 +1,76 @@
+"""The leader refuses a removal after which removed members could form a quorum with an absent one."""
+
+import pathlib
+
+from tests.cluster.shared.membership import HEALING, REPLACE_S, etcdctl, make_spare, seats
+from tests.lib import Cluster, expect, options, until
+from tests.lib.cluster import Member
+
+NOT_ETCD = "etcd allows it"
+REASON = "could then form a second cluster with the absent member"
+
+
+def wait_noted(cluster: Cluster, version: int) -> None:
+    """Until every member has saved that all others have the table of that version."""
+    for member in cluster.members:
+        notes = pathlib.Path(member.data_dir, "member/known-tables")
+        wanted = {f"{other.id:016x} {version}" for other in cluster.members if other is not member}
+        until(f"the notes of {member}", lambda n=notes, w=wanted: n.exists() and w <= set(n.read_text().splitlines()))
+
+
+def expect_refusal(cluster: Cluster, via: Member, member: Member, absent: Member) -> None:
+    def is_explained() -> bool:
+        expect(f"the removal of {member} succeeds", etcdctl(via, "member", "remove", f"{member.id:x}")[0] == 0, False)
+        return any(f"{REASON} {absent.id:x}" in m.log() for m in cluster.members)
+    until("the leader names the absent member", is_explained, pause_s=0.3)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_second_removal_waits_for_the_absent_member() -> None:
+    """Only the removals that it has missed count, also after a restart of all members."""
+    with Cluster(6) as cluster:
+        via, _, absent, earlier, first, second = cluster.start().members
+        earlier.stop()
+        cluster.remove_member(earlier)
+        wait_noted(cluster, 7)
+        for member in cluster.members:
+            member.stop()
+        for member in cluster.members:
+            if member is not absent:
+                member.start()
+        cluster.remove_member(first)
+        expect_refusal(cluster, via, second, absent)
+        cluster.remove_member(absent)
+        cluster.remove_member(second)
+
+
+def test_two_dead_members_of_five_are_removed() -> None:
+    with Cluster(5) as cluster:
+        dead = cluster.start().members[3:]
+        for member in dead:
+            member.stop()
+        for member in dead:
+            cluster.remove_member(member)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_standby_replaces_the_absent_member_first() -> None:
+    """The other lost member comes first in the table, but its removal would be the third that the absent one misses."""
+    with Cluster(7, HEALING) as cluster:
+        spare = make_spare(cluster)
+        cluster.members.remove(spare)
+        cluster.others.append(spare)
+        lost, via, _, _, *removed, absent = sorted(cluster.start().members, key=lambda member: member.id)
+        wait_noted(cluster, 7)
+        absent.stop()
+        for member in removed:
+            cluster.remove_member(member)
+        cluster.members.remove(absent)
+        cluster.others.append(absent)
+        wait_noted(cluster, 9)
+        lost.stop()
+        cluster.move_leader(next(m for m in cluster.members if m.is_running and m is not cluster.wait_leader()))
+        until("both count as lost", lambda: "no standby is available" in cluster.wait_leader().log(), REPLACE_S)
+        spare.start()
+        until("the standby votes", lambda: seats(via).get(spare.peer_url) == "voter", REPLACE_S)
+        expect("the lost members that are left", {lost.peer_url, absent.peer_url} & set(seats(via)), {lost.peer_url})
