@@ -177,10 +177,13 @@ static void *run(void *arg)
 
 /* ---- start and end ---- */
 
-/* The message of a failed assertion is on its way when the process is about to end. */
+/* The message of a failed assertion is on its way when the process is about to end. Unlike
+ * abort(), a sender such as systemd's watchdog does not repeat the signal. */
 static void on_abort(int signum)
 {
     nanosleep(&(struct timespec){.tv_nsec = LAST_WORDS_MS * 1000000L}, NULL);
+    signal(signum, SIG_DFL);
+    raise(signum);
 }
 
 static void pump_free(struct log_pump *p)

@@ -53,6 +53,7 @@ def test_harness_notices_crashes(target):
             (signal_from_outside("raftd", signal.SIGABRT), "raftd"),
             (signal_from_outside("stored", signal.SIGKILL), "stored"),  # as the OOM killer would
             (signal_from_outside("supervisor", signal.SIGSEGV), "supervisor"),
+            (signal_from_outside("supervisor", signal.SIGABRT), "supervisor"),  # as systemd's watchdog would
             (report("==7==ERROR: LeakSanitizer: detected memory leaks"), "LeakSanitizer"),
             (report("a.c:1:2: runtime error: shift exponent 64 is too large"), "runtime error"),
             (report("==7== VALGRIND-REPORT"), "VALGRIND")]
