@@ -53,14 +53,19 @@ static void check_repairs(struct checkup *d, const struct survey_member *m)
         checkup_add(d, GRADE_OK, 0, "%s reports none", m->name);
 }
 
+static const char *bucket_text(struct checkup *d, struct bucket b)
+{
+    return isinf(b.high) ? pool_printf(&d->survey->pool, "over %g ms", b.low * 1e3)
+                         : pool_printf(&d->survey->pool, "%g to %g ms", b.low * 1e3, b.high * 1e3);
+}
+
 static void check_sync(struct checkup *d, const struct survey_member *m)
 {
     struct bucket b;
 
     if (fact_quantile(m->facts, M_FSYNC, "", 0.99, &b))
         checkup_add(d, grade_of(b.low >= d->sync_s_max, false), b.low,
-                    "%s: %g to %g ms (99th percentile since its start)", m->name, b.low * 1e3,
-                    b.high * 1e3);
+                    "%s: %s (99th percentile since its start)", m->name, bucket_text(d, b));
 }
 
 static void check_round_trips(struct checkup *d, const struct survey_member *m)
@@ -69,14 +74,18 @@ static void check_round_trips(struct checkup *d, const struct survey_member *m)
         fact_is(m->facts, M_HEARTBEAT) ? fact(m->facts, M_HEARTBEAT) : default_heartbeat_s;
 
     FOR_EACH(to, d->members, d->member_count) {
+        struct finding *f;
         struct bucket b;
         char labels[32];
 
         snprintf(labels, sizeof(labels), "To=\"%" PRIx64 "\"", to->id);
-        if (fact_quantile(m->facts, M_ROUND_TRIP, labels, 0.9, &b))
-            checkup_add(d, grade_of(b.low >= heartbeat_s, false), b.low,
-                        "%s to %s: %g to %g ms (90th percentile)", m->name, to->name, b.low * 1e3,
-                        b.high * 1e3);
+        if (!fact_quantile(m->facts, M_ROUND_TRIP, labels, 0.9, &b))
+            continue;
+        f = checkup_add(d, grade_of(b.low >= heartbeat_s, false), b.low,
+                        "%s to %s: %s (90th percentile)", m->name, to->name, bucket_text(d, b));
+        if (isinf(b.high))
+            f->advice =
+                "One of the two has hung at times, or their link is congested. Check their logs and the load of their hosts.";
     }
 }
 

@@ -77,7 +77,9 @@ void peers_on_ping(struct peers *p, uint64_t from, const struct peer_frame *f)
         return;
     if (f->type == PEER_PING) {
         ping(p, peer->id, PEER_PONG, clock_ns);
-    } else if (clock_ns <= now) {
+    } else if (clock_ns <= now && clock_ns >= peer->measured_ns) {
+        /* Round trips do not overlap, so a hang counts once, however many pings it has delayed. */
+        peer->measured_ns = now;
         peer->stats.last_round_trip_ns = now - clock_ns;
         metrics_histogram_add(&peer->stats.round_trips, now - clock_ns);
     }

@@ -247,7 +247,8 @@ struct peer {
     struct lane lanes[PEER_LANE_COUNT];
     struct peer_stats stats;
     uint64_t down_since_ms;
-    char why[128]; /* it could not be reached the last time */
+    uint64_t measured_ns; /* when the last round trip that counts ended */
+    char why[128];        /* it could not be reached the last time */
     enum peer_failure failure;
     bool silence_logged, refusal_logged, update_logged;
     bool entries_failure_logged; /* since the entries lane was last up */

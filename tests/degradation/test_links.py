@@ -167,6 +167,22 @@ def test_returning_member_follows_a_leader_that_has_moved():
         expect("the leader", cluster.wait_leader(), moved)
 
 
+@options(not_on_etcd="etcd has no raftd")
+def test_hang_counts_as_one_round_trip():
+    with Cluster(3) as cluster:
+        leader, hung = cluster.start().wait_leader(), cluster.followers()[0]
+
+        def count(bound):
+            return leader.metric(f'etcd_network_peer_round_trip_time_seconds_bucket{{To="{hung.id:x}",le="{bound}"}}')
+        until("a round trip", lambda: count("3.2768"))
+        paused = hung.pause(["raftd"])
+        throughout("several pings wait for longer than the last bucket", lambda: leader.state_name() != "failed", 10)
+        quick = count("3.2768")
+        hung.resume(paused)
+        until("a later ping returns", lambda: count("3.2768") > quick + 2)
+        expect("the long round trips", count("+Inf") - count("3.2768") <= 1)
+
+
 ADOPTED = "takes part over connections that it makes itself"
 
 

@@ -91,6 +91,9 @@ def test_doctor_judges_metrics(target):
         finds(m, "--max-sync=1s", round_trip="warning: n2 to n1: 819.2 to", disk_sync="warning: n2",
               clock="warning: n2 .* ahead", versions="warning.*n2 runs Conclave 9", quota="warning: n2 uses 88%",
               open_files="warning: n2 uses 9000", disk_space="warning: n2 has 286", members="warning: n2 cannot reach")
+        front.edits = {trips + r"\S* ": 100, trips + r"\d\S* ": 0}
+        finds(m, round_trip="warning: n2 to n1: over 3276.8 ms")
+        must(1, "has hung at times", *ctl(m), "doctor", "--sample=0")
         front.edits = {"conclave_gateway_time_seconds ": "1\nconclave_raftd_certificate_expiry_seconds 1",
                        'conclave_raftd_disk_free_bytes{dir="wal"} ': 0, trips + r"\S* ": 100}
         finds(m, clock="warning: n2 .* behind", disk_space="failed.*its log", certificates="failed.*expired",
