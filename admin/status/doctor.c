@@ -2,6 +2,7 @@
 #include "admin/status/doctor.h"
 
 #include <stdlib.h>
+#include <string.h>
 #include <sys/statvfs.h>
 #include "admin/adopt/return.h"
 #include "admin/cli/admin.h"
@@ -102,6 +103,29 @@ static void check_renewal(struct checkup *d)
                 error != NULL ? error : "the cluster's CA responds");
 }
 
+static bool is_this_host(const struct checkup *d, const struct survey_member *m)
+{
+    return d->host->settings.is_member &&
+           strcmp(m->name, admin_setting(&d->host->settings, "name")) == 0;
+}
+
+/* A member that cannot be dialed takes part over its own connections, so the metrics show nothing.
+ * A firewall may rightly keep out the hosts that are no members. */
+static void check_peer_port(struct checkup *d, const struct survey_member *m)
+{
+    const struct source *port = m->ports[PORT_PEER];
+
+    if (!m->is_available || is_this_host(d, m) || port == NULL ||
+        !(port->is_asked || port->contact.is_unsent) ||
+        (port->contact.reach != REACH_NONE && port->contact.reach != REACH_CLOSED))
+        return;
+    FOR_EACH(own, d->members, d->member_count)
+        if (is_this_host(d, own))
+            checkup_add(d, GRADE_WARNING, 0, "%s cannot reach the peer port of %s at %s: %s",
+                        own->name, m->name, port->url, port->contact.why)
+                ->advice = cause_advice(CAUSE_PEER_PORT);
+}
+
 static void check_trust_port(struct checkup *d, const struct survey_member *m)
 {
     const struct source *port = status_trust_failure(d->host, m);
@@ -177,6 +201,7 @@ static const struct check checks_of_causes[] = {
 #define ADVICE_CONFIG "Correct /etc/conclave/conclave.yml; it counts from the next start."
 
 static const struct check checks_of_host[] = {
+    {"members", .run_each = check_peer_port},
     {"open", .run = check_open_proxy, .advice = ADVICE_OPEN},
     {"config", .run = check_file, .advice = ADVICE_CONFIG},
     {"config", .run = check_file_with_cluster, .advice = ADVICE_CONFIG},

@@ -5,6 +5,7 @@
 #include "admin/cli/output.h"
 #include "admin/status/status_problems.h"
 #include "admin/status/status_survey.h"
+#include "lib/survey/causes.h"
 #include "lib/survey/survey_json.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/buf.h"
@@ -103,7 +104,9 @@ static void put_redundancy(struct buf *b, const struct survey *s)
     FOR_EACH(m, s->members, s->member_count)
         running += !m->listed->is_learner && m->state == STATE_NO_LEADER;
     if (!s->has_quorum) {
-        buf_appendf(b, "Voters:       %d of %d running; no quorum\n", running, s->voters);
+        buf_appendf(b, "Voters:       %d of %d running; no quorum%s\n", running, s->voters,
+                    survey_majority_may_work(s) ? ", as far as this host has seen within --timeout"
+                                                : "");
         return;
     }
     buf_appendf(b, "Voters:       %d of %d available; the cluster can take ", s->voters_available,

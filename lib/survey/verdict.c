@@ -39,6 +39,10 @@ void problems_of_cluster(struct survey *s, const char *unreachable)
 
     if (s->member_count == 0)
         problems_add(s, STATUS_FAILED, "no member gives the member list");
+    else if (!s->has_quorum && survey_majority_may_work(s))
+        problems_add(
+            s, STATUS_FAILED,
+            "no quorum is in sight of this host, but the members that it misses may have one");
     else if (!s->has_quorum)
         problems_add(s, STATUS_FAILED,
                      "no quorum is in sight of this host: writes and linearizable reads fail");

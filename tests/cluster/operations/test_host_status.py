@@ -95,6 +95,7 @@ def test_status_through_failures(target):
         for host in (leader, app):
             shows(host, "failed", states={leader.name: "no leader", hung.name: "down"}, quorum=False)
         screen = until("a screen", lambda: (text := must(2, "", *leader.command("status"))) and "1 of 3 running; no quorum" in text and text)
+        expect(f"what it claims of the silent majority: {screen}", ("within --timeout" in screen, "reads fail" in screen), (True, False))
         expect(f"one screen: {screen}", len(screen.splitlines()) <= 24, True)
         other.destroy()
         hung.resume(paused)
@@ -105,6 +106,19 @@ def test_status_through_failures(target):
         curl(leader, "/v3/maintenance/alarm", "-d", json.dumps({"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": int(own_id, 16)}))
         shows(hung, "failed", alarms=["NOSPACE"])
     return "members, a standby and a proxy host agree"
+
+
+def test_doctor_dials_the_peer_ports(target):
+    """The connections outlast the update, so the member takes part, as one behind a firewall does."""
+    with site(target, 2).start() as cluster:
+        n1, n2 = cluster.members
+        members = shows(n1, "healthy", "--timeout=30s")["members"]
+        update = n1.admin("member", "update", next(m["id"] for m in members if m["name"] == "n2"))
+        must(0, "", *update, f"--peer-urls=https://{n2.ip}:{free_port()}")
+        finds(n1.command("doctor"), quorum="ok", members="warning: n1 cannot reach the peer port of n2 at .*refused.* -> .*firewall")
+        must(0, "", *update, f"--peer-urls={n2.peer_url}")
+        finds(n1.command("doctor"), members="ok: 2 of 2")
+    return "a closed port of a member that takes part"
 
 
 def test_status_learner_and_file(target):
