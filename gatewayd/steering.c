@@ -297,13 +297,25 @@ static bool is_bound_to_fail(const struct steering *s, const struct server_reque
             !server_request_verb_is(r, "GET") && !server_request_verb_is(r, "HEAD"));
 }
 
+static bool is_relayed(const struct server_request *r)
+{
+    static const char *const fields[] = {"x-forwarded-for", "x-forwarded-proto", "forwarded",
+                                         "via"};
+
+    for (size_t i = 0; i < ARRAY_LEN(fields); i++)
+        if (http_req_header_named(r->http, bytes_str(fields[i])).data != NULL)
+            return true;
+    return false;
+}
+
 /* With a list, that client hides an error by trying the next member. With one name, only a redirect
  * makes it try again. Others, such as curl, could take one for a success. The URL has to be absolute,
- * and only an advertised one cannot lead the client of a balancer with TLS to plain HTTP. */
+ * and only an advertised one cannot lead the client of a balancer with TLS to plain HTTP. An HTTP proxy
+ * may have replaced the URL that its client used. */
 static bool should_redirect(const struct steering *s, const struct server_request *r)
 {
     return r->protocol == SERVER_V2 && has_agent(r, "Go-http-client/") && is_bound_to_fail(s, r) &&
-           targets_is_advertised(s->targets, r->http);
+           targets_is_advertised(s->targets, r->http) && !is_relayed(r);
 }
 
 static void redirect_to_same_url(struct server_request *r)

@@ -113,6 +113,12 @@ def test_name_that_all_members_advertise() -> None:
                     break
             expect("the errors of the v3 client", puts.result(), ["", "", ""])
 
+            def status_with(headers: dict[str, str]) -> int:
+                like_v2 = {"Host": f"{SHARED_NAME}:{PORT}", "User-Agent": "Go-http-client/1.1", **headers}
+                return until("a response", lambda: member.http("/v2/keys/queue", "", 30, like_v2)[0])
+            expect("the redirects without and with an HTTP proxy",
+                   [status_with(headers) == 307 for headers in ({}, {"X-Forwarded-For": "192.0.2.1"})], [True, False])
+
 
 @options(network=True, cases=("crashes", "hangs"), not_on_etcd=ONLY_OURS)
 def test_port_refuses_without_a_gatewayd(how: str) -> None:
