@@ -191,6 +191,9 @@ def flags_of(scenario, target):
              "--heartbeat-interval", str(round(scenario.election_s * 100)), *EPISODES[scenario.state].flags]
     if scenario.state == "behind-snapshot" and not target.is_etcd:
         flags += ["--snapshot-catchup-entries", "10"]
+    # The next daemon would serve the requests that the member has kept, just before they time out.
+    if scenario.state in ("raftd-hangs", "stored-hangs") and not target.is_etcd:
+        flags += ["--child-watchdog-timeout", "10m"]
     return flags
 
 
