@@ -12,6 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -23,6 +24,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/processors.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
@@ -83,6 +85,21 @@ static bool read_tree(struct stored_contents *contents, uint64_t deadline)
     return false;
 }
 
+/* All releases must sum the same bytes, and 0.3.0 writes a compaction at revision 0 as -1. */
+static uint32_t add_response(uint32_t crc, struct bytes response)
+{
+    int64_t compacted = (int64_t)pb_find_u64(response, PB_HASH_KV_RESPONSE__COMPACT_REVISION);
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+
+    pb_put_message(&b, PB_HASH_KV_RESPONSE__HEADER,
+                   pb_find_bytes(response, PB_HASH_KV_RESPONSE__HEADER));
+    pb_put_u64(&b, PB_HASH_KV_RESPONSE__HASH, pb_find_u64(response, PB_HASH_KV_RESPONSE__HASH));
+    pb_put_i64(&b, PB_HASH_KV_RESPONSE__COMPACT_REVISION, compacted > 0 ? compacted : -1);
+    pb_put_u64(&b, PB_HASH_KV_RESPONSE__HASH_REVISION,
+               pb_find_u64(response, PB_HASH_KV_RESPONSE__HASH_REVISION));
+    return crc32c(crc, b.data, b.len);
+}
+
 static void on_timer(void *user)
 {
     struct stored_contents *contents = user;
@@ -106,7 +123,7 @@ static void on_timer(void *user)
     }
     /* Bit 32 keeps the hash from being 0, which tells raftd that the reading is under way. */
     tell(contents, contents->index,
-         1ULL << 32 | crc32c(contents->tree_crc, response.data, response.len));
+         1ULL << 32 | add_response(contents->tree_crc, buf_bytes(&response)));
     end(contents);
 }
 

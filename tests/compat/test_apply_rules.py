@@ -4,6 +4,7 @@ import glob
 import hashlib
 import itertools
 import os
+import re
 from collections.abc import Iterable
 
 from etcd3.etcdrpc import auth_pb2
@@ -279,6 +280,20 @@ def test_one_upgraded_member_clears_all_missing_leases() -> None:
             revoke(client, missing[0])
             expect("the value", client.get(f"orphan{missing[0]}")[0].value, b"v")
         expect_agreement(cluster)
+
+
+@options(**WITH_RELEASE)
+def test_releases_have_equal_contents_after_a_compaction_at_zero() -> None:
+    with Cluster(2, ["--experimental-corrupt-check-time=1s"]) as cluster:
+        cluster.members[0].target = released()
+        with cluster.start().client() as client:
+            client.put("key", "v")
+            client.call("KV/Compact", pb.CompactionRequest(revision=0))
+        compacted = cluster.wait_leader().status().raftIndex
+        verdicts = until("the contents are compared", lambda: [
+            odd for m in cluster.members for index, odd in re.findall(r"2 of 2 members hold as of entry (\d+): (\d+) differ", m.log())
+            if int(index) >= compacted])
+        expect("members that differ", set(verdicts), {"0"})
 
 
 @options(cases=["rolling", "all-at-once"], **WITH_RELEASE)
