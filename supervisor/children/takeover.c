@@ -189,8 +189,8 @@ void takeover_keep_defaults(const char *data_dir, struct settings *s)
     if (!settings_is_given(s, "enable-grpc-gateway")) {
         settings_override(s, "enable-grpc-gateway", "false");
         log_warn("JSON requests are refused, as by etcd 3.4 with a configuration file, from which "
-                 "this member was migrated: set enable-grpc-gateway to true to serve them, or to "
-                 "false to confirm this");
+                 "this member was migrated: set enable-grpc-gateway to true and restart to serve "
+                 "them, or set it to false to confirm this");
     }
     /* The console would accept JSON requests too. */
     if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
