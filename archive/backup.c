@@ -53,7 +53,7 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
                           .recipients = site_recipients_digest(s),
                           .raft_index = base.raft_index,
                           .raft_term = base.raft_term,
-                          .generation = s->continuity.generation,
+                          .processes = s->member.seen.processes,
                           .unversioned =
                               base_unversioned_digest(&base, s->settings.recipient_count > 0),
                           .tail = base.tail,

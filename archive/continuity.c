@@ -7,6 +7,7 @@
 #include "archive/base.h"
 #include "archive/capture.h"
 #include "archive/feed.h"
+#include "archive/reader.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/clock.h"
@@ -93,20 +94,44 @@ static enum verdict compare_witness(struct site *s, const struct head *last, str
 }
 
 struct sample {
-    const struct arguments *args;
+    struct site *site;
+    const struct backup *backup;
+    uint64_t wanted, digest; /* of the backup, and of the member */
     int result;
-    uint64_t digest;
     struct io_error error;
 };
+
+/* A manifest of 0.3.0 has no digest. */
+static int digest_backup(struct sample *sample)
+{
+    struct reader reader = {.store = sample->site->store};
+    CLEANUP(scratch_fini) struct scratch file = {.dir = sample->site->args->state};
+    struct bytes content;
+    struct base base;
+
+    if (reader_download(&reader, sample->backup->name, &file, NULL, &sample->error) != STATUS_OK ||
+        scratch_view(&file, &content, &sample->error) != 0 ||
+        base_open(content, &base, &sample->error) != 0)
+        return -1;
+    sample->wanted = base_unversioned_digest(&base, false);
+    return 0;
+}
 
 static void take_sample(void *arg)
 {
     struct sample *sample = arg;
-    CLEANUP(freep) char *dir = xasprintf("%s/" SITE_CHECK_DIR, sample->args->state);
+    const struct arguments *args = sample->site->args;
+    CLEANUP(freep) char *dir = xasprintf("%s/" SITE_CHECK_DIR, args->state);
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     struct base base;
 
-    sample->result = capture_snapshot(sample->args->endpoint, dir, &file, &sample->error);
+    if (sample->wanted == UNVERSIONED_UNKNOWN)
+        sample->result = digest_backup(sample);
+    if (sample->result != 0 || sample->wanted == UNVERSIONED_NONE) {
+        sample->digest = UNVERSIONED_NONE;
+        return;
+    }
+    sample->result = capture_snapshot(args->endpoint, dir, &file, &sample->error);
     if (sample->result == 0)
         sample->result = base_open(file.map, &base, &sample->error);
     if (sample->result == 0)
@@ -129,7 +154,7 @@ static bool is_still_current(struct member *m)
 static enum verdict compare_snapshot(struct site *s, const struct backup *b, uint64_t digest)
 {
     struct continuity *c = &s->continuity;
-    struct sample sample = {.args = s->args};
+    struct sample sample = {.site = s, .backup = b, .wanted = digest};
 
     if (c->unlike_generation == s->member.seen.generation &&
         strcmp(c->unlike_backup.text, b->name) == 0)
@@ -142,11 +167,26 @@ static enum verdict compare_snapshot(struct site *s, const struct backup *b, uin
     if (sample.result != 0)
         log_to_stderr(LOG_LEVEL_WARN, "cannot compare users and v2 keys with the newest backup: %s",
                       sample.error.text);
-    else if (sample.digest == digest)
+    else if (sample.digest == sample.wanted)
         return SAME;
     c->unlike_generation = s->member.seen.generation;
     snprintf(c->unlike_backup.text, sizeof(c->unlike_backup.text), "%s", b->name);
     return UNKNOWN;
+}
+
+/* Whether the member's process or its leader's ran when the backup was made, or its disk is the one on
+ * which such a process stopped afterwards. */
+static bool descends_from(const struct observation *o, const struct manifest *m)
+{
+    for (size_t i = 0; i < m->processes.count; i++) {
+        if (m->processes.list[i] == o->generation || m->processes.list[i] == o->leader_generation)
+            return true;
+        for (size_t k = 0; k < o->predecessors.count; k++)
+            if (m->processes.list[i] == o->predecessors.list[k].process &&
+                o->predecessors.list[k].commit_index >= (uint64_t)m->raft_index)
+                return true;
+    }
+    return false;
 }
 
 /* The member has `last`. It has all of the newest backup too if that revision was made later. */
@@ -160,13 +200,14 @@ static enum verdict compare_unversioned(struct site *s, const struct head *last,
         return SAME;
     if (manifest_get(s->store, b->name, &m, e) != 0 && e->code != IO_CORRUPT)
         return STORE_FAILED;
-    if (m.unversioned == UNVERSIONED_NONE ||
-        (m.generation != 0 && m.generation == s->member.seen.generation))
+    if (m.unversioned == UNVERSIONED_NONE || descends_from(&s->member.seen, &m))
         return SAME;
     verdict = compare_witness(s, last, e);
     if (verdict == SAME || verdict == STORE_FAILED)
         return verdict;
-    return m.unversioned == UNVERSIONED_UNKNOWN ? UNKNOWN : compare_snapshot(s, b, m.unversioned);
+    if (m.unversioned == UNVERSIONED_UNKNOWN && name_is_encrypted(b->name))
+        return UNKNOWN;
+    return compare_snapshot(s, b, m.unversioned);
 }
 
 static int put_fence(struct site *s, int64_t revision, struct io_error *e)

@@ -4,8 +4,8 @@
  * If the member has compacted that, a fence keeps its backups from displacing the earlier ones.
  * Without an archive, that revision is as old as the last backup, so a witness names a recent one.
  *
- * Users and v2 keys make no revision. Unless a revision after the newest backup vouches for them, they
- * have to equal the backup's, or a fence is written too.
+ * Users and v2 keys make no revision. Unless the member's processes or a revision after the newest
+ * backup vouch for them, they have to equal the backup's, or a fence is written too.
  */
 #ifndef CONCLAVE_ARCHIVE_CONTINUITY_H
 #define CONCLAVE_ARCHIVE_CONTINUITY_H

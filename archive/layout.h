@@ -8,6 +8,7 @@
 
 #include <jansson.h>
 #include "archive/store/store.h"
+#include "lib/util/macros.h"
 
 #define LAYOUT_MARKER "conclave-archive.json"
 #define LAYOUT_MANIFEST_SUFFIX ".json"
@@ -133,6 +134,18 @@ int witness_get(struct store *store, const struct timeline_id *id, const char *b
 int witness_put(struct store *store, const struct timeline_id *id, const char *backup_name,
                 const struct head *witness, struct io_error *e);
 
+/* The random numbers of the raftds of a member and of those that it is connected to. */
+struct processes {
+    uint64_t list[64];
+    size_t count;
+};
+
+static inline void processes_add(struct processes *p, uint64_t process)
+{
+    if (process != 0 && p->count < ARRAY_LEN(p->list))
+        p->list[p->count++] = process;
+}
+
 /* Written once the backup has been read back. */
 struct manifest {
     struct store_digest packed;
@@ -142,7 +155,7 @@ struct manifest {
     uint32_t tail;                 /* as in a head */
     int64_t made_ms;               /* likewise */
     int64_t raft_index, raft_term; /* of the last entry in the backup; 0: unknown */
-    uint64_t generation;           /* of the member that made it; 0: unknown */
+    struct processes processes;    /* that ran when it was made; none up to 0.3.0 */
     uint64_t unversioned;          /* base_unversioned_digest */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,

@@ -99,12 +99,18 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
     o->incarnation = field_id(view, "incarnation");
     o->member_id = field_id(view, "id");
     o->generation = field_id(view, "process");
+    processes_add(&o->processes, o->generation);
+    json_array_foreach(json_object_get(view, "predecessors"), i, other)
+        if (i < ARRAY_LEN(o->predecessors.list))
+            o->predecessors.list[o->predecessors.count++] = (struct predecessor){
+                field_id(other, "process"), (uint64_t)field_number(other, "commit_index")};
     o->rank = 0;
     *ret_has_leader = false;
     json_array_foreach(json_object_get(view, "members"), i, other) {
         uint64_t id = field_id(other, "id"), wal = field_id(other, "wal");
 
         o->rank += id < o->member_id && field_flag(other, "connected");
+        processes_add(&o->processes, field_id(other, "process"));
         if (wal == 0 || o->wals.count == ARRAY_LEN(o->wals.list))
             continue;
         if (id == o->member_id)
@@ -113,6 +119,7 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
         if (id == field_id(view, "leader")) {
             o->wals.list[o->wals.count - 1] = o->wals.list[0];
             o->wals.list[0] = wal;
+            o->leader_generation = field_id(other, "process");
             *ret_has_leader = true;
         }
     }

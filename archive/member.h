@@ -2,6 +2,8 @@
 #ifndef CONCLAVE_ARCHIVE_MEMBER_H
 #define CONCLAVE_ARCHIVE_MEMBER_H
 
+#include "archive/layout.h"
+#include "lib/datadir/predecessors.h"
 #include "lib/grpc/grpc_channel.h"
 #include "lib/stream/source.h"
 
@@ -24,6 +26,9 @@ static inline bool wals_have(const struct wals *w, uint64_t wal)
 struct observation {
     uint64_t cluster_id, incarnation, member_id, wal;
     uint64_t generation; /* random for each raftd, whose disk cannot be exchanged; 0: unknown */
+    uint64_t leader_generation; /* likewise, if another member leads */
+    struct processes processes;
+    struct predecessors predecessors;
     struct wals wals;
     unsigned int rank; /* the number of members with a lower ID that this one is connected to */
     int64_t revision;

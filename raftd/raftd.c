@@ -106,6 +106,7 @@ static int raftd_init(void *state, struct daemon *d)
     if (e != 0)
         return e;
     repair_history_init(&r->history, disk_member_dir(r->disk));
+    predecessors_read(disk_member_dir(r->disk), &r->predecessors);
     if (disk_loss(r->disk, &owner) != NULL) {
         r->self.cluster_id = owner.cluster_id;
         r->self.member_id = owner.member_id;
@@ -659,6 +660,21 @@ static void free_objects(struct raftd *r)
     consensus_free(r->consensus);
 }
 
+static void note_clean_stop(const struct raftd *r)
+{
+    int e;
+
+    /* A start that is refused must change no file. */
+    if (r->consensus == NULL || consensus_leader_changes(r->consensus) == 0)
+        return;
+    e = predecessors_write(
+        disk_member_dir(r->disk), &r->predecessors,
+        (struct predecessor){r->self.process, consensus_status(r->consensus)->commit_index});
+    if (e != 0)
+        log_warn("cannot write %s/" DATA_PREDECESSORS ": %s", disk_member_dir(r->disk),
+                 strerror(-e));
+}
+
 static void raftd_fini(void *state)
 {
     struct raftd *r = state;
@@ -667,6 +683,7 @@ static void raftd_fini(void *state)
     /* The sources of events end first, and the disk with its lock goes last. */
     readies_stop(r->readies);
     raftd_state_close(r);
+    note_clean_stop(r);
     stored_link_free(r->stored);
     gateways_free(r->gateways);
     peers_stop(r->peers);

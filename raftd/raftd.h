@@ -8,6 +8,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/predecessors.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/revocations.h"
@@ -44,6 +45,7 @@ struct raftd {
     struct healer *healer;
     struct forks *forks;
     struct peer_logs *logs;
+    struct predecessors predecessors;
     struct birth *birth;
     struct first_election { /* after a migration; see raftd_turn.c */
         uint64_t ticks_left, wait_ticks;

@@ -84,6 +84,8 @@ static void put_member(const struct raftd *r, const struct raftd_member *m, stru
     if (r->peers != NULL && raftd_view_hears(r, m->id) &&
         peers_get_stats(r->peers, m->id, &stats) && stats.last_round_trip_ns != 0)
         buf_appendf(b, ",\"rtt_seconds\":%.6f", (double)stats.last_round_trip_ns / 1e9);
+    if (r->peers != NULL && raftd_view_hears(r, m->id) && peers_process(r->peers, m->id) != 0)
+        buf_appendf(b, ",\"process\":\"%" PRIx64 "\"", peers_process(r->peers, m->id));
     /* A new leader does not know the position of a member that it has not heard from. */
     if (m->id == r->self.member_id && consensus_is_leader(r->consensus))
         buf_appendf(b, ",\"lag\":0");
@@ -121,6 +123,15 @@ static void put_standbys(const struct raftd *r, struct buf *b)
     put_urls(b, "standbys", &urls);
 }
 
+static void put_predecessors(const struct predecessors *p, struct buf *b)
+{
+    buf_appendf(b, ",\"predecessors\":[");
+    for (size_t i = 0; i < p->count; i++)
+        buf_appendf(b, "%s{\"process\":\"%" PRIx64 "\",\"commit_index\":%" PRIu64 "}",
+                    i > 0 ? "," : "", p->list[i].process, p->list[i].commit_index & INT64_MAX);
+    buf_append_u8(b, ']');
+}
+
 void raftd_view(struct raftd *r, struct buf *b)
 {
     const struct raft_status *status = consensus_status(r->consensus);
@@ -137,6 +148,7 @@ void raftd_view(struct raftd *r, struct buf *b)
         buf_appendf(b, ",\"leader\":\"%" PRIx64 "\"", status->leader);
     if (statvfs(r->self.conf->data_dir, &fs) == 0)
         buf_appendf(b, ",\"disk_free_bytes\":%" PRIu64, (uint64_t)fs.f_bavail * fs.f_frsize);
+    put_predecessors(&r->predecessors, b);
     put_members(r, b);
     put_standbys(r, b);
     buf_appendf(b, "}\n");

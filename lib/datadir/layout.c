@@ -12,6 +12,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "lib/datadir/predecessors.h"
 #include "lib/util/macros.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -46,6 +47,7 @@ const struct datadir_entry datadir_entries[] = {
     {IN_MEMBER(DATA_PEERS), .writer = "raftd"},
     {IN_MEMBER(DATA_MET_CLUSTER), .writer = "raftd"},
     {IN_MEMBER(DATA_SERVED), .writer = "raftd"},
+    {IN_MEMBER(DATA_PREDECESSORS), .writer = "raftd"},
     {IN_MEMBER(DATA_KNOWN_LOGS), .writer = "raftd"},
     {IN_MEMBER(DATA_KNOWN_TABLES), .writer = "raftd"},
     {IN_MEMBER(DATA_FORKED), .writer = "raftd"},

@@ -46,21 +46,19 @@ void v2_backup_lease(struct v2_backup *b, int64_t id, int64_t ttl, int64_t left,
 
 /* ---- reading ---- */
 
-/* What the value of "head" says about the store, without the entry that it is as of. It is empty if the
- * store has no keys and never had users. */
+/* What the value of "head" says about the store's content, so not the phase, in which members may
+ * differ. It is empty if the store has no keys and never had users. */
 static inline struct bytes v2_backup_content_head(struct bytes head)
 {
-    const size_t entry_bytes = 2 * sizeof(uint64_t);
+    const size_t skipped = 3 * sizeof(uint64_t) + 1; /* the entry, the index and the phase */
     struct wire_reader r;
     struct bytes auth;
     uint64_t node_count;
 
-    if (head.len <= entry_bytes)
+    if (head.len <= skipped)
         return BYTES_EMPTY;
-    head = bytes_of(head.data + entry_bytes, head.len - entry_bytes);
+    head = bytes_of(head.data + skipped, head.len - skipped);
     r = wire_reader(head); /* v2_state_head */
-    (void)wire_get_u64(&r);
-    (void)wire_get_u8(&r);
     node_count = wire_get_u64(&r);
     (void)wire_get_u32(&r);
     auth = wire_get_bytes(&r); /* It begins with flags, which are 0 until it is used. */

@@ -50,13 +50,13 @@ def way_to(member):
 class Archiver:
     def __init__(self, site, member):
         self.member, self.state, self.settings = member, f"{member.dir}/archive", site.path
-        self.period_s, self.environment, self.process = PERIOD_S, {}, None
+        self.program, self.period_s, self.environment, self.process = ARCHIVE, PERIOD_S, {}, None
         self.log_path = f"{site.dir}/archiver-{member.name}.log"  # The cluster looks for crashes there.
 
     def start(self):
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(
-                [ARCHIVE, "run", "--settings", self.settings, "--state", self.state, "--period", f"{self.period_s}s",
+                [self.program, "run", "--settings", self.settings, "--state", self.state, "--period", f"{self.period_s}s",
                  *way_to(self.member)], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 env={**os.environ, "CONCLAVE_BINDIR": os.path.dirname(CTL), **self.environment})
         return self

@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import time
 
-from tests.lib import Cluster, expect, options, pb, throughout, until, wire
+from tests.lib import Cluster, Target, expect, options, pb, released_build, throughout, until, wire
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import (PERIOD_S, Site, archive, at, granted_ttl, hash_at, new_key, now_ms, records, replace_json,
@@ -607,6 +607,67 @@ def test_a_rollback_without_a_revision_displaces_nothing():
             expect("the first one's backups", site.files("0001*/backups/0*"), backups)
 
 
+def replace_backup(site, archiver):
+    """Returns the manifests that retention leaves. The claim outlasts it."""
+    before = set(site.files("*/backups/0*.json"))
+    archiver.process.send_signal(signal.SIGUSR1)
+    until("a new backup", lambda: set(site.files("*/backups/0*.json")) - before and not site.files("*/backups/claim.json"))
+    return site.files("*/backups/0*.json")
+
+
+def await_first_backup(site):
+    until("the first backup", lambda: site.files("*/backups/0*.json") and not site.files("*/backups/claim.json"))
+
+
+@options(cases=["all-stop", "follower-crashes"])
+def test_restarts_after_v2_changes_leave_no_fence(case):
+    """The second backup is made by another member than the first, and that one has restarted twice."""
+    with Cluster(3, ["--enable-v2"]) as cluster, Site(cluster.start(), keep=1, archive=False) as site:
+        first, second = cluster.followers()
+        site.check(first)
+        set_v2_key(first, "early")
+        archiver = site.archiver(first).start()
+        await_first_backup(site)
+        archiver.stop()
+        for i in range(2):
+            set_v2_key(second, f"late{i}")
+            if case == "all-stop":
+                for member in cluster.members:
+                    member.stop()
+                cluster.start()
+            else:
+                second.crash()
+                second.start()
+                cluster.wait_healthy()
+        if case == "follower-crashes":  # A busy machine may have caused an election.
+            cluster.move_leader(first)
+        archiver = site.archiver(second).start()
+        until("the archiver handles signals", archiver.status)
+        expect("backups and fences", (len(replace_backup(site, archiver)), site.files("*/backups/fence-*")), (1, []))
+
+
+@options(needs=["install", "released:6f6fbf4"])
+def test_the_upgrade_of_an_idle_cluster_leaves_no_fence():
+    with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster:
+        (member,), earlier = cluster.members, released_build("6f6fbf4")
+        member.target = Target("conclave", earlier)
+        with Site(cluster.start(), keep=1) as site:
+            site.check(member)
+            add_role(member, "role")
+            set_v2_key(member, "key")
+            archiver = site.archiver(member)
+            program, archiver.program = archiver.program, f"{earlier}/libexec/conclave/conclave-archive"
+            archiver.start()
+            await_first_backup(site)
+            archiver.stop()
+            member.stop()
+            member.target, archiver.program = cluster.target, program
+            cluster.start()
+            os.remove(f"{archiver.state}/status.json")
+            archiver.start().wait("the archiver uploads", lambda status: status["is_uploader"])
+            expect("backups and fences", (len(replace_backup(site, archiver)), site.files("*/backups/fence-*")), (1, []))
+
+
 @options(cases={"roles": (add_role, False), "v2-keys": (set_v2_key, True)})
 def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
     """The Raft index, the term and the auth revision are beyond the backup's before the archiver sees the disk."""
@@ -622,22 +683,15 @@ def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
         shutil.rmtree(member.data_dir)
         shutil.copytree(saved, member.data_dir)
 
-    def replace_backup():
-        """Returns the manifests that retention leaves. The claim outlasts it."""
-        before = set(site.files("*/backups/0*.json"))
-        archiver.process.send_signal(signal.SIGUSR1)
-        until("a new backup", lambda: set(site.files("*/backups/0*.json")) - before and not site.files("*/backups/claim.json"))
-        return site.files("*/backups/0*.json")
-
     with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster, Site(cluster.start(), keep=1, archive=archive_mode) as site:
         member, saved = cluster.members[0], f"{site.dir}/saved"
         site.check(member)
         restart(lambda: shutil.copytree(member.data_dir, saved))
         change(member, "lost")
         archiver = site.archiver(member).start()
-        until("the first backup", lambda: site.files("*/backups/0*.json") and not site.files("*/backups/claim.json"))
-        restart()
-        (original,) = replace_backup()
+        await_first_backup(site)
+        restart(lambda: os.remove(f"{member.data_dir}/member/predecessors"))  # The snapshots are compared then.
+        (original,) = replace_backup(site, archiver)
         expect("fences after a restart alone", site.files("*/backups/fence-*"), [])
         archiver.stop()
         restart(roll_back)
@@ -648,7 +702,7 @@ def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
         os.remove(f"{archiver.state}/status.json")
         archiver.start()
         until("the archiver handles signals", archiver.status)
-        expect("the original backup is kept", original in replace_backup())
+        expect("the original backup is kept", original in replace_backup(site, archiver))
         expect("timelines and fences", (len(site.timelines()), len(site.files("*/backups/fence-*"))), (1, 1))
 
 
