@@ -7,6 +7,7 @@
 #include <unistd.h>
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
+#include "ctl/lease_id.h"
 #include "ctl/print.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
@@ -38,7 +39,7 @@ void cmd_put_request(const struct ctl_args *a, bool may_read_stdin, Etcdserverpb
                     "put command needs 1 argument and input from stdin or 2 arguments");
         ret->value = (ProtobufCBinaryData){.data = (uint8_t *)value, .len = len};
     }
-    if (ctl_parse_int(ctl_args_string(a, "lease"), 16, &lease, &why) != 0)
+    if (lease_id_parse(ctl_args_string(a, "lease"), &lease, &why) != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "bad lease ID (%s), expecting ID in Hex", why);
     ret->lease = lease;
     ret->prev_kv = ctl_args_bool(a, "prev-kv");

@@ -5,6 +5,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/ctl_keepalive.h"
+#include "ctl/lease_id.h"
 #include "lib/api/errors.h"
 #include "lib/cli/ctl_text.h"
 #include "ctl/print.h"
@@ -16,7 +17,7 @@ static int64_t lease_id(const char *text)
     char *why = NULL;
     int64_t id;
 
-    if (ctl_parse_int(text, 16, &id, &why) != 0)
+    if (lease_id_parse(text, &id, &why) != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "bad lease ID arg (%s), expecting ID in Hex", why);
     return id;
 }
@@ -69,7 +70,7 @@ static int run_grant(struct ctl *c, struct ctl_args *a)
     } else if (c->format == CTL_FORMAT_TABLE) {
         print_unsupported(c);
     } else {
-        printf("lease %016" PRIx64 " granted with TTL(%" PRId64 "s)\n", r->id, r->ttl);
+        printf("lease %s granted with TTL(%" PRId64 "s)\n", lease_id_format(r->id).text, r->ttl);
     }
     ctl_answer_free(r);
     return CTL_EXIT_SUCCESS;
@@ -94,7 +95,7 @@ static int run_revoke(struct ctl *c, struct ctl_args *a)
     else if (c->format == CTL_FORMAT_FIELDS)
         print_header_fields(r->header);
     else
-        printf("lease %016" PRIx64 " revoked\n", request.id);
+        printf("lease %s revoked\n", lease_id_format(request.id).text);
     ctl_answer_free(r);
     return CTL_EXIT_SUCCESS;
 }
@@ -122,11 +123,11 @@ static void ttl_json(const Etcdserverpb__LeaseTimeToLiveResponse *r)
 static void ttl_simple(const Etcdserverpb__LeaseTimeToLiveResponse *r, bool keys)
 {
     if (r->grantedttl == 0 && r->ttl == -1) {
-        printf("lease %016" PRIx64 " already expired\n", r->id);
+        printf("lease %s already expired\n", lease_id_format(r->id).text);
         return;
     }
-    printf("lease %016" PRIx64 " granted with TTL(%" PRId64 "s), remaining(%" PRId64 "s)", r->id,
-           r->grantedttl, r->ttl);
+    printf("lease %s granted with TTL(%" PRId64 "s), remaining(%" PRId64 "s)",
+           lease_id_format(r->id).text, r->grantedttl, r->ttl);
     if (keys) {
         fputs(", attached keys([", stdout);
         for (size_t i = 0; i < r->n_keys; i++) {
@@ -200,7 +201,7 @@ static int run_list(struct ctl *c, struct ctl_args *a)
     } else {
         printf("found %zu leases\n", r->n_leases);
         for (size_t i = 0; i < r->n_leases; i++)
-            printf("%016" PRIx64 "\n", r->leases[i]->id);
+            printf("%s\n", lease_id_format(r->leases[i]->id).text);
     }
     ctl_answer_free(r);
     return CTL_EXIT_SUCCESS;
@@ -232,7 +233,7 @@ static void on_alive(void *user, const Etcdserverpb__LeaseKeepAliveResponse *r)
     } else if (k->c->format == CTL_FORMAT_TABLE) {
         print_unsupported(k->c);
     } else {
-        printf("lease %016" PRIx64 " keepalived with TTL(%" PRId64 ")\n", r->id, r->ttl);
+        printf("lease %s keepalived with TTL(%" PRId64 ")\n", lease_id_format(r->id).text, r->ttl);
     }
     ctl_flush();
 }
@@ -269,7 +270,7 @@ static int run_keep_alive(struct ctl *c, struct ctl_args *a)
     if (is_unconfirmed && !keeping.has_error)
         fputs("cannot renew the lease: no response in time\n", stderr);
     if (keeping.lost)
-        printf("lease %016" PRIx64 " expired or revoked.\n", id);
+        printf("lease %s expired or revoked.\n", lease_id_format(id).text);
     ctl_keepalive_free(k);
     return is_unconfirmed ? CTL_EXIT_BAD_CONNECTION : CTL_EXIT_SUCCESS;
 }

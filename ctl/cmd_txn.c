@@ -14,6 +14,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "lib/cli/ctl_text.h"
+#include "ctl/lease_id.h"
 #include "ctl/print.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
@@ -87,7 +88,7 @@ static int fill_compare(Etcdserverpb__Compare *cmp, const char *target, const ch
         /* etcdctl itself crashes here; ids are hexadecimal everywhere else */
         cmp->target = ETCDSERVERPB__COMPARE__COMPARE_TARGET__LEASE;
         cmp->target_union_case = ETCDSERVERPB__COMPARE__TARGET_UNION_LEASE;
-        if (ctl_parse_int(text, 16, &cmp->lease, &why) != 0)
+        if (lease_id_parse(text, &cmp->lease, &why) != 0)
             return -EINVAL;
     } else {
         return -ENOENT;

@@ -1,7 +1,7 @@
 // When a key expires: the countdown of the Key screen, and the editor's controls.
 import {address, field, fill, h, input, select} from '../lib/dom.js';
 import {readLease} from '../lib/leases.js';
-import {duration, hex, unhex} from '../lib/units.js';
+import {duration, hex, unhexLease} from '../lib/units.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
 
@@ -61,7 +61,7 @@ export function expiryControls({api}, entry) {
       }
       if (choice.value === 'lease') {
         if (!/^-?(?!0+$)[0-9a-f]{1,16}$/i.test(id.value.trim())) throw new Error('A lease ID has up to 16 hexadecimal digits, and is not 0.');
-        return {lease: unhex(id.value.trim())};
+        return {lease: unhexLease(id.value.trim())};
       }
       return choice.value === 'none' ? 'none' : 'keep';
     },

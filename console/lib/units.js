@@ -53,3 +53,6 @@ export const hex = (id) => BigInt(id ?? 0).toString(16);
 
 /** @param {string} id from `hex` @returns {string} the decimal form that the API takes */
 export const unhex = (id) => String(id.startsWith('-') ? -BigInt(`0x${id.slice(1)}`) : BigInt(`0x${id}`));
+
+/** @param {string} id also the unsigned form of a negative lease ID @returns {string} */
+export const unhexLease = (id) => String(BigInt.asIntN(64, BigInt(unhex(id))));

@@ -5,7 +5,7 @@ import {dialog} from '../lib/dialog.js';
 import {address, announce, button, card, empty, facts, field, fill, h, heading, input, meter, notice, table} from '../lib/dom.js';
 import {listLeases, readLease, sortIds} from '../lib/leases.js';
 import {session} from '../lib/session.js';
-import {count, duration, hex, plural, unhex} from '../lib/units.js';
+import {count, duration, hex, plural, unhexLease} from '../lib/units.js';
 import {LeasedKeys} from '../keys/leased.js';
 
 /** @typedef {import('../lib/leases.js').Lease} Lease */
@@ -160,6 +160,6 @@ function renderList(view) {
 export function render(view) {
   const id = view.params.get('id');
   if (id === null) renderList(view);
-  else if (/^-?[0-7]?[0-9a-f]{1,15}$/i.test(id)) renderOne(view, unhex(id));
+  else if (/^-?[0-9a-f]{1,16}$/i.test(id)) renderOne(view, unhexLease(id));
   else fill(view.root, heading('Leases'), empty('This is not a lease ID', 'An ID has up to 16 hexadecimal digits.'));
 }

@@ -6,7 +6,7 @@ import random
 import subprocess
 from fractions import Fraction
 
-from tests.lib import Cluster, Skip, expect, until
+from tests.lib import Cluster, Skip, expect, expect_in, pb, until
 from tests.parity.commands import BIN, command_line, must
 
 WIDE = ["ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA", "IS LEADER",
@@ -94,6 +94,18 @@ def test_sizes():
                             ("9" * 30 + "B", "out of range"), ("0.5B", "less than one byte")):
             got = quota_of(text, way)
             expect(f"{text} as a {way} gives {error!r}, not {got}", error in str(got))
+
+
+def test_negative_lease_id_has_two_forms():
+    with Cluster(1) as cluster, cluster.start().client() as client:
+        member, printed = cluster.members[0], "-000000000000002"
+        for form in printed, "fffffffffffffffe":
+            client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=-2, TTL=600))
+            expect("the list", must(member, "lease", "list"), f"found 1 leases\n{printed}\n")
+            must(member, "put", "key", "v", f"--lease={form}")
+            expect("the key's lease", client.get("key")[0].lease, -2)
+            for words, text in (["timetolive"], "granted"), (["keep-alive", "--once"], "keepalived"), (["revoke"], "revoked"):
+                expect_in(f"lease {printed} {text}", must(member, "lease", *words, "--", form))
 
 
 def test_keep_alive_succeeds_only_if_the_lease_has_ended():
