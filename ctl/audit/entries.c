@@ -254,7 +254,7 @@ static void take_write(struct entries *all, json_t *line, struct bytes text, str
         e.ended_lease = strtoull(text_of(line, "lease"), NULL, 16);
         e.names_ended_keys = json_object_get(line, "deleted") != NULL;
     }
-    if (e.is_expiry)
+    if (e.is_expiry || has_text(line, "method", "LeaseDetach")) /* Each member has a copy. */
         identity = XXH3_64bits_withSeed(&e.ended_lease, sizeof(uint64_t), (uint64_t)e.revision);
     /* The revocation of a lease without keys has the revision of somebody else's write. */
     if (!is_v2 && !all->is_v2 && e.revision != 0 &&

@@ -98,8 +98,23 @@ static void on_grant_admitted(struct backend_call *backend, int outcome, struct 
         grpc_fail_outcome(call, outcome != OUT_OK ? outcome : OUT_INTERNAL);
 }
 
+static void on_grant_fits(struct backend_call *backend, int outcome, struct bytes part,
+                          uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    if (outcome != OUT_OK) {
+        grpc_fail_outcome(call, outcome);
+        return;
+    }
+    call->backend.done = on_grant_admitted;
+    call->backend.body = call->base.message;
+    backend_read(call->gw->backend, &call->backend, PROTO_READ_ADMIT_GRANT, false);
+}
+
 static void grant(struct grpc_call *call)
 {
+    static const uint64_t cost = GRANT_COST_BYTES; /* a proto_u64 */
     struct buf *body;
     int64_t number[3]; /* TTL, ID */
     int64_t id;
@@ -119,11 +134,12 @@ static void grant(struct grpc_call *call)
         quota_forward_proposal(call, proto_lease_grant_kind(id), GRANT_COST_BYTES);
         return;
     }
-    /* Imported keys may name the ID (stored/upkeep/orphans.h). Later writes overtake this one. */
-    call->backend.done = on_grant_admitted;
-    call->backend.body = call->base.message;
+    /* Imported keys may name the ID (stored/upkeep/orphans.h). Later writes overtake this one.
+     * The quota comes first, so that a grant which it refuses changes no key. */
+    call->backend.done = on_grant_fits;
+    call->backend.body = bytes_of(&cost, sizeof(cost));
     call->backend.deadline_ns = call->base.deadline_ns;
-    backend_read(call->gw->backend, &call->backend, PROTO_READ_ADMIT_GRANT, false);
+    backend_read(call->gw->backend, &call->backend, PROTO_READ_ADMIT, false);
 }
 
 static void revoke(struct grpc_call *call)

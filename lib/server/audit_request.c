@@ -249,6 +249,16 @@ void audit_watch_refused(const struct server_call *call, struct bytes key, struc
     submit(call->request, &record);
 }
 
+static void make_detachment(struct audit_record *record)
+{
+    record->kind = AUDIT_WRITE;
+    record->method = "LeaseDetach";
+    record->has_ended_keys = false;
+    for (size_t i = 0; i < record->key_count; i++)
+        record->keys[i] =
+            (struct audit_key){.named = {REQUEST_KEY_PUT, .key = record->keys[i].named.key}};
+}
+
 void audit_lease_ended(struct server *s, struct bytes message)
 {
     struct audit_key keys[AUDIT_KEYS_MAX];
@@ -261,6 +271,8 @@ void audit_lease_ended(struct server *s, struct bytes message)
         record.lease = end.lease;
         record.revision = (uint64_t)end.revision;
         audit_describe_lease_end(&record, &end);
+        if (end.lease == 0)
+            make_detachment(&record);
         audit_write(s->audit, &record);
     } else {
         buf_clear(audit_last_revocation(s->audit));

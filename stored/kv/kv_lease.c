@@ -17,6 +17,7 @@
 #include "lib/util/sim_bug.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
+#include "stored/kv/kv_orphans.h"
 
 enum { LEASE_COST = 64 /* bytes the quota counts: etcd server/storage/quota.go */ };
 
@@ -102,6 +103,40 @@ static void observe_end(struct kv *kv, struct proto_lease_end end, const struct 
     }
     end.keys = buf_bytes(&listed);
     kv->lease_observer(kv->lease_observer_user, &end);
+}
+
+static int compare_keys(const void *a, const void *b)
+{
+    return bytes_cmp(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+void kv_lease_observe_detached(struct kv *kv, struct bytes txn)
+{
+    struct proto_lease_end end = {.revision = kv->revision, .is_expiry = true};
+    CLEANUP(arena_fini) struct arena arena = ARENA_INIT;
+    CLEANUP(buf_fini) struct buf keys = BUF_INIT;
+    struct kv_txn_request m;
+
+    if (kv_decode_txn(txn, SIZE_MAX, &arena, &m) != OUT_OK)
+        return;
+    for (size_t i = 0; i < m.success_count; i++) {
+        const struct kv_op *op = &m.success[i];
+        const struct kv_entry *e;
+        struct bytes key;
+
+        if (op->type != KV_OP_TXN || op->txn->success_count != 1)
+            continue;
+        key = pb_find_bytes(op->txn->success[0].request, PB_PUT_REQUEST__KEY);
+        e = kv_index_find(&kv->index, key);
+        if (e != NULL && e->mod_revision == kv->revision) {
+            buf_append(&keys, &key, sizeof(key));
+            end.key_count++;
+        }
+    }
+    if (end.key_count == 0)
+        return;
+    qsort(keys.data, end.key_count, sizeof(struct bytes), compare_keys);
+    observe_end(kv, end, (const struct bytes *)(void *)keys.data);
 }
 
 /* Deletes what hung on it; w->sub says how much that was. */

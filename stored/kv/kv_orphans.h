@@ -22,6 +22,8 @@ bool kv_orphans_are_ruled_out(const struct kv *kv);
 /* Whether keys name this ID without being attached. If so, and unless `txn` is NULL, it gets a
  * TxnRequest that clears the lease of some. Applying that late or twice does no harm. */
 bool kv_orphans_of(struct kv *kv, int64_t lease, struct buf *txn);
+/* After such a txn has made a revision: tells the lease observer which keys it has put. */
+void kv_lease_observe_detached(struct kv *kv, struct bytes txn);
 /* An ID that has orphans, or 0. */
 int64_t kv_orphans_any(struct kv *kv);
 /* A lease that has been granted although it has orphans, or 0. */

@@ -15,6 +15,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_orphans.h"
+#include "stored/lease_table/lease_table.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
@@ -139,7 +140,8 @@ int stored_orphans_admit(struct stored_orphans *orphans, struct stored_gateway *
 
     if (proto_lease_grant_decode(body, &m) != 0)
         return OUT_MALFORMED;
-    if (!kv_orphans_of(kv, m.id, NULL))
+    /* With such a TTL the grant fails when it is applied, so it must change no key. */
+    if (m.ttl > LEASE_TTL_MAX_S || !kv_orphans_of(kv, m.id, NULL))
         return OUT_OK;
     outcome = orphans->waiting_count < WAITING_MAX ? kv_orphans_check_writable(kv)
                                                    : OUT_TOO_MANY_REQUESTS;

@@ -1,9 +1,10 @@
 """Requests that 0.3.0 refused or applied wrongly: they work as in etcd, and no mix of releases diverges over them."""
 
 import glob
-import hashlib
 import itertools
+import json
 import os
+import pathlib
 import re
 from collections.abc import Iterable
 
@@ -219,22 +220,8 @@ def test_reserved_lease_ids_need_all_members_upgraded() -> None:
         expect_agreement(cluster)
 
 
-def file_with_orphans(path: str, missing: list[int]) -> None:
-    """A snapshot of etcd in which the key orphanID names each of these leases, which it lacks."""
-    with Cluster(1, target=Target("etcd")).start() as etcd, etcd.client() as client:
-        for lease in missing:
-            client.put(f"orphan{lease}", "v", grant(client, lease - 1))
-        snapshots.ctl(etcd.members[0], "snapshot", "save", path)
-    with open(path, "r+b") as f:
-        data = f.read()[:-hashlib.sha256().digest_size]
-        for lease in missing:
-            data = data.replace(msg((6, lease - 1)), msg((6, lease)))  # KeyValue.lease
-        f.seek(0)
-        f.write(data + hashlib.sha256(data).digest())
-
-
 def start_with_orphans(cluster: Cluster, missing: list[int], target: Target) -> None:
-    file_with_orphans(os.path.join(cluster.dir, "file"), missing)
+    snapshots.file_with_orphans(os.path.join(cluster.dir, "file"), missing)
     snapshots.restore(cluster, os.path.join(cluster.dir, "file"))
     for member in cluster.members:
         member.target = target
@@ -257,6 +244,29 @@ def test_imported_key_with_a_missing_lease() -> None:
             expect("its value", client.get(key)[0].value, b"v")
             expect("a key whose ID nobody has granted", client.get(f"orphan{missing[1]}")[0].lease, missing[1])
         expect_agreement(cluster)
+
+
+@options(not_on_etcd="it has no audit log")
+def test_missing_lease_is_cleared_with_an_audit_line() -> None:
+    lease = 0x1122334402
+    key = f"orphan{lease}"
+    with Cluster(2) as cluster:
+        logs = [pathlib.Path(cluster.dir, f"{member.name}.audit") for member in cluster.members]
+        for member, log in zip(cluster.members, logs):
+            member.flags = [f"--audit-log={log}"]
+        start_with_orphans(cluster, [lease], cluster.target)
+        cluster.wait_healthy()
+        with cluster.members[0].client(wait_for_ready=True) as client:
+            client.put("first")
+            expect("the grant of too large a TTL fails", error_of(grant, client, lease, 2**62) is not None)
+            expect("the lease after that", client.get(key)[0].lease, lease)
+            grant(client, lease)
+            revision = client.get(key)[0].mod_revision
+            client.put("last")
+        until("each member has a line", lambda: all("LeaseDetach" in log.read_text() for log in logs))
+        found = json.loads(snapshots.run([f"{cluster.target.program}ctl", "audit", "-w", "json", *(f"--log={log}" for log in logs), key]))
+        expect("the changes", [(c["op"], c["line"]["revision"]) for c in found["changes"]], [("put", revision)])
+        expect("warnings of lost lines", [w for w in found["warnings"] if "lost" in w], [])
 
 
 @options(**WITH_RELEASE)

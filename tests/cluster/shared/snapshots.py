@@ -1,11 +1,13 @@
 """Fills a cluster, saves and restores snapshots, and compares the results."""
 
+import hashlib
 import json
 import os
 import re
 import subprocess
 
-from tests.lib import Failure, until
+from tests.lib import Cluster, Failure, Target, until
+from tests.lib.wire.protobuf import msg
 
 ROOT = "root:secret"
 
@@ -39,6 +41,21 @@ def save(member, path, user=None):
             if a != b:
                 raise Failure(f"snapshot status of {path} as {form}: {a!r} != {b!r}")
     return json.loads(status)
+
+
+def file_with_orphans(path: str, missing: list[int]) -> None:
+    """A snapshot of etcd in which the key orphanID names each of these leases, which it lacks."""
+    with Cluster(1, target=Target("etcd")).start() as etcd, etcd.client() as client:
+        for lease in missing:
+            client.call("Lease/LeaseGrant", msg((1, 600), (2, lease - 1)))
+            client.put(f"orphan{lease}", "v", lease - 1)
+        ctl(etcd.members[0], "snapshot", "save", path)
+    with open(path, "r+b") as f:
+        data = f.read()[:-hashlib.sha256().digest_size]
+        for lease in missing:
+            data = data.replace(msg((6, lease - 1)), msg((6, lease)))  # KeyValue.lease
+        f.seek(0)
+        f.write(data + hashlib.sha256(data).digest())
 
 
 def restore_args(member, path):
