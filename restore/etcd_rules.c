@@ -1,6 +1,7 @@
 /*
  * See etcd_rules.h. Apart from inverted ranges, stored is nowhere more lenient than etcd. So only an
  * entry that it has refused can be in doubt, and the state is then still the one before that entry.
+ * The exception is a grant for keys whose lease was missing (stored/kv/kv_orphans.h).
  */
 #include "restore/etcd_rules.h"
 
@@ -21,6 +22,7 @@
 #include "stored/auth_store/auth_store.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
+#include "stored/kv/kv_orphans.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/lease_table/lease_table.h"
 
@@ -219,6 +221,12 @@ static const char *doubt_about_kind(const struct applied *a, bool is_denied)
         if (a->outcome == OUT_NO_SPACE && !needs_space(p) &&
             !surely_has(a->rules, counts_nested_puts))
             return "a txn with a nested put during a NOSPACE alarm";
+        return NULL;
+    case PROTO_KIND_LEASE_GRANT:
+    case PROTO_KIND_LEASE_GRANT_RESERVED:
+        /* A member whose database has the grant attaches the keys, and this one would not. */
+        if (a->outcome == OUT_OK && kv_orphans_granted(a->kv) != 0)
+            return "the grant of a lease that was missing, although keys name it";
         return NULL;
     case PROTO_KIND_LEASE_REVOKE:
         if (a->outcome == OUT_AUTH_OLD_REVISION && is_of_root(a) &&
