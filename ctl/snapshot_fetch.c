@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <poll.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -14,7 +15,9 @@
 #include "lib/loop/loop.h"
 #include "lib/util/gentle_io.h"
 #include "lib/util/go_text.h"
+#include "lib/util/snapshot_token.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/pb.h"
 
 enum {
     /* Synced as it comes: a gigabyte synced at the end would keep the log of a member on the same
@@ -77,6 +80,8 @@ static void on_chunk(void *user, struct bytes message)
     Etcdserverpb__SnapshotResponse *r =
         etcdserverpb__snapshot_response__unpack(NULL, message.len, message.data);
 
+    if (s->bytes == 0 && pb_find_u64(message, SNAPSHOT_FIELD_LACKS_V2) != 0)
+        fputs("Warning: " SNAPSHOT_LACKS_V2_TEXT ".\n", stderr);
     check_room(s, message.len);
     for (size_t at = 0; r != NULL && at < r->blob.len && s->error == 0;) {
         ssize_t n = write(s->target->fd, r->blob.data + at, r->blob.len - at);

@@ -5,17 +5,22 @@
  *
  * While only v2 authentication is enabled, stored refuses with OUT_AUTH_FAILED unless the caller has
  * the snapshot token. The request is then repeated once as the v2 user whom the caller names.
+ *
+ * It refuses likewise while the v2 API is closed after a migration, since etcd's snapshots have no v2
+ * data. That ends in a last request for a file without it.
  */
-#include <string.h>
+#include <stdlib.h>
 #include "config.h"
 #include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
 #include "lib/etcd/fields.h"
+#include "lib/log/log.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/snapshot_token.h"
+#include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
 enum {
@@ -24,18 +29,20 @@ enum {
 };
 
 /* One message with its prefix. */
-static void put_chunk(struct buf *b, struct bytes blob, uint64_t remaining_bytes)
+static void put_chunk(struct buf *b, struct bytes blob, uint64_t remaining_bytes, bool lacks_v2)
 {
     static const struct bytes version = BYTES_LIT(ETCD_CLUSTER_VERSION); /* as in /version */
     size_t len = pb_size_u64(PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes) +
                  pb_size_bytes(PB_SNAPSHOT_RESPONSE__BLOB, blob.len) +
-                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__VERSION, version.len);
+                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__VERSION, version.len) +
+                 pb_size_u64(SNAPSHOT_FIELD_LACKS_V2, lacks_v2);
 
     grpc_put_prefix(buf_reserve(b, GRPC_PREFIX_BYTES), len);
     b->len += GRPC_PREFIX_BYTES;
     pb_put_u64(b, PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes);
     pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__BLOB, blob);
     pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__VERSION, version);
+    pb_put_u64(b, SNAPSHOT_FIELD_LACKS_V2, lacks_v2);
 }
 
 /* What is left of the file after `at` bytes of file and hash. */
@@ -73,6 +80,7 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
     CLEANUP(buf_fini) struct buf messages = BUF_INIT;
     uint64_t at = backend->received_bytes - part.len;
+    bool lacks_v2 = buf_bytes(call->state).data[0] == SNAPSHOT_WITHOUT_V2;
     size_t count = 0;
 
     if (outcome == OUT_OK && total_bytes <= HASH_BYTES)
@@ -81,12 +89,16 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
         fail(call, outcome);
         return;
     }
+    if (lacks_v2 && at == 0)
+        log_warn("a snapshot for %s: " SNAPSHOT_LACKS_V2_TEXT,
+                 http_req_peer(call->base.request->http));
     for (; part.len > 0; count++) {
         /* the hash is a message of its own, wherever stored ends its parts */
         uint64_t left = remaining(total_bytes, at);
         size_t len = (size_t)MIN(part.len, left > 0 ? MIN(left, CHUNK_BYTES) : HASH_BYTES);
 
-        put_chunk(&messages, bytes_of(part.data, len), remaining(total_bytes, at + len));
+        put_chunk(&messages, bytes_of(part.data, len), remaining(total_bytes, at + len),
+                  lacks_v2 && at == 0);
         part = bytes_of(part.data + len, part.len - len);
         at += len;
     }
@@ -98,32 +110,73 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
         backend_consumed(call->gw->backend, &call->backend);
 }
 
-static void on_v2_user(struct grpc_call *call, int outcome)
+static void on_refused(struct grpc_call *call, int outcome)
 {
-    if (outcome != OUT_OK) {
+    struct buf *body = call->state;
+
+    /* stored announces a migrated store before it sends a later result, so that is current. */
+    if (!auth_outcome_is_denial(outcome) || body->data[0] != SNAPSHOT_WHOLE_IF_OWNER ||
+        !backend_auth_state(call->gw->backend)->v2_migrated) {
         fail(call, outcome);
         return;
     }
+    body->data[0] = SNAPSHOT_WITHOUT_V2;
     call->backend.done = on_part;
+    call->backend.body = buf_bytes(body);
+    backend_read(call->gw->backend, &call->backend, PROTO_READ_SNAPSHOT, false);
+}
+
+static void on_second_attempt(struct backend_call *backend, int outcome, struct bytes part,
+                              uint64_t total_bytes)
+{
+    if (outcome == OUT_AUTH_FAILED)
+        on_refused(CONTAINER_OF(backend, struct grpc_call, backend), outcome);
+    else
+        on_part(backend, outcome, part, total_bytes);
+}
+
+static void on_v2_user(struct grpc_call *call, int outcome)
+{
+    if (outcome != OUT_OK) {
+        on_refused(call, outcome);
+        return;
+    }
+    call->backend.done = on_second_attempt;
+    call->backend.body = buf_bytes(call->state);
     backend_read(call->gw->backend, &call->backend, PROTO_READ_SNAPSHOT, false);
 }
 
 static void on_first_attempt(struct backend_call *backend, int outcome, struct bytes part,
                              uint64_t total_bytes)
 {
-    if (outcome == OUT_AUTH_FAILED)
-        grpc_auth_resolve_v2(CONTAINER_OF(backend, struct grpc_call, backend), on_v2_user);
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+    const struct proto_auth_state *auth = backend_auth_state(call->gw->backend);
+
+    if (outcome == OUT_AUTH_FAILED && auth->v2_enabled && !auth->enabled)
+        grpc_auth_resolve_v2(call, on_v2_user);
     else
-        on_part(backend, outcome, part, total_bytes);
+        on_second_attempt(backend, outcome, part, total_bytes);
+}
+
+static void free_body(struct grpc_call *call)
+{
+    buf_fini(call->state);
+    free(call->state);
 }
 
 static void grpc_snapshot(struct grpc_call *call)
 {
-    static const struct bytes prefix = BYTES_LIT(SNAPSHOT_TOKEN_PREFIX);
-    struct bytes token = call->base.token;
+    const struct gatewayd_conf *conf = call->gw->conf;
+    struct buf *body = xcalloc(1, sizeof(*body));
+    bool is_open = (conf->enable_v2 && conf->enable_v2_explicit) ||
+                   server_request_is_admin(call->base.request);
 
-    if (token.len > prefix.len && memcmp(token.data, prefix.data, prefix.len) == 0)
-        call->backend.body = token;
+    call->state = body;
+    call->free_state = free_body;
+    buf_append_u8(body, is_open ? SNAPSHOT_WHOLE : SNAPSHOT_WHOLE_IF_OWNER);
+    if (bytes_has_prefix(call->base.token, BYTES_LIT(SNAPSHOT_TOKEN_PREFIX)))
+        buf_append_bytes(body, call->base.token);
+    call->backend.body = buf_bytes(body);
     call->backend.done = on_first_attempt;
     call->backend.deadline_ns = call->base.deadline_ns;
     call->backend.patient = true; /* as long as the client waits, as etcd */

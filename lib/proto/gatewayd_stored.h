@@ -44,7 +44,7 @@ enum proto_read_kind {
 
     PROTO_READ_METRICS = 49,    /* empty -> stored's metrics, as lib/metrics writes them */
     PROTO_READ_DEFRAGMENT = 50, /* empty -> empty, when what was compacted away is gone from disk */
-    PROTO_READ_SNAPSHOT = 60,   /* empty or snapshot token -> etcd's database file, its SHA-256 */
+    PROTO_READ_SNAPSHOT = 60,   /* snapshot_scope, token -> etcd's database file, its SHA-256 */
     PROTO_READ_ADMIT = 51,      /* u64: bytes a write would add -> empty, or OUT_NO_SPACE, when the
                                    NOSPACE alarm that says so is active */
 
@@ -166,7 +166,7 @@ int proto_auth_login_decode(struct bytes body, struct proto_auth_login *ret);
 /* The keys that a lease took with it. The message of a revocation directly precedes its RESULT. */
 enum { PROTO_LEASE_END_KEYS_MAX = 128, PROTO_LEASE_END_BYTES_MAX = 32 << 10 };
 struct proto_lease_end {
-    int64_t lease, revision;
+    int64_t lease, revision; /* An expiry of lease 0: the keys stay, and lose a missing lease. */
     bool is_expiry;
     uint64_t key_count;
     struct bytes keys; /* the lowest ones, within both limits, each as wire_put_bytes writes it */

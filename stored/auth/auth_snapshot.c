@@ -27,11 +27,13 @@ static bool make_token(struct kv *kv, uint64_t cluster_id, struct buf *ret)
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     uint8_t mac[SHA256_BYTES];
 
-    if (v3->enabled || !v3->has_key || !v2->enabled || root == NULL)
+    if (v3->enabled || !v3->has_key ||
+        (v2->enabled ? root == NULL : !kv_auth_has_migrated_v2_data(kv)))
         return false;
     buf_appendf(ret, SNAPSHOT_TOKEN_PREFIX "%" PRIx64 ".", cluster_id);
     buf_append_bytes(&text, buf_bytes(ret));
-    buf_append_bytes(&text, buf_bytes(&root->password));
+    if (root != NULL)
+        buf_append_bytes(&text, buf_bytes(&root->password));
     sha256_hmac(bytes_of(v3->key, sizeof(v3->key)), buf_bytes(&text), mac);
     for (size_t i = 0; i < sizeof(mac); i++)
         buf_appendf(ret, "%02x", mac[i]);
@@ -39,11 +41,19 @@ static bool make_token(struct kv *kv, uint64_t cluster_id, struct buf *ret)
 }
 
 bool auth_snapshot_is_permitted(struct kv *kv, uint64_t cluster_id, struct bytes stamp,
-                                struct bytes token)
+                                struct bytes request)
 {
+    enum snapshot_scope scope = auth_snapshot_scope(request);
+    struct bytes token = request.len > 0 ? bytes_of(request.data + 1, request.len - 1) : request;
     CLEANUP(buf_fini) struct buf valid = BUF_INIT;
+    bool is_v2_root = kv_v2_is_root(kv, stamp) == OUT_OK; /* So is anybody without v2 auth. */
 
-    if (kv_auth_store(kv)->enabled || kv_v2_is_root(kv, stamp) == OUT_OK)
+    if (scope == SNAPSHOT_WITHOUT_V2)
+        return true;
+    /* v3's root is no owner, because anybody can become that where etcd had no authentication. */
+    if (scope == SNAPSHOT_WHOLE_IF_OWNER && kv_auth_has_migrated_v2_data(kv)
+            ? is_v2_root && kv_v2(kv)->auth.enabled
+            : is_v2_root || kv_auth_store(kv)->enabled)
         return true;
     return make_token(kv, cluster_id, &valid) && token.len == valid.len &&
            CRYPTO_memcmp(token.data, valid.data, valid.len) == 0;

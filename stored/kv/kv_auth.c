@@ -469,9 +469,15 @@ void kv_auth_put_header(const struct kv *kv, const struct kv_header *header, str
     kv_put_header(message, header, kv->revision);
 }
 
+bool kv_auth_has_migrated_v2_data(const struct kv *kv)
+{
+    return v2_store_is_migrated(&kv->v2) && (v2_store_is_in_use(&kv->v2) || kv->v2.auth.used);
+}
+
 bool kv_auth_needs_key(const struct kv *kv)
 {
-    return !kv->auth.has_key && (kv->auth.user_count > 0 || kv->v2.auth.users.count > 0);
+    return !kv->auth.has_key && (kv->auth.user_count > 0 || kv->v2.auth.users.count > 0 ||
+                                 kv_auth_has_migrated_v2_data(kv));
 }
 
 /* ---- requests ---- */

@@ -31,6 +31,7 @@
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/kv_view.h"
 #include "stored/v2/v2_backup.h"
+#include "stored/v2/v2_store.h"
 
 #define FORMAT_VERSION "3.5.0" /* meta as 3.5 keeps it: no storageVersion */
 
@@ -49,6 +50,8 @@ struct kv_export {
     size_t lease_count, first_alias, alias_count;
     uint64_t lease_clock_ms;
     struct v2_backup v2;
+    bool omits_v2;
+    struct v2_store empty_v2; /* what `v2` has then */
 
     struct arena arena;       /* keys and values of the items */
     struct small_item *items; /* by bucket and key */
@@ -302,6 +305,17 @@ struct kv_export *kv_export_new(struct kv *kv)
     return e;
 }
 
+void kv_export_omit_v2(struct kv_export *e)
+{
+    uint64_t index = e->v2.index, term = e->v2.term;
+
+    v2_store_init(&e->empty_v2);
+    e->empty_v2.index = e->v2.state.index; /* v2_store_is_migrated */
+    v2_backup_fini(&e->v2);
+    v2_backup_begin(&e->v2, &e->empty_v2, index, term);
+    e->omits_v2 = true;
+}
+
 void kv_export_free(struct kv_export *e)
 {
     if (e == NULL)
@@ -312,6 +326,7 @@ void kv_export_free(struct kv_export *e)
     arena_fini(&e->arena);
     lease_view_fini(&e->view);
     v2_backup_fini(&e->v2);
+    v2_store_fini(&e->empty_v2);
     buf_fini(&e->message);
     free(e->leases);
     free(e->items);
@@ -420,7 +435,7 @@ static bool give_v2(struct kv_export *e)
     struct bytes key, value;
 
     if (!v2_backup_next(&e->v2, &key, &value)) {
-        const struct lease_record *l = next_lease(e, true);
+        const struct lease_record *l = e->omits_v2 ? NULL : next_lease(e, true);
 
         if (l == NULL)
             return false;
@@ -470,7 +485,8 @@ static int walk_on(struct kv_export *e)
 
     if (e->bucket == ETCD_BUCKET_COUNT)
         return 0;
-    if (e->bucket == ETCD_CONCLAVE_V2 && (e->is_frozen || v2_state_is_unused(&e->v2.state))) {
+    if (e->bucket == ETCD_CONCLAVE_V2 &&
+        (e->is_frozen || (v2_state_is_unused(&e->v2.state) && !e->omits_v2))) {
         e->bucket++;
         return 1;
     }

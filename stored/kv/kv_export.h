@@ -26,6 +26,8 @@ struct kv_export;
 /* Outside of a turn. */
 struct kv_export *kv_export_new(struct kv *kv);
 void kv_export_free(struct kv_export *e); /* NULL is fine */
+/* Right after kv_export_new. The file then only says that the v2 store came from etcd. */
+void kv_export_omit_v2(struct kv_export *e);
 
 bool kv_export_take_leases(struct kv_export *e, size_t max);
 struct kv_view *kv_export_view(struct kv_export *e); /* ready prepares what is left of it */

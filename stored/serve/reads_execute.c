@@ -160,7 +160,8 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         if (!auth_snapshot_is_permitted(kv_of(reads), stored_state_cluster_id(reads->args.state),
                                         m->identity, body))
             return OUT_AUTH_FAILED;
-        export = stored_export_new(reads->args.transfer);
+        export = stored_export_new(reads->args.transfer,
+                                   auth_snapshot_scope(body) != SNAPSHOT_WITHOUT_V2);
         if (export == NULL)
             return OUT_TOO_MANY_REQUESTS;
         stored_read_start_parts(lane, id, m->client, NULL, NULL, export);

@@ -215,7 +215,7 @@ static void take_hash(struct stored_export *x)
     x->taken_at = 0;
 }
 
-struct stored_export *stored_export_new(struct stored_transfer *transfer)
+struct stored_export *stored_export_new(struct stored_transfer *transfer, bool has_v2)
 {
     struct stored_export *x;
 
@@ -228,6 +228,8 @@ struct stored_export *stored_export_new(struct stored_transfer *transfer)
     x->transfer = transfer;
     x->begun_ns = loop_clock_ns();
     x->export = kv_export_new(kv_of(transfer));
+    if (!has_v2)
+        kv_export_omit_v2(x->export);
     x->sha = sha256_new();
     x->pace_timer = loop_timer_new(transfer->args.loop, "snapshot pace", on_pace, x);
     x->look_ns = x->begun_ns;

@@ -53,7 +53,7 @@ bool stored_transfer_take_staged(struct stored_transfer *transfer, uint64_t id);
 void stored_transfer_activated(struct stored_transfer *transfer, uint64_t id);
 
 /* Begins an export of the present keyspace. Returns NULL if too many are under way. */
-struct stored_export *stored_export_new(struct stored_transfer *transfer);
+struct stored_export *stored_export_new(struct stored_transfer *transfer, bool has_v2);
 /* Does not wait for the worker's slice. Accepts NULL. */
 void stored_export_free(struct stored_export *x);
 /* Returns 1 with the next part, which is borrowed until the next call; 0 if no part is ready,

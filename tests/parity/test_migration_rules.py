@@ -1,13 +1,17 @@
 """A migration in place opens nothing that etcd kept closed, and gives each entry of its log etcd's effect."""
 
+import base64
+import glob
 import json
 import os
 import pathlib
 import shutil
+import subprocess
+import tempfile
 
 from tests.cluster.shared import logins
 from tests.cluster.shared.adoption import adopt
-from tests.cluster.shared.snapshots import ctl, restore
+from tests.cluster.shared.snapshots import ctl, file_with_orphans, restore
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, Target, error_of, expect, expect_in, options, pb, released_build, until
 from tests.lib.ports import free_port
@@ -87,6 +91,56 @@ def test_v2_api_stays_off(case):
         restore(restored, f"{cluster.dir}/backup.db")
         restored.user = cluster.user
         expect_no_v2(restored.start().members[0])
+
+
+@options(cases=["keys", "v2-auth"], not_on_etcd="it only opens its own")
+def test_snapshot_has_closed_v2_data_only_for_its_owner(case):
+    with etcd() as cluster, tempfile.TemporaryDirectory() as run:
+        member = cluster.members[0]
+
+        def saved(*words):
+            """Whether the file has the v2 key, and whether conclavectl warns that it does not."""
+            with tempfile.TemporaryDirectory() as out:
+                done = subprocess.run([f"{cluster.target.program}ctl", *words, out if "backup" in words else f"{out}/1.db"],
+                                      capture_output=True, text=True, timeout=60, check=False)
+                expect(f"the status of {words}: {done.stderr}", done.returncode, 0)
+                data = pathlib.Path(glob.glob(f"{out}/*.db")[0]).read_bytes()
+            expect("the v2 user goes with the key", b"carol" in data, b"swordfish" in data)
+            return b"swordfish" in data, "lacks the v2 keys" in done.stderr
+
+        store_old_v2_key(cluster)
+        NOBODY.must(member, "PUT", "keys/timed?ttl=900", "swordfish")
+        for user in "root", "carol":
+            NOBODY.must(member, "PUT", f"auth/users/{user}", {"user": user, "password": "v2"})
+        if case == "v2-auth":
+            NOBODY.must(member, "PUT", "auth/enable")
+        with cluster.client() as client:
+            client.put("key")
+        flags = [f"--runtime-dir={run}", f"--admin-socket={run}/admin"]
+        remote, admin = f"--endpoints={member.address}", f"--endpoints=unix://{run}/admin"
+        whole, partial = (True, False), (False, True)
+        switch(cluster, flags=flags)
+        cluster.start()
+        until("the token", lambda: glob.glob(f"{run}/*/snapshot-token"))
+        expect("anybody", saved(remote, "snapshot", "save"), partial)
+        member.wait_log("lacks the v2 keys")
+        expect("a v2 user", saved(remote, "--user=carol:v2", "snapshot", "save"), partial)
+        expect("v2's root", saved(remote, "--user=root:v2", "snapshot", "save"), whole if case == "v2-auth" else partial)
+        expect("the admin socket", saved(admin, "snapshot", "save"), whole)
+        for where, wanted in (run, whole), (member.dir, partial):
+            expect(f"a backup with a token from {where}",
+                   saved(remote, "snapshot", "backup", "--min-free-mib=0", f"--runtime-dir={where}"), wanted)
+        status, text = member.http("/v3/maintenance/snapshot", "{}")
+        data = b"".join(base64.b64decode(json.loads(line)["result"]["blob"]) for line in text.splitlines())
+        expect("JSON", (status, b"conclave" in data, b"swordfish" in data), (200, True, False))
+        if case == "keys":  # Anybody can do this.
+            cluster.enable_auth()
+            root = "--user=" + ":".join(cluster.user)
+            expect("v3's root", saved(remote, root, "snapshot", "save"), partial)
+            expect("the admin socket with logins", saved(admin, "snapshot", "save"), whole)
+            switch(cluster, flags=[*flags, "--enable-v2"])
+            cluster.start()
+            expect("with the v2 API", saved(remote, root, "snapshot", "save"), whole)
 
 
 @options(needs=["install", "released:6f6fbf4"], not_on_etcd="it only opens its own")
@@ -350,6 +404,35 @@ def test_log_has_etcds_effect_or_is_refused(case):
             why = refusal(member)
         expect("the refusal", why, None)
         expect("the state", state(cluster), wanted)
+
+
+@options(not_on_etcd="it only opens its own")
+def test_grant_of_a_missing_lease_in_the_log_is_refused():
+    """The members whose database has the grant attach the key, as this one does after the remedy."""
+    lease = 0x1122334402
+    with etcd() as cluster:
+        member = cluster.members[0]
+        db = f"{member.data_dir}/member/snap/db"
+        file_with_orphans(f"{cluster.dir}/file", [lease])
+        restore(cluster, f"{cluster.dir}/file")
+        with cluster.start().client() as client:
+            client.put("key")
+            client.call("Maintenance/Hash")  # makes etcd write its database
+            shutil.copy(db, f"{member.dir}/earlier")
+            client.call("Lease/LeaseGrant", msg((1, 600), (2, lease)))
+        switch(cluster)
+        shutil.copy(f"{member.dir}/earlier", db)
+        why = refusal(member) or ""
+        expect_in("a lease that was missing", why)
+        expect_in("start etcd once more", why)
+        switch(cluster, Target("etcd"))
+        with cluster.start().client() as client:
+            client.put("key")
+        switch(cluster)
+        expect("the refusal", refusal(member), None)
+        with cluster.client() as client:
+            client.call("Lease/LeaseRevoke", msg((1, lease)))
+            expect("the key after the revocation", client.get(f"orphan{lease}")[0], None)
 
 
 @options(not_on_etcd="it only opens its own")
