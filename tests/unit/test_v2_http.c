@@ -39,6 +39,8 @@ static struct {
 
 static void on_frame(struct side *s, const struct ipc_frame *f)
 {
+    if (f->type == PROTO_VIEW_GET) /* gatewayd asks every few seconds. */
+        return;
     buf_clear(&last.body);
     buf_append_bytes(&last.body, f->body);
     last.type = f->type;
@@ -76,6 +78,7 @@ static void setup(void)
     strcpy(dir, "/tmp/conclave-test-v2-XXXXXX");
     cr_assert_not_null(mkdtemp(dir));
     conf = (struct gatewayd_conf){.server = {.host_whitelist = "*",
+                                             .advertise_client_urls = "",
                                              .max_connections = 100,
                                              .cors = "*",
                                              .max_request_bytes = 100000,
