@@ -43,6 +43,16 @@ static bool takes_part(const struct raftd *r)
     return consensus_raft(r->consensus) != NULL && !r->self.stopping;
 }
 
+static bool has_empty_log(const struct raftd *r)
+{
+    struct raft_status status;
+
+    if (!takes_part(r))
+        return false;
+    raft_get_status(consensus_raft(r->consensus), &status);
+    return status.last_index == 0;
+}
+
 static int on_hello(struct raftd *r, const struct peer_header *h, struct bytes body)
 {
     bool has_lost_log = disk_loss(r->disk, NULL) != NULL;
@@ -109,7 +119,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
     case PEER_PROPOSE_FAILED_IN_TERM:
         return proposals_on_refused(r->proposals, f);
     case PEER_MEMBERS_QUERY:
-        return contacts_on_query(r->contacts, f->body);
+        return contacts_on_query(r->contacts, f->body, has_empty_log(r));
     case PEER_MEMBERS:
         return birth_on_members(r->birth, h->from, f->body);
     case PEER_SNAP_META:

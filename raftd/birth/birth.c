@@ -44,6 +44,7 @@ struct birth {
     uint64_t sponsor;            /* the member whose list a joining one takes */
     uint64_t deadline_ms;        /* of a new cluster's member */
     struct join *join;           /* NULL: there is a log, or nobody to ask */
+    uint64_t heard[RAFT_MEMBERS_MAX]; /* by place in `first`: the member whose list has come */
     struct loop_timer *timer;
     struct log_pace other_cluster, waiting;
 };
@@ -176,21 +177,35 @@ NORETURN static void end_beside_later_incarnation(struct birth *bi,
     end_beside_cluster(bi, members, "has no data, but its cluster was restored or rescued");
 }
 
-/* A member has no list until it has opened its keyspace, which can take minutes. */
-static bool owes_list(const struct birth *bi, uint64_t id)
+/* The member at a listed host has another ID if its cluster had other settings. */
+static uint64_t responder_at(const struct birth *bi, size_t place)
 {
-    return peers_is_up(bi->args.peers, id) &&
-           identity_peer_has_log(disk_identity(bi->args.disk), id);
+    return peers_responder(bi->args.peers, bi->args.first->list[place].id);
+}
+
+/* A member has no list until it has opened its keyspace, which can take minutes. */
+static bool owes_list(const struct birth *bi, size_t place)
+{
+    uint64_t id = responder_at(bi, place);
+
+    return id != bi->heard[place] && identity_peer_has_log(disk_identity(bi->args.disk), id);
+}
+
+static void note_list(struct birth *bi, uint64_t from)
+{
+    for (size_t i = 0; i < bi->args.first->count; i++)
+        if (responder_at(bi, i) == from)
+            bi->heard[i] = from;
 }
 
 static bool awaits_list(struct birth *bi)
 {
     for (size_t i = 0; i < bi->args.first->count; i++) {
-        if (!owes_list(bi, bi->args.first->list[i].id))
+        if (!owes_list(bi, i))
             continue;
         if (log_pace_every(&bi->waiting, REMIND_MS, self_now_ms(bi->args.self), NULL))
             log_warn("not bootstrapping: %s has data, and has not said yet whether this member has "
-                     "run before",
+                     "run before. It is still starting, or cannot dial this host's peer URL",
                      bi->args.first->list[i].name);
         return true;
     }
@@ -347,8 +362,9 @@ static void hear_new_cluster(struct birth *bi, uint64_t from, uint64_t cluster_i
     const struct raftd_member *here = find_by_own_urls(self, members);
     uint64_t untold;
 
-    if (cluster_id == 0 && owes_list(bi, from))
+    if (cluster_id == 0 && identity_peer_has_log(disk_identity(bi->args.disk), from))
         return;
+    note_list(bi, from);
     if (bi->roll_call != NULL && was_added(self, members)) {
         join_instead(bi, cluster_id);
         return;

@@ -235,13 +235,14 @@ void contacts_find_leader(struct contacts *c, uint64_t leader, struct bytes hell
 
 /* ---- sending the list ---- */
 
-static void tell_members(struct contacts *c, uint64_t id, enum peer_lane lane)
+/* Without a cluster ID, the answer means "not known yet". */
+static void tell_members(struct contacts *c, uint64_t id, enum peer_lane lane, bool has_empty_log)
 {
     CLEANUP(buf_fini) struct buf list = BUF_INIT;
     struct peer_members answer = {0};
     struct buf *b;
 
-    if (c->args.members->count != 0) {
+    if (c->args.members->count != 0 || has_empty_log) {
         answer.cluster_id = c->args.self->cluster_id;
         raftd_members_encode(c->args.members, &list);
         answer.members = buf_bytes(&list);
@@ -269,8 +270,11 @@ static uint64_t find_asker(struct contacts *c, const struct url_list *urls)
         }
     }
     for (size_t i = 0; i < c->args.first->count; i++) {
-        if (c->args.first->list[i].id != 0 && url_list_eq(&c->args.first->list[i].urls, urls))
-            return c->args.first->list[i].id;
+        const struct boot_member *listed = &c->args.first->list[i];
+        const struct raftd_member *m = raftd_members_find(c->args.members, listed->id);
+
+        if (listed->id != 0 && url_list_eq(&listed->urls, urls) && (m == NULL || !m->removed))
+            return listed->id;
     }
     id = member_id_derive((const char *const *)urls->items, urls->count, "guest", NULL);
     if (!peers_has(c->args.peers, id) && drop_later(c, id, GUEST_MS))
@@ -278,7 +282,7 @@ static uint64_t find_asker(struct contacts *c, const struct url_list *urls)
     return id;
 }
 
-int contacts_on_query(struct contacts *c, struct bytes body)
+int contacts_on_query(struct contacts *c, struct bytes body, bool has_empty_log)
 {
     CLEANUP(freep) char *error = NULL;
     struct wire_reader reader = wire_reader(body);
@@ -291,7 +295,7 @@ int contacts_on_query(struct contacts *c, struct bytes body)
     id = find_asker(c, &urls);
     url_list_fini(&urls);
     if (id != c->args.self->member_id)
-        tell_members(c, id, PEER_LANE_MAIN);
+        tell_members(c, id, PEER_LANE_MAIN, has_empty_log);
     return 0;
 }
 
@@ -302,7 +306,7 @@ bool contacts_tell_removed(struct contacts *c, uint64_t id)
     if (m == NULL || !m->removed || !peers_is_up(c->args.peers, id))
         return false;
     /* The notice ends the member, so it follows the entries that its clients may be waiting for. */
-    tell_members(c, id, PEER_LANE_ENTRIES);
+    tell_members(c, id, PEER_LANE_ENTRIES, false);
     return true;
 }
 

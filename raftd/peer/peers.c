@@ -209,6 +209,11 @@ uint64_t peers_cluster_of(const struct peers *p, uint64_t id)
     return peers_is_up(p, id) ? peers_find(p, id)->answered_in : 0;
 }
 
+uint64_t peers_responder(const struct peers *p, uint64_t id)
+{
+    return peers_is_up(p, id) ? peers_find(p, id)->answered_as : 0;
+}
+
 bool peers_knows_logs(const struct peers *p, uint64_t id)
 {
     const struct peer *peer = peers_find(p, id);

@@ -133,12 +133,13 @@ static void tell_gone(const struct lane *l)
 /* A reset or a timeout may be the network's doing, but a refusal comes from the member's host. */
 static void connect_failed(struct lane *l, int error)
 {
-    if (error == ECONNREFUSED && l->kind == PEER_LANE_MAIN &&
-        l->peer->url_at == l->peer->answered_url_at)
+    bool is_closed = error == ECONNREFUSED && l->kind == PEER_LANE_MAIN;
+
+    if (is_closed && l->peer->url_at == l->peer->answered_url_at)
         tell_gone(l);
     lane_end(l, strerror(error));
-    if (l->kind == PEER_LANE_MAIN)
-        l->peer->stats.is_port_closed = error == ECONNREFUSED;
+    if (is_closed) /* That lane was not up, so nobody has been told. */
+        l->peer->stats.is_port_closed = true;
 }
 
 /* ---- output ---- */

@@ -31,14 +31,16 @@ def wipe(*members: Member) -> None:
         shutil.rmtree(member.data_dir)
 
 
-@options(not_on_etcd=NOT_ETCD)
-def test_refused_beside_a_member_that_is_still_starting() -> None:
+@options(not_on_etcd=NOT_ETCD, cases={"same-ids": [], "other-ids": ["--initial-cluster-token=another"]})
+def test_refused_beside_a_member_that_is_still_starting(flags: list[str]) -> None:
     with Cluster(3) as cluster:
         survivor, *wiped = cluster.start().members
         wipe(*wiped)
         stored = survivor.pause(["stored"])
         survivor.kill("raftd")  # Its successor has no member list.
+        survivor.wait_log("restarting member")
         for member in wiped:
+            member.flags = flags
             member.start()
         for member in wiped:
             until(f"{member} decides", lambda m=member: "not bootstrapping" in m.log() or m.log().count("starting member") == 2)
@@ -46,6 +48,33 @@ def test_refused_beside_a_member_that_is_still_starting() -> None:
         survivor.resume(stored)
         for member in wiped:
             expect(f"the exit status of {member}", member.proc.wait(60), 1)
+
+
+@options(not_on_etcd="etcd logs other lines")
+def test_first_bootstrap_does_not_wait_for_an_empty_member() -> None:
+    """The one that has joined gets its first entry only when a third member votes."""
+    with Cluster(4) as cluster:
+        first, joined, third, _ = cluster.members
+        joined.state = "existing"
+        for member in first, joined, third:
+            member.start()
+            member.wait_log("takes part at term")
+        write(third, "key")
+
+
+@options(not_on_etcd="etcd logs other lines")
+def test_removed_host_founds_another_cluster() -> None:
+    """A member that has no place for it answers it too, so it does not wait."""
+    with Cluster(2) as cluster:
+        survivor, removed = cluster.start().members
+        removed.own_way = cluster.way()
+        cluster.remove_member(removed)
+        wipe(removed)
+        removed.flags = ["--initial-cluster-token=another"]
+        until(f"{survivor} stops dialing it", lambda: f"{removed.id:x}" not in "".join(
+            line for line in survivor.http("/metrics")[1].splitlines() if line.startswith("etcd_network_active_peers")))
+        removed.start()
+        until(f"{removed} bootstraps", lambda: removed.log().count("starting member") == 2)
 
 
 @options(not_on_etcd=NOT_ETCD)
@@ -57,6 +86,7 @@ def test_refused_with_other_ids_or_after_a_removal() -> None:
         cluster.remove_member(removed)
         wipe(renamed)
         survivor.kill("raftd")  # Its successor knows only the ID of a removed member.
+        survivor.wait_log("restarting member")
         renamed.flags = ["--initial-cluster-token=another"]
         ends(renamed, "has run at this host's peer URLs, but has lost its log")
         ends(removed, "was removed from its cluster and has no log")
