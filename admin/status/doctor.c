@@ -45,6 +45,14 @@ static void check_data(struct checkup *d)
         checkup_add(d, GRADE_WARNING, 0, "%s", problem);
 }
 
+static void check_fork(struct checkup *d)
+{
+    CLEANUP(freep) char *problem = status_fork_problem(d->host);
+
+    if (problem != NULL)
+        checkup_add(d, GRADE_FAILED, 0, "%s", problem);
+}
+
 static void check_proxy(struct checkup *d)
 {
     CLEANUP(freep) char *problem = status_proxy_problem(d->host);
@@ -192,6 +200,8 @@ static const struct check checks_of_failed_host[] = {{"this-host", .run = check_
 static const struct check checks_of_causes[] = {
     {"way-back", .run = check_way_back,
      .advice = "Settle this first: it can be the cause of the other failures."},
+    {"data", .run = check_fork,
+     .advice = "Decide which side has the right data before you change anything (docs/repair.md)."},
     {"disk-space", .run = check_own_disk},
     {"addresses", .run = check_addresses,
      .advice = "docs/managed-clusters.md explains clones and address changes."},

@@ -48,6 +48,17 @@ char *status_data_problem(const struct host_survey *s)
     return NULL;
 }
 
+char *status_fork_problem(const struct host_survey *s)
+{
+    const char *dir = admin_setting(&s->settings, "data-dir");
+
+    if (!s->settings.is_member || *dir != '/' || !datadir_has(dir, DATA_MEMBER "/" DATA_FORKED))
+        return NULL;
+    return xasprintf("this host's member has stopped, because its log has forked: %s/" DATA_MEMBER
+                     "/" DATA_FORKED " says how to continue",
+                     dir);
+}
+
 const struct source *status_trust_failure(const struct host_survey *s,
                                           const struct survey_member *m)
 {
@@ -107,7 +118,7 @@ void status_judge(struct host_survey *s)
 {
     struct survey *cluster = &s->cluster;
     CLEANUP(freep) char *proxy = status_proxy_problem(s), *outage = NULL;
-    CLEANUP(freep) char *data = status_data_problem(s);
+    CLEANUP(freep) char *data = status_data_problem(s), *fork = status_fork_problem(s);
     CLEANUP(adoption_fini) struct adoption adoption = {0};
     json_auto_t *places = NULL;
 
@@ -123,6 +134,8 @@ void status_judge(struct host_survey *s)
     places = standing_list_problems(&s->settings, s->overview);
     for (size_t i = 0; i < json_array_size(places); i++)
         problems_add_text(cluster, STATUS_DEGRADED, json_string_value(json_array_get(places, i)));
+    if (fork != NULL)
+        problems_add_text(cluster, STATUS_DEGRADED, fork);
     problems_of_cluster(cluster, "its client URL cannot be reached");
     if (data != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, data);

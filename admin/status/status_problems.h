@@ -10,6 +10,8 @@ void status_judge(struct host_survey *s);
 char *status_proxy_problem(const struct host_survey *s);
 /* If this host's member is down and its data is missing, a text that says so, else NULL; free(). */
 char *status_data_problem(const struct host_survey *s);
+/* If this host's member has stopped for a forked log, a text that says so, else NULL; free(). */
+char *status_fork_problem(const struct host_survey *s);
 /* The trust port of a member that runs and should serve it, if it does not respond; else NULL. */
 const struct source *status_trust_failure(const struct host_survey *s,
                                           const struct survey_member *m);

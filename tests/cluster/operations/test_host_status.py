@@ -121,6 +121,18 @@ def test_doctor_dials_the_peer_ports(target):
     return "a closed port of a member that takes part"
 
 
+def test_status_names_a_forked_log(target):
+    """tests/cluster/consensus/test_forks.py shows that a fork leaves this file."""
+    with site(target, 1).start() as cluster:
+        host, = cluster.members
+        host.stop()
+        Path(host.data_dir, "member/forked").write_text("its log has forked", encoding="ascii")
+        finds(host.command("doctor"), data="failed: .* its log has forked: .*/member/forked .* -> Decide which side")
+        status = shows(host, "failed")
+        expect(f"the fork in {status}", any("its log has forked" in p for p in status["problems"]), True)
+    return "the stopped member's host says why"
+
+
 def test_status_learner_and_file(target):
     with site(target, 1).start() as cluster:
         first, second = cluster.members[0], Host(cluster, "n2", 42)
