@@ -110,7 +110,7 @@ int absences_check_removal(const struct trustd *t, const char *id, struct trust_
             2 * (missed + 1 + absent) <= count_voters_known_to(t, host) + missed)
             continue;
         /* One that responds is about to catch up, so the caller tries again. */
-        return trust_fail(e, exchange_has_missed(t, name) ? TRUST_CONFLICT : TRUST_BUSY,
+        return trust_fail(e, unreached_includes(t, name) ? TRUST_CONFLICT : TRUST_BUSY,
                           "%s has missed a removal. After another, removed members with old data "
                           "could form a second cluster with it. Bring it back, or run `conclave "
                           "remove %s` first. To go ahead anyway, add --ignore-absent",

@@ -100,7 +100,7 @@ static const char *find_running(const struct trustd *t, const char *id, const js
 {
     if (!cluster_counts(t, id))
         return copies_last_address(t, id);
-    return exchange_has_missed(t, field_text(host, "name")) ? NULL : field_text(host, "address");
+    return unreached_includes(t, field_text(host, "name")) ? NULL : field_text(host, "address");
 }
 
 /* A clone that was reset still has its original's name. Silence at this member proves no loss. */

@@ -281,24 +281,6 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     return has_new_voter;
 }
 
-json_t *exchange_list_names(const char *unreached)
-{
-    CLEANUP(freep) char *copy = xstrdup(unreached);
-    json_t *list = json_array();
-
-    for (char *rest = copy, *name; (name = strsep(&rest, ", ")) != NULL;)
-        if (*name != '\0')
-            json_array_append_new(list, json_string(name));
-    return list;
-}
-
-bool exchange_has_missed(const struct trustd *t, const char *name)
-{
-    json_auto_t *unreached = exchange_list_names(t->unreached);
-
-    return list_has_text(unreached, name);
-}
-
 static void remember(struct trustd *t, const struct sync_result *result)
 {
     t->has_synced = true;

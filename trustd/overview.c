@@ -84,7 +84,7 @@ int op_overview(struct trustd *t, struct request *r)
                           json_integer_value(registry_setting(t->registry, "lifetime"))));
     json_object_update_new(r->out,
                            json_pack("{so ss so sb sI so}", "lapsed_clients", expired, "responder",
-                                     t->self.name, "unreached", exchange_list_names(t->unreached),
+                                     t->self.name, "unreached", unreached_list(t->unreached),
                                      "has_majority", sync_is_fresh(t), "majority_at",
                                      (json_int_t)t->majority_at, "split", split_describe(t)));
     return 0;

@@ -196,6 +196,6 @@ int sync_after(struct trustd *t, struct request *r)
             "%s has recorded the change, but it is not in force until a majority of the members has it; port %u of %s does not respond",
             t->self.name, t->self.trust_port,
             *result.unreached != '\0' ? result.unreached : "a new member");
-    json_object_set_new(r->out, "unreached", exchange_list_names(result.unreached));
+    json_object_set_new(r->out, "unreached", unreached_list(result.unreached));
     return t->is_unsaved ? sync_save(t, &r->error) : 0;
 }

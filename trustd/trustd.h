@@ -168,14 +168,16 @@ struct sync_result {
 MUST_CHECK int exchange_with_keepers(struct trustd *t, const struct sync_args *args,
                                      struct sync_result *ret, struct trust_error *e);
 
-json_t *exchange_list_names(const char *unreached); /* a new array */
-/* Whether the voter with this name did not respond in the last exchange. */
-bool exchange_has_missed(const struct trustd *t, const char *name);
-
 /* Revokes a key on another's word, unless it is one of this host's. */
 void exchange_take_revocation(struct trustd *t, const char *id);
 /* Merges the `registry` that the caller has pushed, or fails. Waits. */
 MUST_CHECK int exchange_take_push(struct trustd *t, struct request *r);
+
+/* ---- unreached.c ---- */
+
+json_t *unreached_list(const char *unreached); /* a new array */
+/* Whether the voter with this name did not respond in the last exchange. */
+bool unreached_includes(const struct trustd *t, const char *name);
 
 /* ---- absences.c ---- */
 
