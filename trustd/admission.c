@@ -130,6 +130,8 @@ static int check_others(const struct trustd *t, struct request *r)
     const char *name = field_text(r->in, "name"), *address = field_text(r->in, "address");
     const char *replace = field_text(r->in, "replace"), *id;
     const json_t *member = cluster_find(t, "name", name);
+    /* A host that repeats its join may no longer know the key that it has given up. */
+    const json_t *own = registry_get(t->registry, "hosts", r->caller);
     json_t *host;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
@@ -137,10 +139,11 @@ static int check_others(const struct trustd *t, struct request *r)
         CLEANUP(freep) char *conflict = NULL;
 
         if (!registry_is_live(host) || field_is(host, "role", "client") ||
-            strcmp(id, r->caller) == 0 || is_former_key(t, r, id))
+            strcmp(id, r->caller) == 0 || is_former_key(t, r, id) ||
+            field_is(own, "former_key", id))
             continue;
         if (strcmp(other, replace) == 0) {
-            if (field_is(r->in, "role", "member") ||
+            if (field_is(r->in, "role", "member") || field_is(host, "role", "proxy") ||
                 (field_is(host, "role", field_text(r->in, "role")) && !field_flag(host, "keeper")))
                 continue;
             return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",

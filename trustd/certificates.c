@@ -265,6 +265,35 @@ int certificates_tend_authorities(struct trustd *t, const struct sync_result *sy
     return 0;
 }
 
+/* A member that misses the end of a rotation goes on accepting the earlier CA. Raft shuts it out only if
+ * it has neither an open connection nor a certificate of the new one. Waits. */
+static int check_all_reached(struct trustd *t, struct trust_error *e)
+{
+    json_auto_t *missed = json_object();
+    const char *id, *name;
+    json_t *host, *is_renewed;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (cluster_counts(t, id) && exchange_has_missed(t, field_text(host, "name")))
+            json_object_set_new(missed, field_text(host, "name"),
+                                json_boolean(field_is(registry_get(t->registry, "reports", id),
+                                                      "authority", registry_signer(t->registry))));
+    }
+    json_object_foreach(missed, name, is_renewed) {
+        bool takes_part = json_is_true(is_renewed);
+
+        if (!takes_part && cluster_hears(t, name, &takes_part, e) < 0)
+            return -1;
+        if (takes_part)
+            return trust_fail(
+                e, TRUST_BUSY,
+                "%s does not respond on port %u, so it would go on accepting the earlier "
+                "CA. Bring it back or remove it first. To go ahead anyway, add --ignore-absent",
+                name, t->self.trust_port);
+    }
+    return 0;
+}
+
 /* Raft would lose a member whose certificate is no longer trusted while it runs. */
 static int finish(struct trustd *t, struct request *r)
 {
@@ -287,6 +316,9 @@ static int finish(struct trustd *t, struct request *r)
 
 int op_rotate(struct trustd *t, struct request *r)
 {
+    if (field_flag(r->in, "check_absent") && registry_is_rotating(t->registry) &&
+        check_all_reached(t, &r->error) < 0)
+        return -1;
     if ((field_flag(r->in, "finish") ? finish(t, r) : rotate(t, "on request", &r->error)) < 0)
         return -1;
     return sync_after(t, r);

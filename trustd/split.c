@@ -177,6 +177,22 @@ void split_take_notice(struct trustd *t, struct request *r)
                         json_boolean(registry_get(t->registry, "splits", r->caller) != NULL));
 }
 
+static void take_way_back(const struct trustd *t)
+{
+    json_auto_t *request = json_object();
+    json_auto_t *bundle = trust_find_way_back(t->dir, t->key, request, &t->self);
+    struct trust_error e;
+
+    if (bundle == NULL)
+        return;
+    log_warn(
+        "most members accept this host, and have removed a member that it trusted; returning to them");
+    if (trust_bundle_update(t->dir, t->key, bundle, &e) < 0)
+        log_error("%s", e.text);
+    else
+        trust_forget_way_back(t->dir);
+}
+
 void split_reconsider(const struct trustd *t)
 {
     json_auto_t *own = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
@@ -184,6 +200,10 @@ void split_reconsider(const struct trustd *t)
     const char *informant = field_text(own, "informant"), *id;
     json_t *host;
 
+    if (*informant == '\0') {
+        take_way_back(t);
+        return;
+    }
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
         const struct trust_peer peer = {.address = field_text(host, "address"),
                                         .port = t->self.trust_port,
@@ -192,7 +212,7 @@ void split_reconsider(const struct trustd *t)
         json_auto_t *response = NULL;
         struct trust_error e;
 
-        if (*informant == '\0' || !registry_is_keeper(host) || strcmp(id, informant) == 0 ||
+        if (!registry_is_keeper(host) || strcmp(id, informant) == 0 ||
             strcmp(id, t->self.key_id) == 0 ||
             trust_call(&peer, "sync", NULL, ASK_MS, &response, &e) < 0 ||
             !field_flag(registry_get(json_object_get(response, "registry"), "hosts", informant),

@@ -17,7 +17,8 @@ enum {
     TOKEN_USES_MAX = TRUSTD_RECORDS_MAX,
 };
 
-/* Release 0.3.0 and earlier ones do not record it. The version of an authority is its creation time. */
+/* Release 0.3.0 and earlier ones do not record it. The version of an authority is its creation time.
+ * Of two that were made concurrently, the one with the higher ID signs. */
 static const char *authority_of(const struct trustd *t, const json_t *token)
 {
     const char *id, *found = field_text(token, "authority");
@@ -29,7 +30,7 @@ static const char *authority_of(const struct trustd *t, const json_t *token)
     json_object_foreach(registry_table(t->registry, "authorities"), id, authority) {
         int64_t own = field_number(authority, "generation");
 
-        if (own > generation &&
+        if ((own > generation || (own == generation && strcmp(id, found) > 0)) &&
             (own == 1 || field_number(authority, "version") <= field_number(token, "created"))) {
             found = id;
             generation = own;

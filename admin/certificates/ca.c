@@ -168,8 +168,10 @@ static int rotate(const struct ctl_args *args)
         return -1;
     if (field_flag(r.authority, "rotating") &&
         (confirm_finish(args, &r) < 0 ||
-         cluster_request(dir, "rotate", json_pack("{sb}", "finish", true), timeout_ms, &change) <
-             0 ||
+         cluster_request(dir, "rotate",
+                         json_pack("{sb sb}", "finish", true, "check_absent",
+                                   !ctl_args_bool(args, "ignore-absent")),
+                         timeout_ms, &change) < 0 ||
          read_rotation(dir, timeout_ms, change, &r) < 0))
         return -1;
     return report(&r);
@@ -180,6 +182,10 @@ static const struct ctl_flag rotate_flags[] = {
      .type = CTL_FLAG_BOOL,
      .initial = "false",
      .usage = "stop trusting the old CA even if clients or hosts still use its certificates"},
+    {.name = "ignore-absent",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "finish although an unreachable member would go on accepting the old CA"},
     ADMIN_FLAG_YES,
     ADMIN_FLAG_TIMEOUT("20s"),
     {0},

@@ -234,6 +234,9 @@ static int run(const struct ctl_args *args)
         return -1;
     if (had_ca_key) {
         await_hosts(&m, overview, name);
+        admin_warn(
+            "discard all earlier join tokens, because %s can pose as the cluster to a new host that uses one.",
+            name);
         warn_of_clients(overview, name);
     }
     return report(name, member != NULL, had_ca_key, revoked);

@@ -304,7 +304,10 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
             return 0;
     }
     /* One member's word does not take the CA key from another; trustd decides that. */
-    if (e->code != TRUST_REMOVED || !trust_file_exists(dir, TRUST_REGISTRY_FILE))
-        trust_note_outcome(dir, key, e, response);
+    if (e->code == TRUST_REMOVED && trust_file_exists(dir, TRUST_REGISTRY_FILE))
+        return -1;
+    if (e->code == TRUST_REMOVED)
+        trust_doubt_removal(dir, key);
+    trust_note_outcome(dir, key, e, response);
     return -1;
 }

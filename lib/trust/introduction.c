@@ -171,7 +171,6 @@ int trust_confirm_token(const char *dir, const char *key, bool needs_half,
     }
     return trust_fail(
         e, a.lacks_majority ? TRUST_BUSY : TRUST_UNREACHABLE,
-        "a majority of the %zu members in the token does not confirm that it is still "
-        "valid: %s",
-        count, a.failure.text);
+        "half of the %zu members in the token have to confirm that it is still valid, but only %zu %s: %s",
+        count, kept, kept == 1 ? "does" : "do", a.failure.text);
 }

@@ -209,6 +209,28 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
 
 /* ---- the way back ---- */
 
+/* A host that has followed the rival has kept its earlier members already. */
+void trust_doubt_removal(const char *dir, const char *key)
+{
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+    CLEANUP(freep) char *present = trust_file_read(dir, TRUST_KEY_FILE, NULL);
+    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
+    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+    json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
+    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+
+    if (lock < 0 || present == NULL || strcmp(present, key) != 0 || authorities == NULL ||
+        field_flag(host, "removed") || field_flag(former, "open"))
+        return;
+    json_decref(former);
+    former =
+        json_pack("{so ss ss ss* sb}", "members", trust_host_members(dir), "ca", authorities,
+                  "revoked", revoked != NULL ? revoked : "", "admitted", admitted, "open", true);
+    trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+}
+
 /* Whether the bundle's side has removed one of this host's members through Raft. A rescue of its own
  * revokes them too, but proves nothing. */
 static bool has_removed_a_member(const char *dir, const json_t *bundle)

@@ -14,7 +14,10 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
  * rival; otherwise NULL. `request` is that of a refresh. Blocks only if it has left any. */
 json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request,
                             const struct trust_host *host);
-/* After that bundle is installed. */
+/* Before a host that is no member believes that it was removed. The member that says so may be a rival
+ * whose own removal this host has missed, so trust_find_way_back will ask the members that it knows now. */
+void trust_doubt_removal(const char *dir, const char *key);
+/* After the bundle of the way back is installed. */
 void trust_forget_way_back(const char *dir);
 /* Notes that this host's members have a quorum beside a rival, so that their next outage does not
  * take the host or its proxy to the rival. */

@@ -282,6 +282,7 @@ def test_removal_names_who_still_trusts_the_member():
         expect(f"whether {said!r} names the host that is off", bool(names) and "off" in names[1], True)
         expect("whether the other knows or is named", n2.key_id() in app.revoked() or "app" in names[1], True)
         expect_in("new ca.pem", said)
+        expect_in("discard all earlier join tokens", said)
         expect_in("n2 is removed", said)
 
 

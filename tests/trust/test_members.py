@@ -5,9 +5,9 @@ import json
 import shutil
 import subprocess
 
-from tests.lib import Failure, expect
+from tests.lib import Failure, expect, options
 from tests.lib.ports import free_port
-from tests.trust.estate import Estate, Host, Refused, insist, needs_driver, refuses, until
+from tests.trust.estate import NEEDS, Estate, Host, Refused, insist, needs_driver, refuses, until
 from tests.trust.returns import at, records
 
 
@@ -26,13 +26,13 @@ class Members:
         first.write_registry(registry)
         (first.dir / "host.json").write_text(json.dumps(json.loads(first.read("host.json")) | {"peer_port": self.peer_port}))
 
-    def boot(self, host: Host) -> None:
+    def boot(self, host: Host, settings: str = "") -> None:
         first, host.has_real_member = self.e.first, True
         if not host.process:
             host.start()
         (host.root / "conclave.yml").write_text(
             f"name: {host.name}\ndata-dir: {host.root}/data\nruntime-dir: {host.root}\nadmin-socket: {host.root}/admin.sock\n"
-            f"initial-cluster-state: {'new' if host is first else 'existing'}\n"
+            f"initial-cluster-state: {'new' if host is first else 'existing'}\n{settings}"
             f"cluster:\n  name: test\n  role: member\n  address: {host.address}\n  members: {{n1: {first.address}}}\n"
             f"  client-port: {self.e.client_port}\n  peer-port: {self.peer_port}\n  proxy: off\n  trust-dir: {host.dir}\n")
         with open(host.root / "member.log", "a") as log:
@@ -124,3 +124,36 @@ def test_removed_members_with_old_files_do_not_vote_again() -> None:
                 Host(e, "intruder").enroll(at(token, n3))
                 raise Failure("n3 admits a host without its member")
         expect("the members", sorted(m["name"] for m in m1.ask("members")["members"]), ["app", "n1", "n3"])
+
+
+@options(needs=NEEDS, timeout_s=600)
+def test_member_outlives_the_rescue_of_a_removed_one() -> None:
+    with Estate() as e, contextlib.ExitStack() as stack:
+        site, n1 = Members(e), e.first
+        stack.callback(lambda: site.halt(*site.running))
+        site.boot(n1)
+        n2, n3, n4 = (site.join(name) for name in ("n2", "n3", "n4"))
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        site.halt(n3, n4)
+        for folder in ("var", "data"):
+            shutil.copytree(n4.root / folder, n4.root / "old" / folder)
+        site.boot(n4)
+        insist(lambda: n1.ask("remove", name="n4"))
+        site.halt(n4)
+        for folder in ("var", "data"):
+            shutil.rmtree(n4.root / folder)
+            shutil.copytree(n4.root / "old" / folder, n4.root / folder)
+        site.separate([n3, n4], [n1, n2])
+        # As after a restore, the two members do not talk. Otherwise n3's would exit before its trustd has decided.
+        site.separate([n3], [n4])
+        (n3.root / "cuts" / f"{n4.address}:{e.port}").unlink()
+        site.boot(n4, "force-new-cluster: true\n")
+        insist(lambda: n4.ask("take-over"))
+        site.boot(n3)
+        until("n3 gives way", lambda: json.loads(n3.read("host.json")).get("removed"))
+        site.halt(n3, n4)
+        site.boot(n3)
+        until("its member is fenced", lambda: "own key is revoked" in (n3.root / "member.log").read_text())
+        e.heal()
+        until("n3 is back", lambda: has_quorum(n3) and n3.call(n3, "token-create", role="proxy", ttl_s=60))
+        expect("the revoked keys", [host.revoked() for host in (n1, n2, n3)], [n4.key_ids()] * 3)

@@ -88,6 +88,19 @@ def test_tokens_end_with_a_member_or_their_ca() -> None:
 
 
 @needs_driver
+def test_token_of_an_earlier_release_outlives_a_concurrent_ca() -> None:
+    with Estate() as e:
+        n1, token = e.first, e.token("proxy")
+        n1.stop()
+        registry = n1.registry()
+        signer = registry["tokens"][token.split("_")[5]].pop("authority")
+        registry["authorities"] = {"0" * 64: registry["authorities"][signer] | {"retired": True}, **registry["authorities"]}
+        n1.write_registry(registry)
+        n1.start()
+        e.join("app", "proxy", token)
+
+
+@needs_driver
 def test_exposed_ca_vouches_only_for_known_keys() -> None:
     with Estate() as e:
         (n1, n2, n3), n4, app, kube = e.three(), e.join("n4"), e.join("app", "proxy"), e.client("kube")
@@ -214,6 +227,38 @@ def test_member_returns_from_the_word_of_a_removed_one() -> None:
 
 
 @needs_driver
+def test_host_returns_from_the_word_of_a_removed_member() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        app, gone = e.join("app", "proxy"), e.join("gone", "proxy")
+        insist(lambda: n3.ask("lifetime", lifetime_s=86400))
+        for host in (n3, app, gone):
+            host.stop()
+        forged = n3.registry()
+        for name in ("gone", "n3"):
+            insist(lambda n=name: n1.ask("remove", name=n))
+        for host in (app, gone):
+            forged["hosts"][host.key_id()]["removed"] = True
+            host.cut(n1, n2)
+        n3.write_registry(forged)
+        e.force(n3)
+        n3.cut(n1, n2)
+        n3.start()
+        for host in (app, gone):
+            host.start()
+            until(f"{host} believes n3", lambda h=host: json.loads(h.read("host.json")).get("removed"))
+            host.stop()
+        n3.stop()
+        e.heal()
+        gone.start()
+        app.start()
+        until("app is back", lambda: not json.loads(app.read("host.json")).get("removed"))
+        expect("its revoked keys", app.revoked(), n3.key_ids() | gone.key_ids())
+        app.reaches(n1)
+        expect("whether the other stays removed", json.loads(gone.read("host.json")).get("removed"), True)
+
+
+@needs_driver
 def test_removed_member_does_not_pose_to_a_new_host() -> None:
     with Estate() as e:
         n1, n2, n3 = e.three()
@@ -236,7 +281,7 @@ def test_removed_member_does_not_pose_to_a_new_host() -> None:
         new.cut(n1)
         refuses("denied", "is void", lambda: new.enroll(token))
         new.cut(n2)
-        refuses("unreachable", "does not confirm", lambda: new.enroll(token))
+        refuses("unreachable", "still valid, but only 1 does", lambda: new.enroll(token))
         expect("whether the new host has a certificate", new.files[1].exists(), False)
 
 
@@ -263,6 +308,7 @@ def test_proxy_host_gets_a_new_key_for_a_higher_role() -> None:
         expect("the role of the old key", thief.call(n1, "refresh")["host"]["role"], "proxy")
         app.enroll(token)
         expect("the key and the role", (app.read("host.key"), json.loads(app.read("host.json"))["role"]), (new_key, "standby"))
+        app.enroll(token)  # The command was interrupted again, before the new key was used.
         app.start()
         until("the old key is leaving", lambda: [h["role"] for h in app.ask("overview")["hosts"] if h["name"] == "app"] == ["standby"])
         ahead_s = itertools.count(1)

@@ -3,11 +3,12 @@
 import json
 import subprocess
 
-from tests.lib import expect
+from tests.lib import expect, expect_in
 from tests.trust.estate import PATIENCE_S, PINNED_NAME, Estate, needs_driver, until
 from tests.trust.scenes import prepare
 from tests.trust.stand_ins import serves
 
+REFUSAL = "so it would go on accepting the earlier CA"
 STAYS = "have not been reached: n3. A member that misses the end of the rotation keeps its open peer connections"
 
 
@@ -33,8 +34,9 @@ def test_member_that_misses_a_whole_rotation_is_named_by_finish_and_status():
         until("only n3 is behind", lambda: behind(n1) == ["n3"])
         asked = n1.conclave("ca", "rotate", "--finish", "--timeout=1s", status=1)
         expect(f"what {asked!r} says of n3", (STAYS in asked, "no access" in asked), (True, False))
+        expect_in(REFUSAL, n1.conclave("ca", "rotate", "--finish", "--yes", "--timeout=1s", status=1))
         for run in ("first", "second"):
-            said = n1.conclave("ca", "rotate", "--finish", "--yes", "--timeout=3s")
+            said = n1.conclave("ca", "rotate", "--finish", "--yes", "--ignore-absent", "--timeout=3s")
             expect(f"the {run} result, {said!r}", (STAYS in said, "no earlier one" in said), (True, False))
         until("n1 and n2 have dropped the CA", lambda: n1.authorities() == n2.authorities() == 1)
         prepare(n1)
@@ -63,7 +65,9 @@ def test_member_that_misses_only_the_end_of_a_rotation_is_named():
         n1.conclave("ca", "rotate", f"--timeout={PATIENCE_S}s")
         until("only the client is behind", lambda: behind(n1) == ["kube"])
         e.isolate(n3)
-        result = json.loads(n1.conclave("ca", "rotate", "--finish", "--yes", "-w", "json"))
+        n3.stop()  # With its new certificate, it could return to Raft behind a blocked port.
+        expect_in(REFUSAL, n1.conclave("ca", "rotate", "--finish", "--yes", "--timeout=1s", status=1))
+        result = json.loads(n1.conclave("ca", "rotate", "--finish", "--yes", "--ignore-absent", "-w", "json"))
         expect("the result", (result["rotating"], result.get("unreached")), (False, ["n3"]))
 
 
