@@ -42,20 +42,6 @@ static bool is_former_key(const struct trustd *t, const struct request *r, const
            field_is(host, "role", "proxy") && field_is(host, "name", field_text(r->in, "name"));
 }
 
-/* Not at the join, whose interruption would leave the proxy without a key. It stays valid for a moment
- * longer, because revoking it closes the proxy's connections. */
-void admission_retire_former_key(struct trustd *t, const char *id)
-{
-    const char *former = field_text(registry_get(t->registry, "hosts", id), "former_key");
-    json_t *leaving;
-
-    if (!registry_is_live(registry_get(t->registry, "hosts", former)))
-        return;
-    leaving = json_deep_copy(registry_get(t->registry, "hosts", former));
-    json_object_set_new(leaving, "leaves", json_integer(time(NULL) + TRUST_HANDOVER_S));
-    registry_put(t->registry, "hosts", former, leaving, time(NULL));
-}
-
 /* Runs on the loop, so that a caller without a token cannot occupy the workers. */
 int op_join_check(struct trustd *t, struct request *r)
 {

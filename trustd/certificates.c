@@ -82,10 +82,24 @@ bool certificates_admit_proxy_key(struct trustd *t, struct request *r)
                                   time(NULL));
 }
 
+/* Not at the join, whose interruption would leave the proxy without a key. It stays valid for a moment
+ * longer, because revoking it closes the proxy's connections. */
+void certificates_retire_former_key(struct trustd *t, const char *id)
+{
+    const char *former = field_text(registry_get(t->registry, "hosts", id), "former_key");
+    json_t *leaving;
+
+    if (!registry_is_live(registry_get(t->registry, "hosts", former)))
+        return;
+    leaving = json_deep_copy(registry_get(t->registry, "hosts", former));
+    json_object_set_new(leaving, "leaves", json_integer(time(NULL) + TRUST_HANDOVER_S));
+    registry_put(t->registry, "hosts", former, leaving, time(NULL));
+}
+
 int op_refresh(struct trustd *t, struct request *r)
 {
     copies_note_refresh(t, r);
-    admission_retire_former_key(t, r->caller);
+    certificates_retire_former_key(t, r->caller);
     /* After a long absence its copy would take the caller back to old members and authorities. */
     if (!t->has_synced)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);

@@ -283,8 +283,6 @@ void token_uses_withdraw_open(struct trustd *t);
 
 /* ---- admission.c ---- */
 
-/* The key `id` is in use, so the one that its host had as a proxy is to be revoked. */
-void admission_retire_former_key(struct trustd *t, const char *id);
 int op_ca(struct trustd *t, struct request *r);
 int op_join_check(struct trustd *t, struct request *r);
 int op_join(struct trustd *t, struct request *r);
@@ -309,6 +307,8 @@ int op_take_over(struct trustd *t, struct request *r);
 bool certificates_admit_proxy_key(struct trustd *t, struct request *r);
 /* Makes the files of host `id` the response. */
 int certificates_respond(struct trustd *t, struct request *r, const char *id);
+/* The key `id` is in use, so the one that its host had as a proxy is to be revoked. */
+void certificates_retire_former_key(struct trustd *t, const char *id);
 /* Whether a host has shown a certificate of an unknown CA since a majority was last heard. */
 bool certificates_has_new_strays(const struct trustd *t);
 /* Whether a rotation waits for more than the renewal of client certificates. */

@@ -76,7 +76,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     renumber_finish(t);
     if (sync.is_first && sync.has_majority)
         cluster_dismiss_keepers(t);
-    admission_retire_former_key(t, t->self.key_id);
+    certificates_retire_former_key(t, t->self.key_id);
     removal_finish_handovers(t);
     if (certificates_tend_authorities(t, &sync, e) < 0)
         return -1;
