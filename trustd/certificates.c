@@ -288,7 +288,7 @@ static int check_all_reached(struct trustd *t, struct trust_error *e)
     json_t *host, *is_renewed;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (cluster_counts(t, id) && exchange_has_missed(t, field_text(host, "name")))
+        if (cluster_counts(t, id) && unreached_includes(t, field_text(host, "name")))
             json_object_set_new(missed, field_text(host, "name"),
                                 json_boolean(field_is(registry_get(t->registry, "reports", id),
                                                       "authority", registry_signer(t->registry))));
