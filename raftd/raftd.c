@@ -80,6 +80,16 @@ static int parse_urls(const char *key, const char *text, struct url_list *ret)
     return e;
 }
 
+/* If only some files were rolled back, the list is newer than the log, and says nothing about it. */
+static void read_predecessors(struct raftd *r)
+{
+    const struct wal *wal = disk_wal(r->disk);
+
+    predecessors_read(disk_member_dir(r->disk), &r->predecessors);
+    if (wal == NULL || r->predecessors.list[0].commit_index > wal_info(wal)->last_index)
+        r->predecessors.count = 0;
+}
+
 static int raftd_init(void *state, struct daemon *d)
 {
     struct raftd *r = state;
@@ -106,7 +116,7 @@ static int raftd_init(void *state, struct daemon *d)
     if (e != 0)
         return e;
     repair_history_init(&r->history, disk_member_dir(r->disk));
-    predecessors_read(disk_member_dir(r->disk), &r->predecessors);
+    read_predecessors(r);
     if (disk_loss(r->disk, &owner) != NULL) {
         r->self.cluster_id = owner.cluster_id;
         r->self.member_id = owner.member_id;
@@ -662,14 +672,16 @@ static void free_objects(struct raftd *r)
 
 static void note_clean_stop(const struct raftd *r)
 {
+    const struct raft_status *status;
     int e;
 
     /* A start that is refused must change no file. */
     if (r->consensus == NULL || consensus_leader_changes(r->consensus) == 0)
         return;
+    status = consensus_status(r->consensus);
     e = predecessors_write(
         disk_member_dir(r->disk), &r->predecessors,
-        (struct predecessor){r->self.process, consensus_status(r->consensus)->commit_index});
+        (struct predecessor){r->self.process, MIN(status->commit_index, status->stored_index)});
     if (e != 0)
         log_warn("cannot write %s/" DATA_PREDECESSORS ": %s", disk_member_dir(r->disk),
                  strerror(-e));

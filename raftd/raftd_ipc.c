@@ -6,7 +6,9 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "lib/daemon/daemon.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
@@ -14,6 +16,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/birth/force_new_cluster.h"
 #include "raftd/consensus/consensus.h"
@@ -52,6 +55,15 @@
 /* ---- stored comes and goes ---- */
 
 /* stored's first HELLO starts the core. Returns false if this member must not take part. */
+/* A list that was newer than the log would look valid after a crash, once the log has grown. */
+static void remove_void_predecessors(const struct raftd *r)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, disk_member_dir(r->disk));
+
+    if (r->predecessors.count == 0 && unlink(path) != 0 && errno != ENOENT)
+        log_warn("cannot remove %s: %s", path, strerror(errno));
+}
+
 static bool start_core(struct raftd *r, const struct proto_hello *hello)
 {
     CLEANUP(buf_fini) struct buf members = BUF_INIT;
@@ -85,6 +97,7 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
         force_new_cluster(&r->self, r->disk, hello);
     raftd_members_conf(roster_members(r->roster), &conf);
     raftd_state_open(r);
+    remove_void_predecessors(r);
     consensus_start(r->consensus, hello, &conf);
     forks_start(r->forks);
     readies_start(r->readies);

@@ -668,10 +668,10 @@ def test_the_upgrade_of_an_idle_cluster_leaves_no_fence():
             expect("backups and fences", (len(replace_backup(site, archiver)), site.files("*/backups/fence-*")), (1, []))
 
 
-@options(cases={"roles": (add_role, False), "v2-keys": (set_v2_key, True)})
+@options(cases={"roles": (add_role, False, False), "v2-keys": (set_v2_key, True, False), "partial": (add_role, False, True)})
 def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
     """The Raft index, the term and the auth revision are beyond the backup's before the archiver sees the disk."""
-    change, archive_mode = case
+    change, archive_mode, keeps_predecessors = case
 
     def restart(exchange=lambda: None):
         member.stop()
@@ -680,6 +680,8 @@ def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
         member.wait_healthy()
 
     def roll_back():
+        if keeps_predecessors:
+            shutil.copy(f"{member.data_dir}/member/predecessors", f"{saved}/member")
         shutil.rmtree(member.data_dir)
         shutil.copytree(saved, member.data_dir)
 
@@ -697,6 +699,10 @@ def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
         restart(roll_back)
         for i in range(20):
             change(member, f"other{i}")
+        if keeps_predecessors:  # A clean stop would replace the file.
+            member.crash()
+            member.start()
+            member.wait_healthy()
         for _ in range(2):
             restart()
         os.remove(f"{archiver.state}/status.json")
