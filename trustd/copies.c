@@ -209,8 +209,10 @@ int copies_refuse_shared(const struct trustd *t, struct request *r)
 {
     const json_t *host = registry_get(t->registry, "hosts", r->caller);
 
-    /* The machine that a host has moved away from may not have heard of that. */
-    if (json_object_get(r->in, "at") != NULL && !field_is(r->in, "at", field_text(host, "address")))
+    /* The machine that a host has moved away from may not have heard of that. A proxy's key has no
+     * address, though its host names the former one until it has installed the key's other files. */
+    if (json_object_get(r->in, "at") != NULL && !field_is(host, "address", "") &&
+        !field_is(r->in, "at", field_text(host, "address")))
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "the cluster has %s at %s, not at %s; start conclave-trust.service here, "
                           "and see conclave status",

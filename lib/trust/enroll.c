@@ -281,6 +281,19 @@ int trust_enroll(const char *dir, const struct trust_enroll_args *a, struct trus
     return -1;
 }
 
+/* An attempt that was interrupted in adopt_key may have left the new key with the old one's files. */
+static int finish_adoption(const char *dir, struct trust_error *e)
+{
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
+    CLEANUP(freep) char *next = trust_file_read(dir, TRUST_NEXT_KEY_FILE, NULL);
+    json_auto_t *bundle = NULL;
+
+    if (key == NULL || next == NULL || strcmp(key, next) != 0)
+        return 0;
+    return trust_request_as(dir, key, "refresh", &bundle, e) < 0 ? -1
+                                                                 : adopt_key(dir, key, bundle, e);
+}
+
 int trust_become_proxy(const char *dir, struct trust_error *e)
 {
     CLEANUP(freep) char *key = NULL;
@@ -289,7 +302,7 @@ int trust_become_proxy(const char *dir, struct trust_error *e)
     json_auto_t *bundle = NULL;
     struct trust_host host;
 
-    if (trust_host_read(dir, &host, e) < 0)
+    if (finish_adoption(dir, e) < 0 || trust_host_read(dir, &host, e) < 0)
         return -1;
     if (host.role == TRUST_PROXY)
         return 0;

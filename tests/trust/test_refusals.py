@@ -172,6 +172,25 @@ def test_leave_does_not_believe_a_revoked_member():
 
 
 @needs_driver
+def test_becoming_a_proxy_resumes_between_the_key_and_its_files():
+    with Estate() as e:
+        spare = e.join("spare", "standby")
+        spare.stop()
+        earlier = {name: spare.read(name) for name in ("host.pem", "host.json")}
+        insist(lambda: spare.drive("become-proxy"))
+        key = spare.read("host.key")
+        for left in (earlier, {}):  # The host's trustd may have replaced the earlier files meanwhile.
+            for name, text in {**left, "authority/next.key": key}.items():
+                (spare.dir / name).write_text(text)
+            insist(lambda: spare.ask("leave", keep_proxy=True, at=spare.address))
+            insist(lambda: spare.drive("become-proxy"))
+            expect("the role, the key, and whether a next key is left",
+                   (json.loads(spare.read("host.json"))["role"], spare.read("host.key"),
+                    (spare.dir / "authority/next.key").exists()), ("proxy", key, False))
+            spare.reaches(e.first)
+
+
+@needs_driver
 def test_member_becomes_a_proxy_and_the_last_one_stays():
     with Estate() as e:
         n1, n2 = e.first, e.join("n2")
