@@ -231,6 +231,51 @@ static void borrow_authorities(const struct exchange *x, struct trustd *t, bool 
     t->borrowed = TAKE(borrowed);
 }
 
+/* This host's record in the visited one's copy, if it is later and has another address. */
+static json_t *moved_record(const struct trustd *t, const struct visit *v)
+{
+    json_t *record = registry_get(copy_of(v), "hosts", t->self.key_id);
+    const json_t *own = host_of(t, t->self.key_id);
+
+    return field_number(record, "version") > field_number(own, "version") &&
+                   trust_is_address(field_text(record, "address")) &&
+                   !field_is(own, "address", field_text(record, "address"))
+               ? record
+               : NULL;
+}
+
+/* Raft confirms nothing to the machine that a member has moved away from, since the others ignore its
+ * member. So their word only says where to look, and the record is taken from the machine there, which
+ * has this host's key. Its address makes this machine a copy. Waits. */
+static int follow_own_move(const struct exchange *x, struct trustd *t, struct trust_error *e)
+{
+    CLEANUP(exchange_fini) struct exchange twins = {0};
+
+    for (struct visit *v = x->visits; v != end_of(x); v++) {
+        const json_t *record = moved_record(t, v);
+
+        if (record == NULL || exchange_is_disowned(x, t, v))
+            continue;
+        exchange_add(&twins, t, t->self.key_id, json_object());
+        snprintf(twins.visits[twins.count - 1].address, sizeof(v->address), "%s",
+                 field_text(record, "address"));
+    }
+    if (twins.count > 0 && exchange_run(&twins, t, e) < 0)
+        return -1;
+    for (struct visit *v = twins.visits; v != end_of(&twins); v++) {
+        json_t *record = moved_record(t, v);
+        json_auto_t *news = NULL;
+
+        if (!field_is(record, "address", v->address))
+            continue;
+        log_warn("%s has moved to another machine, at %s", t->self.name, v->address);
+        news = json_pack("{s{sO}}", "hosts", t->self.key_id, record);
+        registry_merge(t->registry, news);
+        t->is_unsaved = true;
+    }
+    return 0;
+}
+
 /* access.c has refused a caller whose revocation came with the list. */
 static bool raft_vouches_for(const struct trustd *t, const struct request *r)
 {
@@ -311,7 +356,8 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
     bool is_confirmed, has_new_voter;
 
     plan(&x, t, args->push, silent);
-    if (exchange_run(&x, t, e) < 0 || cluster_confirm(t, &is_confirmed, e) < 0)
+    if (exchange_run(&x, t, e) < 0 || cluster_confirm(t, &is_confirmed, e) < 0 ||
+        (!is_confirmed && follow_own_move(&x, t, e) < 0))
         return -1;
     split_hear_refusals(&x, t, args->takes_over, is_confirmed && !args->takes_over);
     if (args->takes_over)

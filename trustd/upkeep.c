@@ -68,7 +68,9 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
         cluster_appoint_keepers(t);
     if (settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
         return -1;
-    /* The member starts after this, and so with a certificate that the others accept. */
+    /* The member starts after this: with a certificate that the others accept, and not on a copy. */
+    if (!u->is_ready)
+        identity_follow(t);
     say_ready(u);
     /* A keeper that is leaving holds no office; its command replaces the key. */
     if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))

@@ -2,7 +2,7 @@
 
 import json
 
-from tests.lib import expect
+from tests.lib import expect, expect_in
 from tests.trust.estate import Estate, insist, needs_driver, refuses, until
 from tests.trust.scenes import clone, configure, entry, expect_refusal
 
@@ -95,6 +95,29 @@ def test_clone_of_a_member_serves_nothing_and_is_reported():
         until("n1 has heard of the copy", lambda: "copy_at" in entry(n1, "n3"))
         n3.conclave("token", "create")
         refuses("conflict", "not at 127.0.22.3", lambda: n3.call(n1, "leave", at="127.0.22.3"))
+
+
+@needs_driver
+def test_machine_that_a_member_has_left_is_a_copy_without_a_quorum():
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        moved = clone(e, n3)
+        (moved.dir / "machine").unlink()
+        moved.drive("renumber", moved.address)
+        moved.peer_url = n3.peer_url
+        moved.start()
+        n3.raft = json.loads(json.dumps(e.raft))  # The others ignore a second process of a member.
+        until("the move is complete", lambda: moved.drive("meet", "{}") and moved.peer_url != n3.peer_url and all(
+            host.registry()["hosts"][n3.key_id()]["address"] == moved.address for host in (n1, n2)))
+        n3.cut(moved)
+        n3.start()
+        expect("whether the others' word is enough", moved.address in n3.read("authority/registry.json"), False)
+        n3.stop()
+        e.heal()
+        n3.start()
+        expect("the fences", [(host.dir / "copy").exists() for host in (moved, n3)], [False, True])
+        expect_in(f"copy of the member n3, which is running at {moved.address}", n3.conclave("token", "create", status=1))
+        until("n1 has heard of the copy", lambda: "copy_at" in entry(n1, "n3"))
 
 
 @needs_driver
