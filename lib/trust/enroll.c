@@ -201,7 +201,8 @@ static int enroll_at(const char *dir, const char *address, const char *key,
         json_pack("{ss ss ss ss ss* ss* ss ss sb}", "id", token->id, "secret", token->secret,
                   "role", trust_role_name(token->role), "name", a->name, "address", a->address,
                   "replace", a->replace, "proxy_key", proxy_key, "former_key",
-                  is_promoted(own, token) ? own->key_id : "", "needs_secured", a->needs_secured);
+                  own != NULL && is_promoted(own, token) ? own->key_id : "", "needs_secured",
+                  a->needs_secured);
     json_auto_t *bundle = NULL;
 
     if (authority == NULL)
