@@ -174,7 +174,7 @@ static bool is_introduction(enum peer_type type)
 static void on_frame(void *user, const struct peer_header *h, const struct peer_frame *f)
 {
     struct raftd *r = user;
-    const struct raft *raft;
+    struct raft *raft;
 
     if (r->self.stopping)
         return;

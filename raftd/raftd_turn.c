@@ -65,6 +65,7 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
 {
     const struct feed_observer observer = {.on_entry = proposals_on_entry, .user = r->proposals};
 
+    revocations_note_ready(&r->revocations, consensus_raft(r->consensus), rd);
     for (size_t i = 0; i < rd->message_now_count; i++)
         messenger_send(r->messenger, &rd->messages_now[i]);
     for (size_t i = 0; i < rd->snapshot_peer_count; i++)

@@ -9,6 +9,7 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
+#include "lib/proto/outcome.h"
 #include "lib/tls/tls_relay.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -32,8 +33,17 @@ struct held_key {
     char *name; /* of its host */
 };
 
+struct withheld_keys {
+    struct buf keys;
+    raft_index index; /* The commit of a later entry confirms them. */
+    uint64_t read_id; /* So does this read; 0: it is not asked yet. */
+};
+
 void revocations_fini(struct revocations *v)
 {
+    for (size_t i = 0; i < v->withheld_count; i++)
+        buf_fini(&v->withheld[i].keys);
+    free(v->withheld);
     for (size_t i = 0; i < v->held_count; i++)
         free(v->held[i].name);
     for (size_t i = 0; i < v->sender_count; i++)
@@ -132,6 +142,61 @@ static int hold(struct revocations *v, uint64_t from, const uint8_t *key, const 
     return 0;
 }
 
+static int put_in_force(struct revocations *v, uint64_t from, struct bytes keys)
+{
+    struct withheld_keys w = {.keys = BUF_INIT, .index = v->sent_index};
+    int e = peers_revoked_take(v->peers, from, keys, v->leads ? &w.keys : NULL);
+
+    if (w.keys.len == 0) {
+        buf_fini(&w.keys);
+        return e;
+    }
+    v->withheld = xreallocarray(v->withheld, v->withheld_count + 1, sizeof(*v->withheld));
+    v->withheld[v->withheld_count++] = w;
+    return e;
+}
+
+static void pass_oldest(struct revocations *v)
+{
+    peers_revoked_pass(v->peers, buf_bytes(&v->withheld->keys));
+    buf_fini(&v->withheld->keys);
+    memmove(v->withheld, v->withheld + 1, --v->withheld_count * sizeof(*v->withheld));
+}
+
+/* The IDs of the clients' reads count up from 1. A follower passes no taken key on anyway. */
+static void ask_quorum(struct revocations *v, struct raft *raft)
+{
+    while (!v->leads && v->withheld_count != 0)
+        pass_oldest(v);
+    for (size_t i = 0; i < v->withheld_count; i++) {
+        if (v->withheld[i].read_id != 0)
+            continue;
+        v->withheld[i].read_id = UINT64_MAX - v->read_count++;
+        raft_read_index(raft, v->withheld[i].read_id);
+    }
+}
+
+static bool is_confirmed(const struct withheld_keys *w, const struct raft *raft,
+                         const struct raft_ready *rd)
+{
+    struct raft_status status;
+
+    raft_get_status(raft, &status);
+    if (status.state != RAFT_LEADER)
+        return false;
+    for (size_t i = 0; i < rd->read_state_count; i++)
+        if (rd->read_states[i].id == w->read_id && rd->read_states[i].outcome == OUT_OK)
+            return true;
+    return status.commit_index > w->index;
+}
+
+void revocations_note_ready(struct revocations *v, const struct raft *raft,
+                            const struct raft_ready *rd)
+{
+    while (v->withheld_count != 0 && is_confirmed(v->withheld, raft, rd))
+        pass_oldest(v);
+}
+
 static int take(struct revocations *v, struct key_sender *s)
 {
     CLEANUP(buf_fini) struct buf host_keys = BUF_INIT, taken = BUF_INIT;
@@ -155,7 +220,7 @@ static int take(struct revocations *v, struct key_sender *s)
         else if (hold(v, s->id, key, name) < 0)
             return -E2BIG;
     }
-    e = peers_revoked_take(v->peers, s->id, buf_bytes(&taken));
+    e = put_in_force(v, s->id, buf_bytes(&taken));
     s->is_due = e < 0;
     return e;
 }
@@ -199,7 +264,7 @@ static void release(struct revocations *v)
 
         if (!is_removed(v, h->from) &&
             (!is_believed(v, h->from) || must_wait(v, h->name, h->from == v->leader) ||
-             peers_revoked_take(v->peers, h->from, bytes_of(h->key, sizeof(h->key))) < 0))
+             put_in_force(v, h->from, bytes_of(h->key, sizeof(h->key))) < 0))
             continue;
         free(h->name);
         *h = v->held[--v->held_count];
@@ -256,7 +321,7 @@ void revocations_note_entry(struct revocations *v, const struct raft_entry *e)
         revocations_note_removal(v, id);
 }
 
-int revocations_review(struct revocations *v, const struct raft *raft)
+int revocations_review(struct revocations *v, struct raft *raft)
 {
     struct raft_status status;
     int e = 0;
@@ -265,6 +330,8 @@ int revocations_review(struct revocations *v, const struct raft *raft)
     if (*v->self->conf->tls.trust_dir == '\0')
         return 0;
     raft_get_status(raft, &status);
+    /* A new leader's first commit is that of an entry which it has not sent yet. */
+    v->sent_index = v->leads ? status.last_index : status.commit_index;
     v->leads = status.state == RAFT_LEADER;
     /* This member could be elected, and append the key's writes before it commits the removal. */
     v->proposed = status.pending_conf_index > status.conf_index
@@ -280,5 +347,6 @@ int revocations_review(struct revocations *v, const struct raft *raft)
     }
     release(v);
     peers_revoked_lead(v->peers, v->leads);
+    ask_quorum(v, raft);
     return e < 0 ? e : purge(v);
 }

@@ -427,6 +427,7 @@ void peers_stop(struct peers *p)
     peer_tls_close(&p->tls);
     buf_fini(&p->scratch);
     buf_fini(&p->revoked_keys);
+    buf_fini(&p->withheld_keys);
     free(p->self_urls);
     free(p);
 }

@@ -119,8 +119,11 @@ bool peers_knows_revoked(const struct peers *p,
                          uint64_t id); /* up, and takes PEER_PROPOSE_FOR_KEY */
 /* Whether this member knows the key with this tag (lib/tls/tls.h) to be revoked. 0 is no key. */
 bool peers_key_is_revoked(struct peers *p, uint64_t key_tag);
-/* Takes a PEER_REVOKED. After a negative errno, nothing more of its connection may be heard. */
-int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys);
+/* Takes a PEER_REVOKED. After a negative errno, nothing more of its connection may be heard.
+ * With `ret_withheld`, the new keys are added to that sorted list, and take effect here, but are sent
+ * to nobody until they are passed to peers_revoked_pass. */
+int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys, struct buf *ret_withheld);
+void peers_revoked_pass(struct peers *p, struct bytes sorted);
 /* While it leads, this member also sends the keys that it has taken. */
 void peers_revoked_lead(struct peers *p, bool leads);
 /* Drops the taken keys that `sorted` lacks. 0 or a negative errno. */

@@ -289,6 +289,7 @@ struct peers {
     const char *run_dir, *member_dir;
     struct revoked_copy *revoked_copy; /* that is being written */
     struct buf revoked_keys;           /* as the lanes have them */
+    struct buf withheld_keys;          /* sorted */
     uint64_t revoked_version;
     bool passes_relayed_keys;
     bool revoked_keys_checked; /* in this turn */

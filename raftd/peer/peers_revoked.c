@@ -55,19 +55,21 @@ static void send_news(struct peers *p, struct bytes keys)
  * its own. */
 static void catch_up(struct peers *p)
 {
-    CLEANUP(buf_fini) struct buf news = BUF_INIT;
-    struct bytes all;
+    CLEANUP(buf_fini) struct buf news = BUF_INIT, hidden = BUF_INIT, all = BUF_INIT;
+    struct bytes own;
 
     tls_context_check_revoked(p->tls.server);
     tls_context_check_revoked(p->tls.client);
     if (tls_context_revoked_version(p->tls.server) == p->revoked_version)
         return;
     p->revoked_version = tls_context_revoked_version(p->tls.server);
-    all = p->passes_relayed_keys ? tls_context_revoked_keys(p->tls.server)
-                                 : tls_context_own_revoked_keys(p->tls.server);
-    tls_keys_subtract(all, buf_bytes(&p->revoked_keys), &news);
+    own = tls_context_own_revoked_keys(p->tls.server);
+    tls_keys_subtract(buf_bytes(&p->withheld_keys), own, &hidden);
+    tls_keys_subtract(p->passes_relayed_keys ? tls_context_revoked_keys(p->tls.server) : own,
+                      buf_bytes(&hidden), &all);
+    tls_keys_subtract(buf_bytes(&all), buf_bytes(&p->revoked_keys), &news);
     buf_clear(&p->revoked_keys);
-    buf_append_bytes(&p->revoked_keys, all);
+    buf_append_bytes(&p->revoked_keys, buf_bytes(&all));
     send_news(p, buf_bytes(&news));
 }
 
@@ -172,13 +174,19 @@ void peers_revoked_before_frame(struct lane *l, enum peer_type type)
     send_keys(l, buf_bytes(&p->revoked_keys));
 }
 
-int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys)
+int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys, struct buf *ret_withheld)
 {
+    CLEANUP(buf_fini) struct buf news = BUF_INIT;
     CLEANUP(freep) char *error = NULL;
     int added;
 
     if (!relays(p))
         return 0;
+    if (ret_withheld != NULL) {
+        tls_keys_subtract(keys, tls_context_revoked_keys(p->tls.server), &news);
+        tls_keys_add(&p->withheld_keys, buf_bytes(&news));
+        tls_keys_add(ret_withheld, buf_bytes(&news));
+    }
     added = tls_context_add_revoked(p->tls.server, keys, &error);
     if (added < 0 && !p->revoked_keys_failed)
         log_error("cannot keep the revoked keys that member %016" PRIx64
@@ -192,6 +200,17 @@ int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys)
     copy_begin(p);
     catch_up(p);
     return 0;
+}
+
+void peers_revoked_pass(struct peers *p, struct bytes sorted)
+{
+    struct buf rest = BUF_INIT;
+
+    tls_keys_subtract(buf_bytes(&p->withheld_keys), sorted, &rest);
+    buf_fini(&p->withheld_keys);
+    p->withheld_keys = rest;
+    p->revoked_version = 0;
+    catch_up(p);
 }
 
 void peers_revoked_lead(struct peers *p, bool leads)

@@ -194,6 +194,25 @@ def test_revocations_of_a_removed_member_neither_last_nor_spread(case: str, targ
         site.stop()
 
 
+def test_leader_passes_a_key_on_only_with_a_quorum(target: Target) -> None:
+    """Without one, it may be deposed, and the sender removed."""
+    with Site(target, 6) as site:
+        leader, sender, follower, *others = site.founders
+        alice = site.add("alice", "client")
+        leader.flags = ["--election-timeout=50000"]
+        site.run(*site.founders)
+        own_id = json.loads(leader.ctl("endpoint", "status", "-w", "json")[1])[0]["Status"]["header"]["member_id"]
+        until("n1 leads", lambda: any(host.ctl("move-leader", f"{own_id:x}")[0] == 0 for host in site.founders))
+        paused = [(host, host.pause(["raftd"])) for host in others]
+        sender.revoke(alice)
+        until("the leader refuses the key", lambda: not serves(site, leader, alice))
+        throughout("the follower serves it", lambda: serves(site, follower, alice), 1)
+        for host, pids in paused:
+            host.resume(pids)
+        until("the follower refuses it", lambda: not serves(site, follower, alice))
+        site.stop()
+
+
 def test_member_that_missed_a_removal_loses_its_connections(target: Target) -> None:
     with Site(target, 3) as site:
         n1, n2, n3 = site.founders
