@@ -332,6 +332,7 @@ static void make_keyspace(struct raftd *r)
         .feed = r->feed,
         .transfers = &r->transfers,
         .revocations = &r->revocations,
+        .members = roster_members(r->roster),
     });
 }
 

@@ -183,7 +183,7 @@ static int on_snapshot(struct stored *s, const struct ipc_frame *f)
 
 static int on_activate(struct stored *s, const struct ipc_frame *f)
 {
-    stored_steps_activate(s, f->id);
+    stored_steps_activate(s, f->id, f->body);
     return 0;
 }
 

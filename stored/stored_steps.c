@@ -5,6 +5,7 @@
 
 #include <string.h>
 
+#include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -117,9 +118,10 @@ void stored_steps_close_state(struct stored *s)
     stored_defragment_state_closed(s->defragment);
 }
 
-void stored_steps_activate(struct stored *s, uint64_t id)
+void stored_steps_activate(struct stored *s, uint64_t id, struct bytes why_keep)
 {
-    CLEANUP(freep) char *text = NULL;
+    struct stored_dir *dir = stored_state_dir(s->state);
+    CLEANUP(freep) char *text = NULL, *kept = NULL;
     int r;
 
     if (stored_turn_has_failed(s->turn) || !stored_transfer_take_staged(s->transfer, id))
@@ -127,13 +129,15 @@ void stored_steps_activate(struct stored *s, uint64_t id)
     if (s->args.busy != NULL) /* The new index is built from all records. */
         s->args.busy(s->args.user);
     stored_steps_close_state(s);
-    r = stored_dir_activate(stored_state_dir(s->state));
+    r = why_keep.len != 0 ? stored_dir_activate_keeping(dir, &kept) : stored_dir_activate(dir);
     if (r < 0) {
-        text = xasprintf("cannot activate the received state in %s: %s",
-                         stored_state_dir(s->state)->path, strerror(-r));
+        text = xasprintf("cannot activate the received state in %s: %s", dir->path, strerror(-r));
         stored_turn_fatal(s->turn, text);
         return;
     }
+    if (kept != NULL)
+        log_warn("the former keyspace is kept in %s, because %.*s", kept, (int)why_keep.len,
+                 (const char *)why_keep.data);
     r = stored_steps_open_state(s);
     if (r < 0) {
         stored_turn_fatal(s->turn, "cannot open the received state");

@@ -3,6 +3,7 @@
 #define CONCLAVE_STORED_STORED_STEPS_H
 
 #include <stdint.h>
+#include "lib/util/bytes.h"
 
 struct stored;
 
@@ -13,7 +14,8 @@ void stored_steps_check_ready(struct stored *s);
 /* Opening returns 0 or a logged negative errno. Closing accepts a state that is not open. */
 int stored_steps_open_state(struct stored *s);
 void stored_steps_close_state(struct stored *s);
-/* Replaces the state with the one that transfer `id` has staged. */
-void stored_steps_activate(struct stored *s, uint64_t id);
+/* Replaces the state with the one that transfer `id` has staged. The former one is deleted, unless
+ * there is a reason to keep it. */
+void stored_steps_activate(struct stored *s, uint64_t id, struct bytes why_keep);
 
 #endif

@@ -48,7 +48,8 @@ struct snap_receiver {
     uint64_t from, term, index;   /* term 0: this member has asked for the keyspace */
     uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
     uint64_t begun_ms, progress_ms;
-    struct buf meta; /* proto_snap_meta */
+    bool keeps_former; /* the keyspace that the staged one replaces */
+    struct buf meta;   /* proto_snap_meta */
     struct {
         uint64_t to; /* 0: none */
         enum peer_type type;
@@ -240,6 +241,23 @@ void snap_receiver_on_stored_cancel(struct snap_receiver *in, const struct ipc_f
 
 /* ---- activating ---- */
 
+/* A fork whose entries the leader has compacted cannot be proven (raftd/logs/README.md). It needs a
+ * removal, and two sides that have chosen their voters apart. */
+static bool may_have_forked(const struct snap_receiver *in, const struct raftd_members *theirs,
+                            const struct raft_conf *their_conf)
+{
+    const struct raftd_members none = {0};
+    struct raft_conf conf;
+    bool differs;
+
+    raftd_members_conf(in->args.members, &conf);
+    differs = conf.voter_count != their_conf->voter_count;
+    for (uint32_t i = 0; i < conf.voter_count; i++)
+        differs |= !raft_conf_has_voter(their_conf, conf.voters[i]);
+    return differs && raft_conf_has_voter(&conf, in->args.self->member_id) &&
+           raftd_members_has_further_removal(theirs, &none);
+}
+
 /* The keyspace is complete, verified and durable, so the core may hear of it. */
 int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
 {
@@ -267,6 +285,7 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
     in->state = SNAP_IN_STAGED;
     snapshot = (struct raft_snapshot){.index = meta.index, .term = meta.term};
     raftd_members_conf(&members, &snapshot.conf);
+    in->keeps_former = may_have_forked(in, &members, &snapshot.conf);
     for (size_t i = 0; i < members.count; i++)
         if (members.list[i].removed)
             revocations_note_removal(in->args.revocations, members.list[i].id);
@@ -300,8 +319,13 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
 
 static void activate(struct snap_receiver *in)
 {
+    static const char why_keep[] =
+        "the voters have changed while this member was behind. If removed members have run with old "
+        "data meanwhile, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
+
     in->state = SNAP_IN_ACTIVATING;
-    stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id, BYTES_EMPTY);
+    stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id,
+                     bytes_str(in->keeps_former ? why_keep : ""));
 }
 
 void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s)

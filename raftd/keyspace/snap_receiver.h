@@ -16,6 +16,7 @@ struct feed;
 struct ipc_frame;
 struct peers;
 struct raft_snapshot;
+struct raftd_members;
 struct raftd_self;
 struct revocations;
 struct snap_receiver;
@@ -30,6 +31,7 @@ struct snap_receiver_args {
     struct feed *feed;
     struct transfers *transfers;
     struct revocations *revocations;
+    const struct raftd_members *members;
 };
 
 struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args);

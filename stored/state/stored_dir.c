@@ -176,6 +176,15 @@ int stored_dir_activate(struct stored_dir *d)
     return stored_dir_activate_steps(d, 3);
 }
 
+int stored_dir_activate_keeping(struct stored_dir *d, char **ret_path)
+{
+    int r;
+
+    *ret_path = xasprintf("%s/" DATA_DB_KEPT "XXXXXX", d->path);
+    r = mkdtemp(*ret_path) != NULL ? rename_synced(d, d->db, *ret_path) : -errno;
+    return r < 0 ? r : rename_synced(d, d->staged, d->db);
+}
+
 int stored_dir_replace_corrupt(struct stored_dir *d)
 {
     CLEANUP(freep) char *aside = xasprintf("%s/" DATA_DB_CORRUPT, d->path);

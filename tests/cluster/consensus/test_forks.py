@@ -7,7 +7,7 @@ import pathlib
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from tests.cluster.shared.identity import FORCE, holds, write
 from tests.cluster.shared.membership import etcdctl
@@ -20,9 +20,10 @@ STOPPED = "this member has stopped, because its log has forked"
 
 
 @contextlib.contextmanager
-def fork(real_writes: int, forked_writes: int, size: int = 5) -> Iterator[tuple[list[Member], list[Member], list[Member]]]:
+def fork(real_writes: int, forked_writes: int, size: int = 5,
+         flags: Sequence[str] = ()) -> Iterator[tuple[list[Member], list[Member], list[Member]]]:
     """Yields the real members, which are stopped, and the running fork: the absent members and the two removed ones."""
-    with Cluster(size, ["--strict-reconfig-check=false"]) as cluster:
+    with Cluster(size, ["--strict-reconfig-check=false", *flags]) as cluster:
         cluster.start()
         real, absent, removed = cluster.members[:size // 2], cluster.members[size // 2:-2], cluster.members[-2:]
         for member in (*absent, *removed):
@@ -129,3 +130,41 @@ def test_fork_that_looks_like_the_cluster_destroys_nothing() -> None:
             keep_its_side(member)
         real[2].start()
         expect_unharmed(real)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_fork_that_a_snapshot_replaces_is_kept() -> None:
+    with fork(30, 1, flags=["--snapshot-count=10", "--snapshot-catchup-entries=5"]) as (real, (absent,), removed):
+        holds(absent, "forked")
+        for member in (absent, *removed):
+            member.stop()
+        fork_term = max(int(term) for term in re.findall(r"\bterm (\d+)", absent.log()))
+        for member in real:
+            member.start()
+        # A later term than the cluster's would prove the fork.
+        write(real[0], "real")
+        while real[0].status().raftTerm < fork_term:
+            for member in real:
+                member.stop()
+            for member in real:
+                member.start()
+            write(real[0], "real")
+        settled = real[0].status().raftIndex
+        for _ in range(30):
+            write(real[0], "real")
+        for member in real:
+            until(f"{member} compacts its log", lambda m=member: any(
+                int(first) > settled for first in re.findall(r"the log begins at (\d+)", m.log())))
+        for member in real:  # Until then, its claim has the terms of the dropped entries.
+            write(member, "real")
+        absent.start()
+        absent.wait_log("the former keyspace is kept in")
+        expect_unharmed([*real, absent])
+        kept, = glob.glob(absent.data_dir + "/member/db.kept-*")
+        reader = Member(absent.cluster, "reader")
+        absent.cluster.members.append(reader)
+        shutil.copytree(kept, reader.data_dir + "/member/db")
+        shutil.copy(absent.data_dir + "/member/db.id", reader.data_dir + "/member")
+        reader.own_way = ["--initial-cluster", f"reader={reader.peer_url}", *FORCE]
+        reader.start()
+        holds(reader, "forked")
