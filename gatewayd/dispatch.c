@@ -45,11 +45,11 @@ static bool is_stream_that_requires_leader(const struct server_call *call)
 static void on_leaderless(void *user)
 {
     struct gatewayd *gw = user;
-    /* The others have a leader, and Go's client resumes a watch after any error but that one. */
-    bool has_failed = backend_status(gw->backend)->member_state == MEMBER_FAILED;
+    /* The others may have a leader, and Go's client resumes a watch after any error but that one. */
+    bool is_unfit = availability_is_unfit(gw->availability);
 
     gw->leaderless = true;
-    server_fail_waiting_calls(gw->server, has_failed ? OUT_STOPPED : OUT_NO_LEADER,
+    server_fail_waiting_calls(gw->server, is_unfit ? OUT_STOPPED : OUT_NO_LEADER,
                               is_stream_that_requires_leader);
 }
 
@@ -59,11 +59,18 @@ void dispatch_start_leader_watch(struct gatewayd *gw)
     dispatch_on_leader_change(gw);
 }
 
+/* A missing daemon says nothing about the cluster's leader. If it stays away, the member's state ends
+ * the streams in a way that moves them to the others. */
+static bool awaits_daemon(const struct backend *backend)
+{
+    const struct proto_raft_status *raft = backend_status(backend);
+
+    return !backend_ready(backend) && raft->has_others && member_serves_all(raft->member_state);
+}
+
 void dispatch_on_leader_change(struct gatewayd *gw)
 {
-    const struct proto_raft_status *raft = backend_status(gw->backend);
-
-    if (raft->leader_id != 0) {
+    if (backend_status(gw->backend)->leader_id != 0 || awaits_daemon(gw->backend)) {
         loop_timer_stop(gw->leaderless_timer);
         gw->leaderless = false;
     } else if (!gw->leaderless && !loop_timer_active(gw->leaderless_timer)) {

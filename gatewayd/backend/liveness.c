@@ -5,7 +5,7 @@
 
 enum {
     TICK_MS_MIN = 500,
-    DOWN_TICKS = 5, /* before streams that require a leader end for the lack of one */
+    DOWN_TICKS = 5,
     SILENT_TICKS = 7,
     LOOP_LOSSES = 5, /* The supervisor then waits most of a second before the next start. */
     PROBATION_TICKS = 5,

@@ -57,6 +57,21 @@ int peer_conn_error(const struct peer_conn *c)
     return getsockopt(c->transport.fd, SOL_SOCKET, SO_ERROR, &error, &len) != 0 ? errno : error;
 }
 
+bool peer_conn_was_rejected(const struct peer_conn *c)
+{
+    return recvmsg(c->transport.fd, &(struct msghdr){0}, MSG_ERRQUEUE | MSG_DONTWAIT) >= 0;
+}
+
+/* TLS may have answered the end of input with an alert. The reset for that leaves EPIPE. */
+bool peer_conn_was_severed(const struct peer_conn *c)
+{
+    struct tcp_info info;
+    socklen_t len = sizeof(info);
+
+    return getsockopt(c->transport.fd, IPPROTO_TCP, TCP_INFO, &info, &len) == 0 &&
+           info.tcpi_state == TCP_CLOSE && peer_conn_error(c) != EPIPE;
+}
+
 /* The other lanes fill the link's queue, so this one loses packets too. With exponential back-off,
  * three losses in a row would last longer than an election timeout. */
 void peer_conn_set_urgent(struct peer_conn *c)

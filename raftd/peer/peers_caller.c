@@ -364,6 +364,17 @@ static void note_input(const struct caller *c, size_t len)
         return;
     peer->stats.last_seen_ms = loop_now_ms(c->peers->loop);
     peer->stats.bytes_received += len;
+    peer->may_be_running = true;
+}
+
+/* A member leaves nothing unread on the connections that it has dialed, so its kernel closes them in
+ * order however the process ends. */
+static void note_end(const struct caller *c)
+{
+    struct peer *peer = names_our_cluster(c) ? peers_find(c->peers, c->header.from) : NULL;
+
+    if (peer != NULL && !peer_conn_was_severed(&c->conn))
+        peer->may_be_running = false;
 }
 
 static size_t frame_bytes_max(const struct caller *c)
@@ -552,10 +563,12 @@ static void on_io(void *user, unsigned int events)
         return;
     }
     r = proceed(c);
-    if (r < 0)
+    if (r < 0) {
+        note_end(c);
         caller_free(c);
-    else
+    } else {
         peer_conn_watch(&c->conn, c->state != NAMES ? LOOP_READ : 0);
+    }
     if (stranger)
         peers_strangers_end(p);
 }

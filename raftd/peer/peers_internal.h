@@ -52,6 +52,10 @@ void peer_conn_open(struct peer_conn *c, const struct peers *p, int fd, loop_io_
 void peer_conn_move(struct peer_conn *to, struct peer_conn *from, const struct peers *p,
                     loop_io_cb cb, void *user);
 int peer_conn_error(const struct peer_conn *c); /* the errno of its connect, or 0 */
+/* Whether ICMP has ended its connect. A closed TCP port responds with a reset instead. */
+bool peer_conn_was_rejected(const struct peer_conn *c);
+/* After a failed read: whether a reset or a timeout has ended it before either side closed it. */
+bool peer_conn_was_severed(const struct peer_conn *c);
 /* For a connection of small frames that shares its link with large ones. */
 void peer_conn_set_urgent(struct peer_conn *c);
 /* The connection stands: from here on TLS, unless tls is NULL. name: of the server; NULL: we are
@@ -254,6 +258,7 @@ struct peer {
     bool entries_failure_logged; /* since the entries lane was last up */
     bool is_foreign;             /* its last introduction was not accepted */
     bool adoption_logged;        /* since it was last dialed successfully */
+    bool may_be_running;         /* It was heard, and has closed no connection since. */
     bool knows_reports, knows_revoked, takes_offers;
     bool knows_states, knows_times, knows_renewals, has_answered;
     uint32_t abilities;                                         /* the flags of its last header */

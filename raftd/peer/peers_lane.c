@@ -130,16 +130,18 @@ static void tell_gone(const struct lane *l)
         l->peers->ops->on_gone(l->peers->user, l->peer->id);
 }
 
-/* A reset or a timeout may be the network's doing, but a refusal comes from the member's host. */
+/* A reset or a timeout may be the network's doing, but a refusal mostly comes from the member's host.
+ * A firewall gives itself away by ICMP, or by the connections that the member has not closed. */
 static void connect_failed(struct lane *l, int error)
 {
-    bool is_closed = error == ECONNREFUSED && l->kind == PEER_LANE_MAIN;
+    bool is_closed = error == ECONNREFUSED && l->kind == PEER_LANE_MAIN &&
+                     !(l->conn.io != NULL && peer_conn_was_rejected(&l->conn));
 
     if (is_closed && l->peer->url_at == l->peer->answered_url_at)
         tell_gone(l);
     lane_end(l, strerror(error));
     if (is_closed) /* That lane was not up, so nobody has been told. */
-        l->peer->stats.is_port_closed = true;
+        l->peer->stats.is_port_closed = !l->peer->may_be_running;
 }
 
 /* ---- output ---- */

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import json
+import signal
 import socket
 import subprocess
 import time
@@ -16,6 +17,7 @@ from tests.degradation.scenario import DAEMON_STATES, Scenario
 from tests.degradation.test_joining import start_and_keep_behind
 from tests.degradation.test_search import SEEDS
 from tests.lib import Cluster, Failure, error_of, expect, options, pb, throughout, until, wire
+from tests.lib.client import Stream
 from tests.lib.cluster import SHARED_NAME, Member
 
 SERVING, NOT_SERVING = wire.msg((1, 1)), wire.msg((1, 2))
@@ -87,6 +89,62 @@ def test_member_gets_no_clients(name: str) -> None:
                 expect_clients_served(cluster, member)
         member.wait_state("serving")
         expect("gRPC health afterwards", grpc_health(member), SERVING)
+        member.wait_healthy()
+
+
+REJECTIONS = {"icmp": "reject", "reset": "reject with tcp reset"}
+
+
+@options(network=True, cases=list(REJECTIONS), not_on_etcd=ONLY_OURS)
+def test_firewall_that_rejects(how: str) -> None:
+    """To connect(), it looks like members that are down. ICMP gives it away even to a member that has never heard them."""
+    with OnePortCluster(3) as cluster:
+        member = cluster.start().followers()[0]
+        others = [m for m in cluster.members if m is not member]
+        for host, sources in ((member, others), *((other, [member]) for other in others)):
+            rule = f"ip saddr {{ {', '.join(m.host.ip for m in sources)} }} meta l4proto tcp tcp flags & rst == 0 {REJECTIONS[how]}"
+            subprocess.run([*host.host.command, "nft", f"table ip cut {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}"],
+                           check=True)
+            subprocess.run([*host.host.command, "sysctl", "-q", "net.ipv4.icmp_ratelimit=0"], check=True)
+        if how == "icmp":
+            member.stop()
+            member.start()
+        member.wait_state("cut-off")
+        throughout("it stays cut off", lambda: member.state_name() == "cut-off", 2)
+        with contextlib.closing(Name(cluster, [member, *others])) as name:
+            expect("the error of a put", name.put("key")[1], "")
+        for each in cluster.members:
+            subprocess.run([*each.host.command, "nft", "delete table ip cut"], check=True)
+        member.wait_healthy()
+
+
+@options(cases=("stop", "crash"), not_on_etcd=ONLY_OURS)
+def test_members_that_end_under_tls_are_no_firewall(how: str) -> None:
+    with Cluster(3, ["--peer-auto-tls"]) as cluster:
+        for each in cluster.members:
+            each.peer_url = each.peer_url.replace("http:", "https:")
+        member, *rest = cluster.start().members
+        for other in rest:
+            getattr(other, how)()
+        member.wait_state("no-quorum")
+        throughout("it takes connections", lambda: member.state_name() == "no-quorum", 3)
+
+
+@options(not_on_etcd=ONLY_OURS)
+def test_watch_that_requires_a_leader_moves_without_raftd() -> None:
+    """Go's client gives up after "no leader". Three of these election timeouts pass before the member has failed."""
+    with Cluster(3, ["--election-timeout=500", "--heartbeat-interval=50"]) as cluster:
+        member = cluster.start().followers()[0]
+        with member.client() as client, Stream(lambda requests: client.channel.stream_stream("/etcdserverpb.Watch/Watch")(
+                requests, timeout=60, metadata=[("hasleader", "true")])) as watch:
+            watch.send(wire.msg((1, wire.msg((1, "key")))))
+            expect("the watch is created", pb.WatchResponse.FromString(next(watch)).created)
+            supervisor = member.pause(["supervisor"])
+            try:
+                member.signal("raftd", signal.SIGKILL)
+                expect("the end of the watch", error_of(next, watch), "etcdserver: server stopped")
+            finally:
+                member.resume(supervisor)
         member.wait_healthy()
 
 
