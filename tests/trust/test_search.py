@@ -196,7 +196,12 @@ class Search:
 
     def race_for_token(self):
         token = self.e.token("proxy", self.any_member(), uses=1)
-        admitted = self.e.race([(Host(self.e, self.name()), member) for member in self.healthy()[:3]], token)
+        members = self.healthy()[:3]
+        # Each host is given one address, so it cannot turn to another member if this one has just missed a rotation.
+        for member in members:
+            until(f"{member} has the token's CA", lambda m=member: m.call(m, "ca", authority=token.split("_")[4]),
+                  despite=Refused)
+        admitted = self.e.race([(Host(self.e, self.name()), member) for member in members], token)
         expect("hosts that a token for one has admitted", len(admitted), 1)
         admitted[0].start()
         self.others += admitted
