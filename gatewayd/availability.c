@@ -59,11 +59,33 @@ bool availability_is_unfit(const struct availability *a)
     return !rules(a)->takes_connections && !is_cut_off(a);
 }
 
+static bool is_behind(const struct availability *a)
+{
+    enum member_state state = backend_status(a->gw->backend)->member_state;
+
+    return state == MEMBER_LAGGING || state == MEMBER_HUNG;
+}
+
+static bool is_overdue(const struct ping *p, uint64_t election_ms)
+{
+    return backend_call_active(&p->call) && p->sent_ms != 0 &&
+           loop_now_ms(p->loop) - p->sent_ms >= election_ms;
+}
+
+bool availability_daemon_hangs(const struct availability *a)
+{
+    uint64_t election_ms = backend_election_ms(a->gw->backend);
+
+    return is_overdue(&a->raftd, election_ms) || is_overdue(&a->stored, election_ms);
+}
+
 static void check_liveness(void *user)
 {
     struct availability *a = user;
 
     backend_check_daemons(a->gw->backend);
+    if (is_behind(a)) /* for takes_keep_alive */
+        availability_check_daemons(a);
     availability_follow_audit_log(a);
     loop_timer_start_chore(a->liveness_timer,
                            liveness_tick_ms(backend_election_ms(a->gw->backend)));
@@ -146,12 +168,13 @@ static bool has_simple_token(const struct server_request *r)
            memchr(token.data, '.', token.len) == memrchr(token.data, '.', token.len);
 }
 
-/* Keep-alives go to the leader, so they need raftd and a quorum, but no current keyspace. */
+/* Keep-alives go to the leader, so they need both daemons and a quorum, but no current keyspace. */
 static bool takes_keep_alive(const struct availability *a, const struct server_request *r)
 {
     enum member_state state = backend_status(a->gw->backend)->member_state;
 
-    if (state == MEMBER_CUT_OFF || state == MEMBER_FAILED)
+    if (state == MEMBER_CUT_OFF || state == MEMBER_FAILED ||
+        (is_behind(a) && availability_daemon_hangs(a)))
         return false;
     return rules(a)->service == MEMBER_SERVES_ALL ||
            (rules(a)->service == MEMBER_SERVES_KEEP_ALIVES && !has_simple_token(r));
@@ -285,10 +308,14 @@ bool availability_passed_check(const struct availability *a, uint64_t check_ns)
 
 bool availability_reaches_leader(struct availability *a)
 {
-    enum member_state state = backend_status(a->gw->backend)->member_state;
+    return (rules(a)->is_healthy || is_behind(a)) && daemons_respond(a);
+}
 
-    return (rules(a)->is_healthy || state == MEMBER_LAGGING || state == MEMBER_HUNG) &&
-           daemons_respond(a);
+bool availability_is_at_fault(struct availability *a)
+{
+    return !daemons_respond(a) ||
+           (!rules(a)->is_healthy &&
+            backend_status(a->gw->backend)->member_state != MEMBER_NO_QUORUM);
 }
 
 struct availability *availability_new(struct gatewayd *gw)

@@ -39,5 +39,9 @@ uint64_t availability_check_daemons(struct availability *a);
 bool availability_passed_check(const struct availability *a, uint64_t check_ns);
 /* Like availability_is_proxied, whether a keep-alive that waits here can get to a leader. */
 bool availability_reaches_leader(struct availability *a);
+/* Like that, whether this member has trouble that the others need not share. */
+bool availability_is_at_fault(struct availability *a);
+/* Whether raftd or stored has left a check unanswered for an election timeout. It starts none. */
+bool availability_daemon_hangs(const struct availability *a);
 
 #endif

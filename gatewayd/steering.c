@@ -24,6 +24,7 @@ enum {
     REFUSAL_MS = 100,        /* for the first of them, and twice as long for each further one */
     CLOSES_MS = 10000,       /* gRPC connects five times within that time. */
     PATIENT_HOLD_MS = 15000, /* gRPC gives up a connection after 20 s. */
+    KEEP_ALIVE_REFUSAL_MS = 1000, /* Some libraries connect only for their next stream. */
     HTTP_REFUSAL_MS = 300,
     HTTP_REFUSAL_INTERVAL_MS = 2000,
     ATTEMPTS_PER_STEP =
@@ -105,10 +106,14 @@ static struct call_sighting sighting_of(const struct steering *s, const struct s
 
 /* With one endpoint, conclavectl waits for no SETTINGS. It repeats a refused call any number of times,
  * at the next address of that endpoint. */
+static bool is_ctl_with_one_endpoint(const struct server_request *r)
+{
+    return !http_req_awaited_settings(r->http) && has_agent(r, "conclavectl");
+}
+
 static bool is_ctl_by_shared_name(const struct steering *s, const struct server_request *r)
 {
-    return !http_req_awaited_settings(r->http) && has_agent(r, "conclavectl") &&
-           target_of(s, r) != TARGET_MEMBER;
+    return is_ctl_with_one_endpoint(r) && target_of(s, r) != TARGET_MEMBER;
 }
 
 static bool should_leave(const struct steering *s, const struct server_request *r,
@@ -285,6 +290,37 @@ static bool waits_for_service(const struct steering *s, const struct grpc_call *
            call->base.method->type != GRPC_BIDI_STREAM;
 }
 
+/* conclavectl repeats a read after the request timeout, but cannot repeat a write. A member that has
+ * failed or is under repair refuses that at once, with the reason. */
+static bool is_write_of_waiting_ctl(const struct steering *s, const struct grpc_call *call)
+{
+    const struct server_request *r = call->base.request;
+
+    return UNLIKELY(waits_for_service(s, call)) && state_of(s) != MEMBER_FAILED &&
+           !member_is_under_repair(state_of(s)) && r->method->type == GRPC_UNARY &&
+           (r->method->flags & METHOD_READS) == 0 && is_ctl_with_one_endpoint(r) &&
+           availability_declines(s->gw->availability, r, &call->base.message);
+}
+
+/* ---- keep-alives ---- */
+
+bool steering_can_move(const struct steering *s, const struct server_request *r)
+{
+    return r->protocol == SERVER_GRPC && backend_status(s->gw->backend)->has_others &&
+           !server_request_is_from_proxy(r) && !server_request_is_admin(r) &&
+           target_of(s, r) != TARGET_MEMBER;
+}
+
+/* A lease cannot wait for a state that takes no connections, nor for a second attempt. */
+void steering_on_stuck_keep_alive(struct steering *s, struct server_request *r)
+{
+    if (!steering_can_move(s, r) || !availability_is_at_fault(s->gw->availability))
+        return;
+    if (target_of(s, r) == TARGET_SHARED_NAME)
+        http_req_refuse_connections(r->http, KEEP_ALIVE_REFUSAL_MS);
+    http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
+}
+
 /* ---- etcd's v2 client ---- */
 
 /* A member that serves its old data can still respond to a read. */
@@ -374,8 +410,12 @@ static bool lets_run(struct steering *s, struct grpc_call *call)
         server_call_fail(&call->base, OUT_NO_LEADER);
         return false;
     }
-    if (LIKELY(!should_leave(s, r, &call->base.message)))
-        return true;
+    if (LIKELY(!should_leave(s, r, &call->base.message))) {
+        if (!is_write_of_waiting_ctl(s, call) || !may_park(s, call))
+            return true;
+        park(s, call);
+        return false;
+    }
     if (is_etcd_go_client(r)) {
         call->stays = call->stays || !send_go_away(s, call);
         return call->stays;

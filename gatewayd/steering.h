@@ -9,6 +9,8 @@
  *   is made to connect again without delay.
  * - Go's dialer takes the first address of a name that accepts TCP. If its call comes back, the port
  *   refuses connections for a moment.
+ * - A client with one name or balancer opens its next keep-alive stream on the same connection. So
+ *   it loses that too, in any state, if a stream ends because this member cannot renew leases.
  * - etcd's v2 client repeats a request that is redirected, also to the same URL.
  *
  * Forwarding was rejected: it would lose the client's certificate or address, report another member's
@@ -38,6 +40,10 @@ bool steering_admits_request(struct steering *s, struct server_request *r);
 bool steering_admits_call(struct steering *s, struct grpc_call *call);
 /* An admitted call is about to fail without an effect. This may end it instead. */
 void steering_on_refusal(struct steering *s, struct grpc_call *call);
+/* Whether its client may have other members, but reaches them only with a new connection. */
+bool steering_can_move(const struct steering *s, const struct server_request *r);
+/* Its stream is about to end, because a keep-alive has had no response. */
+void steering_on_stuck_keep_alive(struct steering *s, struct server_request *r);
 void steering_on_finished(struct steering *s, const struct server_request *r);
 void steering_forget(struct grpc_call *call); /* It is closed. */
 

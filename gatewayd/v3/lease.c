@@ -13,6 +13,7 @@
 #include "gatewayd/availability.h"
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/steering.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
 #include "gatewayd/v3/quota.h"
@@ -329,13 +330,15 @@ static bool take_identity(struct grpc_call *call)
 
 /* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
  * that this member cannot reach. So the stream ends once an election would have been over, and the
- * client opens another, at its next endpoint. */
+ * client opens another, at its next endpoint. A balancer may bring it back, so it does not wait for
+ * a daemon that is known to hang. */
 static void check_pending(void *user)
 {
     struct keep_alive *state = user;
     struct gatewayd *gw = state->call->gw;
     uint64_t waited_ms = loop_now_ms(gw->loop) - state->asked_ms;
     uint64_t election_ms = backend_election_ms(gw->backend);
+    struct server_request *r = state->call->base.request;
 
     if (state->is_refused && !state->call->base.ended) {
         if (!delays_refusal(state->call))
@@ -344,11 +347,15 @@ static void check_pending(void *user)
     }
     /* A client that has half-closed its stream wants this one response, and decides by itself. */
     if (state->call->base.ended || state->half_closed || state->call->auth_half_closed ||
-        (state->asked.question == NULL && !state->call->auth_waiting))
+        (state->asked.question == NULL && !state->call->auth_waiting)) {
         loop_timer_stop(state->watchdog);
-    else if (waited_ms >= election_ms / 2 && !availability_reaches_leader(gw->availability) &&
-             waited_ms >= election_ms * 3 / 2)
+    } else if ((availability_daemon_hangs(gw->availability) &&
+                steering_can_move(gw->steering, r)) ||
+               (waited_ms >= election_ms / 2 && !availability_reaches_leader(gw->availability) &&
+                waited_ms >= election_ms * 3 / 2)) {
+        steering_on_stuck_keep_alive(gw->steering, r);
         grpc_fail_outcome(state->call, OUT_TIMEOUT);
+    }
 }
 
 /* A keep-alive is pending from the moment at which it waits for stored to check its token. */
@@ -409,6 +416,7 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     if (call->base.ended)
         return;
     if (outcome == OUT_TIMEOUT) {
+        steering_on_stuck_keep_alive(call->gw->steering, call->base.request);
         answer_late(call);
         return;
     }

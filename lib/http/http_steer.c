@@ -98,8 +98,7 @@ static void release_due(void *user)
     LIST_FOREACH(it, &server->listeners) {
         struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
 
-        if (l->refuses_until_ms <= loop_now_ms(server->loop) ||
-            server->availability == HTTP_AVAILABLE)
+        if (l->refuses_until_ms <= loop_now_ms(server->loop))
             http_steer_reopen(l);
         waits = waits || l->refuses_until_ms != 0;
     }
@@ -198,8 +197,11 @@ void http_server_set_availability(struct http_server *server, enum http_availabi
     server->availability = availability;
     if (availability == HTTP_UNAVAILABLE)
         return;
-    if (availability == HTTP_AVAILABLE)
+    if (availability == HTTP_AVAILABLE) {
         forget_hosts(server);
+        LIST_FOREACH(it, &server->listeners)
+            http_steer_reopen(LIST_ENTRY(it, struct http_listener, link));
+    }
     LIST_FOREACH(it, &server->conns) {
         struct http_conn *conn = LIST_ENTRY(it, struct http_conn, link);
 

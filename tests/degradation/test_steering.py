@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.degradation.daemons import failing
-from tests.degradation.entries import ENTRIES, PORT, Entry, Name, OnePortCluster, refuses
+from tests.degradation.entries import ENTRIES, PORT, Balancer, Entry, Name, OnePortCluster, refuses
 from tests.degradation.scenario import DAEMON_STATES, Scenario
 from tests.degradation.test_joining import start_and_keep_behind
 from tests.degradation.test_search import SEEDS
@@ -178,6 +178,37 @@ def test_name_that_all_members_advertise() -> None:
                    [status_with(headers) == 307 for headers in ({}, {"X-Forwarded-For": "192.0.2.1"})], [True, False])
 
 
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_keep_alives_leave_a_hung_stored() -> None:
+    """Each tool prints a line per renewal, and exits once a TTL has passed without one."""
+    with OnePortCluster(3, ["--child-watchdog-timeout=10m"]) as cluster, contextlib.ExitStack() as stack:
+        member = cluster.start().followers()[0]
+        members = sorted(cluster.members, key=lambda m: m is not member)
+        other = stack.enter_context(members[1].client())
+        name = stack.enter_context(contextlib.closing(Name(cluster, members)))
+        tools = {}
+        for program in ("etcdctl", cluster.target.program + "ctl"):
+            for entry in (name, stack.enter_context(contextlib.closing(Balancer(cluster, members)))):
+                words = [program, f"--endpoints=http://{entry.authority}", "lease", "keep-alive", f"{other.grant(15):x}"]
+                tool = stack.enter_context(subprocess.Popen(words, stdout=subprocess.PIPE, text=True, env={"ETCDCTL_API": "3", "PATH": "/usr/bin"}))
+                stack.callback(tool.kill)
+                tools[f"{program} at {entry.authority}"] = tool
+
+        def expect_renewals(when: str) -> None:
+            for who, tool in tools.items():
+                line = tool.stdout.readline()
+                expect(f"{who} renews {when}: {line}", "keepalived" in line)
+        expect_renewals("at first")
+        started = 'grpc_server_started_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}'
+        expect("the streams at the member", member.metric(started) >= len(tools))
+        stack.callback(member.resume, member.pause(["stored"]))
+        expect_renewals("elsewhere")
+        member.wait_state("lagging", "hung")
+        lease = other.grant(600)
+        with name.client() as client:
+            until("a new stream goes elsewhere", lambda: error_of(client.keep_alive, lease) is None)
+
+
 @options(network=True, cases=("crashes", "hangs"), not_on_etcd=ONLY_OURS)
 def test_port_refuses_without_a_gatewayd(how: str) -> None:
     with OnePortCluster(1, ["--child-watchdog-timeout=10m"]) as cluster:
@@ -242,7 +273,7 @@ def put_without_deadline(member: Member) -> str | None:
 @options(network=True, not_on_etcd=ONLY_OURS)
 def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
     """They outlast several reconnections, and the request timeout of 13 s. Keep-alives pass them."""
-    with OnePortCluster(3, ["--election-timeout=4000"], disks=True) as cluster, ThreadPoolExecutor(5) as pool:
+    with OnePortCluster(3, ["--election-timeout=4000"], disks=True) as cluster, ThreadPoolExecutor(6) as pool:
         member = cluster.start().followers()[0]
         with cluster.wait_leader().client() as other:
             lease = other.grant(600)
@@ -253,11 +284,14 @@ def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
         with member.client() as client:
             puts = [pool.submit(error_of, client.put, f"key{i}", timeout=90) for i in range(3)]
             puts.append(pool.submit(put_without_deadline, member))
-            go_put = pool.submit(Entry(cluster, member.address, []).put, "key", 90)
-            throughout("the puts wait", lambda: not any(put.done() for put in (*puts, go_put)), 17)
-            expect("a keep-alive", client.keep_alive(lease), 600)
-            cluster.heal()
-            expect("the errors", [*(put.result() for put in puts), go_put.result()[1]], [None, None, None, None, ""])
+            tool_puts = [pool.submit(Entry(cluster, member.address, []).put, "key", 90, program)
+                         for program in ("etcdctl", cluster.target.program + "ctl")]
+            try:
+                throughout("the puts wait", lambda: not any(put.done() for put in (*puts, *tool_puts)), 17)
+                expect("a keep-alive", client.keep_alive(lease), 600)
+            finally:
+                cluster.heal()
+            expect("the errors", [*(put.result() for put in puts), *(put.result()[1] for put in tool_puts)], [None, None, None, None, "", ""])
 
 
 @contextlib.contextmanager
