@@ -1,23 +1,34 @@
 # Alert rules for Prometheus. Each cluster is one job whose name starts with "conclave"; see README.md.
+#
+# One good scrape resets `for`. So the rules on availability also hold while a fault keeps coming back: it has taken
+# a share of a window, and has begun or ended more than twice in it, which a single restart does not.
 groups:
 - name: conclave
   rules:
   - alert: ConclaveMemberDown
-    expr: up{job=~"conclave.*"} == 0
+    expr: >-
+      up{job=~"conclave.*"} == 0
+      or avg_over_time(up{job=~"conclave.*"}[10m]) < 0.7 and changes(up{job=~"conclave.*"}[10m]) > 2
     for: 3m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} does not answer"
       description: See `systemctl status conclave` on that host.
   - alert: ConclaveNoQuorum
-    expr: sum by (job) (up{job=~"conclave.*"}) <= count by (job) (up{job=~"conclave.*"}) / 2
+    expr: >-
+      sum by (job) (up{job=~"conclave.*"}) <= count by (job) (up{job=~"conclave.*"}) / 2
+      or avg_over_time((sum by (job) (up{job=~"conclave.*"}) > bool count by (job) (up{job=~"conclave.*"}) / 2)[5m:15s]) < 0.5
+      and changes((sum by (job) (up{job=~"conclave.*"}) > bool count by (job) (up{job=~"conclave.*"}) / 2)[5m:15s]) > 2
     for: 1m
     labels: {severity: critical}
     annotations:
       summary: "{{ $labels.job }} has no majority of running members"
       description: Start the members; restore a backup only if their data is lost.
   - alert: ConclaveNoLeader
-    expr: etcd_server_has_leader{job=~"conclave.*"} == 0
+    expr: >-
+      etcd_server_has_leader{job=~"conclave.*"} == 0
+      or avg_over_time(etcd_server_has_leader{job=~"conclave.*"}[5m]) < 0.5
+      and changes(etcd_server_has_leader{job=~"conclave.*"}[5m]) > 2
     for: 1m
     labels: {severity: critical}
     annotations:
@@ -27,11 +38,31 @@ groups:
     expr: >-
       sum by (job, instance)
       (conclave_member_state{job=~"conclave.*",state!~"serving|learner|slow|leaving|disk-full"}) > 0
+      or avg_over_time(sum by (job, instance)
+      (conclave_member_state{job=~"conclave.*",state!~"serving|learner|slow|leaving|disk-full"})[10m:15s]) > 0.3
+      and changes(sum by (job, instance)
+      (conclave_member_state{job=~"conclave.*",state!~"serving|learner|slow|leaving|disk-full"})[10m:15s]) > 2
     for: 3m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} responds, but cannot serve"
       description: Its /health has the reason. Run `conclave doctor` on that host.
+  # Counts the minutes in which a newer process appeared. changes() would also count the jitter of a start time, and
+  # scrapes that reach different gatewayds.
+  - alert: ConclaveDaemonRestarts
+    expr: >-
+      count_over_time((
+      max_over_time(conclave_raftd_process_start_time_seconds{job=~"conclave.*"}[15m])
+      - max_over_time(conclave_raftd_process_start_time_seconds{job=~"conclave.*"}[15m] offset 1m) > 1
+      or max_over_time(conclave_stored_process_start_time_seconds{job=~"conclave.*"}[15m])
+      - max_over_time(conclave_stored_process_start_time_seconds{job=~"conclave.*"}[15m] offset 1m) > 1
+      or max_over_time(conclave_gatewayd_process_start_time_seconds{job=~"conclave.*"}[15m])
+      - max_over_time(conclave_gatewayd_process_start_time_seconds{job=~"conclave.*"}[15m] offset 1m) > 1
+      )[15m:1m]) > 4
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has a daemon that restarts again and again"
+      description: See `journalctl -u conclave -p warning` on that host.
   - alert: ConclaveAlarm
     expr: conclave_alarm_active{job=~"conclave.*"} == 1
     labels: {severity: critical}

@@ -23,6 +23,7 @@ SERIES = [
     ("up", "", "1+0", "0+0"),
     ("etcd_server_has_leader", "", "1+0", "0+0"),
     ("conclave_member_state", 'state="hung"', "0+0", "1+0"),
+    ("conclave_raftd_process_start_time_seconds", "", "9+0", "0+60"),
     ("conclave_alarm_active", "", "0+0", "1+0"),
     ("conclave_limit_hits_total", 'limit="audit-log"', "9+0", "0+1"),
     ("etcd_server_leader_changes_seen_total", "", "9+0", "0+1"),
@@ -89,6 +90,57 @@ def test_alert_for_each_unhealthy_state(target):
             {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
         must(0, "SUCCESS", "promtool", "test", "rules", path)
     return f"{len(firing['exp_samples'])} of {len(states)} states raise an alert"
+
+
+def history(fault: str, spans: list[tuple[int, int]]) -> list[dict[str, str]]:
+    """20 minutes of a member, scraped every 5 s. A daemon is out for each span of seconds, and then restarts."""
+    daemons = ("raftd", "stored", "gatewayd") if fault == "member" else (fault,)
+    values: dict[str, list[str]] = {}
+    for now in range(0, 1200, 5):
+        out = daemons if any(begin <= now < end for begin, end in spans) else ()
+        started = max([end for _, end in spans if end <= now], default=-1000)
+        page = {'conclave_member_state{state="hung",': int(bool(out)), "etcd_server_has_leader{": int("raftd" not in out)}
+        for daemon in ("raftd", "stored", "gatewayd"):
+            jitter = now % 3 / 1000
+            start = f"{10000 + (started if daemon in daemons else -1000) + jitter}"
+            page[f"conclave_{daemon}_process_start_time_seconds{{"] = "stale" if daemon in out else start
+        if fault == "two gatewayds":
+            page["conclave_gatewayd_process_start_time_seconds{"] = 9000 + now // 60 % 2 * 500
+        values.setdefault("up{", []).append(str(int("gatewayd" not in out)))
+        for name, value in page.items():
+            values.setdefault(name, []).append("stale" if "gatewayd" in out else str(value))
+    return [{"series": name + 'job="conclave",instance="a"}', "values": " ".join(row)} for name, row in values.items()]
+
+
+@options(needs=["install", "packages:prometheus"])
+def test_alerts_for_faults_that_come_back(target) -> None:
+    def loop(works_s: int, out_s: int) -> list[tuple[int, int]]:
+        return [(begin, begin + out_s) for begin in range(301, 1200, works_s + out_s)]
+
+    cases = [  # The member is the only one of its job, so the quorum goes with it.
+        ("gatewayd", loop(3, 11), ["MemberDown", "NoQuorum", "DaemonRestarts"]),
+        ("stored", loop(4, 30), ["MemberUnhealthy", "DaemonRestarts"]),
+        ("raftd", loop(4, 30), ["MemberUnhealthy", "NoLeader", "DaemonRestarts"]),
+        ("raftd", loop(12, 0), ["DaemonRestarts"]),
+        ("member", [(600, 650)], []),
+        ("member", [(500, 540), (600, 640)], []),
+        ("stored", [(600, 770)], []),
+        ("stored", [(0, 170)], []),
+        ("two gatewayds", [], []),
+    ]
+    tests = []
+    for fault, spans, names in cases:
+        firing = 'ALERTS{alertstate="firing"}'
+        query = f"count_over_time({firing}[3m]) >= 12" if names else f"count_over_time({firing}[20m])"
+        tests.append({"interval": "5s", "input_series": history(fault, spans), "promql_expr_test": [
+            {"expr": f"count by (alertname) ({query})", "eval_time": "19m30s",
+             "exp_samples": [{"labels": f'{{alertname="Conclave{name}"}}', "value": 1} for name in names]}]})
+    with Cluster(target, 0) as scratch:
+        path = Path(scratch.dir, "test.yml")
+        rules = Path(scratch.dir, "rules.yml")  # The later ones have no data here, and only take time.
+        rules.write_text((DOCS / "alerts.yml").read_text().split("  - alert: ConclaveAlarm")[0])
+        path.write_text(json.dumps({"rule_files": [str(rules)], "evaluation_interval": "15s", "tests": tests}))
+        must(0, "SUCCESS", "promtool", "test", "rules", path)
 
 
 def write_configuration(cluster):
