@@ -604,6 +604,12 @@ static void decide_state(struct backend *b)
     b->has_failed = failure != NULL;
 }
 
+/* It is raftd that watches the progress of stored. */
+static bool may_stored_hang(enum member_state reported)
+{
+    return reported == MEMBER_STALLED || reported == MEMBER_LAGGING || reported == MEMBER_HUNG;
+}
+
 void backend_check_daemons(struct backend *b)
 {
     enum member_state before = b->status.member_state;
@@ -611,6 +617,8 @@ void backend_check_daemons(struct backend *b)
     if (liveness_tick(&b->raftd_life, ipc_link_is_up(b->raftd)))
         ipc_link_send(b->raftd, PROTO_STATUS_GET, 0, BYTES_EMPTY);
     liveness_tick(&b->stored_life, serves_all(b));
+    if (!may_stored_hang(b->reported_state))
+        liveness_on_heard(&b->stored_life);
     decide_state(b);
     if (b->status.member_state != before && b->args.on_change != NULL)
         b->args.on_change(b->args.user);

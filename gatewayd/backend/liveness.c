@@ -8,6 +8,7 @@ enum {
     DOWN_TICKS = 5,
     SILENT_TICKS = 7,
     LOOP_LOSSES = 5, /* The supervisor then waits most of a second before the next start. */
+    LOOP_HANGS = 2,  /* Each costs clients seconds, unlike a crash. */
     PROBATION_TICKS = 5,
     FORGIVE_TICKS = 20, /* as the supervisor */
 };
@@ -23,6 +24,9 @@ bool liveness_tick(struct liveness *l, bool is_up)
     l->down_ticks = is_up ? 0 : l->down_ticks + 1;
     if (l->up_ticks >= FORGIVE_TICKS)
         l->losses = 0;
+    l->heard_ticks = is_up ? l->heard_ticks + (l->silent_ticks == 0) : 0;
+    if (l->heard_ticks >= FORGIVE_TICKS)
+        l->hangs = 0;
     return is_up && l->silent_ticks++ == 0;
 }
 
@@ -35,13 +39,14 @@ void liveness_on_heard(struct liveness *l)
 void liveness_on_lost(struct liveness *l)
 {
     l->losses++;
+    l->hangs += l->silent_ticks >= SILENT_TICKS;
     l->down_ticks = l->silent_ticks >= SILENT_TICKS ? DOWN_TICKS : 0;
-    l->up_ticks = l->silent_ticks = 0;
+    l->up_ticks = l->heard_ticks = l->silent_ticks = 0;
 }
 
 bool liveness_crashes(const struct liveness *l)
 {
-    return l->losses >= LOOP_LOSSES && l->up_ticks < PROBATION_TICKS;
+    return l->hangs >= LOOP_HANGS || (l->losses >= LOOP_LOSSES && l->up_ticks < PROBATION_TICKS);
 }
 
 bool liveness_has_failed(const struct liveness *l)

@@ -14,7 +14,9 @@
 struct liveness {
     uint64_t down_ticks, up_ticks; /* in a row */
     uint64_t silent_ticks;
-    unsigned int losses; /* since it last stayed up */
+    uint64_t heard_ticks; /* those of up_ticks that followed a sign of life */
+    unsigned int losses;  /* since it last stayed up */
+    unsigned int hangs;   /* losses after a silence, since it last kept responding */
 };
 
 /* Half an election timeout, but no less than for the default one. */
@@ -24,7 +26,7 @@ bool liveness_tick(struct liveness *l, bool is_up);
 void liveness_on_heard(struct liveness *l);
 void liveness_on_lost(struct liveness *l);
 
-/* Whether it has ended again and again, and its present life has not lasted yet. */
+/* Whether it has ended or hung again and again, and its present life has not lasted yet. */
 bool liveness_crashes(const struct liveness *l);
 /* Whether it crashes, stays down, or is silent. */
 bool liveness_has_failed(const struct liveness *l);

@@ -247,6 +247,19 @@ def test_port_refuses_during_the_lives_of_a_crash_loop() -> None:
         member.wait_healthy()
 
 
+@options(not_on_etcd=ONLY_OURS)
+def test_member_stays_failed_while_stored_hangs_in_a_loop() -> None:
+    with Cluster(3, ["--child-watchdog-timeout=10m"]) as cluster:
+        member = cluster.start().members[0]
+        for _ in range(2):
+            member.wait_state("serving")
+            member.pause(["stored"])
+            member.wait_state("lagging", "hung")
+            member.kill("stored")
+        member.wait_log("member state: failed; stored does not stay up")
+        member.wait_state("serving")
+
+
 @options(network=True, not_on_etcd=ONLY_OURS)
 def test_one_of_two_gatewayds_hangs() -> None:
     with OnePortCluster(1, ["--gateway-count=2"]) as cluster:

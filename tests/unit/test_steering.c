@@ -50,6 +50,20 @@ Test(liveness, a_crash_loop_lasts_through_short_lives)
     cr_expect_not(fails_after(&l, WORKS, 1));
 }
 
+Test(liveness, a_second_hang_is_a_loop)
+{
+    struct liveness l = {0};
+
+    for (int i = 0; i < 5; i++) {
+        liveness_on_heard(&l);
+        cr_expect_eq(fails_after(&l, WORKS, 10), i >= 2);
+        cr_expect(fails_after(&l, SILENT, 60));
+        liveness_on_lost(&l);
+    }
+    cr_expect(fails_after(&l, WORKS, 19));
+    cr_expect_not(fails_after(&l, WORKS, 1));
+}
+
 Test(refused_calls, only_the_same_call_has_come_back)
 {
     static const struct {
