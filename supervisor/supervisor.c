@@ -642,7 +642,7 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
         .inherited_fd = sv->args.datadir->lock_fd,
         .listeners = sv->args.listeners,
         .watchdog_ms = watchdog_ms,
-        .is_watched_early = kind->is_watched_early,
+        .loads_data = kind->loads_data,
         .stop_ms = kind->stop_ms,
         .prng = &sv->prng,
         .ops = &child_ops,

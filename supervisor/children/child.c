@@ -7,6 +7,10 @@
  * events; one that fails again soon, or never came up, waits 100 ms and twice as long each time, up
  * to 5 s, give or take a fifth. Ten seconds of being up forgive everything. What is logged of it is
  * decided in deaths.c.
+ *
+ * Watchdog: a PING is due from the fork on. A daemon that loads data cannot respond meanwhile, so only
+ * the seconds in which it stands still count against it. Each start that is killed doubles the time
+ * for the next one, so that a start which is merely slow succeeds in the end.
  */
 #include "supervisor/children/child.h"
 
@@ -28,6 +32,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
+#include "supervisor/children/activity.h"
 #include "supervisor/children/conf_fd.h"
 #include "supervisor/children/deaths.h"
 #include "supervisor/listen.h"
@@ -41,6 +46,8 @@ enum {
     LOOP_FAILURES = 6, /* The five restarts before it are quick: together they wait 1.5 s. */
     PROBATION_MS = 2500,
     HUNG_SECONDS = 3,
+    LOOP_HANGS = 2, /* Each costs clients seconds, unlike a crash. */
+    START_DOUBLINGS_MAX = 6,
     LOST_CONTROL_MS = 1000, /* a process that closed its channel is on its way out, or useless */
     MESSAGE_BYTES_MAX = 4096,
     MESSAGES_PER_TURN_MAX = 64,
@@ -76,6 +83,13 @@ struct child {
     uint64_t ping;         /* number of the last PING */
     uint64_t ping_seconds; /* turns of the watch since it was sent; 0: answered */
     bool is_busy;          /* it has announced that its next answer may take any time */
+    bool ever_listened;
+    bool is_silent;            /* since it or a predecessor left a PING unanswered for too long */
+    bool was_hung;             /* the watchdog has killed this life */
+    unsigned int hangs;        /* lives that listened and then hung, since one has lasted */
+    unsigned int hung_starts;  /* in a row */
+    uint64_t answered_seconds; /* in this life, since it listens */
+    uint64_t cpu_ns;           /* for activity_has_ceased */
     unsigned int nonsense;
     char *status;
     char *slot; /* of the last SLOT, unless a STATUS followed */
@@ -130,6 +144,14 @@ static void nonsense(struct child *c, const char *text)
 
 static void child_handle(struct child *c, enum child_event event);
 
+/* The time that its start took does not count against it from here on. */
+static void note_listening(struct child *c)
+{
+    c->listens = c->ever_listened = true;
+    c->is_silent = false;
+    c->ping_seconds = 0;
+}
+
 static void on_message(struct child *c, char *text, size_t len)
 {
     uint64_t n;
@@ -146,7 +168,7 @@ static void on_message(struct child *c, char *text, size_t len)
         else if (c->state != CHILD_STOPPING)
             nonsense(c, text);
     } else if (strcmp(text, "LISTENING") == 0) {
-        c->listens = true;
+        note_listening(c);
         c->args.ops->on_change(c->args.user, c);
     } else if (strncmp(text, "STATUS ", 7) == 0) {
         set_text(&c->status, text + 7);
@@ -162,6 +184,7 @@ static void on_message(struct child *c, char *text, size_t len)
         else if (n == c->ping)
             c->ping_seconds = 0;
         c->is_busy = false;
+        c->is_silent = c->is_silent && (c->ping_seconds > 0 || !c->listens);
     } else if (strcmp(text, "BUSY") == 0) {
         c->is_busy = true;
     } else if (strcmp(text, "HANDED-OVER") == 0) {
@@ -327,10 +350,10 @@ static int spawn(struct child *c)
     c->pid = pid;
     c->control_io = loop_io_new(c->args.loop, "child control", c->control_fd, on_control, c);
     loop_io_set(c->control_io, LOOP_READ);
-    c->listened = c->listens || c->was_ready;
+    c->listened = c->listens;
     c->was_ready = c->listens = false;
-    c->ping_seconds = 0;
-    c->is_busy = false;
+    c->ping_seconds = c->answered_seconds = 0;
+    c->is_busy = c->was_hung = false;
     c->nonsense = 0;
     set_text(&c->status, NULL);
     set_text(&c->slot, NULL);
@@ -397,6 +420,7 @@ static void tell_end(struct child *c, pid_t pid)
                                                .wait_status = c->wait_status,
                                                .last_words = c->fatal,
                                                .was_quiet = c->quiet,
+                                               .was_hung = c->was_hung,
                                                .now_ms = loop_clock_ns() / 1000000,
                                                .delay_ms = c->delay_ms});
     } else if (WIFEXITED(c->wait_status) && WEXITSTATUS(c->wait_status) == 0) {
@@ -452,6 +476,7 @@ static void child_handle(struct child *c, enum child_event event)
         break;
     case EVENT_UP:
         assert(c->state == CHILD_STARTING);
+        note_listening(c);
         c->was_ready = c->ever_ready = true;
         c->ready_at_ms = loop_clock_ns() / 1000000;
         child_move(c, CHILD_READY);
@@ -601,6 +626,52 @@ static void forgive(struct child *c, uint64_t now_ms)
     deaths_end(&c->deaths, c->name, now_ms);
 }
 
+/* A gatewayd that listens has started, although it is not ready without a leader. */
+static bool has_started(const struct child *c)
+{
+    return c->args.loads_data ? c->state == CHILD_READY : child_listens(c);
+}
+
+static void kill_hung(struct child *c)
+{
+    log_error("%s (pid %ld) has not responded for %" PRIu64 " s%s; killing it", c->name,
+              (long)c->pid, c->ping_seconds - 1, has_started(c) ? "" : " while starting");
+    if (!c->was_hung && has_started(c))
+        c->hangs++;
+    else if (!c->was_hung)
+        c->hung_starts++;
+    c->was_hung = c->is_silent = true;
+    c->ping_seconds = 1;
+    child_kill(c);
+}
+
+/* Counted in turns, not in time: a supervisor that was itself stopped blames nobody. */
+static void on_unanswered(struct child *c)
+{
+    bool may_block = c->is_busy || (c->args.loads_data && !has_started(c));
+    unsigned int doublings =
+        has_started(c) ? 0 : MIN(c->hung_starts, (unsigned int)START_DOUBLINGS_MAX);
+
+    if (may_block && !activity_has_ceased(c->pid, &c->cpu_ns))
+        c->ping_seconds = 1;
+    else if ((c->ping_seconds++ * 1000) >> doublings >= c->args.watchdog_ms)
+        kill_hung(c);
+    else if (c->ping_seconds > HUNG_SECONDS && c->ever_listened)
+        c->is_silent = true;
+}
+
+/* Only the time in which it responds speaks for it. */
+static void on_answered(struct child *c, uint64_t now_ms)
+{
+    if (!has_started(c) || c->was_hung)
+        return;
+    c->hung_starts = 0;
+    if (++c->answered_seconds * 1000 >= FORGIVE_MS)
+        c->hangs = 0;
+    if (c->state == CHILD_READY && c->failures > 0 && now_ms - c->ready_at_ms >= FORGIVE_MS)
+        forgive(c, now_ms);
+}
+
 void child_watch(struct child *c)
 {
     uint64_t now_ms = loop_clock_ns() / 1000000;
@@ -610,20 +681,13 @@ void child_watch(struct child *c)
         c->quiet = false;
         c->args.ops->on_settled(c->args.user, c);
     }
-    if (c->args.is_watched_early ? !child_listens(c) : c->state != CHILD_READY)
+    if (c->state != CHILD_STARTING && c->state != CHILD_READY)
         return;
-    if (c->state == CHILD_READY && c->failures > 0 && now_ms - c->ready_at_ms >= FORGIVE_MS)
-        forgive(c, now_ms);
     if (c->ping_seconds > 0) {
-        /* counted in turns, not in time: a supervisor that was itself stopped blames nobody */
-        if (!c->is_busy && c->ping_seconds++ * 1000 >= c->args.watchdog_ms) {
-            log_error("%s (pid %ld) has not responded for %" PRIu64 " s; killing it", c->name,
-                      (long)c->pid, c->ping_seconds - 1);
-            c->ping_seconds = 1;
-            child_kill(c);
-        }
+        on_unanswered(c);
         return;
     }
+    on_answered(c, now_ms);
     snprintf(text, sizeof(text), "PING %" PRIu64, ++c->ping);
     (void)send_text(c, text, -1);
     c->ping_seconds = 1;
@@ -643,9 +707,9 @@ bool child_has_failed(const struct child *c)
 {
     bool is_on_probation = c->listened && loop_clock_ns() / 1000000 - c->started_ms < PROBATION_MS;
 
-    if (child_listens(c) && !is_on_probation)
-        return c->ping_seconds > HUNG_SECONDS;
-    return c->failures >= LOOP_FAILURES;
+    if (c->is_silent || c->hangs >= LOOP_HANGS)
+        return true;
+    return c->failures >= LOOP_FAILURES && (is_on_probation || !child_listens(c));
 }
 
 const char *child_state_name(const struct child *c)

@@ -56,9 +56,9 @@ struct child_args {
     int inherited_fd; /* kept open in the child without being told about; -1: none */
     const struct listener_set *listeners; /* it gets its own of them; borrowed */
     uint64_t watchdog_ms;
-    bool is_watched_early; /* from LISTENING on, and not only from READY */
-    uint64_t stop_ms;      /* from STOP to SIGKILL */
-    struct prng *prng;     /* jitter */
+    bool loads_data;   /* so it may work for any time before READY without responding */
+    uint64_t stop_ms;  /* from STOP to SIGKILL */
+    struct prng *prng; /* jitter */
     const struct child_ops *ops;
     void *user;
 };
@@ -77,7 +77,8 @@ void child_watch(struct child *c);                     /* once a second */
 
 enum child_state child_state(const struct child *c);
 bool child_listens(const struct child *c); /* it is ready, or only waits for other members */
-/* Whether it hangs, or crashes in a loop and has yet to stay up. A quick restart does not count. */
+/* Whether it hangs, or has hung and no successor listens yet, or crashes or hangs in a loop and has
+ * yet to stay up. A quick restart does not count, and neither does a slow first start. */
 bool child_has_failed(const struct child *c);
 const char *child_state_name(const struct child *c);
 const char *child_name(const struct child *c); /* with the index when it is not 0 */

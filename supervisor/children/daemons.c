@@ -20,6 +20,7 @@ const struct daemon_kind daemon_kinds[] = {
         .step = 2,
         .stop_ms = 5000,
         .hands_over = true,
+        .loads_data = true,
         .lists = {{"listen-peer-urls", "", NULL}},
     },
     {
@@ -28,6 +29,7 @@ const struct daemon_kind daemon_kinds[] = {
         .mask = FOR_STORED,
         .step = 1,
         .stop_ms = 10000,
+        .loads_data = true,
     },
     {
         .name = "gatewayd",
@@ -37,7 +39,6 @@ const struct daemon_kind daemon_kinds[] = {
         .stop_ms = 5000,
         /* One that hangs blinds its watchers, and nothing is lost when it is killed. */
         .watchdog_divisor = 3,
-        .is_watched_early = true,
         .lists = {{"listen-client-urls", "", "grpc+"},
                   {"listen-client-http-urls", "http+", NULL},
                   {"listen-metrics-urls", "metrics+", NULL},

@@ -34,7 +34,7 @@ struct daemon_kind {
     uint64_t stop_ms;              /* until it is killed */
     bool hands_over;               /* leadership, before anything stops */
     unsigned int watchdog_divisor; /* of the default child-watchdog-timeout; 0: none */
-    bool is_watched_early;         /* as in struct child_args */
+    bool loads_data;               /* as in struct child_args */
     struct daemon_list lists[DAEMON_LISTS_MAX];
 };
 extern const struct daemon_kind daemon_kinds[];

@@ -33,6 +33,8 @@ static const char *advice(const struct death *death)
 {
     if (death->last_words != NULL)
         return "";
+    if (death->was_hung)
+        return " It was killed because it did not respond: check the disk and the memory.";
     if (WIFEXITED(death->wait_status) && WEXITSTATUS(death->wait_status) == DEATHS_EXEC_FAILED)
         return " What to do: install Conclave again.";
     if (!WIFSIGNALED(death->wait_status))

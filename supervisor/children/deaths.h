@@ -33,6 +33,7 @@ struct death {
     int wait_status;
     const char *last_words; /* NULL: none */
     bool was_quiet;         /* this life began in a pause: its own lines are missing */
+    bool was_hung;          /* the watchdog has killed it */
     uint64_t now_ms;        /* of any clock that never goes back */
     uint64_t delay_ms;      /* until it is started again */
 };

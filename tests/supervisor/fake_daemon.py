@@ -90,6 +90,8 @@ if "wordy" in mode:
     say(b"READY")
     say(b"FATAL cannot write /srv/removed from the cluster/may not vote")
     sys.exit(1)
+if "stuck" in mode:
+    signal.pause()
 if "slow" in mode:
     while "slow" in modes():
         time.sleep(0.01)
@@ -131,6 +133,9 @@ while True:
                 time.sleep(0.01)
             say(b"PONG " + text[5:].encode())
             mode = modes()
+        elif "stuck-busy" in mode:
+            say(b"BUSY")
+            signal.pause()
         elif "mute" not in mode:
             say(b"PONG " + text[5:].encode())
         continue

@@ -64,7 +64,7 @@ class Member:
         return other
 
     def mode(self, name, words):
-        self.plays_failures |= bool({"die", "mute", "close", "stubborn"} & set(words.split()))
+        self.plays_failures |= bool({"die", "mute", "close", "stubborn", "stuck", "stuck-busy"} & set(words.split()))
         with open(f"{self.fake}/{name}.new", "w") as f:
             f.write(words)
         os.rename(f"{self.fake}/{name}.new", f"{self.fake}/{name}.mode")

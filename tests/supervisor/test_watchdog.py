@@ -1,10 +1,17 @@
 """The supervisor deals with daemons that hang or misuse the control channel."""
 
 import os
+import re
 import signal
+import socket
 
 from tests.lib import expect
-from tests.supervisor.member import Member, alive
+from tests.supervisor.member import Member, alive, wait
+
+
+def accepts(m: Member) -> bool:
+    with socket.socket() as s:
+        return s.connect_ex(("127.0.0.1", m.port)) == 0
 
 
 def test_nonsense_is_survived():
@@ -55,3 +62,60 @@ def test_stopped_child_has_no_twin():
         os.kill(pid, signal.SIGSTOP)
         m.wait_event("^raftd start", 2)
         expect("the old one is dead", not alive(pid))
+
+
+def test_stuck_start_is_killed() -> None:
+    with Member() as m:
+        names = ("raftd", "stored", "gatewayd0")
+        for name in names:
+            m.mode(name, "stuck")
+        m.start("--child-watchdog-timeout=1s", ready=False)
+        wait("each gets twice the time", lambda: len(set(re.findall(r"(\w+) \(pid .* for 2 s while starting", m.log()))) == 3)
+        for name in names:
+            m.mode(name, "")
+        m.wait_log("ready to serve client requests")
+
+
+def test_slow_start_is_spared() -> None:
+    with Member() as m:
+        m.mode("raftd", "slow")
+        m.mode("stored", "slow")
+        m.mode("gatewayd0", "mute")
+        m.start("--child-watchdog-timeout=1s", ready=False)
+        m.wait_event("^gatewayd0 start", 3)
+        expect("those that were killed", re.findall(r"(?:raftd|stored) .*killing it", m.log()), [])
+
+
+def test_busy_child_that_stands_still_is_killed() -> None:
+    with Member() as m:
+        m.mode("stored", "stuck-busy")
+        m.start("--child-watchdog-timeout=1s")
+        m.wait_event("^stored start", 2)
+
+
+def test_port_refuses_while_a_restart_is_stuck() -> None:
+    with Member() as m:
+        m.start("--child-watchdog-timeout=5s")
+        m.mode("gatewayd0", "stuck")
+        os.kill(m.starts("gatewayd0")[-1][0], signal.SIGKILL)
+        wait("the port refuses", lambda: not accepts(m), pause_s=0.1)
+        m.wait_event("^gatewayd0 start", 3)
+        expect("the next one that is stuck gets no clients", not accepts(m))
+        m.mode("gatewayd0", "")
+        os.kill(m.starts("gatewayd0")[-1][0], signal.SIGKILL)
+        wait("the port accepts", lambda: accepts(m))
+
+
+def test_port_refuses_during_the_lives_of_a_hang_loop() -> None:
+    with Member() as m:
+        m.mode("gatewayd0", "mute")
+        m.start("--child-watchdog-timeout=2s")
+        wait("two hangs", lambda: len(re.findall(r"gatewayd .* s; killing it", m.log())) >= 2)
+        wait("the port refuses", lambda: not accepts(m))
+
+        def is_told() -> bool:
+            expect("a life of the loop gets no clients", not accepts(m))
+            return "It was killed because it did not respond" in m.log()
+        wait("the loop is logged", is_told, pause_s=0.05)
+        m.mode("gatewayd0", "")
+        wait("the port accepts", lambda: accepts(m), pause_s=0.1)
