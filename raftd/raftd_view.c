@@ -10,6 +10,7 @@
 #include "raftd/identity/identity.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/healer.h"
+#include "raftd/members/replacement.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/spares.h"
 #include "raftd/members/table.h"
@@ -112,6 +113,25 @@ static void put_members(const struct raftd *r, struct buf *b)
     buf_append_u8(b, ']');
 }
 
+static void put_removed(const struct raftd *r, struct buf *b)
+{
+    const struct raftd_members *members = roster_members(r->roster);
+    size_t count = 0;
+
+    buf_appendf(b, ",\"removed\":{");
+    for (size_t i = 0; i < members->count; i++) {
+        uint64_t id = members->list[i].id;
+
+        if (!members->list[i].removed || members->list[i].is_learner)
+            continue;
+        buf_appendf(b, "%s\"%" PRIx64 "\":\"%s\"", count++ > 0 ? "," : "", id,
+                    replacement_has_successor(members, id)                ? "replaced"
+                    : identity_is_former_peer(disk_identity(r->disk), id) ? "forced"
+                                                                          : "requested");
+    }
+    buf_append_u8(b, '}');
+}
+
 static void put_standbys(const struct raftd *r, struct buf *b)
 {
     const struct spare *usable[SPARES_MAX];
@@ -150,6 +170,7 @@ void raftd_view(struct raftd *r, struct buf *b)
         buf_appendf(b, ",\"disk_free_bytes\":%" PRIu64, (uint64_t)fs.f_bavail * fs.f_frsize);
     put_predecessors(&r->predecessors, b);
     put_members(r, b);
+    put_removed(r, b);
     put_standbys(r, b);
     buf_appendf(b, "}\n");
 }

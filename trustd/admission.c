@@ -246,12 +246,22 @@ int op_join(struct trustd *t, struct request *r)
     return certificates_respond(t, r, r->caller);
 }
 
+int op_add(struct trustd *t, struct request *r)
+{
+    const json_t *replace = json_object_get(r->in, "replace");
+
+    if ((json_is_true(replace) || json_is_string(replace)) && seats_keep_key(t, r) < 0)
+        return -1;
+    return cluster_add(t, r);
+}
+
 int op_promote(struct trustd *t, struct request *r)
 {
     struct sync_result sync;
 
     if (cluster_promote(t, r) < 0)
         return -1;
+    seats_note(t);
     /* The new keeper does not listen yet, so there may be no majority. */
     if (sync_save(t, &r->error) < 0 ||
         exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &sync,

@@ -166,6 +166,11 @@ int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e)
     return access_recheck(t, e);
 }
 
+int cluster_view(struct trustd *t, json_t **ret, struct trust_error *e)
+{
+    return ask_member(t, "/conclave/view", NULL, LIST_MS, ret, e);
+}
+
 int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e)
 {
     json_auto_t *view = NULL;
@@ -174,7 +179,7 @@ int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_er
     size_t i;
 
     *ret = false;
-    (void)ask_member(t, "/conclave/view", NULL, LIST_MS, &view, &ignored);
+    (void)cluster_view(t, &view, &ignored);
     json_array_foreach(json_object_get(view, "members"), i, member)
         *ret |= field_is(member, "name", name) && field_flag(member, "connected");
     return access_recheck(t, e);
@@ -355,29 +360,21 @@ static json_t *keepers_outside(const struct trustd *t)
     return keys;
 }
 
-/* An only member may have been forced by mistake, beside a cluster that needs its CA. */
-void cluster_dismiss_keepers(struct trustd *t)
+json_t *cluster_find_departed(struct trustd *t)
 {
     json_auto_t *outside = keepers_outside(t);
-    json_auto_t *voters = NULL;
     struct trust_error ignored;
-    json_t *key;
-    size_t i;
 
-    if (json_array_size(outside) == 0 || read_list(t, true, &ignored) < 0)
-        return;
-    json_decref(outside);
-    outside = keepers_outside(t);
-    voters = cluster_addresses(t);
-    if (json_object_size(voters) < 2 || json_object_get(voters, t->self.name) == NULL)
-        return;
-    json_array_foreach(outside, i, key) {
-        json_t *host = registry_get(t->registry, "hosts", json_string_value(key));
+    if (json_array_size(outside) == 0 || read_list(t, true, &ignored) < 0 ||
+        !cluster_counts(t, t->self.key_id))
+        return NULL;
+    return keepers_outside(t);
+}
 
-        log_info("%s is no longer a member, and has to give up the CA key",
-                 field_text(host, "name"));
-        set_dismissed(host, true);
-    }
+void cluster_dismiss(json_t *host)
+{
+    log_info("%s is no longer a member, and has to give up the CA key", field_text(host, "name"));
+    set_dismissed(host, true);
 }
 
 static int change(struct trustd *t, const char *path, json_t *request, struct trust_error *e)
@@ -448,6 +445,8 @@ static json_t *read_candidate(struct trustd *t, struct request *r)
 
 static int explain_refusal(struct trustd *t, struct trust_error *e)
 {
+    json_auto_t *view = NULL;
+    struct trust_error ignored;
     json_t *member;
     size_t i;
 
@@ -457,10 +456,21 @@ static int explain_refusal(struct trustd *t, struct trust_error *e)
                               "the learner at %s has to be promoted or removed first (%s)",
                               field_text(member, "address"), e->text);
     }
+    if (strstr(e->text, "unhealthy cluster") == NULL || cluster_view(t, &view, &ignored) < 0)
+        return -1;
+    json_array_foreach(json_object_get(view, "members"), i, member) {
+        const char *name = field_text(member, "name");
+
+        if (!field_flag(member, "connected") && *name != '\0')
+            return trust_fail(e, e->code,
+                              "the member %s is down (%s). Bring it back, or if it is gone for "
+                              "good, join with --replace %s",
+                              name, e->text, name);
+    }
     return -1;
 }
 
-int op_add(struct trustd *t, struct request *r)
+int cluster_add(struct trustd *t, struct request *r)
 {
     json_auto_t *host = read_candidate(t, r);
     const char *name = field_text(host, "name"), *address = field_text(host, "address");

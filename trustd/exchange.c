@@ -296,6 +296,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     *ret = (struct sync_result){.is_confirmed = is_confirmed,
                                 .clocks_agree = true,
                                 .all_use_links = true,
+                                .all_note_seats = true,
                                 .is_first = heard > 0,
                                 .lacks_responses = 2 * exchange_count_heard(x, t) <= voters};
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
@@ -309,6 +310,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
         ret->all_use_links &= v != NULL && v->is_believed && field_flag(v->response, "links");
         if (v != NULL && v->is_believed) {
             heard++;
+            ret->all_note_seats &= field_flag(v->response, "seats");
             ret->is_first &= strcmp(t->self.key_id, id) < 0;
             ret->clocks_agree &= llabs(MAX(field_number(v->response, "now"), (int64_t)0) -
                                        time(NULL)) < CLOCK_TOLERANCE_S;

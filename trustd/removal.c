@@ -221,7 +221,8 @@ int op_leave(struct trustd *t, struct request *r)
 
     if (copies_refuse_shared(t, r) < 0)
         return -1;
-    if (remove_from_raft(t, r->caller, r) < 0)
+    if ((field_flag(r->in, "keep_proxy") && seats_keep_key(t, r) < 0) ||
+        remove_from_raft(t, r->caller, r) < 0)
         return -1;
     if (field_flag(r->in, "keep_proxy"))
         return 0;
@@ -243,7 +244,7 @@ int op_become_proxy(struct trustd *t, struct request *r)
         return -1;
     if (!pki_key_id(public_key, id) || strcmp(id, r->caller) == 0)
         return trust_fail(&r->error, TRUST_INVALID, "a proxy needs a new key");
-    if (remove_from_raft(t, r->caller, r) < 0)
+    if (seats_keep_key(t, r) < 0 || remove_from_raft(t, r->caller, r) < 0)
         return -1;
     now = time(NULL);
     old = registry_get(t->registry, "hosts", r->caller);
@@ -281,6 +282,59 @@ void removal_finish_handovers(struct trustd *t)
         if (field_number(host, "leaves") != 0 && field_number(host, "leaves") <= time(NULL))
             revoke_key(host);
     }
+}
+
+static void follow_departure(struct trustd *t, const char *id, const json_t *view,
+                             const struct sync_result *sync)
+{
+    CLEANUP(freep) char *address =
+        xstrdup(field_text(registry_get(t->registry, "hosts", id), "address"));
+    struct trust_error ignored;
+    json_t *host;
+
+    if (seats_departure(t, id, view, sync) == DEPARTURE_FINAL &&
+        await_exit(t, address, &ignored) < 0)
+        return;
+    host = registry_get(t->registry, "hosts", id);
+    switch (seats_departure(t, id, view, sync)) {
+    case DEPARTURE_NONE:
+        break;
+    case DEPARTURE_FINAL:
+        revoke_host(t, host, "");
+        tokens_revoke(t, field_text(host, "token"));
+        registry_prune(t->registry, time(NULL));
+        break;
+    case DEPARTURE_KEEPS_KEY:
+        cluster_dismiss(host);
+        break;
+    case DEPARTURE_UNKNOWN: {
+        json_auto_t *voters = cluster_addresses(t);
+
+        /* An only member may have been forced by mistake, beside a cluster that needs its CA. */
+        if (json_object_size(voters) < 2)
+            break;
+        cluster_dismiss(host);
+        log_warn("cannot tell whether %s was removed for good, so it keeps the access of a "
+                 "standby. To end that, run `conclave remove %s`",
+                 field_text(host, "name"), field_text(host, "name"));
+    }
+    }
+}
+
+void removal_follow_raft(struct trustd *t, const struct sync_result *sync)
+{
+    json_auto_t *departed = cluster_find_departed(t);
+    json_auto_t *view = NULL;
+    struct trust_error e;
+
+    if (json_array_size(departed) == 0)
+        return;
+    if (cluster_view(t, &view, &e) < 0) {
+        log_warn("cannot ask why a member has gone: %s", e.text);
+        return;
+    }
+    for (size_t i = 0; i < json_array_size(departed); i++)
+        follow_departure(t, json_string_value(json_array_get(departed, i)), view, sync);
 }
 
 /* The file also has the keys that the member had only from its peers (trust_add_revoked). */

@@ -111,6 +111,7 @@ static int respond(struct trustd *t, struct request *r)
         return -1;
     json_object_set_new(r->out, "now", json_integer(time(NULL)));
     json_object_set(r->out, "links", json_true());
+    json_object_set(r->out, "seats", json_true());
     registry_digest(t->registry, digest);
     if (!field_is(r->in, "digest", digest))
         json_object_set_new(r->out, "registry", json_deep_copy(t->registry));

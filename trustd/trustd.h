@@ -159,8 +159,9 @@ struct sync_result {
     bool lacks_responses; /* too few have responded for a majority */
     /* Raft vouches for the caller, and half of the voters were heard, or a majority with the caller. */
     bool has_witnesses;
-    bool all_use_links; /* every voter has responded, and none is of release 0.2.0 */
-    bool is_first;      /* it votes, and no voter that responded has a lower key ID */
+    bool all_use_links;  /* every voter has responded, and none is of release 0.2.0 */
+    bool all_note_seats; /* no voter that responded is of release 0.3.0 or earlier */
+    bool is_first;       /* it votes, and no voter that responded has a lower key ID */
     char unreached[TRUSTD_NAMES_BYTES];
 };
 
@@ -229,6 +230,8 @@ const json_t *cluster_find(const struct trustd *t, const char *field, const char
 const json_t *cluster_member_of(const struct trustd *t, const json_t *host);
 /* Asks for a list that a quorum confirms; *ret says whether there was one. Waits. */
 MUST_CHECK int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e);
+/* The local member's /conclave/view. Waits. */
+int cluster_view(struct trustd *t, json_t **ret, struct trust_error *e);
 /* *ret says whether the local member is connected to the one with this name. Waits. */
 MUST_CHECK int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e);
 /* Lets the leader hear of the keys in this host's `revoked` file. Waits. */
@@ -242,7 +245,9 @@ json_t *cluster_addresses(const struct trustd *t);   /* of those hosts: a new {N
 /* The same with the new addresses that they have announced. Takes the directory's lock. */
 json_t *cluster_places(const struct trustd *t);
 void cluster_appoint_keepers(struct trustd *t); /* only after a confirmed list */
-void cluster_dismiss_keepers(struct trustd *t); /* Waits. */
+/* The keys of the keepers that a confirmed list lacks: a new array, or NULL. Waits. */
+json_t *cluster_find_departed(struct trustd *t);
+void cluster_dismiss(json_t *host);
 /* Gives a member of the last list another host in its peer URL. Waits. */
 int cluster_move(struct trustd *t, const json_t *member, const char *address,
                  struct trust_error *e);
@@ -250,9 +255,26 @@ int cluster_move(struct trustd *t, const json_t *member, const char *address,
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct request *r);
 int op_members(struct trustd *t, struct request *r);
-int op_add(struct trustd *t, struct request *r);
+/* Makes the caller a learner. Waits. */
+MUST_CHECK int cluster_add(struct trustd *t, struct request *r);
 /* Makes the caller a voter and a keeper. Waits. */
 MUST_CHECK int cluster_promote(struct trustd *t, struct request *r);
+
+/* ---- seats.c ---- */
+
+enum departure {
+    DEPARTURE_NONE,
+    DEPARTURE_FINAL,
+    DEPARTURE_KEEPS_KEY, /* a standby has replaced it, or it is about to take another part */
+    DEPARTURE_UNKNOWN,
+};
+
+void seats_note(struct trustd *t); /* only after a confirmed list */
+/* Tells the other keepers that the caller's member is about to go, but its host is not. Waits. */
+MUST_CHECK int seats_keep_key(struct trustd *t, struct request *r);
+/* Why the last list lacks the keeper `id`, by the local member's `view`. */
+enum departure seats_departure(const struct trustd *t, const char *id, const json_t *view,
+                               const struct sync_result *sync);
 
 /* ---- tokens.c ---- */
 
@@ -286,6 +308,7 @@ void token_uses_withdraw_open(struct trustd *t);
 int op_ca(struct trustd *t, struct request *r);
 int op_join_check(struct trustd *t, struct request *r);
 int op_join(struct trustd *t, struct request *r);
+int op_add(struct trustd *t, struct request *r);
 int op_promote(struct trustd *t, struct request *r);
 
 /* ---- removal.c ---- */
@@ -295,6 +318,8 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
                     struct request *r);
 /* Gives the revocations to a majority and to the leader, and rotates the CA if need be. Waits. */
 MUST_CHECK int removal_conclude(struct trustd *t, struct request *r);
+/* Revokes or dismisses the keepers whose members have gone. Waits. */
+void removal_follow_raft(struct trustd *t, const struct sync_result *sync);
 void removal_finish_handovers(struct trustd *t);
 int op_remove(struct trustd *t, struct request *r);
 int op_leave(struct trustd *t, struct request *r);

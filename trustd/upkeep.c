@@ -64,8 +64,10 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     if (exchange_with_keepers(t, &(struct sync_args){0}, &sync, e) < 0)
         return -1;
     registry_digest(t->registry, before);
-    if (sync.is_confirmed)
+    if (sync.is_confirmed) {
         cluster_appoint_keepers(t);
+        seats_note(t);
+    }
     if (settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
         return -1;
     /* The member starts after this: with a certificate that the others accept, and not on a copy. */
@@ -77,7 +79,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
         return 0;
     renumber_finish(t);
     if (sync.is_first && sync.has_majority)
-        cluster_dismiss_keepers(t);
+        removal_follow_raft(t, &sync);
     certificates_retire_former_key(t, t->self.key_id);
     removal_finish_handovers(t);
     if (certificates_tend_authorities(t, &sync, e) < 0)

@@ -240,8 +240,8 @@ def former_member_keeps_the_ca_key(s):
                             "hosts": "(?=.*the standby app does not offer)(?=.*n3 is no longer a member)"})
     s.n2.sh("systemctl start conclave-trust")
     s.n3.wait("[ ! -e /var/lib/conclave_trust/authority/registry.json ]")
-    s.n1.sh(re.findall("`(.*?)`", checks["hosts"]["advice"])[0].replace("NAME", "n3 --yes"))
-    s.n1.wait("! conclave doctor --sample=0 -w json | grep 'still has the CA key'")
+    s.n1.sh(re.findall("`(.*?)`", checks["hosts"]["advice"])[0].replace("NAME", "app --yes"))
+    s.n1.wait("! conclave doctor --sample=0 -w json | grep -E 'still has the CA key|the standby (n3|app)'")
 
 
 def status_needs_no_quorum(s):

@@ -9,6 +9,7 @@ from tests.lib import Failure, expect, options
 from tests.lib.ports import free_port
 from tests.trust.estate import NEEDS, Estate, Host, Refused, insist, needs_driver, refuses, until
 from tests.trust.returns import at, records
+from tests.trust.scenes import entry
 
 
 class Members:
@@ -26,14 +27,14 @@ class Members:
         first.write_registry(registry)
         (first.dir / "host.json").write_text(json.dumps(json.loads(first.read("host.json")) | {"peer_port": self.peer_port}))
 
-    def boot(self, host: Host, settings: str = "") -> None:
+    def boot(self, host: Host, settings: str = "", role: str = "member") -> None:
         first, host.has_real_member = self.e.first, True
         if not host.process:
             host.start()
         (host.root / "conclave.yml").write_text(
             f"name: {host.name}\ndata-dir: {host.root}/data\nruntime-dir: {host.root}\nadmin-socket: {host.root}/admin.sock\n"
             f"initial-cluster-state: {'new' if host is first else 'existing'}\n{settings}"
-            f"cluster:\n  name: test\n  role: member\n  address: {host.address}\n  members: {{n1: {first.address}}}\n"
+            f"cluster:\n  name: test\n  role: {role}\n  address: {host.address}\n  members: {{n1: {first.address}}}\n"
             f"  client-port: {self.e.client_port}\n  peer-port: {self.peer_port}\n  proxy: off\n  trust-dir: {host.dir}\n")
         with open(host.root / "member.log", "a") as log:
             self.running[host] = subprocess.Popen(
@@ -157,3 +158,53 @@ def test_member_outlives_the_rescue_of_a_removed_one() -> None:
         e.heal()
         until("n3 is back", lambda: has_quorum(n3) and n3.call(n3, "token-create", role="proxy", ttl_s=60))
         expect("the revoked keys", [host.revoked() for host in (n1, n2, n3)], [n4.key_ids()] * 3)
+
+
+@needs_driver
+def test_member_remove_revokes_the_host_unless_it_was_replaced() -> None:
+    with Estate() as e, contextlib.ExitStack() as stack:
+        site, n1 = Members(e), e.first
+        stack.callback(lambda: site.halt(*site.running))
+        site.boot(n1)
+        n2, n3 = site.join("n2"), site.join("n3")
+
+        def remove_member(host: Host) -> None:
+            member = next(m["id"] for m in insist(lambda: n1.ask("members"))["members"] if m["name"] == host.name)
+            command = [n1.prefix / "bin/conclavectl", f"--endpoints=unix://{n1.root}/admin.sock", "member", "remove", member]
+            until(f"{host} is no member", lambda: "not found" in subprocess.run(command, capture_output=True, text=True, check=False).stderr)
+            until(f"{host} and its proxy are revoked", lambda: host.key_ids() <= n1.revoked())
+            until(f"{host} knows it", lambda: json.loads(host.read("host.json")).get("removed") and not host.has_authority())
+            expect(f"whether {host} is listed", host.name in [h["name"] for h in n1.ask("overview")["hosts"]], False)
+
+        insist(lambda: n1.ask("lifetime", lifetime_s=600))  # The members then sync every other second.
+        site.halt(n3)
+        late, token = Host(e, "late"), e.token()
+        insist(lambda: late.enroll(token))
+
+        def names_the_cause() -> bool:
+            try:
+                late.ask("add")
+            except Refused as refusal:
+                return "n3 is down" in str(refusal) and "--replace n3" in str(refusal)
+            raise Failure("a learner is added beside a member that is down")
+
+        until("the refusal of a join names n3", names_the_cause)
+
+        spare = Host(e, "spare")
+        token = e.token("standby")
+        insist(lambda: spare.enroll(token))
+        for host in (n1, n2):
+            site.halt(host)
+            site.boot(host, "replace-after: 5s\n")
+        site.boot(spare, "replace-after: 5s\n", role="standby")
+        until("the standby has replaced n3", lambda: spare.has_authority() and entry(n1, "n3")["role"] == "standby")
+        until("the standby serves", lambda: spare.call(spare, "refresh"))
+
+        n4 = site.join("n4")
+        insist(lambda: n4.call(n1, "leave", keep_proxy=True))
+        until("n4 has given up the CA key", lambda: not n4.has_authority())
+        insist(lambda: n4.drive("become-proxy"))
+
+        remove_member(spare)
+        remove_member(n2)
+        expect("the replaced member", (entry(n1, "n3")["role"], n3.key_id() in n1.revoked()), ("standby", False))
