@@ -66,6 +66,11 @@ static bool is_behind(const struct availability *a)
     return state == MEMBER_LAGGING || state == MEMBER_HUNG;
 }
 
+static bool has_failed(const struct ping *p)
+{
+    return p->sent_ms != 0 && !backend_call_active(&p->call);
+}
+
 static bool is_overdue(const struct ping *p, uint64_t election_ms)
 {
     return backend_call_active(&p->call) && p->sent_ms != 0 &&
@@ -84,7 +89,8 @@ static void check_liveness(void *user)
     struct availability *a = user;
 
     backend_check_daemons(a->gw->backend);
-    if (is_behind(a)) /* for takes_keep_alive */
+    /* For takes_keep_alive, and so that a failed ping does not count against a much later one. */
+    if (is_behind(a) || has_failed(&a->raftd) || has_failed(&a->stored))
         availability_check_daemons(a);
     availability_follow_audit_log(a);
     loop_timer_start_chore(a->liveness_timer,

@@ -54,7 +54,6 @@
 
 /* ---- stored comes and goes ---- */
 
-/* stored's first HELLO starts the core. Returns false if this member must not take part. */
 /* A list that was newer than the log would look valid after a crash, once the log has grown. */
 static void remove_void_predecessors(const struct raftd *r)
 {
@@ -64,6 +63,7 @@ static void remove_void_predecessors(const struct raftd *r)
         log_warn("cannot remove %s: %s", path, strerror(errno));
 }
 
+/* stored's first HELLO starts the core. Returns false if this member must not take part. */
 static bool start_core(struct raftd *r, const struct proto_hello *hello)
 {
     CLEANUP(buf_fini) struct buf members = BUF_INIT;
