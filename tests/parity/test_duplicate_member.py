@@ -12,7 +12,7 @@ def test_it_takes_no_part():
         duplicate.flags = ["--name", original.name, "--initial-advertise-peer-urls", original.peer_url]
         before = len(original.log())
         duplicate.start()
-        until("the others notice it", lambda: all("two processes claim to be" in m.log() for m in others))
+        until("it does not bootstrap", lambda: "not bootstrapping" in duplicate.log())
         expect("connections that the original has lost", original.log()[before:].count("lost the connection"), 0)
         cluster.move_leader(original)
         with cluster.client(original) as client:
@@ -21,6 +21,7 @@ def test_it_takes_no_part():
             expect("a write at the duplicate fails", error_of(client.put, "k", "other", timeout=2))
             expect("a read at the duplicate fails", error_of(client.get, "k", timeout=2))
         cluster.check_equal()
+        expect("members that took it for the original", [m.name for m in others if "two processes claim" in m.log()], [])
 
         duplicate.stop()
         original.stop()
