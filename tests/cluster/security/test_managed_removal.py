@@ -135,11 +135,14 @@ def test_relayed_key_of_a_member_waits_for_its_removal(target: Target) -> None:
 
         until("n1 knows all names", lambda: "unstarted" not in n1.ctl("member", "list")[1])
         listed = json.loads(n1.ctl("member", "list", "-w", "json")[1])["members"]
+        ids = {m["name"]: f"{m['ID']:x}" for m in listed}
+        # Keys travel through the leader, which cannot be the member that n3 refuses.
+        until("n3 leads", lambda: any(host.ctl("move-leader", ids["n3"])[0] == 0 for host in site.founders))
         n3.revoke(n2, client)
         until("n1 has the keys", lambda: not is_served(client))
         expect("n1 serves n2's key", is_served(n2))
         n2.stop()
-        until("n2 is removed", lambda: n1.ctl("member", "remove", next(f"{m['ID']:x}" for m in listed if m["name"] == "n2"))[0] == 0)
+        until("n2 is removed", lambda: n1.ctl("member", "remove", ids["n2"])[0] == 0)
         until("n1 refuses n2's key", lambda: not is_served(n2))
         site.stop()
 
