@@ -296,6 +296,10 @@ static bool is_within(const GENERAL_NAME *name, const char *domain, const GENERA
         return is_in_network(name->d.ip, base->d.ip, is_excluded);
     text = text_of(base);
     at = name->type == GEN_EMAIL ? strchr(text, '@') : NULL;
+    /* RFC 5280 permits only that host here. Go 1.26 also permits the hosts below it, which its makers
+     * count as vulnerabilities (CVE-2026-78664 and CVE-2026-78665). */
+    if (at == NULL && !is_excluded && name->type != GEN_DNS && *text != '\0' && *text != '.')
+        return strcasecmp(domain, text) == 0;
     if (at == NULL)
         return is_in_domain(domain, text, is_excluded);
     return strncmp(text_of(name), text, (size_t)(at - text) + 1) == 0 &&

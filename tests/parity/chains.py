@@ -223,9 +223,9 @@ FOR_CAS = {
     "permit-loopback": constraints(["NET:127.0.0.0/8"]),
     "permit-ipv6": constraints(["NET:::/0"]),
     "exclude-private": constraints(exclude=["NET:10.0.0.0/8"]),
-    "permit-mail": constraints(["EMAIL:example.test"]),
+    "permit-mail": constraints(["EMAIL:example.test", "EMAIL:.example.test"]),
     "exclude-mailbox": constraints(exclude=["EMAIL:ops@example.test"]),
-    "permit-uri": constraints(["URI:example.test"]),
+    "permit-uri": constraints(["URI:.example.test"]),
     "permit-directory": constraints(["DIR:elsewhere"], critical=False),
     "critical-directory": constraints(["DIR:elsewhere"]),
 }

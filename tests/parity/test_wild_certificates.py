@@ -85,6 +85,10 @@ def excluding(network):
     return lambda cert: (chains.alt_names("IP:::ffff:127.0.0.1")(cert), chains.constraints(exclude=[network])(cert.parent))
 
 
+def permitting(base, name):
+    return lambda cert: (chains.alt_names(chains.HERE, name)(cert), chains.constraints([base])(cert.parent))
+
+
 def mapping_by_the_leaf(leaf):
     """Its CA requires a policy and inhibits anyPolicy, and the leaf has only that and a mapping."""
     for name, cert in ("require-policy-0", leaf.parent), ("policy", leaf.parent), ("inhibit-any-policy", leaf.parent), \
@@ -96,6 +100,10 @@ def mapping_by_the_leaf(leaf):
 KNOWN = {
     "excluded-in-ipv6-form": (0, excluding("NET:127.0.0.0/8"), "does not permit the name 127.0.0.1"),
     "ipv6-form-of-another-network": (0, excluding("NET:10.0.0.0/8"), None),
+    "mailbox-at-the-host": (0, permitting("EMAIL:example.test", "EMAIL:a@EXAMPLE.test"), None),
+    "mailbox-below-the-host": (0, permitting("EMAIL:example.test", "EMAIL:a@b.example.test"), "does not permit the name a@b."),
+    "uri-of-the-host": (0, permitting("URI:example.test", "URI:spiffe://example.test/a"), None),
+    "uri-below-the-host": (0, permitting("URI:example.test", "URI:spiffe://b.example.test/a"), "does not permit the name spiffe:"),
     "long-length": (0, sloppy("long-length", (4,)), NOT_DER),
     "indefinite-length": (0, sloppy("indefinite-length", (5,)), NOT_DER),
     "address-in-pieces": (0, sloppy("in-pieces", (7, 0, 0, 1, 0, 0)), NOT_DER),

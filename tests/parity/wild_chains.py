@@ -2,12 +2,13 @@
 
 import ipaddress
 import random
+import re
 
 from tests.parity import chains
 from tests.parity.chains import HERE, der, extension, integer, oid, seq
 
 # A case with one of these steps may be refused although Go accepts it, but never the other way round.
-ONE_WAY = {"sloppy", "odd-names"}
+ONE_WAY = {"sloppy", "odd-names", "permitted-host"}
 # Go before 1.26 has fewer rules for these.
 ONE_WAY_IN_OLD_GO = {"constraints", "policies"}
 # Go 1.19 holds a CA's names against its own constraints.
@@ -58,6 +59,7 @@ def constrain(case, rng):
             extension(chains.NC, seq(*(der(tag, *(seq(general_name(name)) for name in names))
                                        for tag, names in zip((0xa0, 0xa1), lists) if names)), rng.random() < 0.5)(cert)
             case.steps.append(f"constraints {lists} on {level}")
+            case.steps += ["permitted-host"] * any(re.fullmatch(r"(EMAIL|URI):[^.@][^@]*", name) for name in lists[0])
 
 
 def add_policies(case, rng):
