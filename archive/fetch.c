@@ -13,7 +13,8 @@
 struct fetch {
     const struct arguments *args;
     struct reader reader;
-    struct plan plan; /* zero for a lone file */
+    struct plan plan;         /* zero for a lone file */
+    struct manifest manifest; /* of the plan's backup */
     struct scratch backup, rebuilt, authority;
     struct base base;
     struct replay replay;
@@ -22,18 +23,18 @@ struct fetch {
 static enum status read_backup(struct fetch *f, const char *name, struct io_error *e)
 {
     struct store_digest found = {0};
-    struct manifest manifest = {0};
     struct bytes content;
     enum status status;
 
-    if (f->plan.backup != NULL && manifest_get(f->reader.store, name, &manifest, e) != 0)
+    if (f->plan.backup != NULL && manifest_get(f->reader.store, name, &f->manifest, e) != 0)
         return e->code == IO_CORRUPT ? STATUS_NOT_RESTORABLE : STATUS_FAILED;
     status = reader_download(&f->reader, name, &f->backup, &found, e);
     if (status != STATUS_OK)
         return status;
     if (scratch_view(&f->backup, &content, e) != 0)
         return STATUS_FAILED;
-    if (f->plan.backup != NULL && memcmp(found.sha256, manifest.packed.sha256, SHA256_BYTES) != 0)
+    if (f->plan.backup != NULL &&
+        memcmp(found.sha256, f->manifest.packed.sha256, SHA256_BYTES) != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s is not what was uploaded", name);
     if (base_open(content, &f->base, e) != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", name, e->text);
@@ -111,6 +112,37 @@ static enum status collect(struct fetch *f, struct io_error *e)
     return status;
 }
 
+/* A restore undoes later changes of users, so it can give back access that was revoked. */
+static void warn_of_later_users(const struct fetch *f)
+{
+    const struct timeline *t = f->plan.timeline;
+    const struct backup *newest = timeline_newest_backup(t);
+    struct manifest last = f->manifest;
+    struct io_error e;
+
+    if (newest != f->plan.backup && manifest_get(f->reader.store, newest->name, &last, &e) != 0) {
+        fprintf(stderr, "Warning: cannot tell whether users or roles have changed since: %s\n",
+                e.text);
+        last = f->manifest;
+    }
+    /* Enabling makes no auth revision, and disabling does. */
+    if (t->head.auth_revision > last.auth_revision ||
+        (t->head.auth_revision == last.auth_revision && t->head.auth_enabled)) {
+        last.auth_enabled = t->head.auth_enabled;
+        last.auth_revision = t->head.auth_revision;
+    }
+    if (last.auth_enabled && !f->manifest.auth_enabled)
+        fputs(
+            "Warning: authentication was enabled after that backup. If you restore a cluster from it, "
+            "check the users and enable it again before clients connect.\n",
+            stderr);
+    else if (last.auth_revision > f->manifest.auth_revision)
+        fputs(
+            "Warning: users, passwords or roles were changed after that backup. If you restore a cluster from it, "
+            "repeat those changes before clients connect.\n",
+            stderr);
+}
+
 static void explain(const struct fetch *f, size_t guessed)
 {
     const struct plan *p = &f->plan;
@@ -128,6 +160,7 @@ static void explain(const struct fetch *f, size_t guessed)
             "backup of revision %" PRId64 ", from %s.\n",
             f->replay.revision, p->timeline->id.text, moment_format(f->replay.time_ms).text,
             p->backup->revision, moment_format(p->backup->time_ms).text);
+    warn_of_later_users(f);
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
         fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",
                 f->reader.catalog.count);

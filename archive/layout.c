@@ -354,22 +354,25 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
                          .made_ms = field_number(o, "made_ms"),
                          .gap_ms = field_number(o, "gap_ms"),
                          .gap_first = field_number(o, "gap_first"),
-                         .gap_last = field_number(o, "gap_last")};
+                         .gap_last = field_number(o, "gap_last"),
+                         .auth_revision = field_number(o, "auth_revision"),
+                         .auth_enabled = json_is_true(json_object_get(o, "auth_enabled"))};
     return 0;
 }
 
 int head_put(struct store *store, const struct timeline_id *id, const struct head *h,
              struct io_error *e)
 {
-    return layout_put_json(store, name_of_head(id).text,
-                           json_pack("{ss ss sI sI sI sI sI sI sI sI}", "timeline", id->text,
-                                     "uploader", NAME("%" PRIx64, h->uploader).text, "base",
-                                     (json_int_t)h->base, "revision", (json_int_t)h->revision,
-                                     "until_ms", (json_int_t)h->until_ms, "tail",
-                                     (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms,
-                                     "gap_ms", (json_int_t)h->gap_ms, "gap_first",
-                                     (json_int_t)h->gap_first, "gap_last", (json_int_t)h->gap_last),
-                           e);
+    return layout_put_json(
+        store, name_of_head(id).text,
+        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb}", "timeline", id->text, "uploader",
+                  NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
+                  (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
+                  (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms, "gap_ms",
+                  (json_int_t)h->gap_ms, "gap_first", (json_int_t)h->gap_first, "gap_last",
+                  (json_int_t)h->gap_last, "auth_revision", (json_int_t)h->auth_revision,
+                  "auth_enabled", h->auth_enabled),
+        e);
 }
 
 static struct name name_of_witness(const struct timeline_id *id)

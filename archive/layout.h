@@ -57,6 +57,8 @@ struct head {
     uint32_t tail;     /* the fingerprint of `revision`; 0: unknown */
     int64_t made_ms;   /* when `revision` was made; 0: unknown */
     int64_t gap_ms, gap_first, gap_last;
+    int64_t auth_revision; /* the newest that the uploader has seen; 0: unknown */
+    bool auth_enabled;
 };
 
 /* Retention leaves the backups up to a number, and the segments up to a revision. */

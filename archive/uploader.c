@@ -123,8 +123,21 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
     return 0;
 }
 
+static bool has_newer_users(const struct site *s)
+{
+    const struct observation *o = &s->member.seen;
+    const struct head *head = &s->timeline.head;
+
+    return o->is_current &&
+           (o->auth_revision != head->auth_revision || o->auth_enabled != head->auth_enabled);
+}
+
 static int publish(struct uploader *u, struct site *s, struct io_error *e)
 {
+    if (has_newer_users(s)) {
+        s->timeline.head.auth_revision = s->member.seen.auth_revision;
+        s->timeline.head.auth_enabled = s->member.seen.auth_enabled;
+    }
     u->is_unpublished = true;
     if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
@@ -302,6 +315,7 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
     /* The feed has compared these revisions itself, and the member may be gone by now. */
     bool is_proven = has_segment && is_final;
 
+    u->is_unpublished = u->is_unpublished || has_newer_users(s);
     /* What arrives without a quorum is a backlog, whose times only the leader knows. */
     if (o->is_current || !f.has_revisions)
         u->cut_off_ms = o->is_current ? 0 : now;

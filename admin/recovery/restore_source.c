@@ -67,6 +67,8 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
     admin_progress("Fetching from %s.", location);
     status = access_run_archive(
         settings, words, (struct admin_run){.out = &out, .err = admin_wants_json() ? &err : NULL});
+    if (status == 0 && err.len > 0 && strstr((const char *)err.data, "Warning: ") != NULL)
+        fputs((const char *)err.data, stderr);
     if (status == 0 && (s->fetched = json_loads((const char *)out.data, 0, NULL)) != NULL)
         return 0;
     if (status == FETCH_EXIT_NOTHING && *s->moment == '\0' && !access_is_bucket(s->name))

@@ -343,6 +343,25 @@ def test_retention():
         expect("no secret in the log", SECRET_ACCESS_KEY.encode() not in read(archiver.log_path))
 
 
+def test_fetch_warns_of_later_users():
+    """At first only the head knows of the changes, and then a later backup."""
+    with Bucket() as bucket, Cluster(1, ["--bcrypt-cost=4"]) as cluster, Site(cluster.start(), bucket) as site, cluster.client() as client:
+        site.check(cluster.members[0])
+        archiver = site.archiver(cluster.members[0]).start()
+        archiver.reach(1)
+        archiver.reach(put(client, "key"))
+        expect("no warning while nothing has changed", "Warning" not in site.fetch()["stderr"])
+        bucket.inject("deny", r"^PUT .*\.db\.zst$")
+        archiver.reach(put(client, "key"))
+        client.call("Auth/RoleAdd", msg((1, "role")))
+        until("the change of roles is reported", lambda: "roles were changed" in site.fetch()["stderr"], pause_s=POLL_S)
+        cluster.enable_auth()
+        until("authentication is reported", lambda: "authentication was enabled" in site.fetch()["stderr"], pause_s=POLL_S)
+        bucket.heal()
+        until("a backup has the users", lambda: "Warning" not in site.fetch()["stderr"], pause_s=POLL_S)
+        expect("an earlier moment lacks them", "authentication was enabled" in site.fetch(2)["stderr"])
+
+
 def test_wrong_clock_removes_nothing():
     with running(keep=1) as (site, archiver, client):
         backups = site.backups()
