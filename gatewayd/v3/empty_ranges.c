@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 #include "lib/etcd/fields.h"
+#include "lib/util/bytes_array.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 
@@ -81,11 +82,6 @@ bool empty_ranges_is_forged(const struct kv_txn_request *m)
 
 /* ---- the keys that a txn puts, as a sorted array of struct bytes ---- */
 
-static int compare_keys(const void *a, const void *b)
-{
-    return bytes_cmp(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 static void list_puts(const struct kv_txn_request *m, struct buf *puts)
 {
     struct kv_put_request put;
@@ -102,8 +98,7 @@ static void list_puts(const struct kv_txn_request *m, struct buf *puts)
 
 static bool is_put(const struct buf *puts, struct bytes key)
 {
-    return puts->len > 0 &&
-           bsearch(&key, puts->data, puts->len / sizeof(key), sizeof(key), compare_keys) != NULL;
+    return bytes_array_has(puts->data, puts->len / sizeof(key), key);
 }
 
 /* ---- their replacements ---- */
@@ -214,8 +209,7 @@ bool empty_ranges_rewrite_txn(const struct kv_txn_request *m, struct buf *out)
     if (!has_empty_range(m))
         return false;
     list_puts(m, &puts);
-    if (puts.len > 0)
-        qsort(puts.data, puts.len / sizeof(struct bytes), sizeof(struct bytes), compare_keys);
+    bytes_array_sort(puts.data, puts.len / sizeof(struct bytes));
     put_txn(out, m, &puts);
     return true;
 }

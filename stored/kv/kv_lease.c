@@ -14,6 +14,7 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
+#include "lib/util/bytes_array.h"
 #include "lib/util/sim_bug.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
@@ -105,11 +106,6 @@ static void observe_end(struct kv *kv, struct proto_lease_end end, const struct 
     kv->lease_observer(kv->lease_observer_user, &end);
 }
 
-static int compare_keys(const void *a, const void *b)
-{
-    return bytes_cmp(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 void kv_lease_observe_detached(struct kv *kv, struct bytes txn)
 {
     struct proto_lease_end end = {.revision = kv->revision, .is_expiry = true};
@@ -135,7 +131,7 @@ void kv_lease_observe_detached(struct kv *kv, struct bytes txn)
     }
     if (end.key_count == 0)
         return;
-    qsort(keys.data, end.key_count, sizeof(struct bytes), compare_keys);
+    bytes_array_sort(keys.data, end.key_count);
     observe_end(kv, end, (const struct bytes *)(void *)keys.data);
 }
 

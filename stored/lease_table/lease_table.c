@@ -7,6 +7,7 @@
 #include <xxhash.h>
 
 #include "lib/proto/outcome.h"
+#include "lib/util/bytes_array.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
@@ -153,11 +154,6 @@ void lease_keys_fini(struct lease_keys *k)
     *k = (struct lease_keys){0};
 }
 
-static int cmp_keys(const void *a, const void *b)
-{
-    return bytes_cmp(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 size_t lease_keys_sort_some(const struct lease_keys *k, size_t *slot, struct bytes *ret, size_t max)
 {
     size_t n = 0, i = *slot;
@@ -166,7 +162,7 @@ size_t lease_keys_sort_some(const struct lease_keys *k, size_t *slot, struct byt
         if (k->slots[i].data != NULL)
             ret[n++] = bytes_of(k->slots[i].data, k->slots[i].len);
     *slot = i;
-    qsort(ret, n, sizeof(*ret), cmp_keys);
+    bytes_array_sort(ret, n);
     return n;
 }
 
