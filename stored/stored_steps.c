@@ -46,7 +46,8 @@ void stored_steps_check_ready(struct stored *s)
 
 static void after_apply(struct stored *s)
 {
-    stored_auth_tell(s->auth); /* gatewayd hears of a logout before the events that follow it. */
+    /* gatewayd hears of a logout before the events that follow it. */
+    stored_auth_tell(s->auth, BYTES_EMPTY);
     stored_watch_applied(s->watch);
     stored_auth_propose_key(s->auth);
     stored_report_after_apply(s->report);

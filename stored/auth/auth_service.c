@@ -102,6 +102,7 @@ struct stored_auth {
     struct token_service *simple;
     uint64_t told_generation, told_logouts;
     bool told_v2_in_use, told_v2_migrated;
+    struct user_ages ages;
     uint64_t started_total, dropped_total;
     struct loop_timer *key_timer; /* runs after a key was proposed */
 };
@@ -652,7 +653,7 @@ static void tell_logout(struct stored_gateway *gw)
     ipc_link_send(gw->link, PROTO_AUTH_CHANGED, 0, BYTES_EMPTY);
 }
 
-void stored_auth_tell(struct stored_auth *auth)
+void stored_auth_tell(struct stored_auth *auth, struct bytes request)
 {
     uint64_t generation = kv_auth_generation(kv_of(auth));
     uint64_t logouts = kv_auth_tokens(kv_of(auth))->logout_count;
@@ -671,7 +672,9 @@ void stored_auth_tell(struct stored_auth *auth)
     if (has_changed) {
         auth_snapshot_publish(kv_of(auth), stored_state_cluster_id(auth->args.state),
                               auth->args.run_dir);
-        user_ages_save(kv_auth_store(kv_of(auth)), auth->args.run_dir);
+        /* Every request that changes a user has the name in this field. */
+        user_ages_save(&auth->ages, kv_auth_store(kv_of(auth)), auth->args.run_dir,
+                       pb_find_bytes(request, PB_AUTH_USER_ADD_REQUEST__NAME));
     }
     for (uint64_t i = 0; i < auth->args.gateways->count; i++) {
         struct stored_gateway *gw = &auth->args.gateways->items[i];
@@ -686,6 +689,7 @@ void stored_auth_tell(struct stored_auth *auth)
 void stored_auth_state_replaced(struct stored_auth *auth)
 {
     auth->told_generation = auth->told_logouts = UINT64_MAX;
+    auth->ages = (struct user_ages){0};
 }
 
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)

@@ -60,8 +60,9 @@ void stored_auth_metrics(const struct stored_auth *auth, struct buf *b);
 
 /* Sets the time from which the tokens of the next entries expire. */
 void stored_auth_before_apply(struct stored_auth *auth);
-/* Sends AUTH_CHANGED: to all gatewayds if auth has changed, and to a gatewayd that connects. */
-void stored_auth_tell(struct stored_auth *auth);
+/* Sends AUTH_CHANGED: to all gatewayds if auth has changed, and to a gatewayd that connects.
+ * `request` is the body of the entry that was just applied, or empty. */
+void stored_auth_tell(struct stored_auth *auth, struct bytes request);
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw);
 /* Proposes a key for stamps if this member leads and the cluster needs one. */
 void stored_auth_propose_key(struct stored_auth *auth);

@@ -9,10 +9,20 @@
 #ifndef CONCLAVE_STORED_STATE_USER_AGES_H
 #define CONCLAVE_STORED_STATE_USER_AGES_H
 
+#include "lib/util/bytes.h"
+
 struct auth_store;
 
-/* Call this after each change of auth. Logs a failure. */
-void user_ages_save(const struct auth_store *a, const char *run_dir);
+/* What the writer knows of the file. It is zeroed at first, and when the table is replaced. */
+struct user_ages {
+    uint64_t revision; /* of auth; 0: unknown */
+    size_t room_bytes; /* So much may be appended before the file is rewritten. */
+};
+
+/* Call this after each change of auth. No user but `name` has been added, deleted or given a password
+ * by the last revision; an empty one promises nothing, and costs a rewrite. Logs a failure. */
+void user_ages_save(struct user_ages *ages, const struct auth_store *a, const char *run_dir,
+                    struct bytes name);
 /* Sets the added_revision of all users of a table that was just loaded. */
 void user_ages_load(const struct auth_store *a, const char *run_dir);
 
