@@ -123,6 +123,13 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has less than 1 GiB of free disk"
       description: Free some space; a member cannot work on a full disk.
+  - alert: ConclaveKeptKeyspace
+    expr: conclave_stored_kept_keyspaces{job=~"conclave.*"} > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} keeps a copy of a former keyspace"
+      description: Delete member/db.kept-* in its data directory, unless removed members have run with old data.
   - alert: ConclaveFileLimit
     expr: process_open_fds{job=~"conclave.*"} / process_max_fds{job=~"conclave.*"} > 0.8
     for: 5m

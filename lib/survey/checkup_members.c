@@ -158,6 +158,17 @@ static void check_space(struct checkup *d, const struct survey_member *m)
                     wal / DOCTOR_MIB);
 }
 
+static void check_kept(struct checkup *d, const struct survey_member *m)
+{
+    double count = fact(m->facts, M_KEPT_KEYSPACES);
+
+    if (count > 0)
+        checkup_add(d, GRADE_WARNING, count, "%s keeps %.0f former %s in member/db.kept-*", m->name,
+                    count, count == 1 ? "keyspace" : "keyspaces");
+    else if (count == 0)
+        checkup_add(d, GRADE_OK, 0, "%s keeps no former keyspace", m->name);
+}
+
 /* NULL: unknown. */
 static const char *version_of(struct checkup *d, const struct survey_member *m)
 {
@@ -245,6 +256,9 @@ const struct check checks_of_members[] = {
     {"quota", check_quota,
      OF_METRICS = "Delete keys, compact, set quota-auto-compaction, or raise quota-backend-bytes."},
     {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes."},
+    {"kept-data", check_kept,
+     OF_METRICS =
+         "That member missed a change of the voters. Delete member/db.kept-* in its data directory; it can keep running. But if removed members have run with old data, a copy may have writes that the cluster lacks (docs/repair.md)."},
     {"certificates", check_member_certificates, check_other_certificates,
      OF_METRICS = "Renew the certificate or its authority; no restart is needed."},
     {"versions", .run = check_versions, OF_METRICS = "Finish the upgrade, one member at a time."},

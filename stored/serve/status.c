@@ -21,6 +21,7 @@
 #include "stored/kv/store_alarms.h"
 #include "stored/lease/lease_service.h"
 #include "stored/state/state.h"
+#include "stored/state/stored_dir.h"
 #include "stored/stored_conf.h"
 #include "stored/transfer/transfer.h"
 #include "stored/upkeep/compact.h"
@@ -58,6 +59,9 @@ static void put_engine(struct stored_status *status, struct buf *b)
                             "The latency distributions of writes to the backend.", &engine.writes);
     metrics_u64(b, "conclave_stored_disk_bytes", "gauge",
                 "Size of the keyspace's files, which the quota does not count.", engine.disk_bytes);
+    metrics_u64(b, "conclave_stored_kept_keyspaces", "gauge",
+                "Former keyspaces in member/db.kept-*, which only the operator deletes.",
+                stored_dir_count_kept(stored_state_dir(status->args.state)));
     metrics_u64(b, "conclave_stored_engine_level0_files", "gauge",
                 "LevelDB files that wait to be sorted in.", engine.level0_files);
     metrics_u64(b, "conclave_stored_engine_memory_bytes", "gauge", "Memory LevelDB says it uses.",

@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "lib/datadir/names.h"
+#include "lib/util/bytes.h"
 #include "lib/util/macros.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -111,6 +112,20 @@ static int rename_synced(struct stored_dir *d, const char *from, const char *to)
     if (rename(from, to) != 0)
         return -errno;
     return sync_member(d);
+}
+
+size_t stored_dir_count_kept(const struct stored_dir *d)
+{
+    const struct dirent *entry;
+    DIR *dir = opendir(d->path);
+    size_t count = 0;
+
+    if (dir == NULL)
+        return 0;
+    while ((entry = readdir(dir)) != NULL)
+        count += bytes_has_prefix(bytes_str(entry->d_name), BYTES_LIT(DATA_DB_KEPT));
+    closedir(dir);
+    return count;
 }
 
 int stored_dir_recover(struct stored_dir *d)

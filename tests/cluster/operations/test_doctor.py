@@ -1,10 +1,12 @@
 """`conclavectl doctor`: each check is seen content, and is then provoked."""
 
 import contextlib
+import glob
 import http.server
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 import threading
@@ -15,6 +17,7 @@ from tests.cluster.shared.backups import ctl, must, put
 from tests.cluster.shared.damage import raise_alarm
 from tests.lib import expect, until
 from tests.lib.certificates import EXTENSIONS, Certs
+from tests.lib.cluster import Cluster as FullCluster
 from tests.lib.harness import Cluster
 
 HASTY = ["--command-timeout=700ms", "--dial-timeout=700ms"]
@@ -105,6 +108,31 @@ def test_doctor_judges_metrics(target):
         front.edits = {"etcd_disk[a-z_]*": "{", "conclave_[a-z_]*": ""}
         finds(m, clock="ok: n1", disk_sync="ok: n1")
     return "every limit is noticed"
+
+
+def test_doctor_reports_a_kept_keyspace(target):
+    flags = ["--strict-reconfig-check=false", "--snapshot-count=10", "--snapshot-catchup-entries=5"]
+    with FullCluster(4, flags, target=target).start() as cluster:
+        *present, absent, removed = cluster.members
+        finds(absent, kept_data="ok")
+        absent.stop()
+        cluster.remove_member(removed)
+        missed = max(m.status().raftIndex for m in present)
+
+        def is_compacted():
+            put(present[0], "filler")
+            return all(any(int(first) > missed for first in re.findall(r"the log begins at (\d+)", m.log())) for m in present)
+
+        until("the others have compacted their logs", is_compacted)
+        absent.start()
+        finds(present[0], kept_data=f"warning: {absent.name} keeps 1 former keyspace in")
+        absent.stop()
+        absent.start()
+        finds(present[0], kept_data=f"warning: {absent.name} keeps 1 former keyspace in")
+        kept, = glob.glob(absent.data_dir + "/member/db.kept-*")
+        shutil.rmtree(kept)
+        finds(absent, kept_data="ok")
+        put(absent, "key")
 
 
 def test_doctor_through_a_proxy(target):

@@ -37,6 +37,7 @@ SERIES = [
     ("etcd_mvcc_db_total_size_in_use_in_bytes", "", "70+0", "90+0"),
     ("etcd_server_quota_backend_bytes", "", "100+0", "100+0"),
     ("conclave_raftd_disk_free_bytes", 'dir="data"', "2000000000+0", "1000+0"),
+    ("conclave_stored_kept_keyspaces", "", "0+0", "1+0"),
     ("process_open_fds", "", "70+0", "90+0"),
     ("process_max_fds", "", "100+0", "100+0"),
     ("conclave_raftd_certificate_expiry_seconds", "", "9000000+0", "90000+0"),
