@@ -6,11 +6,10 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/datadir/member_files.h"
-#include "lib/log/log.h"
-#include "lib/loop/loop.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/file_saver.h"
 #include "raftd/members/table.h"
 
 /* Four voters and no removal. A smaller cluster admits no member while one is absent. */
@@ -20,20 +19,10 @@ struct note {
     uint64_t id, version;
 };
 
-struct save {
-    struct known_tables *tables; /* NULL: they were freed meanwhile */
-    char *path;
-    struct buf text;
-    int result;
-};
-
 struct known_tables {
-    struct loop *loop;
-    char *path;
+    struct file_saver *file;
     struct note notes[RAFT_MEMBERS_MAX];
     size_t count;
-    struct save *saving;
-    bool is_unsaved;
 };
 
 struct known_tables *known_tables_new(struct loop *loop, const char *member_dir)
@@ -43,8 +32,7 @@ struct known_tables *known_tables_new(struct loop *loop, const char *member_dir)
     char *rest = text, *line;
     struct note n;
 
-    k->loop = loop;
-    k->path = xasprintf("%s/" DATA_KNOWN_TABLES, member_dir);
+    k->file = file_saver_new(loop, member_dir, DATA_KNOWN_TABLES, false);
     while (k->count < ARRAY_LEN(k->notes) && (line = strsep(&rest, "\n")) != NULL)
         if (sscanf(line, "%16" SCNx64 " %9" SCNu64, &n.id, &n.version) == 2)
             k->notes[k->count++] = n;
@@ -55,52 +43,18 @@ void known_tables_free(struct known_tables *k)
 {
     if (k == NULL)
         return;
-    if (k->saving != NULL)
-        k->saving->tables = NULL;
-    free(k->path);
+    file_saver_free(k->file);
     free(k);
-}
-
-/* ---- the file ---- */
-
-static void save(struct known_tables *k);
-
-static void save_run(void *arg)
-{
-    struct save *s = arg;
-
-    s->result = atomic_file_write(s->path, buf_bytes(&s->text), 0600, false);
-}
-
-static void save_done(void *arg)
-{
-    struct save *s = arg;
-
-    if (s->result != 0)
-        log_warn("cannot write %s: %s", s->path, strerror(-s->result));
-    if (s->tables != NULL) {
-        s->tables->saving = NULL;
-        save(s->tables);
-    }
-    free(s->path);
-    buf_fini(&s->text);
-    free(s);
 }
 
 static void save(struct known_tables *k)
 {
-    if (k->saving != NULL || !k->is_unsaved)
-        return;
-    k->is_unsaved = false;
-    k->saving = xcalloc(1, sizeof(*k->saving));
-    k->saving->tables = k;
-    k->saving->path = xstrdup(k->path);
-    for (const struct note *n = k->notes; n != k->notes + k->count; n++)
-        buf_appendf(&k->saving->text, "%016" PRIx64 " %" PRIu64 "\n", n->id, n->version);
-    loop_submit(k->loop, &(struct loop_job){.run = save_run, .done = save_done, .arg = k->saving});
-}
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
-/* ---- the notes ---- */
+    for (const struct note *n = k->notes; n != k->notes + k->count; n++)
+        buf_appendf(&text, "%016" PRIx64 " %" PRIu64 "\n", n->id, n->version);
+    file_saver_write(k->file, buf_bytes(&text));
+}
 
 static const struct note *find(const struct known_tables *k, uint64_t id)
 {
@@ -128,7 +82,6 @@ void known_tables_note(struct known_tables *k, const struct raftd_members *membe
             k->notes[i - 1] = k->notes[--k->count];
     if (k->count < ARRAY_LEN(k->notes))
         k->notes[k->count++] = fresh;
-    k->is_unsaved = true;
     save(k);
 }
 

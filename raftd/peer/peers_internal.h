@@ -292,13 +292,13 @@ struct peers {
     struct peers_totals totals;
 
     const char *run_dir, *member_dir;
-    struct revoked_copy *revoked_copy; /* that is being written */
-    struct buf revoked_keys;           /* as the lanes have them */
-    struct buf withheld_keys;          /* sorted */
+    struct file_saver *revoked_copy; /* NULL until the first write */
+    struct buf revoked_keys;         /* as the lanes have them */
+    struct buf withheld_keys;        /* sorted */
     uint64_t revoked_version;
     bool passes_relayed_keys;
     bool revoked_keys_checked; /* in this turn */
-    bool revoked_keys_failed, revoked_copy_failed;
+    bool revoked_keys_failed;
 
     struct port *ports;
     size_t port_count;

@@ -15,17 +15,9 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/tls/tls_relay.h"
-#include "lib/util/atomic_file.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/file_saver.h"
 #include "raftd/peer/peers_internal.h"
-
-struct revoked_copy {
-    struct peers *peers; /* NULL: stopped */
-    char *path;
-    struct buf text;
-    bool is_outdated;
-    int result;
-};
 
 static void send_keys(struct lane *l, struct bytes keys)
 {
@@ -78,45 +70,14 @@ static bool relays(const struct peers *p)
     return peers_are_managed(p) && p->tls.server != NULL;
 }
 
-static void copy_begin(struct peers *p);
-
-static void copy_run(void *arg)
+static void save_copy(struct peers *p)
 {
-    struct revoked_copy *c = arg;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
-    c->result = atomic_file_write(c->path, buf_bytes(&c->text), 0600, true);
-}
-
-static void copy_done(void *arg)
-{
-    struct revoked_copy *c = arg;
-
-    if (c->peers != NULL) {
-        if (c->result < 0 && !c->peers->revoked_copy_failed)
-            log_error("cannot write %s: %s", c->path, strerror(-c->result));
-        c->peers->revoked_copy_failed = c->result < 0;
-        c->peers->revoked_copy = NULL;
-        if (c->is_outdated)
-            copy_begin(c->peers);
-    }
-    buf_fini(&c->text);
-    free(c->path);
-    free(c);
-}
-
-/* On a worker, so that a slow disk delays no heartbeat. */
-static void copy_begin(struct peers *p)
-{
-    struct revoked_copy *c = p->revoked_copy;
-
-    if (c != NULL) {
-        c->is_outdated = true;
-        return;
-    }
-    p->revoked_copy = c = xmalloc(sizeof(*c));
-    *c = (struct revoked_copy){.peers = p, .path = xasprintf("%s/" DATA_REVOKED, p->member_dir)};
-    tls_context_print_relayed(p->tls.server, &c->text);
-    loop_submit(p->loop, &(struct loop_job){.run = copy_run, .done = copy_done, .arg = c});
+    if (p->revoked_copy == NULL)
+        p->revoked_copy = file_saver_new(p->loop, p->member_dir, DATA_REVOKED, true);
+    tls_context_print_relayed(p->tls.server, &text);
+    file_saver_write(p->revoked_copy, buf_bytes(&text));
 }
 
 void peers_revoked_start(struct peers *p)
@@ -134,19 +95,18 @@ void peers_revoked_start(struct peers *p)
     /* The run directory may be ahead, if raftd alone has restarted. */
     tls_context_print_relayed(p->tls.server, &relayed);
     if (relayed.len > 0)
-        copy_begin(p);
+        save_copy(p);
 }
 
 void peers_revoked_check(struct peers *p)
 {
-    if (p->revoked_copy_failed && p->revoked_copy == NULL)
-        copy_begin(p);
+    if (p->revoked_copy != NULL)
+        file_saver_retry(p->revoked_copy);
 }
 
 void peers_revoked_stop(struct peers *p)
 {
-    if (p->revoked_copy != NULL)
-        p->revoked_copy->peers = NULL;
+    file_saver_free(TAKE(p->revoked_copy));
 }
 
 /* Once in a turn is enough, because the turn's input had arrived when it began. */
@@ -197,7 +157,7 @@ int peers_revoked_take(struct peers *p, uint64_t from, struct bytes keys, struct
         return added;
     log_info("member %016" PRIx64 " reports %d revoked %s that this host's trust directory lacks",
              from, added, added == 1 ? "key" : "keys");
-    copy_begin(p);
+    save_copy(p);
     catch_up(p);
     return 0;
 }
@@ -234,7 +194,7 @@ int peers_revoked_keep(struct peers *p, struct bytes sorted)
         return dropped;
     log_warn("dropped %d revoked %s that the leader does not confirm", dropped,
              dropped == 1 ? "key" : "keys");
-    copy_begin(p);
+    save_copy(p);
     catch_up(p);
     return 0;
 }
