@@ -1,7 +1,7 @@
 /*
  * See etcd_rules.h. Apart from inverted ranges, stored is nowhere more lenient than etcd. So only an
  * entry that it has refused can be in doubt, and the state is then still the one before that entry.
- * The exception is a grant for keys whose lease was missing (stored/kv/kv_orphans.h).
+ * The exceptions concern keys whose lease was missing (stored/kv/kv_orphans.h, etcd_orphans.h).
  */
 #include "restore/etcd_rules.h"
 
@@ -16,6 +16,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/arena.h"
+#include "lib/util/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -259,12 +260,34 @@ static const char *doubt_about(const struct applied *a)
     return doubt_about_kind(a, is_denied);
 }
 
+static bool ends_doubtful_lease(const struct applied *a)
+{
+    return a->payload.kind == PROTO_KIND_LEASE_REVOKE && a->outcome == OUT_OK &&
+           a->rules->doubtful_leases != NULL &&
+           hmap_get(a->rules->doubtful_leases,
+                    pb_find_u64(a->payload.body, PB_LEASE_REVOKE_REQUEST__ID)) != NULL;
+}
+
 int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t index,
                      struct bytes payload, int outcome, char **ret_error)
 {
     struct applied a = {.rules = rules, .kv = kv, .outcome = outcome};
-    const char *doubt = proto_payload_decode(payload, &a.payload) == 0 ? doubt_about(&a) : NULL;
+    const char *doubt;
 
+    if (proto_payload_decode(payload, &a.payload) != 0)
+        return 0;
+    /* The usual remedy alone would let etcd's members differ. */
+    if (ends_doubtful_lease(&a)) {
+        *ret_error = xasprintf(
+            "entry %" PRIu64 " is only in etcd's log, and revokes a lease with keys that may be "
+            "older than its grant, which other members may have kept. If a majority can be "
+            "migrated without this member, do that and replace it. Otherwise start etcd once more "
+            "on all members, write any key by the v3 API, replace those that differ in `etcdctl "
+            "endpoint hashkv --cluster`, and stop it",
+            index);
+        return -EBADMSG;
+    }
+    doubt = doubt_about(&a);
     if (doubt == NULL)
         return 0;
     *ret_error = xasprintf(

@@ -9,12 +9,14 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
+struct hmap;
 struct kv;
 
 struct etcd_rules {
     int64_t lease_ttl_min; /* the seconds to which it raises a lease's TTL */
     int minor, patch;      /* of release 3.minor.patch; minor is 0 if that is unknown */
     bool is_3_5_or_later;  /* by its database */
+    const struct hmap *doubtful_leases; /* of etcd_orphans_find; may be NULL */
 };
 
 /* `version` is a release such as "3.5.16"; NULL and other texts mean that it is unknown. */

@@ -21,6 +21,7 @@
 #include "lib/util/xmalloc.h"
 #include "restore/etcd_entry.h"
 #include "restore/etcd_live_db.h"
+#include "restore/etcd_orphans.h"
 #include "restore/log_tail.h"
 #include "restore/replica.h"
 #include "restore/takeover_internal.h"
@@ -257,6 +258,7 @@ static int convert(struct follower *f)
     }
     if (t->built.imported.inconsistent_count > 0)
         say("warning", xstrdup(TAKEOVER_INCOMPLETE));
+    etcd_orphans_find(&t->log, t->index, replica_kv(f->replica), &t->doubtful_leases);
     begin_following(f);
     return 0;
 }

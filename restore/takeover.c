@@ -22,6 +22,7 @@
 #include "restore/etcd_entry.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_members.h"
+#include "restore/etcd_orphans.h"
 #include "restore/etcd_snapshot.h"
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
@@ -278,7 +279,11 @@ int takeover_advance_tree(struct takeover *t)
 
 struct etcd_rules takeover_rules(const struct takeover *t)
 {
-    return etcd_rules_of(t->args->etcd_version, t->is_3_5_or_later, t->args->election_ms);
+    struct etcd_rules rules =
+        etcd_rules_of(t->args->etcd_version, t->is_3_5_or_later, t->args->election_ms);
+
+    rules.doubtful_leases = &t->doubtful_leases;
+    return rules;
 }
 
 int takeover_rehearse(struct takeover *t, struct kv *kv)
@@ -308,7 +313,10 @@ int takeover_rehearse(struct takeover *t, struct kv *kv)
 
 static int rehearse(void *user, struct kv *kv)
 {
-    return takeover_rehearse(user, kv);
+    struct takeover *t = user;
+
+    etcd_orphans_find(&t->log, t->index, kv, &t->doubtful_leases);
+    return takeover_rehearse(t, kv);
 }
 
 int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct buf *payload)
@@ -475,6 +483,7 @@ void takeover_init(struct takeover *t, const struct takeover_args *args, char **
 void takeover_fini(struct takeover *t)
 {
     buf_fini(&t->encoded_members);
+    hmap_fini(&t->doubtful_leases);
     etcd_tree_fini(&t->tree);
     v2_store_fini(&t->keys);
     store_members_fini(&t->members);

@@ -3,6 +3,7 @@
 #define CONCLAVE_RESTORE_TAKEOVER_INTERNAL_H
 
 #include "lib/bbolt/snapshot_file.h"
+#include "lib/util/hmap.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_rules.h"
 #include "restore/etcd_snapshot.h"
@@ -33,6 +34,7 @@ struct takeover {
     struct etcd_tree tree; /* as of the entry that is being carried */
     struct v2_store keys;
     uint64_t carried_count;
+    struct hmap doubtful_leases; /* of etcd_orphans_find, as of the import */
 };
 
 void takeover_init(struct takeover *t, const struct takeover_args *args, char **error);

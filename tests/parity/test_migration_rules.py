@@ -435,6 +435,42 @@ def test_grant_of_a_missing_lease_in_the_log_is_refused():
             expect("the key after the revocation", client.get(f"orphan{lease}")[0], None)
 
 
+@options(cases=["orphan", "put-again", "txn"], not_on_etcd="it only opens its own")
+def test_revocation_in_the_log_with_an_older_key(case):
+    """The database has the grant. The running etcd has kept a key that was not put since, and a start would delete it."""
+    lease = 0x1122334402
+    key = f"orphan{lease}"
+    with etcd() as cluster:
+        member = cluster.members[0]
+        db = f"{member.data_dir}/member/snap/db"
+        file_with_orphans(f"{cluster.dir}/file", [lease])
+        restore(cluster, f"{cluster.dir}/file")
+        with cluster.start().client() as client:
+            client.call("Lease/LeaseGrant", msg((1, 600), (2, lease)))
+            client.put("attached", lease=lease)
+            if case == "put-again":
+                client.put(key, lease=lease)
+            elif case == "txn":
+                client.call("KV/Txn", msg((2, msg((4, msg((2, msg((2, msg((1, key), (3, lease)))))))))))
+            client.call("Maintenance/Hash")  # makes etcd write its database
+            shutil.copy(db, f"{member.dir}/earlier")
+            client.call("Lease/LeaseRevoke", msg((1, lease)))
+            expect("etcd has kept the key", client.get(key)[0] is not None, case == "orphan")
+        switch(cluster)
+        shutil.copy(f"{member.dir}/earlier", db)
+        why = refusal(member)
+        if case == "orphan":
+            expect_in("keys that may be older than its grant", why or "")
+            switch(cluster, Target("etcd"))
+            with cluster.start().client() as client:
+                client.put("key")
+            switch(cluster)
+            why = refusal(member)
+        expect("the refusal", why, None)
+        with cluster.client() as client:
+            expect("the keys", [client.get(k)[0] for k in (key, "attached")], [None, None])
+
+
 @options(not_on_etcd="it only opens its own")
 def test_repeated_removal_in_the_log_keeps_the_tombstone():
     """The first removal precedes etcd's snapshot, and the second one is only in its log."""
