@@ -1,9 +1,24 @@
-/* How `conclave remove --ignore-absent` reaches the leader's check (raftd/members/reconfig.h). */
+/* What the leader reads from a removal's entry before it is applied. */
 #ifndef CONCLAVE_PROTO_REMOVAL_H
 #define CONCLAVE_PROTO_REMOVAL_H
 
-/* trustd gives this as the query of MemberRemove at the admin socket. gatewayd passes it on as the
+#include "lib/proto/entry.h"
+
+/* How `conclave remove --ignore-absent` reaches the leader's check (raftd/members/reconfig.h).
+ * trustd gives this as the query of MemberRemove at the admin socket. gatewayd passes it on as the
  * member's name in the configuration entry, which no release reads when it applies a removal. */
 #define PROTO_REMOVAL_IGNORES_ABSENT "ignore-absent"
+
+/* Returns the member that the payload of a configuration entry removes, or 0. */
+static inline uint64_t proto_removal_target(struct bytes payload)
+{
+    struct proto_payload decoded;
+    struct proto_conf_change change;
+
+    if (proto_payload_decode(payload, &decoded) != 0 ||
+        proto_conf_change_decode(decoded.body, &change) != 0)
+        return 0;
+    return change.op == PROTO_CONF_REMOVE ? change.member.id : 0;
+}
 
 #endif

@@ -11,6 +11,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/messages.h"
+#include "lib/proto/removal.h"
 #include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -230,6 +231,7 @@ void consensus_start(struct consensus *c, const struct proto_hello *hello,
         .committed_bytes_max = 2 << 20,
         .window_bytes = WINDOW_BYTES,
         .storage = {.user = c, .term = storage_term, .entries = storage_entries},
+        .removal_target = self->conf->strict_reconfig_check ? proto_removal_target : NULL,
     };
     struct raft_status st;
     int e;

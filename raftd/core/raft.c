@@ -287,10 +287,26 @@ void raft_jump(struct raft *r, raft_index index, raft_term term, const struct ra
 }
 
 /* ---- proposals ---- */
+raft_id raft_find_leaving(const struct raft *r)
+{
+    const struct raft_log *l = &r->log;
+    const struct raft_entry *e;
+    raft_id id;
+
+    if (r->config.removal_target == NULL || r->conf.voter_count < 2 || l->conf_count == 0 ||
+        l->confs[l->conf_count - 1] <= l->commit)
+        return 0;
+    e = log_entry(l, l->confs[l->conf_count - 1]);
+    id = r->config.removal_target(bytes_of(e->data, e->len));
+    return raft_conf_has_voter(&r->conf, id) ? id : 0;
+}
+
 void raft_append_own(struct raft *r, enum raft_entry_type type, struct bytes data)
 {
     log_append(&r->log, raft_entry_new(r->log.last + 1, r->term, type, data));
     r->uncommitted_bytes += data.len;
+    if (type == RAFT_ENTRY_CONF)
+        r->leaving = raft_find_leaving(r);
     r->send_due = true;
 }
 
@@ -415,6 +431,7 @@ int raft_apply_conf_change(struct raft *r, raft_index index, const struct raft_c
     if (index <= r->conf_index)
         return 0;
     r->conf_index = index;
+    r->leaving = 0;
     if (change->op == RAFT_CONF_NONE)
         return 0;
     out = raft_conf_apply(&conf, change);

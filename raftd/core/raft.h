@@ -200,6 +200,9 @@ struct raft_config {
     size_t committed_bytes_max; /* entry data per ready; default 8 MiB */
     size_t window_bytes;        /* entries kept above what is needed; default 16 MiB */
     struct raft_storage storage;
+    /* Returns the member that a configuration entry removes, or 0. Such an entry also needs a
+     * majority of the remaining voters (README.md, "Removals"). NULL: it does not. */
+    raft_id (*removal_target)(struct bytes data);
 };
 
 struct raft_restore {

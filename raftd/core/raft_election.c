@@ -98,7 +98,7 @@ static void reset(struct raft *r, raft_term term, raft_id leader)
     r->leader_gone = false;
     raft_randomize_timeout(r);
     r->votes.count = r->pre_votes.count = 0;
-    r->transferee = 0;
+    r->transferee = r->leaving = 0;
     r->uncommitted_bytes = 0;
     r->send_due = false;
 }
@@ -130,6 +130,7 @@ static void become_leader(struct raft *r)
     reset(r, r->term, r->id);
     r->state = RAFT_LEADER;
     r->read_round = 0;
+    r->leaving = raft_find_leaving(r);
     raft_peers_reset(r);
     for (raft_index i = l->commit + 1; i <= l->last; i++)
         r->uncommitted_bytes += log_entry(l, i)->len;
@@ -158,9 +159,17 @@ static uint32_t count_votes(const struct raft *r, const struct ballot *b, bool g
     return count;
 }
 
+/* A leader that could not commit a removal in its log would only keep the others from electing one
+ * that can. */
 static bool is_won(const struct raft *r, const struct ballot *b)
 {
-    return count_votes(r, b, true) >= conf_quorum(&r->conf);
+    raft_id leaving = raft_find_leaving(r);
+    uint32_t granted = count_votes(r, b, true), remaining = granted;
+
+    for (size_t i = 0; i < b->count; i++)
+        remaining -= b->votes[i].granted && b->votes[i].id == leaving;
+    return granted >= conf_quorum(&r->conf) &&
+           (leaving == 0 || remaining >= conf_quorum_after_removal(&r->conf));
 }
 
 static bool is_lost(const struct raft *r, const struct ballot *b)
@@ -401,18 +410,21 @@ void raft_on_vote_response(struct raft *r, const struct raft_msg *m)
 }
 
 /* ---- the clock ---- */
+static uint64_t activity_of(const struct progress *p)
+{
+    return p->recently_active;
+}
+
 static void check_quorum(struct raft *r)
 {
-    uint32_t active = 1;
+    bool has_quorum = raft_quorum_value(r, 1, activity_of) != 0;
 
     assert(raft_conf_has_voter(&r->conf, r->id));
     for (size_t i = 0; i < r->peer_count; i++) {
-        if (!r->peers[i].is_learner && r->peers[i].recently_active)
-            active++;
         r->peers[i].was_active = r->peers[i].recently_active;
         r->peers[i].recently_active = false;
     }
-    if (active < conf_quorum(&r->conf))
+    if (!has_quorum)
         raft_become_follower(r, r->term, 0);
 }
 

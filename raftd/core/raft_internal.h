@@ -161,7 +161,8 @@ struct raft {
     raft_index term_start; /* the empty entry this leader began with */
     size_t uncommitted_bytes;
     raft_id transferee;
-    bool send_due; /* look at every peer when the ready is taken */
+    raft_id leaving; /* of raft_find_leaving, until that entry is applied */
+    bool send_due;   /* look at every peer when the ready is taken */
 
     /* reads */
     struct read_req *reads;
@@ -210,6 +211,10 @@ static inline uint32_t conf_quorum(const struct raft_conf *c)
 {
     return c->voter_count / 2 + 1;
 }
+static inline uint32_t conf_quorum_after_removal(const struct raft_conf *c)
+{
+    return (c->voter_count - 1) / 2 + 1;
+}
 static inline bool raft_is_sole_voter(const struct raft *r)
 {
     return r->conf.voter_count == 1 && r->conf.voters[0] == r->id;
@@ -221,6 +226,8 @@ struct raft_msg *raft_send_after(struct raft *r, enum raft_msg_type type, raft_i
 void raft_commit_to(struct raft *r, raft_index index);
 void raft_drop_tail(struct raft *r, raft_index from); /* entries >= from leave the log */
 void raft_install(struct raft *r, raft_index index, raft_term term, const struct raft_conf *conf);
+/* The voter that an uncommitted entry removes, if the others' majority is needed too; else 0. */
+raft_id raft_find_leaving(const struct raft *r);
 void raft_append_own(struct raft *r, enum raft_entry_type type, struct bytes data);
 
 /* ---- raft_election.c ---- */
@@ -252,7 +259,8 @@ void raft_on_heartbeat(struct raft *r, const struct raft_msg *m);
 void raft_on_heartbeat_resp(struct raft *r, const struct raft_msg *m);
 void raft_on_snapshot(struct raft *r, const struct raft_msg *m);
 void raft_send_timeout_now(struct raft *r, raft_id to);
-/* Quorum-th largest of one number per voter: what a majority has reached. */
+/* Quorum-th largest of one number per voter: what a majority has reached. While a voter is
+ * leaving, a majority of the others has reached it too. */
 uint64_t raft_quorum_value(const struct raft *r, uint64_t own,
                            uint64_t (*of)(const struct progress *p));
 

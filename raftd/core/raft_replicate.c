@@ -110,20 +110,20 @@ static void become_replicate(struct progress *p)
 }
 
 /* ---- majorities ---- */
-uint64_t raft_quorum_value(const struct raft *r, uint64_t own,
-                           uint64_t (*of)(const struct progress *p))
+static uint64_t majority_value(const struct raft *r, raft_id except, uint64_t own,
+                               uint64_t (*of)(const struct progress *p))
 {
     uint64_t v[RAFT_MEMBERS_MAX];
     uint32_t n = 0;
 
     assert(r->conf.voter_count >= 1);
-    if (raft_conf_has_voter(&r->conf, r->id))
+    if (raft_conf_has_voter(&r->conf, r->id) && r->id != except)
         v[n++] = own;
     for (size_t i = 0; i < r->peer_count; i++) {
         uint64_t x;
         uint32_t j = n;
 
-        if (r->peers[i].is_learner)
+        if (r->peers[i].is_learner || r->peers[i].id == except)
             continue;
         x = of(&r->peers[i]);
         while (j > 0 && v[j - 1] < x) {
@@ -133,8 +133,18 @@ uint64_t raft_quorum_value(const struct raft *r, uint64_t own,
         v[j] = x;
         n++;
     }
-    assert(n == r->conf.voter_count);
-    return v[conf_quorum(&r->conf) - 1];
+    assert(n >= 1);
+    assert(n == r->conf.voter_count - (except != 0));
+    return v[n / 2];
+}
+
+uint64_t raft_quorum_value(const struct raft *r, uint64_t own,
+                           uint64_t (*of)(const struct progress *p))
+{
+    uint64_t all = majority_value(r, 0, own, of);
+    uint64_t remaining = r->leaving != 0 ? majority_value(r, r->leaving, own, of) : all;
+
+    return MIN(all, remaining);
 }
 
 static uint64_t match_of(const struct progress *p)

@@ -182,15 +182,19 @@ static void explain_refusal(struct changes *ch, struct reconfig_view view,
                  c->member.id, absent);
 }
 
-/* A proof holds for one change, in one term, and for as long as its request can wait. */
+/* A proof holds for one change, in one term, and for as long as its request can wait. It ends with
+ * any other change, because it does not show who has stored that. */
 static struct proof *proof_of(struct changes *ch, const struct proto_conf_change *c)
 {
     raft_term term = raft_get_term(consensus_raft(ch->args.consensus));
     uint64_t now_ms = self_now_ms(ch->args.self);
     struct proof *oldest = &ch->proofs[0];
+    struct raft_status status; /* That of `consensus` may precede a change of this iteration. */
 
+    raft_get_status(consensus_raft(ch->args.consensus), &status);
     for (struct proof *p = ch->proofs; p < ch->proofs + PROOFS_MAX; p++) {
         if (p->op == c->op && p->member == c->member.id && p->entry.term == term &&
+            p->entry.index > status.conf_index &&
             now_ms - p->began_ms <= ch->args.self->request_timeout_ms)
             return p;
         if (p->began_ms < oldest->began_ms)

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/proto/outcome.h"
+#include "lib/proto/removal.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/wal/wal.h"
@@ -205,6 +206,8 @@ static void start_raft(struct sim *s, struct sim_node *n)
           st.applied, a.first_index);
     a.applied_index = MIN(st.applied, MIN(info->hard_state.commit, info->last_index));
     a.applied_index = MAX(a.applied_index, a.first_index - 1);
+    /* The others stand for earlier releases. */
+    config.removal_target = n->id % 4 != 0 ? proto_removal_target : NULL;
     n->raft = raft_new(&config);
     r = raft_restore(n->raft, &a);
     CHECK(s, r == 0,

@@ -1,5 +1,6 @@
 #include <criterion/criterion.h>
 #include <errno.h>
+#include <string.h>
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "tests/unit/raft_net.h"
@@ -195,6 +196,77 @@ Test(raft_conf, removing_a_silent_voter_commits_what_waited)
     net_crash(n, 3);
     cr_assert_eq(net_propose(n, 1, "x"), 0);
     cr_assert_eq(net_commit(n, 1), 3, "two of three");
+    net_free(n);
+}
+
+static raft_id removal_target(struct bytes data)
+{
+    struct raft_conf_change change;
+
+    memcpy(&change, data.data, sizeof(change));
+    return change.op == RAFT_CONF_REMOVE ? change.id : 0;
+}
+
+/* Member 1 leads, and the last `held` members store nothing. */
+Test(raft_conf, a_removal_needs_both_majorities)
+{
+    static const struct {
+        size_t voters, held;
+        raft_id removed;
+        bool commits;
+    } rows[] = {
+        {2, 0, 1, true},  {2, 0, 2, true},  {2, 1, 1, false}, {2, 1, 2, false}, {3, 1, 1, false},
+        {3, 1, 2, false}, {3, 1, 3, true},  {4, 1, 1, true},  {4, 1, 2, true},  {4, 2, 4, false},
+        {5, 1, 2, true},  {5, 2, 1, false}, {5, 2, 2, false}, {5, 2, 5, true},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        size_t voters = rows[i].voters;
+        struct net *n =
+            net_new_conf(voters, voters, &(struct raft_config){.removal_target = removal_target});
+
+        net_elect(n, 1);
+        for (raft_id id = voters; id > voters - rows[i].held; id--)
+            n->nodes[id].hold_disk = true;
+        cr_assert_eq(net_propose_conf(n, 1, RAFT_CONF_REMOVE, rows[i].removed), 0);
+        cr_assert_eq(net_commit(n, 1), rows[i].commits ? 2 : 1, "row %zu", i);
+        for (raft_id id = voters; id > voters - rows[i].held; id--) {
+            n->nodes[id].hold_disk = false;
+            net_write_held(n, id, n->nodes[id].held_count);
+        }
+        net_run(n);
+        cr_assert_eq(raft_get_conf(net_raft(n, 1))->voter_count, voters - 1, "row %zu", i);
+        net_free(n);
+    }
+}
+
+Test(raft_conf, entries_after_a_removal_need_both_majorities_until_it_is_applied)
+{
+    struct net *n = net_new_conf(3, 3, &(struct raft_config){.removal_target = removal_target});
+
+    net_elect(n, 1);
+    for (raft_id id = 1; id <= 3; id++)
+        raft_deliver_pause(net_raft(n, id));
+    cr_assert_eq(net_propose_conf(n, 1, RAFT_CONF_REMOVE, 3), 0);
+    cr_assert_eq(raft_get_conf(net_raft(n, 1))->voter_count, 3);
+    net_crash(n, 2);
+    cr_assert_eq(net_propose(n, 1, "x"), 0);
+    cr_assert_eq(net_commit(n, 1), 2);
+    net_free(n);
+}
+
+Test(raft_conf, a_leader_that_cannot_commit_a_removal_gives_way)
+{
+    struct net *n = net_new_conf(5, 5, &(struct raft_config){.removal_target = removal_target});
+
+    net_elect(n, 1);
+    n->cut[1][3] = n->cut[3][1] = n->cut[1][4] = n->cut[4][1] = true;
+    cr_assert_eq(net_propose_conf(n, 1, RAFT_CONF_REMOVE, 5), 0);
+    cr_assert_eq(net_commit(n, 1), 1);
+    net_tick(n, 200);
+    cr_assert_eq(net_leader(n), 2);
+    cr_assert_eq(raft_get_conf(net_raft(n, 3))->voter_count, 4);
+    net_check_logs(n);
     net_free(n);
 }
 

@@ -1,9 +1,9 @@
-"""The leader refuses a removal after which removed members could form a quorum with an absent one."""
+"""The leader commits no removal after which removed members could form a quorum with an absent one."""
 
 import pathlib
 
 from tests.cluster.shared.membership import HEALING, REPLACE_S, etcdctl, make_spare, seats
-from tests.lib import Cluster, expect, options, until
+from tests.lib import Cluster, error_of, expect, options, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd allows it"
@@ -42,6 +42,31 @@ def test_second_removal_waits_for_the_absent_member() -> None:
         expect_refusal(cluster, via, second, absent)
         cluster.remove_member(absent)
         cluster.remove_member(second)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_removal_does_not_commit_by_the_removed_member() -> None:
+    """The first leader has no check, so its log is as if the third member had failed just before the entry."""
+    with Cluster(3, disks=True) as cluster:
+        first, leaving, absent = cluster.members
+        first.flags = ["--strict-reconfig-check=false"]
+        cluster.start().move_leader(first)
+        absent.stop()
+        leaving.disk.hang()
+        last = first.metric("conclave_raftd_last_log_index")
+        etcdctl(first, "--command-timeout=2s", "member", "remove", f"{leaving.id:x}")
+        until("the entry is in the log", lambda: first.metric("conclave_raftd_last_log_index") > last)
+        first.stop()
+        leaving.disk.heal()
+        first.flags = []
+        first.start()
+        applied = f"removed member {leaving.id:016x}"
+        throughout("the removal waits", lambda: applied not in first.log() + leaving.log(), 5)
+        absent.start()
+        for member in first, absent:
+            member.wait_log(applied)
+        with absent.client() as client:
+            until("a put succeeds", lambda: error_of(client.put, "key") is None)
 
 
 def test_two_dead_members_of_five_are_removed() -> None:
