@@ -243,10 +243,12 @@ static int undo(const struct ctl_args *args, struct adoption *a)
     return adopt_undo(a, wait_of(args));
 }
 
-static int check_can_keep(const struct adoption *a)
+static int check_can_keep(const struct adoption *a, const struct return_request *request)
 {
     if (a->is_converted)
         return admin_fail("there is no etcd to go back to: %s already ran Conclave", a->unit);
+    if (a->step == ADOPT_AWAIT_CONCLAVE && *request->from != '\0')
+        return 0;
     if (a->keeping == NULL && a->step == ADOPT_AWAIT_CONCLAVE)
         return admin_fail(
             "this host is going back without the writes: `conclave adopt` starts Conclave again; then repeat this command");
@@ -261,7 +263,7 @@ static int keep_writes(const struct ctl_args *args, struct adoption *a)
                                            .is_dry = ctl_args_bool(args, "dry-run"),
                                            .from = ctl_args_string(args, "from")};
 
-    if (check_can_keep(a) < 0)
+    if (check_can_keep(a, &request) < 0)
         return -1;
     if (a->keeping != NULL && request.is_dry)
         return admin_result(json_pack("{s:s, s:s, s:b}", "state", "planned", "unit", a->unit,
@@ -277,7 +279,7 @@ static int keep_writes(const struct ctl_args *args, struct adoption *a)
                       "Conclave's are kept.",
                       a->unit) < 0)
         return -1;
-    return take_over(a) < 0 || check_can_keep(a) < 0 ? -1 : return_continue(a, &request);
+    return take_over(a) < 0 || check_can_keep(a, &request) < 0 ? -1 : return_continue(a, &request);
 }
 
 /* Any command on a host that is on its way back with the writes, or is asked to begin it. */
@@ -339,7 +341,7 @@ static int report_no_adoption(const struct ctl_args *args)
 static int run(const struct ctl_args *args)
 {
     CLEANUP(adoption_fini) struct adoption a = {0};
-    bool is_unit = ctl_args_bool(args, "resume");
+    bool is_unit = ctl_args_bool(args, "resume"), is_following;
     int found;
 
     if (ctl_args_bool(args, "keep-writes") && !ctl_args_bool(args, "undo"))
@@ -368,8 +370,10 @@ static int run(const struct ctl_args *args)
         return return_continue(&a, &(struct return_request){.wait = ADOPT_WAIT_HERE, .from = ""});
     if (is_unit)
         return adopt_continue(&a, ADOPT_WAIT_HERE);
-    if (check_same_request(args, &a) < 0 ||
-        (a.step == ADOPT_DONE && !return_is_decided(&a) && check_still_adopted(&a) < 0))
+    /* A host that follows the others from a plain --undo has no configuration any more. */
+    is_following = a.keeping != NULL && ctl_args_given(args, "from") && !admin_config_exists();
+    if (check_same_request(args, &a) < 0 || (a.step == ADOPT_DONE && !return_is_decided(&a) &&
+                                             !is_following && check_still_adopted(&a) < 0))
         return -1;
     if (a.keeping != NULL || ctl_args_bool(args, "keep-writes"))
         return run_keeping(args, &a);

@@ -471,6 +471,8 @@ static int go_back(struct adoption *a, enum adopt_wait wait)
 
         if (r == 0 && adopt_data_was_used(a))
             r = await_others(a, wait);
+        if (r == 0 && adopt_data_was_used(a) && wait != ADOPT_WAIT_NOT)
+            r = adopt_check_others_discard(a, wait == ADOPT_WAIT_HERE);
         if (r != 0)
             return r;
         if (!adopt_data_has_original(a))

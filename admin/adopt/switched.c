@@ -2,7 +2,10 @@
 
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
+#include "admin/adopt/return_data.h"
+#include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "lib/datadir/names.h"
 #include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/advice.h"
@@ -14,6 +17,8 @@ enum {
     SETTLE_MS = 1500,
     /* and have started Conclave after this much more. */
     START_MS = 10000,
+    /* Hosts that go back with the writes are stopped for less than this, until their etcd listens. */
+    RETURN_MS = 15000,
 };
 
 /* Returns the union of their states. */
@@ -49,6 +54,42 @@ bool adopt_have_others_switched(const struct adoption *a, bool may_count_on_us)
         if (!may_be_switching || clock_monotonic_ms() - began_ms > START_MS)
             return false;
     }
+}
+
+/* A host that waits to go back without the writes is stopped too. But the last one of those has not
+ * waited, and starts its etcd at once. Returns the union of the others' states. */
+static unsigned int await_etcd(const struct adoption *a)
+{
+    for (uint64_t began_ms = clock_monotonic_ms();; admin_sleep_ms(POLL_MS)) {
+        unsigned int states = probe_others(a);
+
+        if ((states & MEMBER_RUNS_UNKNOWN) != 0)
+            began_ms = clock_monotonic_ms();
+        if ((states & (MEMBER_RUNS_ETCD | MEMBER_FOREIGN)) != 0 ||
+            (states & (MEMBER_STOPPED | MEMBER_RUNS_UNKNOWN)) == 0 ||
+            clock_monotonic_ms() - began_ms > RETURN_MS)
+            return states;
+    }
+}
+
+/* A minority in another cluster has itself been left behind by an earlier return. */
+int adopt_check_others_discard(const struct adoption *a, bool has_waited)
+{
+    bool lacks_etcd = has_waited && (await_etcd(a) & MEMBER_RUNS_ETCD) == 0;
+    json_auto_t *foreign = adopt_members_in(a, MEMBER_FOREIGN);
+    json_auto_t *gone =
+        json_array_size(foreign) > 0 ? adopt_members_in(a, MEMBER_UNREACHABLE) : NULL;
+    CLEANUP(freep) char *names = adopt_members_describe(foreign);
+
+    if (json_array_size(foreign) == 0 ||
+        (!lacks_etcd &&
+         2 * (json_array_size(foreign) + json_array_size(gone)) <= json_object_size(a->members)))
+        return 0;
+    return admin_fail(
+        "%s was not started, because its old data cannot join %s. If the others have kept the writes, copy the newest " DATA_SET_ASIDE
+        "*/" DATA_RETURN_SNAPSHOT
+        " from Conclave's data directory there, and add --from FILE to `conclave adopt --undo --keep-writes`. --skip-wait returns to etcd's old data anyway",
+        a->unit, names);
 }
 
 /* An agreement shows only what the others have set out to do. */

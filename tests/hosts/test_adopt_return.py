@@ -356,8 +356,7 @@ def return_survives_kills_and_reboots(s):
     return f"{len(s.acknowledged)} writes"
 
 
-def leave_n3_behind(s):
-    s.n3.power_off()
+def return_without_n3(s):
     s.write()
     for host in s.hosts[:2]:
         expect_in("n3", waits_for(adopt(host, BACK)))
@@ -366,8 +365,25 @@ def leave_n3_behind(s):
     s.expect_everything("etcd", s.hosts[:2])
     s.expect_new_cluster()
     s.write()
+
+
+def leave_n3_behind(s):
+    s.n3.power_off()
+    return_without_n3(s)
     s.n3.boot()
     s.n3.wait(f"{COMMAND} 2>&1 | grep 'add --from FILE'")
+
+
+def host_that_forgot_the_flag_follows_too(s):
+    s.adopt_all()
+    expect("the members to wait for", waits_for(adopt(s.n3, "--undo")) == ["n1", "n2"])
+    return_without_n3(s)
+    s.n3.wait("systemctl is-failed conclave-adopt")
+    expect_in("add --from FILE", s.n3.sh("conclave adopt --undo --yes", status=1))
+    s.n3.sh("! systemctl is-active etcd")
+    s.n3.receive(max((s.n1.root / "var/lib/conclave").glob("set-aside-*/for-etcd.db"), key=os.path.getmtime), "/root")
+    expect("the result", adopt(s.n3, f"{BACK} --from for-etcd.db")["state"] == "undone")
+    s.expect_everything("etcd")
 
 
 def lost_host_follows_later(s):
@@ -440,6 +456,7 @@ STEPS = [
     cancellation_outlasts_a_reboot,
     host_that_is_always_late_cancels_for_all,
     return_survives_kills_and_reboots,
+    host_that_forgot_the_flag_follows_too,
     lost_host_follows_later,
     lost_host_is_replaced,
     all_return_at_once_and_lose_their_commands,
