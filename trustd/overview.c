@@ -96,6 +96,20 @@ int op_finish_securing(struct trustd *t, struct request *r)
     return sync_after(t, r);
 }
 
+static bool has_same_destination(const json_t *a, const json_t *b)
+{
+    static const char *const fields[] = {"location", "endpoint", "recipients"};
+
+    for (size_t i = 0; i < ARRAY_LEN(fields); i++) {
+        const json_t *first = json_object_get(a, fields[i]),
+                     *second = json_object_get(b, fields[i]);
+
+        if (first != second && !json_equal(first, second))
+            return false;
+    }
+    return true;
+}
+
 /* A majority was just heard, so the record's version exceeds every acknowledged one, whatever the clock.
  * A caller that has missed a change must not undo it: that could end the encryption. */
 int op_offsite(struct trustd *t, struct request *r)
@@ -113,6 +127,13 @@ int op_offsite(struct trustd *t, struct request *r)
                           "sure that conclave-trust runs on this host, and try again");
     if (!json_is_null(settings) && offsite_settings_from_json(settings, &checked, error) < 0)
         return trust_fail(&r->error, TRUST_INVALID, "%s", error);
+    if (field_flag(r->in, "check_absent") && *t->unreached != '\0' && json_is_object(present) &&
+        !has_same_destination(present, settings))
+        return trust_fail(&r->error, TRUST_CONFLICT,
+                          "port %u of %s does not respond, so uploads from there could go on with "
+                          "the earlier location and encryption. Nothing was changed. Bring the "
+                          "member back or remove it first. To go ahead anyway, add --ignore-absent",
+                          t->self.trust_port, t->unreached);
     registry_set(t->registry, OFFSITE_REGISTRY_SETTING, json_deep_copy(settings), time(NULL));
     return sync_after(t, r);
 }

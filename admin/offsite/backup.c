@@ -176,7 +176,8 @@ static int check_settings(const struct managed *m, json_t *settings)
 /* ---- putting them in force ---- */
 
 /* `settings` NULL: off. Otherwise they were made from `previous`, which is NULL if they were off. */
-static int distribute(const struct managed *m, const json_t *settings, const json_t *previous)
+static int distribute(const struct managed *m, const struct ctl_args *args, const json_t *settings,
+                      const json_t *previous)
 {
     json_auto_t *response = NULL;
     struct trust_error e;
@@ -186,6 +187,8 @@ static int distribute(const struct managed *m, const json_t *settings, const jso
                               ? json_pack("{sO sO?}", "settings", settings, "previous", previous)
                               : json_pack("{sn}", "settings");
 
+        json_object_set_new(request, "check_absent",
+                            json_boolean(!ctl_args_bool(args, "ignore-absent")));
         if (cluster_request(m->trust_dir, "offsite", request, m->timeout_ms, &response) < 0)
             return -1;
         cluster_warn_unreached(response, false);
@@ -300,7 +303,7 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         return -1;
     if (field_is(settings, "continues", ""))
         json_object_set(settings, "continues", own_id);
-    if (is_change && distribute(m, settings, old) < 0)
+    if (is_change && distribute(m, args, settings, old) < 0)
         return -1;
     warn_of_replaced_keys(old, settings);
     if (restart_service(m, &status) < 0)
@@ -322,7 +325,7 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     if (json_equal(present, settings) &&
         !json_equal(json_object_get(settings, "continues"), own_id)) {
         json_object_set(settings, "continues", own_id);
-        if (distribute(m, settings, present) < 0)
+        if (distribute(m, args, settings, present) < 0)
             return -1;
     }
     return report_offsite(m, settings, &status);
@@ -360,7 +363,7 @@ static int run(const struct ctl_args *args)
         return change(&m, args, settings, is_change);
     if (settings != NULL)
         return report_offsite(&m, settings, NULL);
-    if (is_off && distribute(&m, NULL, NULL) < 0)
+    if (is_off && distribute(&m, args, NULL, NULL) < 0)
         return -1;
     return admin_result(json_pack("{sb}", "enabled", false), "Off-host backups are off%s. %s",
                         m.host.has_authority ? "" : " on this host",
@@ -386,6 +389,8 @@ static const struct ctl_flag flags[] = {
     ACCESS_FLAG,
     FLAG("now", BOOL, "false", "make a backup now, and wait for it"),
     FLAG("off", BOOL, "false", "stop, and delete the credentials; the copies stay"),
+    FLAG("ignore-absent", BOOL, "false",
+         "go ahead although an unreachable member keeps the earlier location or keys"),
     ADMIN_FLAG_TIMEOUT("10m"),
     {0},
 };
