@@ -179,6 +179,11 @@ static int withdraw(struct trustd *t, struct request *r, const char *claim, enum
     return trust_fail(&r->error, code, "%s", reason.text);
 }
 
+static bool has_used_admission(const struct trustd *t, const struct request *r)
+{
+    return field_is(r->in, "role", "member") && !seats_may_join(t, r->caller);
+}
+
 static int admit(struct trustd *t, struct request *r, const char *claim)
 {
     const char *role = field_text(r->in, "role"), *name = field_text(r->in, "name");
@@ -200,6 +205,8 @@ static int admit(struct trustd *t, struct request *r, const char *claim)
         log_info("admitted %s as a %s, from %s with the token %s", name, role, r->peer,
                  field_text(r->in, "id"));
     }
+    if (has_used_admission(t, r))
+        seats_vacate(t, r->caller, true);
     token_uses_end(t, claim, true);
     certificates_admit_proxy_key(t, r);
     return 0;
@@ -223,11 +230,11 @@ int op_join(struct trustd *t, struct request *r)
     bool replaces = *field_text(r->in, "replace") != '\0';
     char claim[PKI_ID_BYTES] = "";
 
-    if (is_enrolled_as_asked(t, r) && !replaces)
+    if (is_enrolled_as_asked(t, r) && !replaces && !has_used_admission(t, r))
         return check_others(t, r) < 0 ? -1 : op_refresh_in_turn(t, r);
     if ((replaces && cluster_read(t, &r->error) < 0) ||
         (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
-        check_secured(t, r) < 0 || check_others(t, r) < 0)
+        tokens_check(t, r) < 0 || check_secured(t, r) < 0 || check_others(t, r) < 0)
         return -1;
     /* The token may be revoked during each of these waits. */
     if (token_uses_claim(t, r, claim) < 0 || tokens_check(t, r) < 0 || replace_other(t, r) < 0 ||
@@ -246,26 +253,62 @@ int op_join(struct trustd *t, struct request *r)
     return certificates_respond(t, r, r->caller);
 }
 
-int op_add(struct trustd *t, struct request *r)
-{
-    const json_t *replace = json_object_get(r->in, "replace");
-
-    if ((json_is_true(replace) || json_is_string(replace)) && seats_keep_key(t, r) < 0)
-        return -1;
-    return cluster_add(t, r);
-}
-
-int op_promote(struct trustd *t, struct request *r)
+/* A new keeper does not listen yet, so there may be no majority. Waits. */
+static int spread_seat(struct trustd *t, struct request *r)
 {
     struct sync_result sync;
 
-    if (cluster_promote(t, r) < 0)
-        return -1;
-    seats_note(t);
-    /* The new keeper does not listen yet, so there may be no majority. */
     if (sync_save(t, &r->error) < 0 ||
         exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &sync,
                               &r->error) < 0)
         return -1;
     return sync.has_witnesses ? 0 : sync_fail(t, &sync, r);
+}
+
+/* A copy of the caller's record, which has the role member, and has not used up its admission. */
+static json_t *read_candidate(struct trustd *t, struct request *r)
+{
+    json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", r->caller));
+
+    if (!field_is(host, "role", "member") || !registry_is_live(host)) {
+        trust_fail(&r->error, TRUST_DENIED, "%s has not joined with a member's token",
+                   field_text(host, "name"));
+        return NULL;
+    }
+    if (cluster_read_confirmed(t, &r->error) < 0)
+        return NULL;
+    if (!seats_may_join(t, r->caller)) {
+        trust_fail(&r->error, TRUST_DENIED,
+                   "%s is no longer a member, and has to join again with a new token",
+                   field_text(host, "name"));
+        return NULL;
+    }
+    return TAKE(host);
+}
+
+int op_add(struct trustd *t, struct request *r)
+{
+    const json_t *replace = json_object_get(r->in, "replace");
+    const json_t *own = registry_get(t->registry, "hosts", r->caller);
+    json_auto_t *host = NULL;
+
+    if ((json_is_true(replace) || json_is_string(replace)) && field_is(own, "role", "member") &&
+        field_flag(cluster_member_of(t, own), "started") && seats_keep_key(t, r, true) < 0)
+        return -1;
+    if ((host = read_candidate(t, r)) == NULL || cluster_add(t, host, r) < 0)
+        return -1;
+    if (field_flag(r->out, "learner"))
+        seats_take(t, r->caller, r->out);
+    return spread_seat(t, r);
+}
+
+int op_promote(struct trustd *t, struct request *r)
+{
+    json_auto_t *host = read_candidate(t, r);
+
+    if (host == NULL || cluster_promote(t, host, r) < 0)
+        return -1;
+    seats_appoint_keepers(t);
+    seats_note(t);
+    return spread_seat(t, r);
 }

@@ -4,7 +4,6 @@
 #include <libgen.h>
 #include <stdlib.h>
 #include <strings.h>
-#include <time.h>
 #include <unistd.h>
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
@@ -206,6 +205,11 @@ int cluster_read(struct trustd *t, struct trust_error *e)
     return t->has_member ? 0 : -1;
 }
 
+int cluster_read_confirmed(struct trustd *t, struct trust_error *e)
+{
+    return read_list(t, true, e);
+}
+
 const json_t *cluster_find(const struct trustd *t, const char *field, const char *value)
 {
     json_t *member;
@@ -318,65 +322,6 @@ json_t *cluster_places(const struct trustd *t)
     return places;
 }
 
-/* In place, so that a loop over the hosts may call it. */
-static void set_dismissed(json_t *host, bool is_dismissed)
-{
-    json_object_set_new(host, "dismissed", json_boolean(is_dismissed));
-    json_object_set_new(host, "dismissals",
-                        json_integer(field_number(host, "dismissals") + is_dismissed));
-    json_object_set_new(host, "version",
-                        json_integer(MAX(time(NULL), field_number(host, "version") + 1)));
-}
-
-void cluster_appoint_keepers(struct trustd *t)
-{
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        const json_t *member = voter_at(t, host);
-
-        if (member == NULL || !registry_is_live(host) || registry_is_keeper(host) ||
-            json_object_get(t->relayed, id) != NULL ||
-            !field_is(member, "name", field_text(host, "name")) ||
-            member != cluster_find(t, "address", field_text(host, "address")))
-            continue;
-        registry_mark(host, "keeper");
-        if (field_flag(host, "dismissed"))
-            set_dismissed(host, false);
-        log_info("%s votes, and may have the CA key", field_text(member, "name"));
-    }
-}
-
-static json_t *keepers_outside(const struct trustd *t)
-{
-    json_t *keys = json_array(), *host;
-    const char *id;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_keeper(host) && cluster_member_of(t, host) == NULL)
-            json_array_append_new(keys, json_string(id));
-    }
-    return keys;
-}
-
-json_t *cluster_find_departed(struct trustd *t)
-{
-    json_auto_t *outside = keepers_outside(t);
-    struct trust_error ignored;
-
-    if (json_array_size(outside) == 0 || read_list(t, true, &ignored) < 0 ||
-        !cluster_counts(t, t->self.key_id))
-        return NULL;
-    return keepers_outside(t);
-}
-
-void cluster_dismiss(json_t *host)
-{
-    log_info("%s is no longer a member, and has to give up the CA key", field_text(host, "name"));
-    set_dismissed(host, true);
-}
-
 static int change(struct trustd *t, const char *path, json_t *request, struct trust_error *e)
 {
     return ask_for_list(t, path, request, true, CHANGE_MS, e);
@@ -430,19 +375,6 @@ int op_members(struct trustd *t, struct request *r)
     return 0;
 }
 
-/* A copy of the caller's record, which has the role member. */
-static json_t *read_candidate(struct trustd *t, struct request *r)
-{
-    json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", r->caller));
-
-    if (!field_is(host, "role", "member") || !registry_is_live(host)) {
-        trust_fail(&r->error, TRUST_DENIED, "%s has not joined with a member's token",
-                   field_text(host, "name"));
-        return NULL;
-    }
-    return read_list(t, true, &r->error) == 0 ? TAKE(host) : NULL;
-}
-
 static int explain_refusal(struct trustd *t, struct trust_error *e)
 {
     json_auto_t *view = NULL;
@@ -470,17 +402,14 @@ static int explain_refusal(struct trustd *t, struct trust_error *e)
     return -1;
 }
 
-int cluster_add(struct trustd *t, struct request *r)
+int cluster_add(struct trustd *t, const json_t *host, struct request *r)
 {
-    json_auto_t *host = read_candidate(t, r);
     const char *name = field_text(host, "name"), *address = field_text(host, "address");
     CLEANUP(freep) char *url = trust_url(address, t->self.peer_port);
     const json_t *member = cluster_find(t, "address", address);
     const json_t *replace = json_object_get(r->in, "replace");
     bool existed = member != NULL, was_member = false;
 
-    if (host == NULL)
-        return -1;
     if (field_flag(member, "started") && (json_is_true(replace) || json_is_string(replace))) {
         if (strcmp(r->caller, t->self.key_id) == 0)
             return trust_fail(&r->error, TRUST_UNREACHABLE, "another member has to replace %s",
@@ -503,13 +432,10 @@ int cluster_add(struct trustd *t, struct request *r)
     return 0;
 }
 
-int cluster_promote(struct trustd *t, struct request *r)
+int cluster_promote(struct trustd *t, const json_t *host, struct request *r)
 {
-    json_auto_t *host = read_candidate(t, r);
     const json_t *member = cluster_find(t, "address", field_text(host, "address"));
 
-    if (host == NULL)
-        return -1;
     if (member == NULL)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "%s is not in the member list",
                           field_text(host, "name"));
@@ -519,6 +445,5 @@ int cluster_promote(struct trustd *t, struct request *r)
     if (field_flag(member, "learner") &&
         change(t, "/v3/cluster/member/promote", id_request(member), &r->error) < 0)
         return -1;
-    cluster_appoint_keepers(t);
     return 0;
 }

@@ -83,6 +83,9 @@ static int catch_up(struct trustd *t, struct request *r)
     r->is_current = sync.has_majority || (needs != NEEDS_MAJORITY && sync.has_witnesses);
     if (!r->is_current && needs != NEEDS_ATTEMPT)
         return sync_fail(t, &sync, r);
+    /* A removal through the API ends the host's permissions and its tokens before anything is granted. */
+    if (r->is_current && removal_follow_raft(t, &sync, r->caller, &r->error) < 0)
+        return -1;
     if (r->operation->access == KEEPER && !cluster_votes(t, r->caller))
         return trust_fail(&r->error, TRUST_DENIED,
                           "only a member may do this, and the caller does not vote");

@@ -221,7 +221,8 @@ int op_leave(struct trustd *t, struct request *r)
 
     if (copies_refuse_shared(t, r) < 0)
         return -1;
-    if ((field_flag(r->in, "keep_proxy") && seats_keep_key(t, r) < 0) ||
+    /* Without the note, another member could take a learner for removed, and revoke its token. */
+    if (((field_flag(r->in, "keep_proxy") || !is_keeper) && seats_keep_key(t, r, false) < 0) ||
         remove_from_raft(t, r->caller, r) < 0)
         return -1;
     if (field_flag(r->in, "keep_proxy"))
@@ -244,7 +245,7 @@ int op_become_proxy(struct trustd *t, struct request *r)
         return -1;
     if (!pki_key_id(public_key, id) || strcmp(id, r->caller) == 0)
         return trust_fail(&r->error, TRUST_INVALID, "a proxy needs a new key");
-    if (seats_keep_key(t, r) < 0 || remove_from_raft(t, r->caller, r) < 0)
+    if (seats_keep_key(t, r, false) < 0 || remove_from_raft(t, r->caller, r) < 0)
         return -1;
     now = time(NULL);
     old = registry_get(t->registry, "hosts", r->caller);
@@ -284,57 +285,112 @@ void removal_finish_handovers(struct trustd *t)
     }
 }
 
-static void follow_departure(struct trustd *t, const char *id, const json_t *view,
-                             const struct sync_result *sync)
+/* A removed host may have offered itself as a standby before its revocation. Waits. */
+static int await_absence(struct trustd *t, const char *id, struct trust_error *e)
 {
-    CLEANUP(freep) char *address =
-        xstrdup(field_text(registry_get(t->registry, "hosts", id), "address"));
-    struct trust_error ignored;
+    json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", id));
+    const char *name = field_text(host, "name"), *address = field_text(host, "address");
+    struct request removal = {0};
+    bool was_member = false;
+
+    if (cluster_member_of(t, host) != NULL &&
+        cluster_remove(t, name, address, &was_member, &removal) < 0) {
+        log_warn("%s is in the member list again after its removal, and %s", name,
+                 removal.error.text);
+        *e = removal.error;
+        return -1;
+    }
+    return await_exit(t, address, e);
+}
+
+static void dismiss(struct trustd *t, const char *id, bool ends_tokens)
+{
+    json_t *host = registry_get(t->registry, "hosts", id);
+
+    if (registry_is_keeper(host))
+        seats_dismiss(host);
+    if (ends_tokens)
+        tokens_end_for(t, id);
+}
+
+/* Waits. */
+static int follow_departure(struct trustd *t, const char *id, const char *member,
+                            const json_t *view, const struct sync_result *sync,
+                            struct trust_error *e)
+{
+    bool is_final = seats_departure(t, id, member, view, sync) == DEPARTURE_FINAL;
+    enum departure departure;
     json_t *host;
 
-    if (seats_departure(t, id, view, sync) == DEPARTURE_FINAL &&
-        await_exit(t, address, &ignored) < 0)
-        return;
+    if (is_final && strcmp(id, t->self.key_id) == 0)
+        return refuse_own(t, e);
+    if (is_final && await_absence(t, id, e) < 0)
+        return -1;
     host = registry_get(t->registry, "hosts", id);
-    switch (seats_departure(t, id, view, sync)) {
+    departure = seats_departure(t, id, member, view, sync);
+    switch (departure) {
     case DEPARTURE_NONE:
+        return 0;
+    case DEPARTURE_RETURNED:
+        seats_take(t, id, cluster_member_of(t, host));
         break;
     case DEPARTURE_FINAL:
         revoke_host(t, host, "");
-        tokens_revoke(t, field_text(host, "token"));
+        tokens_end_for(t, id);
         registry_prune(t->registry, time(NULL));
         break;
-    case DEPARTURE_KEEPS_KEY:
-        cluster_dismiss(host);
+    case DEPARTURE_REJOINS:
+    case DEPARTURE_REPLACED:
+        dismiss(t, id, departure == DEPARTURE_REPLACED);
+        seats_vacate(t, id, departure == DEPARTURE_REJOINS);
         break;
-    case DEPARTURE_UNKNOWN: {
-        json_auto_t *voters = cluster_addresses(t);
-
-        /* An only member may have been forced by mistake, beside a cluster that needs its CA. */
-        if (json_object_size(voters) < 2)
-            break;
-        cluster_dismiss(host);
-        log_warn("cannot tell whether %s was removed for good, so it keeps the access of a "
-                 "standby. To end that, run `conclave remove %s`",
-                 field_text(host, "name"), field_text(host, "name"));
+    case DEPARTURE_LEAVES:
+        dismiss(t, id, field_flag(host, "keeper"));
+        seats_postpone(t, id);
+        break;
+    case DEPARTURE_UNKNOWN:
+        log_warn("cannot tell whether %s is leaving with its proxy, so its key is revoked only in "
+                 "two minutes",
+                 field_text(host, "name"));
+        dismiss(t, id, true);
+        seats_postpone(t, id);
     }
-    }
+    t->is_unsaved = true;
+    return 0;
 }
 
-void removal_follow_raft(struct trustd *t, const struct sync_result *sync)
+/* The seats are those from before the list is read, which may be older than a later one's addition. */
+int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const char *caller,
+                        struct trust_error *e)
 {
-    json_auto_t *departed = cluster_find_departed(t);
-    json_auto_t *view = NULL;
-    struct trust_error e;
+    json_auto_t *lost = seats_find_lost(t);
+    json_auto_t *view = NULL, *still_lost = NULL;
+    struct trust_error why;
+    bool is_confirmed;
+    const char *id;
+    json_t *member;
 
-    if (json_array_size(departed) == 0)
-        return;
-    if (cluster_view(t, &view, &e) < 0) {
-        log_warn("cannot ask why a member has gone: %s", e.text);
-        return;
+    if (json_object_size(lost) == 0)
+        return 0;
+    if (cluster_confirm(t, &is_confirmed, e) < 0)
+        return -1;
+    if (!is_confirmed)
+        return trust_fail(e, TRUST_BUSY, "the member %s has no quorum", t->self.name);
+    still_lost = seats_find_lost(t);
+    if (json_object_size(still_lost) == 0 || !cluster_counts(t, t->self.key_id))
+        return 0;
+    if (cluster_view(t, &view, &why) < 0)
+        return trust_fail(e, TRUST_BUSY, "cannot ask why a member has gone: %s", why.text);
+    json_object_foreach(lost, id, member) {
+        if (json_equal(member, json_object_get(still_lost, id)) &&
+            follow_departure(t, id, json_string_value(member), view, sync, &why) < 0 &&
+            strcmp(id, caller) == 0)
+            return trust_fail(e, TRUST_BUSY, "the caller's member was removed, and %s", why.text);
     }
-    for (size_t i = 0; i < json_array_size(departed); i++)
-        follow_departure(t, json_string_value(json_array_get(departed, i)), view, sync);
+    /* The periodic work reports a failure, and repeats it. */
+    if (t->is_unsaved)
+        (void)sync_save(t, &why);
+    return access_recheck(t, e);
 }
 
 /* The file also has the keys that the member had only from its peers (trust_add_revoked). */

@@ -189,6 +189,21 @@ void tokens_note_replacer(struct trustd *t, const struct request *r)
                  json_pack("{ss}", "token", field_text(r->in, "id")), time(NULL));
 }
 
+void tokens_end_for(struct trustd *t, const char *id)
+{
+    const char *token = field_text(registry_get(t->registry, "hosts", id), "token"), *key;
+    json_t *replacer;
+
+    if (!field_is(registry_get(t->registry, "replacers", id), "token", ""))
+        registry_put(t->registry, "replacers", id, json_object(), time(NULL));
+    /* A host that is replacing this one may use the same token. */
+    json_object_foreach(registry_table(t->registry, "replacers"), key, replacer) {
+        if (field_is(replacer, "token", token) && registry_get(t->registry, "hosts", key) == NULL)
+            return;
+    }
+    tokens_revoke(t, token);
+}
+
 void tokens_vouch(const struct trustd *t, struct request *r)
 {
     const char *id = field_text(r->in, "id"), *authority = field_text(r->in, "authority");

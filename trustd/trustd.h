@@ -225,6 +225,8 @@ int op_sync(struct trustd *t, struct request *r);
 /* ---- cluster.c: the Raft membership, through the admin socket ---- */
 
 int cluster_read(struct trustd *t, struct trust_error *e); /* Waits. */
+/* Fails without a quorum. Waits. */
+MUST_CHECK int cluster_read_confirmed(struct trustd *t, struct trust_error *e);
 const json_t *cluster_find(const struct trustd *t, const char *field, const char *value);
 /* The member that runs on this host, even if the two are listed at different addresses. */
 const json_t *cluster_member_of(const struct trustd *t, const json_t *host);
@@ -244,10 +246,6 @@ size_t cluster_count_voters(const struct trustd *t); /* what a majority is count
 json_t *cluster_addresses(const struct trustd *t);   /* of those hosts: a new {NAME: ADDRESS} */
 /* The same with the new addresses that they have announced. Takes the directory's lock. */
 json_t *cluster_places(const struct trustd *t);
-void cluster_appoint_keepers(struct trustd *t); /* only after a confirmed list */
-/* The keys of the keepers that a confirmed list lacks: a new array, or NULL. Waits. */
-json_t *cluster_find_departed(struct trustd *t);
-void cluster_dismiss(json_t *host);
 /* Gives a member of the last list another host in its peer URL. Waits. */
 int cluster_move(struct trustd *t, const json_t *member, const char *address,
                  struct trust_error *e);
@@ -255,26 +253,43 @@ int cluster_move(struct trustd *t, const json_t *member, const char *address,
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct request *r);
 int op_members(struct trustd *t, struct request *r);
-/* Makes the caller a learner. Waits. */
-MUST_CHECK int cluster_add(struct trustd *t, struct request *r);
-/* Makes the caller a voter and a keeper. Waits. */
-MUST_CHECK int cluster_promote(struct trustd *t, struct request *r);
+/* Makes the caller a learner, and responds with it. `host` is a copy of its record. Waits. */
+MUST_CHECK int cluster_add(struct trustd *t, const json_t *host, struct request *r);
+/* Makes the caller a voter. Waits. */
+MUST_CHECK int cluster_promote(struct trustd *t, const json_t *host, struct request *r);
 
 /* ---- seats.c ---- */
 
 enum departure {
     DEPARTURE_NONE,
     DEPARTURE_FINAL,
-    DEPARTURE_KEEPS_KEY, /* a standby has replaced it, or it is about to take another part */
-    DEPARTURE_UNKNOWN,
+    DEPARTURE_LEAVES,   /* it is about to give up its key, or to exchange it for a proxy's */
+    DEPARTURE_UNKNOWN,  /* it may have said so to a trustd that does not note it */
+    DEPARTURE_REPLACED, /* by a standby, so it becomes one */
+    DEPARTURE_REJOINS,  /* it is replacing its own member */
+    DEPARTURE_RETURNED, /* it rightly has another member already */
 };
 
-void seats_note(struct trustd *t); /* only after a confirmed list */
+/* These two only after a confirmed list. */
+void seats_appoint_keepers(struct trustd *t);
+void seats_note(struct trustd *t);
+
+void seats_dismiss(json_t *host);
+void seats_take(struct trustd *t, const char *id, const json_t *member);
+void seats_vacate(struct trustd *t, const char *id, bool may_rejoin);
+/* Sets the time of the host's revocation. */
+void seats_postpone(struct trustd *t, const char *id);
+/* Whether there is a `member`, and no other is noted for the host. */
+bool seats_match(const struct trustd *t, const char *id, const json_t *member);
+/* Whether the host may be added and promoted without showing a token again, by the last list. */
+bool seats_may_join(const struct trustd *t, const char *id);
 /* Tells the other keepers that the caller's member is about to go, but its host is not. Waits. */
-MUST_CHECK int seats_keep_key(struct trustd *t, struct request *r);
-/* Why the last list lacks the keeper `id`, by the local member's `view`. */
-enum departure seats_departure(const struct trustd *t, const char *id, const json_t *view,
-                               const struct sync_result *sync);
+MUST_CHECK int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoin);
+/* The hosts whose members the last list lacks: a new {KEY ID: member ID, or "" if none is noted}. */
+json_t *seats_find_lost(const struct trustd *t);
+/* What follows for such a host, by a later confirmed list and the local member's `view`. */
+enum departure seats_departure(const struct trustd *t, const char *id, const char *member,
+                               const json_t *view, const struct sync_result *sync);
 
 /* ---- tokens.c ---- */
 
@@ -286,6 +301,8 @@ int tokens_check(const struct trustd *t, struct request *r);
 void tokens_note_replacer(struct trustd *t, const struct request *r);
 /* Returns whether the token could still admit a host. */
 bool tokens_revoke(struct trustd *t, const char *id);
+/* Ends the tokens with which the host `id` has joined. */
+void tokens_end_for(struct trustd *t, const char *id);
 int op_token_create(struct trustd *t, struct request *r);
 int op_token_list(struct trustd *t, struct request *r);
 int op_token_revoke(struct trustd *t, struct request *r);
@@ -318,8 +335,10 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
                     struct request *r);
 /* Gives the revocations to a majority and to the leader, and rotates the CA if need be. Waits. */
 MUST_CHECK int removal_conclude(struct trustd *t, struct request *r);
-/* Revokes or dismisses the keepers whose members have gone. Waits. */
-void removal_follow_raft(struct trustd *t, const struct sync_result *sync);
+/* Revokes or dismisses the hosts whose members have gone. Fails if it cannot tell why, or cannot
+ * revoke the host `caller`. Waits. */
+MUST_CHECK int removal_follow_raft(struct trustd *t, const struct sync_result *sync,
+                                   const char *caller, struct trust_error *e);
 void removal_finish_handovers(struct trustd *t);
 int op_remove(struct trustd *t, struct request *r);
 int op_leave(struct trustd *t, struct request *r);

@@ -57,7 +57,7 @@ static int settle_proxy_keys(struct trustd *t, struct sync_result *sync, struct 
 static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *e)
 {
     char before[PKI_ID_BYTES], after[PKI_ID_BYTES];
-    struct trust_error ignored;
+    struct trust_error ignored, why;
     struct sync_result sync;
 
     (void)cluster_read(t, &ignored);
@@ -65,7 +65,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
         return -1;
     registry_digest(t->registry, before);
     if (sync.is_confirmed) {
-        cluster_appoint_keepers(t);
+        seats_appoint_keepers(t);
         seats_note(t);
     }
     if (settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
@@ -78,8 +78,10 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))
         return 0;
     renumber_finish(t);
-    if (sync.is_first && sync.has_majority)
-        removal_follow_raft(t, &sync);
+    /* The first keeper may itself be a removed host, and a wrong clock would revoke too early. */
+    if (sync.has_majority && (sync.is_first || sync.clocks_agree) &&
+        removal_follow_raft(t, &sync, "", &why) < 0)
+        log_warn("%s", why.text);
     certificates_retire_former_key(t, t->self.key_id);
     removal_finish_handovers(t);
     if (certificates_tend_authorities(t, &sync, e) < 0)

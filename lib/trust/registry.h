@@ -15,7 +15,8 @@
  *   claims       random ID: token, key and by, for one use of a limited token; settled, revoked
  *   replacers    key ID of a joining host that has begun to remove another: token
  *   absences     random ID: host, a keeper that has missed a removal, and former_keepers; settled
- *   seats        key ID of a keeper: member, its ID in Raft; keeps_key_until
+ *   seats        key ID of a keeper or a joining host: member, its ID in Raft, and learner;
+ *                keeps_key_until; rejoins, if it may be added again; revoke_at
  *   authorities  key ID: generation, certificate, parent, cross, excludes, lost; retired, settled
  *   keys         key ID: the private key, for trusted authorities only
  *   links        FROM:TO: from, to, and cross, the certificate of one authority that another has signed

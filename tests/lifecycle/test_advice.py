@@ -83,7 +83,6 @@ ELSEWHERE = {
 }
 # Advice that no test follows, and why.
 UNTESTED = {
-    "so it keeps the access of a standby": "needs a member of 0.3.0 beside real ones; the removal of a standby is tested",
     "ExecStop=-+/bin/sh": "a line of a drop-in, and no message",
     "this host is adopted, but": "only reads",
     "`journalctl -u conclave-adopt`": "only reads",

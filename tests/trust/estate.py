@@ -223,7 +223,7 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
             elif method == "update":
                 members[request["ID"]]["peerURLs"], own.peer_url = request["peerURLs"], request["peerURLs"][0]
             elif method == "remove":
-                del members[request["ID"]]
+                estate.remove_member(request["ID"], raft=members)
             body = json.dumps({"code": error[0], "message": error[1]} if error else
                               {"header": {"cluster_id": "7"}, "members": list(members.values())}).encode()
         self.respond(503 if error else 200, body)
@@ -232,9 +232,10 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
         own = self.server.host
         running = {host.peer_url for host in own.peers()}
         with own.estate.lock:
-            members = [{"name": m.get("name", ""), "connected": m["peerURLs"][0] in running}
+            members = [{"id": f"{int(m['ID']):x}", "name": m.get("name", ""), "connected": m["peerURLs"][0] in running}
                        for m in (own.raft or own.estate.raft).values()]
-        self.respond(200, json.dumps({"members": members}).encode())
+            body = json.dumps({"members": members, "removed": own.estate.removed})
+        self.respond(200, body.encode())
 
     def respond(self, status, body):
         self.send_response(status)
@@ -436,7 +437,7 @@ class Estate:
         self.prefix = prefix
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
-        self.client_port, self.connections = free_port(), set()
+        self.client_port, self.connections, self.removed = free_port(), set(), {}
         self.earlier_driver = None if prefix == PREFIX else driver or build_driver(prefix, self.dir)
         self.first = Host(self, "n1")
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)
@@ -477,6 +478,20 @@ class Estate:
     def add_member(self, url, raft=None, **fields):
         self.serial += 1
         (raft or self.raft)[str(self.serial)] = {"ID": str(self.serial), "peerURLs": [url], **fields}
+
+    def remove_member(self, key, cause="requested", raft=None):
+        """As in raftd, the view has no cause for a learner."""
+        if not (raft or self.raft).pop(key).get("isLearner"):
+            self.removed[f"{int(key):x}"] = cause
+
+    def member_of(self, host):
+        return next(key for key, m in self.raft.items() if m["peerURLs"] == [host.peer_url])
+
+    def replace_member(self, old, new):
+        """What the leader does with a standby."""
+        with self.lock:
+            self.remove_member(self.member_of(old), "replaced")
+            self.add_member(new.peer_url, name=new.name)
 
     def token(self, role="member", at=None, ttl_s=3600, **more):
         return insist(lambda: (at or self.first).ask("token-create", role=role, ttl_s=ttl_s, **more))["token"]

@@ -188,9 +188,7 @@ def test_join_tells_a_file_with_only_settings_from_a_cluster():
 
 def replace_by_standby(e, member, standby):
     member.stop()
-    with e.lock:
-        e.raft = {key: m for key, m in e.raft.items() if m["name"] != member.name}
-        e.add_member(standby.peer_url, name=standby.name)
+    e.replace_member(member, standby)
     until("the standby has taken its place", lambda: standby.has_authority() and entry(e.first, member.name)["role"] == "standby")
     until("the standby serves", lambda: standby.call(standby, "refresh"))
 
@@ -525,6 +523,28 @@ def test_offsite_settings_reach_all_members_and_no_other_host():
         insist(lambda: n3.ask("offsite", settings=None))
         until("they are off", lambda: [keep_at(host) for host in (n1, n2, n3)] == [None] * 3)
         expect("logs with the secret", [host for host in e.hosts if "s3cr3t" in host.log()], [])
+
+
+@needs_driver
+def test_backups_change_their_destination_only_with_all_members():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        first = {"location": "s3://b/p", "recipients": ["age1a"]}
+
+        def change_to(settings):
+            insist(lambda: n1.ask("offsite", settings=settings, check_absent=True))
+            return json.loads(n1.read("authority/offsite.json"))["location"]
+
+        n3.stop()
+        change_to(first)
+        for change in (first | {"location": "s3://b/q"}, first | {"recipients": ["age1b"]}, first | {"endpoint": "https://x"}, None):
+            refuses("conflict", "of n3 does not respond", partial(change_to, change))
+        expect("the location after another change", change_to(first | {"keep": 3}), "s3://b/p")
+        prepare(n1)
+        said = n1.conclave("backup", "--off", status=1)
+        expect(f"whether {said!r} names the override", "--ignore-absent" in said, True)
+        n1.conclave("backup", "--off", "--ignore-absent")
+        expect("whether the settings are left", (n1.dir / "authority/offsite.json").exists(), False)
 
 
 @needs_driver

@@ -363,9 +363,7 @@ def test_replaced_member_gives_up_the_ca():
         first = n3.read("ca.pem")
 
         def exchange(old, new):
-            with e.lock:
-                e.raft = {key: m for key, m in e.raft.items() if m["name"] != old.name}
-                e.add_member(new.peer_url, name=new.name)
+            e.replace_member(old, new)
             until(f"{new} has the CA key, and {old} has not", lambda: new.has_authority() and not old.has_authority())
         exchange(n3, spare)
         until("the CA is replaced", lambda: all(first not in h.read("ca.pem") for h in (n1, n2, n3, spare)) and n3.reaches(spare))
