@@ -54,9 +54,10 @@ struct grpc_call {
     struct buf rewritten; /* Unless it is empty, grpc_forward_proposal sends it for the request. */
 
     /* identity.c */
-    bool auth_again;
-    bool has_read_index;    /* for its token; or, of a stream, it has been admitted */
-    uint64_t login_changes; /* gatewayd's count when the handler ran */
+    bool was_refused;            /* as outdated */
+    struct buf refused_identity; /* the last such */
+    bool has_read_index;         /* for its token; or, of a stream, it has been admitted */
+    uint64_t login_changes;      /* gatewayd's count when the handler ran */
     struct token_doubt doubt;
     struct auth_stamp *stamp; /* what backend.identity points into */
     struct auth_waiter auth_waiter;

@@ -9,11 +9,13 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/identity.h"
 #include "gatewayd/v3/lease.h"
+#include "gatewayd/backend/auth_header.h"
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
 #include "lib/etcd/lock_queue.h"
 #include "lib/http/http_server.h"
+#include "lib/log/log.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/watch.h"
 #include "lib/server/client.h"
@@ -29,6 +31,9 @@ struct withdrawal {
     struct gatewayd *gw;
     struct backend_call backend;
     struct buf prefix, key, body, identity;
+    struct buf user; /* empty: the caller is anonymous */
+    struct auth_waiter lookup;
+    int64_t lease;
     struct buf answer; /* to the entry, if the call ended before it */
     struct audit_deferred *audit;
 };
@@ -38,6 +43,8 @@ struct withdrawal {
 static void withdrawal_free(struct withdrawal *w)
 {
     list_remove(&w->node);
+    auth_cache_cancel(&w->lookup);
+    buf_fini(&w->user);
     buf_fini(&w->prefix);
     buf_fini(&w->key);
     buf_fini(&w->answer);
@@ -47,6 +54,44 @@ static void withdrawal_free(struct withdrawal *w)
     free(w);
 }
 
+static void end_withdrawal(struct withdrawal *w, int outcome, struct bytes response)
+{
+    if (auth_outcome_is_denial(outcome))
+        log_warn("cannot withdraw a lock or election waiter: %s; its key stays in the queue until "
+                 "lease %" PRIx64 " expires or is revoked",
+                 grpc_status_of_outcome(outcome).text, (uint64_t)w->lease);
+    audit_deferred_finish(w->audit, buf_bytes(&w->body), outcome, response);
+    withdrawal_free(w); /* whatever came of it: the lease is the last resort */
+}
+
+static void on_user_found(struct auth_waiter *lookup, int outcome, struct auth_stamp *stamp)
+{
+    struct withdrawal *w = CONTAINER_OF(lookup, struct withdrawal, lookup);
+
+    if (outcome != OUT_OK) {
+        end_withdrawal(w, outcome, BYTES_EMPTY);
+        return;
+    }
+    buf_clear(&w->identity);
+    buf_append_bytes(&w->identity, bytes_of(stamp->data, stamp->len));
+    auth_stamp_unref(stamp);
+    w->backend.identity = buf_bytes(&w->identity);
+    backend_propose(w->gw->backend, &w->backend, PROTO_KIND_TXN);
+}
+
+/* The caller's token may be void by now, and its key would block the queue. So the user is looked up
+ * by name, as for a certificate. That serves only to delete this key, if the user still may. */
+static void find_user(struct withdrawal *w)
+{
+    struct proto_auth_claim claim = {PROTO_AUTH_CLAIM_COMMON_NAME, buf_bytes(&w->user)};
+    struct auth_stamp *stamp;
+
+    w->lookup.done = on_user_found;
+    stamp = auth_cache_find(w->gw->auth_cache, &claim, NULL, &w->lookup);
+    if (stamp != NULL)
+        on_user_found(&w->lookup, OUT_OK, stamp);
+}
+
 static void on_withdrawn(struct backend_call *backend, int outcome, struct bytes part,
                          uint64_t total_bytes)
 {
@@ -54,8 +99,10 @@ static void on_withdrawn(struct backend_call *backend, int outcome, struct bytes
 
     if (outcome == OUT_OK && backend_call_active(backend))
         return;
-    audit_deferred_finish(w->audit, buf_bytes(&w->body), outcome, part);
-    withdrawal_free(w); /* whatever came of it: the lease is the last resort */
+    if ((outcome == OUT_AUTH_OLD_REVISION || outcome == OUT_USER_EMPTY) && w->user.len > 0)
+        find_user(w);
+    else
+        end_withdrawal(w, outcome, part);
 }
 
 /* The deletion may commit late. By then the client may have repeated its call at another member,
@@ -132,9 +179,12 @@ static void withdraw(struct contest *c)
     struct withdrawal *w = xcalloc(1, sizeof(*w));
 
     w->gw = c->call->gw;
+    w->lease = c->lease;
     buf_append_bytes(&w->prefix, buf_bytes(&c->prefix));
     buf_append_bytes(&w->key, buf_bytes(&c->key));
-    buf_append_bytes(&w->identity, c->call->backend.identity);
+    buf_append_bytes(&w->identity, buf_bytes(&c->identity));
+    if (c->identity.len > 0)
+        buf_append_bytes(&w->user, proto_stamp_user(buf_bytes(&c->identity)));
     w->audit = audit_deferred_new(&c->call->base);
     list_push_back(&w->gw->withdrawals, &w->node);
     if (c->rev != 0) {
@@ -171,13 +221,60 @@ static void free_contest(struct grpc_call *call)
     buf_fini(&c->header);
     buf_fini(&c->body);
     buf_fini(&c->answer);
+    buf_fini(&c->identity);
+    buf_fini(&c->watched_key);
+    buf_fini(&c->watched_end);
     free(c->user);
     free(c);
+}
+
+static void on_reidentified(struct grpc_call *call, int outcome)
+{
+    struct contest *c = call->state;
+
+    if (outcome != OUT_OK && c->identity.len == 0) {
+        grpc_auth_end_anonymous(call); /* It began without auth, and its token is of no use. */
+        return;
+    }
+    if (outcome != OUT_OK) {
+        contest_fail(c, outcome);
+        return;
+    }
+    if (call->backend.identity.len > 0) {
+        buf_clear(&c->identity);
+        buf_append_bytes(&c->identity, call->backend.identity);
+    }
+    c->is_reidentified = true;
+    c->repeat(c);
+}
+
+/* Returns false if the refusal is final. */
+static bool reidentify(struct contest *c, int outcome, void (*repeat)(struct contest *c))
+{
+    if (!grpc_auth_is_stale(c->call, outcome, c->call->backend.identity))
+        return false;
+    c->repeat = repeat;
+    grpc_auth_resolve(c->call, on_reidentified);
+    return true;
+}
+
+static void create_watcher(struct contest *c)
+{
+    c->watcher = watches_create(
+        c->stream, &(struct watches_create_args){.key = buf_bytes(&c->watched_key),
+                                                 .range_end = buf_bytes(&c->watched_end),
+                                                 .identity = c->call->backend.identity,
+                                                 .start_revision = c->watch_revision,
+                                                 .flags = c->watch_flags});
+    if (c->watcher == NULL)
+        contest_fail(c, OUT_TOO_MANY_REQUESTS);
 }
 
 static void lose_watcher(struct contest *c, int outcome)
 {
     c->watcher = NULL;
+    if (reidentify(c, outcome, create_watcher))
+        return;
     if (outcome == OUT_USER_EMPTY)
         grpc_auth_end_anonymous(c->call);
     else if (!c->call->base.ended)
@@ -205,8 +302,10 @@ static void on_canceled(void *user, struct watcher *w, int outcome, int64_t revi
 {
     struct contest *c = user;
 
-    if (w == c->watcher)
-        lose_watcher(c, outcome);
+    if (w != c->watcher)
+        return;
+    c->watch_revision = MAX(c->watch_revision, next);
+    lose_watcher(c, outcome);
 }
 
 static void on_progress(void *user, struct watcher *w, int64_t revision)
@@ -239,6 +338,7 @@ struct contest *contest_new(struct grpc_call *call, struct bytes name)
 
     c->call = call;
     c->on_watch_lost = watch_lost;
+    buf_append_bytes(&c->identity, call->backend.identity);
     buf_append_bytes(&c->prefix, name);
     buf_append_u8(&c->prefix, '/');
     c->stream = watches_stream_new(
@@ -271,6 +371,15 @@ void contest_fail(struct contest *c, int outcome)
 
 /* ---- steps ---- */
 
+static void send_step(struct contest *c)
+{
+    buf_clear(&c->answer);
+    if (c->proposes)
+        backend_propose(c->call->gw->backend, &c->call->backend, c->kind);
+    else
+        backend_read(c->call->gw->backend, &c->call->backend, PROTO_READ_RANGE, true);
+}
+
 static void on_step(struct backend_call *backend, int outcome, struct bytes part,
                     uint64_t total_bytes)
 {
@@ -280,7 +389,8 @@ static void on_step(struct backend_call *backend, int outcome, struct bytes part
     if (call->base.ended && c->next != on_entered)
         return; /* the deadline came first */
     if (outcome != OUT_OK) {
-        contest_fail(c, outcome);
+        if (!reidentify(c, outcome, send_step))
+            contest_fail(c, outcome);
         return;
     }
     buf_append_bytes(&c->answer, part);
@@ -301,7 +411,6 @@ static void on_step(struct backend_call *backend, int outcome, struct bytes part
 
 static void begin_step(struct contest *c, void (*next)(struct contest *c))
 {
-    buf_clear(&c->answer);
     c->next = next;
     c->call->backend.done = on_step;
     c->call->backend.body = buf_bytes(&c->body);
@@ -317,13 +426,16 @@ void contest_propose(struct contest *c, enum proto_kind kind, void (*next)(struc
                      : kind == PROTO_KIND_LEASE_GRANT ? &etcd_method_lease_grant
                                                       : &etcd_method_delete,
                      buf_bytes(&c->body));
-    backend_propose(c->call->gw->backend, &c->call->backend, kind);
+    c->proposes = true;
+    c->kind = kind;
+    send_step(c);
 }
 
 void contest_read(struct contest *c, void (*next)(struct contest *c))
 {
     begin_step(c, next);
-    backend_read(c->call->gw->backend, &c->call->backend, PROTO_READ_RANGE, true);
+    c->proposes = false;
+    send_step(c);
 }
 
 void contest_watch(struct contest *c, struct bytes key, struct bytes range_end,
@@ -333,14 +445,13 @@ void contest_watch(struct contest *c, struct bytes key, struct bytes range_end,
     contest_watch_end(c);
     server_call_waits(&c->call->base);
     c->on_events = events;
-    c->watcher = watches_create(c->stream,
-                                &(struct watches_create_args){.key = key,
-                                                              .range_end = range_end,
-                                                              .identity = c->call->backend.identity,
-                                                              .start_revision = start_revision,
-                                                              .flags = flags});
-    if (c->watcher == NULL)
-        contest_fail(c, OUT_TOO_MANY_REQUESTS);
+    buf_clear(&c->watched_key);
+    buf_append_bytes(&c->watched_key, key);
+    buf_clear(&c->watched_end);
+    buf_append_bytes(&c->watched_end, range_end);
+    c->watch_revision = start_revision;
+    c->watch_flags = flags;
+    create_watcher(c);
 }
 
 void contest_watch_end(struct contest *c)
@@ -404,6 +515,7 @@ static void on_entered(struct contest *c)
     }
     c->rev = own.create_revision;
     c->put_rev = own.mod_revision;
+    c->is_reidentified = false;
     c->is_first = first.create_revision == c->rev;
     buf_append_bytes(&c->header, txn.header);
     c->then(c);
@@ -456,6 +568,48 @@ static void on_wait_lost(struct contest *c, int outcome)
         contest_fail(c, outcome);
 }
 
+/* Leaves the answer of a plain read of the key. */
+static void on_permission_confirmed(struct contest *c)
+{
+    struct contest_txn_answer txn;
+    struct buf range = BUF_INIT;
+    struct bytes header, kv;
+
+    if (contest_decode_txn(buf_bytes(&c->answer), &txn) != 0 || txn.range_count != 1 ||
+        contest_decode_range(txn.ranges[0], &header, &kv) != 0) {
+        contest_fail(c, OUT_INTERNAL);
+        return;
+    }
+    pb_put_message(&range, PB_RANGE_RESPONSE__HEADER, txn.header);
+    if (kv.data != NULL)
+        pb_put_message(&range, PB_RANGE_RESPONSE__KVS, kv);
+    buf_fini(&c->answer);
+    c->answer = range;
+    c->then(c);
+}
+
+/* Waiting takes only reads, so a user who may no longer write the key would still win. A txn needs
+ * the permissions for both branches, and without a comparison it never takes the second. */
+static void on_own_key(struct contest *c)
+{
+    CLEANUP(buf_fini) struct buf read = BUF_INIT;
+    CLEANUP(buf_fini) struct buf delete = BUF_INIT;
+
+    if (!c->is_reidentified) {
+        c->then(c);
+        return;
+    }
+    contest_put_range(&read, buf_bytes(&c->key));
+    pb_put_bytes(&delete, PB_DELETE_RANGE_REQUEST__KEY, buf_bytes(&c->key));
+    buf_clear(&c->body);
+    contest_put_op(&c->body, &(struct contest_op){PB_TXN_REQUEST__SUCCESS,
+                                                  PB_REQUEST_OP__REQUEST_RANGE, buf_bytes(&read)});
+    contest_put_op(&c->body,
+                   &(struct contest_op){PB_TXN_REQUEST__FAILURE,
+                                        PB_REQUEST_OP__REQUEST_DELETE_RANGE, buf_bytes(&delete)});
+    contest_propose(c, PROTO_KIND_TXN, on_permission_confirmed);
+}
+
 static void on_before(struct contest *c)
 {
     struct bytes header, kv;
@@ -468,7 +622,7 @@ static void on_before(struct contest *c)
     if (kv.data == NULL) {
         buf_clear(&c->body);
         contest_put_range(&c->body, buf_bytes(&c->key));
-        contest_read(c, c->then);
+        contest_read(c, on_own_key);
         return;
     }
     if (contest_decode_kv(kv, &before) != 0) {

@@ -9,6 +9,9 @@
  * left, a step failed), the key is taken back in the background, also if a put that is still under way
  * turns out to be behind others.
  *
+ * Any change of users or roles outdates the caller's identity. A step that is refused for that is
+ * repeated once the token or certificate has been verified again.
+ *
  * Failures are told as etcd does: its services are clients themselves, so every error reaches the
  * caller as Unknown with the usual text.
  */
@@ -36,11 +39,18 @@ struct contest {
     struct buf header; /* ResponseHeader of the step that counts for the answer */
     /* own */
     struct buf body, answer;
+    struct buf identity;  /* the last one that named a user */
+    bool is_reidentified; /* since the key was put */
     bool proposes;
-    void (*next)(struct contest *c); /* the step's answer is complete: in `answer` */
-    void (*then)(struct contest *c); /* what waits for the lease, the entry or the turn */
+    enum proto_kind kind;
+    void (*repeat)(struct contest *c); /* what was refused for an outdated identity */
+    void (*next)(struct contest *c);   /* the step's answer is complete: in `answer` */
+    void (*then)(struct contest *c);   /* what waits for the lease, the entry or the turn */
     struct watches_stream *stream;
     struct watcher *watcher;
+    struct buf watched_key, watched_end;
+    int64_t watch_revision;
+    uint8_t watch_flags;
     void (*on_events)(struct contest *c, int64_t revision, struct bytes events);
     void (*on_watch_lost)(struct contest *c, int outcome);
 };

@@ -97,9 +97,8 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
         call->auth_resolved(call, outcome);
 }
 
-/* With OUT_OK, call->backend.identity is set; it is empty while auth is off or if no token came.
- * `done` may be called before this returns. */
-static void resolve(struct grpc_call *call, void (*done)(struct grpc_call *call, int outcome))
+/* The identity is empty while auth is off or if no token came. */
+void grpc_auth_resolve(struct grpc_call *call, void (*done)(struct grpc_call *call, int outcome))
 {
     struct gatewayd *gw = call->gw;
     struct proto_auth_claim claim;
@@ -270,7 +269,7 @@ static void on_message_resolved(struct grpc_call *call, int outcome)
 {
     if (call->auth_is_passive && call->auth_use_waits) {
         call->auth_is_passive = false;
-        resolve(call, on_message_resolved);
+        grpc_auth_resolve(call, on_message_resolved);
         return;
     }
     if (outcome == OUT_OK)
@@ -295,7 +294,7 @@ void grpc_auth_message(struct grpc_call *call, struct bytes message)
         call->auth_waiting = true;
         call->auth_is_passive = need == TOKEN_SHOWN;
         call->auth_use_waits = false;
-        resolve(call, on_message_resolved);
+        grpc_auth_resolve(call, on_message_resolved);
         if (!call->auth_waiting) {
             deliver(call, message);
             return;
@@ -323,7 +322,7 @@ void grpc_auth_refresh(struct grpc_call *call)
     if (call->auth_waiting)
         return;
     call->auth_waiting = true;
-    resolve(call, on_refreshed);
+    grpc_auth_resolve(call, on_refreshed);
 }
 
 void grpc_auth_half_close(struct grpc_call *call)
@@ -471,21 +470,31 @@ void grpc_auth_run(struct grpc_call *call)
         (auth == GRPC_AUTH_INFO && call->gw->conf->auth_open_cluster_info))
         run_handler(call);
     else
-        resolve(call, on_resolved);
+        grpc_auth_resolve(call, on_resolved);
+}
+
+bool grpc_auth_is_stale(struct grpc_call *call, int outcome, struct bytes identity)
+{
+    struct proto_auth_claim claim;
+    bool is_stale =
+        outcome == OUT_AUTH_OLD_REVISION || (outcome == OUT_USER_EMPTY && identity.len == 0);
+
+    if (!is_stale || call->base.ended || !claim_of(call, &claim) ||
+        (call->was_refused && bytes_eq(buf_bytes(&call->refused_identity), identity)))
+        return false;
+    call->was_refused = true;
+    buf_clear(&call->refused_identity);
+    buf_append_bytes(&call->refused_identity, identity);
+    return true;
 }
 
 bool grpc_auth_again(struct grpc_call *call, int outcome)
 {
-    struct proto_auth_claim claim;
-    bool stale = outcome == OUT_AUTH_OLD_REVISION ||
-                 (outcome == OUT_USER_EMPTY && call->backend.identity.len == 0);
-
-    if (!stale || call->auth_again || call->base.streaming || call->state != NULL ||
+    if (call->base.streaming || call->state != NULL ||
         (call->base.method->auth != GRPC_AUTH_STORED && !is_information(call) &&
          call->base.method->auth != GRPC_AUTH_ROOT) ||
-        !claim_of(call, &claim))
+        !grpc_auth_is_stale(call, outcome, call->backend.identity))
         return false;
-    call->auth_again = true;
     grpc_auth_run(call);
     return true;
 }
@@ -498,4 +507,5 @@ void grpc_auth_end(struct grpc_call *call)
     free_retired(call);
     buf_fini(&call->retired_stamps);
     buf_fini(&call->auth_queue);
+    buf_fini(&call->refused_identity);
 }

@@ -17,7 +17,13 @@ struct grpc_call;
 
 /* Runs the handler, at once or when it is known that it may run; or fails the call. */
 void grpc_auth_run(struct grpc_call *call);
-/* Nothing was done, because auth changed under way: runs the call once more, then true. */
+/* Whether stored has refused a request with `identity` only because auth has changed since the lookup,
+ * so that another lookup may help. False if the same identity was refused before, as a JWT's is. */
+bool grpc_auth_is_stale(struct grpc_call *call, int outcome, struct bytes identity);
+/* Verifies the caller's token or certificate again, and sets call->backend.identity. `done` is called
+ * as for grpc_auth_resolve_v2. */
+void grpc_auth_resolve(struct grpc_call *call, void (*done)(struct grpc_call *call, int outcome));
+/* Nothing was done, because auth changed under way: runs the call again, then true. */
 bool grpc_auth_again(struct grpc_call *call, int outcome);
 /* For a handler without state, before a linearizable read. True: the caller's token may have been
  * revoked at another member, and the call runs again once that is known. */

@@ -200,6 +200,7 @@ struct keep_alive {
     struct grpc_call *call;
     struct buf waiting; /* i64 ids */
     struct renewal_share asked, reminder;
+    struct buf asked_ids, asked_identity;
     struct loop_timer *reminding; /* NULL until leases first wait behind a question */
     struct loop_timer *watchdog;  /* runs while keep-alives are pending */
     uint64_t asked_ms;
@@ -240,6 +241,8 @@ static void free_keep_alive(struct grpc_call *call)
     auth_stamp_unref(state->stamp);
     backlog_reset(&state->backlog);
     buf_fini(&state->waiting);
+    buf_fini(&state->asked_ids);
+    buf_fini(&state->asked_identity);
     free(state);
 }
 
@@ -385,10 +388,14 @@ static void ask(struct grpc_call *call)
     if (!take_identity(call))
         return;
     start_watchdog(call);
-    renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
-                 bytes_of(state->waiting.data, len));
+    buf_clear(&state->asked_ids);
+    buf_append(&state->asked_ids, state->waiting.data, len);
+    buf_clear(&state->asked_identity);
+    buf_append_bytes(&state->asked_identity, identity_of(state));
     buf_consume(&state->waiting, len);
     backlog_reset(&state->backlog);
+    renewals_ask(call->gw->renewals, &state->asked, identity_of(state),
+                 buf_bytes(&state->asked_ids));
     start_reminding(state);
 }
 
@@ -403,6 +410,16 @@ static void ask_for_queued(struct grpc_call *call)
     }
     start_watchdog(call);
     grpc_auth_refresh(call);
+}
+
+/* Returns the leases of a refused question to the front of the queue. */
+static void requeue_asked(struct keep_alive *state)
+{
+    buf_append_bytes(&state->asked_ids, buf_bytes(&state->waiting));
+    buf_fini(&state->waiting);
+    state->waiting = state->asked_ids;
+    state->asked_ids = BUF_INIT;
+    backlog_reset(&state->backlog);
 }
 
 static void on_renewed(struct renewal_share *share, int outcome, struct bytes answers)
@@ -425,7 +442,9 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
         start_watchdog(call);
         return;
     }
-    if (outcome != OUT_OK) {
+    if (grpc_auth_is_stale(call, outcome, buf_bytes(&state->asked_identity))) {
+        requeue_asked(state);
+    } else if (outcome != OUT_OK) {
         fail_keep_alive(call, outcome);
         return;
     }

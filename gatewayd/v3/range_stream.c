@@ -40,8 +40,7 @@ struct range_stream {
     int64_t count;
     bool more;
 
-    bool waiting;      /* for the client to take a page */
-    bool reidentified; /* the caller was looked up again for this page */
+    bool waiting; /* for the client to take a page */
 };
 
 static void free_state(struct grpc_call *call)
@@ -201,14 +200,10 @@ static bool page_is_full(const struct grpc_call *call)
 /* Any change of users or roles outdates the caller's identity, also between two pages. */
 static void on_failure(struct grpc_call *call, int outcome)
 {
-    struct range_stream *s = call->state;
-
-    if ((outcome == OUT_AUTH_OLD_REVISION || outcome == OUT_USER_EMPTY) && !s->reidentified) {
-        s->reidentified = true;
+    if (grpc_auth_is_stale(call, outcome, call->backend.identity))
         grpc_auth_run(call);
-    } else {
+    else
         grpc_fail_outcome(call, outcome);
-    }
 }
 
 static void on_part(struct backend_call *backend, int outcome, struct bytes part,
@@ -223,7 +218,6 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
         on_failure(call, outcome);
         return;
     }
-    s->reidentified = false;
     if (s->cut.len > 0 || is_cut(part)) {
         buf_append_bytes(&s->cut, part);
         if (backend->received_bytes < total_bytes && is_cut(buf_bytes(&s->cut)))
