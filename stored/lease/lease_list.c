@@ -4,8 +4,10 @@
  *
  * The table is read in slices (lease_view.h), a worker sorts and encodes, and one part of the
  * answer leaves per turn. One list is made at a time; callers that arrive meanwhile share the next.
- * Each caller's rights are checked in slices once the list is made, so the caller may know of every
- * listed lease that still exists.
+ *
+ * A caller other than root must be permitted to read all keys that the listed leases had. Those are
+ * checked in slices once the list is made, and any that leaves its lease earlier is checked then.
+ * After a change of users or roles, such a caller waits for the next list.
  */
 #include "stored/lease/lease_service_internal.h"
 
@@ -51,7 +53,9 @@ struct caller {
     struct stored_gateway *gw;
     uint64_t id;
     size_t sent_bytes;
-    uint64_t next_lease; /* where the check of the caller's rights goes on */
+    bool needs_check;    /* of its permissions for the keys */
+    int refusal;         /* for a key that has left its lease */
+    uint64_t next_lease; /* where the check goes on */
     size_t stamp_len;
     uint8_t stamp[];
 };
@@ -59,12 +63,66 @@ struct caller {
 struct lease_list {
     struct stored_leases *leases; /* NULL: abandoned; encoded() frees the list */
     struct lease_view view;
+    uint64_t auth_generation;
     struct item *items;
     size_t count;
     struct buf message; /* begins with the header */
     bool running, made;
     struct list callers;
 };
+
+/* ---- permissions ---- */
+
+static struct bytes stamp_of(const struct caller *c)
+{
+    return bytes_of(c->stamp, c->stamp_len);
+}
+
+static void on_detach(struct lease_view *view, const struct lease *l, struct bytes key)
+{
+    struct lease_list *list = CONTAINER_OF(view, struct lease_list, view);
+    CLEANUP(buf_fini) struct buf all_keys = BUF_INIT;
+    struct kv *kv = kv_of(list->leases);
+
+    if (v2_lease_is(l->id))
+        return;
+    if (key.len == 0) {
+        pb_put_i64(&all_keys, PB_LEASE_TIME_TO_LIVE_REQUEST__ID, l->client_id);
+        pb_put_bool(&all_keys, PB_LEASE_TIME_TO_LIVE_REQUEST__KEYS, true);
+    }
+    LIST_FOREACH(it, &list->callers) {
+        struct caller *c = LIST_ENTRY(it, struct caller, node);
+
+        if (!c->needs_check || c->refusal != OUT_OK || (uint64_t)l->id < c->next_lease)
+            continue;
+        c->refusal =
+            key.len == 0
+                ? kv_auth_admit_read(kv, PROTO_READ_LEASE_TTL, stamp_of(c), buf_bytes(&all_keys))
+                : kv_auth_check(kv, stamp_of(c), &(struct auth_op){AUTH_OP_READ, key, BYTES_EMPTY});
+    }
+}
+
+/* While a large deletion runs in steps, its keys are gone although they have not left their leases. */
+static bool can_check(const struct stored_leases *leases)
+{
+    return !kv_is_ending(kv_of(leases));
+}
+
+static void request_turn(const struct stored_leases *leases)
+{
+    if (can_check(leases) || !kv_ending_waits(kv_of(leases))) /* The disk requests one too. */
+        stored_turn_request(leases->args.turn);
+}
+
+/* Returns an outcome, or -EAGAIN if the check needs another turn. */
+static int check_some(const struct lease_list *list, struct caller *c)
+{
+    if (c->refusal != OUT_OK)
+        return c->refusal;
+    if (!can_check(list->leases))
+        return -EAGAIN;
+    return kv_auth_check_all_leases(kv_of(list->leases), stamp_of(c), SLICE_KEYS, &c->next_lease);
+}
 
 /* ---- making a list ---- */
 
@@ -142,14 +200,30 @@ static void begin(struct stored_leases *leases)
     struct kv_header header = stored_raftd_header(leases->args.raftd);
     struct lease_list *list = xcalloc(1, sizeof(*list));
     struct kv_state state;
-    struct list *node;
 
     list->leases = leases;
     list_init(&list->callers);
-    while ((node = list_pop_front(&leases->list_callers)) != NULL)
-        list_push_back(&list->callers, node);
-    leases->list_caller_count = 0;
+    LIST_FOREACH_SAFE(it, next, &leases->list_callers) {
+        struct caller *c = LIST_ENTRY(it, struct caller, node);
+
+        c->needs_check = kv_auth_check(kv_of(leases), stamp_of(c),
+                                       &(struct auth_op){.type = AUTH_OP_ROOT}) != OUT_OK;
+        if (c->needs_check && !can_check(leases))
+            continue;
+        c->refusal = OUT_OK;
+        c->next_lease = 0;
+        list_remove(&c->node);
+        list_push_back(&list->callers, &c->node);
+        leases->list_caller_count--;
+    }
+    if (list_empty(&list->callers)) {
+        free(list);
+        request_turn(leases);
+        return;
+    }
     lease_view_init(&list->view, kv_leases(kv_of(leases)));
+    list->view.on_detach = on_detach;
+    list->auth_generation = kv_auth_generation(kv_of(leases));
     list->items = xreallocarray(NULL, list->view.left + 1, sizeof(list->items[0]));
     kv_get_state(kv_of(leases), &state);
     kv_put_header(&list->message, &header, state.revision);
@@ -180,18 +254,29 @@ static bool send_part(const struct lease_list *list, struct caller *c)
     return true;
 }
 
+static void wait_for_next_list(struct stored_leases *leases, struct caller *c)
+{
+    list_remove(&c->node);
+    list_push_back(&leases->list_callers, &c->node);
+    leases->list_caller_count++;
+}
+
 /* Returns false if the caller has to wait for the next turn or for its link. */
 static bool answer(const struct lease_list *list, struct caller *c)
 {
-    int r = c->sent_bytes > 0
-                ? OUT_OK
-                : kv_auth_check_all_leases(kv_of(list->leases), bytes_of(c->stamp, c->stamp_len),
-                                           SLICE_KEYS, &c->next_lease);
+    int r;
 
-    if (r == OUT_OK)
+    if (c->needs_check && list->auth_generation != kv_auth_generation(kv_of(list->leases))) {
+        wait_for_next_list(list->leases, c);
+        return true;
+    }
+    r = c->needs_check ? check_some(list, c) : OUT_OK;
+    if (r == OUT_OK) {
+        c->needs_check = false;
         return send_part(list, c);
+    }
     if (r == -EAGAIN) {
-        stored_turn_request(list->leases->args.turn);
+        request_turn(list->leases);
         return false;
     }
     stored_gateway_send_result(c->gw, c->id, r, BYTES_EMPTY);
@@ -215,7 +300,6 @@ void lease_list_work(struct stored_leases *leases)
         stored_turn_request(leases->args.turn);
         if (list->view.left > 0)
             return;
-        lease_view_fini(&list->view);
     }
     if (!list->made && list->count > SLICE_LEASES) {
         list->running = true;
@@ -248,9 +332,7 @@ void lease_list_state_gone(struct stored_leases *leases)
         struct caller *c = LIST_ENTRY(node, struct caller, node);
 
         if (c->sent_bytes == 0) {
-            c->next_lease = 0;
-            list_push_back(&leases->list_callers, &c->node);
-            leases->list_caller_count++;
+            wait_for_next_list(leases, c);
             continue;
         }
         stored_gateway_send_result(c->gw, c->id, OUT_TIMEOUT_CONN_LOST, BYTES_EMPTY);

@@ -292,6 +292,7 @@ void lease_table_remove(struct lease_table *t, struct lease *l, struct lease_key
     t->change_count++;
     if (t->observer != NULL && t->observer->removed != NULL)
         t->observer->removed(t->observer_user, l);
+    lease_views_note_detach(t, l, BYTES_EMPTY);
     *ret_keys = l->keys;
     l->keys = (struct lease_keys){0};
     drop(t, l);
@@ -403,8 +404,11 @@ void lease_table_detach(struct lease_table *t, int64_t id, struct bytes key)
 {
     struct lease *l = lease_table_find_client(t, id);
 
-    if (l != NULL)
-        keys_remove(&l->keys, key);
+    if (l == NULL)
+        return;
+    if (!list_empty(&t->views) && lease_keys_has(&l->keys, key))
+        lease_views_note_detach(t, l, key);
+    keys_remove(&l->keys, key);
 }
 
 /* ---- on disk ---- */

@@ -58,6 +58,16 @@ void lease_views_save_in_all(struct lease_table *t, const struct lease *l)
     }
 }
 
+void lease_views_note_detach(struct lease_table *t, const struct lease *l, struct bytes key)
+{
+    LIST_FOREACH(it, &t->views) {
+        struct lease_view *v = LIST_ENTRY(it, struct lease_view, node);
+
+        if (v->on_detach != NULL && l->number <= v->granted)
+            v->on_detach(v, l, key);
+    }
+}
+
 /* Two ordered lists become one: where both have an id, the saved one is of then. */
 size_t lease_view_read(struct lease_view *v, struct lease_record *ret, size_t max)
 {

@@ -29,6 +29,8 @@ struct lease_view {
     size_t left;                                        /* leases not read yet */
     uint64_t next_id;                                   /* all below were read */
     struct omap saved;                                  /* of struct lease_record */
+    /* The owner's, optional: a lease of the view is about to lose this key, or all if it is empty. */
+    void (*on_detach)(struct lease_view *v, const struct lease *l, struct bytes key);
 };
 
 void lease_view_init(struct lease_view *v, struct lease_table *t);
@@ -51,5 +53,7 @@ static inline void lease_views_save(struct lease_table *t, const struct lease *l
     if (!list_empty(&t->views))
         lease_views_save_in_all(t, l);
 }
+/* Calls on_detach. */
+void lease_views_note_detach(struct lease_table *t, const struct lease *l, struct bytes key);
 
 #endif
