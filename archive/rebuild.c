@@ -3,6 +3,7 @@
  *
  * - Leases: a watch shows neither grants nor revocations, but a lease exists while a key has it. Those
  *   are kept, with their whole TTL. One without a key may have been revoked, so it is left out.
+ *   So is the missing lease of orphans (stored/kv/kv_orphans.h), whose expiry would delete them.
  * - Alarms are dropped: later writes show that they were disarmed, and one that applies comes back.
  * - The cluster's compactions are applied, or the result could be far above the quota.
  *
@@ -32,6 +33,7 @@ struct kept_lease {
     int64_t id, ttl;
     int64_t start, emptied_at;
     size_t key_count;
+    size_t joined_count; /* of those, attached after the backup */
 };
 
 struct rebuild {
@@ -176,13 +178,17 @@ static void list_leases(struct rebuild *b, const struct newest *leased)
 static void find_starts(struct rebuild *b, const struct newest *leased)
 {
     CLEANUP(hmap_fini) struct hmap attached = HMAP_INIT;
+    CLEANUP(hmap_fini) struct hmap joined = HMAP_INIT;
     struct records r;
 
     for (records_init(&r, b); b->lease_count > 0 && records_next(&r);) {
         const struct change *c = &r.change;
         uint64_t hash = hash_of(leased, c->key);
         struct kept_lease *l = c->key.len > 0 ? hmap_remove(&attached, hash) : NULL;
+        bool keeps_lease = l != NULL && l->id == c->lease; /* An orphan stays one. */
 
+        if (l != NULL && !keeps_lease && hmap_remove(&joined, hash) != NULL)
+            l->joined_count--;
         if (l != NULL && --l->key_count == 0)
             l->emptied_at = c->revision;
         l = c->lease == 0 ? NULL
@@ -193,7 +199,31 @@ static void find_starts(struct rebuild *b, const struct newest *leased)
         if (l->key_count++ == 0 && l->emptied_at != c->revision)
             l->start = c->revision;
         hmap_put(&attached, hash, l);
+        if (!keeps_lease && c->revision > b->base->revision) {
+            hmap_put(&joined, hash, l);
+            l->joined_count++;
+        }
     }
+}
+
+/* A lease exists if the backup has it, or if a key could be attached to it later. */
+static void drop_missing_leases(struct rebuild *b)
+{
+    struct bbolt_bucket root = bbolt_root(&b->base->file.db), bucket;
+    bool has_bucket =
+        bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_LEASE]), &bucket) == 0;
+    size_t count = 0;
+
+    for (size_t i = 0; i < b->lease_count; i++) {
+        struct bytes value;
+        uint8_t key[8];
+
+        wire_store_be64(key, (uint64_t)b->leases[i].id);
+        if (b->leases[i].joined_count > 0 ||
+            (has_bucket && bbolt_get(&bucket, bytes_of(key, sizeof(key)), &value) == 0))
+            b->leases[count++] = b->leases[i];
+    }
+    b->lease_count = count;
 }
 
 /* Returns the number of unknown TTLs. A TTL that is too long only delays an expiry. */
@@ -206,6 +236,7 @@ static size_t find_leases(struct rebuild *b, struct replay *replay)
     list_leases(b, &leased);
     hmap_fini(&leased.map);
     find_starts(b, &leased);
+    drop_missing_leases(b);
     for (struct kept_lease *l = b->leases; l < b->leases + b->lease_count; l++) {
         if (ttls_find(&replay->ttls, l->id, l->start, replay->revision, &l->ttl))
             continue;

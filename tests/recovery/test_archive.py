@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 import time
 
+from tests.cluster.shared import snapshots
 from tests.lib import Cluster, Target, expect, options, pb, released_build, throughout, until, wire
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
@@ -119,6 +120,27 @@ def test_revisions_times_and_leases():
         expect("a copy of it", site.fetch(location=shutil.copy(location, site.dir))["revision"], base)
         expect("an empty location", "has no backup" in site.refusal(location=archiver.state))
         archive("fetch", site.location, "--output", site.dir, status=2)
+
+
+def test_keys_whose_lease_is_missing_get_none():
+    """They are permanent in the cluster, so no lease may expire and delete them."""
+    _, rewritten, granted = missing = [0x1122334402, 0x1122334404, 0x1122334406]
+    with Cluster(1, ["--election-timeout=500"]) as cluster:
+        snapshots.file_with_orphans(f"{cluster.dir}/file", missing)
+        snapshots.restore(cluster, f"{cluster.dir}/file")
+        with Site(cluster.start()) as site, cluster.client() as client:
+            site.check(cluster.members[0])
+            archiver = site.archiver(cluster.members[0]).start()
+            archiver.reach(client.get("key")[1])
+            client.call("KV/Put", pb.PutRequest(key=b"orphan%d" % rewritten, value=b"new", ignore_lease=True))
+            client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=granted, TTL=700))
+            put(client, "key", lease=granted)
+            last = put(client, "key", "again", granted)
+            archiver.reach(last)
+            expect("a warning of unknown TTLs", "their TTL" in site.fetch(last)["stderr"], False)
+            with restored(site.output) as copy, copy.client() as other:
+                expect("the records", records(other), records(client))
+                expect("the TTLs", [granted_ttl(other, lease) for lease in missing], [0, 0, 700])
 
 
 def test_lease_ids_that_are_granted_again():
