@@ -33,6 +33,7 @@
 #include "stored/times/times.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"
+#include "stored/upkeep/auto_compact.h"
 #include "stored/upkeep/space.h"
 #include "stored/serve/v2_service.h"
 #include "stored/upkeep/orphans.h"
@@ -140,6 +141,7 @@ static int on_role(struct stored *s, const struct ipc_frame *f)
     stored_steps_check_ready(s);
     stored_leases_role(s->leases);
     stored_orphans_work(s->orphans);
+    stored_auto_compact_on_role(s->auto_compact);
     stored_turn_request(s->turn);
     return 0;
 }

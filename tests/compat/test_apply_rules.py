@@ -306,6 +306,46 @@ def test_releases_have_equal_contents_after_a_compaction_at_zero() -> None:
         expect("members that differ", set(verdicts), {"0"})
 
 
+def compact_at_zero(cluster: Cluster) -> None:
+    """That decides whether a txn that reads at revision -1 is applied, and 0.3.0 does not import it."""
+    with cluster.client() as client:
+        client.call("KV/Compact", pb.CompactionRequest(revision=0, physical=True))
+        client.put("key", "v")
+    for member in cluster.members:
+        snapshots.ctl(member, "get", "key")
+
+
+@options(**WITH_RELEASE)
+def test_releases_that_restore_a_compaction_at_zero_form_no_cluster() -> None:
+    with Cluster(1, target=Target("etcd")).start() as etcd, Cluster(2) as cluster:
+        compact_at_zero(etcd)
+        snapshots.ctl(etcd.members[0], "snapshot", "save", f"{etcd.dir}/file")
+        cluster.members[1].target = released()
+        for member, target in zip(cluster.members, (cluster.target, released())):
+            snapshots.run([f"{target.program}ctl", "snapshot", "restore", *snapshots.restore_args(member, f"{etcd.dir}/file")])
+            member.start()
+        for member in cluster.members:
+            member.wait_log("is in another incarnation of this cluster")
+
+
+@options(**WITH_RELEASE)
+def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"txn"))
+    read = pb.RequestOp(request_range=pb.RangeRequest(key=b"key", revision=-1))
+    with Cluster(2, target=Target("etcd")).start() as cluster:
+        compact_at_zero(cluster)
+        for member, target in zip(cluster.members, (Target.from_environment(), released())):
+            member.stop()
+            member.target = target
+        for member in cluster.members:
+            member.start()
+        cluster.wait_healthy()
+        with cluster.members[1].client() as old:
+            until("the old member has the compaction", lambda: error_of(old.call, "KV/Txn", pb.TxnRequest(success=[read])), 20)
+            expect_in("compacted", error_of(old.call, "KV/Txn", pb.TxnRequest(success=[put, read])) or "no error")
+        expect_agreement(cluster)
+
+
 @options(cases=["rolling", "all-at-once"], **WITH_RELEASE)
 def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> None:
     """The lease has a second key, so the revisions and chain hashes are equal. A put even leaves no key without its lease."""
