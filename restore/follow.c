@@ -11,6 +11,7 @@
 #include <sys/file.h>
 #include <unistd.h>
 
+#include "lib/bbolt/etcd_release.h"
 #include "lib/etcd/adopt_note.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
@@ -290,7 +291,7 @@ static int resume(struct follower *f)
     e = etcd_view_take(&view, f->etcd_db);
     if (e != 0)
         return fail(f, e, f->etcd_db);
-    t->is_3_5_or_later = takeover_db_is_3_5_or_later(&view.db);
+    t->is_3_5_or_later = etcd_db_is_3_5_or_later(&view.db);
     t->index = f->noted_index = state.applied_index;
     t->term = state.applied_term;
     e = check_log_continues(f);

@@ -10,11 +10,11 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "lib/bbolt/etcd_release.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/util/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -74,27 +74,13 @@ int takeover_open_db(struct takeover *t, const char *path)
         *t->error = xasprintf("%s: %s", path, why != NULL ? why : strerror(-e));
         return e;
     }
-    t->is_3_5_or_later = takeover_db_is_3_5_or_later(&t->file.db);
+    t->is_3_5_or_later = etcd_db_is_3_5_or_later(&t->file.db);
     root = bbolt_root(&t->file.db);
     if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_META]), &meta) == 0 &&
         bbolt_get(&meta, BYTES_LIT("consistent_index"), &value) == 0 &&
         value.len == sizeof(uint64_t))
         t->index = wire_load_be64(value.data);
     return 0;
-}
-
-/* The cluster's version tells, unless that is still the initial 3.0. Only 3.5 and later store a term. */
-bool takeover_db_is_3_5_or_later(const struct bbolt *db)
-{
-    struct bbolt_bucket root = bbolt_root(db), bucket;
-    struct bytes value;
-
-    if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_CLUSTER]), &bucket) == 0 &&
-        bbolt_get(&bucket, BYTES_LIT("clusterVersion"), &value) == 0 &&
-        !bytes_eq(value, BYTES_LIT("3.0.0")))
-        return bytes_cmp(value, BYTES_LIT("3.5")) >= 0;
-    return bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_META]), &bucket) == 0 &&
-           bbolt_get(&bucket, BYTES_LIT("term"), &value) == 0;
 }
 
 /* The entries that made the first members are at the beginning of every member's log, and an etcd that nobody
@@ -422,22 +408,6 @@ static int build(struct takeover *t, struct loop *loop)
     return e;
 }
 
-/* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. An earlier migration
- * that was rolled back may have left the mark. */
-static int mark_json_default(const struct takeover *t)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_JSON_OFF, t->place.data_dir);
-    int e = 0;
-
-    if (t->args->is_json_unset && !t->is_3_5_or_later)
-        e = atomic_file_write(path, BYTES_EMPTY, 0600, true);
-    else if (unlink(path) != 0 && errno != ENOENT)
-        e = -errno;
-    if (e != 0)
-        *t->error = xasprintf("%s: %s", path, strerror(-e));
-    return e;
-}
-
 /* etcd serves a history with gaps, and some of its releases leave them. A migration has no other
  * file to turn to, so gaps are reported and not refused. */
 static void describe(const struct takeover *t)
@@ -518,8 +488,6 @@ int takeover(const struct takeover_args *args, char **ret_error)
     }
     if (e == 0 && is_new)
         e = build(&t, loop);
-    if (e == 0 && is_new)
-        e = mark_json_default(&t);
     if (e == 0)
         e = takeover_place_exchange(&t.place, ret_error);
     if (e == 0 && is_new)

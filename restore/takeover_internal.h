@@ -40,7 +40,6 @@ struct takeover {
 void takeover_init(struct takeover *t, const struct takeover_args *args, char **error);
 void takeover_fini(struct takeover *t);
 void takeover_read_clock(struct takeover *t);
-bool takeover_db_is_3_5_or_later(const struct bbolt *db);
 
 int takeover_open_db(struct takeover *t, const char *path);
 /* With database, snapshot and log open: finds index, term and members, and loads the tree. */

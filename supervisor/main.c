@@ -204,8 +204,6 @@ static int take_member(struct datadir *d, struct settings *s, char **ret_why)
 
     if (r == 0 && d->is_etcds)
         r = takeover_run(d->path, s, libexec_dir(), ret_why);
-    if (r == 0)
-        takeover_keep_defaults(d->path, s);
     return r == 0 && is_inside ? datadir_lock_wal(d, ret_why) : r;
 }
 

@@ -608,22 +608,21 @@ static void carry_open_member_list(struct adoption *a, const char *version)
 }
 
 /* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. An unknown release
- * may be 3.4, and a migration in place leaves a mark. */
+ * may be 3.4. A migration in place has required the setting. */
 static bool has_json_off_by_default(const struct planner *p, const char *version)
 {
     if (p->unit.runs_conclave || p->adoption->is_converted)
-        return datadir_has(p->adoption->old_data_dir, DATA_JSON_OFF);
+        return false;
     return (*version == '\0' || starts_with(version, "3.4.")) && *config_file_of(&p->unit) != '\0';
 }
 
 static void keep_json_closed(const struct planner *p, const char *version)
 {
-    bool was_off = has_json_off_by_default(p, version);
-    bool is_off_by_default =
-        was_off && !admin_setting_is_given(&p->settings, "enable-grpc-gateway");
+    bool is_off_by_default = has_json_off_by_default(p, version) &&
+                             !admin_setting_is_given(&p->settings, "enable-grpc-gateway");
     CLEANUP(buf_fini) struct buf config = BUF_INIT;
 
-    if ((p->unit.runs_conclave && !was_off) ||
+    if (p->unit.runs_conclave ||
         (!is_off_by_default && admin_setting_is_on(&p->settings, "enable-grpc-gateway")))
         return;
     buf_appendf(&config, "%s", p->adoption->config);

@@ -33,7 +33,6 @@ const struct datadir_entry datadir_entries[] = {
     {DATA_LOCK, TOP, "supervisor", .movers = UNDO},
     {DATA_FORMAT, TOP, "supervisor, raftd", .movers = DATADIR_RESTORE | UNDO},
     {DATA_FIXTURES, TOP, "supervisor", .movers = UNDO},
-    {DATA_JSON_OFF, TOP, "restore", .movers = DATADIR_RESET | UNDO},
     {DATA_ELSEWHERE "*", TOP, "supervisor", .movers = UNDO},
     {DATA_RUN_PREFIX "*", TOP, "supervisor", .movers = UNDO},
     {DATA_PROBE, WAL, "supervisor", .movers = UNDO},

@@ -11,7 +11,6 @@
 #define DATA_MEMBER "member"
 #define DATA_PROXY "proxy"
 #define DATA_FIXTURES "fixtures"
-#define DATA_JSON_OFF "json-gateway-off"
 #define DATA_DISCOVERY "discovery" /* Also in proxy/. */
 #define DATA_ELSEWHERE ".data-dir"
 #define DATA_RUN_PREFIX "conclave-run-"

@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "lib/bbolt/etcd_release.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
@@ -124,12 +125,76 @@ static bool is_release(const char *text)
     return end > 0 && (text[end] == '\0' || text[end] == '-');
 }
 
-static const char *settings_obstacle(const struct settings *s)
+static bool file_has(const struct setting_layer *file, const char *name, const char *text)
+{
+    for (size_t i = 0; i < setting_count; i++) {
+        const struct setting_def *d = &setting_defs[i];
+
+        if (strcmp(d->alias_of != NULL ? d->alias_of : d->name, name) == 0 &&
+            file->values[i].text != NULL && strcmp(file->values[i].text, text) == 0)
+            return true;
+    }
+    return false;
+}
+
+/* With a configuration file, etcd ignores flags and variables, so those that remain in its unit may
+ * say anything. Returns the refusal (free()) if one of them would count now, or else NULL. */
+static char *override_obstacle(const struct settings *s)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+    CLEANUP(setting_layer_fini) struct setting_layer file = {0};
+    CLEANUP(buf_fini) struct buf names = BUF_INIT;
+
+    if (s->file == NULL)
+        return NULL;
+    setting_layer_init(&file);
+    if (settings_read_file(&file, s->file, &error) < 0)
+        return xstrdup(error.text);
+    for (size_t i = 0; i < setting_count; i++) {
+        const struct setting_def *d = &setting_defs[i];
+        const struct setting_value *v = &s->values[i];
+        CLEANUP(freep) char *name = NULL;
+
+        if ((v->source != SOURCE_FLAG && v->source != SOURCE_CONCLAVE_ENV) || *d->series == '\0' ||
+            strcmp(d->name, "config-file") == 0 || strncmp(d->name, "log", 3) == 0 ||
+            file_has(&file, d->name, settings_text(s, d->name)))
+            continue;
+        name = v->source == SOURCE_FLAG ? xasprintf("--%s", d->name)
+                                        : setting_variable("CONCLAVE_", d->name);
+        buf_appendf(&names, "%s%s", names.len > 0 ? ", " : "", name);
+    }
+    if (names.len == 0)
+        return NULL;
+    return xasprintf(
+        "etcd used only %s, but in Conclave these would override it: %.*s. Remove them, or "
+        "move those that you want into the file",
+        s->file, (int)names.len, (const char *)names.data);
+}
+
+/* A database that cannot be opened has been moved by an interrupted migration, or is refused later. */
+static bool is_of_etcd_3_4(const char *data_dir)
+{
+    CLEANUP(freep) char *db = xasprintf("%s/" DATA_ETCD_DB, data_dir);
+    CLEANUP(freep) char *why = NULL;
+    struct snapshot_file file = {0};
+    bool is_old = snapshot_file_open(db, &file, &why) == 0 && !etcd_db_is_3_5_or_later(&file.db);
+
+    snapshot_file_close(&file);
+    return is_old;
+}
+
+/* What is closed has to be so in the configuration, because only that also holds for members that
+ * are restored, replaced or added. */
+static const char *settings_obstacle(const char *data_dir, const struct settings *s)
 {
     const char *version = settings_text(s, "migrate-from-version");
 
     if (*version != '\0' && !is_release(version))
         return "migrate-from-version must be a release of etcd 3.4 to 3.7, such as 3.5.16";
+    if (s->file != NULL && !settings_is_given(s, "enable-grpc-gateway") && is_of_etcd_3_4(data_dir))
+        return "with a configuration file, etcd 3.4 refuses JSON requests by default, and Conclave "
+               "does not. Add `enable-grpc-gateway: false` and `console: off` to the file of every "
+               "member, or `enable-grpc-gateway: true` to serve them";
     if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
         return "enable-grpc-gateway is false, but Conclave's web console would accept JSON "
                "requests. Set console to off, or to on if you want it";
@@ -145,7 +210,6 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     CLEANUP(freep) char *path = xasprintf("%s/conclave-restore", libexec_dir);
     CLEANUP(freep) char *election_ms = xasprintf("%" PRIu64, settings_u64(s, "election-timeout"));
     const char *force = settings_bool(s, "force-new-cluster") ? "--force-new-cluster" : NULL;
-    bool is_json_unset = s->file != NULL && !settings_is_given(s, "enable-grpc-gateway");
     const char *const argv[] = {path,
                                 "--json",
                                 "--take-over",
@@ -156,12 +220,11 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 election_ms,
                                 "--etcd-version",
                                 settings_text(s, "migrate-from-version"),
-                                "--grpc-gateway-unset",
-                                is_json_unset ? "true" : "false",
                                 force,
                                 NULL};
     CLEANUP(freep) char *why = NULL;
-    const char *obstacle = settings_obstacle(s);
+    CLEANUP(freep) char *overrides = override_obstacle(s);
+    const char *obstacle = overrides != NULL ? overrides : settings_obstacle(data_dir, s);
     int r;
 
     if (obstacle != NULL) {
@@ -180,19 +243,4 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
             "run `conclave restore FILE --config-file= FLAGS_OF_THE_MEMBER`, which keeps etcd's files",
             data_dir, why != NULL ? why : "see above");
     return r;
-}
-
-void takeover_keep_defaults(const char *data_dir, struct settings *s)
-{
-    if (!datadir_has(data_dir, DATA_JSON_OFF))
-        return;
-    if (!settings_is_given(s, "enable-grpc-gateway")) {
-        settings_override(s, "enable-grpc-gateway", "false");
-        log_warn("JSON requests are refused, as by etcd 3.4 with a configuration file, from which "
-                 "this member was migrated: set enable-grpc-gateway to true and restart to serve "
-                 "them, or set it to false to confirm this");
-    }
-    /* The console would accept JSON requests too. */
-    if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
-        settings_override(s, "console", "off");
 }

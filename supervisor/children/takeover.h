@@ -14,7 +14,5 @@ bool takeover_is_due(const char *data_dir, const char *wal);
 /* 0, or negative with *ret_why (free()): it is left as it was. */
 int takeover_run(const char *data_dir, const struct settings *s, const char *libexec_dir,
                  char **ret_why);
-/* Turns off what etcd had off by default, unless it is set. Call this at every start of a member. */
-void takeover_keep_defaults(const char *data_dir, struct settings *s);
 
 #endif

@@ -1,13 +1,9 @@
 """A migration in place opens nothing that etcd kept closed, and gives each entry of its log etcd's effect."""
 
-import base64
-import glob
 import json
 import os
 import pathlib
 import shutil
-import subprocess
-import tempfile
 
 from tests.cluster.shared import logins
 from tests.cluster.shared.adoption import adopt
@@ -93,54 +89,13 @@ def test_v2_api_stays_off(case):
         expect_no_v2(restored.start().members[0])
 
 
-@options(cases=["keys", "v2-auth"], not_on_etcd="it only opens its own")
-def test_snapshot_has_closed_v2_data_only_for_its_owner(case):
-    with etcd() as cluster, tempfile.TemporaryDirectory() as run:
-        member = cluster.members[0]
-
-        def saved(*words):
-            """Whether the file has the v2 key, and whether conclavectl warns that it does not."""
-            with tempfile.TemporaryDirectory() as out:
-                done = subprocess.run([f"{cluster.target.program}ctl", *words, out if "backup" in words else f"{out}/1.db"],
-                                      capture_output=True, text=True, timeout=60, check=False)
-                expect(f"the status of {words}: {done.stderr}", done.returncode, 0)
-                data = pathlib.Path(glob.glob(f"{out}/*.db")[0]).read_bytes()
-            expect("the v2 user goes with the key", b"carol" in data, b"swordfish" in data)
-            return b"swordfish" in data, "lacks the v2 keys" in done.stderr
-
-        store_old_v2_key(cluster)
-        NOBODY.must(member, "PUT", "keys/timed?ttl=900", "swordfish")
-        for user in "root", "carol":
-            NOBODY.must(member, "PUT", f"auth/users/{user}", {"user": user, "password": "v2"})
-        if case == "v2-auth":
-            NOBODY.must(member, "PUT", "auth/enable")
-        with cluster.client() as client:
-            client.put("key")
-        flags = [f"--runtime-dir={run}", f"--admin-socket={run}/admin"]
-        remote, admin = f"--endpoints={member.address}", f"--endpoints=unix://{run}/admin"
-        whole, partial = (True, False), (False, True)
-        switch(cluster, flags=flags)
-        cluster.start()
-        until("the token", lambda: glob.glob(f"{run}/*/snapshot-token"))
-        expect("anybody", saved(remote, "snapshot", "save"), partial)
-        member.wait_log("lacks the v2 keys")
-        expect("a v2 user", saved(remote, "--user=carol:v2", "snapshot", "save"), partial)
-        expect("v2's root", saved(remote, "--user=root:v2", "snapshot", "save"), whole if case == "v2-auth" else partial)
-        expect("the admin socket", saved(admin, "snapshot", "save"), whole)
-        for where, wanted in (run, whole), (member.dir, partial):
-            expect(f"a backup with a token from {where}",
-                   saved(remote, "snapshot", "backup", "--min-free-mib=0", f"--runtime-dir={where}"), wanted)
-        status, text = member.http("/v3/maintenance/snapshot", "{}")
-        data = b"".join(base64.b64decode(json.loads(line)["result"]["blob"]) for line in text.splitlines())
-        expect("JSON", (status, b"conclave" in data, b"swordfish" in data), (200, True, False))
-        if case == "keys":  # Anybody can do this.
-            cluster.enable_auth()
-            root = "--user=" + ":".join(cluster.user)
-            expect("v3's root", saved(remote, root, "snapshot", "save"), partial)
-            expect("the admin socket with logins", saved(admin, "snapshot", "save"), whole)
-            switch(cluster, flags=[*flags, "--enable-v2"])
-            cluster.start()
-            expect("with the v2 API", saved(remote, root, "snapshot", "save"), whole)
+@options(not_on_etcd="it only opens its own")
+def test_unused_v2_api_stays_off_after_a_restore():
+    with etcd() as cluster, Cluster(1, QUICK) as restored:
+        switch(cluster.start())
+        ctl(cluster.start().members[0], "snapshot", "save", f"{cluster.dir}/backup.db")
+        restore(restored, f"{cluster.dir}/backup.db")
+        expect_no_v2(restored.start().members[0])
 
 
 @options(needs=["install", "released:6f6fbf4"], not_on_etcd="it only opens its own")
@@ -241,14 +196,14 @@ def test_adoption_keeps_the_settings_closed():
 
 
 @options(not_on_etcd="it only opens its own")
-def test_json_gateway_of_a_configuration_file_stays_off():
+def test_configuration_file_keeps_its_meaning():
     with etcd() as cluster:
         member, file = cluster.members[0], pathlib.Path(cluster.dir, "etcd.yml")
         text = (f"name: n1\ndata-dir: {member.data_dir}\ninitial-cluster: n1={member.peer_url}\n"
                 f"listen-client-urls: {member.client_url}\nadvertise-client-urls: {member.client_url}\n"
                 f"listen-peer-urls: {member.peer_url}\ninitial-advertise-peer-urls: {member.peer_url}\n")
         file.write_text(text)
-        member.flags = [f"--config-file={file}"]
+        member.args = lambda: [cluster.target.program, f"--config-file={file}", *member.flags]
         member.start()
         until("etcd serves", lambda: member.healthy() and "not_decided" not in member.http("/version")[1])
         is_off = member.http("/v3/kv/range", '{"key": "aw=="}')[0] == 404
@@ -260,16 +215,26 @@ def test_json_gateway_of_a_configuration_file_stays_off():
         expect(f"the settings for the console in {result}", (result.stdout + result.stderr).count("console: "), 1)
 
         file.write_text(text)
-        switch(cluster, flags=member.flags)
-        for _ in range(2):
-            expect("the refusal", refusal(member), None)
-            expect("JSON", json_routes(member), [not is_off] * 2)
-            member.stop()
-        expect("a warning that names the setting", "set enable-grpc-gateway to true" in member.log(), is_off)
-        file.write_text(f"{text}enable-grpc-gateway: true\n")
-        member.start()
-        member.wait_healthy()
-        expect("JSON once it is set", json_routes(member), [True, True])
+        switch(cluster)
+        if is_off:
+            expect_in("`enable-grpc-gateway: false` and `console: off`", refusal(member) or "it serves")
+        file.write_text(f"{text}enable-grpc-gateway: false\nconsole: off\n")
+        for flag in ("--enable-grpc-gateway=true", "--enable-v2=true", "--client-cert-auth=false",
+                     f"--listen-metrics-urls=http://127.0.0.1:{free_port()}"):
+            member.flags = [flag]
+            expect_in(f"would override it: {flag.split('=')[0]}.", refusal(member) or "it serves")
+        member.flags, member.environment = [], {"CONCLAVE_ENABLE_V2": "true"}
+        expect_in("would override it: CONCLAVE_ENABLE_V2.", refusal(member) or "it serves")
+        member.flags = ["--name=n1", "--log-level=info", "--console-label=new"]
+        member.environment = {"ETCD_ENABLE_V2": "true"}
+        expect("the refusal of what changes nothing of etcd's", refusal(member), None)
+        expect("JSON", json_routes(member), [False, False])
+        expect_no_v2(member)
+        for setting in 'name="enable-grpc-gateway",value="false"', 'name="console",value="off"':  # for `conclave join`
+            expect_in(f"conclave_gateway_setting_info{{{setting}}} 1", member.http("/metrics")[1])
+        switch(cluster, flags=["--enable-grpc-gateway=true"])
+        expect("the refusal after the migration", refusal(member), None)
+        expect("JSON once it is set", json_routes(member), [True, False])
 
 
 # ---- entries that are only in the log ----

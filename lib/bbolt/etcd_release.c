@@ -1,0 +1,18 @@
+/* See etcd_release.h. */
+#include "lib/bbolt/etcd_release.h"
+
+#include "lib/bbolt/snapshot_file.h"
+
+/* The cluster's version tells, unless that is still the initial 3.0. Only 3.5 and later store a term. */
+bool etcd_db_is_3_5_or_later(const struct bbolt *db)
+{
+    struct bbolt_bucket root = bbolt_root(db), bucket;
+    struct bytes value;
+
+    if (bbolt_bucket_find(&root, BYTES_LIT("cluster"), &bucket) == 0 &&
+        bbolt_get(&bucket, BYTES_LIT("clusterVersion"), &value) == 0 &&
+        !bytes_eq(value, BYTES_LIT("3.0.0")))
+        return bytes_cmp(value, BYTES_LIT("3.5")) >= 0;
+    return bbolt_bucket_find(&root, BYTES_LIT("meta"), &bucket) == 0 &&
+           bbolt_get(&bucket, BYTES_LIT("term"), &value) == 0;
+}

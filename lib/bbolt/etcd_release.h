@@ -1,0 +1,11 @@
+/* What a database shows of the etcd that wrote it. */
+#ifndef CONCLAVE_BBOLT_ETCD_RELEASE_H
+#define CONCLAVE_BBOLT_ETCD_RELEASE_H
+
+#include <stdbool.h>
+
+struct bbolt;
+
+bool etcd_db_is_3_5_or_later(const struct bbolt *db);
+
+#endif
