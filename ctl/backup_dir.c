@@ -16,14 +16,26 @@
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
+static const char *ending_of(bool lacks_v2)
+{
+    return lacks_v2 ? "Z-without-v2.db" : "Z.db";
+}
+
+static bool is_of_kind(const struct dirent *entry, bool lacks_v2)
+{
+    const char *ending = strchr(entry->d_name, 'Z');
+
+    return ending != NULL && strcmp(ending, ending_of(lacks_v2)) == 0;
+}
+
 /* Returns 0 for a name that is not a backup's. */
 static uint64_t number_of(const struct dirent *entry)
 {
     char digits[19];
     int end = 0;
 
-    if (sscanf(entry->d_name, "conclave-%18[0-9]-%*8[0-9]T%*6[0-9]Z.db%n", digits, &end) != 1 ||
-        entry->d_name[end] != '\0')
+    if (sscanf(entry->d_name, "conclave-%18[0-9]-%*8[0-9]T%*6[0-9]Z%n", digits, &end) != 1 ||
+        end == 0 || !(is_of_kind(entry, false) || is_of_kind(entry, true)))
         return 0;
     return strtoull(digits, NULL, 10);
 }
@@ -69,15 +81,16 @@ void backup_dir_close(struct backup_dir *d)
     closep(&d->fd);
 }
 
-char *backup_dir_next_path(const struct backup_dir *d)
+char *backup_dir_next_path(const struct backup_dir *d, bool lacks_v2)
 {
     uint64_t last = d->older_count > 0 ? number_of(d->older[d->older_count - 1]) : 0;
     time_t now = time(NULL);
     struct tm tm;
     char stamp[32];
 
-    strftime(stamp, sizeof(stamp), "%Y%m%dT%H%M%SZ", gmtime_r(&now, &tm));
-    return xasprintf("%s/conclave-%06" PRIu64 "-%s.db", d->path, last + 1, stamp);
+    strftime(stamp, sizeof(stamp), "%Y%m%dT%H%M%S", gmtime_r(&now, &tm));
+    return xasprintf("%s/conclave-%06" PRIu64 "-%s%s", d->path, last + 1, stamp,
+                     ending_of(lacks_v2));
 }
 
 struct retention {
@@ -112,7 +125,7 @@ static bool retain(struct retention *state, const char *path)
     return true;
 }
 
-int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision)
+int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision, bool lacks_v2)
 {
     struct retention state = {.wanted = keep - 1, .revision_max = revision};
     int r = 0;
@@ -121,7 +134,8 @@ int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision
         CLEANUP(freep) char *path = xasprintf("%s/%s", d->path, d->older[i]->d_name);
         struct stat st;
 
-        if (lstat(path, &st) < 0 || !S_ISREG(st.st_mode) || retain(&state, path))
+        if (!is_of_kind(d->older[i], lacks_v2) || lstat(path, &st) < 0 || !S_ISREG(st.st_mode) ||
+            retain(&state, path))
             continue;
         if (unlink(path) == 0)
             printf("Removed %s\n", path);

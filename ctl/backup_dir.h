@@ -2,10 +2,13 @@
  * The backups in a directory: conclave-000042-20260131T030000Z.db. The number gives the order and
  * the time is only for people, so a clock that is set back does no harm. Other names, and entries
  * that are not regular files, are never touched.
+ *
+ * Backups that lack the v2 data end in -without-v2.db. Each kind displaces only its own.
  */
 #ifndef CONCLAVE_CTL_BACKUP_DIR_H
 #define CONCLAVE_CTL_BACKUP_DIR_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
@@ -21,10 +24,10 @@ struct backup_dir {
 /* Creates and locks the directory. Returns 0, -EWOULDBLOCK if it is in use, or a negative errno. */
 int backup_dir_open(struct backup_dir *d, const char *path);
 void backup_dir_close(struct backup_dir *d);
-char *backup_dir_next_path(const struct backup_dir *d); /* free() */
+char *backup_dir_next_path(const struct backup_dir *d, bool lacks_v2); /* free() */
 
 /* Removes what a new, durable backup of `revision` makes surplus, and prints what it does. `keep`
  * includes the new one. Returns 0, or the negative errno of a removal that failed. */
-int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision);
+int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision, bool lacks_v2);
 
 #endif

@@ -25,6 +25,7 @@ enum { FETCHES_MAX = 3, CATCH_UP_US = 100000 };
 struct origin {
     uint64_t cluster_id;
     int64_t revision;
+    bool lacks_v2;
 };
 
 /* A member that is cut off would deliver the same old state for ever, so it has to answer a
@@ -57,25 +58,22 @@ static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, struc
 }
 
 /* Returns NULL, or the reason for the failure (free()). */
-static char *fetch_file(struct ctl *c, struct grpc_channel *channel, int fd, const char *part,
-                        struct backup_file *file)
+static char *fetch_file(struct ctl *c, struct grpc_channel *channel,
+                        const struct snapshot_target *target, struct backup_file *file,
+                        bool *ret_lacks_v2)
 {
-    struct snapshot_target target = {.fd = fd,
-                                     .path = part,
-                                     .free_bytes_min =
-                                         (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20};
     CLEANUP(freep) char *version = NULL;
     char *why;
 
     backup_file_close(file);
-    if (ftruncate(fd, 0) != 0 || lseek(fd, 0, SEEK_SET) != 0)
-        return xasprintf("truncate %s: %s", part, strerror(errno));
-    why = snapshot_fetch(c, channel, &target, &version);
+    if (ftruncate(target->fd, 0) != 0 || lseek(target->fd, 0, SEEK_SET) != 0)
+        return xasprintf("truncate %s: %s", target->path, strerror(errno));
+    why = snapshot_fetch(c, channel, target, &version, ret_lacks_v2);
     if (why != NULL)
         return why;
     /* The verification should read the disk and not the page cache. */
-    (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
-    return backup_file_open(file, part, &why) == 0 ? NULL : why;
+    (void)posix_fadvise(target->fd, 0, 0, POSIX_FADV_DONTNEED);
+    return backup_file_open(file, target->path, &why) == 0 ? NULL : why;
 }
 
 /* Returns NULL, or the reason for the failure (free()). */
@@ -83,6 +81,11 @@ static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, str
 {
     CLEANUP(closep) int fd = open(part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     CLEANUP(backup_file_close) struct backup_file file = {0};
+    const struct snapshot_target target = {
+        .endpoint = endpoint,
+        .fd = fd,
+        .path = part,
+        .free_bytes_min = (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20};
     struct grpc_channel *channel;
     struct origin current = {0};
     char *why = NULL;
@@ -96,7 +99,7 @@ static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, str
     for (int i = 0; i < FETCHES_MAX && why == NULL && (i == 0 || file.revision < current.revision);
          i++) {
         usleep(CATCH_UP_US);
-        why = fetch_file(c, channel, fd, part, &file);
+        why = fetch_file(c, channel, &target, &file, &current.lacks_v2);
     }
     if (why == NULL && file.revision < current.revision)
         why = xasprintf("the snapshot ends at revision %" PRId64
@@ -105,7 +108,8 @@ static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, str
     if (why == NULL)
         why = backup_compare(c, channel, &file);
     grpc_channel_free(channel);
-    *ret = (struct origin){.cluster_id = current.cluster_id, .revision = file.revision};
+    *ret = current;
+    ret->revision = file.revision;
     return why;
 }
 
@@ -185,13 +189,13 @@ static int run_backup(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_INTERRUPTED, "%s: %s", where,
                 r == -EWOULDBLOCK ? "another backup is running" : strerror(-r));
     origin = fetch_from_any(c, part);
-    path = backup_dir_next_path(&dir);
+    path = backup_dir_next_path(&dir, origin.lacks_v2);
     r = atomic_file_commit(part, path, true);
     if (r < 0)
         ctl_die(CTL_EXIT_INTERRUPTED, "could not rename %s to %s: %s", part, path, strerror(-r));
     printf("Backup of revision %" PRId64 " saved and verified at %s\n", origin.revision, path);
     write_record(ctl_args_string(a, "record"), origin.cluster_id, where);
-    r = backup_dir_prune(&dir, (uint64_t)keep, origin.revision);
+    r = backup_dir_prune(&dir, (uint64_t)keep, origin.revision, origin.lacks_v2);
     if (r < 0)
         ctl_die(CTL_EXIT_ERROR, "could not remove an old backup from %s: %s", where, strerror(-r));
     return CTL_EXIT_SUCCESS;
@@ -204,8 +208,7 @@ static const struct ctl_flag flags[] = {
     CTL_INT("min-free-mib", "256", "fail rather than leave less than this many MiB free"),
     CTL_STRING("record", "",
                "file in which to record a success, for a member's backup-record setting"),
-    CTL_STRING("runtime-dir", "/run/conclave*",
-               "glob for a local member's runtime-dir, whose token is used instead of a v2 user"),
+    SNAPSHOT_FETCH_FLAGS,
     CTL_FLAGS_END,
 };
 const struct ctl_command cmd_snapshot_backup = {

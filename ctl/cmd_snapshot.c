@@ -100,12 +100,12 @@ static int open_stream(const char *path)
 
 static int save_to_stream(struct ctl *c, int fd, const char *path)
 {
-    const struct snapshot_target target = {.fd = fd, .path = path};
+    const struct snapshot_target target = {.endpoint = c->endpoints[0], .fd = fd, .path = path};
     CLEANUP(freep) char *version = NULL;
     CLEANUP(freep) char *why = NULL;
 
     info("fetching snapshot", "endpoint", c->endpoints[0]);
-    why = snapshot_fetch(c, c->client, &target, &version);
+    why = snapshot_fetch(c, c->client, &target, &version, NULL);
     if (why != NULL)
         ctl_die(CTL_EXIT_INTERRUPTED, "the snapshot is incomplete: %s", why);
     fprintf(stderr, "Snapshot written to %s\n", path);
@@ -146,7 +146,10 @@ static int run_save(struct ctl *c, struct ctl_args *a)
     }
     info("created temporary db file", "path", part);
     info("fetching snapshot", "endpoint", c->endpoints[0]);
-    why = snapshot_fetch(c, c->client, &(struct snapshot_target){.fd = fd, .path = part}, &version);
+    why = snapshot_fetch(
+        c, c->client,
+        &(struct snapshot_target){.endpoint = c->endpoints[0], .fd = fd, .path = part}, &version,
+        NULL);
     if (why != NULL)
         save_failed(part, why);
     if (rename(part, a->argv[0]) != 0) {
@@ -160,12 +163,14 @@ static int run_save(struct ctl *c, struct ctl_args *a)
     return CTL_EXIT_SUCCESS;
 }
 
+static const struct ctl_flag save_flags[] = {SNAPSHOT_FETCH_FLAGS, CTL_FLAGS_END};
 static const struct ctl_command cmd_save = {
     .use = "save <filename>",
     .summary = "Save a snapshot of one endpoint to a file",
     .description =
         "With -, or the name of a pipe, the snapshot is streamed. It is complete only if\n"
         "the exit status is 0.",
+    .flags = save_flags,
     .run = run_save};
 
 /* ---- status ---- */

@@ -1,11 +1,13 @@
 /* The transfer behind `snapshot save` and `snapshot backup`. */
 #include "ctl/snapshot_fetch.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 #include "ctl/ctl.h"
@@ -80,8 +82,6 @@ static void on_chunk(void *user, struct bytes message)
     Etcdserverpb__SnapshotResponse *r =
         etcdserverpb__snapshot_response__unpack(NULL, message.len, message.data);
 
-    if (s->bytes == 0 && pb_find_u64(message, SNAPSHOT_FIELD_LACKS_V2) != 0)
-        fputs("Warning: " SNAPSHOT_LACKS_V2_TEXT ".\n", stderr);
     check_room(s, message.len);
     for (size_t at = 0; r != NULL && at < r->blob.len && s->error == 0;) {
         ssize_t n = write(s->target->fd, r->blob.data + at, r->blob.len - at);
@@ -133,31 +133,98 @@ static char *finish(struct saving *s)
     return xasprintf("write %s: %s", s->target->path, text);
 }
 
-char *snapshot_fetch(struct ctl *c, struct grpc_channel *channel,
-                     const struct snapshot_target *target, char **ret_version)
+/* Runs one call. With `token`, the member sends only a whole file (SNAPSHOT_FIELD_WHOLE). */
+static void transfer(struct ctl *c, struct grpc_channel *channel, const char *token,
+                     struct saving *s)
 {
     static const struct grpc_rpc_handler handler = {.on_message = on_chunk,
                                                     .on_done = on_chunks_done};
-    Etcdserverpb__SnapshotRequest request = ETCDSERVERPB__SNAPSHOT_REQUEST__INIT;
-    struct saving s = {.target = target};
-    const struct grpc_rpc_args args = {
-        .method = &etcd_method_snapshot,
-        .request = &request.base,
-        .timeout_ns = ctl_args_given(c->args, "command-timeout") ? c->command_ns : 0,
-        .handler = &handler,
-        .user = &s,
-    };
+    CLEANUP(buf_fini) struct buf fields = BUF_INIT;
+    Etcdserverpb__SnapshotRequest *request;
     struct grpc_rpc *call;
+
+    if (token != NULL)
+        pb_put_bytes(&fields, SNAPSHOT_FIELD_WHOLE, bytes_str(token));
+    request = etcdserverpb__snapshot_request__unpack(NULL, fields.len, fields.data);
+    assert(request != NULL);
+    free(s->message);
+    *s = (struct saving){.target = s->target};
+    call = grpc_rpc_start(
+        channel, &(struct grpc_rpc_args){
+                     .method = &etcd_method_snapshot,
+                     .request = &request->base,
+                     .timeout_ns = ctl_args_given(c->args, "command-timeout") ? c->command_ns : 0,
+                     .handler = &handler,
+                     .user = s,
+                 });
+    while (!s->done && s->error == 0)
+        loop_run_once(c->loop, 1000);
+    if (!s->done)
+        grpc_rpc_free(call);
+    etcdserverpb__snapshot_request__free_unpacked(request, NULL);
+}
+
+static bool is_v2_withheld(const struct saving *s)
+{
+    return s->done && s->bytes == 0 && strstr(s->message, SNAPSHOT_LACKS_V2_TEXT) != NULL;
+}
+
+/* Status needs no quorum. Returns 0 if it fails. */
+static uint64_t ask_cluster_id(struct ctl *c, struct grpc_channel *channel)
+{
+    Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    const Etcdserverpb__ResponseHeader *header;
+    ProtobufCMessage *response;
+    uint64_t id;
+
+    if (grpc_channel_unary(channel, &etcd_method_status, &request.base, c->command_ns, &response,
+                           &error) != 0) {
+        fprintf(stderr, "Warning: cannot choose a local member's token: %s\n", error.message);
+        return 0;
+    }
+    header = ((Etcdserverpb__StatusResponse *)response)->header;
+    id = header != NULL ? header->cluster_id : 0;
+    ctl_answer_free(response);
+    return id;
+}
+
+/* A killed member leaves its token behind, and an earlier cluster may have had the same ID. */
+static void try_local_tokens(struct ctl *c, struct grpc_channel *channel, struct saving *s)
+{
+    CLEANUP(buf_fini) struct buf tokens = BUF_INIT;
+
+    if (v2_credentials_find_tokens(c, s->target->endpoint, ask_cluster_id(c, channel), &tokens) &&
+        tokens.len == 0)
+        fputs("Warning: name the local member's own endpoint, so that its token is used.\n",
+              stderr);
+    for (size_t at = 0; at < tokens.len && is_v2_withheld(s);
+         at += strlen((char *)tokens.data + at) + 1)
+        transfer(c, channel, (char *)tokens.data + at, s);
+}
+
+char *snapshot_fetch(struct ctl *c, struct grpc_channel *channel,
+                     const struct snapshot_target *target, char **ret_version, bool *ret_lacks_v2)
+{
+    struct saving s = {.target = target};
+    bool lacks_v2;
     char *why;
 
     v2_credentials_offer_user(c, channel);
-    call = grpc_rpc_start(channel, &args);
-    while (!s.done && s.error == 0)
-        loop_run_once(c->loop, 1000);
-    if (!s.done)
-        grpc_rpc_free(call);
-    why = finish(&s);
+    transfer(c, channel, SNAPSHOT_NO_TOKEN, &s);
+    if (is_v2_withheld(&s))
+        try_local_tokens(c, channel, &s);
+    lacks_v2 = is_v2_withheld(&s) && ctl_args_bool(c->args, "allow-missing-v2");
+    if (lacks_v2) {
+        fputs("Warning: " SNAPSHOT_LACKS_V2_TEXT ".\n", stderr);
+        transfer(c, channel, NULL, &s);
+    }
+    why = is_v2_withheld(&s) ? xstrdup(SNAPSHOT_LACKS_V2_TEXT
+                                       ". To accept it without them, add --allow-missing-v2")
+                             : finish(&s);
     free(s.message);
     *ret_version = s.version;
+    if (ret_lacks_v2 != NULL)
+        *ret_lacks_v2 = lacks_v2;
     return why;
 }

@@ -89,8 +89,8 @@ static bool is_own_token_file(const char *path, uid_t *ret_owner)
     return lstat(path, &st) == 0 && S_ISREG(st.st_mode) && st.st_uid == *ret_owner;
 }
 
-void v2_credentials_offer_token(const struct ctl *c, struct grpc_channel *channel,
-                                const char *endpoint, uint64_t cluster_id)
+bool v2_credentials_find_tokens(const struct ctl *c, const char *endpoint, uint64_t cluster_id,
+                                struct buf *tokens)
 {
     CLEANUP(freep) char *pattern = xasprintf("%s/" DATA_RUN_PREFIX "*/" SNAPSHOT_TOKEN_FILE,
                                              ctl_args_string(c->args, "runtime-dir"));
@@ -98,9 +98,9 @@ void v2_credentials_offer_token(const struct ctl *c, struct grpc_channel *channe
     bool is_withheld = false;
     glob_t found = {0};
 
-    if (c->user != NULL || glob(pattern, 0, NULL, &found) != 0)
-        return;
-    for (size_t i = 0; i < found.gl_pathc && !grpc_channel_has_token(channel); i++) {
+    if (glob(pattern, GLOB_BRACE, NULL, &found) != 0)
+        return false;
+    for (size_t i = 0; i < found.gl_pathc; i++) {
         CLEANUP(buf_fini) struct buf token = BUF_INIT;
         const char *path = found.gl_pathv[i];
         uid_t owner;
@@ -110,12 +110,28 @@ void v2_credentials_offer_token(const struct ctl *c, struct grpc_channel *channe
         buf_append_u8(&token, '\0');
         if (strncmp((const char *)token.data, prefix, strlen(prefix)) != 0)
             continue;
-        is_withheld = !is_trusted(c, endpoint, owner);
-        if (!is_withheld)
-            grpc_channel_set_token(channel, (const char *)token.data);
+        if (!is_trusted(c, endpoint, owner))
+            is_withheld = true;
+        else if (tokens->len == 0 ||
+                 memmem(tokens->data, tokens->len, token.data, token.len) == NULL)
+            buf_append_bytes(tokens, buf_bytes(&token));
     }
     globfree(&found);
-    if (is_withheld)
+    return is_withheld;
+}
+
+void v2_credentials_offer_token(const struct ctl *c, struct grpc_channel *channel,
+                                const char *endpoint, uint64_t cluster_id)
+{
+    CLEANUP(buf_fini) struct buf tokens = BUF_INIT;
+    bool is_withheld;
+
+    if (c->user != NULL)
+        return;
+    is_withheld = v2_credentials_find_tokens(c, endpoint, cluster_id, &tokens);
+    if (tokens.len > 0)
+        grpc_channel_set_token(channel, (const char *)tokens.data);
+    else if (is_withheld)
         fprintf(stderr,
                 "Warning: the local member's token is not sent to %s, which has no verified "
                 "certificate, and does not run on this host as the member's user.\n",

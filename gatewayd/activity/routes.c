@@ -1,7 +1,9 @@
 /* See routes.h. */
 #include "gatewayd/activity/routes.h"
 
+#include <fnmatch.h>
 #include <inttypes.h>
+#include <jansson.h>
 #include <stdlib.h>
 
 #include "gatewayd/activity/counters.h"
@@ -152,11 +154,25 @@ static void on_reports(void *user, const struct gather_result *result)
     buf_fini(&sum->missing);
 }
 
+/* These reports name keys, which etcd did not at a listener without a v3 API. */
+static bool refuse_at_listener(const struct gatewayd *gw, struct http_req *req)
+{
+    if (!backend_auth_state(gw->backend)->v2_migrated || gw->conf->server.enable_grpc_gateway ||
+        (http_req_tag(req) & SERVER_PORT_GRPC) != 0 || server_request_of(req)->is_console)
+        return false;
+    server_respond_text(req, 404,
+                        BYTES_LIT("This address serves no v3 API, and so no names of keys.\n"));
+    return true;
+}
+
 void activity_serve(struct gatewayd *gw, struct http_req *req)
 {
     CLEANUP(buf_fini) struct buf argument = BUF_INIT;
-    struct query *q = query_new(gw, req);
+    struct query *q;
 
+    if (refuse_at_listener(gw, req))
+        return;
+    q = query_new(gw, req);
     activity_put_argument(gw, &argument);
     q->gather = gather_start(gw, &(struct gather_args){.kind = GATHER_ACTIVITY,
                                                        .argument = buf_bytes(&argument),
@@ -165,6 +181,34 @@ void activity_serve(struct gatewayd *gw, struct http_req *req)
 }
 
 /* ---- space ---- */
+
+/* As with a snapshot. With v3 authentication, the guard has asked for no v2 user. */
+static bool hides_v2_names(const struct gatewayd *gw, const struct http_req *req)
+{
+    const struct proto_auth_state *auth = backend_auth_state(gw->backend);
+
+    return auth->v2_migrated && !server_request_is_admin(server_request_of(req)) &&
+           (!guard_listener_has_v2(gw, req) || (auth->enabled && auth->v2_enabled));
+}
+
+/* The totals still include the v2 keys. */
+static void respond_without_v2_names(struct http_req *req, struct bytes text)
+{
+    json_auto_t *report = json_loadb((const char *)text.data, text.len, 0, NULL);
+    json_t *rows = json_object_get(report, "prefixes");
+    CLEANUP(freep) char *rest = NULL;
+
+    if (rows == NULL) {
+        server_respond_text(req, 500, BYTES_LIT("The report cannot be read.\n"));
+        return;
+    }
+    for (size_t i = json_array_size(rows); i-- > 0;)
+        if (fnmatch("*" KEY_PREFIX_V2_MARK,
+                    json_string_value(json_object_get(json_array_get(rows, i), "name")), 0) == 0)
+            json_array_remove(rows, i);
+    rest = json_dumps(report, JSON_COMPACT);
+    server_respond(req, 200, "application/json", bytes_str(rest));
+}
 
 /* The response is smaller than STORED_RESULT_PART_BYTES, so it arrives in one part. */
 static void on_space(struct backend_call *call, int outcome, struct bytes part,
@@ -182,7 +226,9 @@ static void on_space(struct backend_call *call, int outcome, struct bytes part,
         guard_request(gw, req, GUARD_ROOT, activity_serve_space);
         return;
     }
-    if (outcome == OUT_OK)
+    if (outcome == OUT_OK && hides_v2_names(gw, req))
+        respond_without_v2_names(req, part);
+    else if (outcome == OUT_OK)
         server_respond(p->req, 200, "application/json", part);
     else if (outcome == OUT_TOO_MANY_REQUESTS)
         server_respond_text(p->req, 503, BYTES_LIT("Too many requests wait for this report.\n"));
@@ -192,8 +238,11 @@ static void on_space(struct backend_call *call, int outcome, struct bytes part,
 
 void activity_serve_space(struct gatewayd *gw, struct http_req *req)
 {
-    struct backend_call *call = &query_new(gw, req)->base.backend;
+    struct backend_call *call;
 
+    if (refuse_at_listener(gw, req))
+        return;
+    call = &query_new(gw, req)->base.backend;
     call->done = on_space;
     call->patient = true;
     call->deadline_ns = loop_now_ns(gw->loop) + SCAN_TIMEOUT_NS;

@@ -78,6 +78,12 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
     ask_need(c);
 }
 
+bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req)
+{
+    return gw->conf->enable_v2 && gw->conf->enable_v2_explicit &&
+           (http_req_tag(req) & (SERVER_PORT_HTTP | SERVER_PORT_CONSOLE)) == SERVER_PORT_HTTP;
+}
+
 static bool needs_no_user(const struct gatewayd *gw, const struct server_request *r,
                           enum guard guard)
 {

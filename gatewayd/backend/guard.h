@@ -5,6 +5,8 @@
 #ifndef CONCLAVE_GATEWAYD_BACKEND_GUARD_H
 #define CONCLAVE_GATEWAYD_BACKEND_GUARD_H
 
+#include <stdbool.h>
+
 struct gatewayd;
 struct http_req;
 
@@ -23,5 +25,7 @@ enum guard {
 /* Calls `serve`, at once or later, or refuses the request. `serve` may give it a probe of its own. */
 void guard_request(struct gatewayd *gw, struct http_req *req, enum guard guard,
                    void (*serve)(struct gatewayd *gw, struct http_req *req));
+/* Whether the listener of that request has a v2 API even if the cluster was migrated from etcd. */
+bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req);
 
 #endif

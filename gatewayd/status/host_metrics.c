@@ -111,6 +111,11 @@ static void put_settings(const struct gatewayd *gw, struct buf *b)
     setting_info(b, family, "max-txn-ops", "%" PRIu64, c->max_txn_ops);
     setting_info(b, family, "enable-v2", v2_is_served(gw) ? "true" : "false");
     setting_info(b, family, "auth-open-cluster-info", c->auth_open_cluster_info ? "true" : "false");
+    /* A host that joins must not open what the migration kept closed. */
+    if (backend_auth_state(gw->backend)->v2_migrated && !c->server.enable_grpc_gateway) {
+        setting_info(b, family, "enable-grpc-gateway", "false");
+        setting_info(b, family, "console", "%s", c->server.console);
+    }
 }
 
 void host_metrics(const struct gatewayd *gw, struct buf *b)

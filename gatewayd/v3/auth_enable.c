@@ -59,15 +59,19 @@ static void on_v2_user(struct grpc_call *call, int outcome)
         fail(call, outcome);
 }
 
-/* If v3 authentication is enabled already, the entry needs its root. */
+/* If v3 authentication is enabled already, the entry needs its root. The v2 users of a migrated
+ * cluster without a v2 API are dormant, and v3's root gets none of their data. */
 static void on_caller_checked(struct backend_call *backend, int outcome, struct bytes part,
                               uint64_t total_bytes)
 {
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+    const struct proto_auth_state *auth = backend_auth_state(call->gw->backend);
+    const struct gatewayd_conf *conf = call->gw->conf;
+    bool is_dormant = auth->v2_migrated && !(conf->enable_v2 && conf->enable_v2_explicit);
 
     if (outcome != OUT_OK && outcome != OUT_PERMISSION_DENIED)
         grpc_fail_outcome(call, outcome);
-    else if (outcome == OUT_OK || backend_auth_state(call->gw->backend)->enabled)
+    else if (outcome == OUT_OK || auth->enabled || is_dormant)
         grpc_forward_proposal(call, PROTO_KIND_AUTH_ENABLE);
     else
         grpc_auth_resolve_v2(call, on_v2_user);

@@ -6,12 +6,14 @@
  * While only v2 authentication is enabled, stored refuses with OUT_AUTH_FAILED unless the caller has
  * the snapshot token. The request is then repeated once as the v2 user whom the caller names.
  *
- * It refuses likewise while the v2 API is closed after a migration, since etcd's snapshots have no v2
- * data. That ends in a last request for a file without it.
+ * etcd's snapshots have no v2 data, so after a migration it refuses likewise unless the caller could
+ * read that data through the v2 API of the same listener. That ends in a last request for a file
+ * without it, or in an error if the caller wants only a whole one.
  */
 #include <stdlib.h>
 #include "config.h"
 #include "gatewayd/backend/auth_header.h"
+#include "gatewayd/backend/guard.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
@@ -29,20 +31,18 @@ enum {
 };
 
 /* One message with its prefix. */
-static void put_chunk(struct buf *b, struct bytes blob, uint64_t remaining_bytes, bool lacks_v2)
+static void put_chunk(struct buf *b, struct bytes blob, uint64_t remaining_bytes)
 {
     static const struct bytes version = BYTES_LIT(ETCD_CLUSTER_VERSION); /* as in /version */
     size_t len = pb_size_u64(PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes) +
                  pb_size_bytes(PB_SNAPSHOT_RESPONSE__BLOB, blob.len) +
-                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__VERSION, version.len) +
-                 pb_size_u64(SNAPSHOT_FIELD_LACKS_V2, lacks_v2);
+                 pb_size_bytes(PB_SNAPSHOT_RESPONSE__VERSION, version.len);
 
     grpc_put_prefix(buf_reserve(b, GRPC_PREFIX_BYTES), len);
     b->len += GRPC_PREFIX_BYTES;
     pb_put_u64(b, PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes);
     pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__BLOB, blob);
     pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__VERSION, version);
-    pb_put_u64(b, SNAPSHOT_FIELD_LACKS_V2, lacks_v2);
 }
 
 /* What is left of the file after `at` bytes of file and hash. */
@@ -97,8 +97,7 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
         uint64_t left = remaining(total_bytes, at);
         size_t len = (size_t)MIN(part.len, left > 0 ? MIN(left, CHUNK_BYTES) : HASH_BYTES);
 
-        put_chunk(&messages, bytes_of(part.data, len), remaining(total_bytes, at + len),
-                  lacks_v2 && at == 0);
+        put_chunk(&messages, bytes_of(part.data, len), remaining(total_bytes, at + len));
         part = bytes_of(part.data + len, part.len - len);
         at += len;
     }
@@ -112,12 +111,20 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
 
 static void on_refused(struct grpc_call *call, int outcome)
 {
+    const struct proto_auth_state *auth = backend_auth_state(call->gw->backend);
     struct buf *body = call->state;
+    bool needs_v2_root =
+        body->data[0] == SNAPSHOT_WHOLE_IF_READER && auth->v2_enabled && !auth->enabled;
 
     /* stored announces a migrated store before it sends a later result, so that is current. */
-    if (!auth_outcome_is_denial(outcome) || body->data[0] != SNAPSHOT_WHOLE_IF_OWNER ||
-        !backend_auth_state(call->gw->backend)->v2_migrated) {
+    if (!auth_outcome_is_denial(outcome) || body->data[0] == SNAPSHOT_WHOLE || needs_v2_root ||
+        !auth->v2_migrated) {
         fail(call, outcome);
+        return;
+    }
+    if (pb_find_bytes(call->base.message, SNAPSHOT_FIELD_WHOLE).len > 0 ||
+        server_request_is_from_console(call->base.request)) {
+        server_call_end(&call->base, GRPC_FAILED_PRECONDITION, SNAPSHOT_LACKS_V2_TEXT);
         return;
     }
     body->data[0] = SNAPSHOT_WITHOUT_V2;
@@ -164,18 +171,26 @@ static void free_body(struct grpc_call *call)
     free(call->state);
 }
 
+static enum snapshot_scope scope_of(const struct grpc_call *call)
+{
+    if (server_request_is_admin(call->base.request))
+        return SNAPSHOT_WHOLE;
+    return guard_listener_has_v2(call->gw, call->base.request->http) ? SNAPSHOT_WHOLE_IF_READER
+                                                                     : SNAPSHOT_WHOLE_IF_OWNER;
+}
+
 static void grpc_snapshot(struct grpc_call *call)
 {
-    const struct gatewayd_conf *conf = call->gw->conf;
+    struct bytes token = pb_find_bytes(call->base.message, SNAPSHOT_FIELD_WHOLE);
     struct buf *body = xcalloc(1, sizeof(*body));
-    bool is_open = (conf->enable_v2 && conf->enable_v2_explicit) ||
-                   server_request_is_admin(call->base.request);
 
     call->state = body;
     call->free_state = free_body;
-    buf_append_u8(body, is_open ? SNAPSHOT_WHOLE : SNAPSHOT_WHOLE_IF_OWNER);
-    if (bytes_has_prefix(call->base.token, BYTES_LIT(SNAPSHOT_TOKEN_PREFIX)))
-        buf_append_bytes(body, call->base.token);
+    buf_append_u8(body, scope_of(call));
+    if (!bytes_has_prefix(token, BYTES_LIT(SNAPSHOT_TOKEN_PREFIX)))
+        token = call->base.token;
+    if (bytes_has_prefix(token, BYTES_LIT(SNAPSHOT_TOKEN_PREFIX)))
+        buf_append_bytes(body, token);
     call->backend.body = buf_bytes(body);
     call->backend.done = on_first_attempt;
     call->backend.deadline_ns = call->base.deadline_ns;

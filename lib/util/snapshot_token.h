@@ -12,17 +12,22 @@
 #define SNAPSHOT_TOKEN_FILE "snapshot-token"
 #define SNAPSHOT_TOKEN_PREFIX "snapshot."
 
-/* The first byte of PROTO_READ_SNAPSHOT, which the token may follow. No byte means the first. */
+/* The first byte of PROTO_READ_SNAPSHOT, which the token may follow. No byte means the first. The
+ * second and third say who gets the data of a migrated v2 store, apart from the token's holder. */
 enum snapshot_scope {
     SNAPSHOT_WHOLE,
-    SNAPSHOT_WHOLE_IF_OWNER, /* The data of a migrated v2 store needs the token or v2's root. */
+    SNAPSHOT_WHOLE_IF_READER, /* a caller who may read all of it through the v2 API */
+    SNAPSHOT_WHOLE_IF_OWNER,  /* nobody, because the caller's listener has no v2 API */
     SNAPSHOT_WITHOUT_V2,
 };
 
-/* The first SnapshotResponse has this field if the v2 data was left out. */
-enum { SNAPSHOT_FIELD_LACKS_V2 = 18052 };
+/* A SnapshotRequest with this field gets a whole file, or else FAILED_PRECONDITION with the text
+ * below. Its value is a token or SNAPSHOT_NO_TOKEN, because the metadata may hold a v3 login. */
+enum { SNAPSHOT_FIELD_WHOLE = 18052 };
+#define SNAPSHOT_NO_TOKEN "-"
 #define SNAPSHOT_LACKS_V2_TEXT                                                                     \
-    "the snapshot lacks the v2 keys and users, because the v2 API has been closed since the "      \
-    "migration from etcd; one that is taken through the admin socket (--admin) has them"
+    "the snapshot lacks the v2 keys and users, which this caller cannot read at this address "     \
+    "since the migration from etcd; `conclavectl snapshot save` or `backup` gets them on a "       \
+    "member's host, as root or the member's user, and with --runtime-dir if the member sets that"
 
 #endif

@@ -26,9 +26,10 @@ static bool make_token(struct kv *kv, uint64_t cluster_id, struct buf *ret)
     const struct v2_account *root = v2_accounts_find(&v2->users, V2_AUTH_ROOT);
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     uint8_t mac[SHA256_BYTES];
+    bool has_use =
+        kv_auth_has_migrated_v2_data(kv) || (v2->enabled && root != NULL && !v3->enabled);
 
-    if (v3->enabled || !v3->has_key ||
-        (v2->enabled ? root == NULL : !kv_auth_has_migrated_v2_data(kv)))
+    if (!v3->has_key || !has_use)
         return false;
     buf_appendf(ret, SNAPSHOT_TOKEN_PREFIX "%" PRIx64 ".", cluster_id);
     buf_append_bytes(&text, buf_bytes(ret));
@@ -40,20 +41,25 @@ static bool make_token(struct kv *kv, uint64_t cluster_id, struct buf *ret)
     return true;
 }
 
+static bool needs_no_token(struct kv *kv, enum snapshot_scope scope, struct bytes stamp)
+{
+    const struct v2_auth *v2 = &kv_v2(kv)->auth;
+    bool is_v2_root = kv_v2_is_root(kv, stamp) == OUT_OK; /* So is anybody without v2 auth. */
+
+    if (scope == SNAPSHOT_WHOLE || !kv_auth_has_migrated_v2_data(kv))
+        return is_v2_root || kv_auth_store(kv)->enabled;
+    /* etcd gave v3's root no v2 data, and its v2 API shows no password hashes. */
+    return scope == SNAPSHOT_WHOLE_IF_READER && is_v2_root && (v2->enabled || v2->users.count == 0);
+}
+
 bool auth_snapshot_is_permitted(struct kv *kv, uint64_t cluster_id, struct bytes stamp,
                                 struct bytes request)
 {
     enum snapshot_scope scope = auth_snapshot_scope(request);
     struct bytes token = request.len > 0 ? bytes_of(request.data + 1, request.len - 1) : request;
     CLEANUP(buf_fini) struct buf valid = BUF_INIT;
-    bool is_v2_root = kv_v2_is_root(kv, stamp) == OUT_OK; /* So is anybody without v2 auth. */
 
-    if (scope == SNAPSHOT_WITHOUT_V2)
-        return true;
-    /* v3's root is no owner, because anybody can become that where etcd had no authentication. */
-    if (scope == SNAPSHOT_WHOLE_IF_OWNER && kv_auth_has_migrated_v2_data(kv)
-            ? is_v2_root && kv_v2(kv)->auth.enabled
-            : is_v2_root || kv_auth_store(kv)->enabled)
+    if (scope == SNAPSHOT_WITHOUT_V2 || needs_no_token(kv, scope, stamp))
         return true;
     return make_token(kv, cluster_id, &valid) && token.len == valid.len &&
            CRYPTO_memcmp(token.data, valid.data, valid.len) == 0;

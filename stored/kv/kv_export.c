@@ -51,6 +51,7 @@ struct kv_export {
     uint64_t lease_clock_ms;
     struct v2_backup v2;
     bool omits_v2;
+    bool is_v2_migrated; /* Even an unused store has to tell a restore that its API is closed. */
     struct v2_store empty_v2; /* what `v2` has then */
 
     struct arena arena;       /* keys and values of the items */
@@ -296,6 +297,7 @@ struct kv_export *kv_export_new(struct kv *kv)
     lease_view_init(&e->view, &kv->leases);
     e->lease_clock_ms = kv->leases.clock_ms;
     v2_backup_begin(&e->v2, &kv->v2, kv->applied_index, kv->applied_term);
+    e->is_v2_migrated = v2_store_is_migrated(&kv->v2);
     e->leases = xreallocarray(NULL, e->view.left + 1, sizeof(e->leases[0]));
     if (kv_cluster_version(kv).len > 0) /* once it is decided */
         add(e, ETCD_CLUSTER, BYTES_LIT("clusterVersion"), BYTES_LIT(FORMAT_VERSION));
@@ -486,7 +488,7 @@ static int walk_on(struct kv_export *e)
     if (e->bucket == ETCD_BUCKET_COUNT)
         return 0;
     if (e->bucket == ETCD_CONCLAVE_V2 &&
-        (e->is_frozen || (v2_state_is_unused(&e->v2.state) && !e->omits_v2))) {
+        (e->is_frozen || (v2_state_is_unused(&e->v2.state) && !e->is_v2_migrated))) {
         e->bucket++;
         return 1;
     }
