@@ -9,6 +9,7 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
+struct etcd_log;
 struct hmap;
 struct kv;
 
@@ -35,5 +36,10 @@ bool etcd_keeps_empty_password(const struct etcd_rules *rules);
  * same, or -EBADMSG with *ret_error (free()) if it may not be. */
 int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t index,
                      struct bytes payload, int outcome, char **ret_error);
+/* The same for the first entry after the database's index that has made a revision. etcd 3.4 stores
+ * its index with each revision, but not with leases and alarms, so those may be of later entries. If
+ * this entry made a revision in etcd too, the database is older, and the rest is not in doubt. */
+int etcd_rules_check_first_write(const struct etcd_rules *rules, const struct etcd_log *log,
+                                 uint64_t index, char **ret_error);
 
 #endif

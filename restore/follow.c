@@ -174,6 +174,7 @@ static int open_log(struct follower *f, uint64_t below)
 
 static void begin_following(struct follower *f)
 {
+    takeover_note_revision(&f->t, replica_kv(f->replica));
     log_tail_clear(&f->tail);
     buf_clear(&f->facts);
     f->facts_index = f->t.index;
@@ -341,7 +342,6 @@ static int apply_until(struct follower *f, uint64_t deadline_ns)
 {
     CLEANUP(buf_fini) struct buf payload = BUF_INIT;
     struct takeover *t = &f->t;
-    struct etcd_rules rules = takeover_rules(t);
 
     takeover_read_clock(t);
     while (t->index < committed_index(f) && loop_clock_ns() < deadline_ns) {
@@ -365,7 +365,7 @@ static int apply_until(struct follower *f, uint64_t deadline_ns)
                 .index = own.index, .term = own.term, .type = own.type, .data = own.data},
             &f->error);
         if (r >= 0)
-            r = etcd_rules_check(&rules, replica_kv(f->replica), own.index, own.data, r, &f->error);
+            r = takeover_check_entry(t, replica_kv(f->replica), own.index, own.data, r);
         if (r != 0)
             return r;
         if (own.type == PROTO_ENTRY_CONF)

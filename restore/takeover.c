@@ -272,6 +272,28 @@ struct etcd_rules takeover_rules(const struct takeover *t)
     return rules;
 }
 
+void takeover_note_revision(struct takeover *t, const struct kv *kv)
+{
+    struct kv_state state;
+
+    kv_get_state(kv, &state);
+    t->first_revision = state.revision;
+}
+
+int takeover_check_entry(struct takeover *t, struct kv *kv, uint64_t index, struct bytes payload,
+                         int outcome)
+{
+    struct etcd_rules rules = takeover_rules(t);
+    int r = etcd_rules_check(&rules, kv, index, payload, outcome, t->error);
+    struct kv_state state;
+
+    kv_get_state(kv, &state);
+    if (r != 0 || t->first_revision == 0 || state.revision == t->first_revision)
+        return r;
+    t->first_revision = 0;
+    return etcd_rules_check_first_write(&rules, &t->log, index, t->error);
+}
+
 int takeover_rehearse(struct takeover *t, struct kv *kv)
 {
     CLEANUP(buf_fini) struct buf payload = BUF_INIT;
@@ -290,7 +312,7 @@ int takeover_rehearse(struct takeover *t, struct kv *kv)
         entry.data = buf_bytes(&payload);
         r = kv_apply(kv, &entry, NULL);
         if (r >= 0)
-            r = etcd_rules_check(&rules, kv, i, entry.data, r, t->error);
+            r = takeover_check_entry(t, kv, i, entry.data, r);
         else
             *t->error = xasprintf("entry %" PRIu64 " cannot be applied: %s", i, strerror(-r));
     }
@@ -302,6 +324,7 @@ static int rehearse(void *user, struct kv *kv)
     struct takeover *t = user;
 
     etcd_orphans_find(&t->log, t->index, kv, &t->doubtful_leases);
+    takeover_note_revision(t, kv);
     return takeover_rehearse(t, kv);
 }
 

@@ -35,6 +35,7 @@ struct takeover {
     struct v2_store keys;
     uint64_t carried_count;
     struct hmap doubtful_leases; /* of etcd_orphans_find, as of the import */
+    int64_t first_revision;      /* of the keyspace before any entry; 0 once it has a later one */
 };
 
 void takeover_init(struct takeover *t, const struct takeover_args *args, char **error);
@@ -47,6 +48,11 @@ int takeover_find_state(struct takeover *t);
 /* Brings the tree from the snapshot to t->index. */
 int takeover_advance_tree(struct takeover *t);
 struct etcd_rules takeover_rules(const struct takeover *t);
+/* Call it before `kv` applies its first entry. */
+void takeover_note_revision(struct takeover *t, const struct kv *kv);
+/* Call it after `kv` has applied a carried entry. Refuses one whose effect in etcd may be another. */
+int takeover_check_entry(struct takeover *t, struct kv *kv, uint64_t index, struct bytes payload,
+                         int outcome);
 /* Applies the rest of the log in memory, and refuses an entry whose effect in etcd may be another.
  * `kv` is as of t->index, and can only be freed afterwards. */
 int takeover_rehearse(struct takeover *t, struct kv *kv);

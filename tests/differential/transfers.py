@@ -79,6 +79,9 @@ def migration(search, steps=150):
         _restart_etcd(search, [])
         expect("etcd keeps the v2 API closed", _v2_is_closed(etcd))
         search.watches.open_journal()
+        # With etcd 3.4, a log is refused unless it shows that its first write has succeeded.
+        search.must(api.AlarmRequest(action="DEACTIVATE", memberID=7, alarm="NOSPACE"))
+        search.must(api.PutRequest(key=b"c"))
         search.random_steps(steps)
         maintenance.alarms(search, ["NOSPACE"])  # A log with writes during CORRUPT is refused.
         search.enable_auth()

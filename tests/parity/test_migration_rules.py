@@ -436,6 +436,54 @@ def test_revocation_in_the_log_with_an_older_key(case):
             expect("the keys", [client.get(k)[0] for k in (key, "attached")], [None, None])
 
 
+@options(cases=["put", "txn", "revocation", "alarm", "ordinary"], not_on_etcd="it only opens its own")
+def test_failed_write_does_not_succeed_in_the_replay(case):
+    """etcd 3.4 stores a grant or the end of an alarm without its index. Later releases need no refusal."""
+    with etcd() as cluster:
+        member = cluster.start().members[0]
+        db = f"{member.data_dir}/member/snap/db"
+        is_ahead = json.loads(member.http("/version")[1])["etcdserver"].startswith("3.4.") and case != "ordinary"
+        with cluster.client() as client:
+            def grant():
+                error_of(client.call, "Lease/LeaseGrant", msg((1, 600), (2, 7)))
+
+            client.put("first")
+            if case == "alarm":
+                set_alarm(client, True)
+                client.call("KV/DeleteRange", msg((1, "first")))  # moves the index past the alarm
+            elif case == "ordinary":
+                grant()
+                client.put("second")
+                client.call("Maintenance/Hash")  # makes etcd write its database
+                shutil.copy(db, f"{member.dir}/earlier")
+            if case == "txn":
+                txn(client, nested(put(b"key", lease=7)))
+            else:
+                error_of(client.put, "key", "new", 0 if case == "alarm" else 7)
+            if case == "revocation":
+                error_of(client.call, "Lease/LeaseRevoke", msg((1, 7)))
+            if case == "alarm":
+                set_alarm(client, False)
+            else:
+                grant()
+            expect("etcd has the key", client.get("key")[0] is not None, case == "ordinary")
+        switch(cluster)
+        if case == "ordinary":
+            shutil.copy(f"{member.dir}/earlier", db)
+        why = refusal(member)
+        if is_ahead:
+            expect_in("may have failed in etcd", why or "it serves")
+            switch(cluster, Target("etcd"))
+            with cluster.start().client() as client:
+                client.put("any")
+            switch(cluster)
+            why = refusal(member)
+        expect("the refusal", why, None)
+        if not is_ahead:
+            with cluster.client() as client:
+                expect("the key exists", client.get("key")[0] is not None, case == "ordinary")
+
+
 @options(not_on_etcd="it only opens its own")
 def test_repeated_removal_in_the_log_keeps_the_tombstone():
     """The first removal precedes etcd's snapshot, and the second one is only in its log."""
