@@ -629,9 +629,11 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
 {
     CLEANUP(freep) char *path = xasprintf("%s/%s", sv->args.libexec_dir, kind->name);
     uint64_t watchdog_ms = settings_duration_ms(sv->args.settings, "child-watchdog-timeout");
+    bool is_default = !settings_is_given(sv->args.settings, "child-watchdog-timeout");
+    /* 3 s. A client renews a lease of 10 s when 6.7 s are left, and needs time to connect again. */
+    uint64_t standstill_ms = is_default && kind->carries_keep_alives ? watchdog_ms / 10 : 0;
 
-    if (kind->watchdog_divisor != 0 &&
-        !settings_is_given(sv->args.settings, "child-watchdog-timeout"))
+    if (kind->watchdog_divisor != 0 && is_default)
         watchdog_ms /= kind->watchdog_divisor;
     return child_new(&(struct child_args){
         .loop = sv->loop,
@@ -642,6 +644,7 @@ static struct child *make_child(struct supervisor *sv, const struct daemon_kind 
         .inherited_fd = sv->args.datadir->lock_fd,
         .listeners = sv->args.listeners,
         .watchdog_ms = watchdog_ms,
+        .standstill_ms = standstill_ms,
         .loads_data = kind->loads_data,
         .stop_ms = kind->stop_ms,
         .prng = &sv->prng,

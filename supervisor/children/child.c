@@ -89,6 +89,7 @@ struct child {
     unsigned int hangs;        /* lives that listened and then hung, since one has lasted */
     unsigned int hung_starts;  /* in a row */
     uint64_t answered_seconds; /* in this life, since it listens */
+    uint64_t still_seconds;    /* without a response or any activity */
     uint64_t cpu_ns;           /* for activity_has_ceased */
     unsigned int nonsense;
     char *status;
@@ -645,16 +646,27 @@ static void kill_hung(struct child *c)
     child_kill(c);
 }
 
+/* The first turn after a PING only takes the CPU time, and counts in any case. */
+static bool has_stood_still(struct child *c)
+{
+    if (c->args.standstill_ms == 0 || !has_started(c) || c->is_busy)
+        return false;
+    c->still_seconds =
+        activity_has_ceased(c->pid, &c->cpu_ns) && c->ping_seconds > 1 ? c->still_seconds + 1 : 1;
+    return c->still_seconds * 1000 >= c->args.standstill_ms;
+}
+
 /* Counted in turns, not in time: a supervisor that was itself stopped blames nobody. */
 static void on_unanswered(struct child *c)
 {
     bool may_block = c->is_busy || (c->args.loads_data && !has_started(c));
     unsigned int doublings =
         has_started(c) ? 0 : MIN(c->hung_starts, (unsigned int)START_DOUBLINGS_MAX);
+    bool is_still = has_stood_still(c);
 
     if (may_block && !activity_has_ceased(c->pid, &c->cpu_ns))
         c->ping_seconds = 1;
-    else if ((c->ping_seconds++ * 1000) >> doublings >= c->args.watchdog_ms)
+    else if ((c->ping_seconds++ * 1000) >> doublings >= c->args.watchdog_ms || is_still)
         kill_hung(c);
     else if (c->ping_seconds > HUNG_SECONDS && c->ever_listened)
         c->is_silent = true;

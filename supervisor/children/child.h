@@ -56,9 +56,10 @@ struct child_args {
     int inherited_fd; /* kept open in the child without being told about; -1: none */
     const struct listener_set *listeners; /* it gets its own of them; borrowed */
     uint64_t watchdog_ms;
-    bool loads_data;   /* so it may work for any time before READY without responding */
-    uint64_t stop_ms;  /* from STOP to SIGKILL */
-    struct prng *prng; /* jitter */
+    uint64_t standstill_ms; /* the same for one that has started and does nothing; 0: no other */
+    bool loads_data;        /* so it may work for any time before READY without responding */
+    uint64_t stop_ms;       /* from STOP to SIGKILL */
+    struct prng *prng;      /* jitter */
     const struct child_ops *ops;
     void *user;
 };

@@ -39,6 +39,7 @@ const struct daemon_kind daemon_kinds[] = {
         .stop_ms = 5000,
         /* One that hangs blinds its watchers, and nothing is lost when it is killed. */
         .watchdog_divisor = 3,
+        .carries_keep_alives = true,
         .lists = {{"listen-client-urls", "", "grpc+"},
                   {"listen-client-http-urls", "http+", NULL},
                   {"listen-metrics-urls", "metrics+", NULL},
@@ -49,6 +50,7 @@ const struct daemon_kind daemon_kinds[] = {
         .roles = ROLE_PROXY | ROLE_LEARNER,
         .mask = FOR_PROXYD,
         .stop_ms = 5000,
+        .carries_keep_alives = true,
         .lists = {{"listen-client-urls", "", NULL},
                   {"listen-metrics-urls", "metrics+", NULL},
                   {"listen-console-urls", "console+", NULL}},

@@ -34,6 +34,7 @@ struct daemon_kind {
     uint64_t stop_ms;              /* until it is killed */
     bool hands_over;               /* leadership, before anything stops */
     unsigned int watchdog_divisor; /* of the default child-watchdog-timeout; 0: none */
+    bool carries_keep_alives;      /* so it is replaced early if it stands still */
     bool loads_data;               /* as in struct child_args */
     struct daemon_list lists[DAEMON_LISTS_MAX];
 };

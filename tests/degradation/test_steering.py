@@ -270,7 +270,7 @@ def test_one_of_two_gatewayds_hangs() -> None:
             expect("the other one takes connections", member.http("/version")[0], 200)
             return "killing it" in member.log()
         until("the supervisor ends it, and with it its connections", is_replaced, pause_s=0.2)
-        member.wait_log("has not responded for 10 s")
+        member.wait_log("has not responded for 3 s")
 
 
 def put_without_deadline(member: Member) -> str | None:

@@ -133,6 +133,9 @@ while True:
                 time.sleep(0.01)
             say(b"PONG " + text[5:].encode())
             mode = modes()
+        elif "working" in mode:  # It uses CPU time, and says nothing.
+            while "working" in modes():
+                time.sleep(0.01)
         elif "stuck-busy" in mode:
             say(b"BUSY")
             signal.pause()

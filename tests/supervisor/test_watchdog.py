@@ -93,6 +93,16 @@ def test_busy_child_that_stands_still_is_killed() -> None:
         m.wait_event("^stored start", 2)
 
 
+def test_gatewayd_is_killed_early_only_if_it_stands_still() -> None:
+    with Member() as m:
+        m.mode("gatewayd0", "mute")
+        m.mode("gatewayd1", "working")
+        m.start("--gateway-count=2")
+        m.wait_event("^gatewayd1 start", 2)
+        kills = set(re.findall(r"(gatewayd(?: 1)?) \(pid \d+\) has not responded for (\d+) s", m.log()))
+        expect("the seconds that each got", kills, {("gatewayd", "3"), ("gatewayd 1", "10")})
+
+
 def test_port_refuses_while_a_restart_is_stuck() -> None:
     with Member() as m:
         m.start("--child-watchdog-timeout=5s")

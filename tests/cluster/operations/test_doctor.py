@@ -143,7 +143,7 @@ def test_doctor_through_a_proxy(target):
         finds(proxy, quorum="ok", members="ok: 3 of 3")
         leader = cluster.wait_leader()
         hung, dead = (m for m in cluster.members if m is not leader)
-        paused = hung.pause(["gatewayd"])
+        paused = hung.pause(["supervisor", "gatewayd"])
         finds(leader, *HASTY, quorum="ok", members=f"warning: {hung.name}")
         hung.resume(paused)
         dead.destroy()

@@ -47,7 +47,8 @@ def test_a_snapshot_gives_no_watch_to_a_recreated_user() -> None:
 @options(not_on_etcd="etcd checks a watch only when it begins")
 def test_a_crash_of_stored_gives_no_watch_to_a_recreated_user() -> None:
     """The stored that applies the change never hears of the watches, and its successor only loads the result."""
-    with Cluster(3, ["--bcrypt-cost=4", "--checkpoint-interval=100ms", "--log-level=debug"]).start() as cluster:
+    with Cluster(3, ["--bcrypt-cost=4", "--checkpoint-interval=100ms", "--log-level=debug",
+                     "--child-watchdog-timeout=10m"]).start() as cluster:
         cluster.enable_auth()
         leader, member = cluster.wait_leader(), cluster.followers()[0]
         with cluster.client(leader) as root, \

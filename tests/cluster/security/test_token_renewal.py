@@ -161,7 +161,7 @@ def test_commands_report_a_lost_lease(target):
 
 @options(not_on_etcd="it tests conclavectl")
 def test_lock_command_succeeds_although_the_release_fails(target):
-    with Cluster(target, 1).start() as cluster, contextlib.ExitStack() as stack:
+    with Cluster(target, 1, ["--child-watchdog-timeout=10m"]).start() as cluster, contextlib.ExitStack() as stack:
         m = cluster.members[0]
         holder = Command(stack, m, "lock", "--ttl=3", "l", "--", "sh", "-c", "echo holding; cat")
         holder.wait_for("holding")
