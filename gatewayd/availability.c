@@ -283,6 +283,12 @@ static void ping_daemons(struct availability *a, uint64_t pause_ms)
         backend_read(a->gw->backend, &a->stored.call, PROTO_READ_STATUS, false);
 }
 
+void availability_watch_daemons(struct availability *a)
+{
+    if (backend_ready(a->gw->backend))
+        ping_daemons(a, backend_election_ms(a->gw->backend) / PING_DIVISOR);
+}
+
 static bool daemons_respond(struct availability *a)
 {
     struct backend *backend = a->gw->backend;
@@ -290,7 +296,7 @@ static bool daemons_respond(struct availability *a)
 
     if (!backend_ready(backend))
         return false;
-    ping_daemons(a, election_ms / PING_DIVISOR);
+    availability_watch_daemons(a);
     return !is_silent(&a->raftd, election_ms) && !is_silent(&a->stored, election_ms);
 }
 

@@ -33,6 +33,8 @@ void availability_refresh(struct availability *a);
 /* Whether proxies should use this member. It responds from memory, and has raftd and stored checked
  * for the next time, since neither can report that it is paused. */
 bool availability_is_proxied(struct availability *a);
+/* Has both checked unless that was just done, so that availability_is_at_fault knows in time. */
+void availability_watch_daemons(struct availability *a);
 /* Has both checked now, however lately they have responded, and returns the time. */
 uint64_t availability_check_daemons(struct availability *a);
 /* Whether both have responded since then, and the state is one for proxies. */

@@ -25,7 +25,6 @@ enum {
     CLOSES_MS = 10000,       /* gRPC connects five times within that time. */
     PATIENT_HOLD_MS = 15000, /* gRPC gives up a connection after 20 s. */
     KEEP_ALIVE_REFUSAL_MS = 1000, /* Some libraries connect only for their next stream. */
-    HTTP_REFUSAL_MS = 300,
     HTTP_REFUSAL_INTERVAL_MS = 2000,
     ATTEMPTS_PER_STEP =
         10, /* Holds grow, so that Go's 100 attempts last for a quarter of an hour. */
@@ -83,6 +82,12 @@ static enum target target_of(const struct steering *s, const struct server_reque
     return targets_classify(s->targets, r->http);
 }
 
+static bool reaches_others_by_reconnecting(const struct steering *s, const struct server_request *r)
+{
+    return !server_request_is_from_proxy(r) && !server_request_is_admin(r) &&
+           target_of(s, r) != TARGET_MEMBER;
+}
+
 static struct call_sighting sighting_of(const struct steering *s, const struct server_request *r,
                                         struct bytes message)
 {
@@ -105,10 +110,11 @@ static struct call_sighting sighting_of(const struct steering *s, const struct s
 }
 
 /* With one endpoint, conclavectl waits for no SETTINGS. It repeats a refused call any number of times,
- * at the next address of that endpoint. */
+ * at the next address of that endpoint. The archiver has the same library. */
 static bool is_ctl_with_one_endpoint(const struct server_request *r)
 {
-    return !http_req_awaited_settings(r->http) && has_agent(r, "conclavectl");
+    return !http_req_awaited_settings(r->http) &&
+           (has_agent(r, "conclavectl") || has_agent(r, "conclave-archive"));
 }
 
 static bool is_ctl_by_shared_name(const struct steering *s, const struct server_request *r)
@@ -307,8 +313,7 @@ static bool is_write_of_waiting_ctl(const struct steering *s, const struct grpc_
 bool steering_can_move(const struct steering *s, const struct server_request *r)
 {
     return r->protocol == SERVER_GRPC && backend_status(s->gw->backend)->has_others &&
-           !server_request_is_from_proxy(r) && !server_request_is_admin(r) &&
-           target_of(s, r) != TARGET_MEMBER;
+           reaches_others_by_reconnecting(s, r);
 }
 
 /* A lease cannot wait for a state that takes no connections, nor for a second attempt. */
@@ -369,6 +374,11 @@ static void redirect_to_same_url(struct server_request *r)
 
 /* ---- admission ---- */
 
+static bool is_json_or_v2(const struct server_request *r)
+{
+    return r->protocol == SERVER_JSON || r->protocol == SERVER_V2;
+}
+
 static bool admits_http_request(struct steering *s, struct server_request *r)
 {
     enum target target = target_of(s, r);
@@ -377,21 +387,47 @@ static bool admits_http_request(struct steering *s, struct server_request *r)
     if (target == TARGET_MEMBER)
         return true;
     if (redirects && target == TARGET_SHARED_NAME)
-        http_req_refuse_connections(r->http, HTTP_REFUSAL_MS);
+        http_req_refuse_connections_in_turn(r->http);
     http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
     if (redirects)
         redirect_to_same_url(r);
     return !redirects;
 }
 
+/* The request may have arrived before the member noticed its failure, and may even time out before.
+ * Its client sees the error, as it would with a list, and its next attempt goes elsewhere. */
+static void on_http_failure(void *user, struct http_req *req)
+{
+    struct steering *s = user;
+    const struct server_request *r = server_request_of(req);
+    uint64_t now_ms = loop_now_ms(s->gw->loop);
+    bool has_waited = now_ms - http_req_start_ms(req) >= backend_election_ms(s->gw->backend);
+
+    if (r == NULL || !is_json_or_v2(r) || !reaches_others_by_reconnecting(s, r))
+        return;
+    if (!availability_declines(s->gw->availability, r, NULL) &&
+        !(has_waited && availability_is_at_fault(s->gw->availability)))
+        return;
+    if (target_of(s, r) == TARGET_SHARED_NAME &&
+        now_ms >= s->http_refusal_ms + HTTP_REFUSAL_INTERVAL_MS) {
+        s->http_refusal_ms = now_ms;
+        http_req_refuse_connections(req, HTTP_REFUSAL_MS);
+    }
+    http_req_dismiss_connection(req, (struct http_return){.hold_ms = HTTP_HOLD_MS});
+}
+
 bool steering_admits_request(struct steering *s, struct server_request *r)
 {
+    if (is_json_or_v2(r)) {
+        http_req_report_failures(r->http, on_http_failure, s);
+        availability_watch_daemons(s->gw->availability);
+    }
     /* An HTTP/2 proxy can put a v2 write on the connection of gRPC calls. */
     if (UNLIKELY(r->method == NULL && http_req_is_on_trial(r->http)))
         http_req_keep_connection(r->http, 0);
     if (LIKELY(!availability_declines(s->gw->availability, r, NULL)))
         return true;
-    if (r->protocol == SERVER_JSON || r->protocol == SERVER_V2)
+    if (is_json_or_v2(r))
         return admits_http_request(s, r);
     /* The sooner a call is turned away, the more likely it is the last one of its connection. */
     if (!should_leave(s, r, NULL) || is_etcd_go_client(r) || http_req_is_on_trial(r->http) ||
@@ -466,20 +502,11 @@ void steering_on_refusal(struct steering *s, struct grpc_call *call)
         turn_away(s, r, &call->base.message);
 }
 
-/* Such a client sees the error, as it would with a list, and its next attempt goes elsewhere. */
+/* A stream reports its error after a status of 200. */
 void steering_on_finished(struct steering *s, const struct server_request *r)
 {
-    uint64_t now_ms = loop_now_ms(s->gw->loop);
-
-    if ((r->protocol != SERVER_JSON && r->protocol != SERVER_V2) ||
-        LIKELY(!availability_declines(s->gw->availability, r, NULL)))
-        return;
-    if ((r->code == GRPC_UNAVAILABLE || http_req_status(r->http) >= 500) &&
-        now_ms >= s->http_refusal_ms + HTTP_REFUSAL_INTERVAL_MS &&
-        target_of(s, r) == TARGET_SHARED_NAME) {
-        s->http_refusal_ms = now_ms;
-        http_req_refuse_connections(r->http, HTTP_REFUSAL_MS);
-    }
+    if (r->code == GRPC_UNAVAILABLE && http_req_status(r->http) == 200)
+        on_http_failure(s, r->http);
 }
 
 void steering_on_change(struct steering *s)

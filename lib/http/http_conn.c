@@ -161,8 +161,8 @@ static size_t conn_unsent(const struct http_conn *conn)
 /* HTTP/1.1 has one request at a time. */
 static bool output_is_held(const struct http_conn *conn)
 {
-    return conn->req_count != 0 && conn->proto->resume == NULL &&
-           LIST_ENTRY(conn->reqs.next, struct http_req, link)->is_held;
+    return conn->awaits_refusal || (conn->req_count != 0 && conn->proto->resume == NULL &&
+                                    LIST_ENTRY(conn->reqs.next, struct http_req, link)->is_held);
 }
 
 /* The peer does not read and we hold enough for it: then we do not read either. */

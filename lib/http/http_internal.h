@@ -330,13 +330,16 @@ struct http_conn {
     uint64_t partly_hold_ms;   /* what remains of an endless hold once the server serves partly */
     uint64_t refusal_ms;       /* of its listener, after the client has seen the GOAWAY */
     uint64_t unheard_until_ms; /* for how long that is awaited; 0: it is not */
-    uint64_t usable_ms;        /* HTTP/2: when awaited_settings was set */
-    uint32_t library;          /* HTTP/2: a hash of which settings the client began with */
-    uint64_t kept_until_ms;    /* http_req_keep_connection */
-    uint64_t linger_ms;        /* when lingering began */
-    bool doomed : 1;           /* to be destroyed at the next safe place */
-    bool finish : 1;           /* close when the output has left */
-    bool lingering : 1;        /* output shut down; reading until the peer closes too */
+    bool awaits_refusal;       /* nothing is sent until its listener may refuse again */
+    void (*on_failure)(void *user, struct http_req *req); /* http_req_report_failures */
+    void *failure_user;
+    uint64_t usable_ms;     /* HTTP/2: when awaited_settings was set */
+    uint32_t library;       /* HTTP/2: a hash of which settings the client began with */
+    uint64_t kept_until_ms; /* http_req_keep_connection */
+    uint64_t linger_ms;     /* when lingering began */
+    bool doomed : 1;        /* to be destroyed at the next safe place */
+    bool finish : 1;        /* close when the output has left */
+    bool lingering : 1;     /* output shut down; reading until the peer closes too */
     bool read_closed : 1;
     bool read_paused : 1; /* by the protocol */
     bool draining : 1;
@@ -362,6 +365,7 @@ struct http_listener {
     struct http_scheme optional; /* TLS next to a plain scheme; .tls NULL: none */
     bool paused;                 /* out of descriptors, or refusing: until the next tick */
     uint64_t refuses_until_ms;   /* 0: this process has not stopped the socket */
+    uint64_t rests_until_ms;     /* http_req_refuse_connections_in_turn */
 };
 
 struct http_server {

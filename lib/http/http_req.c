@@ -539,12 +539,19 @@ static bool answer_goes_on(const struct http_req *req)
     return !req->ended;
 }
 
+static void set_status(struct http_req *req, int status)
+{
+    req->status = status;
+    if (UNLIKELY(status >= 500) && req->conn->on_failure != NULL)
+        req->conn->on_failure(req->conn->failure_user, req);
+}
+
 void http_respond(struct http_req *req, const struct http_response *response)
 {
     assert(response->status >= 200 && response->status <= 599);
     if (!answer_begins(req))
         return;
-    req->status = response->status;
+    set_status(req, response->status);
     req->ended = true;
     req->conn->proto->respond(req, response);
     http_conn_dirty(req->conn);
@@ -614,7 +621,7 @@ void http_respond_begin(struct http_req *req, int status, const struct http_head
     assert(status >= 200 && status <= 599);
     if (!answer_begins(req))
         return;
-    req->status = status;
+    set_status(req, status);
     req->conn->proto->begin(req, status, headers, header_count);
     http_conn_dirty(req->conn);
 }

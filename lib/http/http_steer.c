@@ -16,6 +16,7 @@ enum {
     BACKOFF_MS = 10000, /* the longest that gRPC waits after the closes of as long a time */
     UNHEARD_MS = 500,
     AT_ONCE_MS = 200,
+    REST_MS = 500, /* etcd's v2 client waits a second for a response */
     HOSTS_MAX = 65536,
 };
 
@@ -78,6 +79,27 @@ static void refuse_for(struct http_conn *conn, uint64_t for_ms)
     }
 }
 
+/* A response goes out only while enough of a refusal is left for its client to connect again. */
+static void take_turn(struct http_conn *conn)
+{
+    uint64_t now_ms = loop_now_ms(conn->server->loop);
+
+    conn->awaits_refusal = false;
+    LIST_FOREACH(it, &conn->server->listeners) {
+        struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
+
+        if (l->fd != conn->listener_fd || conn->server->availability == HTTP_AVAILABLE)
+            continue;
+        if (now_ms >= l->rests_until_ms) {
+            l->rests_until_ms = now_ms + HTTP_REFUSAL_MS + REST_MS;
+            refuse_for(conn, HTTP_REFUSAL_MS);
+        }
+        conn->awaits_refusal = l->refuses_until_ms < now_ms + HTTP_REFUSAL_MS / 2;
+    }
+    if (!conn->awaits_refusal)
+        http_conn_dirty(conn);
+}
+
 static void release_due(void *user)
 {
     struct http_server *server = user;
@@ -93,7 +115,10 @@ static void release_due(void *user)
                 http_conn_doom(conn);
             http_steer_release(conn);
         }
-        waits = waits || (conn->held_until_ms != 0 && conn->held_until_ms != UINT64_MAX);
+        if (conn->awaits_refusal)
+            take_turn(conn);
+        waits = waits || conn->awaits_refusal ||
+                (conn->held_until_ms != 0 && conn->held_until_ms != UINT64_MAX);
     }
     LIST_FOREACH(it, &server->listeners) {
         struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
@@ -293,4 +318,17 @@ void http_req_refuse_connections(struct http_req *req, uint64_t for_ms)
     conn->refusal_ms = MAX(conn->refusal_ms, for_ms);
     refuse_for(conn, for_ms);
     start_timer(conn->server);
+}
+
+void http_req_refuse_connections_in_turn(struct http_req *req)
+{
+    take_turn(req->conn);
+    start_timer(req->conn->server);
+}
+
+void http_req_report_failures(struct http_req *req, void (*fn)(void *user, struct http_req *req),
+                              void *user)
+{
+    req->conn->on_failure = fn;
+    req->conn->failure_user = user;
 }

@@ -23,6 +23,7 @@ enum {
     HTTP_HOLD_MS =
         400, /* Status is due within a second, and most short commands finish elsewhere. */
     HTTP_PARTLY_HOLD_MS = 2000,
+    HTTP_REFUSAL_MS = 300,
 };
 
 /* What awaits a client that reconnects after it was sent away. */
@@ -59,5 +60,13 @@ void http_req_local_address(const struct http_req *req, char *ret, size_t size);
  * host. Open connections are not affected. Call it before the client is sent away: with HTTP/2, the
  * time counts from when it has acknowledged that, which is awaited for half a second. */
 void http_req_refuse_connections(struct http_req *req, uint64_t for_ms);
+/* The same for clients that may come at any rate. The port then takes connections for a while, and
+ * the response to this request waits for the next refusal. */
+void http_req_refuse_connections_in_turn(struct http_req *req);
+
+/* From now on, `fn` is called before a response with a status of 500 or more begins on the connection
+ * of this request, in time to dismiss it. */
+void http_req_report_failures(struct http_req *req, void (*fn)(void *user, struct http_req *req),
+                              void *user);
 
 #endif
