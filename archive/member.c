@@ -11,6 +11,8 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
+enum { SILENCE_MS = 10000 }; /* Only a new connection leaves a frozen host behind a shared name. */
+
 int member_init(struct member *m, const char *endpoint, struct io_error *e)
 {
     CLEANUP(freep) char *copy = xstrdup(endpoint);
@@ -23,6 +25,8 @@ int member_init(struct member *m, const char *endpoint, struct io_error *e)
                                   &(struct grpc_channel_conf){.endpoints = &copy,
                                                               .endpoint_count = 1,
                                                               .dial_ms = 2000,
+                                                              .keepalive_ms = SILENCE_MS,
+                                                              .keepalive_timeout_ms = SILENCE_MS,
                                                               .user_agent = "conclave-archive"},
                                   &why);
     return m->channel != NULL ? 0 : io_fail(e, IO_FAILED, "%s", why);

@@ -27,8 +27,9 @@
 enum {
     PAUSE_MS_MIN = 100,
     PAUSE_MS_MAX = 3000,
-    RETRY_MS = 25,  /* between two sendings of one call */
-    LOGINS_MAX = 3, /* for one call: a restart or an auth change can also end the new token */
+    ADDRESS_MS = 1000, /* for TCP, while a name has further addresses; it grows with the pause */
+    RETRY_MS = 25,     /* between two sendings of one call */
+    LOGINS_MAX = 3,    /* for one call: a restart or an auth change can also end the new token */
 };
 
 struct endpoint {
@@ -38,7 +39,7 @@ struct endpoint {
     struct http_client *former; /* finishes its calls after a GOAWAY */
     bool is_ready;              /* its SETTINGS have arrived */
     bool up, answers;           /* it took the connection; it said something on it */
-    struct loop_timer *timer;   /* the pause after a failure */
+    struct loop_timer *timer;   /* the pause after a failure, or ADDRESS_MS */
     uint64_t pause_ms;
     char *error; /* of the last attempt */
 };
@@ -129,6 +130,7 @@ static void on_connected(void *user, struct http_client *http)
 {
     struct endpoint *e = user;
 
+    loop_timer_stop(e->timer);
     e->up = true;
     e->answers = false;
     calls_start(e->channel);
@@ -180,8 +182,9 @@ static void on_disconnected(void *user, struct http_client *http, int error)
             e->error = xasprintf("connection error: desc = \"transport: Error while dialing: dial "
                                  "%s: connect: %s\"",
                                  target, why);
-        e->at.address_next++;
     }
+    if (!worked || error == -ETIMEDOUT) /* A host that is frozen still accepts connections. */
+        e->at.address_next++;
     e->up = e->is_ready = false;
     e->http = NULL;
     http_client_free(http);
@@ -198,8 +201,12 @@ static void endpoint_connect(void *user)
     struct endpoint *e = user;
     struct grpc_channel *channel = e->channel;
 
-    if (e->http != NULL)
-        return;
+    if (e->http != NULL) {
+        if (http_client_was_accepted(e->http))
+            return;
+        http_client_free(TAKE(e->http));
+        e->at.address_next++;
+    }
     if (e->at.address_next >= e->at.address_count)
         endpoint_resolve(e);
     for (; e->at.address_next < e->at.address_count; e->at.address_next++) {
@@ -220,6 +227,8 @@ static void endpoint_connect(void *user)
 
         e->http = http_client_connect(channel->loop, e->at.addresses[e->at.address_next],
                                       e->at.port, &options, &handler, e);
+        if (e->http != NULL && e->at.address_next + 1 < e->at.address_count)
+            loop_timer_start(e->timer, ADDRESS_MS - PAUSE_MS_MIN + e->pause_ms, 0);
         if (e->http != NULL)
             return;
         target = http_endpoint_target(&e->at);

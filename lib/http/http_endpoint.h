@@ -8,7 +8,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { HTTP_ENDPOINT_ADDRESSES_MAX = 4 };
+enum { HTTP_ENDPOINT_ADDRESSES_MAX = 16 };
 
 struct http_endpoint {
     char *text;

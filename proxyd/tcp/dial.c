@@ -17,7 +17,7 @@ struct dial {
     struct loop *loop;
     struct place *place;
     struct place_waiter waiter;
-    size_t next_address;
+    size_t turn, next_address;
     int fd; /* -1: none is under way */
     struct loop_io *io;
     struct loop_timer *timer;
@@ -75,7 +75,7 @@ static void try_next(struct dial *d)
     socklen_t len;
 
     while (!dial_is_own_fault(d->error) &&
-           place_address(d->place, d->next_address++, &address, &len))
+           place_address(d->place, d->turn, d->next_address++, &address, &len))
         if (attempt(d, &address, len))
             return;
     place_doubt(d->place);
@@ -124,6 +124,7 @@ void dial_start(struct loop *loop, struct place *place, void (*done)(void *user,
 
     d->loop = loop;
     d->place = place;
+    d->turn = place_next_turn(place);
     d->waiter = (struct place_waiter){.ready = on_place, .user = d};
     list_init(&d->waiter.node);
     d->fd = -1;

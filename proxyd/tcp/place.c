@@ -21,6 +21,7 @@ struct place {
     bool is_numeric;
     bool is_doubted;
     char **addresses;
+    size_t address_count, turn;
     uint64_t known_ms;
     uint64_t asked_ms;
     struct lookup *lookup;
@@ -34,6 +35,7 @@ static void take_addresses(struct place *p, char *const *addresses)
     lookup_free(p->addresses);
     while (addresses[count] != NULL)
         count++;
+    p->address_count = count;
     p->addresses = xcalloc(count + 1, sizeof(*p->addresses));
     for (size_t i = 0; i < count; i++)
         p->addresses[i] = xstrdup(addresses[i]);
@@ -98,11 +100,15 @@ void place_forget(struct place_waiter *waiter)
     list_remove(&waiter->node);
 }
 
-bool place_address(const struct place *p, size_t number, struct sockaddr_storage *ret,
+size_t place_next_turn(struct place *p)
+{
+    return p->turn++;
+}
+
+bool place_address(const struct place *p, size_t turn, size_t number, struct sockaddr_storage *ret,
                    socklen_t *ret_len)
 {
-    for (size_t i = 0; p->addresses[i] != NULL; i++)
-        if (i == number)
-            return tcp_parse_address(p->addresses[i], p->port, ret, ret_len);
-    return false;
+    return number < p->address_count &&
+           tcp_parse_address(p->addresses[(turn + number) % p->address_count], p->port, ret,
+                             ret_len);
 }

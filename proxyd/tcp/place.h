@@ -29,8 +29,11 @@ void place_forget(
     struct place_waiter *waiter); /* also of one that never waited, once initialised */
 /* Nobody answered there: the next one looks it up anew, however old the answer is. */
 void place_doubt(struct place *p);
+/* A name may stand for all members, and one of them may be broken, so each connection begins with the
+ * next address. */
+size_t place_next_turn(struct place *p);
 /* False: it has no more than `number` addresses. */
-bool place_address(const struct place *p, size_t number, struct sockaddr_storage *ret,
+bool place_address(const struct place *p, size_t turn, size_t number, struct sockaddr_storage *ret,
                    socklen_t *ret_len);
 
 #endif

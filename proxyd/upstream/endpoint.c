@@ -9,6 +9,7 @@
  */
 #include "proxyd/upstream/endpoint.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -64,7 +65,7 @@ static void update_fitness(struct endpoint *e)
 
     if (fitness == before)
         return;
-    if (before != FITNESS_UNKNOWN || fitness != FITNESS_FIT)
+    if (!e->is_candidate && (before != FITNESS_UNKNOWN || fitness != FITNESS_FIT))
         log_info("the member at %s %s", e->url.text, fitness_text(fitness));
     e->fitness = fitness;
     report(e, before == FITNESS_FIT ? ENDPOINT_FAILED : ENDPOINT_CHANGED);
@@ -299,6 +300,13 @@ static void on_pulse_news(void *user)
         update_fitness(user);
 }
 
+static uint64_t bytes_received(void *user)
+{
+    const struct endpoint *e = user;
+
+    return pool_bytes_received(e->pool);
+}
+
 static void on_pulse_beat(void *user)
 {
     report(user, ENDPOINT_BEAT);
@@ -312,7 +320,9 @@ static void on_open(void *user, const struct identity *identity)
     struct pin *pin = e->args.pin;
     bool is_behind = pin_admits(pin, identity) && identity->revision < pin->revision;
 
-    log_info("connected to the member at %s", e->url.text);
+    if (!e->is_candidate)
+        log_info("connected to the member at %s", e->url.text);
+    e->dialed_ms = 0;
     free(TAKE(e->error));
     e->is_up = true;
     e->identity = *identity;
@@ -326,7 +336,8 @@ static void on_open(void *user, const struct identity *identity)
     e->revision_due_epoch = pin->epoch;
     e->passed_over_beats = 0;
     e->pulse = pulse_new(&(struct pulse_args){.p = e->args.p,
-                                              .pool = e->pool,
+                                              .client = pool_control(e->pool),
+                                              .bytes_received = bytes_received,
                                               .on_news = on_pulse_news,
                                               .on_beat = on_pulse_beat,
                                               .user = e});
@@ -342,13 +353,14 @@ static void on_lost(void *user, const char *why, bool is_loop)
     uint64_t longest_ms = dial_bounded_ms(e->args.p->conf->failure_wait_ms);
     bool is_news = e->error == NULL;
 
-    if (is_loop)
+    if (is_loop && !e->is_candidate)
         mark_loop(e);
-    else if (is_news && !e->is_gone)
+    else if (is_news && !e->is_gone && !e->is_candidate)
         log_warn("member at %s cannot be reached: %s", e->url.text, why);
     if (e->is_up)
         e->lost_ns = loop_clock_ns();
-    e->failure_count += !e->is_up;
+    e->address_turn += !e->is_up;
+    e->dialed_ms = 0;
     e->is_up = false;
     probe_forget(TAKE(e->probe));
     pulse_free(TAKE(e->pulse));
@@ -359,12 +371,20 @@ static void on_lost(void *user, const char *why, bool is_loop)
     report(e, is_news ? ENDPOINT_FAILED : ENDPOINT_CHANGED);
 }
 
+static bool is_fit(void *user)
+{
+    const struct endpoint *e = user;
+
+    return e->fitness >= FITNESS_LOW_ON_SPACE;
+}
+
 static void on_address(void *user, char *const *addresses, const char *why)
 {
     struct endpoint *e = user;
-    int r = addresses != NULL ? pool_open(e->pool, dial_address(addresses, e->failure_count)) : 0;
+    int r = addresses != NULL ? pool_open(e->pool, dial_address(addresses, e->address_turn)) : 0;
 
     e->lookup = NULL;
+    e->dialed_ms = loop_now_ms(e->args.p->loop);
     if (addresses == NULL || r < 0)
         on_lost(e, r < 0 ? strerror(-r) : why, false);
 }
@@ -396,9 +416,26 @@ struct endpoint *endpoint_new(const struct endpoint_args *args, const char *url)
                                            .tls = args->tls,
                                            .on_open = on_open,
                                            .on_lost = on_lost,
+                                           .is_fit = is_fit,
                                            .user = e});
     e->timer = loop_timer_new(args->p->loop, "member", on_timer, e);
     loop_timer_start(e->timer, 0, 0);
+    return e;
+}
+
+struct endpoint *endpoint_new_candidate(struct endpoint *of,
+                                        void (*on_event)(void *user, struct endpoint *e,
+                                                         enum endpoint_event event),
+                                        void *user)
+{
+    struct endpoint *e = endpoint_new(&of->args, of->url.text);
+
+    assert(e != NULL);
+    e->args.on_event = on_event;
+    e->args.user = user;
+    e->is_candidate = true;
+    e->was_empty = of->was_empty;
+    e->address_turn = of->address_turn + ++of->candidate_count;
     return e;
 }
 

@@ -43,12 +43,14 @@ struct endpoint {
     bool was_empty;            /* and has not caught up since, on any connection */
     bool is_wiped;             /* a linearizable read on this connection has confirmed that */
     bool is_second_bootstrap;  /* by the pin's known members; members.c sets it */
-    bool is_gone;              /* from the member list; freed when its calls are over */
-    char *error;               /* why it was last lost; NULL while it is up and before that */
-    struct identity identity;  /* while it is up */
-    uint64_t first_revision;   /* when this connection was opened */
+    bool is_gone;             /* from the member list, or replaced; freed when its calls are over */
+    bool is_candidate;        /* of scout.h; it logs nothing */
+    char *error;              /* why it was last lost; NULL while it is up and before that */
+    struct identity identity; /* while it is up */
+    uint64_t first_revision;  /* when this connection was opened */
     enum fitness fitness;
     uint64_t lost_ns;               /* when it was last up; 0: never */
+    uint64_t dialed_ms;             /* of the connection that is being opened; or 0 */
     struct pulse *pulse;            /* while it is up */
     unsigned int passed_over_beats; /* in a row; members.c counts them */
 
@@ -56,17 +58,22 @@ struct endpoint {
     struct probe *probe;
     struct loop_timer *timer;
     uint64_t pause_ms;
-    size_t failure_count;
-    enum fitness checked;         /* by the checks alone */
-    bool is_low_on_space;         /* as of the last check that succeeded */
-    bool is_checking, is_reading; /* the first two parts of a check */
-    bool lacks_readyz;            /* etcd, or a port for gRPC alone */
+    size_t address_turn, candidate_count; /* choose among the addresses of a name */
+    enum fitness checked;                 /* by the checks alone */
+    bool is_low_on_space;                 /* as of the last check that succeeded */
+    bool is_checking, is_reading;         /* the first two parts of a check */
+    bool lacks_readyz;                    /* etcd, or a port for gRPC alone */
     bool refuses_status;
     bool is_suspect;                           /* see endpoint_suspect */
     uint64_t revision_due, revision_due_epoch; /* that it must reach unless it was restored; or 0 */
 };
 
 struct endpoint *endpoint_new(const struct endpoint_args *args, const char *url); /* NULL: no URL */
+/* Another one for the same URL. Each starts at the next address of its name. */
+struct endpoint *endpoint_new_candidate(struct endpoint *of,
+                                        void (*on_event)(void *user, struct endpoint *e,
+                                                         enum endpoint_event event),
+                                        void *user);
 void endpoint_free(struct endpoint *e); /* its calls end */
 /* It is connected and belongs to the pinned cluster. */
 bool endpoint_is_usable(const struct endpoint *e);

@@ -24,6 +24,7 @@
 #include "proxyd/upstream/peer_poll.h"
 #include "proxyd/upstream/pool.h"
 #include "proxyd/upstream/pulse.h"
+#include "proxyd/upstream/scout.h"
 #include "proxyd/upstream/tls.h"
 
 enum {
@@ -332,6 +333,7 @@ static void review(struct members *m)
     FOR_EACH_ENDPOINT(e, m)
         log_foreign(m, e);
     find_fittest(m);
+    scout_wake(m->scout);
     if (m->on_change != NULL)
         m->on_change(m->change_user);
 }
@@ -374,16 +376,55 @@ static size_t connections_per_endpoint(const struct members *m)
            MAX(members_endpoint_count(m), (size_t)1);
 }
 
-static void add_endpoint(struct members *m, const char *url)
+static struct endpoint *find_endpoint(const struct members *m, const char *url)
+{
+    FOR_EACH_ENDPOINT(e, m)
+        if (strcmp(e->url.text, url) == 0)
+            return e;
+    return NULL;
+}
+
+/* ENDPOINTS_MAX: there is none. */
+static unsigned int free_number(const struct members *m)
 {
     unsigned int number = 0;
 
-    FOR_EACH_ENDPOINT(e, m)
-        if (strcmp(e->url.text, url) == 0)
-            return;
     while (number < ENDPOINTS_MAX && m->endpoints[number] != NULL)
         number++;
-    if (number == ENDPOINTS_MAX)
+    return number;
+}
+
+static void retire(struct endpoint *e)
+{
+    e->is_gone = true;
+    pool_abort_repeatable(e->pool);
+}
+
+static bool replace_endpoint(struct members *m, struct endpoint *e)
+{
+    struct endpoint *former = find_endpoint(m, e->url.text);
+    unsigned int number = free_number(m);
+
+    if (former == NULL || number == ENDPOINTS_MAX ||
+        (suspects_second_bootstrap(m) && !pin_knows_member(&m->pin, e->identity.member_id)))
+        return false;
+    log_info("%s also leads to member %" PRIx64 ", which %s: moving there", e->url.text,
+             e->identity.member_id, fitness_text(e->fitness));
+    retire(former);
+    e->args = former->args;
+    e->args.number = number;
+    e->is_candidate = false;
+    m->endpoints[number] = e;
+    pool_set_limit(e->pool, connections_per_endpoint(m));
+    review(m);
+    return true;
+}
+
+static void add_endpoint(struct members *m, const char *url)
+{
+    unsigned int number = free_number(m);
+
+    if (find_endpoint(m, url) != NULL || number == ENDPOINTS_MAX)
         return;
     m->added_tick = m->tick_count;
     m->endpoints[number] = endpoint_new(&(struct endpoint_args){.p = m->p,
@@ -401,8 +442,7 @@ static void set_endpoints(struct members *m, const struct url_list *urls)
         if (cluster_list_has(urls, e->url.text))
             continue;
         log_info("removed endpoint %s, which is no longer in the member list", e->url.text);
-        e->is_gone = true;
-        pool_abort_repeatable(e->pool);
+        retire(e);
     }
     for (size_t i = 0; i < urls->count; i++)
         add_endpoint(m, urls->items[i]);
@@ -410,6 +450,7 @@ static void set_endpoints(struct members *m, const struct url_list *urls)
         pool_set_limit(e->pool, connections_per_endpoint(m));
     m->has_list = true;
     find_fittest(m);
+    scout_wake(m->scout);
 }
 
 static bool on_peer_list(void *user, const struct cluster_list *list)
@@ -661,6 +702,7 @@ int members_new(struct proxyd *p, struct members **ret)
     *ret = m;
     m->p = p;
     m->steady = ENDPOINTS_MAX;
+    m->scout = scout_new(m, replace_endpoint);
     m->tick = loop_timer_new(p->loop, "members", on_tick, m);
     loop_timer_start(m->tick, TICK_MS, 0);
     list_cache_init(&m->cache, p->loop, p->conf);
@@ -691,6 +733,7 @@ void members_free(struct members *m)
     for (size_t i = 0; i < ENDPOINTS_MAX; i++)
         if (m->endpoints[i] != NULL)
             endpoint_free(TAKE(m->endpoints[i]));
+    scout_free(m->scout);
     loop_timer_free(m->tick);
     tls_context_free(m->tls);
     tls_context_free(m->peer_tls);

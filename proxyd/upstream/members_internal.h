@@ -18,8 +18,9 @@ struct members {
     struct pin pin;
     size_t member_count; /* of the pinned cluster; 0: no list has told */
     struct list_cache cache;
-    struct peer_poll *poll;             /* NULL with proxy-endpoints */
-    struct endpoint_sync *sync;         /* NULL without an interval */
+    struct peer_poll *poll;     /* NULL with proxy-endpoints */
+    struct endpoint_sync *sync; /* NULL without an interval */
+    struct scout *scout;
     struct tls_context *tls, *peer_tls; /* for https:// */
     struct loop_timer *tick;
     uint64_t tick_count;

@@ -13,6 +13,7 @@
 #include "proxyd/upstream/pool.h"
 
 #include <errno.h>
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -26,6 +27,7 @@
 #include "proxyd/proxyd.h"
 #include "proxyd/upstream/dial.h"
 #include "proxyd/upstream/probe.h"
+#include "proxyd/upstream/pulse.h"
 
 enum {
     /* In ticks, so that a pause of this process does not look like one of the member. */
@@ -33,6 +35,9 @@ enum {
     VERIFY_TICKS = 3,
     IDLE_TICKS = 10,
     NO_DIAL_TICKS = 2,
+    WARY_TICKS = 30,
+    LEAVE_BEATS = 2,   /* by then the control connection has told of an election too */
+    BULK_BYTES = 4096, /* far more than the pulses of a second */
     WARNING_MS = 60000,
     /* A member tolerates 1,000 resets at once and 100 a second, and then sends GOAWAY. */
     RESETS_MAX = 500,
@@ -55,8 +60,12 @@ struct connection {
     struct http_client *client;
     const struct http_client_load *load;
     struct probe *probe;
+    struct pulse *pulse; /* in a balanced pool */
+    uint64_t member_id;  /* 0 until it is probed */
+    unsigned int unfit_beats;
     bool is_verified, is_draining;
-    bool is_orphan; /* the pool was lost since it was opened */
+    bool is_abandoned; /* for its member's failure */
+    bool is_orphan;    /* the pool was lost since it was opened */
     uint32_t streams_max;
     unsigned int quiet_ticks;
     uint64_t seen_calls, seen_bytes, seen_refusals, forgiven_resets; /* of the totals in `load` */
@@ -71,7 +80,9 @@ struct pool {
     struct incarnation incarnation;
     struct list classes[TRAFFIC_COUNT], draining;
     size_t count, count_max;
+    bool is_balanced; /* its connections have led to different members */
     unsigned int no_dial_ticks;
+    unsigned int wary_ticks; /* A balancer has lately led to a member that did not serve. */
     struct log_pace warning_pace;
 };
 
@@ -120,10 +131,96 @@ static void fail(struct connection *c, const char *why)
     }
     if (!c->is_verified && !c->is_draining) {
         pool->no_dial_ticks = NO_DIAL_TICKS;
+        pool->wary_ticks = pool->is_balanced ? WARY_TICKS : 0;
         warn_shared(pool, why);
     }
     drain(c);
 }
+
+static void release(struct connection *c)
+{
+    c->is_verified = true;
+    c->quiet_ticks = 0;
+    c->streams_max = http_client_streams_max(c->client);
+    http_client_release(c->client);
+}
+
+/* ---- behind a load balancer ---- */
+
+/* On a saturated link, a response queues behind the data of other connections. The pulses of those
+ * must not count: they may come from another proxy in front of the same member. */
+static uint64_t bytes_from_member_of(void *connection)
+{
+    const struct connection *c = connection;
+    const struct pool *pool = c->pool;
+    uint64_t others = 0;
+
+    for (size_t i = 0; i < TRAFFIC_COUNT; i++) {
+        LIST_FOREACH(it, &pool->classes[i]) {
+            const struct connection *other = LIST_ENTRY(it, struct connection, link);
+
+            if (other != c && (!pool->is_balanced || other->member_id == c->member_id))
+                others += other->load->bytes_in_total;
+        }
+    }
+    return c->load->bytes_in_total + (pool->is_balanced ? others / BULK_BYTES : others);
+}
+
+/* If the member of the control connection is no better, the whole cluster may be in trouble. */
+static bool should_leave(const struct connection *c)
+{
+    return pulse_fitness(c->pulse) != FITNESS_FIT && c->pool->args.is_fit(c->pool->args.user);
+}
+
+static void on_pulse_news(void *user)
+{
+    struct connection *c = user;
+
+    if (c->is_verified || c->is_draining || !http_client_connected(c->client))
+        return;
+    if (should_leave(c))
+        fail(c, "it has led to a member that does not serve");
+    else
+        release(c);
+}
+
+static void on_pulse_beat(void *user)
+{
+    struct connection *c = user;
+    bool is_queued = http_client_call_count(c->client) > c->streams_max;
+
+    c->unfit_beats = should_leave(c) && !is_queued ? c->unfit_beats + 1 : 0;
+    if (c->is_abandoned || c->unfit_beats < LEAVE_BEATS)
+        return;
+    log_info("closing a connection to %s: it leads to member %" PRIx64 ", which %s",
+             c->pool->args.url->text, c->member_id, fitness_text(pulse_fitness(c->pulse)));
+    c->pool->wary_ticks = WARY_TICKS;
+    c->is_abandoned = c->is_orphan = true;
+    c->quiet_ticks = 0;
+    drain(c);
+    http_client_abort_repeatable(c->client);
+}
+
+static void start_pulses(struct pool *pool)
+{
+    pool->is_balanced = true;
+    for (size_t i = 0; i < TRAFFIC_COUNT; i++) {
+        LIST_FOREACH(it, &pool->classes[i]) {
+            struct connection *c = LIST_ENTRY(it, struct connection, link);
+
+            if (c->pulse == NULL && c->probe == NULL)
+                c->pulse = pulse_new(&(struct pulse_args){.p = pool->args.p,
+                                                          .client = c->client,
+                                                          .is_only_check = true,
+                                                          .bytes_received = bytes_from_member_of,
+                                                          .on_news = on_pulse_news,
+                                                          .on_beat = on_pulse_beat,
+                                                          .user = c});
+        }
+    }
+}
+
+/* ---- opening and closing ---- */
 
 static void on_probed(void *user, const struct probe_result *result)
 {
@@ -131,6 +228,7 @@ static void on_probed(void *user, const struct probe_result *result)
     struct pool *pool = c->pool;
 
     c->probe = NULL;
+    c->member_id = result->identity.member_id;
     if (!http_client_connected(c->client))
         return; /* on_disconnected follows, and has the cause */
     if (result->is_loop) {
@@ -143,11 +241,12 @@ static void on_probed(void *user, const struct probe_result *result)
                (result->identity.cluster_id != pool->cluster_id ||
                 incarnations_differ(result->identity.incarnation, pool->incarnation))) {
         lose(pool, "its connections lead to different clusters", false);
-    } else {
-        c->is_verified = true;
+    } else if (c != pool->control &&
+               (pool->is_balanced || c->member_id != pool->control->member_id)) {
         c->quiet_ticks = 0;
-        c->streams_max = http_client_streams_max(c->client);
-        http_client_release(c->client);
+        start_pulses(pool);
+    } else {
+        release(c);
         pool->cluster_id = result->identity.cluster_id;
         if (c == pool->control) {
             pool->incarnation = result->identity.incarnation;
@@ -166,6 +265,7 @@ static void connection_free(struct connection *c)
     list_remove(&c->link);
     c->pool->count--;
     probe_forget(c->probe);
+    pulse_free(c->pulse);
     http_client_free(c->client);
     free(c);
 }
@@ -209,9 +309,26 @@ static struct connection *connection_new(struct pool *pool, uint32_t window_byte
 
 /* ---- the choice for a call ---- */
 
+static size_t client_calls(const struct connection *c)
+{
+    return http_client_call_count(c->client) - (c->probe != NULL) - pulse_open_calls(c->pulse);
+}
+
+/* The next connection may hang too, so small calls do not wait for it. */
+static struct http_client *client_for(const struct connection *c, enum traffic traffic)
+{
+    bool is_small =
+        traffic == TRAFFIC_SHORT || traffic == TRAFFIC_GET || traffic == TRAFFIC_KEEP_ALIVE;
+    const struct pool *pool = c->pool;
+
+    if (!c->is_verified && pool->wary_ticks != 0 && is_small && pool->args.is_fit(pool->args.user))
+        return pool->control->client;
+    return c->client;
+}
+
 static bool has_room(const struct connection *c, enum traffic traffic)
 {
-    return http_client_call_count(c->client) - (c->probe != NULL) < c->streams_max &&
+    return client_calls(c) + (c->pulse != NULL && c->streams_max > 1) < c->streams_max &&
            c->load->blocked_calls < blocked_calls_max[traffic] &&
            c->load->refusals_total == c->seen_refusals &&
            c->load->resets_total - c->forgiven_resets < RESETS_MAX;
@@ -263,13 +380,15 @@ struct http_client *pool_client(struct pool *pool, enum traffic traffic)
         if (!http_client_accepts_calls(c->client))
             continue;
         if (has_room(c, traffic))
-            return c->client;
+            return client_for(c, traffic);
         if (best == NULL || is_less_loaded(c, best))
             best = c;
         class_count++;
     }
     c = grow(pool, traffic, class_count);
-    return c != NULL ? c->client : best != NULL ? best->client : pool->control->client;
+    if (c == NULL)
+        c = best != NULL ? best : pool->control;
+    return client_for(c, traffic);
 }
 
 struct http_client *pool_control(const struct pool *pool)
@@ -282,10 +401,11 @@ struct http_client *pool_control(const struct pool *pool)
 static void tick_connection(struct connection *c, bool is_kept)
 {
     const struct http_client_load *load = c->load;
-    bool is_idle = http_client_call_count(c->client) == 0 && load->calls_total == c->seen_calls;
+    uint64_t calls_total = load->calls_total - pulse_calls_total(c->pulse);
+    bool is_idle = client_calls(c) == 0 && calls_total == c->seen_calls;
 
     c->quiet_ticks = is_idle || !c->is_verified ? c->quiet_ticks + 1 : 0;
-    c->seen_calls = load->calls_total;
+    c->seen_calls = calls_total;
     if (load->blocked_calls == 0)
         c->seen_refusals = load->refusals_total;
     c->forgiven_resets = MIN(c->forgiven_resets + RESETS_PER_TICK, load->resets_total);
@@ -295,10 +415,20 @@ static void tick_connection(struct connection *c, bool is_kept)
         drain(c);
 }
 
+static bool has_long_been_silent(struct connection *c)
+{
+    bool is_silent =
+        http_client_call_count(c->client) != 0 && c->load->bytes_in_total == c->seen_bytes;
+
+    c->seen_bytes = c->load->bytes_in_total;
+    c->quiet_ticks = is_silent ? c->quiet_ticks + 1 : 0;
+    return c->quiet_ticks >= SILENT_TICKS;
+}
+
 /* A watch would keep a draining connection open for ever, so it moves when descriptors get scarce. */
 static void tick_draining(struct connection *c)
 {
-    if (http_client_call_count(c->client) == 0)
+    if (client_calls(c) == 0 || (c->is_abandoned && has_long_been_silent(c)))
         http_client_close(c->client);
     else if (c->is_orphan || c->pool->count > c->pool->count_max / 2)
         http_client_abort_repeatable(c->client);
@@ -306,12 +436,7 @@ static void tick_draining(struct connection *c)
 
 static void tick_control(struct connection *c)
 {
-    bool is_silent =
-        http_client_call_count(c->client) != 0 && c->load->bytes_in_total == c->seen_bytes;
-
-    c->seen_bytes = c->load->bytes_in_total;
-    c->quiet_ticks = is_silent ? c->quiet_ticks + 1 : 0;
-    if (c->quiet_ticks < SILENT_TICKS)
+    if (!has_long_been_silent(c))
         return;
     pool_abort_all(c->pool);
     fail(c, strerror(ETIMEDOUT));
@@ -325,6 +450,7 @@ void pool_set_limit(struct pool *pool, size_t connections_max)
 void pool_tick(struct pool *pool)
 {
     pool->no_dial_ticks -= pool->no_dial_ticks != 0;
+    pool->wary_ticks -= pool->wary_ticks != 0;
     for (size_t i = 0; i < TRAFFIC_COUNT; i++) {
         LIST_FOREACH_SAFE(it, tmp, &pool->classes[i])
             tick_connection(LIST_ENTRY(it, struct connection, link), it == pool->classes[i].next);
@@ -363,7 +489,7 @@ size_t pool_call_count(const struct pool *pool)
 
     for (size_t i = 0; i <= TRAFFIC_COUNT; i++) {
         LIST_FOREACH(it, i < TRAFFIC_COUNT ? &pool->classes[i] : &pool->draining)
-            count += http_client_call_count(LIST_ENTRY(it, struct connection, link)->client);
+            count += client_calls(LIST_ENTRY(it, struct connection, link));
     }
     return count;
 }
@@ -380,13 +506,7 @@ size_t pool_connection_count(const struct pool *pool)
 
 uint64_t pool_bytes_received(const struct pool *pool)
 {
-    uint64_t bytes = pool->control != NULL ? pool->control->load->bytes_in_total : 0;
-
-    for (size_t i = 0; i < TRAFFIC_COUNT; i++) {
-        LIST_FOREACH(it, &pool->classes[i])
-            bytes += LIST_ENTRY(it, struct connection, link)->load->bytes_in_total;
-    }
-    return bytes;
+    return pool->control != NULL ? bytes_from_member_of(pool->control) : 0;
 }
 
 int pool_open(struct pool *pool, const char *address)

@@ -2,7 +2,8 @@
  * The connections to one client URL. The control connection carries only health checks, so no client
  * can affect them. Each traffic class has connections of its own, as many as the limits of the member
  * require. A connection carries no call until a probe has shown that it leads to the same cluster as
- * the control connection.
+ * the control connection. Behind a load balancer they lead to different members. Once that has happened,
+ * each is checked by itself, and given up if its member fails while that of the control connection works.
  */
 #ifndef CONCLAVE_PROXYD_POOL_H
 #define CONCLAVE_PROXYD_POOL_H
@@ -26,6 +27,7 @@ struct pool_args {
     void (*on_open)(void *user, const struct identity *identity);
     /* It could not be opened, or is lost. Calls in flight on other connections may still finish. */
     void (*on_lost)(void *user, const char *why, bool is_loop);
+    bool (*is_fit)(void *user); /* whether the member of the control connection serves */
     void *user;
 };
 struct pool *pool_new(const struct pool_args *args);
@@ -44,7 +46,7 @@ void pool_abort_all(struct pool *pool);          /* ends all calls of clients, f
 size_t pool_call_count(const struct pool *pool); /* without health checks */
 size_t pool_connection_count(const struct pool *pool);
 bool pool_has_tls_error(const struct pool *pool); /* as the end of its last connection */
-/* On the connections that are open, so only a change has a meaning. */
+/* From the member of the control connection, on the connections that are open, so only a change has a meaning. */
 uint64_t pool_bytes_received(const struct pool *pool);
 
 #endif

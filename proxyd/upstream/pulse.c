@@ -10,6 +10,7 @@
 
 #include "lib/api/methods.h"
 #include "lib/etcd/fields.h"
+#include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
 #include "lib/server/request.h"
 #include "lib/util/macros.h"
@@ -17,7 +18,6 @@
 #include "proxyd/proxyd.h"
 #include "proxyd/upstream/grpc_call.h"
 #include "proxyd/upstream/peek.h"
-#include "proxyd/upstream/pool.h"
 
 enum {
     BEATS_PER_TIMEOUT = 5,
@@ -39,6 +39,8 @@ struct pulse {
     uint64_t asked_ms, last_trip_ms;
     uint64_t usual_trip_ms; /* the shorter of the last two, so that one pause does not count */
     uint64_t seen_bytes, quiet_beats;
+    uint64_t calls_total;
+    bool reports_state;
 };
 
 static void on_data(void *user, struct http_call *call, struct bytes data)
@@ -80,10 +82,16 @@ static void on_closed(void *user, struct http_call *call, int error)
     p->call = NULL;
     p->quiet_beats = 0;
     election_ms = peek_number(http_call_header(call, SERVER_ELECTION_FIELD));
+    p->reports_state = p->reports_state || election_ms != 0;
     if (election_ms != 0)
         set_pace(p, election_ms);
+    else if (p->args.is_only_check && !p->reports_state)
+        set_pace(p, RETRY_MS * BEATS_PER_TIMEOUT);
     if (p->beat_ms != 0) {
-        p->told = says_serving(p) ? FITNESS_FIT : FITNESS_STALLED;
+        bool is_fit =
+            p->reports_state ? says_serving(p) : fitness_of_check(call, error) == FITNESS_FIT;
+
+        p->told = is_fit ? FITNESS_FIT : FITNESS_STALLED;
         p->args.on_news(p->args.user);
     } else if (fitness_of_check(call, error) == FITNESS_FIT) {
         loop_timer_stop(p->timer); /* It was free to respond, and does not know the service. */
@@ -93,24 +101,29 @@ static void on_closed(void *user, struct http_call *call, int error)
 static void ask(struct pulse *p)
 {
     static const struct http_call_handler handler = {.on_data = on_data, .on_closed = on_closed};
+    const struct caller needs_leader = {.requires_leader = true};
     CLEANUP(buf_fini) struct buf request = BUF_INIT, frame = BUF_INIT;
 
     pb_put_bytes(&request, PB_HEALTH_CHECK_REQUEST__SERVICE, BYTES_LIT(SERVER_MEMBER_SERVICE));
     grpc_frame_put(&frame, buf_bytes(&request));
     buf_clear(&p->response);
     p->asked_ms = loop_now_ms(p->args.p->loop);
-    p->call = grpc_call_start(pool_control(p->args.pool),
-                              &(struct grpc_call_args){.proxy_id = p->args.p->id,
-                                                       .path = etcd_method_health_check.path,
-                                                       .frames = buf_bytes(&frame),
-                                                       .handler = &handler,
-                                                       .user = p});
+    p->call = grpc_call_start(
+        p->args.client,
+        &(struct grpc_call_args){.proxy_id = p->args.p->id,
+                                 .path = etcd_method_health_check.path,
+                                 .caller = p->args.is_only_check ? &needs_leader : NULL,
+                                 .frames = buf_bytes(&frame),
+                                 .skips_hold = true,
+                                 .handler = &handler,
+                                 .user = p});
+    p->calls_total += p->call != NULL;
 }
 
 static void on_timer(void *user)
 {
     struct pulse *p = user;
-    uint64_t bytes = pool_bytes_received(p->args.pool);
+    uint64_t bytes = p->args.bytes_received(p->args.user);
 
     p->quiet_beats = p->call != NULL && bytes == p->seen_bytes ? p->quiet_beats + 1 : 0;
     p->seen_bytes = bytes;
@@ -143,6 +156,16 @@ void pulse_free(struct pulse *p)
     loop_timer_free(p->timer);
     buf_fini(&p->response);
     free(p);
+}
+
+uint64_t pulse_open_calls(const struct pulse *p)
+{
+    return p != NULL && p->call != NULL;
+}
+
+uint64_t pulse_calls_total(const struct pulse *p)
+{
+    return p != NULL ? p->calls_total : 0;
 }
 
 enum fitness pulse_fitness(const struct pulse *p)

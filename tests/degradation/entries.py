@@ -8,11 +8,12 @@ import socket
 import subprocess
 import threading
 
-from tests.lib import Cluster
+from tests.lib import Cluster, links
 from tests.lib.client import Client
 from tests.lib.cluster import SHARED_NAME, Member
 
 PORT = 2379
+OWN_IP = links.ADDRESSES[-1]  # at which proxies reach the test
 
 
 def refuses(ip: str, port: int) -> bool:
@@ -50,13 +51,21 @@ class Entry:
     def close(self) -> None:
         pass
 
+    @property
+    def url(self) -> str:
+        return f"{'https' if self.cluster.tls else 'http'}://{self.authority}"
+
+    def add_proxy(self) -> Member:
+        """One that knows the members only by this entry."""
+        return self.cluster.add_proxy(way=[f"--proxy-endpoints={self.url}"])
+
     def client(self) -> Client:
         return Client(self.addresses, self.cluster.tls, self.cluster.user, authority=self.authority, policy="pick_first")
 
     def put(self, key: str, timeout: float = 20, program: str = "etcdctl") -> tuple[int, str]:
         """The revision, or 0 and the error. etcdctl has etcd's Go client."""
         tls, user = self.cluster.tls, self.cluster.user
-        words = [program, f"--endpoints={'https' if tls else 'http'}://{self.authority}", f"--dial-timeout={timeout}s",
+        words = [program, f"--endpoints={self.url}", f"--dial-timeout={timeout}s",
                  f"--command-timeout={timeout}s", "--write-out=json"]
         if tls:
             words += [f"--cacert={tls.dir}/ca.pem", f"--cert={tls.dir}/client.pem", f"--key={tls.dir}/client.key"]
@@ -86,8 +95,8 @@ class Balancer(Entry):
     """Round robin over the members that accept TCP, which is all that it checks."""
 
     def __init__(self, cluster: Cluster, members: list[Member]) -> None:
-        self.listener, self.members = socket.create_server(("127.0.0.1", 0)), members
-        address = f"127.0.0.1:{self.listener.getsockname()[1]}"
+        self.listener, self.members = socket.create_server((OWN_IP, 0)), members
+        address = f"{OWN_IP}:{self.listener.getsockname()[1]}"
         super().__init__(cluster, address, [address])
         threading.Thread(target=self._accept, daemon=True).start()
 

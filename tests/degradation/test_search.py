@@ -58,7 +58,7 @@ def broken_promises(ours):
 
 def kept_clients(ours):
     """No time counts here. The margin is for an election on a busy machine."""
-    for route, kind in itertools.product(("direct", "shared"), ("put", "read")):
+    for route, kind in itertools.product(("direct", "shared", "shared proxy"), ("put", "read")):
         requests = [r for r in ours.steered if (r.route, r.kind) == (route, kind)]
         if (count := sum(bool(r.error) for r in requests)) > MILD_MARGIN * len(requests):
             yield f"{route} {kind}: {count} of {len(requests)} failed when the lost member should have got no clients: {errors_of(requests)}"

@@ -68,7 +68,8 @@ class Trial:
             entry = ENTRIES[self.scenario.entry](cluster, sorted(members, key=lambda m: m is not self.episode.victim))
             self.load.clients.append(entry)
             self.visitors = Visitors(self.load, entry)
-        self.holder, self.waiter = self.services
+            self.services.append(Service(self.load, "shared proxy", [entry.add_proxy()]))
+        self.holder, self.waiter = self.services[:2]
         self.lock_key = self.holder.lock()
         self.waiter.queue_for_lock()
         self.admin = self.load.client(*members)

@@ -231,12 +231,12 @@ class Cluster(harness.Cluster):
         self.members.remove(member)
         self.others.append(member)
 
-    def add_proxy(self, flags=()):
+    def add_proxy(self, flags=(), way=None):
         """Starts a proxy for all members, and returns it when it serves."""
         if self.target.is_etcd:
             raise Skip("etcd has no such proxy")
         proxy = self._new_member("p")
-        proxy.own_way, proxy.flags = ["--proxy", "on", *self.way()], list(flags)
+        proxy.own_way, proxy.flags = ["--proxy", "on", *(way or self.way())], list(flags)
         proxy.start()
         proxy.wait_healthy()
         return proxy

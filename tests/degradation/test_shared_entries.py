@@ -1,0 +1,129 @@
+"""Our own proxies and tools leave a broken member although they know the cluster only by one name or load balancer."""
+
+import contextlib
+import http.client
+import pathlib
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.cluster.shared.gateway import Gateway
+from tests.degradation.entries import ENTRIES, PORT, Entry, Name, OnePortCluster, refuses
+from tests.degradation.test_proxy import FAULTS
+from tests.lib import Cluster, error_of, expect, links, options, pb, until
+from tests.lib.cluster import SHARED_NAME, Member
+
+ONLY_OURS = "etcd has no such proxy, and no states"
+URL = f"http://{SHARED_NAME}:{PORT}"
+FLAGS = ["--child-watchdog-timeout=10m", "--enable-v2"]
+# The entry, the fault, the victim's place in the entry's order, and TLS. The proxy's checks go to the first.
+CASES = {
+    "name-raftd": ("name", "paused-raftd", 0, False),
+    "name-blackhole-tls": ("name", "unreachable", 0, True),
+    "balancer-cut-off": ("balancer", "cut-off", 0, False),
+    "balancer-frozen-tls": ("balancer", "paused", 1, True),
+    "balancer-stored": ("balancer", "paused-stored", 2, False),
+}
+
+
+def with_victim_at(cluster: Cluster, place: int) -> tuple[Member, list[Member]]:
+    victim = cluster.followers()[0]
+    members = [m for m in cluster.members if m is not victim]
+    members.insert(place, victim)
+    return victim, members
+
+
+@contextlib.contextmanager
+def served_afterwards(proxy: Member) -> Iterator[None]:
+    """Opens a connection of each class to the members, and expects all to work after the fault in the block."""
+    with (proxy.client() as client, client.watch("key", timeout=90) as watch,
+          client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, timeout=90) as renewals):
+        renewal = pb.LeaseKeepAliveRequest(ID=client.grant(600))
+        expect("the watch is created", next(watch).created)
+        renewals.send(renewal)
+        next(renewals)
+        yield
+        until("a put succeeds", lambda: error_of(client.put, "other", timeout=2) is None)
+        renewals.send(renewal)
+        expect("the TTL", next(renewals).TTL, 600)
+        until("a read succeeds", lambda: error_of(client.get, "other", timeout=2) is None)
+        for _ in range(5):
+            revision = client.put("key").header.revision
+            expect("the event", [event.kv.mod_revision for event in next(watch).events], [revision])
+            expect("the revision of a read", client.get("key")[1], revision)
+        expect("the status of a v2 write", proxy.http("/v2/keys/queue", "")[0], 201)
+
+
+@options(network=True, cases=list(CASES), not_on_etcd=ONLY_OURS)
+def test_proxy_leaves(case: str) -> None:
+    kind, fault, place, tls = CASES[case]
+    with OnePortCluster(3, FLAGS, tls) as cluster:
+        victim, members = with_victim_at(cluster.start(), place)
+        with contextlib.closing(ENTRIES[kind](cluster, members)) as entry, served_afterwards(entry.add_proxy()):
+            FAULTS[fault](cluster, victim)
+        cluster.heal()
+        victim.thaw()
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_chain_of_proxies_follows_a_name_that_moves() -> None:
+    with OnePortCluster(3, FLAGS) as cluster:
+        victim, members = with_victim_at(cluster.start(), 0)
+        with contextlib.closing(Name(cluster, [victim])) as name:
+            outer = cluster.add_proxy(way=[f"--proxy-endpoints={name.add_proxy().client_url}"])
+            with served_afterwards(outer):
+                cluster.links.cut(victim, members)
+                pathlib.Path(cluster.dir, "hosts").write_text(f"{members[1].host.ip} {SHARED_NAME}\n")
+        cluster.heal()
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_gateway_and_tool_pass_the_first_address() -> None:
+    with OnePortCluster(3) as cluster:
+        victim, members = with_victim_at(cluster.start(), 0)
+        program = cluster.target.program + "ctl"
+        cluster.links.cut(victim)
+        victim.wait_state("cut-off")
+        with contextlib.closing(Name(cluster, members)) as name:
+            with Gateway(cluster, [name.authority]) as gateway:
+                expect("the error through the gateway", Entry(cluster, gateway.address, []).put("key")[1], "")
+            subprocess.run(f"ip neighbor replace {victim.host.ip} lladdr {links.NOWHERE} dev lan nud permanent".split(), check=True)
+            expect("the error of the tool", name.put("key", program=program)[1], "")
+        cluster.heal()
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_first_failure_closes_an_http_connection() -> None:
+    """The requests arrive before the member has noticed the cut."""
+    with OnePortCluster(3, ["--enable-v2", f"--advertise-client-urls={URL}"]) as cluster, ThreadPoolExecutor(4) as pool:
+        victim = cluster.start().followers()[0]
+        until("it knows the others' URLs", lambda: victim.http("/conclave/view")[1].count(URL) == 3)
+
+        def failure(path: str, body: str, host: str) -> tuple[bool, bool]:
+            with contextlib.closing(http.client.HTTPConnection(victim.address, timeout=60)) as connection:
+                connection.request("POST", path, body, {"Host": host})
+                response = connection.getresponse()
+                return response.status >= 500, response.will_close
+        cluster.links.cut(victim)
+        failures = [pool.submit(failure, path, body, host) for host in (f"{SHARED_NAME}:{PORT}", victim.address)
+                    for path, body in (("/v3/kv/put", '{"key":"aw=="}'), ("/v2/keys/queue", ""))]
+        expect("failed and closed, by the shared name and by the member's address", [f.result() for f in failures],
+               [(True, True)] * 2 + [(True, False)] * 2)
+
+        # Connections that are open already could keep the port refusing for as long as they send writes.
+        like_v2 = {"Host": f"{SHARED_NAME}:{PORT}", "User-Agent": "Go-http-client/1.1"}
+        until("the port is open", lambda: not refuses(victim.host.ip, PORT))
+        writers = [http.client.HTTPConnection(victim.address, timeout=60) for _ in range(60)]
+        for writer in writers:
+            writer.connect()
+        idle, was_open = list(writers), []
+
+        def write_and_probe() -> bool:
+            if idle:
+                idle.pop().request("POST", "/v2/keys/queue", "", like_v2)
+                was_open.append(not refuses(victim.host.ip, PORT))
+            return not idle
+        until("all have written", write_and_probe, pause_s=0.03)
+        expect("the statuses", {writer.getresponse().status for writer in writers}, {307})
+        expect("the port has refused, and was open afterwards", True in was_open[was_open.index(False):])
+        cluster.heal()
