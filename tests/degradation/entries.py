@@ -1,12 +1,10 @@
 """Two ways into a cluster besides a list of its members: one DNS name, and a TCP load balancer. They need `network=True`."""
 
-import contextlib
-import itertools
 import json
 import pathlib
 import socket
 import subprocess
-import threading
+import sys
 
 from tests.lib import Cluster, links
 from tests.lib.client import Client
@@ -92,45 +90,19 @@ class Name(Entry):
 
 
 class Balancer(Entry):
-    """Round robin over the members that accept TCP, which is all that it checks."""
+    """It runs balancer.py in a session of its own, so that the test's busy clients do not starve it."""
 
     def __init__(self, cluster: Cluster, members: list[Member]) -> None:
-        self.listener, self.members = socket.create_server((OWN_IP, 0)), members
-        address = f"{OWN_IP}:{self.listener.getsockname()[1]}"
+        with socket.create_server((OWN_IP, 0)) as listener:
+            address = f"{OWN_IP}:{listener.getsockname()[1]}"
+            self.process = subprocess.Popen([sys.executable, "-I", pathlib.Path(__file__).with_name("balancer.py"),
+                                             str(listener.fileno()), str(PORT), *(m.host.ip for m in members)],
+                                            stdin=subprocess.PIPE, pass_fds=[listener.fileno()], start_new_session=True)
         super().__init__(cluster, address, [address])
-        threading.Thread(target=self._accept, daemon=True).start()
 
     def close(self) -> None:
-        self.listener.shutdown(socket.SHUT_RDWR)
-        self.listener.close()
-
-    def _accept(self) -> None:
-        with contextlib.suppress(OSError):
-            for turn in itertools.count():
-                threading.Thread(target=self._serve, args=(self.listener.accept()[0], turn), daemon=True).start()
-
-    def _serve(self, client: socket.socket, turn: int) -> None:
-        with client:
-            for step in range(len(self.members)):
-                try:
-                    server = socket.create_connection((self.members[(turn + step) % len(self.members)].host.ip, PORT))
-                except OSError:
-                    continue
-                with server:
-                    back = threading.Thread(target=self._copy, args=(server, client), daemon=True)
-                    back.start()
-                    self._copy(client, server)
-                    back.join()
-                return
-
-    @staticmethod
-    def _copy(source: socket.socket, sink: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := source.recv(65536):
-                sink.sendall(data)
-        with contextlib.suppress(OSError):
-            sink.shutdown(socket.SHUT_RDWR)
+        self.process.kill()
+        self.process.communicate()
 
 
 ENTRIES = {"name": Name, "balancer": Balancer}
