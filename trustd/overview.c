@@ -5,14 +5,6 @@
 #include "lib/util/hosts.h"
 #include "trustd/trustd.h"
 
-/* A standby and the member that it replaces keep their certificates, but exchange their parts. */
-static const char *present_role(const json_t *host)
-{
-    if (registry_is_keeper(host))
-        return "member";
-    return field_flag(host, "dismissed") ? "standby" : field_text(host, "role");
-}
-
 static json_t *describe(const struct trustd *t, const char *id, const json_t *host,
                         const json_t *report)
 {
@@ -21,7 +13,7 @@ static json_t *describe(const struct trustd *t, const char *id, const json_t *ho
     const json_t *member = cluster_member_of(t, host);
     json_t *entry =
         json_pack("{ss ss ss sb sI sI sI sI}", "name", field_text(host, "name"), "role",
-                  present_role(host), "address", field_text(host, "address"), "keeper",
+                  registry_present_role(host), "address", field_text(host, "address"), "keeper",
                   registry_is_keeper(host), "issued", (json_int_t)field_number(report, "issued"),
                   "expires", (json_int_t)field_number(report, "expires"), "seen",
                   (json_int_t)MAX(field_number(report, "seen"), field_number(report, "issued")),

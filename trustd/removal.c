@@ -13,10 +13,14 @@
 
 enum { EXIT_MS = 8000, EXIT_POLL_MS = 250 };
 
-static void revoke_key(json_t *host)
+static void revoke_key(struct trustd *t, const char *id)
 {
+    json_t *host = registry_get(t->registry, "hosts", id);
+
     if (field_flag(host, "removed"))
         return;
+    if (field_flag(host, "keeper"))
+        registry_put(t->registry, "removals", id, json_object(), time(NULL));
     registry_mark(host, "removed");
     log_info("revoked the key of the %s %s", field_text(host, "role"), field_text(host, "name"));
 }
@@ -28,12 +32,12 @@ static bool is_named(const json_t *host, const char *name, bool is_client)
 
 /* Unlike the end of a handover, this extends to the successors that only some member knows of, also to
  * those of the host's earlier keys. It does not extend to `spared`. */
-static void revoke_host(struct trustd *t, json_t *host, const char *spared)
+static void revoke_host(struct trustd *t, const char *revoked, const char *spared)
 {
+    json_t *host = registry_get(t->registry, "hosts", revoked), *key;
     const char *id;
-    json_t *key;
 
-    revoke_key(host);
+    revoke_key(t, revoked);
     json_object_foreach(registry_table(t->registry, "hosts"), id, key) {
         if (is_named(key, field_text(host, "name"), field_is(host, "role", "client")) &&
             !registry_is_live(key) &&
@@ -133,7 +137,7 @@ int removal_by_name(struct trustd *t, const char *name, bool is_client, const ch
         if (remove_from_raft(t, json_string_value(key), r) < 0)
             return -1;
         host = registry_get(t->registry, "hosts", json_string_value(key));
-        revoke_host(t, host, spared);
+        revoke_host(t, json_string_value(key), spared);
         /* A host that replaces another may use the same token. */
         if (!field_is(r->in, "id", field_text(host, "token")) &&
             tokens_revoke(t, field_text(host, "token")))
@@ -228,7 +232,7 @@ int op_leave(struct trustd *t, struct request *r)
     if (field_flag(r->in, "keep_proxy"))
         return 0;
     r->removes_caller = true;
-    revoke_host(t, registry_get(t->registry, "hosts", r->caller), "");
+    revoke_host(t, r->caller, "");
     return conclude(t, r, is_keeper);
 }
 
@@ -279,9 +283,9 @@ void removal_finish_handovers(struct trustd *t)
 
         /* A concurrent change of the predecessor's record may have overwritten `leaves`. */
         if (predecessor != NULL && field_number(host, "created") + TRUST_HANDOVER_S <= time(NULL))
-            revoke_key(predecessor);
+            revoke_key(t, field_text(host, "predecessor"));
         if (field_number(host, "leaves") != 0 && field_number(host, "leaves") <= time(NULL))
-            revoke_key(host);
+            revoke_key(t, id);
     }
 }
 
@@ -335,7 +339,7 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
         seats_take(t, id, cluster_member_of(t, host));
         break;
     case DEPARTURE_FINAL:
-        revoke_host(t, host, "");
+        revoke_host(t, id, "");
         tokens_end_for(t, id);
         registry_prune(t->registry, time(NULL));
         break;
@@ -420,7 +424,8 @@ int op_take_over(struct trustd *t, struct request *r)
     if (json_array_size(json_object_get(t->cluster, "members")) != 1 ||
         cluster_member_of(t, registry_get(t->registry, "hosts", t->self.key_id)) == NULL)
         return trust_fail(&r->error, TRUST_CONFLICT, "%s is not the only member", t->self.name);
-    removed = registry_declare_lost(t->registry, t->self.key_id, time(NULL));
+    removed = registry_declare_lost(t->registry, t->self.key_id, json_object_get(r->in, "expel"),
+                                    time(NULL));
     for (size_t i = 0; i < json_array_size(removed); i++)
         log_info("revoked the key of the member %s", json_string_value(json_array_get(removed, i)));
     json_object_set(r->out, "removed", removed);

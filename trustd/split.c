@@ -186,7 +186,7 @@ static void take_way_back(const struct trustd *t)
     if (bundle == NULL)
         return;
     log_warn(
-        "most members accept this host, and have removed a member that it trusted; returning to them");
+        "most members accept this host, and had removed a member that it trusted; returning to them");
     if (trust_bundle_update(t->dir, t->key, bundle, &e) < 0)
         log_error("%s", e.text);
     else

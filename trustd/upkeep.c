@@ -7,6 +7,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/trust/files.h"
+#include "lib/trust/rivals.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -30,7 +31,7 @@ struct upkeep {
     uint64_t started_ms, complained_ms, unreached_ms;
     int64_t expires;
     char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
-    bool is_failing, is_ready, shares_key;
+    bool is_failing, is_ready, shares_key, has_conflict;
 };
 
 static uint64_t now_ms(void)
@@ -179,6 +180,15 @@ static void report_shared_key(const struct trustd *t, struct upkeep *u)
     u->shares_key = is_shared;
 }
 
+static void report_conflict(const struct trustd *t, struct upkeep *u)
+{
+    CLEANUP(freep) char *conflict = trust_describe_conflict(t->dir);
+
+    if (conflict != NULL && !u->has_conflict)
+        log_warn("%s. " TRUST_CONFLICT_ADVICE, conflict);
+    u->has_conflict = conflict != NULL;
+}
+
 static void run_round(struct trustd *t, struct upkeep *u)
 {
     struct trust_error e;
@@ -197,6 +207,7 @@ static void run_round(struct trustd *t, struct upkeep *u)
     } else {
         r = trust_refresh(t->dir, false, &e);
         report_shared_key(t, u);
+        report_conflict(t, u);
     }
     report(t, u, r < 0 ? &e : NULL);
     copies_check_round(t, r == 0 && is_fresh);

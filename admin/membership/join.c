@@ -340,7 +340,7 @@ static int exchange_identity(const struct join *j, const char *staging)
     return r < 0 ? admin_fail_path(m->trust_dir, r) : 0;
 }
 
-/* A host that has followed the other side of a split knows at most half of these members. */
+/* The two sides of a split have at most half of the larger one's members in common. */
 static bool changes_sides(const struct join *j)
 {
     json_auto_t *members = trust_host_members(j->m.trust_dir);
@@ -353,18 +353,42 @@ static bool changes_sides(const struct join *j)
     json_object_foreach(members, name, address)
         known += cluster_find(j->list, "address", json_string_value(address)) != NULL;
     return j->list != NULL && j->m.host.role != TRUST_MEMBER && !j->has_current_data &&
-           2 * known <= voters;
+           2 * known <= MAX(voters, json_object_size(members));
 }
 
-/* Its proxies never return to a cluster that they have left, unless they forget it. This precedes
- * the new member list, so that an interrupted command repeats it. */
+/* This host's proxies never return to a cluster that they have left, unless they forget it. A
+ * standby has one in its data directory, unless it has just become a member. */
+static int reset_pins(const struct managed *m)
+{
+    if (managed_stop_all() < 0)
+        return -1;
+    return datadir_has_data(m->data_dir, m->wal_dir)
+               ? 0
+               : member_data_set_aside(m->data_dir, m->wal_dir);
+}
+
+/* This precedes the new member list, so that an interrupted command repeats it. */
 static int leave_other_side(const struct join *j)
 {
     if (!changes_sides(j))
         return 0;
     admin_progress(
-        "Stopping the proxy, which knows too few of the token's members. It stays stopped until this command succeeds.");
-    return managed_stop_all() < 0 ? -1 : member_data_set_aside(j->m.data_dir, j->m.wal_dir);
+        "Stopping the proxy, whose members are not those of the token's cluster. It stays stopped until this command succeeds.");
+    return reset_pins(&j->m);
+}
+
+/* The two sides of a split may have had the same addresses, so the pin can be outdated although the
+ * member list is not. The cluster has just responded, and a proxy that does not serve has nothing to
+ * lose. That of a member follows its member. */
+static int reset_idle_proxy(const struct join *j)
+{
+    const struct admin_settings *s = &j->m.settings;
+    CLEANUP(buf_fini) struct buf body = BUF_INIT;
+
+    if (j->token.role == TRUST_MEMBER || j->has_current_data || !s->has_local_proxy ||
+        probe_get(s, admin_setting(s, "cluster-proxy"), "/readyz", &body))
+        return 0;
+    return reset_pins(&j->m);
 }
 
 /* A host that is enrolled already needs no valid token, and gets the current files. */
@@ -382,7 +406,7 @@ static int get_identity(struct join *j)
         return -1;
     }
     tree_remove(staging);
-    if (managed_configure(m, false) < 0)
+    if (managed_configure(m, false) < 0 || (j->list != NULL && reset_idle_proxy(j) < 0))
         return -1;
     /* The restart ends the connections that were opened with the old key. */
     if (was_proxy && admin_unit_is_running(UNIT_PROXY) &&

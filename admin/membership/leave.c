@@ -21,6 +21,9 @@
 
 #define FORCE_ADVICE "To leave without the cluster's consent, run `conclave leave --force`"
 
+#define REMOVED_ADVICE                                                                             \
+    "this host was removed, so the cluster gives it no certificate for a proxy. To make it an application host, run `conclave leave`, and then `conclave join --proxy TOKEN` with a token from a member"
+
 enum { SURVEY_MS = 3000 };
 
 struct leave {
@@ -93,6 +96,9 @@ static int check_keep_proxy(const struct leave *l)
     if (m->settings.is_managed && (l->force || !m->is_enrolled))
         return admin_fail("--keep-proxy needs a certificate from the cluster, so it needs this "
                           "host's keys and excludes --force");
+    /* An interrupted command may have exchanged the key already. */
+    if (m->host.is_removed && !trust_file_exists(m->trust_dir, TRUST_NEXT_KEY_FILE))
+        return admin_fail(REMOVED_ADVICE);
     return 0;
 }
 
@@ -151,16 +157,29 @@ static int tell_cluster(const struct leave *l)
 
 /* ---- the host's part ---- */
 
-static int become_proxy(struct managed *m)
+/* The cluster may refuse, so this precedes every change of files. */
+static int exchange_key(const struct managed *m)
 {
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
     struct trust_error e;
 
     if (!m->settings.is_managed)
-        return admin_config_set("cluster.role", "proxy") < 0 ? -1 : managed_serve(m, false);
-    while (trust_become_proxy(m->trust_dir, &e) < 0)
+        return 0;
+    if (admin_systemctl("stop", UNIT_MEMBER) < 0)
+        return -1;
+    while (trust_become_proxy(m->trust_dir, &e) < 0) {
+        if (e.code == TRUST_REMOVED)
+            return admin_fail(REMOVED_ADVICE);
         if (!cluster_retry(&w, "a proxy's certificate", &e))
             return -1;
+    }
+    return 0;
+}
+
+static int become_proxy(struct managed *m)
+{
+    if (!m->settings.is_managed)
+        return admin_config_set("cluster.role", "proxy") < 0 ? -1 : managed_serve(m, false);
     /* The restart ends the connections that were opened with the old key. */
     if (managed_configure(m, false) < 0 || managed_serve(m, true) < 0)
         return -1;
@@ -192,7 +211,7 @@ int leave_clear_host(const struct managed *m)
 static int clear_host(struct leave *l)
 {
     if (l->keep_proxy)
-        return clear_member(&l->m) < 0 ? -1 : become_proxy(&l->m);
+        return exchange_key(&l->m) < 0 || clear_member(&l->m) < 0 ? -1 : become_proxy(&l->m);
     return leave_clear_host(&l->m) < 0 ? -1 : managed_forget(&l->m);
 }
 

@@ -15,6 +15,7 @@
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/tree.h"
+#include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
 /* While it exists, conclave-first-backup.path makes no backup when a standby is promoted. */
@@ -446,17 +447,21 @@ int managed_give_way(struct managed *m)
         "Its member is now stopped. To make it a member of that cluster, get a token there and run `conclave join TOKEN` here");
 }
 
-int managed_take_over(struct managed *m, json_t *result)
+int managed_take_over(struct managed *m, const char *expel, json_t *result)
 {
-    json_auto_t *response = NULL;
+    json_auto_t *request = json_pack("{s[]}", "expel"), *response = NULL;
+    CLEANUP(url_list_fini) struct url_list names = {0};
     struct cluster_wait w;
     struct trust_error e;
 
+    url_list_split(bytes_str(expel), &names);
+    FOR_EACH(name, names.items, names.count)
+        json_array_append_new(json_object_get(request, "expel"), json_string(*name));
     admin_progress("Revoking the former members.");
     if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0)
         return -1;
     w = cluster_wait_begin(m->timeout_ms);
-    while (trust_request(m->trust_dir, "take-over", NULL, CLUSTER_CALL_MS, &response, &e) < 0) {
+    while (trust_request(m->trust_dir, "take-over", request, CLUSTER_CALL_MS, &response, &e) < 0) {
         struct trust_error ignored;
         struct trust_host now;
 

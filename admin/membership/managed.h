@@ -64,9 +64,10 @@ int managed_invite(const struct managed *m, json_t *object, const char *summary)
 
 /* Fails unless this host has the CA key, which a rescue or restore needs. */
 int managed_check_authority(const struct managed *m);
-/* Revokes the former members once this one is alone, and adds their names to `result`. If
- * another host has revoked this one first, it stops the member, sets host.is_removed and fails. */
-int managed_take_over(struct managed *m, json_t *result);
+/* Once this member is alone, revokes the former ones and the standbys in the comma list `expel`, and
+ * adds their names to `result`. If another host has revoked this one first, it stops the member, sets
+ * host.is_removed and fails. */
+int managed_take_over(struct managed *m, const char *expel, json_t *result);
 /* Stops and disables the member of a host that was revoked during its takeover. Returns -1. */
 int managed_give_way(struct managed *m);
 /* Deletes this host's keys, with those of an interrupted join. */

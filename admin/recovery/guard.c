@@ -25,6 +25,7 @@ void guard_look(struct guard *g, const struct managed *m, enum guard_command com
     for (size_t i = 0; i < json_array_size(former); i++)
         texts_add(pool, &g->former,
                   pool_printf(pool, "%s", json_string_value(json_array_get(former, i))));
+    g->witnesses = m->is_enrolled ? trust_list_witnesses(m->trust_dir) : NULL;
     g->command = command;
     g->own_name = m->is_enrolled ? m->host.name : admin_setting(&m->settings, "name");
     g->own_id = own == NULL ? 0 : own->id != 0 ? own->id : own->view.id;
@@ -69,6 +70,7 @@ void guard_keep_to_cluster(struct guard *g, const struct history *old)
 void guard_fini(struct guard *g)
 {
     host_survey_fini(&g->host);
+    json_decref(g->witnesses);
 }
 
 bool guard_is_self(const struct guard *g, const struct survey_member *m)
@@ -119,6 +121,30 @@ const char *guard_sign_of_life(struct guard *g, const struct survey_member *m)
     return reach == REACH_CLOSED && g->command == GUARD_RESCUE
                ? "its host refuses connections, so it is up"
                : why_unasked(&g->host.cluster, m);
+}
+
+/* Asking a lost member again would only cost the same timeouts. */
+static bool is_silent_member(const struct guard *g, const char *name)
+{
+    FOR_EACH(m, g->host.cluster.members, g->host.cluster.member_count)
+        if (strcmp(m->name, name) == 0)
+            return survey_reach_of(m) == REACH_NONE;
+    return false;
+}
+
+int guard_check_removal(struct guard *g, const struct managed *m)
+{
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(g->witnesses, name, address) {
+        if (!is_silent_member(g, name) &&
+            trust_is_refused_at(m->trust_dir, json_string_value(address)))
+            return admin_fail(
+                "%s says that %s was removed from the cluster, so nothing was changed. Recover that cluster on one of its members. To return to it, get a token there and run `conclave join TOKEN` here",
+                name, g->own_name);
+    }
+    return 0;
 }
 
 static const struct source *first_source(const struct survey *s, const struct texts *urls)
@@ -253,7 +279,7 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
     if (g->command == GUARD_RESTORE && refuse_running_majority(g) < 0)
         return -1;
     FOR_EACH(name, expelled.items, expelled.count)
-        if (!texts_have(&others, *name))
+        if (!texts_have(&others, *name) && json_object_get(g->witnesses, *name) == NULL)
             admin_warn("--expel names %s, which is no other member", *name);
     if (*lines == '\0')
         return 0;

@@ -24,6 +24,7 @@ struct guard {
     enum guard_command command;
     const char *own_name;
     struct texts former; /* members that an earlier run has dropped, and that still respond */
+    json_t *witnesses;   /* of trust_list_witnesses; NULL without managed certificates */
     uint64_t own_id;     /* 0: this host's member does not respond */
 };
 
@@ -35,6 +36,8 @@ void guard_keep_to_cluster(struct guard *g, const struct history *old);
 bool guard_is_self(const struct guard *g, const struct survey_member *m);
 /* NULL: it was asked, and shows none. */
 const char *guard_sign_of_life(struct guard *g, const struct survey_member *m);
+/* Refuses, with admin_fail, if another host says that this one was removed. Nothing overrides that. */
+int guard_check_removal(struct guard *g, const struct managed *m);
 /* Takes the values of --expel and --force. A refusal is reported with admin_fail. */
 int guard_check(struct guard *g, const char *expel, bool is_forced);
 void guard_fini(struct guard *g);

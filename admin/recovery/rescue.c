@@ -15,7 +15,7 @@
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/util/clock.h"
-#include "lib/trust/host.h"
+#include "lib/trust/presence.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE "force-new-cluster"
@@ -153,6 +153,8 @@ static int confirm(const struct managed *m, const struct ctl_args *args, bool as
     int voters;
 
     guard_look(&g, m, GUARD_RESCUE);
+    if (guard_check_removal(&g, m) < 0)
+        return -1;
     s = rank(&g);
     voters = g.host.cluster.voters;
     if (g.host.cluster.led != NULL)
@@ -267,10 +269,25 @@ static int force(const struct managed *m, const struct ctl_args *args)
     return restart(m, true) < 0 ? disarm() : managed_wait_alone(m);
 }
 
+/* The repetition of an interrupted command may lack its --expel, and asks nothing. A standby that
+ * serves the former cluster has to be revoked all the same. free() */
+static char *list_expelled(const struct managed *m, const struct ctl_args *args)
+{
+    json_auto_t *former =
+        m->is_enrolled && is_forced(m) ? trust_find_former_members(m->trust_dir) : NULL;
+    struct buf list = BUF_INIT;
+
+    buf_appendf(&list, "%s", ctl_args_string(args, "expel"));
+    for (size_t i = 0; i < json_array_size(former); i++)
+        buf_appendf(&list, ",%s", json_string_value(json_array_get(former, i)));
+    buf_append_u8(&list, '\0');
+    return (char *)list.data;
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
-    CLEANUP(freep) char *summary = NULL;
+    CLEANUP(freep) char *summary = NULL, *expelled = NULL;
     json_auto_t *result = json_object();
 
     if (managed_open(&m, args) < 0)
@@ -284,9 +301,10 @@ static int run(const struct ctl_args *args)
     }
     if (m.settings.is_managed && managed_check_authority(&m) < 0)
         return -1;
+    expelled = list_expelled(&m, args);
     if (force(&m, args) < 0)
         return -1;
-    if (m.settings.is_managed && managed_take_over(&m, result) < 0)
+    if (m.settings.is_managed && managed_take_over(&m, expelled, result) < 0)
         return m.host.is_removed ? disarm() : -1;
     if (restart(&m, false) < 0 || managed_wait_alone(&m) < 0 || managed_serve(&m, false) < 0)
         return -1;

@@ -52,7 +52,8 @@ static int check_others_stopped(const struct managed *m, json_t *authority,
         return authority != NULL ? restore_ca_check(m, authority, ctl_args_string(args, "expel"))
                                  : 0;
     guard_look(&g, m, GUARD_RESTORE);
-    return guard_check(&g, ctl_args_string(args, "expel"), false);
+    return guard_check(&g, ctl_args_string(args, "expel"), false) < 0 ? -1
+                                                                      : guard_check_removal(&g, m);
 }
 
 /* The advice for a host without the CA key makes it forget the members, so they are asked before. */
@@ -196,7 +197,8 @@ static int run(const struct ctl_args *args)
     /* With the timer stopped, the new cluster gets a first backup of its own. */
     if ((source.authority != NULL && !m.is_enrolled ? restore_ca_install(&m, source.authority)
                                                     : init_create_ca(&m, args)) < 0 ||
-        restore(&m, source.path, bump) < 0 || managed_take_over(&m, result) < 0 ||
+        restore(&m, source.path, bump) < 0 ||
+        managed_take_over(&m, ctl_args_string(args, "expel"), result) < 0 ||
         managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
         managed_back_up(&m) < 0)
         return -1;

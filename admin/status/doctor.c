@@ -17,7 +17,9 @@
 #include "lib/survey/doctor_flags.h"
 #include "lib/survey/report.h"
 #include "lib/survey/visit.h"
+#include "lib/trust/rivals.h"
 #include "lib/util/tcp.h"
+#include "lib/util/text.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -53,13 +55,34 @@ static void check_fork(struct checkup *d)
         checkup_add(d, GRADE_FAILED, 0, "%s", problem);
 }
 
+/* Without a member list, the checks of the cluster take every endpoint for a member's. */
+static void correct_advice_on_proxy(struct checkup *d)
+{
+    const char *url = d->host->proxy_url;
+
+    FOR_EACH(f, d->findings, d->finding_count)
+        if (url != NULL && strcmp(f->check, "members") == 0 && starts_with(f->text, url))
+            f->advice = "That is this host's proxy. See `systemctl status conclave-proxy`.";
+}
+
 static void check_proxy(struct checkup *d)
 {
     CLEANUP(freep) char *problem = status_proxy_problem(d->host);
+    struct finding *f;
 
-    if (d->host->proxy_url != NULL)
-        checkup_add(d, grade_of(problem != NULL, false), 0, "%s",
+    if (d->host->proxy_url == NULL)
+        return;
+    f = checkup_add(d, grade_of(problem != NULL, false), 0, "%s",
                     problem != NULL ? problem : "this host's proxy responds");
+    if (d->host->settings.is_managed && !d->host->settings.is_member)
+        f->advice =
+            "See `systemctl status conclave-proxy`. If that names another cluster or incarnation, join this host again, with a token of the cluster that it is to serve (docs/proxies.md).";
+}
+
+static void check_former_members(struct checkup *d)
+{
+    if (d->host->conflict != NULL)
+        checkup_add(d, GRADE_WARNING, 0, "%s", d->host->conflict);
 }
 
 static void check_open_proxy(struct checkup *d)
@@ -111,24 +134,18 @@ static void check_renewal(struct checkup *d)
                 error != NULL ? error : "the cluster's CA responds");
 }
 
-static bool is_this_host(const struct checkup *d, const struct survey_member *m)
-{
-    return d->host->settings.is_member &&
-           strcmp(m->name, admin_setting(&d->host->settings, "name")) == 0;
-}
-
 /* A member that cannot be dialed takes part over its own connections, so the metrics show nothing.
  * A firewall may rightly keep out the hosts that are no members. */
 static void check_peer_port(struct checkup *d, const struct survey_member *m)
 {
     const struct source *port = m->ports[PORT_PEER];
 
-    if (!m->is_available || is_this_host(d, m) || port == NULL ||
+    if (!m->is_available || status_is_own_member(d->host, m) || port == NULL ||
         !(port->is_asked || port->contact.is_unsent) ||
         (port->contact.reach != REACH_NONE && port->contact.reach != REACH_CLOSED))
         return;
     FOR_EACH(own, d->members, d->member_count)
-        if (is_this_host(d, own))
+        if (status_is_own_member(d->host, own))
             checkup_add(d, GRADE_WARNING, 0, "%s cannot reach the peer port of %s at %s: %s",
                         own->name, m->name, port->url, port->contact.why)
                 ->advice = cause_advice(CAUSE_PEER_PORT);
@@ -202,6 +219,7 @@ static const struct check checks_of_causes[] = {
      .advice = "Settle this first: it can be the cause of the other failures."},
     {"data", .run = check_fork,
      .advice = "Decide which side has the right data before you change anything (docs/repair.md)."},
+    {"former-side", .run = check_former_members, .advice = TRUST_CONFLICT_ADVICE},
     {"disk-space", .run = check_own_disk},
     {"addresses", .run = check_addresses,
      .advice = "docs/managed-clusters.md explains clones and address changes."},
@@ -226,7 +244,7 @@ static const struct check checks_of_host[] = {
          "If that names a command of Conclave, repeat it: it continues, or says what is left to do."},
     {"proxy", .run = check_proxy,
      .advice =
-         "See `systemctl status conclave-proxy`. If that names another cluster or incarnation, the proxy serves other members than this host does: stop it, delete /var/lib/conclave_proxy/proxy/cluster, and start it again (docs/proxies.md)."},
+         "See `systemctl status conclave-proxy`. If that names another cluster or incarnation, and this host is to serve that one, stop the proxy, delete /var/lib/conclave_proxy/proxy/cluster, and start it again (docs/proxies.md)."},
     {"renewal", .run = check_renewal,
      .advice =
          "See `systemctl status conclave-trust` here and on the members. An application host or standby that stays with a rescue that was given up has to join again (docs/managed-clusters.md)."},
@@ -235,7 +253,7 @@ static const struct check checks_of_host[] = {
          "Open that port in the firewall, in both directions, and see `systemctl status conclave-trust` there."},
     {"ca-rotation", .run = check_rotation,
      .advice =
-         "Start the hosts that it waits for, and issue those clients' certificates again (docs/managed-clusters.md). A host that runs may have followed the other side of a split, and has to join again."},
+         "Start the hosts that it waits for, and issue those clients' certificates again on a member (docs/managed-clusters.md). A host that runs may have followed the other side of a split, and has to join again."},
     {"hosts", .run = check_hosts,
      .advice =
          "Start a standby that is off. For a host that should have no part in the cluster, run `conclave remove NAME` on a member."},
@@ -301,6 +319,7 @@ static int examine(struct checkup *d, struct host_survey *s)
     visit_members(&a.visit);
     checkup_run(d, checks_of_causes);
     checkup_run(d, checks_of_cluster);
+    correct_advice_on_proxy(d);
     checkup_run(d, checks_of_host);
     checkup_run(d, checks_of_members);
     checkup_run(d, checks_of_writes);

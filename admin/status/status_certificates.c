@@ -6,7 +6,7 @@
 #include <unistd.h>
 #include "lib/tls/tls.h"
 #include "lib/util/json_fields.h"
-#include "lib/trust/host.h"
+#include "lib/trust/rivals.h"
 #include "lib/util/xmalloc.h"
 
 /* A certificate is renewed by half of its lifetime, and overdue with a quarter of it left. */
@@ -167,6 +167,7 @@ static bool is_refused_as_removed(const struct host_survey *s)
 void status_add_certificates(struct host_survey *s)
 {
     struct arena *pool = &s->cluster.pool;
+    CLEANUP(freep) char *conflict = NULL;
     struct certificate own;
     struct trust_host host;
     struct trust_error e;
@@ -190,6 +191,8 @@ void status_add_certificates(struct host_survey *s)
     own.source = FROM_FILE;
     survey_add_certificate(&s->cluster, own);
     s->renewal_error = *host.error != '\0' ? pool_printf(pool, "%s", host.error) : NULL;
+    conflict = trust_describe_conflict(admin_setting(&s->settings, "cluster-trust-dir"));
+    s->conflict = conflict != NULL ? pool_printf(pool, "%s", conflict) : NULL;
     s->is_removed = host.is_removed || is_refused_as_removed(s);
     if (s->is_removed)
         host_survey_fail(s, "this host was removed from the cluster",

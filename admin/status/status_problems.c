@@ -28,6 +28,11 @@ char *status_proxy_problem(const struct host_survey *s)
     return NULL;
 }
 
+bool status_is_own_member(const struct host_survey *s, const struct survey_member *m)
+{
+    return s->settings.is_member && strcmp(m->name, admin_setting(&s->settings, "name")) == 0;
+}
+
 static bool is_hidden(const char *dir)
 {
     return access(dir, R_OK | X_OK) != 0 && errno != ENOENT;
@@ -42,7 +47,7 @@ char *status_data_problem(const struct host_survey *s)
         datadir_has_data(dir, wal_dir))
         return NULL;
     FOR_EACH(m, s->cluster.members, s->cluster.member_count)
-        if (m->state == STATE_DOWN && strcmp(m->name, admin_setting(&s->settings, "name")) == 0)
+        if (m->state == STATE_DOWN && status_is_own_member(s, m))
             return xasprintf("%s does not hold the data of the member %s",
                              *wal_dir != '\0' ? wal_dir : dir, m->name);
     return NULL;
@@ -134,6 +139,8 @@ void status_judge(struct host_survey *s)
     places = standing_list_problems(&s->settings, s->overview);
     for (size_t i = 0; i < json_array_size(places); i++)
         problems_add_text(cluster, STATUS_DEGRADED, json_string_value(json_array_get(places, i)));
+    if (s->conflict != NULL)
+        problems_add_text(cluster, STATUS_DEGRADED, s->conflict);
     if (fork != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, fork);
     problems_of_cluster(cluster, "its client URL cannot be reached");

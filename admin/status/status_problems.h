@@ -15,6 +15,7 @@ char *status_fork_problem(const struct host_survey *s);
 /* The trust port of a member that runs and should serve it, if it does not respond; else NULL. */
 const struct source *status_trust_failure(const struct host_survey *s,
                                           const struct survey_member *m);
+bool status_is_own_member(const struct host_survey *s, const struct survey_member *m);
 /* An absent standby does not offer itself to the members. */
 bool status_is_member(const struct survey *s, const struct enrolled *host);
 bool status_is_absent_standby(const struct survey *s, const struct enrolled *host);

@@ -27,10 +27,10 @@ static const char *advise_on_quorum(const struct checkup *d)
             "A host is up whose member does not serve; see `systemctl status conclave` there, and check that its disk is not full.";
     if (survey_majority_may_work(d->survey))
         return START
-            "They may be working while this host is cut off, so run `conclave status` on another member, and check the network. Only if they are lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
+            "They may be working while this host is cut off, so run `conclave status` there, and check the network. Only if they are lost for good, see \"Recover from quorum loss\" in docs/operations.md.";
     if (2 * survey_count_unseen(d->survey) == d->survey->voters)
         return START
-            "The other half may be running while this host is cut off, so run `conclave status` on another member, and check the network. Only if that half is lost for good, see \"Recover from quorum loss\" in docs/operations.md, and recover only one side.";
+            "The other half may be running while this host is cut off, so run `conclave status` there, and check the network. Only if that half is lost for good, see \"Recover from quorum loss\" in docs/operations.md, and recover only one side.";
     return "The members run, but have no leader. Check that they reach each other's peer ports, and see `systemctl status conclave` on each.";
 }
 

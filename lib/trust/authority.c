@@ -158,7 +158,7 @@ json_t *registry_behind(const json_t *registry, int64_t now)
             (is_behind(registry, registry_get(registry, "reports", id), now) ||
              json_object_get(clients, id) != NULL))
             json_array_append_new(behind, json_pack("{ss ss}", "name", field_text(host, "name"),
-                                                    "role", field_text(host, "role")));
+                                                    "role", registry_present_role(host)));
     }
     return behind;
 }
@@ -422,6 +422,18 @@ static json_t *list_lost(const json_t *registry)
     return keys;
 }
 
+/* {KEY ID: seconds} of the keepers that Raft has removed. */
+static json_t *list_removal_ages(const json_t *registry, int64_t now)
+{
+    json_t *ages = json_object(), *record;
+    const char *id;
+
+    json_object_foreach(registry_table(registry, "removals"), id, record) {
+        json_object_set_new(ages, id, json_integer(now - field_number(record, "version")));
+    }
+    return ages;
+}
+
 json_t *registry_bundle(json_t *registry, const char *id, const char *certificate, bool renew,
                         const json_t *members, int64_t now, struct trust_error *e)
 {
@@ -443,7 +455,8 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
     if (chain == NULL || (!has_one && registry_report(registry, id, chain, now, e) < 0))
         return NULL;
     return json_pack(
-        "{so so so so ss ss so so sb}", "admitted", list_admitted(registry, subject.role), "host",
+        "{so so so so so ss ss so so sb}", "removal_ages", list_removal_ages(registry, now),
+        "admitted", list_admitted(registry, subject.role), "host",
         describe_host(registry, id, lifetime_s), "host_keys",
         list_host_keys(registry, subject.role), "lost", list_lost(registry), "certificate", chain,
         "ca", authorities, "revoked", registry_revoked_keys(registry), "members",

@@ -86,7 +86,7 @@ static json_t *restored_registry(const struct trust_create_args *a, int64_t now,
         trust_fail(e, TRUST_INVALID, "the stored CA lacks its key");
         return NULL;
     }
-    json_decref(registry_declare_lost(registry, "", now));
+    json_decref(registry_declare_lost(registry, "", NULL, now));
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
         if (!registry_is_live(host) || field_is(host, "role", "client"))
             continue;
@@ -190,11 +190,11 @@ static bool is_promoted(const struct trust_host *own, const struct trust_token *
 
 static int enroll_at(const char *dir, const char *address, const char *key,
                      const struct trust_enroll_args *a, const struct trust_host *own,
-                     struct trust_error *e)
+                     const json_t *responses, struct trust_error *e)
 {
     const struct trust_token *token = a->token;
     struct trust_peer peer = {.address = address, .port = token->port, .own_key = key};
-    json_auto_t *claims = NULL;
+    json_auto_t *claims = json_incref(json_object_get(responses, address));
     CLEANUP(freep) char *authority = trust_fetch_authority(&peer, token, &claims, e);
     CLEANUP(freep) char *proxy_key = trust_proxy_public_key(key);
     json_auto_t *request =
@@ -235,12 +235,13 @@ static int enroll_with(const char *dir, const char *key, bool is_new_key,
                        struct trust_error *e)
 {
     struct trust_token usable = *a->token;
+    json_auto_t *responses = json_object();
     struct trust_error best = {0};
 
-    if (trust_confirm_token(dir, key, is_new_key, &usable, e) < 0)
+    if (trust_confirm_token(dir, key, is_new_key, &usable, responses, e) < 0)
         return -1;
     for (size_t i = 0; i < usable.address_count; i++) {
-        if (enroll_at(dir, usable.addresses[i], key, a, own, e) == 0)
+        if (enroll_at(dir, usable.addresses[i], key, a, own, responses, e) == 0)
             return 0;
         if (!trust_keep_asking(&best, e))
             return -1;
@@ -314,7 +315,11 @@ int trust_become_proxy(const char *dir, struct trust_error *e)
     if (trust_request(dir, "become-proxy", request, JOIN_MS, &bundle, e) == 0)
         return adopt_key(dir, key, bundle, e);
     /* An earlier attempt was interrupted after the cluster had taken the new key. */
-    if (e->code == TRUST_REMOVED && trust_request_as(dir, key, "refresh", &bundle, e) == 0)
+    if (e->code != TRUST_REMOVED)
+        return -1;
+    if (trust_request_as(dir, key, "refresh", &bundle, e) == 0)
         return adopt_key(dir, key, bundle, e);
-    return -1;
+    return e->code == TRUST_DENIED
+               ? trust_fail(e, TRUST_REMOVED, "%s was removed from the cluster", host.name)
+               : -1;
 }

@@ -187,8 +187,9 @@ static int stay_with_quorum(const char *dir, const char *key, const json_t *requ
 
     if (trust_host_read(dir, &host, e) < 0)
         return -1;
-    working =
-        host.has_authority ? NULL : trust_find_working_members(dir, key, known, *bundle, &host);
+    working = host.has_authority
+                  ? NULL
+                  : trust_find_working_members(dir, key, request, known, *bundle, &host);
     peer.port = host.trust_port;
     if (working == NULL ||
         ask_among(dir, working, &peer, "refresh", request, REFRESH_MS, bundle, e) == 0)

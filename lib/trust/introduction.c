@@ -24,19 +24,19 @@ static int fail_void(const struct trust_token *token, enum trust_code code, stru
 
 /* The connection is not verified, so only a certificate with the token's key ID is believed. */
 char *trust_fetch_authority(const struct trust_peer *peer, const struct trust_token *token,
-                            json_t **ret_claims, struct trust_error *e)
+                            json_t **claims, struct trust_error *e)
 {
     json_auto_t *request = json_pack("{ss}", "authority", token->authority);
-    json_auto_t *response = NULL;
     CLEANUP(freep) char *certificate = NULL;
     struct pki_facts facts;
 
-    if (trust_call(peer, "ca", request, CA_MS, &response, e) < 0 && e->code != TRUST_NOT_FOUND) {
+    if (*claims == NULL && trust_call(peer, "ca", request, CA_MS, claims, e) < 0 &&
+        e->code != TRUST_NOT_FOUND) {
         /* Whatever else it says is no reason to act. */
         e->code = TRUST_UNREACHABLE;
         return NULL;
     }
-    certificate = pki_first_certificate(field_text(response, "certificate"));
+    certificate = pki_first_certificate(field_text(*claims, "certificate"));
     if (certificate == NULL || !pki_read(certificate, &facts) ||
         strcmp(facts.key_id, token->authority) != 0) {
         trust_fail(
@@ -46,8 +46,6 @@ char *trust_fetch_authority(const struct trust_peer *peer, const struct trust_to
             peer->address);
         return NULL;
     }
-    if (ret_claims != NULL)
-        *ret_claims = TAKE(response);
     return TAKE(certificate);
 }
 
@@ -58,16 +56,14 @@ int trust_call_by_token(const char *dir, struct trust_peer peer, const struct tr
                         struct trust_error *e)
 {
     json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
-    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+    CLEANUP(freep) char *authorities = NULL, *revoked = NULL, *admitted = NULL;
 
     if (field_flag(json_object_get(host, "exposed"), token->authority)) {
+        peer.authorities = authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
         if (authorities == NULL)
             return fail_void(token, TRUST_INVALID, e);
-        peer.authorities = authorities;
-        peer.revoked = revoked;
-        peer.admitted = admitted;
+        peer.revoked = revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+        peer.admitted = admitted = trust_read_admitted(dir);
     }
     if (trust_call(&peer, operation, request, timeout_ms, ret, e) == 0)
         return 0;
@@ -87,8 +83,10 @@ static int ask_at(const char *dir, const char *key, const struct trust_token *to
 {
     struct trust_peer peer = {
         .address = token->addresses[address], .port = token->port, .own_key = key};
+    json_auto_t *claims = NULL;
 
-    if (*authority == NULL && (*authority = trust_fetch_authority(&peer, token, NULL, e)) == NULL)
+    if (*authority == NULL &&
+        (*authority = trust_fetch_authority(&peer, token, &claims, e)) == NULL)
         return -1;
     peer.authorities = *authority;
     return trust_call_by_token(dir, peer, token, operation, request, CA_MS, ret, e);
@@ -116,7 +114,7 @@ static bool is_ruled_out(const json_t *objections, const char *address)
 
 struct answers {
     json_t *confirmations; /* address: true */
-    json_t *objections;
+    json_t *objections, *responses;
     bool lacks_majority, was_rescued;
     struct trust_error failure;
 };
@@ -135,6 +133,7 @@ static void ask_all(const char *dir, const char *key, const struct trust_token *
             (void)trust_keep_asking(&a->failure, &e);
             continue;
         }
+        json_object_set(a->responses, token->addresses[i], response);
         a->lacks_majority |= json_is_false(json_object_get(response, "has_majority"));
         if (field_flag(response, "void"))
             json_array_append(a->objections, response);
@@ -147,10 +146,11 @@ static void ask_all(const char *dir, const char *key, const struct trust_token *
 }
 
 int trust_confirm_token(const char *dir, const char *key, bool needs_half,
-                        struct trust_token *token, struct trust_error *e)
+                        struct trust_token *token, json_t *responses, struct trust_error *e)
 {
     json_auto_t *confirmations = json_object(), *objections = json_array();
-    struct answers a = {.confirmations = confirmations, .objections = objections};
+    struct answers a = {
+        .confirmations = confirmations, .objections = objections, .responses = responses};
     size_t count = token->address_count, kept = 0;
 
     if (count == 1)

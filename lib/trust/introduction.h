@@ -5,16 +5,18 @@
 #include "lib/trust/call.h"
 #include "lib/trust/token.h"
 
-/* The certificate of the token's CA; free(). *ret_claims is the response, which is not verified. */
+/* The certificate of the token's CA; free(). *claims is the response to `ca`, which is not
+ * verified. If it is set already, nothing is fetched. */
 char *trust_fetch_authority(const struct trust_peer *peer, const struct trust_token *token,
-                            json_t **ret_claims, struct trust_error *e);
+                            json_t **claims, struct trust_error *e);
 /* trust_call for a peer whose `authorities` is that certificate. */
 int trust_call_by_token(const char *dir, struct trust_peer peer, const struct trust_token *token,
                         const char *operation, const json_t *request, long timeout_ms, json_t **ret,
                         struct trust_error *e);
 /* Asks at all addresses whether the token is void, without its secret, and leaves those in `token` to
- * which `key` may send its join. With `needs_half`, at least half of them have to confirm it. */
+ * which `key` may send its join. With `needs_half`, at least half of them have to confirm it. Their responses
+ * to `ca` are added to `responses`, by address. */
 int trust_confirm_token(const char *dir, const char *key, bool needs_half,
-                        struct trust_token *token, struct trust_error *e);
+                        struct trust_token *token, json_t *responses, struct trust_error *e);
 
 #endif

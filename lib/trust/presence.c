@@ -74,6 +74,15 @@ static bool serves_as_member(const char *dir, const char *address)
     return reply.status == 404;
 }
 
+static bool refuses_key_at(const char *dir, const char *address, unsigned int port)
+{
+    CLEANUP(freep) char *url = trust_url(address, port);
+    CLEANUP(reply_fini) struct reply reply = {0};
+
+    trust_get(dir, url, "/version", PROBE_MS, &reply);
+    return reply.contact.refusal == REFUSAL_REMOVED;
+}
+
 json_t *trust_find_former_members(const char *dir)
 {
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
@@ -95,6 +104,51 @@ json_t *trust_find_former_members(const char *dir)
             json_array_append_new(names, json_string(field_text(host, "name")));
     }
     return names;
+}
+
+json_t *trust_list_witnesses(const char *dir)
+{
+    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
+    json_t *witnesses = json_object(), *host;
+    struct trust_error ignored;
+    struct trust_host self;
+    const char *id;
+
+    if (trust_host_read(dir, &self, &ignored) < 0)
+        return witnesses;
+    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+        if (registry_is_live(host) && !field_is(host, "address", "") &&
+            strcmp(id, self.key_id) != 0 && registry_get(registry, "splits", id) == NULL &&
+            !registry_is_absent(registry, id))
+            json_object_set(witnesses, field_text(host, "name"), json_object_get(host, "address"));
+    }
+    return witnesses;
+}
+
+/* The key is not pinned, because the address may be that of a later member. */
+bool trust_is_refused_at(const char *dir, const char *address)
+{
+    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
+    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
+    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+    struct trust_peer peer = {.address = address,
+                              .own_key = key,
+                              .authorities = authorities,
+                              .revoked = revoked,
+                              .admitted = admitted};
+    json_auto_t *response = NULL;
+    struct trust_host self;
+    struct trust_error e;
+
+    if (key == NULL || authorities == NULL || trust_host_read(dir, &self, &e) < 0)
+        return false;
+    peer.port = self.trust_port;
+    if (trust_call(&peer, "overview", NULL, CALL_MS, &response, &e) < 0 && e.code == TRUST_REMOVED)
+        return true;
+    /* A standby has no trust port, and a member may be ahead of its trustd. */
+    return refuses_key_at(dir, address, self.client_port) ||
+           refuses_key_at(dir, address, self.peer_port);
 }
 
 bool trust_has_given_up(const char *dir, const char *name)

@@ -14,6 +14,11 @@ bool trust_host_responds(const char *dir, const char *id, const json_t *record,
 /* The members that a rescue or restore here has dropped, and the standbys that have become members
  * without its knowledge, if they respond: a new array of names. */
 json_t *trust_find_former_members(const char *dir);
+/* The other members and standbys in this host's registry, as a new {NAME: ADDRESS}. Those whose word
+ * trustd would not take are left out. */
+json_t *trust_list_witnesses(const char *dir);
+/* Whether a host of this cluster at the address says, at any port, that this host's key is revoked. */
+bool trust_is_refused_at(const char *dir, const char *address);
 /* Whether a rescue or restore has dropped that member, and no host of its name has joined since. */
 bool trust_has_given_up(const char *dir, const char *name);
 

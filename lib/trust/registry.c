@@ -181,6 +181,13 @@ bool registry_is_keeper(const json_t *host)
     return registry_is_live(host) && field_flag(host, "keeper") && !field_flag(host, "dismissed");
 }
 
+const char *registry_present_role(const json_t *host)
+{
+    if (registry_is_keeper(host))
+        return "member";
+    return field_flag(host, "dismissed") ? "standby" : field_text(host, "role");
+}
+
 bool registry_is_proxy_key(const json_t *host)
 {
     return !field_is(host, "owner", "");
@@ -284,19 +291,24 @@ size_t registry_count_revoked(const json_t *registry)
     return json_array_size(keys);
 }
 
-json_t *registry_declare_lost(json_t *registry, const char *spared, int64_t now)
+json_t *registry_declare_lost(json_t *registry, const char *spared, const json_t *expelled,
+                              int64_t now)
 {
     json_t *names = json_array(), *host;
     const char *id;
 
     json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (field_flag(host, "removed") || strcmp(id, spared) == 0 ||
-            field_flag(host, "dismissed") ||
-            !(field_flag(host, "keeper") || field_is(host, "role", "member")))
+        bool is_member = !field_flag(host, "dismissed") &&
+                         (field_flag(host, "keeper") || field_is(host, "role", "member"));
+        /* It may have become a member without this copy's knowledge, or have kept the CA key. */
+        bool is_expelled =
+            !field_is(host, "address", "") && list_has_text(expelled, field_text(host, "name"));
+
+        if (field_flag(host, "removed") || strcmp(id, spared) == 0 || !(is_member || is_expelled))
             continue;
         json_array_append_new(names, json_string(field_text(host, "name")));
         registry_mark(host, "removed");
-        if (field_flag(host, "keeper"))
+        if (field_flag(host, "keeper") || !is_member)
             registry_put(registry, "lost", id, json_object(), now);
     }
     return names;

@@ -21,6 +21,7 @@
  *   keys         key ID: the private key, for trusted authorities only
  *   links        FROM:TO: from, to, and cross, the certificate of one authority that another has signed
  *   lost         key ID of a member that a rescue or restore has declared lost
+ *   removals     key ID of a keeper that was removed; the version says when
  *   splits       key ID of a member that has declared the others lost although they had a quorum
  *   settings     name: value
  * A *keeper* is a host that has been given the registry, and has not been dismissed since for being
@@ -56,6 +57,8 @@ void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES]);
 /* Neither removed nor about to be. */
 bool registry_is_live(const json_t *host);
 bool registry_is_keeper(const json_t *host);
+/* A standby and the member that it replaces keep their certificates, but exchange their parts. */
+const char *registry_present_role(const json_t *host);
 /* Whether the record is that of the local proxy on a member's or standby's host. */
 bool registry_is_proxy_key(const json_t *host);
 /* Whether `owner` is a member or standby that has no such key yet, and this one is usable and new. */
@@ -72,8 +75,10 @@ json_t *registry_keys_of(const json_t *registry, const char *id);
 bool registry_is_absent(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
 size_t registry_count_revoked(const json_t *registry);
-/* Revokes every member but the one with the key `spared`. Returns their names in a new array. */
-json_t *registry_declare_lost(json_t *registry, const char *spared, int64_t now);
+/* Revokes every member but the one with the key `spared`, and the standbys that `expelled` names, which
+ * may be NULL. Returns their names in a new array. */
+json_t *registry_declare_lost(json_t *registry, const char *spared, const json_t *expelled,
+                              int64_t now);
 
 bool registry_trusts(const json_t *registry, const char *authority);
 /* The key ID of the newest authority, which signs; NULL if the registry is unusable. */

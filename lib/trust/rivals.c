@@ -1,7 +1,8 @@
 /*
  * See rivals.h. A host does not talk to a key on its list of revoked ones, so following the wrong side
  * of a split cuts it off from the working members. The way back therefore uses the files that it had
- * before.
+ * before. Those who were left behind can claim anything with them, so that way ends for good when the
+ * host drops their CA.
  */
 #include "lib/trust/rivals.h"
 
@@ -9,6 +10,7 @@
 #include "lib/trust/call.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
+#include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
 enum { FORMER_MS = 2000, TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300, GAP_S = 3600 };
@@ -99,10 +101,9 @@ void trust_note_split(const char *dir)
 }
 
 /* A new {NAME: KEY ID}. Keys decide below, because a removed host may join again under its name. */
-static json_t *read_member_keys(const char *dir)
+static json_t *parse_member_keys(const char *host_keys, const json_t *members)
 {
-    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_HOST_KEYS_FILE, NULL);
-    json_auto_t *members = trust_host_members(dir);
+    CLEANUP(freep) char *text = xstrdup(host_keys);
     json_t *keys = json_object();
 
     for (char *rest = text, *line; (line = strsep(&rest, "\n")) != NULL;) {
@@ -112,6 +113,58 @@ static json_t *read_member_keys(const char *dir)
             json_object_set_new(keys, name + 1, json_string(id));
     }
     return keys;
+}
+
+static json_t *read_member_keys(const char *dir)
+{
+    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_HOST_KEYS_FILE, NULL);
+    json_auto_t *members = trust_host_members(dir);
+
+    return parse_member_keys(text != NULL ? text : "", members);
+}
+
+/* Whether the bundle's side has removed the key through Raft. A rescue revokes too, but proves nothing. */
+static bool has_removed(const json_t *bundle, const char *key)
+{
+    return list_has_text(json_object_get(bundle, "revoked"), key) &&
+           !list_has_text(json_object_get(bundle, "lost"), key);
+}
+
+/* The first name in a {NAME: KEY ID} for which that holds, or NULL. */
+static const char *find_removed(const json_t *bundle, json_t *keys)
+{
+    const char *name;
+    json_t *key;
+
+    json_object_foreach(keys, name, key) {
+        if (has_removed(bundle, json_string_value(key)))
+            return name;
+    }
+    return NULL;
+}
+
+/* A dropped member that knows of the removal of one of the bundle's members, as a new {NAME: ADDRESS};
+ * otherwise NULL. A removal is final, so that member needs no quorum to say so. */
+static json_t *find_witness(const char *dir, struct trust_peer peer, const json_t *request,
+                            json_t *dropped, const json_t *bundle)
+{
+    json_auto_t *own = read_member_keys(dir);
+    json_auto_t *rivals =
+        parse_member_keys(field_text(bundle, "host_keys"), json_object_get(bundle, "members"));
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(dropped, name, address) {
+        json_auto_t *other = NULL;
+        struct trust_error ignored;
+
+        peer.address = json_string_value(address);
+        if (!has_removed(bundle, field_text(own, name)) &&
+            trust_call(&peer, "refresh", request, TRUST_PORT_MS, &other, &ignored) == 0 &&
+            find_removed(other, rivals) != NULL)
+            return json_pack("{sO}", name, address);
+    }
+    return NULL;
 }
 
 /* A host that cannot write this could not install the bundle either. */
@@ -124,12 +177,8 @@ static void write_former(const char *dir, const json_t *former)
         trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
 }
 
-/* Only a rescue or restore opens the way back. Members that a quorum has removed must not get one,
- * because with old files they can pose as a quorum themselves. A rescued member declares the others
- * lost after it has dropped them from its list, so a later bundle may be the first to show that. */
-static void open_way_back(const char *dir, const json_t *bundle)
+static bool has_lost_most(const json_t *bundle, const json_t *former)
 {
-    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
     json_t *members = json_object_get(former, "members"), *address;
     size_t lost = 0;
     const char *name;
@@ -138,7 +187,17 @@ static void open_way_back(const char *dir, const json_t *bundle)
         lost += list_has_text(json_object_get(bundle, "lost"),
                               field_text(json_object_get(former, "keys"), name));
     }
-    if (2 * lost <= json_object_size(members) || field_flag(former, "open"))
+    return 2 * lost > json_object_size(members);
+}
+
+/* Only a rescue or restore opens the way back. Members that a quorum has removed must not get one,
+ * because with old files they can pose as a quorum themselves. A rescued member declares the others
+ * lost after it has dropped them from its list, so a later bundle may be the first to show that. */
+static void open_way_back(const char *dir, const json_t *bundle)
+{
+    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+
+    if (!has_lost_most(bundle, former) || field_flag(former, "open"))
         return;
     json_object_set(former, "open", json_true());
     write_former(dir, former);
@@ -148,16 +207,17 @@ static void keep_way_back(const char *dir, const struct trust_peer *peer, json_t
                           const json_t *bundle)
 {
     json_auto_t *former =
-        json_pack("{sO so ss ss ss*}", "members", dropped, "keys", read_member_keys(dir), "ca",
+        json_pack("{sO so ss ss ss* sI}", "members", dropped, "keys", read_member_keys(dir), "ca",
                   peer->authorities, "revoked", peer->revoked != NULL ? peer->revoked : "",
-                  "admitted", peer->admitted);
+                  "admitted", peer->admitted, "left_at", (json_int_t)time(NULL));
 
     write_former(dir, former);
     open_way_back(dir, bundle);
 }
 
-json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
-                                   const json_t *bundle, const struct trust_host *host)
+json_t *trust_find_working_members(const char *dir, const char *key, const json_t *request,
+                                   const json_t *known, const json_t *bundle,
+                                   const struct trust_host *host)
 {
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
     CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
@@ -169,7 +229,7 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
                               .admitted = admitted};
     json_auto_t *dropped = json_deep_copy(known);
     const char *name;
-    json_t *address;
+    json_t *address, *witness;
     bool has_silent = false;
     size_t responses = 0;
     void *next;
@@ -179,7 +239,11 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
         if (trust_lists_address(json_object_get(bundle, "members"), json_string_value(address)))
             json_object_del(dropped, name);
     }
-    if (authorities == NULL || 2 * json_object_size(dropped) <= json_object_size(known) ||
+    if (authorities == NULL || 2 * json_object_size(dropped) < json_object_size(known))
+        return NULL;
+    if ((witness = find_witness(dir, peer, request, dropped, bundle)) != NULL)
+        return witness;
+    if (2 * json_object_size(dropped) == json_object_size(known) ||
         (!revokes_more(bundle, revoked) && !forgets_most(bundle, dropped, json_object_size(known))))
         return NULL;
     json_object_foreach(dropped, name, address) {
@@ -209,6 +273,21 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
 
 /* ---- the way back ---- */
 
+/* Whether the host trusts one of the CAs that it had then. The end of the rotation drops them. */
+static bool trusts_former_ca(const char *dir, const json_t *former)
+{
+    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
+
+    for (const char *at = field_text(former, "ca");
+         authorities != NULL && (at = strstr(at, "-----BEGIN ")) != NULL; at++) {
+        CLEANUP(freep) char *certificate = pki_first_certificate(at);
+
+        if (certificate != NULL && strstr(authorities, certificate) != NULL)
+            return true;
+    }
+    return false;
+}
+
 /* A host that has followed the rival has kept its earlier members already. */
 void trust_doubt_removal(const char *dir, const char *key)
 {
@@ -222,7 +301,8 @@ void trust_doubt_removal(const char *dir, const char *key)
     json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
 
     if (lock < 0 || present == NULL || strcmp(present, key) != 0 || authorities == NULL ||
-        field_flag(host, "removed") || field_flag(former, "open"))
+        field_flag(host, "removed") ||
+        (field_flag(former, "open") && trusts_former_ca(dir, former)))
         return;
     json_decref(former);
     former =
@@ -231,17 +311,19 @@ void trust_doubt_removal(const char *dir, const char *key)
     trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
 }
 
-/* Whether the bundle's side has removed one of this host's members through Raft. A rescue of its own
- * revokes them too, but proves nothing. */
-static bool has_removed_a_member(const char *dir, const json_t *bundle)
+/* A member that was removed after this host had followed it was rescued by right. The two clocks may
+ * differ, so ages are compared. */
+static bool was_removed_first(const json_t *bundle, json_t *keys, int64_t followed_s)
 {
-    json_auto_t *keys = read_member_keys(dir);
     const char *name;
     json_t *key;
 
     json_object_foreach(keys, name, key) {
-        if (list_has_text(json_object_get(bundle, "revoked"), json_string_value(key)) &&
-            !list_has_text(json_object_get(bundle, "lost"), json_string_value(key)))
+        const json_t *age_s =
+            json_object_get(json_object_get(bundle, "removal_ages"), json_string_value(key));
+
+        if (has_removed(bundle, json_string_value(key)) && age_s != NULL &&
+            json_integer_value(age_s) >= followed_s)
             return true;
     }
     return false;
@@ -266,28 +348,79 @@ static bool most_confirm(json_t *members, struct trust_peer *peer)
     return 2 * confirmed > count;
 }
 
-json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request,
-                            const struct trust_host *host)
+/* The confirmed bundle of the former members, if most of them have a quorum; otherwise NULL. */
+static json_t *ask_former(json_t *former, const char *key, const json_t *request, unsigned int port)
 {
-    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
     json_auto_t *confirming = json_deep_copy(request);
     json_auto_t *bundle = NULL;
     struct trust_peer peer = {.own_key = key,
+                              .port = port,
                               .authorities = field_text(former, "ca"),
                               .revoked = field_text(former, "revoked"),
                               .admitted = field_text(former, "admitted")};
     struct trust_error ignored;
 
-    if (!field_flag(former, "open") || host->has_authority)
-        return NULL;
-    peer.port = host->trust_port;
     json_object_set(confirming, "confirm", json_true());
     /* The last one that was asked has confirmed. */
     if (!most_confirm(json_object_get(former, "members"), &peer) ||
         trust_call(&peer, "refresh", confirming, TRUST_PORT_MS, &bundle, &ignored) < 0)
         return NULL;
-    return field_flag(bundle, "confirmed") && has_removed_a_member(dir, bundle) ? TAKE(bundle)
-                                                                                : NULL;
+    return field_flag(bundle, "confirmed") ? TAKE(bundle) : NULL;
+}
+
+/* `name` NULL: they claim nothing. A join may have deleted the file meanwhile. */
+static void note_claim(const char *dir, const char *name)
+{
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+
+    if (lock < 0 || former == NULL)
+        return;
+    json_object_set_new(former, "removed", json_string(name != NULL ? name : ""));
+    trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+}
+
+json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request,
+                            const struct trust_host *host)
+{
+    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+    int64_t left_at = field_number(former, "left_at"), followed_s = time(NULL) - left_at;
+    json_auto_t *bundle = NULL;
+    json_auto_t *keys = NULL;
+    const char *removed;
+
+    if (!field_flag(former, "open") || host->has_authority)
+        return NULL;
+    bundle = ask_former(former, key, request, host->trust_port);
+    keys = read_member_keys(dir);
+    removed = find_removed(bundle, keys);
+    /* A host that was only told of its removal has followed nobody. */
+    if (removed != NULL && trusts_former_ca(dir, former) &&
+        (left_at == 0 || was_removed_first(bundle, keys, followed_s)))
+        return TAKE(bundle);
+    /* Their addresses belong to the rescued cluster by now, as after they have joined it. */
+    if (has_lost_most(bundle, former))
+        trust_forget_way_back(dir);
+    else
+        note_claim(dir, removed);
+    return NULL;
+}
+
+char *trust_describe_conflict(const char *dir)
+{
+    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+    CLEANUP(buf_fini) struct buf names = BUF_INIT;
+    const char *name;
+    json_t *address;
+
+    if (field_is(former, "removed", "") || trust_file_exists(dir, TRUST_REGISTRY_FILE))
+        return NULL;
+    json_object_foreach(json_object_get(former, "members"), name, address)
+        buf_appendf(&names, "%s%s", names.len > 0 ? ", " : "", name);
+    return xasprintf("the former members %.*s have a quorum, and say that they have removed %s. "
+                     "This host stays with the rescued or restored cluster",
+                     (int)names.len, (const char *)names.data, field_text(former, "removed"));
 }
 
 void trust_forget_way_back(const char *dir)

@@ -1,5 +1,5 @@
 /* Keeps a host that is no member from following a rescue or restore while its cluster still works,
- * and leads it back once that cluster has removed the rescued member. */
+ * and leads it back if that cluster had removed the rescued member before. */
 #ifndef CONCLAVE_TRUST_RIVALS_H
 #define CONCLAVE_TRUST_RIVALS_H
 
@@ -7,13 +7,19 @@
 
 /* If the bundle drops most of the members that the host knows, and these may still have a quorum:
  * the dropped ones as a new {NAME: ADDRESS}. Otherwise NULL, also once they have shown no quorum for
- * five minutes. Blocks only if the bundle drops them. */
-json_t *trust_find_working_members(const char *dir, const char *key, const json_t *known,
-                                   const json_t *bundle, const struct trust_host *host);
-/* A confirmed bundle of the members that this host has left for a rival, if they have removed that
- * rival; otherwise NULL. `request` is that of a refresh. Blocks only if it has left any. */
+ * five minutes. One that knows of the sender's removal is returned alone, and needs no quorum.
+ * `request` is that of a refresh. Blocks only if the bundle drops at least half. */
+json_t *trust_find_working_members(const char *dir, const char *key, const json_t *request,
+                                   const json_t *known, const json_t *bundle,
+                                   const struct trust_host *host);
+/* A confirmed bundle of the members that this host has left for a rival, if they had removed that
+ * rival before, and the host still trusts their CA; otherwise NULL. Blocks only if it has left any. */
 json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request,
                             const struct trust_host *host);
+/* What those members claimed when trust_find_way_back last declined to return, or NULL; free(). */
+char *trust_describe_conflict(const char *dir);
+#define TRUST_CONFLICT_ADVICE                                                                      \
+    "If this side has the right data, stop those members for good. Otherwise get a token from them, and run `conclave join TOKEN` here, with this host's --proxy or --standby (docs/managed-clusters.md)."
 /* Before a host that is no member believes that it was removed. The member that says so may be a rival
  * whose own removal this host has missed, so trust_find_way_back will ask the members that it knows now. */
 void trust_doubt_removal(const char *dir, const char *key);

@@ -212,7 +212,12 @@ def second_rescue_gives_way(s):
     s.n2.sh("systemctl stop conclave-trust")
     said = s.n1.sh("conclave rescue --yes --force --expel n2 2>/dev/null")
     expect_in("Keep the former members off", said)
-    refused(s.n2, "rescue --yes --force", "signs of life", "n1: ")
+    refused(s.n2, "rescue --yes --force --expel n1", "n1 says that n2 was removed", "nothing was changed")
+    # It hears of that only once its member is a cluster of its own.
+    ip(s.n2, "rule add to 10.0.0.1 prohibit")
+    kill_before(s.n2, "systemctl", "reset-failed*", "conclave rescue --yes --force --expel n1",
+                "grep -qs force /run/conclave/started.yml")
+    ip(s.n2, "rule delete to 10.0.0.1 prohibit")
     kill_before(s.n2, "systemctl", "disable*", "conclave rescue --yes --force --expel n1")
     s.n2.wait("conclave status | grep 'was removed'")
     advice = refused(s.n2, "rescue --yes --force", "was removed")

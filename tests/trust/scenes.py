@@ -62,6 +62,16 @@ def prepare(host, more=""):
     return file
 
 
+def prepare_proxy(host):
+    identity = host.read("host.json")
+    file = prepare(host)
+    (host.dir / "host.json").write_text(identity)
+    (host.dir / "machine").unlink()
+    first = host.estate.first
+    file.write_text(f"name: {host.name}\ncluster:\n  name: test\n  role: proxy\n  trust-dir: {host.dir}\n"
+                    f"  members: {{n1: '{first.address}'}}\n  client-port: {host.estate.client_port}\n  proxy: http://{host.address}:{host.estate.client_port}\n")
+
+
 def take_over(e, survivor):
     e.force(survivor)
     return insist(lambda: survivor.ask("take-over"))

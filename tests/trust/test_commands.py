@@ -17,20 +17,10 @@ from functools import partial
 
 from tests.lib import expect, expect_in
 from tests.trust.estate import Estate, Host, insist, needs_driver, refuses, until
-from tests.trust.scenes import BACKUP, clone, entry, expect_refusal, prepare, split_at, take_over
+from tests.trust.scenes import BACKUP, clone, entry, expect_refusal, prepare, prepare_proxy, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
 
 GONE = "203.0.113.1"  # No machine can bind it.
-
-
-def prepare_proxy(host):
-    identity = host.read("host.json")
-    file = prepare(host)
-    (host.dir / "host.json").write_text(identity)
-    (host.dir / "machine").unlink()
-    first = host.estate.first
-    file.write_text(f"name: {host.name}\ncluster:\n  name: test\n  role: proxy\n  trust-dir: {host.dir}\n"
-                    f"  members: {{n1: '{first.address}'}}\n  client-port: {host.estate.client_port}\n  proxy: http://{host.address}:{host.estate.client_port}\n")
 
 
 @contextlib.contextmanager
@@ -144,6 +134,14 @@ def test_commands_and_hosts_heed_a_split():
         (app.dir / "split").touch()
         insist(lambda: n1.ask("rotate"))
         until("a new CA ends the split", lambda: app.conclave("cert", "renew", status=None) and not (app.dir / "split").exists())
+        # It knows the only member of the other side, and its proxy still serves.
+        e.heal()
+        with http.server.HTTPServer((app.address, e.client_port), partial(QuietFiles, directory=app.root)) as proxy:
+            threading.Thread(target=proxy.serve_forever, args=(0.1,), daemon=True).start()
+            app.conclave("join", "--proxy", e.token("proxy", at=n3), "--timeout=60s")
+            proxy.shutdown()
+        expect("its members and the resets of its pin",
+               (app.read("members"), (app.root / "calls").read_text().count("clean --what=state")), (f"n3={n3.address}\n", 2))
 
 
 @needs_driver
@@ -173,6 +171,24 @@ def test_rescue_starts_both_units_and_shows_whom_it_expels():
         phrases = ("n2: does not respond as a member (", "--expel names n9", "start one at a time", "No other member responds")
         expect(said, [phrase in said for phrase in phrases], [True, True, True, False])
         expect("whether it has started conclave-trust", "conclave-trust" in (n1.root / "calls").read_text(), True)
+
+
+@needs_driver
+def test_removed_host_is_refused_before_any_change():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        n3.stop()
+        insist(lambda: n1.ask("remove", name="n3"))
+        prepare(n3)
+        prepare_restore(n3)
+        wal = n3.root / "data/member/wal/0000000000000000-0000000000000000.wal"
+        wal.parent.mkdir(parents=True)
+        wal.touch()
+        for command, phrase in (("rescue --force --expel=n1,n2", "says that n3 was removed"),
+                                ("restore backup.db --expel=n1,n2", "says that n3 was removed"),
+                                ("leave --keep-proxy", "`conclave join --proxy TOKEN`")):
+            expect_refusal(n3, f"{command} --timeout=10s", phrase)
+            expect(f"whether the data is in place after {command}", wal.exists(), True)
 
 
 @needs_driver
@@ -218,6 +234,19 @@ def test_rescue_of_a_replaced_member_is_refused_or_reported():
         expect_refusal(n3, f"join {token} --timeout=5s", "the cluster is split")
         n3.stop()
         expect_refusal(n3, f"join {token} --timeout=5s", "the cluster is split")
+
+
+@needs_driver
+def test_expelled_standby_is_revoked():
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), spare, idle = e.three(), e.join("spare", "standby"), e.join("idle", "standby")
+        replace_by_standby(e, n3, spare)
+        until("the rotation waits for the standby n3", lambda: {"name": "n3", "role": "standby"} in n1.ask("overview")["authority"]["behind"])
+        for host in (n2, spare):
+            host.stop()
+        e.force(n1)
+        insist(lambda: n1.ask("take-over", expel=["n3"]))
+        expect("the revoked hosts", [h for h in (n1, n2, n3, spare, idle) if h.key_ids() <= n1.revoked()], [n2, n3, spare])
 
 
 @needs_driver

@@ -5,10 +5,11 @@ import itertools
 import json
 import shutil
 import socket
+import time
 
-from tests.lib import expect, throughout
-from tests.trust.estate import Estate, insist, needs_driver, refuses, until
-from tests.trust.scenes import BACKUP, PLANTED, configure, entry, split_at, take_over
+from tests.lib import expect, expect_in, options, throughout
+from tests.trust.estate import NEEDS, Estate, insist, needs_driver, refuses, until
+from tests.trust.scenes import BACKUP, PLANTED, configure, entry, prepare_proxy, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
 
 
@@ -165,6 +166,7 @@ def test_hosts_return_from_the_rescue_of_a_removed_member():
     with Estate() as e:
         (n1, n2, n3), app = e.three(), e.join("app", "proxy")
         expect("whether the hosts' keys are listed", [f"{h.key_id()} " in n1.read("host-keys") for h in (n2, app)], [True, True])
+        e.client("keeps-the-first-ca", at=n2)
         for host in (n2, app):
             host.stop()
         e.force(n2)  # while the member list that it knows still has it
@@ -179,3 +181,67 @@ def test_hosts_return_from_the_rescue_of_a_removed_member():
             host.start()
         until("it returns", lambda: sorted(app.read("members").split()) == [f"n1={n1.address}", f"n3={n3.address}"])
         expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.read("revoked")], [n2])
+
+
+@options(needs=NEEDS, cases=("rotating", "finished"))
+def test_former_members_do_not_take_hosts_back(case: str) -> None:
+    """After the end of the rotation, they do not even by claiming that the removal came first."""
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        e.client("keeps-the-first-ca")
+        for host in (n2, n3):
+            host.stop()
+        take_over(e, n1)
+        if case == "finished":
+            insist(lambda: n1.ask("rotate", finish=True))
+        until("it follows the rescue", lambda: app.conclave("cert", "renew") and app.read("ca.pem") == n1.read("ca.pem"))
+        app.stop()
+        n1.stop()
+        left_at = int(time.time())
+        for host in (n2, n3):
+            host.start()
+        until("the order can be told", lambda: time.time() > left_at + 3)
+        insist(lambda: n2.ask("remove", name="n1"))
+        for host in (n2, n3) if case == "finished" else ():
+            host.stop()
+            registry = host.registry()
+            registry["removals"] = {n1.key_id(): {"version": left_at - 3600}}
+            host.write_registry(registry)
+        for host in (n2, n3):
+            if not host.process:
+                host.start()
+        files = [app.read(name) for name in ("members", "ca.pem", "revoked")]
+        app.start()
+        until("it decides", lambda: "say that they have removed n1" in app.log() or app.read("members") != files[0])
+        expect("its files", [app.read(name) for name in ("members", "ca.pem", "revoked")], files)
+        app.stop()
+        prepare_proxy(app)
+        report = json.loads(app.conclave("doctor", "--timeout=1s", "--sample=0", "-w", "json", status=None))
+        expect_in("stop those members for good", report["checks"]["former-side"]["advice"])
+        # No proxy responds, as when it is pinned to the other side, so even a repeated join resets it.
+        (app.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{app.root}/calls\n')
+        token = e.token("proxy", at=n2)
+        for _ in range(2):
+            (app.root / "calls").write_text("")
+            app.conclave("join", "--proxy", token, "--timeout=2s", status=None)
+            expect_in("clean --what=state", (app.root / "calls").read_text())
+        expect("the side after a join", (n1.key_id() in app.revoked(), (app.dir / "authority/former.json").exists()), (True, False))
+
+
+@needs_driver
+def test_informed_member_without_a_quorum_keeps_a_host() -> None:
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        for host in (n2, app):
+            host.stop()
+        e.force(n2)
+        insist(lambda: n1.ask("remove", name="n2"))
+        n3.stop()
+        n2.cut(n1)
+        n2.start()
+        insist(lambda: n2.ask("take-over"))
+        shutil.copytree(app.dir, app.root / "uninformed")
+        for _ in range(12):  # It begins with a random member.
+            shutil.copytree(app.root / "uninformed", app.dir, dirs_exist_ok=True)
+            app.conclave("cert", "renew")
+            expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.revoked()], [n2])

@@ -543,7 +543,8 @@ def test_status_host_without_access(target):
 
         record = {"name": "app", "cluster": "test", "role": "proxy"}
         app.write("host.json", json.dumps(record).encode())
-        finds([*conclave, "doctor"], quorum="failed: .* -> Start a majority[^`]*`conclave status` on another member[^`]*$")
+        finds([*conclave, "doctor"], quorum="failed: .* -> Start a majority[^`]*`conclave status` there[^`]*$",
+              members="warning: .* -> That is this host's proxy")
         for name, advice in (("ca.pem", "`conclave join TOKEN`"), ("host.pem", "`conclave join TOKEN`"), ("host.key", "--replace NAME")):
             os.rename(f"{app.trust}/{name}", app.dir + "/aside")
             both_say(name, advice)
