@@ -53,12 +53,17 @@ void revocations_fini(struct revocations *v)
     free(v->leaving);
 }
 
-static bool is_leaving(const struct revocations *v, uint64_t id)
+static bool has_committed_removal(const struct revocations *v, uint64_t id)
 {
     for (size_t i = 0; i < v->leaving_count; i++)
         if (v->leaving[i] == id)
             return true;
-    return id == v->proposed;
+    return false;
+}
+
+static bool is_leaving(const struct revocations *v, uint64_t id)
+{
+    return id == v->proposed || has_committed_removal(v, id);
 }
 
 static bool is_removed(const struct revocations *v, uint64_t id)
@@ -271,16 +276,33 @@ static void release(struct revocations *v)
     }
 }
 
-/* The removed member may have passed for the leader, in a second cluster or after a stall. The present
- * one has sent every key that is in force. */
+/* Without one, nobody could send the keys again. */
+static bool has_believed_voter(const struct revocations *v)
+{
+    for (size_t i = 0; i < v->members->count; i++) {
+        const struct raftd_member *m = &v->members->list[i];
+
+        if (m->id != v->self->member_id && !m->is_learner && is_believed(v, m->id))
+            return true;
+    }
+    return false;
+}
+
+/* The removed member may have been believed, in a second cluster or after a stall. Every key that is in
+ * force has come from the present leader, or to a new leader with one of its votes. */
 static int purge(struct revocations *v)
 {
-    const struct key_sender *s = find_sender(v, v->leader);
+    CLEANUP(buf_fini) struct buf confirmed = BUF_INIT;
     int e;
 
-    if (!v->is_purge_due || v->leads || !peers_knows_revoked(v->peers, v->leader))
+    if (v->leads && !has_believed_voter(v))
+        v->is_purge_due = false;
+    if (!v->is_purge_due || (!v->leads && !peers_knows_revoked(v->peers, v->leader)))
         return 0;
-    e = peers_revoked_keep(v->peers, s != NULL ? buf_bytes(&s->keys) : bytes_str(""));
+    for (size_t i = 0; i < v->sender_count; i++)
+        if (v->leads ? is_believed(v, v->senders[i].id) : v->senders[i].id == v->leader)
+            tls_keys_add(&confirmed, buf_bytes(&v->senders[i].keys));
+    e = peers_revoked_keep(v->peers, buf_bytes(&confirmed));
     v->is_purge_due = e < 0;
     for (size_t i = 0; i < v->sender_count; i++)
         v->senders[i].is_due = true;
@@ -289,14 +311,11 @@ static int purge(struct revocations *v)
 
 void revocations_note_removal(struct revocations *v, uint64_t id)
 {
-    if (is_removed(v, id))
+    if (is_removed(v, id) || has_committed_removal(v, id))
         return;
-    for (size_t i = 0; i < v->leaving_count; i++)
-        if (v->leaving[i] == id)
-            return;
     v->leaving = xreallocarray(v->leaving, v->leaving_count + 1, sizeof(*v->leaving));
     v->leaving[v->leaving_count++] = id;
-    v->is_purge_due = true;
+    v->is_purge_due |= !v->leads;
     release(v);
 }
 
@@ -321,6 +340,27 @@ void revocations_note_entry(struct revocations *v, const struct raft_entry *e)
         revocations_note_removal(v, id);
 }
 
+/* A member can be elected with removals in its log that it has not delivered. A change is appended only
+ * after the one before it is committed. */
+static void note_log(struct revocations *v, const struct raft *raft, const struct raft_status *s)
+{
+    bool has_change = s->pending_conf_index > s->conf_index;
+    uint64_t proposed = has_change ? removed_by(raft_log_entry(raft, s->pending_conf_index)) : 0;
+
+    if (s->state == RAFT_LEADER && !v->leads) {
+        for (raft_index i = s->delivered_index + 1; i <= s->pending_conf_index; i++) {
+            const struct raft_entry *e = raft_log_entry(raft, i);
+
+            v->is_purge_due |= e == NULL; /* It is not in memory, and may be one. */
+            if (i < s->pending_conf_index)
+                revocations_note_entry(v, e);
+        }
+    }
+    if (s->state != RAFT_LEADER || !v->leads)
+        v->is_purge_due |= proposed != 0 && proposed != v->proposed;
+    v->proposed = proposed;
+}
+
 int revocations_review(struct revocations *v, struct raft *raft)
 {
     struct raft_status status;
@@ -332,11 +372,11 @@ int revocations_review(struct revocations *v, struct raft *raft)
     raft_get_status(raft, &status);
     /* A new leader's first commit is that of an entry which it has not sent yet. */
     v->sent_index = v->leads ? status.last_index : status.commit_index;
+    note_log(v, raft, &status);
     v->leads = status.state == RAFT_LEADER;
-    /* This member could be elected, and append the key's writes before it commits the removal. */
-    v->proposed = status.pending_conf_index > status.conf_index
-                      ? removed_by(raft_log_entry(raft, status.pending_conf_index))
-                      : 0;
+    /* A leader passes on all that it has. */
+    if (v->leads && (e = purge(v)) < 0)
+        return e;
     for (size_t i = 0; i < v->sender_count && e == 0; i++) {
         struct key_sender *s = &v->senders[i];
 

@@ -4,7 +4,9 @@
  * leader, and a leader the members of its table. The keys of other senders wait without effect.
  *
  * A leader that was stalled may have missed a removal too. So it passes a key on only once a quorum has
- * followed it after the key came, which a read round or the commit of a later entry shows.
+ * followed it after the key came, which a read round or the commit of a later entry shows. It cannot
+ * be elected again without that removal in its log, and drops the keys that no remaining member has sent
+ * when the removal arrives, or at the latest before it leads.
  *
  * A member leaves Raft before its key is revoked, so the key of a member that the table still has is
  * held back until its removal arrives. It takes effect before stored gets the removal, so that it sees

@@ -188,11 +188,11 @@ int peers_revoked_keep(struct peers *p, struct bytes sorted)
     int dropped = relays(p) ? tls_context_keep_relayed(p->tls.server, sorted, &error) : 0;
 
     if (dropped < 0 && !p->revoked_keys_failed)
-        log_error("cannot drop the revoked keys that the leader lacks: %s", error);
+        log_error("cannot drop the revoked keys that the remaining members lack: %s", error);
     p->revoked_keys_failed = dropped < 0;
     if (dropped <= 0)
         return dropped;
-    log_warn("dropped %d revoked %s that the leader does not confirm", dropped,
+    log_warn("dropped %d revoked %s that the remaining members do not confirm", dropped,
              dropped == 1 ? "key" : "keys");
     save_copy(p);
     catch_up(p);

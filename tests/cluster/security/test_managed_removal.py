@@ -197,6 +197,32 @@ def test_revocations_of_a_removed_member_neither_last_nor_spread(case: str, targ
         site.stop()
 
 
+def test_member_that_is_elected_before_it_applies_a_removal_spreads_no_key(target: Target) -> None:
+    """It has the key from the removed member, as after a stall in which it still led."""
+    with Site(target, 4) as site:
+        n1, n2, stalled, removed = site.founders
+        alice, bob = site.add("alice", "client"), site.add("bob", "client")
+        stalled.flags = ["--child-watchdog-timeout=1h"]
+        site.run(*site.founders)
+        own_id = json.loads(n1.ctl("endpoint", "status", "-w", "json")[1])[0]["Status"]["header"]["member_id"]
+        until("n1 leads", lambda: any(host.ctl("move-leader", f"{own_id:x}")[0] == 0 for host in site.founders))
+        until("n1 knows all names", lambda: "unstarted" not in n1.ctl("member", "list")[1])
+        removed.stop()  # So the removal is not committed without the stalled member.
+        stalled.pause(["stored"])
+        remove(n1, removed.name)
+        for host in n1, n2, stalled:
+            host.destroy()
+        replace(stalled.data_dir + "/member/revoked-keys", f"{alice.key_id}\n{bob.key_id}\n".encode())
+        n2.revoke(bob)
+        n2.flags = ["--election-timeout=50000"]
+        n1.flags = n2.flags
+        site.run(n1, n2, stalled)
+        for member in n1, n2, stalled:
+            until(f"{member.name} refuses bob", lambda m=member: not serves(site, m, bob))
+            until(f"{member.name} serves alice", lambda m=member: serves(site, m, alice))
+        site.stop()
+
+
 def test_leader_passes_a_key_on_only_with_a_quorum(target: Target) -> None:
     """Without one, it may be deposed, and the sender removed."""
     with Site(target, 6) as site:
