@@ -50,7 +50,8 @@ static int check_caller(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_DENIED, "%s knows no host with the caller's key",
                           t->self.name);
     if (access == KEEPER && field_flag(host, "dismissed"))
-        json_object_set(r->out, "dismissed", json_true());
+        json_object_update_new(r->out, json_pack("{sb sI}", "dismissed", true, "dismissals",
+                                                 (json_int_t)field_number(host, "dismissals")));
     if (access == KEEPER && !registry_is_keeper(host))
         return trust_fail(&r->error, TRUST_DENIED, "only a member may do this, and %s is none",
                           field_text(host, "name"));

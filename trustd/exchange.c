@@ -28,7 +28,8 @@ void exchange_fini(struct exchange *x)
     *x = (struct exchange){0};
 }
 
-void exchange_add(struct exchange *x, const struct trustd *t, const char *id, json_t *request)
+struct visit *exchange_add(struct exchange *x, const struct trustd *t, const char *id,
+                           json_t *request)
 {
     const json_t *host = registry_get(t->registry, "hosts", id);
     CLEANUP(freep) char *address = trust_place_of(t->dir, id, host);
@@ -37,10 +38,11 @@ void exchange_add(struct exchange *x, const struct trustd *t, const char *id, js
     trustd_assert_locked();
     x->visits = xrealloc(x->visits, (x->count + 1) * sizeof(*v));
     v = &x->visits[x->count++];
-    *v = (struct visit){.trustd = t, .request = request};
+    *v = (struct visit){.trustd = t, .operation = "sync", .request = request};
     snprintf(v->id, sizeof(v->id), "%s", id);
     snprintf(v->name, sizeof(v->name), "%s", field_text(host, "name"));
     snprintf(v->address, sizeof(v->address), "%s", address);
+    return v;
 }
 
 static void *visit_run(void *arg)
@@ -51,7 +53,7 @@ static void *visit_run(void *arg)
                                     .own_key = v->trustd->key,
                                     .key_id = v->id};
 
-    trust_call(&peer, "sync", v->request,
+    trust_call(&peer, v->operation, v->request,
                json_object_get(v->request, "registry") != NULL ? PUSH_MS : PULL_MS, &v->response,
                &v->error);
     return NULL;
@@ -92,6 +94,26 @@ static struct visit *find_visit(const struct exchange *x, const char *id)
     return NULL;
 }
 
+/* A host that is not known as a keeper is never sent the registry. */
+static void plan_introduced(struct exchange *x, const struct trustd *t, bool push,
+                            const json_t *silent)
+{
+    json_t *introduction;
+    const char *id;
+
+    json_object_foreach(t->introductions, id, introduction) {
+        struct visit *v = find_visit(x, id);
+
+        if (v == NULL && !push && json_object_get(silent, id) == NULL) {
+            v = exchange_add(x, t, id, json_object());
+            v->is_introduced = true;
+            snprintf(v->name, sizeof(v->name), "%s", field_text(introduction, "name"));
+        }
+        if (v != NULL)
+            snprintf(v->address, sizeof(v->address), "%s", field_text(introduction, "address"));
+    }
+}
+
 static void plan(struct exchange *x, const struct trustd *t, bool push, const json_t *silent)
 {
     char digest[PKI_ID_BYTES];
@@ -106,6 +128,7 @@ static void plan(struct exchange *x, const struct trustd *t, bool push, const js
                          json_pack("{ss so*}", "digest", digest, "registry",
                                    push ? json_deep_copy(t->registry) : NULL));
     }
+    plan_introduced(x, t, push, silent);
 }
 
 /* NULL if it equals the copy that this host had when it asked. */
@@ -124,14 +147,19 @@ bool exchange_was_heard(const struct trustd *t, const struct visit *v)
     return v->error.code == TRUST_OK && cluster_counts(t, v->id);
 }
 
-bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v)
+static bool is_said_removed(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
     for (size_t i = 0; i < x->count; i++) {
         if (!is_outdated_by(t->registry, &x->visits[i]) &&
             field_flag(registry_get(copy_of(&x->visits[i]), "hosts", v->id), "removed"))
             return true;
     }
-    return !registry_is_keeper(host_of(t, v->id));
+    return false;
+}
+
+bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v)
+{
+    return is_said_removed(x, t, v) || !registry_is_keeper(host_of(t, v->id));
 }
 
 size_t exchange_count_heard(const struct exchange *x, const struct trustd *t)
@@ -159,11 +187,50 @@ static bool is_outdated(const struct exchange *x, const struct trustd *t, const 
 static void merge_voters(struct exchange *x, struct trustd *t)
 {
     for (struct visit *v = x->visits; v != end_of(x); v++)
-        v->is_believed =
-            v->error.code == TRUST_OK && cluster_votes(t, v->id) && !is_outdated(x, t, v);
+        v->is_believed = v->error.code == TRUST_OK && !v->is_introduced &&
+                         cluster_votes(t, v->id) && !is_outdated(x, t, v);
     for (struct visit *v = x->visits; v != end_of(x); v++)
         if (v->is_believed && !is_outdated_by(t->registry, v))
             absences_merge(t, v->id, copy_of(v));
+    /* These come last, since a known voter may bring the removal that voids an introduction. */
+    for (struct visit *v = x->visits; v != end_of(x); v++) {
+        if (!v->is_introduced || copy_of(v) == NULL || is_outdated(x, t, v))
+            continue;
+        v->is_believed =
+            cluster_votes(t, v->id) || introductions_name_a_voter(t, v->id, v->address);
+        if (v->is_believed)
+            absences_merge(t, v->id, copy_of(v));
+    }
+}
+
+/* An unfinished move is pushed instead, which tells a copy from its original. */
+static bool misses_this_host(const struct trustd *t, const struct visit *v)
+{
+    const json_t *theirs = registry_get(copy_of(v), "hosts", t->self.key_id);
+    const json_t *own = host_of(t, t->self.key_id);
+
+    if (field_flag(own, "moving") || !field_is(own, "address", t->self.address))
+        return false;
+    return v->error.code == TRUST_DENIED ||
+           (theirs != NULL && !field_is(theirs, "address", t->self.address) &&
+            field_number(theirs, "version") < field_number(own, "version"));
+}
+
+/* Waits. */
+static int introduce(const struct exchange *x, struct trustd *t, struct trust_error *e)
+{
+    CLEANUP(exchange_fini) struct exchange calls = {0};
+
+    for (struct visit *v = x->visits; v != end_of(x); v++) {
+        struct visit *call;
+
+        if (!misses_this_host(t, v))
+            continue;
+        call = exchange_add(&calls, t, v->id, introductions_make(t));
+        call->operation = "introduce";
+        memcpy(call->address, v->address, sizeof(call->address));
+    }
+    return calls.count > 0 ? exchange_run(&calls, t, e) : 0;
 }
 
 /* The record of an unknown key has the lowest version, so that the real one replaces it. */
@@ -210,8 +277,8 @@ static void borrow_authorities(const struct exchange *x, struct trustd *t, bool 
         const json_t *own_signer = registry_get(copy, "authorities", registry_signer(t->registry));
         json_auto_t *tables = NULL;
 
-        if (!exchange_was_heard(t, v) || exchange_is_disowned(x, t, v) || is_outdated(x, t, v) ||
-            !registry_is_usable(copy, t->self.key_id) ||
+        if (!(v->is_introduced || exchange_was_heard(t, v)) || is_said_removed(x, t, v) ||
+            is_outdated(x, t, v) || !registry_is_usable(copy, t->self.key_id) ||
             (!field_flag(own_signer, "retired") &&
              !absences_outdate(copy, t->self.key_id, t->registry)))
             continue;
@@ -256,9 +323,8 @@ static int follow_own_move(const struct exchange *x, struct trustd *t, struct tr
 
         if (record == NULL || exchange_is_disowned(x, t, v))
             continue;
-        exchange_add(&twins, t, t->self.key_id, json_object());
-        snprintf(twins.visits[twins.count - 1].address, sizeof(v->address), "%s",
-                 field_text(record, "address"));
+        snprintf(exchange_add(&twins, t, t->self.key_id, json_object())->address,
+                 sizeof(v->address), "%s", field_text(record, "address"));
     }
     if (twins.count > 0 && exchange_run(&twins, t, e) < 0)
         return -1;
@@ -357,8 +423,10 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
     unsigned int replacements = t->replacements;
     bool is_confirmed, has_new_voter;
 
+    introductions_prune(t);
     plan(&x, t, args->push, silent);
-    if (exchange_run(&x, t, e) < 0 || cluster_confirm(t, &is_confirmed, e) < 0 ||
+    if (exchange_run(&x, t, e) < 0 || introduce(&x, t, e) < 0 ||
+        cluster_confirm(t, &is_confirmed, e) < 0 ||
         (!is_confirmed && follow_own_move(&x, t, e) < 0))
         return -1;
     split_hear_refusals(&x, t, args->takes_over, is_confirmed && !args->takes_over);
@@ -416,8 +484,7 @@ static int refuse_copy(struct trustd *t, struct request *r)
 
     if (!field_flag(pushed, "moving"))
         return 0;
-    exchange_add(&x, t, r->caller, json_object());
-    v = &x.visits[0];
+    v = exchange_add(&x, t, r->caller, json_object());
     if (field_is(pushed, "address", v->address))
         return 0;
     if (exchange_run(&x, t, &r->error) < 0)

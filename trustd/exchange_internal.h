@@ -1,4 +1,4 @@
-/* Requests of `sync` to several hosts at once; for exchange.c and split.c. */
+/* Requests to several hosts at once; for exchange.c and split.c. */
 #ifndef CONCLAVE_TRUSTD_EXCHANGE_INTERNAL_H
 #define CONCLAVE_TRUSTD_EXCHANGE_INTERNAL_H
 
@@ -7,7 +7,9 @@
 struct visit {
     const struct trustd *trustd;
     pthread_t thread;
+    const char *operation;
     bool is_started, is_believed;
+    bool is_introduced; /* The registry did not have it as a keeper when the visit was planned. */
     char id[PKI_ID_BYTES], name[TRUST_NAME_BYTES], address[TRUST_ADDRESS_BYTES];
     json_t *request, *response;
     struct trust_error error;
@@ -19,8 +21,9 @@ struct exchange {
 };
 
 void exchange_fini(struct exchange *x);
-/* Plans a visit to the host with this key. Takes `request`. */
-void exchange_add(struct exchange *x, const struct trustd *t, const char *id, json_t *request);
+/* Plans a `sync` with the host that has this key. Takes `request`. Valid until the next one is added. */
+struct visit *exchange_add(struct exchange *x, const struct trustd *t, const char *id,
+                           json_t *request);
 MUST_CHECK int exchange_run(struct exchange *x, struct trustd *t,
                             struct trust_error *e); /* Waits. */
 

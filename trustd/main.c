@@ -103,6 +103,7 @@ int main(int argc, char **argv)
     t.strays = json_object();
     t.outside = json_object();
     t.relayed = json_object();
+    t.introductions = json_object();
     t.rivals = json_object();
     t.notices = json_object();
     t.survivors = json_object();

@@ -63,11 +63,20 @@ static bool has_taken_over(const struct trustd *t, const struct visit *v)
     return 2 * count >= cluster_count_voters(t);
 }
 
+/* The local member may never hear of it, as when the others refuse its certificate. */
+static bool has_new_dismissal(const struct trustd *t, const struct visit *v)
+{
+    return v->error.code == TRUST_DENIED &&
+           field_number(v->response, "dismissals") >
+               field_number(host_of(t, t->self.key_id), "dismissals");
+}
+
 /* Just after a promotion, another keeper may still have this host as dismissed. */
 static bool refuses(const struct trustd *t, const struct visit *v)
 {
     if (v->error.code == TRUST_DENIED && field_flag(v->response, "dismissed"))
-        return !t->has_member || cluster_member_of(t, host_of(t, t->self.key_id)) == NULL;
+        return has_new_dismissal(t, v) || !t->has_member ||
+               cluster_member_of(t, host_of(t, t->self.key_id)) == NULL;
     return v->error.code == TRUST_REMOVED || has_sent_notice(t, v);
 }
 
@@ -134,11 +143,11 @@ void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_
                          bool is_confirmed)
 {
     const struct visit *informant = NULL;
-    bool has_rival = false, has_quorum, is_certain;
+    bool is_doubted = false, has_quorum, is_certain;
     size_t heard, voters, refusals = 0;
 
     for (size_t i = 0; i < x->count; i++)
-        has_rival |= has_taken_over(t, &x->visits[i]);
+        is_doubted |= has_taken_over(t, &x->visits[i]) || has_new_dismissal(t, &x->visits[i]);
     has_quorum = is_confirmed && cluster_counts(t, t->self.key_id);
     for (size_t i = 0; i < x->count; i++) {
         const struct visit *v = &x->visits[i];
@@ -156,7 +165,7 @@ void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_
     heard = exchange_count_heard(x, t);
     voters = cluster_count_voters(t);
     is_certain =
-        has_long_lacked_quorum(t, has_rival && !is_confirmed) || 2 * refusals >= voters ||
+        has_long_lacked_quorum(t, is_doubted && !is_confirmed) || 2 * refusals >= voters ||
         (informant != NULL && !has_taken_over(t, informant) && 2 * (heard + refusals) >= voters);
     if (informant != NULL && (takes_over || (is_confirmed && !has_quorum) ||
                               (!has_quorum && is_certain &&

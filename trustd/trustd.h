@@ -35,6 +35,7 @@ struct trustd {
     json_t *strays;            /* key ID: since when (ms) it shows a certificate of an unknown CA */
     json_t *outside;           /* key ID: true for a keeper that did not vote in a confirmed list */
     json_t *relayed;           /* key ID: true if the member has its revocation only from Raft */
+    json_t *introductions;     /* key ID: the request with which a keeper has made itself known */
     json_t *sightings;         /* key ID: what copies.c knows of the machines that use it */
     bool has_member;           /* the local member responded to the last request for its list */
     bool lacks_run_dir;        /* as last logged */
@@ -173,6 +174,15 @@ MUST_CHECK int exchange_with_keepers(struct trustd *t, const struct sync_args *a
 void exchange_take_revocation(struct trustd *t, const char *id);
 /* Merges the `registry` that the caller has pushed, or fails. Waits. */
 MUST_CHECK int exchange_take_push(struct trustd *t, struct request *r);
+
+/* ---- introductions.c ---- */
+
+json_t *introductions_make(const struct trustd *t); /* this host's request of `introduce` */
+/* Drops those that are old, no longer needed, or no longer genuine. */
+void introductions_prune(struct trustd *t);
+/* Whether the last list has a voter at `address` with the name that the key `id` has given. */
+bool introductions_name_a_voter(const struct trustd *t, const char *id, const char *address);
+int op_introduce(struct trustd *t, struct request *r);
 
 /* ---- unreached.c ---- */
 

@@ -17,7 +17,12 @@ json_t *unreached_list(const char *unreached)
 
 bool unreached_includes(const struct trustd *t, const char *name)
 {
-    json_auto_t *unreached = unreached_list(t->unreached);
+    for (const char *at = t->unreached; *at != '\0'; at += strspn(at, ", ")) {
+        size_t len = strcspn(at, ", ");
 
-    return list_has_text(unreached, name);
+        if (len == strlen(name) && memcmp(at, name, len) == 0)
+            return true;
+        at += len;
+    }
+    return false;
 }

@@ -105,8 +105,9 @@ static uint64_t keeper_pause_ms(struct trustd *t, const struct upkeep *u)
     trustd_lock(t);
     is_busy = renumber_is_pending(t) || strcmp(t->unreached, u->unreached) != 0 ||
               (*t->unreached != '\0' && now_ms() < u->unreached_ms + UNREACHED_BUSY_MS) ||
-              t->is_watching || !trustd_has_spread(t) || !sync_is_fresh(t) ||
-              certificates_has_new_strays(t) || certificates_rotation_is_active(t) ||
+              json_object_size(t->introductions) > 0 || t->is_watching || !trustd_has_spread(t) ||
+              !sync_is_fresh(t) || certificates_has_new_strays(t) ||
+              certificates_rotation_is_active(t) ||
               !json_is_true(registry_setting(t->registry, "secured")) ||
               json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
     trustd_unlock(t);

@@ -494,6 +494,12 @@ bool pki_is_key_of(const char *key, const char *certificate)
            memo_keep_truth(&m, X509_check_private_key(cert, pair) == 1);
 }
 
+static bool has_issued(X509 *parent, X509 *cert)
+{
+    return X509_check_issued(parent, cert) == X509_V_OK &&
+           X509_verify(cert, X509_get0_pubkey(parent)) == 1;
+}
+
 bool pki_is_issued_by(const char *certificate, const char *authority)
 {
     CLEANUP(cert_freep) X509 *cert = NULL;
@@ -504,9 +510,26 @@ bool pki_is_issued_by(const char *certificate, const char *authority)
         return m.is_true;
     cert = read_cert(certificate);
     parent = read_cert(authority);
-    return cert != NULL && parent != NULL &&
-           memo_keep_truth(&m, X509_check_issued(parent, cert) == X509_V_OK &&
-                                   X509_verify(cert, X509_get0_pubkey(parent)) == 1);
+    return cert != NULL && parent != NULL && memo_keep_truth(&m, has_issued(parent, cert));
+}
+
+bool pki_leads_to(const char *chain, const char *authority)
+{
+    CLEANUP(bio_freep) BIO *in = BIO_new_mem_buf(chain, -1);
+    CLEANUP(cert_freep) X509 *anchor = read_cert(authority);
+    CLEANUP(cert_freep) X509 *child = NULL;
+
+    while (anchor != NULL) {
+        CLEANUP(cert_freep) X509 *cert = PEM_read_bio_X509(in, NULL, no_password, NULL);
+
+        if (cert == NULL || X509_check_ca(cert) != 1 || (child != NULL && !has_issued(cert, child)))
+            return false;
+        if (has_issued(anchor, cert))
+            return true;
+        X509_free(child);
+        child = TAKE(cert);
+    }
+    return false;
 }
 
 bool pki_is_for(const char *certificate, const struct pki_subject *s)
@@ -534,4 +557,39 @@ bool pki_is_for(const char *certificate, const struct pki_subject *s)
         ASN1_OCTET_STRING_cmp(X509_EXTENSION_get_data(has), X509_EXTENSION_get_data(wanted)) == 0;
     X509_EXTENSION_free(wanted);
     return memo_keep_truth(&m, is_same);
+}
+
+/* ---- signatures ---- */
+
+enum { SIGNATURE_BYTES_MAX = 72 }; /* ECDSA P-256 in DER */
+
+char *pki_sign(const char *key, const char *text)
+{
+    CLEANUP(key_freep) EVP_PKEY *pair = read_key(key);
+    EVP_MD_CTX *ctx = EVP_MD_CTX_new();
+    uint8_t signature[SIGNATURE_BYTES_MAX];
+    char hex[2 * SIGNATURE_BYTES_MAX + 1];
+    size_t len = sizeof(signature);
+    bool ok = pair != NULL && ctx != NULL &&
+              EVP_DigestSignInit(ctx, NULL, EVP_sha256(), NULL, pair) == 1 &&
+              EVP_DigestSign(ctx, signature, &len, (const uint8_t *)text, strlen(text)) == 1 &&
+              OPENSSL_buf2hexstr_ex(hex, sizeof(hex), NULL, signature, len, '\0') == 1;
+
+    EVP_MD_CTX_free(ctx);
+    return ok ? xstrdup(hex) : NULL;
+}
+
+bool pki_has_signed(const char *certificate, const char *text, const char *signature)
+{
+    CLEANUP(cert_freep) X509 *cert = read_cert(certificate);
+    EVP_MD_CTX *ctx = EVP_MD_CTX_new();
+    uint8_t raw[SIGNATURE_BYTES_MAX];
+    size_t len;
+    bool ok = cert != NULL && ctx != NULL && X509_get0_pubkey(cert) != NULL &&
+              OPENSSL_hexstr2buf_ex(raw, sizeof(raw), &len, signature, '\0') == 1 &&
+              EVP_DigestVerifyInit(ctx, NULL, EVP_sha256(), NULL, X509_get0_pubkey(cert)) == 1 &&
+              EVP_DigestVerify(ctx, raw, len, (const uint8_t *)text, strlen(text)) == 1;
+
+    EVP_MD_CTX_free(ctx);
+    return ok;
 }

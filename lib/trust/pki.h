@@ -62,6 +62,13 @@ bool pki_read(const char *certificate, struct pki_facts *ret);
 bool pki_is_key_of(const char *key, const char *certificate);
 bool pki_is_issued_by(const char *certificate, const char *authority);
 bool pki_is_for(const char *certificate, const struct pki_subject *subject);
+/* Whether each certificate of the chain is that of a CA and issued by the next, up to one that
+ * `authority` has issued. */
+bool pki_leads_to(const char *chain, const char *authority);
+
+char *pki_sign(const char *key, const char *text); /* The signature is in hexadecimal. */
+/* Whether the key of the first certificate has made the signature. */
+bool pki_has_signed(const char *certificate, const char *text, const char *signature);
 
 /* Writes size - 1 hexadecimal digits, at most 64, from the system's random generator. */
 void pki_random_hex(char *ret, size_t size);

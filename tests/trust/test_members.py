@@ -172,7 +172,9 @@ def test_member_remove_revokes_the_host_unless_it_was_replaced() -> None:
             member = next(m["id"] for m in insist(lambda: n1.ask("members"))["members"] if m["name"] == host.name)
             command = [n1.prefix / "bin/conclavectl", f"--endpoints=unix://{n1.root}/admin.sock", "member", "remove", member]
             until(f"{host} is no member", lambda: "not found" in subprocess.run(command, capture_output=True, text=True, check=False).stderr)
-            until(f"{host} and its proxy are revoked", lambda: host.key_ids() <= n1.revoked())
+            next_token = e.token("proxy")
+            expect(f"whether a token has waited for the revocation of {host} and its proxy", host.key_ids() <= n1.revoked(), True)
+            insist(lambda: Host(e, f"after-{host}").enroll(next_token))
             until(f"{host} knows it", lambda: json.loads(host.read("host.json")).get("removed") and not host.has_authority())
             expect(f"whether {host} is listed", host.name in [h["name"] for h in n1.ask("overview")["hosts"]], False)
 
@@ -208,3 +210,29 @@ def test_member_remove_revokes_the_host_unless_it_was_replaced() -> None:
         remove_member(spare)
         remove_member(n2)
         expect("the replaced member", (entry(n1, "n3")["role"], n3.key_id() in n1.revoked()), ("standby", False))
+
+
+@needs_driver
+def test_replaced_member_that_missed_a_rotation_becomes_a_standby() -> None:
+    with Estate() as e, contextlib.ExitStack() as stack:
+        site, n1, settings = Members(e), e.first, "replace-after: 5s\n"
+        stack.callback(lambda: site.halt(*site.running))
+        site.boot(n1)
+        n2, n3, spare = site.join("n2"), site.join("n3"), Host(e, "spare")
+        insist(lambda: n1.ask("lifetime", lifetime_s=600))  # The members then sync every other second.
+        token = e.token("standby")
+        insist(lambda: spare.enroll(token))
+        for host in (n1, n2):
+            site.halt(host)
+            site.boot(host, settings)
+            until(f"{host} is back", lambda h=host: has_quorum(h))
+        site.halt(n3)
+        site.separate([n3], [n1, n2, spare])
+        site.boot(n3, settings)
+        site.boot(spare, settings, role="standby")
+        until("the standby has replaced n3", lambda: spare.has_authority() and entry(n1, "n3")["role"] == "standby")
+        insist(lambda: n1.ask("rotate", finish=True))
+        until("the members trust one CA", lambda: all(host.authorities() == 1 for host in (n1, n2, spare)))
+        e.heal()
+        until("n3 is a standby", lambda: "continuing as a standby" in (n3.root / "member.log").read_text())
+        expect("its CA key and its CAs", (n3.has_authority(), n3.read("ca.pem")), (False, n1.read("ca.pem")))

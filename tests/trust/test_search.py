@@ -25,7 +25,7 @@ from pathlib import Path
 
 from tests.lib import Failure, expect, options
 from tests.trust.estate import Estate, Host, Refused, insist, needs_driver, new_public_key, refuses, until
-from tests.trust.returns import Return, at
+from tests.trust.returns import Return
 
 WITHOUT_MAJORITY = ("refresh", "overview", "sync", "announce", "locate")
 PLANTED = "feedf00d"
@@ -214,16 +214,6 @@ class Search:
     def revive(self):
         if down := [host for host in self.members + self.others if not host.process]:
             self.rng.choice(down).start()
-            self.join_strangers_again()
-
-    def join_strangers_again(self):
-        """The manual's remedy for a member that knows none of the others."""
-        for host in self.healthy():
-            known = {key for key, record in host.registry()["hosts"].items() if record.get("keeper")}
-            if others := [other for other in self.healthy() if other is not host]:
-                if not known & {other.key_id() for other in others}:
-                    token = at(self.e.token(at=others[0]), others[0])
-                    insist(lambda h=host, t=token: h.enroll(t))
 
     def apply_cuts(self):
         for host, kind in self.cut.items():
@@ -248,7 +238,6 @@ class Search:
         self.cut.clear()
         for host in self.members:
             host.raft = None
-        self.join_strangers_again()
 
     def return_with_old_files(self):
         self.heal()
