@@ -157,6 +157,15 @@ def token_without_auth(x):
     return True
 
 
+@row(BEFORE, "Authenticate", only=(3, 4))
+def login_with_an_ended_token(x):
+    """etcd 3.4.23 refuses a login that carries one. 3.5.16 ignores the token of a login."""
+    if x.session.is_valid:
+        return False
+    x.etcd_session = ANONYMOUS
+    return True
+
+
 @row(BEFORE, "Txn", etcd_accepts=True)
 def unchecked_parts_of_a_txn(x):
     """etcd 3.4.23 and 3.5.16 check neither nested txns nor the lease and prev_kv of a put, nor the user of a txn without

@@ -318,6 +318,15 @@ def _end_parts_everywhere(search):
     search.must(api.DeleteRangeRequest(**api.prefix(b"b/m")))
 
 
+def _split_watchers(search):
+    """With its previous value, an event is so large that equal watchers get it one at a time."""
+    watch_all(search, [{"key": b"b/m"}] * 2, is_plain=True, prev_kv=True)
+    for _ in range(2):
+        search.must(api.PutRequest(key=b"b/m", value=b"v" * (MIB + MIB // 8)))
+    search.watches.close()
+    search.must(api.DeleteRangeRequest(key=b"b/m"))
+
+
 def huge_values(search, count=HUGE_VALUES):
     search.watches.close()
     search.watches.check(until_synced=True)
@@ -325,6 +334,7 @@ def huge_values(search, count=HUGE_VALUES):
     _sort_values(search, count)
     _end_parts_everywhere(search)
     _flood_link(search, count)
+    _split_watchers(search)
     # With the previous values, the last deletion is more than one message.
     for size, watches, fields in ((10, 1, {}), (10, 1, {"prev_kv": True, "fragment": True}), (3, 3, {"prev_kv": True})):
         watch_all(search, [{"key": bulk_key(0), "range_end": bulk_key(size)}] * watches, is_plain=True, **fields)

@@ -6,7 +6,7 @@ import random
 import tempfile
 
 from tests.compat.comparison import etcd_target, program_of_35
-from tests.differential import api, archive, bursts, faults, leases, limits, maintenance, races, transfers
+from tests.differential import api, archive, bursts, faults, leases, limits, maintenance, overlaps, races, transfers
 from tests.differential.generator import FEATURES, Generator
 from tests.differential.model import Model
 from tests.differential.search import Search
@@ -17,7 +17,7 @@ EPISODES = {function.__name__.replace("_", "-"): function for function in (
     bursts.many_keys, bursts.large_values, bursts.long_history, limits.huge_deletions, limits.huge_values, limits.many_leases,
     leases.expiry, maintenance.alarms, maintenance.repeated_hashes, races.permission_races,
     faults.restart, faults.kill_daemon, faults.absence, faults.lag, transfers.snapshot_from_etcd,
-    transfers.snapshot_to_etcd, transfers.own_snapshot, transfers.migration, archive.point_in_time)}
+    transfers.snapshot_to_etcd, transfers.own_snapshot, transfers.migration, archive.point_in_time, overlaps.overlaps)}
 BURSTS = ["large-values", "many-keys", "long-history"]  # They cost the most, so in the usual run each seed has one.
 LIMITS = ["many-leases", "huge-deletions", "huge-values"]  # In the long run each seed has one, and nine pair each with each shape.
 SHAPES = [(3, True), (1, False), (3, False)]  # by seed: the number of members, and whether clients use a proxy
@@ -62,7 +62,7 @@ def _run(search, episodes, rounds, steps):
 
 def _search(seed, target, program, rounds, steps, episodes, without):
     without = without.split(",") if without else []
-    left_out = {"usual": {*BURSTS, *LIMITS} - {BURSTS[seed % len(BURSTS)]},
+    left_out = {"usual": {*BURSTS, *LIMITS, "overlaps"} - {BURSTS[seed % len(BURSTS)]},
                 "long": {*LIMITS} - {LIMITS[seed // len(SHAPES) % len(LIMITS)]}, "all": set()}.get(episodes)
     episodes = episodes.split(",") if left_out is None else [name for name in EPISODES if name not in {*without, *left_out}]
     expect("unknown names", {*episodes} - {*EPISODES} | {*without} - {*EPISODES, *FEATURES}, set())
