@@ -311,9 +311,9 @@ def _flood_link(search, count):
 
 
 def _end_parts_everywhere(search):
-    """The first part of a response ends at each few bytes of the operation that follows a large one."""
+    """The first part of a response ends at each byte of the operation that follows a large one."""
     last = api.PutRequest(key=b"b/m2", value=b"v" * 1000, prev_kv=True)
-    for size in range(PART_BYTES - 120, PART_BYTES - 20, 4):
+    for size in range(PART_BYTES - 120, PART_BYTES - 20):
         search.must(api.txn(api.PutRequest(key=b"b/m1", value=b"v" * size), api.RangeRequest(key=b"b/m1"), last))
     search.must(api.DeleteRangeRequest(**api.prefix(b"b/m")))
 

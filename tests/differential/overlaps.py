@@ -104,7 +104,7 @@ def _response_that_a_change_follows(stage: _Stage, probe: object, change: object
 
 
 def _user_that_is_added_again(stage: _Stage) -> None:
-    """The follower applies the deletion and the addition before it checks its watches."""
+    """The follower gets both entries at once, and has to check its watches between them."""
     search, watch = stage.search, api.WatchCreateRequest(key=KEY)
     token = stage.session(USER).tokens[search.conclave]
     search.catch_up()
