@@ -172,9 +172,11 @@ static int open_log(struct follower *f, uint64_t below)
     return e == 0 ? etcd_log_open_live(t->place.wal, t->snapshot.index, &t->log, &f->error) : e;
 }
 
+/* Opening the replica has attached all keys to their leases, which the running etcd may not have. */
 static void begin_following(struct follower *f)
 {
     takeover_note_revision(&f->t, replica_kv(f->replica));
+    etcd_orphans_find(&f->t.log, f->t.index, replica_kv(f->replica), &f->t.doubtful_leases);
     log_tail_clear(&f->tail);
     buf_clear(&f->facts);
     f->facts_index = f->t.index;
@@ -260,7 +262,6 @@ static int convert(struct follower *f)
     }
     if (t->built.imported.inconsistent_count > 0)
         say("warning", xstrdup(TAKEOVER_INCOMPLETE));
-    etcd_orphans_find(&t->log, t->index, replica_kv(f->replica), &t->doubtful_leases);
     begin_following(f);
     return 0;
 }

@@ -14,6 +14,7 @@ import threading
 import time
 import urllib.request
 
+from tests.cluster.shared.snapshots import file_with_orphans, restore
 from tests.lib import Cluster, Target, error_of, expect, options, pb, throughout, until
 from tests.lib.wire.protobuf import msg
 from tests.lifecycle.follower import Follower
@@ -92,6 +93,29 @@ def test_first_logins_wait_for_the_first_leader():
         for member in others:
             member.start()
         expect("a login that has waited", waiting.result(), 200)
+
+
+def test_resumed_copy_keeps_a_key_that_is_older_than_its_lease():
+    """The running etcd has not attached that key. The lease has another, so the revisions would not differ."""
+    lease = 0x1122334402
+    with etcd(1) as cluster:
+        file_with_orphans(f"{cluster.dir}/file", [lease])
+        restore(cluster, f"{cluster.dir}/file")
+        with cluster.start().client() as client:
+            client.call("Lease/LeaseGrant", msg((1, 600), (2, lease)))
+            client.put("attached", lease=lease)
+            client.call("Maintenance/Hash")  # makes etcd write its database
+            follower = Follower(cluster.members[0])
+            follower.await_ready()
+            follower.kill()
+            follower.start()
+            follower.await_ready()
+            follower.pause()
+            client.call("Lease/LeaseRevoke", msg((1, lease)))
+            client.call("Maintenance/Hash")
+            follower.resume()
+            until("the copy is made again", lambda: "older than its grant" in str(follower.remarks), 20)
+        switch(cluster, [follower])
 
 
 def put_many(client, count, value):
