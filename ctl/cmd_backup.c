@@ -16,7 +16,6 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/snapshot_fetch.h"
-#include "ctl/v2_credentials.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/xmalloc.h"
 
@@ -44,10 +43,8 @@ static struct grpc_channel *connect_current(struct ctl *c, char *endpoint, struc
         const Etcdserverpb__ResponseHeader *header =
             ((Etcdserverpb__RangeResponse *)answer)->header;
 
-        if (header != NULL) {
+        if (header != NULL)
             *ret = (struct origin){.cluster_id = header->cluster_id, .revision = header->revision};
-            v2_credentials_offer_token(c, channel, endpoint, header->cluster_id);
-        }
         ctl_answer_free(answer);
         return channel;
     }
@@ -83,6 +80,7 @@ static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, str
     CLEANUP(backup_file_close) struct backup_file file = {0};
     const struct snapshot_target target = {
         .endpoint = endpoint,
+        .token_replaces_v2_user = true,
         .fd = fd,
         .path = part,
         .free_bytes_min = (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20};

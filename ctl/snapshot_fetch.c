@@ -189,18 +189,32 @@ static uint64_t ask_cluster_id(struct ctl *c, struct grpc_channel *channel)
     return id;
 }
 
-/* A killed member leaves its token behind, and an earlier cluster may have had the same ID. */
+static bool wants_v2_user(const struct ctl *c, const struct saving *s)
+{
+    return s->target->token_replaces_v2_user && c->user == NULL && s->done && s->bytes == 0 &&
+           strstr(s->message, "v2 authentication protects this snapshot") != NULL;
+}
+
+/* Tries each, because a killed member leaves its token behind, and other users can plant one. A token
+ * in the metadata would displace a certificate's user, so it goes there only in place of a v2 user. */
 static void try_local_tokens(struct ctl *c, struct grpc_channel *channel, struct saving *s)
 {
     CLEANUP(buf_fini) struct buf tokens = BUF_INIT;
 
     if (v2_credentials_find_tokens(c, s->target->endpoint, ask_cluster_id(c, channel), &tokens) &&
         tokens.len == 0)
-        fputs("Warning: name the local member's own endpoint, so that its token is used.\n",
-              stderr);
-    for (size_t at = 0; at < tokens.len && is_v2_withheld(s);
-         at += strlen((char *)tokens.data + at) + 1)
-        transfer(c, channel, (char *)tokens.data + at, s);
+        fprintf(stderr,
+                "Warning: the local member's token is not sent to %s, which has no verified "
+                "certificate, and does not run on this host as the member's user.\n",
+                s->target->endpoint);
+    for (size_t at = 0; at < tokens.len && (is_v2_withheld(s) || wants_v2_user(c, s));
+         at += strlen((char *)tokens.data + at) + 1) {
+        const char *token = (char *)tokens.data + at;
+
+        if (wants_v2_user(c, s))
+            grpc_channel_set_token(channel, token);
+        transfer(c, channel, token, s);
+    }
 }
 
 char *snapshot_fetch(struct ctl *c, struct grpc_channel *channel,
@@ -212,7 +226,7 @@ char *snapshot_fetch(struct ctl *c, struct grpc_channel *channel,
 
     v2_credentials_offer_user(c, channel);
     transfer(c, channel, SNAPSHOT_NO_TOKEN, &s);
-    if (is_v2_withheld(&s))
+    if (is_v2_withheld(&s) || wants_v2_user(c, &s))
         try_local_tokens(c, channel, &s);
     lacks_v2 = is_v2_withheld(&s) && ctl_args_bool(c->args, "allow-missing-v2");
     if (lacks_v2) {

@@ -17,7 +17,8 @@ struct grpc_channel;
             "glob for a local member's runtime-dir, whose token gives access to the v2 data")
 
 struct snapshot_target {
-    const char *endpoint; /* of the channel */
+    const char *endpoint;        /* of the channel */
+    bool token_replaces_v2_user; /* without --user, if v2 authentication asks for one */
     int fd;
     const char *path;        /* for messages */
     uint64_t free_bytes_min; /* the transfer stops before it leaves less on the file system */

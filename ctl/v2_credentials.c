@@ -1,6 +1,8 @@
 /* See v2_credentials.h. */
 #include "ctl/v2_credentials.h"
 
+#include <ctype.h>
+#include <fcntl.h>
 #include <glob.h>
 #include <inttypes.h>
 #include <netinet/tcp.h>
@@ -13,9 +15,10 @@
 #include "lib/datadir/names.h"
 #include "lib/http/http_endpoint.h"
 #include "lib/util/hosts.h"
-#include "lib/util/small_file.h"
 #include "lib/util/snapshot_token.h"
 #include "lib/util/xmalloc.h"
+
+enum { TOKEN_BYTES_MAX = 256 };
 
 void v2_credentials_offer_user(const struct ctl *c, struct grpc_channel *channel)
 {
@@ -76,17 +79,31 @@ static bool is_trusted(const struct ctl *c, const char *endpoint, uid_t token_ow
 
 /* ---- the token ---- */
 
-/* Under /tmp anybody can plant a directory, with a FIFO or a wrong token in it. */
-static bool is_own_token_file(const char *path, uid_t *ret_owner)
+/* Under /tmp anybody can plant a directory with a FIFO or a wrong token in it, and swap either for a
+ * link at any moment. The owner decides where the token may go, so it is that of the open file. */
+static bool read_token(const char *path, char token[TOKEN_BYTES_MAX], uid_t *ret_owner)
 {
     CLEANUP(freep) char *dir = xstrndup(path, (size_t)(strrchr(path, '/') - path));
+    CLEANUP(closep) int dir_fd = open(dir, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
+    CLEANUP(closep) int fd = -1;
     struct stat st;
+    ssize_t len;
 
-    if (lstat(dir, &st) != 0 || !S_ISDIR(st.st_mode) || (st.st_mode & 077) != 0 ||
+    if (dir_fd < 0 || fstat(dir_fd, &st) != 0 || (st.st_mode & 077) != 0 ||
         (st.st_uid != geteuid() && geteuid() != 0))
         return false;
     *ret_owner = st.st_uid;
-    return lstat(path, &st) == 0 && S_ISREG(st.st_mode) && st.st_uid == *ret_owner;
+    fd = openat(dir_fd, SNAPSHOT_TOKEN_FILE, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    if (fd < 0 || fstat(fd, &st) != 0 || !S_ISREG(st.st_mode) || st.st_uid != *ret_owner)
+        return false;
+    len = read(fd, token, TOKEN_BYTES_MAX);
+    if (len <= 0 || len == TOKEN_BYTES_MAX)
+        return false;
+    token[len] = '\0';
+    for (ssize_t i = 0; i < len; i++)
+        if (!isgraph((unsigned char)token[i])) /* It may become a header field. */
+            return false;
+    return true;
 }
 
 bool v2_credentials_find_tokens(const struct ctl *c, const char *endpoint, uint64_t cluster_id,
@@ -101,39 +118,18 @@ bool v2_credentials_find_tokens(const struct ctl *c, const char *endpoint, uint6
     if (glob(pattern, GLOB_BRACE, NULL, &found) != 0)
         return false;
     for (size_t i = 0; i < found.gl_pathc; i++) {
-        CLEANUP(buf_fini) struct buf token = BUF_INIT;
-        const char *path = found.gl_pathv[i];
+        char token[TOKEN_BYTES_MAX];
         uid_t owner;
 
-        if (!is_own_token_file(path, &owner) || small_file_read(path, &token) != 0)
-            continue;
-        buf_append_u8(&token, '\0');
-        if (strncmp((const char *)token.data, prefix, strlen(prefix)) != 0)
+        if (!read_token(found.gl_pathv[i], token, &owner) ||
+            strncmp(token, prefix, strlen(prefix)) != 0)
             continue;
         if (!is_trusted(c, endpoint, owner))
             is_withheld = true;
         else if (tokens->len == 0 ||
-                 memmem(tokens->data, tokens->len, token.data, token.len) == NULL)
-            buf_append_bytes(tokens, buf_bytes(&token));
+                 memmem(tokens->data, tokens->len, token, strlen(token) + 1) == NULL)
+            buf_append(tokens, token, strlen(token) + 1);
     }
     globfree(&found);
     return is_withheld;
-}
-
-void v2_credentials_offer_token(const struct ctl *c, struct grpc_channel *channel,
-                                const char *endpoint, uint64_t cluster_id)
-{
-    CLEANUP(buf_fini) struct buf tokens = BUF_INIT;
-    bool is_withheld;
-
-    if (c->user != NULL)
-        return;
-    is_withheld = v2_credentials_find_tokens(c, endpoint, cluster_id, &tokens);
-    if (tokens.len > 0)
-        grpc_channel_set_token(channel, (const char *)tokens.data);
-    else if (is_withheld)
-        fprintf(stderr,
-                "Warning: the local member's token is not sent to %s, which has no verified "
-                "certificate, and does not run on this host as the member's user.\n",
-                endpoint);
 }

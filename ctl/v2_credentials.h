@@ -16,8 +16,5 @@ void v2_credentials_offer_user(const struct ctl *c, struct grpc_channel *channel
  * trusted with it. */
 bool v2_credentials_find_tokens(const struct ctl *c, const char *endpoint, uint64_t cluster_id,
                                 struct buf *tokens);
-/* Without --user, sends the first of them. */
-void v2_credentials_offer_token(const struct ctl *c, struct grpc_channel *channel,
-                                const char *endpoint, uint64_t cluster_id);
 
 #endif

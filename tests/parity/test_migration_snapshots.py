@@ -123,6 +123,33 @@ def test_snapshot_has_closed_v2_data_only_for_its_owner(case):
         expect("v3's root, who cannot read v2's password hashes", saved_by_etcdctl(member, root), PARTIAL)
 
 
+@options(cases=["closed", "served"], not_on_etcd="it only opens its own")
+def test_cluster_without_v2_keys_is_backed_up_from_anywhere(case):
+    """etcd's own entries in its v2 store, such as its members and version, are no data of clients."""
+    with etcd() as cluster:
+        member = cluster.start().members[0]
+        NOBODY.must(member, "GET", "auth/enable")
+        run_conclave(cluster, *["--enable-v2"] * (case == "served"))
+        member.wait_healthy()
+        for words in ("save", f"{member.dir}/1.db"), ("backup", f"{member.dir}/backups", "--min-free-mib=0"):
+            done = conclavectl(member.address, "snapshot", *words, ELSEWHERE)
+            expect(f"the result of {done}", (done.returncode, "Warning" in done.stderr), (0, False))
+
+
+@options(not_on_etcd="it only opens its own")
+def test_planted_token_does_not_stop_a_backup():
+    with etcd() as cluster:
+        member = etcd_with_v2_key(cluster, users=["root"], v2_auth=True)
+        run_conclave(cluster, "--enable-v2", f"--runtime-dir={member.dir}")
+        token = until("the token", lambda: list(pathlib.Path(member.dir).glob("*/snapshot-token")))[0].read_text()
+        for name, text in ("!1", token + "0"), ("!2", token + "\r\n"), ("!3", token * 100):
+            planted = pathlib.Path(member.dir, f"conclave-run-{name}")
+            planted.mkdir(0o700)
+            (planted / "snapshot-token").write_text(text)
+        done = conclavectl(member.address, "snapshot", "backup", f"{member.dir}/backups", "--min-free-mib=0", f"--runtime-dir={member.dir}")
+        expect(f"the status of {done}", done.returncode, 0)
+
+
 @options(not_on_etcd="it only opens its own")
 def test_incomplete_backups_displace_no_whole_one():
     with etcd() as cluster:
