@@ -13,6 +13,7 @@
 #include "gatewayd/v2/v2.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
+#include "gatewayd/v3/json_gate.h"
 #include "gatewayd/v3/status.h"
 #include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
@@ -97,7 +98,7 @@ static bool admit_request(void *backend, struct server_request *r)
     struct gatewayd *gw = backend;
     bool is_open = backend_auth_is_off(gw->backend);
 
-    if (!steering_admits_request(gw->steering, r))
+    if (!steering_admits_request(gw->steering, r) || !json_gate_admits_request(gw, r))
         return false;
     /* The console has rules of its own for origins, and its page asks for a password. */
     if (r->protocol == SERVER_GRPC || r->is_console)
@@ -180,6 +181,8 @@ static void run_call(void *backend, struct server_call *base)
         return;
     if (UNLIKELY(is_unrecordable))
         server_audit_refuse(base->request);
+    else if (base->request->protocol != SERVER_GRPC && !json_gate_admits_call(call_of(base)))
+        return;
     else if (base->method == &etcd_method_status)
         grpc_status_begin(call_of(base));
     else

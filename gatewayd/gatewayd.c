@@ -19,6 +19,7 @@
 #include "gatewayd/status/slow_requests.h"
 #include "gatewayd/steering.h"
 #include "gatewayd/v2/v2.h"
+#include "gatewayd/v3/json_gate.h"
 #include "gatewayd/v3/contest.h"
 #include "gatewayd/v3/health.h"
 #include "gatewayd/v3/renewals.h"
@@ -57,6 +58,7 @@ static void on_auth_changed(void *user)
     gw->login_changes += backend_auth_state(gw->backend)->enabled != gw->was_auth_enabled;
     gw->was_auth_enabled = backend_auth_state(gw->backend)->enabled;
     v2_gate_auth_changed(gw);
+    json_gate_auth_changed(gw);
 }
 
 static void on_token_revoked(void *user)

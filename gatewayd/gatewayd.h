@@ -38,6 +38,7 @@ struct gatewayd_conf {
     uint64_t max_txn_ops;
     uint64_t watch_progress_interval_ns;
     bool enable_v2, enable_v2_explicit;
+    bool enable_grpc_gateway_explicit, console_explicit;
     bool auth_open_cluster_info;
     bool stop_grpc_on_defrag;
     char *feature_gates; /* A=true,B=false */
@@ -56,6 +57,7 @@ struct gatewayd {
     struct v2_waits *v2_waits;
     bool v2_exposed; /* v2/gate.c */
     struct log_pace v2_refusals;
+    bool is_json_default_known, is_json_off_by_default; /* v3/json_gate.c */
     struct auth_cache *auth_cache;
     struct token_gate *token_gate;
     uint64_t auth_changes;  /* of any kind */

@@ -283,7 +283,8 @@ static void resume_parked(void *user)
             continue;
         server_call_stops_waiting(&call->base);
         s->resume(s->gw, &call->base);
-        if (call->parked.next == NULL && r->method->type == GRPC_BIDI_STREAM)
+        if (call->parked.next == NULL && !call->awaits_json_gate &&
+            r->method->type == GRPC_BIDI_STREAM)
             server_call_release(&call->base);
     }
 }

@@ -33,6 +33,7 @@ enum option_code {
     OPTION_ETCD_VERSION,
     OPTION_FORCE_NEW_CLUSTER,
     OPTION_JSON,
+    OPTION_JSON_UNSET,
     OPTION_MEMORY_MAP, /* etcd's --initial-memory-map-size: nothing here needs it */
 };
 
@@ -56,6 +57,7 @@ static const struct option options[] = {
     {"etcd-version", required_argument, NULL, OPTION_ETCD_VERSION},
     {"force-new-cluster", optional_argument, NULL, OPTION_FORCE_NEW_CLUSTER},
     {"json", no_argument, NULL, OPTION_JSON},
+    {"grpc-gateway-unset", required_argument, NULL, OPTION_JSON_UNSET},
     {"initial-memory-map-size", required_argument, NULL, OPTION_MEMORY_MAP},
     {NULL, 0, NULL, 0},
 };
@@ -129,6 +131,8 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
         return read_number(value, &take_over->election_ms);
     case OPTION_FORCE_NEW_CLUSTER:
         return read_bool(value, &take_over->force_new_cluster);
+    case OPTION_JSON_UNSET:
+        return read_bool(value, &take_over->is_json_unset);
     case OPTION_JSON:
         report_as_json();
         return true;

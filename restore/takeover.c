@@ -255,6 +255,8 @@ static int fill_v2(void *user, struct v2_store *store, struct lease_table *lease
     store->leases = NULL;
     /* by which v2_store_begin knows that it was taken over */
     store->index = MAX(store->index, (uint64_t)V2_FIRST_INDEX + 1);
+    /* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. */
+    store->json_off = t->args->is_json_unset && !t->is_3_5_or_later;
     return r;
 }
 

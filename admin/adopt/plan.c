@@ -608,7 +608,7 @@ static void carry_open_member_list(struct adoption *a, const char *version)
 }
 
 /* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. An unknown release
- * may be 3.4. A migration in place has required the setting. */
+ * may be 3.4. Data that was migrated in place has a mark of its own. */
 static bool has_json_off_by_default(const struct planner *p, const char *version)
 {
     if (p->unit.runs_conclave || p->adoption->is_converted)

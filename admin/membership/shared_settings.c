@@ -51,9 +51,12 @@ static bool means_same(const struct setting_def *d, const char *text, const char
     return strcmp(text, shown) == 0;
 }
 
-/* A cluster that was migrated from etcd serves the v2 API only where the setting is given. */
+/* A cluster that was migrated from etcd serves the v2 API only where the setting is given, and
+ * possibly JSON too. */
 static bool must_be_given(const struct setting_def *d, const char *metrics)
 {
+    if (strcmp(d->name, "enable-grpc-gateway") == 0 || strcmp(d->name, "console") == 0)
+        return strstr(metrics, "\nconclave_gateway_json_off_by_default 1\n") != NULL;
     return strcmp(d->name, "enable-v2") == 0 &&
            strstr(metrics, "\nconclave_gateway_v2_migrated 1\n") != NULL;
 }

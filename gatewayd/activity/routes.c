@@ -13,6 +13,7 @@
 #include "gatewayd/backend/guard.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/server/json_switch.h"
 #include "lib/server/request.h"
 #include "lib/util/key_prefix.h"
 #include "lib/util/xmalloc.h"
@@ -157,7 +158,7 @@ static void on_reports(void *user, const struct gather_result *result)
 /* These reports name keys, which etcd did not at a listener without a v3 API. */
 static bool refuse_at_listener(const struct gatewayd *gw, struct http_req *req)
 {
-    if (!backend_auth_state(gw->backend)->v2_migrated || gw->conf->server.enable_grpc_gateway ||
+    if (!backend_auth_state(gw->backend)->v2_migrated || server_serves_json(gw->server) ||
         (http_req_tag(req) & SERVER_PORT_GRPC) != 0 || server_request_of(req)->is_console)
         return false;
     server_respond_text(req, 404,

@@ -12,6 +12,7 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/metrics/setting_info.h"
 #include "lib/offsite/status.h"
+#include "lib/server/json_switch.h"
 #include "lib/util/small_file.h"
 #include "lib/wire/wire.h"
 
@@ -39,6 +40,10 @@ static void put_access(const struct gatewayd *gw, struct buf *b)
     metrics_u64(b, "conclave_gateway_v2_migrated", "gauge",
                 "1 if the cluster was migrated from etcd, so that its v2 API is off by default.",
                 backend_auth_state(gw->backend)->v2_migrated);
+    metrics_u64(
+        b, "conclave_gateway_json_off_by_default", "gauge",
+        "1 if the JSON gateway and the console are off by default, as in the migrated etcd.",
+        gw->is_json_off_by_default);
 }
 
 static void put_certificate(const struct gatewayd *gw, struct buf *b)
@@ -112,9 +117,11 @@ static void put_settings(const struct gatewayd *gw, struct buf *b)
     setting_info(b, family, "enable-v2", v2_is_served(gw) ? "true" : "false");
     setting_info(b, family, "auth-open-cluster-info", c->auth_open_cluster_info ? "true" : "false");
     /* A host that joins must not open what the migration kept closed. */
-    if (backend_auth_state(gw->backend)->v2_migrated && !c->server.enable_grpc_gateway) {
-        setting_info(b, family, "enable-grpc-gateway", "false");
-        setting_info(b, family, "console", "%s", c->server.console);
+    if (gw->is_json_off_by_default ||
+        (backend_auth_state(gw->backend)->v2_migrated && !server_serves_json(gw->server))) {
+        setting_info(b, family, "enable-grpc-gateway",
+                     server_serves_json(gw->server) ? "true" : "false");
+        setting_info(b, family, "console", "%s", server_console_mode(gw->server));
     }
 }
 

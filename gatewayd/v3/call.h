@@ -70,6 +70,7 @@ struct grpc_call {
     struct buf retired_stamps; /* that a backend call in flight may point into */
 
     struct loop_timer *status_timer; /* status.c */
+    bool awaits_json_gate;           /* json_gate.c, which holds the call's messages */
 
     /* steering.c */
     struct list parked;    /* all zero unless it is */

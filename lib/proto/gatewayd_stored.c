@@ -100,6 +100,8 @@ void proto_auth_state_encode(struct buf *b, const struct proto_auth_state *m)
     wire_put_u8(b, m->v2_enabled);
     wire_put_u8(b, m->v2_in_use);
     wire_put_u8(b, m->v2_migrated);
+    wire_put_u8(b, m->json_off);
+    wire_put_u8(b, m->is_empty);
     wire_put_u8(b, m->v2_guests_read);
     wire_put_u8(b, m->v2_guests_write);
     wire_put_u64(b, m->revision);
@@ -113,6 +115,8 @@ int proto_auth_state_decode(struct bytes body, struct proto_auth_state *ret)
     ret->v2_enabled = get_bool(&r);
     ret->v2_in_use = get_bool(&r);
     ret->v2_migrated = get_bool(&r);
+    ret->json_off = get_bool(&r);
+    ret->is_empty = get_bool(&r);
     ret->v2_guests_read = get_bool(&r);
     ret->v2_guests_write = get_bool(&r);
     ret->revision = wire_get_u64(&r);

@@ -119,6 +119,8 @@ struct proto_auth_state {
     bool enabled, v2_enabled;
     bool v2_in_use;   /* a v2 key was ever written, or v2 authentication is enabled */
     bool v2_migrated; /* the v2 store came from etcd's data directory */
+    bool json_off;    /* that etcd had its JSON gateway off by default */
+    bool is_empty;    /* no entry has been applied, so the cluster's state may yet say otherwise */
     bool v2_guests_read, v2_guests_write; /* v2's own rules allow that for some key */
     uint64_t revision;
 };

@@ -6,6 +6,7 @@
 #include "lib/http/http_path.h"
 #include "lib/json/json_string.h"
 #include "lib/log/log.h"
+#include "lib/server/json_switch.h"
 #include "lib/server/server_private.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
@@ -13,13 +14,13 @@
 #define ROOT "/console"
 
 /* Returns why a listener with this tag has no console, or NULL. */
-static const char *absence_at(const struct server_conf *conf, unsigned int port)
+static const char *absence_at(const struct server *s, unsigned int port)
 {
     if ((port & SERVER_PORT_ADMIN) != 0 || (port & SERVER_PORT_HTTP) == 0)
         return "The console is not served at this address.\n";
-    if (strcmp(conf->console, "off") == 0)
+    if (strcmp(server_console_mode(s), "off") == 0)
         return "The console is disabled (console: off).\n";
-    if (*conf->console_urls != '\0' && (port & SERVER_PORT_CONSOLE) == 0)
+    if (*s->conf->console_urls != '\0' && (port & SERVER_PORT_CONSOLE) == 0)
         return "The console has an address of its own (listen-console-urls).\n";
     return NULL;
 }
@@ -29,7 +30,7 @@ static const char *absence_for(const struct server_request *r)
 {
     if (server_request_is_from_proxy(r))
         return "This proxy has no console: upgrade it, or open the console at a member.\n";
-    return absence_at(r->server->conf, http_req_tag(r->http));
+    return absence_at(r->server, http_req_tag(r->http));
 }
 
 /* ---- small fronts ---- */
@@ -170,7 +171,7 @@ void console_list_address(const struct server *s, unsigned int port, const char 
     CLEANUP(url_fini) struct url listener = {0};
     CLEANUP(freep) char *error = NULL, *host = NULL, *address = NULL;
 
-    if (absence_at(s->conf, port) != NULL || url_parse(bytes_str(url), &listener, &error) != 0 ||
+    if (absence_at(s, port) != NULL || url_parse(bytes_str(url), &listener, &error) != 0 ||
         *listener.port == '\0')
         return;
     host = host_to_open(s, &listener);

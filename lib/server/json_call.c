@@ -8,6 +8,7 @@
 #include "lib/json/json_codec.h"
 #include "lib/json/json_error.h"
 #include "lib/server/limits.h"
+#include "lib/server/json_switch.h"
 #include "lib/server/server_private.h"
 #include "lib/util/xmalloc.h"
 
@@ -22,7 +23,7 @@ bool json_call_route(struct server_request *r)
     struct bytes path = server_request_path_below_v3(r);
 
     if (path.data == NULL || server_request_verb_is(r, "OPTIONS") ||
-        !(r->server->conf->enable_grpc_gateway || r->is_console || server_request_is_admin(r)))
+        !(server_serves_json(r->server) || r->is_console || server_request_is_admin(r)))
         return false;
     r->method = etcd_method_find_json(path);
     return true;

@@ -29,6 +29,7 @@ struct server {
     struct trusted_proxies *trusted_proxies;
     struct uncertified uncertified;
     bool has_open_port;
+    bool is_json_closed, is_console_closed;        /* json_switch.h */
     enum server_reach client_reach, console_reach; /* the widest of their listeners */
     struct list waiting_calls;
     struct server_call_stats stats;

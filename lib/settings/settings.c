@@ -502,6 +502,10 @@ void settings_write(const struct settings *s, unsigned int daemon, struct buf *o
     write_lines(s, daemon, true, out);
     if (daemon == FOR_GATEWAYD && settings_is_given(s, "enable-v2"))
         buf_appendf(out, "enable-v2-explicit=true\n");
+    if (daemon == FOR_GATEWAYD && settings_is_given(s, "enable-grpc-gateway"))
+        buf_appendf(out, "enable-grpc-gateway-explicit=true\n");
+    if (daemon == FOR_GATEWAYD && settings_is_given(s, "console"))
+        buf_appendf(out, "console-explicit=true\n");
     if (daemon == FOR_RAFTD && s->values[must_find("initial-cluster")].source == SOURCE_CLUSTER)
         buf_appendf(out, "initial-cluster-from-block=true\n");
     if (daemon == FOR_RAFTD && s->bootstrap_refusal != NULL)

@@ -101,7 +101,7 @@ struct stored_auth {
     struct list jobs; /* all, by struct stored_auth_job.all */
     struct token_service *simple;
     uint64_t told_generation, told_logouts;
-    bool told_v2_in_use, told_v2_migrated;
+    bool told_v2_in_use, told_v2_migrated, told_has_applied;
     struct user_ages ages;
     uint64_t started_total, dropped_total;
     struct loop_timer *key_timer; /* runs after a key was proposed */
@@ -641,6 +641,8 @@ static void tell(struct stored_auth *auth, struct stored_gateway *gw)
                                       .v2_enabled = v2->auth.enabled,
                                       .v2_in_use = v2_store_is_in_use(v2),
                                       .v2_migrated = v2_store_is_migrated(v2),
+                                      .json_off = v2->json_off,
+                                      .is_empty = kv_applied_index(kv_of(auth)) == 0,
                                       .v2_guests_read = v2_auth_allows_guests(&v2->auth, false),
                                       .v2_guests_write = v2_auth_allows_guests(&v2->auth, true),
                                       .revision = a->revision});
@@ -659,14 +661,17 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
     uint64_t logouts = kv_auth_tokens(kv_of(auth))->logout_count;
     bool v2_in_use = v2_store_is_in_use(kv_v2(kv_of(auth)));
     bool v2_migrated = v2_store_is_migrated(kv_v2(kv_of(auth)));
+    bool has_applied = kv_applied_index(kv_of(auth)) > 0;
     bool has_changed = generation != auth->told_generation || v2_in_use != auth->told_v2_in_use ||
-                       v2_migrated != auth->told_v2_migrated;
+                       v2_migrated != auth->told_v2_migrated ||
+                       has_applied != auth->told_has_applied;
     bool has_logout = logouts != auth->told_logouts;
 
     if (LIKELY(!has_changed && !has_logout))
         return;
     auth->told_v2_in_use = v2_in_use;
     auth->told_v2_migrated = v2_migrated;
+    auth->told_has_applied = has_applied;
     auth->told_generation = generation;
     auth->told_logouts = logouts;
     if (has_changed) {

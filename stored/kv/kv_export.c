@@ -313,6 +313,7 @@ void kv_export_omit_v2(struct kv_export *e)
 
     v2_store_init(&e->empty_v2);
     e->empty_v2.index = e->v2.state.index; /* v2_store_is_migrated */
+    e->empty_v2.json_off = e->v2.state.json_off;
     v2_backup_fini(&e->v2);
     v2_backup_begin(&e->v2, &e->empty_v2, index, term);
     e->omits_v2 = true;

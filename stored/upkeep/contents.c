@@ -136,7 +136,7 @@ static void begin_tree(struct stored_contents *contents)
     if (contents->tree_is_read)
         return;
     v2_state_begin(&contents->tree, kv_v2(stored_state_kv(contents->args.state)));
-    contents->tree.migrated = false; /* Members may differ in it. */
+    contents->tree.migrated = contents->tree.json_off = false; /* Members may differ in them. */
     v2_state_head(&contents->tree, &head);
     contents->tree_crc = crc32c(0, head.data, head.len);
 }

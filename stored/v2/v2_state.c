@@ -12,12 +12,20 @@
 #include "lib/wire/wire.h"
 #include "stored/v2/v2_page.h"
 
-/* Releases up to 0.3.0 read both of the latter as PHASE_BEGUN. */
-enum { PHASE_NEW, PHASE_BEGUN, PHASE_MIGRATED };
+/* Releases up to 0.3.0 read all but the first as PHASE_BEGUN. */
+enum { PHASE_NEW, PHASE_BEGUN, PHASE_MIGRATED, PHASE_MIGRATED_JSON_OFF };
+/* So in PHASE_NEW, json_off is written as a first event: a filler with this value. Those releases
+ * drop it with all other events when the store begins, and members compare no store before that. */
+#define JSON_OFF_MARK BYTES_LIT("json-off")
 enum { NODE_DIR = 1, NODE_TIMED = 2, NODE_FLAGS = 3 };
 enum { EVENT_REFRESH = 1, EVENT_PREV = 2, EVENT_FLAGS = 3 };
 
 /* ---- writing ---- */
+
+static bool has_mark_event(const struct v2_state *w)
+{
+    return w->json_off && !w->begun;
+}
 
 void v2_state_begin(struct v2_state *w, struct v2_store *s)
 {
@@ -25,10 +33,13 @@ void v2_state_begin(struct v2_state *w, struct v2_store *s)
                            .index = s->index,
                            .begun = s->begun,
                            .migrated = s->migrated,
+                           .json_off = s->json_off,
                            .has_auth = s->auth.used,
                            .node_count = s->root->children.count};
     v2_walk_init(&w->walk, s->root, BYTES_EMPTY, &s->garbage);
-    for (size_t i = 0; i < s->history.count; i++) {
+    /* The mark displaces the oldest event of a full history. */
+    for (size_t i = has_mark_event(w) && s->history.count == V2_HISTORY_EVENTS;
+         i < s->history.count; i++) {
         struct v2_event e = *v2_history_at(&s->history, i);
 
         v2_name_ref(e.path);
@@ -64,15 +75,22 @@ void v2_state_rewind(struct v2_state *w)
 {
     v2_walk_rewind(&w->walk);
     w->event_at = 0;
-    w->nodes_done = false;
+    w->nodes_done = w->mark_done = false;
+}
+
+static uint8_t phase_of(const struct v2_state *w)
+{
+    if (!w->begun)
+        return PHASE_NEW;
+    return w->json_off ? PHASE_MIGRATED_JSON_OFF : w->migrated ? PHASE_MIGRATED : PHASE_BEGUN;
 }
 
 void v2_state_head(const struct v2_state *w, struct buf *b)
 {
     wire_put_u64(b, w->index);
-    wire_put_u8(b, !w->begun ? PHASE_NEW : w->migrated ? PHASE_MIGRATED : PHASE_BEGUN);
+    wire_put_u8(b, phase_of(w));
     wire_put_u64(b, w->node_count);
-    wire_put_u32(b, (uint32_t)w->history.count);
+    wire_put_u32(b, (uint32_t)w->history.count + has_mark_event(w));
     wire_put_bytes(b, buf_bytes(&w->auth));
 }
 
@@ -100,6 +118,21 @@ static void put_event(struct buf *b, const struct v2_event *e)
     put_node(b, e->node);
     if (e->prev != NULL)
         put_node(b, e->prev);
+}
+
+static void put_mark_event(const struct v2_state *w, struct buf *b)
+{
+    uint64_t index = w->history.count > 0 ? v2_history_at(&w->history, 0)->index : w->index;
+
+    wire_put_u8(b, V2_SET);
+    wire_put_u8(b, EVENT_REFRESH);
+    wire_put_u64(b, index);
+    wire_put_u64(b, index);
+    wire_put_bytes(b, V2_FILLER_PATH);
+    wire_put_u8(b, 0); /* as put_node, for a file */
+    wire_put_u64(b, 0);
+    wire_put_u64(b, 0);
+    wire_put_bytes(b, JSON_OFF_MARK);
 }
 
 void v2_state_put_node(const struct v2_node *n, size_t depth, struct buf *b)
@@ -135,6 +168,10 @@ bool v2_state_next(struct v2_state *w, size_t max_bytes, struct buf *b)
 
     while (!w->nodes_done && b->len - at < max_bytes)
         w->nodes_done = !put_next_node(w, b);
+    if (w->nodes_done && has_mark_event(w) && !w->mark_done) {
+        put_mark_event(w, b);
+        w->mark_done = true;
+    }
     while (w->nodes_done && w->event_at < w->history.count && b->len - at < max_bytes)
         put_event(b, v2_history_at(&w->history, w->event_at++));
     return b->len > at;
@@ -181,7 +218,8 @@ int v2_loader_head(struct v2_loader *l, struct bytes head)
     l->store->index = wire_get_u64(&r);
     phase = wire_get_u8(&r);
     l->store->begun = phase != PHASE_NEW;
-    l->store->migrated = phase == PHASE_MIGRATED;
+    l->store->migrated = phase >= PHASE_MIGRATED;
+    l->store->json_off = phase == PHASE_MIGRATED_JSON_OFF;
     l->nodes_left = wire_get_u64(&r);
     l->events_left = wire_get_u32(&r);
     if (v2_auth_decode(&l->store->auth, wire_get_bytes(&r)) != 0)
@@ -296,6 +334,13 @@ static int load_event(struct v2_loader *l, struct wire_reader *r)
     }
     e.path = v2_name_new(path);
     l->events_left--;
+    if (v2_event_is_filler(&e) && !e.node->is_dir &&
+        bytes_eq(v2_node_value(e.node), JSON_OFF_MARK)) {
+        l->store->json_off = true;
+        v2_name_unref(e.path);
+        v2_node_unref(e.node, &l->store->garbage);
+        return 0;
+    }
     infer_migration(l, &e);
     v2_history_add(&l->store->history, &e, &l->store->garbage);
     return 0;

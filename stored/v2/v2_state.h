@@ -21,7 +21,7 @@ struct v2_state {
     struct buf auth; /* its users and roles */
     size_t event_at;
     uint64_t index, node_count;
-    bool begun, migrated, has_auth, nodes_done;
+    bool begun, migrated, json_off, has_auth, nodes_done, mark_done;
 };
 void v2_state_begin(struct v2_state *w, struct v2_store *s);
 void v2_state_fini(struct v2_state *w); /* also when it is all zero, and twice */

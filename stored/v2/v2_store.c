@@ -730,8 +730,6 @@ static void renew_lease(struct v2_store *s, const struct timed *t, int64_t now_n
     grant_lease(s, buf_bytes(&t->path), expiry.lease, ttl_s);
 }
 
-#define FILLER_PATH BYTES_LIT("/_")
-
 static void settle(struct v2_store *s, int64_t now_ns)
 {
     struct timed_list list = find_timed(s);
@@ -746,7 +744,7 @@ static void settle(struct v2_store *s, int64_t now_ns)
                              .is_refresh = true,
                              .index = ++s->index,
                              .created = s->index,
-                             .path = v2_name_new(FILLER_PATH),
+                             .path = v2_name_new(V2_FILLER_PATH),
                              .node = v2_node_new_file(BYTES_LIT("_"), BYTES_EMPTY)};
 
         v2_history_add(&s->history, &e, &s->garbage);
@@ -777,7 +775,7 @@ bool v2_store_is_migrated(const struct v2_store *s)
 bool v2_event_is_filler(const struct v2_event *e)
 {
     return e->action == V2_SET && e->is_refresh && e->prev == NULL &&
-           bytes_eq(v2_event_path(e), FILLER_PATH);
+           bytes_eq(v2_event_path(e), V2_FILLER_PATH);
 }
 
 bool v2_store_is_in_use(const struct v2_store *s)

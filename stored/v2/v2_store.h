@@ -38,6 +38,8 @@ struct v2_store {
     uint64_t index;
     bool begun;    /* the cluster may write: PROTO_KIND_V2_BEGIN */
     bool migrated; /* once it has begun: see v2_store_is_migrated */
+    /* The migrated etcd had its JSON gateway off by default. Members can differ in this too. */
+    bool json_off;
     struct v2_history history;
     struct v2_auth auth;
     struct v2_garbage garbage;
@@ -80,6 +82,7 @@ bool v2_store_is_in_use(const struct v2_store *s);
 /* Whether the store came from etcd's data directory. Earlier releases do not record that, so members
  * can differ in it, and no entry's result may depend on it. */
 bool v2_store_is_migrated(const struct v2_store *s);
+#define V2_FILLER_PATH BYTES_LIT("/_")
 /* Whether the event is one of those with which the history begins after a migration. */
 bool v2_event_is_filler(const struct v2_event *e);
 

@@ -12,7 +12,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "lib/bbolt/etcd_release.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
@@ -137,9 +136,37 @@ static bool file_has(const struct setting_layer *file, const char *name, const c
     return false;
 }
 
+/* Whether the file leads to a database of etcd that is neither the one in `data_dir` nor its original. */
+static bool names_other_data(const struct setting_layer *file, const char *data_dir)
+{
+    CLEANUP(freep) char *ours = xasprintf("%s/" DATA_ETCD_DB, data_dir);
+    CLEANUP(freep) char *theirs = NULL, *why = NULL;
+    struct snapshot_file a = {0}, b = {0};
+    bool differs;
+
+    for (size_t i = 0; i < setting_count && theirs == NULL; i++)
+        if (strcmp(setting_defs[i].name, "data-dir") == 0 && file->values[i].text != NULL)
+            theirs = xasprintf("%s/" DATA_ETCD_DB, file->values[i].text);
+    differs = theirs != NULL && snapshot_file_open(theirs, &a, &why) == 0 &&
+              snapshot_file_open(ours, &b, &why) == 0 && !bytes_eq(a.map, b.map);
+    snapshot_file_close(&a);
+    snapshot_file_close(&b);
+    return differs;
+}
+
+/* These open nothing. A directory may have been moved or copied for the migration. */
+static bool may_override(const struct setting_def *d, const struct setting_layer *file,
+                         const char *data_dir)
+{
+    if (strcmp(d->name, "data-dir") == 0 || strcmp(d->name, "wal-dir") == 0)
+        return !names_other_data(file, data_dir);
+    return *d->series == '\0' || strcmp(d->name, "config-file") == 0 ||
+           strncmp(d->name, "log", 3) == 0;
+}
+
 /* With a configuration file, etcd ignores flags and variables, so those that remain in its unit may
  * say anything. Returns the refusal (free()) if one of them would count now, or else NULL. */
-static char *override_obstacle(const struct settings *s)
+static char *override_obstacle(const char *data_dir, const struct settings *s)
 {
     CLEANUP(settings_error_fini) struct settings_error error = {0};
     CLEANUP(setting_layer_fini) struct setting_layer file = {0};
@@ -155,9 +182,8 @@ static char *override_obstacle(const struct settings *s)
         const struct setting_value *v = &s->values[i];
         CLEANUP(freep) char *name = NULL;
 
-        if ((v->source != SOURCE_FLAG && v->source != SOURCE_CONCLAVE_ENV) || *d->series == '\0' ||
-            strcmp(d->name, "config-file") == 0 || strncmp(d->name, "log", 3) == 0 ||
-            file_has(&file, d->name, settings_text(s, d->name)))
+        if ((v->source != SOURCE_FLAG && v->source != SOURCE_CONCLAVE_ENV) ||
+            file_has(&file, d->name, settings_text(s, d->name)) || may_override(d, &file, data_dir))
             continue;
         name = v->source == SOURCE_FLAG ? xasprintf("--%s", d->name)
                                         : setting_variable("CONCLAVE_", d->name);
@@ -171,30 +197,12 @@ static char *override_obstacle(const struct settings *s)
         s->file, (int)names.len, (const char *)names.data);
 }
 
-/* A database that cannot be opened has been moved by an interrupted migration, or is refused later. */
-static bool is_of_etcd_3_4(const char *data_dir)
-{
-    CLEANUP(freep) char *db = xasprintf("%s/" DATA_ETCD_DB, data_dir);
-    CLEANUP(freep) char *why = NULL;
-    struct snapshot_file file = {0};
-    bool is_old = snapshot_file_open(db, &file, &why) == 0 && !etcd_db_is_3_5_or_later(&file.db);
-
-    snapshot_file_close(&file);
-    return is_old;
-}
-
-/* What is closed has to be so in the configuration, because only that also holds for members that
- * are restored, replaced or added. */
-static const char *settings_obstacle(const char *data_dir, const struct settings *s)
+static const char *settings_obstacle(const struct settings *s)
 {
     const char *version = settings_text(s, "migrate-from-version");
 
     if (*version != '\0' && !is_release(version))
         return "migrate-from-version must be a release of etcd 3.4 to 3.7, such as 3.5.16";
-    if (s->file != NULL && !settings_is_given(s, "enable-grpc-gateway") && is_of_etcd_3_4(data_dir))
-        return "with a configuration file, etcd 3.4 refuses JSON requests by default, and Conclave "
-               "does not. Add `enable-grpc-gateway: false` and `console: off` to the file of every "
-               "member, or `enable-grpc-gateway: true` to serve them";
     if (!settings_bool(s, "enable-grpc-gateway") && !settings_is_given(s, "console"))
         return "enable-grpc-gateway is false, but Conclave's web console would accept JSON "
                "requests. Set console to off, or to on if you want it";
@@ -210,6 +218,7 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     CLEANUP(freep) char *path = xasprintf("%s/conclave-restore", libexec_dir);
     CLEANUP(freep) char *election_ms = xasprintf("%" PRIu64, settings_u64(s, "election-timeout"));
     const char *force = settings_bool(s, "force-new-cluster") ? "--force-new-cluster" : NULL;
+    bool is_json_unset = s->file != NULL && !settings_is_given(s, "enable-grpc-gateway");
     const char *const argv[] = {path,
                                 "--json",
                                 "--take-over",
@@ -220,11 +229,13 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 election_ms,
                                 "--etcd-version",
                                 settings_text(s, "migrate-from-version"),
+                                "--grpc-gateway-unset",
+                                is_json_unset ? "true" : "false",
                                 force,
                                 NULL};
     CLEANUP(freep) char *why = NULL;
-    CLEANUP(freep) char *overrides = override_obstacle(s);
-    const char *obstacle = overrides != NULL ? overrides : settings_obstacle(data_dir, s);
+    CLEANUP(freep) char *overrides = override_obstacle(data_dir, s);
+    const char *obstacle = overrides != NULL ? overrides : settings_obstacle(s);
     int r;
 
     if (obstacle != NULL) {

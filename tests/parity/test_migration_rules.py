@@ -214,10 +214,7 @@ def test_configuration_file_keeps_its_meaning():
         result = adopt(member, "--dry-run")
         expect(f"the settings for the console in {result}", (result.stdout + result.stderr).count("console: "), 1)
 
-        file.write_text(text)
         switch(cluster)
-        if is_off:
-            expect_in("`enable-grpc-gateway: false` and `console: off`", refusal(member) or "it serves")
         file.write_text(f"{text}enable-grpc-gateway: false\nconsole: off\n")
         for flag in ("--enable-grpc-gateway=true", "--enable-v2=true", "--client-cert-auth=false",
                      f"--listen-metrics-urls=http://127.0.0.1:{free_port()}"):

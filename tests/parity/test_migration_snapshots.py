@@ -12,6 +12,7 @@ from tests.cluster.shared import snapshots
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, Target, expect, expect_in, options, until
 from tests.lib.ports import free_port
+from tests.lib.wire.protobuf import msg
 
 ELSEWHERE = "--runtime-dir=/nonexistent"  # as on a host without a member
 WHOLE, PARTIAL, REFUSED = "whole", "partial", "refused"
@@ -30,9 +31,9 @@ def etcd_with_v2_key(cluster, *, users=(), v2_auth=False):
     return member
 
 
-def etcd():
+def etcd(tls=False):
     return Cluster(1, ["--bcrypt-cost=4", "--heartbeat-interval=30", "--election-timeout=300", "--enable-v2"],
-                   target=Target("etcd"))
+                   tls=tls, target=Target("etcd"))
 
 
 def run_conclave(cluster, *flags):
@@ -148,6 +149,20 @@ def test_planted_token_does_not_stop_a_backup():
             (planted / "snapshot-token").write_text(text)
         done = conclavectl(member.address, "snapshot", "backup", f"{member.dir}/backups", "--min-free-mib=0", f"--runtime-dir={member.dir}")
         expect(f"the status of {done}", done.returncode, 0)
+
+
+@options(not_on_etcd="it only opens its own")
+def test_token_does_not_displace_the_user_of_a_certificate():
+    with etcd(tls=True) as cluster:
+        member = cluster.start().members[0]
+        expect("a v2 write", member.http("/v2/keys/queue?value=swordfish", "")[0], 201)
+        run_conclave(cluster, f"--runtime-dir={member.dir}")
+        cluster.enable_auth()
+        with cluster.client() as client:
+            client.call("Auth/UserAdd", msg((1, "somebody"), (2, "unused")))  # the certificate's name
+            client.call("Auth/UserGrantRole", msg((1, "somebody"), (2, "root")))
+        files = [f"--{flag}={cluster.tls.path(name)}" for flag, name in (("cacert", "bundle.pem"), ("cert", "client.pem"), ("key", "client.key"))]
+        expect("the snapshot", saved(member.client_url, f"--runtime-dir={member.dir}", *files), WHOLE)
 
 
 @options(not_on_etcd="it only opens its own")

@@ -638,7 +638,9 @@ def test_join_copies_the_v2_setting_of_a_migrated_cluster():
         threading.Thread(target=member.serve_forever, args=(0.1,), daemon=True).start()
         for is_migrated, shown, written in (1, "true", ["true"]), (1, "false", ["false"]), (0, "true", []):
             member.text = (f'\nconclave_gateway_v2_migrated {is_migrated}\nconclave_stored_setting_info{{name="none",value=""}} 1\n'
-                           f'conclave_gateway_setting_info{{name="enable-v2",value="{shown}"}} 1\n')
+                           f'conclave_gateway_setting_info{{name="enable-v2",value="{shown}"}} 1\n'
+                           f'conclave_gateway_json_off_by_default {is_migrated}\n'
+                           f'conclave_gateway_setting_info{{name="enable-grpc-gateway",value="{shown}"}} 1\n')
             host = Host(e, f"new{len(e.hosts)}")
             (host.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
             (host.root / "systemctl").write_text("#!/bin/sh\n[ $1 != show ] || echo active\n")
@@ -648,4 +650,6 @@ def test_join_copies_the_v2_setting_of_a_migrated_cluster():
             expect(f"whether {said!r} lacks the settings", "no member has shown" in said, False)
             expect(f"enable-v2 after {said!r}",
                    re.findall(r"(?m)^enable-v2: \W?(\w+)", (host.root / "etc/conclave/conclave.yml").read_text()), written)
+            expect(f"enable-grpc-gateway after {said!r}",
+                   re.findall(r"(?m)^enable-grpc-gateway: \W?(\w+)", (host.root / "etc/conclave/conclave.yml").read_text()), written)
         member.shutdown()

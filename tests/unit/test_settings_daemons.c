@@ -36,6 +36,8 @@ static const struct {
 static bool is_per_process(const char *name)
 {
     return strcmp(name, "gateway-index") == 0 || strcmp(name, "enable-v2-explicit") == 0 ||
+           strcmp(name, "enable-grpc-gateway-explicit") == 0 ||
+           strcmp(name, "console-explicit") == 0 ||
            strcmp(name, "initial-cluster-from-block") == 0 ||
            strcmp(name, "bootstrap-refusal") == 0;
 }

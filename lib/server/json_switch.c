@@ -1,0 +1,24 @@
+/* See json_switch.h. */
+#include "lib/server/json_switch.h"
+
+#include "lib/server/server_private.h"
+
+void server_close_json(struct server *s)
+{
+    s->is_json_closed = true;
+}
+
+void server_close_console(struct server *s)
+{
+    s->is_console_closed = true;
+}
+
+bool server_serves_json(const struct server *s)
+{
+    return s->conf->enable_grpc_gateway && !s->is_json_closed;
+}
+
+const char *server_console_mode(const struct server *s)
+{
+    return s->is_console_closed ? "off" : s->conf->console;
+}

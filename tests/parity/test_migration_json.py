@@ -1,0 +1,199 @@
+"""JSON stays off in a cluster that comes from etcd 3.4 with a configuration file, wherever its data goes."""
+
+import concurrent.futures
+import pathlib
+import re
+import shutil
+
+from tests.cluster.shared.adoption import adopt
+from tests.cluster.shared.snapshots import ctl, restore
+from tests.cluster.shared.v2 import NOBODY
+from tests.lib import Cluster, Target, expect, expect_in, options, released_build, until
+
+QUICK = ["--heartbeat-interval=30", "--election-timeout=300"]
+CHECK = "--experimental-corrupt-check-time=1s"
+RANGE = '{"key": "aw==", "serializable": true}'
+OFF, ON = [404, 404], [200, 200]
+WITH_0_3_0 = ["install", "released:6f6fbf4"]
+
+
+def etcd():
+    return Cluster(1, QUICK, target=Target("etcd"))
+
+
+def start_etcd_with_file(cluster, more=""):
+    """Returns the member, and what a migration has to keep: OFF for etcd 3.4, and ON for later releases."""
+    member, file = cluster.members[0], pathlib.Path(cluster.dir, "etcd.yml")
+    file.write_text(f"name: n1\ndata-dir: {member.data_dir}\ninitial-cluster: n1={member.peer_url}\n"
+                    f"listen-client-urls: {member.client_url}\nadvertise-client-urls: {member.client_url}\n"
+                    f"listen-peer-urls: {member.peer_url}\ninitial-advertise-peer-urls: {member.peer_url}\n"
+                    f"heartbeat-interval: 30\nelection-timeout: 300\n{more}")
+    member.args = lambda: [member.target.program, f"--config-file={file}", *member.flags]
+    member.start()
+    until("etcd serves", lambda: member.healthy() and "not_decided" not in member.http("/version")[1])
+    with cluster.client() as client:
+        client.put("k", "secret")
+    return member, OFF if member.http("/v3/kv/range", RANGE)[0] == 404 else ON
+
+
+def restart(member, *flags, target=None):
+    member.stop()
+    member.cluster.target = member.target = target or Target.from_environment()
+    member.flags = list(flags)
+    member.start()
+    member.wait_healthy()
+
+
+def page_of(member):
+    return {"Origin": member.client_url, "Content-Type": "application/json"}
+
+
+def routes(member):
+    return [member.http(f"{top}/v3/kv/range", RANGE, headers=page_of(member))[0] for top in ("", "/console")]
+
+
+def start_under_requests(member, expected):
+    """Starts it while clients read and write over JSON, none of which may succeed if that is off."""
+    is_over = False
+
+    def ask(path, body):
+        seen = set()
+        while not is_over:
+            seen.add(member.http(path, body, headers=page_of(member))[0])
+        return seen
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        asked = [pool.submit(ask, *request) for request in (("/v3/kv/range", RANGE), ("/console/v3/kv/put", '{"key": "eA=="}'))]
+        try:
+            member.start()
+            member.wait_healthy()
+            until(f"{member} responds with {expected}", lambda: routes(member) == expected)
+        finally:
+            is_over = True
+    if expected == OFF:
+        expect(f"whether {member} served JSON", [200 in future.result() for future in asked], [False, False])
+        with member.client() as client:
+            expect("the key that was sent over JSON", client.get("x")[0], None)
+
+
+def expect_after_restore(member, expected, target=None):
+    ctl(member, "snapshot", "save", f"{member.dir}/backup.db")
+    with Cluster(1, QUICK, target=target) as restored:
+        restore(restored, f"{member.dir}/backup.db")
+        expect("JSON after a restore", routes(restored.start().members[0]), expected)
+
+
+def comparisons(cluster):
+    return [count for m in cluster.members for count in re.findall(r"compared what 2 of 2 .*: (\d+) differ", m.log())]
+
+
+@options(cases=["without-v2", "with-v2"], not_on_etcd="it only opens its own")
+def test_mark_travels_with_the_data(case):
+    with etcd() as cluster:
+        first, expected = start_etcd_with_file(cluster, "enable-v2: true\n" * (case == "with-v2"))
+        if case == "with-v2":
+            NOBODY.must(first, "PUT", "keys/old", "1")
+        restart(first)
+        expect("JSON after the migration", routes(first), expected)
+        expect("log lines that name the setting", first.log().count("set enable-grpc-gateway to true"), int(expected == OFF))
+        for line in ("conclave_gateway_json_off_by_default 1", 'setting_info{name="enable-grpc-gateway",value="false"} 1',
+                     'setting_info{name="console",value="off"} 1'):
+            expect(f"{line}, for `conclave join`", line in first.http("/metrics")[1], expected == OFF)
+        expect_after_restore(first, expected)
+        expect("JSON at a proxy", cluster.add_proxy().http("/v3/kv/range", RANGE)[0], expected[0])
+
+        for flags, wanted in ((["--enable-grpc-gateway=true"], ON), (["--console=on"], [expected[0], 200]), ([], expected)):
+            restart(first, *flags)
+            expect(f"JSON with {flags}", routes(first), wanted)
+
+        for _ in range(2):
+            added = cluster.add_member()
+            start_under_requests(added, expected)
+        added.crash()
+        start_under_requests(added, expected)
+        added.stop()
+        shutil.rmtree(f"{added.data_dir}/member/db")
+        start_under_requests(added, expected)
+        first.id = first.status().header.member_id
+        cluster.remove_member(first)
+        expect_after_restore(added, expected)
+
+
+@options(not_on_etcd="it only opens its own")
+def test_adoption_leaves_the_mark_in_force():
+    with etcd() as cluster:
+        member, _ = start_etcd_with_file(cluster)
+        restart(member)
+        result = adopt(member, "--dry-run")
+        expect(f"the status of {result}", result.returncode, 0)
+        expect(f"settings that would override the mark in {result}",
+               [name in result.stdout + result.stderr for name in ("enable-grpc-gateway:", "console:")], [False, False])
+
+
+@options(not_on_etcd="it only opens its own")
+def test_json_stays_on_after_flags():
+    with etcd() as cluster:
+        member = cluster.start().members[0]
+        restart(member)
+        expect("JSON", routes(member), ON)
+        expect_after_restore(member, ON)
+        start_under_requests(cluster.add_member(), ON)
+
+
+@options(needs=WITH_0_3_0, not_on_etcd="it only opens its own")
+def test_json_stays_on_after_a_migration_by_0_3_0():
+    with etcd() as cluster:
+        member, _ = start_etcd_with_file(cluster)
+        restart(member, target=Target("conclave", released_build("6f6fbf4")))
+        restart(member)
+        expect("JSON", routes(member), ON)
+
+
+@options(needs=WITH_0_3_0, not_on_etcd="it only opens its own")
+def test_release_0_3_0_reads_the_mark():
+    """The mark has one form before the first v2 write, and another after it."""
+    earlier = Target("conclave", released_build("6f6fbf4"))
+    with etcd() as cluster:
+        first, expected = start_etcd_with_file(cluster)
+        restart(first)
+        restart(first, "--enable-v2", CHECK)
+        second = cluster.add_member()
+        second.target, second.flags = earlier, [CHECK]
+        second.start()
+        second.wait_healthy()
+        for has_written in False, True:
+            if has_written:
+                until("a v2 write succeeds", lambda: first.http("/v2/keys/queue?value=1", "")[0] == 201)
+            expect_after_restore(first, ON, earlier)
+            expect_after_restore(first, expected)
+            goal = len(comparisons(cluster)) + 2
+            until("the members are compared twice more", lambda goal=goal: len(comparisons(cluster)) >= goal)
+            expect("the numbers of members that differ", set(comparisons(cluster)), {"0"})
+        restart(first, "--enable-v2", CHECK)
+        expect("JSON after a restart", routes(first), expected)
+        restart(first, target=earlier)
+        expect_in("queue", first.http("/v2/keys/?quorum=true")[1])
+
+
+@options(cases=["moved", "copied", "other"], not_on_etcd="it only opens its own")
+def test_data_dir_beside_the_file(case):
+    with etcd() as cluster:
+        member, _ = start_etcd_with_file(cluster)
+        member.stop()
+        (shutil.move if case == "moved" else shutil.copytree)(member.data_dir, f"{member.dir}/new")
+        flags = [f"--data-dir={member.dir}/new", f"--runtime-dir={member.dir}"]
+        if case != "other":
+            restart(member, *flags)
+            with member.client() as client:
+                expect("whether etcd's key is there", client.get("k")[0] is not None)
+            return
+        member.start()
+        member.wait_healthy()
+        with member.client() as client:
+            client.put("k", "newer")
+        member.stop()
+        member.target, member.flags = Target.from_environment(), flags
+        member.start()
+        status, member.proc = member.proc.wait(60), None
+        expect("the exit status", status, 1)
+        expect_in("would override it: --data-dir.", member.log())
