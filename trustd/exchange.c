@@ -264,33 +264,67 @@ static void take_revocations(const struct exchange *x, struct trustd *t)
     }
 }
 
+/* A former keeper can introduce any number of keys, which no copy has as removed. But a copy that has its
+ * departure does not accept their signatures. */
+static bool is_former_keeper(const struct exchange *x, const struct trustd *t,
+                             const struct visit *v)
+{
+    for (const struct visit *other = x->visits; other != end_of(x); other++) {
+        const json_t *copy = copy_of(other), *host = registry_get(copy, "hosts", v->id);
+
+        if (copy == NULL || other == v || is_outdated_by(t->registry, other))
+            continue;
+        if (v->is_introduced
+                ? !introductions_convince(t, v->id, copy)
+                : !registry_is_keeper(host) &&
+                      field_number(host, "version") > field_number(host_of(t, v->id), "version"))
+            return true;
+    }
+    return is_said_removed(x, t, v);
+}
+
+static bool may_lend(const struct exchange *x, const struct trustd *t, const struct visit *v)
+{
+    const json_t *copy = copy_of(v);
+
+    return registry_is_usable(copy, t->self.key_id) &&
+           (field_flag(registry_get(copy, "authorities", registry_signer(t->registry)),
+                       "retired") ||
+            absences_outdate(copy, t->self.key_id, t->registry)) &&
+           (v->is_introduced ? introductions_convince(t, v->id, t->registry)
+                             : exchange_was_heard(t, v)) &&
+           !is_former_keeper(x, t, v) && !is_outdated(x, t, v);
+}
+
+static int64_t generation_at(const struct visit *v)
+{
+    return field_number(registry_get(copy_of(v), "authorities", registry_signer(copy_of(v))),
+                        "generation");
+}
+
 /* Raft confirms nobody while the others refuse this member's certificate. So it makes its own files with
  * the CAs of a keeper that says so, for as long as that keeper responds. A removed keeper gains nothing
- * by this, since it has the key of the CA that the member would trust otherwise. */
+ * by this, since it has the key of the CA that the member would trust otherwise. It would if its CAs were
+ * mixed with one that the cluster accepts, so all come from one keeper. */
 static void borrow_authorities(const struct exchange *x, struct trustd *t, bool is_confirmed)
 {
+    const struct visit *lender = NULL;
     json_auto_t *borrowed = NULL;
 
-    for (size_t i = 0; i < x->count && !is_confirmed; i++) {
-        const struct visit *v = &x->visits[i];
-        const json_t *copy = copy_of(v);
-        const json_t *own_signer = registry_get(copy, "authorities", registry_signer(t->registry));
-        json_auto_t *tables = NULL;
-
-        if (!(v->is_introduced || exchange_was_heard(t, v)) || is_said_removed(x, t, v) ||
-            is_outdated(x, t, v) || !registry_is_usable(copy, t->self.key_id) ||
-            (!field_flag(own_signer, "retired") &&
-             !absences_outdate(copy, t->self.key_id, t->registry)))
-            continue;
-        if (t->borrowed == NULL && borrowed == NULL)
-            log_warn(
-                "this member has missed a rotation of the CA; using the CAs of %s until it has a quorum",
-                v->name);
-        tables =
+    for (const struct visit *v = x->visits; v != end_of(x) && !is_confirmed; v++)
+        if (may_lend(x, t, v) && (lender == NULL || generation_at(v) > generation_at(lender)))
+            lender = v;
+    if (lender != NULL) {
+        const json_t *copy = copy_of(lender);
+        json_auto_t *tables =
             json_pack("{sO sO sO*}", "authorities", registry_table(copy, "authorities"), "keys",
                       registry_table(copy, "keys"), "links", registry_table(copy, "links"));
-        if (borrowed == NULL)
-            borrowed = json_object();
+
+        if (t->borrowed == NULL)
+            log_warn(
+                "this member has missed a rotation of the CA; using the CAs of %s until it has a quorum",
+                lender->name);
+        borrowed = json_object();
         registry_merge(borrowed, tables);
     }
     t->is_unsaved |= borrowed != t->borrowed && !json_equal(borrowed, t->borrowed);
@@ -375,11 +409,13 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
         has_new_voter |= v == NULL && json_object_get(silent, id) == NULL;
         ret->all_use_links &= v != NULL && v->is_believed && field_flag(v->response, "links");
         if (v != NULL && v->is_believed) {
+            int64_t lead_s = time(NULL) - MAX(field_number(v->response, "now"), (int64_t)0);
+
             heard++;
             ret->all_note_seats &= field_flag(v->response, "seats");
             ret->is_first &= strcmp(t->self.key_id, id) < 0;
-            ret->clocks_agree &= llabs(MAX(field_number(v->response, "now"), (int64_t)0) -
-                                       time(NULL)) < CLOCK_TOLERANCE_S;
+            ret->clocks_agree &= llabs(lead_s) < CLOCK_TOLERANCE_S;
+            ret->clock_lead_s = MAX(ret->clock_lead_s, lead_s);
         } else if (v == NULL || v->error.code != TRUST_OK) {
             misses_caller |= args->request != NULL && strcmp(id, args->request->caller) == 0;
             snprintf(ret->unreached + used, sizeof(ret->unreached) - used, "%s%s",
@@ -400,6 +436,8 @@ static void remember(struct trustd *t, const struct sync_result *result)
     t->majority_at_ms = result->has_majority ? loop_clock_ns() / 1000000 : 0;
     if (result->has_majority)
         t->majority_at = time(NULL);
+    if (result->has_majority || result->has_witnesses)
+        t->clock_lead_s = result->clock_lead_s;
     snprintf(t->unreached, sizeof(t->unreached), "%s", result->unreached);
 }
 

@@ -43,9 +43,10 @@ json_t *introductions_make(const struct trustd *t)
 }
 
 /* Checked at each use, because a merge may have brought a removal. */
-static bool is_genuine(const struct trustd *t, const char *id, const json_t *introduction)
+static bool is_genuine(const struct trustd *t, const json_t *registry, const char *id,
+                       const json_t *introduction)
 {
-    const json_t *host = registry_get(t->registry, "hosts", id);
+    const json_t *host = registry_get(registry, "hosts", id);
     const char *chain = field_text(introduction, "chain"), *anchor;
     CLEANUP(freep) char *text =
         statement(id, field_text(introduction, "name"), field_text(introduction, "address"));
@@ -55,8 +56,8 @@ static bool is_genuine(const struct trustd *t, const char *id, const json_t *int
         json_object_get(t->relayed, id) != NULL ||
         !pki_has_signed(chain, text, field_text(introduction, "signature")))
         return false;
-    json_object_foreach(registry_table(t->registry, "authorities"), anchor, authority) {
-        if (registry_trusts(t->registry, anchor) && !registry_is_exposed(t->registry, anchor) &&
+    json_object_foreach(registry_table(registry, "authorities"), anchor, authority) {
+        if (registry_trusts(registry, anchor) && !registry_is_exposed(registry, anchor) &&
             pki_leads_to(chain, field_text(authority, "certificate")))
             return true;
     }
@@ -75,7 +76,7 @@ void introductions_prune(struct trustd *t)
         if (now_ms() >= field_number(introduction, "until_ms") ||
             (registry_is_keeper(host) &&
              field_number(host, "version") >= field_number(introduction, "version")) ||
-            !is_genuine(t, id, introduction))
+            !is_genuine(t, t->registry, id, introduction))
             json_object_del(t->introductions, id);
     }
 }
@@ -86,7 +87,12 @@ bool introductions_name_a_voter(const struct trustd *t, const char *id, const ch
     const json_t *member = cluster_find(t, "name", field_text(introduction, "name"));
 
     return member != NULL && member == cluster_find(t, "address", address) &&
-           !field_flag(member, "learner") && is_genuine(t, id, introduction);
+           !field_flag(member, "learner") && is_genuine(t, t->registry, id, introduction);
+}
+
+bool introductions_convince(const struct trustd *t, const char *id, const json_t *registry)
+{
+    return is_genuine(t, registry, id, json_object_get(t->introductions, id));
 }
 
 int op_introduce(struct trustd *t, struct request *r)
@@ -98,7 +104,7 @@ int op_introduce(struct trustd *t, struct request *r)
         strcmp(r->caller, t->self.key_id) == 0)
         return trust_fail(&r->error, TRUST_INVALID,
                           "an introduction needs the name and address of another host");
-    if (!is_genuine(t, r->caller, r->in))
+    if (!is_genuine(t, t->registry, r->caller, r->in))
         return trust_fail(&r->error, TRUST_DENIED,
                           "the introduction is not signed by a CA that only members have");
     if (is_new && json_object_size(t->introductions) >= INTRODUCTIONS_MAX)

@@ -8,7 +8,7 @@
 #include "trustd/trustd.h"
 
 enum {
-    /* Covers the time until a majority acts on the removal, and a difference between the clocks. */
+    /* Covers the time until a majority acts on the removal. */
     KEEP_KEY_S = 120,
     /* For repeating an interrupted `leave --keep-proxy`. */
     RESUME_S = 3600,
@@ -29,14 +29,20 @@ static bool is_vacant(const json_t *seat)
     return field_is(seat, "member", "");
 }
 
-static bool keeps_key(const json_t *seat)
+/* Any voter's clock may have set the deadline, and a revocation cannot be undone. */
+static bool has_passed(const struct trustd *t, int64_t deadline)
 {
-    return field_number(seat, "keeps_key_until") > time(NULL);
+    return deadline == 0 || deadline <= time(NULL) - t->clock_lead_s;
 }
 
-static bool rejoins(const json_t *seat)
+static bool keeps_key(const struct trustd *t, const json_t *seat)
 {
-    return field_flag(seat, "rejoins") && (is_vacant(seat) || keeps_key(seat));
+    return !has_passed(t, field_number(seat, "keeps_key_until"));
+}
+
+static bool rejoins(const struct trustd *t, const json_t *seat)
+{
+    return field_flag(seat, "rejoins") && (is_vacant(seat) || keeps_key(t, seat));
 }
 
 static json_t *new_seat(const json_t *member)
@@ -72,7 +78,7 @@ bool seats_may_join(const struct trustd *t, const char *id)
     const json_t *host = host_of(t, id), *seat = seat_of(t, id);
     const json_t *member = cluster_member_of(t, host);
 
-    if (rejoins(seat))
+    if (rejoins(t, seat))
         return true;
     if (member == NULL)
         return seat == NULL && !field_flag(host, "keeper");
@@ -185,7 +191,7 @@ void seats_postpone(struct trustd *t, const char *id)
                  json_pack("{ss sb sI}", "member",
                            is_vacant(seat) ? "unknown" : field_text(seat, "member"), "learner",
                            field_flag(seat, "learner"), "revoke_at",
-                           (json_int_t)now + (keeps_key(seat) ? RESUME_S : KEEP_KEY_S)),
+                           (json_int_t)now + (keeps_key(t, seat) ? RESUME_S : KEEP_KEY_S)),
                  now);
 }
 
@@ -217,13 +223,13 @@ enum departure seats_departure(const struct trustd *t, const char *id, const cha
     if (next != NULL && json_array_size(json_object_get(t->cluster, "members")) == 1)
         return DEPARTURE_RETURNED;
     if (next != NULL)
-        return is_requested && knows_requests && !rejoins(seat) ? DEPARTURE_FINAL
-                                                                : DEPARTURE_RETURNED;
-    if (rejoins(seat))
+        return is_requested && knows_requests && !rejoins(t, seat) ? DEPARTURE_FINAL
+                                                                   : DEPARTURE_RETURNED;
+    if (rejoins(t, seat))
         return DEPARTURE_REJOINS;
     if (field_number(seat, "revoke_at") != 0)
-        return field_number(seat, "revoke_at") > time(NULL) ? DEPARTURE_NONE : DEPARTURE_FINAL;
-    if (keeps_key(seat))
+        return has_passed(t, field_number(seat, "revoke_at")) ? DEPARTURE_FINAL : DEPARTURE_NONE;
+    if (keeps_key(t, seat))
         return DEPARTURE_LEAVES;
     /* An only member may have been forced by mistake, beside a cluster that needs its CA. */
     if (!is_requested && json_object_size(voters) < 2)

@@ -45,6 +45,7 @@ struct trustd {
     unsigned int replacements; /* how often it has replaced its registry, see absences.c */
     uint64_t majority_at_ms;   /* when it last synced with a majority; 0: its last try failed */
     int64_t majority_at;       /* the same by the wall clock, and kept after a failure */
+    int64_t clock_lead_s;      /* over the slowest clock of the voters that it last heard */
     char unreached[TRUSTD_NAMES_BYTES]; /* at its last try */
     size_t revoked_spread;              /* how many revoked keys it has given to a majority */
 
@@ -163,6 +164,7 @@ struct sync_result {
     bool all_use_links;  /* every voter has responded, and none is of release 0.2.0 */
     bool all_note_seats; /* no voter that responded is of release 0.3.0 or earlier */
     bool is_first;       /* it votes, and no voter that responded has a lower key ID */
+    int64_t clock_lead_s;
     char unreached[TRUSTD_NAMES_BYTES];
 };
 
@@ -182,6 +184,8 @@ json_t *introductions_make(const struct trustd *t); /* this host's request of `i
 void introductions_prune(struct trustd *t);
 /* Whether the last list has a voter at `address` with the name that the key `id` has given. */
 bool introductions_name_a_voter(const struct trustd *t, const char *id, const char *address);
+/* Whether a keeper with this copy of the registry would take the introduction of the key `id`. */
+bool introductions_convince(const struct trustd *t, const char *id, const json_t *registry);
 int op_introduce(struct trustd *t, struct request *r);
 
 /* ---- unreached.c ---- */

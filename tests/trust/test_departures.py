@@ -101,6 +101,17 @@ def test_unfinished_leave_ends_in_a_revocation() -> None:
 
 
 @needs_driver
+def test_leave_keeps_the_proxy_at_a_member_whose_clock_is_ahead() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        advance(n1, 365 * 86400)
+        insist(lambda: n3.call(n2, "leave", keep_proxy=True))
+        n3.stop()
+        insist(lambda: n3.call(n1, "become-proxy", public_key=new_public_key()))
+        expect("its role", entry(n2, "n3")["role"], "proxy")
+
+
+@needs_driver
 def test_replaced_member_joins_again_only_with_a_new_token() -> None:
     with Estate(lifetime_s=600) as e:
         n1, token = e.first, e.token()

@@ -79,6 +79,50 @@ def introduce(host: Host, target: Host, name: str, key: str, chain: str) -> None
     host.call(target, "introduce", name=name, address=host.address, chain=chain, signature=signature.hex())
 
 
+def forge(e: Estate, member: Host) -> Host:
+    """A host with a new key and a CA of its own, and with the member's name and registry."""
+    forger, registry = Host(e, "forger"), member.registry()
+    forger.drive("create", member.name, forger.address, e.port, 0, e.client_port)
+    registry["hosts"] |= forger.registry()["hosts"]
+    forger.write_registry(registry | PLANTED)
+    (forger.dir / "host.json").write_text(json.dumps(json.loads(member.read("host.json")) | {"address": forger.address}))
+    shutil.copyfile(member.dir / "ca.pem", forger.dir / "ca.pem")
+    forger.raft = copy.deepcopy(e.raft)
+    return forger
+
+
+@needs_driver
+def test_removed_member_lends_no_ca_under_a_new_key() -> None:
+    """Together with the cluster's CA, its own would open a member that can write."""
+    with Estate(lifetime_s=600) as e:
+        n1, stale, n3 = e.three()
+        e.join("n4")
+        e.join("n5")
+        change_at(stale)
+        first_ca, (first_key,) = n1.read("ca.pem"), (record["key"] for record in n1.registry()["keys"].values())
+        stale.stop()
+        stale.raft, forger, other = copy.deepcopy(e.raft), forge(e, n3), Host(e, "other")
+        other.drive("create", "other", other.address, e.port, 0, e.client_port)
+        registry, own = forger.registry(), other.registry()
+        registry["authorities"] |= {key: ca | {"generation": 9, "excludes": 9} for key, ca in own["authorities"].items()}
+        registry["keys"] |= own["keys"]
+        forger.write_registry(registry | {"absences": {"made-up": {"host": stale.key_id(), "version": 1}}})
+        insist(lambda: n1.ask("remove", name="n3"))
+        insist(lambda: n1.ask("rotate", finish=True))
+        n3.stop()
+        stale.cut(*(host for host in e.hosts if host is not forger))
+        forger.start()
+        stale.start()
+
+        def trusts(ca: str) -> bool:
+            introduce(forger, stale, "n3", first_key, first_ca)
+            return ca in stale.read("ca.pem")
+        until("the member that reaches nobody else is misled", lambda: trusts(other.read("ca.pem")))
+        e.heal()
+        until("it has the cluster's CA", lambda: trusts(n1.read("ca.pem")))
+        expect("its CAs", stale.read("ca.pem"), n1.read("ca.pem"))
+
+
 @needs_driver
 def test_introduction_needs_the_ca_key_and_a_vote() -> None:
     with Estate(lifetime_s=600) as e:
@@ -90,13 +134,7 @@ def test_introduction_needs_the_ca_key_and_a_vote() -> None:
         refuses("invalid", "name and address", lambda: spare.call(n1, "introduce"))
 
         # It has the CA key and a voter's name, but is not at that voter's address.
-        forger, registry = Host(e, "forger"), n3.registry()
-        forger.drive("create", "n3", forger.address, e.port, 0, e.client_port)
-        registry["hosts"] |= forger.registry()["hosts"]
-        forger.write_registry(registry | PLANTED)
-        (forger.dir / "host.json").write_text(json.dumps(json.loads(n3.read("host.json")) | {"address": forger.address}))
-        shutil.copyfile(n3.dir / "ca.pem", forger.dir / "ca.pem")
-        forger.raft = copy.deepcopy(e.raft)
+        forger = forge(e, n3)
         forger.start()
         until("n1 has the introduction", lambda: f"n3 at {forger.address} has the CA key" in n1.log())
         change_at(n1)
