@@ -144,7 +144,9 @@ static void run_call(void *backend, struct server_call *base)
     struct proxyd *p = backend;
 
     call->p = p;
-    if (has_namespace(p) && (base->method->flags & METHOD_NAMESPACE) == 0) {
+    if (p->is_contested) {
+        server_call_end(base, GRPC_UNAVAILABLE, members_unavailable_text(p->members));
+    } else if (has_namespace(p) && (base->method->flags & METHOD_NAMESPACE) == 0) {
         refuse_call(base, outside_text);
     } else if (p->read_only && !etcd_request_reads(base->method, base->message)) {
         refuse_call(base, read_only_text);

@@ -18,6 +18,7 @@
 #include "proxyd/status.h"
 #include "proxyd/upstream/registration.h"
 #include "proxyd/dispatch.h"
+#include "proxyd/streams/local_call.h"
 #include "proxyd/streams/watch_groups.h"
 
 enum { WITHDRAW_MS = 1000, WITHDRAW_LOOK_MS = 10 };
@@ -33,6 +34,7 @@ int proxyd_init(void *state, struct daemon *d)
     p->read_only = strcmp(p->conf->proxy, "readonly") == 0;
     list_init(&p->waiting);
     list_init(&p->leaving);
+    list_init(&p->local_calls);
     p->again = loop_timer_new(p->loop, "requests again", attempts_resume, p);
     if (getrandom(&drawn, sizeof(drawn), 0) != (ssize_t)sizeof(drawn))
         return -EIO;
@@ -41,6 +43,16 @@ int proxyd_init(void *state, struct daemon *d)
     p->server = server_new(p->loop, &p->conf->server, &proxyd_backend, p);
     p->watches = watch_groups_new(p);
     return members_new(p, &p->members);
+}
+
+/* Watches and keep-alives would wait as in an outage, and so never show the cause. */
+static void on_members_change(void *user)
+{
+    struct proxyd *p = user;
+
+    if (p->is_contested)
+        local_calls_end(p, members_unavailable_text(p->members));
+    attempts_resume(p);
 }
 
 /* Ready without a member: on most hosts a proxy starts before those it looks for. */
@@ -53,7 +65,7 @@ int proxyd_start(void *state, struct daemon *d)
         return r;
     if (p->read_only)
         log_info("this proxy is read-only");
-    members_on_change(p->members, attempts_resume, p);
+    members_on_change(p->members, on_members_change, p);
     p->registration = registration_new(p);
     daemon_ready(d);
     return 0;

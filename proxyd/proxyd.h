@@ -58,12 +58,14 @@ struct proxyd {
     struct list waiting;               /* requests that no member can take now (attempts.c) */
     struct loop_timer *again;
     struct list leaving;            /* contenders whose keys are being withdrawn (contender.c) */
+    struct list local_calls;        /* the open ones (local_call.c) */
     uint64_t revision_seen;         /* the highest in any answer, with serializable ordering */
     uint64_t json_allowed_until_ms; /* json_check.c */
     struct buf fields, field_text;  /* scratch of forward_headers.c */
     struct proxy_metrics *metrics;
     bool read_only, ready;
-    char id[24]; /* of this process, drawn: it knows its own requests by it */
+    bool is_contested; /* as of the last tick of members.c; no member is used then */
+    char id[24];       /* of this process, drawn: it knows its own requests by it */
     struct loop_timer *stopping;
     uint64_t drained_ms;
 };

@@ -31,7 +31,7 @@ struct upkeep {
     uint64_t started_ms, complained_ms, unreached_ms;
     int64_t expires;
     char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
-    bool is_failing, is_ready, shares_key, has_conflict;
+    bool is_failing, is_ready, shares_key, has_conflict, is_contested;
 };
 
 static uint64_t now_ms(void)
@@ -184,10 +184,14 @@ static void report_shared_key(const struct trustd *t, struct upkeep *u)
 static void report_conflict(const struct trustd *t, struct upkeep *u)
 {
     CLEANUP(freep) char *conflict = trust_describe_conflict(t->dir);
+    bool is_contested = conflict != NULL && trust_is_contested(t->dir);
 
-    if (conflict != NULL && !u->has_conflict)
+    if (is_contested && !u->is_contested)
+        log_error("%s. " TRUST_CONTESTED_ADVICE, conflict);
+    else if (conflict != NULL && !u->has_conflict)
         log_warn("%s. " TRUST_CONFLICT_ADVICE, conflict);
     u->has_conflict = conflict != NULL;
+    u->is_contested = is_contested;
 }
 
 static void run_round(struct trustd *t, struct upkeep *u)

@@ -18,6 +18,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "lib/trust/presence.h"
+#include "lib/trust/rivals.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/small_file.h"
 #include "lib/util/tree.h"
@@ -367,13 +368,17 @@ static int reset_pins(const struct managed *m)
                : member_data_set_aside(m->data_dir, m->wal_dir);
 }
 
-/* This precedes the new member list, so that an interrupted command repeats it. */
+/* This precedes the new member list, so that an interrupted command repeats it. The proxy of a
+ * contested host would serve its pinned side again as soon as the host has enrolled. */
 static int leave_other_side(const struct join *j)
 {
-    if (!changes_sides(j))
+    bool is_contested = !j->has_current_data && trust_is_contested(j->m.trust_dir);
+
+    if (!is_contested && !changes_sides(j))
         return 0;
-    admin_progress(
-        "Stopping the proxy, whose members are not those of the token's cluster. It stays stopped until this command succeeds.");
+    admin_progress("Stopping the proxy, %s. It stays stopped until this command succeeds.",
+                   is_contested ? "which serves neither side"
+                                : "whose members are not those of the token's cluster");
     return reset_pins(&j->m);
 }
 

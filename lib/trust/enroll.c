@@ -16,11 +16,11 @@ enum { JOIN_MS = 30000 };
 static int remove_files(const char *dir, struct trust_error *e)
 {
     static const char *const files[] = {
-        TRUST_SERVER_FILE,   TRUST_SECURED_FILE, TRUST_KEY_FILE,       TRUST_CERT_FILE,
-        TRUST_CA_FILE,       TRUST_REVOKED_FILE, TRUST_MEMBERS_FILE,   TRUST_RECEIVED_FILE,
-        TRUST_MACHINE_FILE,  TRUST_COPY_FILE,    TRUST_MOVED_FILE,     TRUST_PROXY_FILE,
-        TRUST_DOUBT_FILE,    TRUST_SPLIT_FILE,   TRUST_HOST_KEYS_FILE, TRUST_FORMER_FILE,
-        TRUST_ADMITTED_FILE,
+        TRUST_SERVER_FILE,   TRUST_SECURED_FILE,   TRUST_KEY_FILE,       TRUST_CERT_FILE,
+        TRUST_CA_FILE,       TRUST_REVOKED_FILE,   TRUST_MEMBERS_FILE,   TRUST_RECEIVED_FILE,
+        TRUST_MACHINE_FILE,  TRUST_COPY_FILE,      TRUST_MOVED_FILE,     TRUST_PROXY_FILE,
+        TRUST_DOUBT_FILE,    TRUST_SPLIT_FILE,     TRUST_HOST_KEYS_FILE, TRUST_FORMER_FILE,
+        TRUST_ADMITTED_FILE, TRUST_CONTESTED_FILE,
     };
 
     if (trust_file_remove(dir, TRUST_HOST_FILE, e) < 0 || trust_remove_registry(dir, e) < 0)
@@ -226,7 +226,8 @@ static int enroll_at(const char *dir, const char *address, const char *key,
         return trust_fail(e, TRUST_BUSY, "the members have not certified the proxy's new key yet");
     /* The token says which side of a split this host belongs to. */
     json_object_set(bundle, "confirmed", json_true());
-    return adopt_key(dir, key, bundle, e);
+    return adopt_key(dir, key, bundle, e) < 0 ? -1
+                                              : trust_file_remove(dir, TRUST_CONTESTED_FILE, e);
 }
 
 /* A host that keeps its key needs no valid token, so most members in it may be gone. */

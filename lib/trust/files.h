@@ -21,6 +21,7 @@
 #define TRUST_MACHINE_FILE "machine"
 #define TRUST_COPY_FILE "copy"
 #define TRUST_SPLIT_FILE "split"
+#define TRUST_CONTESTED_FILE "contested" /* stops the proxy until a join; its text says why */
 #define TRUST_MOVED_FILE "authority/moved.json"
 #define TRUST_DOUBT_FILE "authority/doubt.json"
 #define TRUST_FORMER_FILE "authority/former.json"

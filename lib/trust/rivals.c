@@ -2,7 +2,7 @@
  * See rivals.h. A host does not talk to a key on its list of revoked ones, so following the wrong side
  * of a split cuts it off from the working members. The way back therefore uses the files that it had
  * before. Those who were left behind can claim anything with them, so that way ends for good when the
- * host drops their CA.
+ * host drops their CA. From then on, their claim can only make it stop serving.
  */
 #include "lib/trust/rivals.h"
 
@@ -211,6 +211,10 @@ static void keep_way_back(const char *dir, const struct trust_peer *peer, json_t
                   peer->authorities, "revoked", peer->revoked != NULL ? peer->revoked : "",
                   "admitted", peer->admitted, "left_at", (json_int_t)time(NULL));
 
+    /* The rescued member may have left its side by the time that the former members respond. */
+    json_object_set_new(
+        former, "followed",
+        parse_member_keys(field_text(bundle, "host_keys"), json_object_get(bundle, "members")));
     write_former(dir, former);
     open_way_back(dir, bundle);
 }
@@ -311,10 +315,11 @@ void trust_doubt_removal(const char *dir, const char *key)
     trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
 }
 
-/* A member that was removed after this host had followed it was rescued by right. The two clocks may
- * differ, so ages are compared. */
-static bool was_removed_first(const json_t *bundle, json_t *keys, int64_t followed_s)
+/* The member that was removed before `left_at`, or NULL. One that was removed after this host had
+ * followed it was rescued by right. The two clocks may differ, so ages are compared. */
+static const char *find_removed_first(const json_t *bundle, json_t *keys, int64_t left_at)
 {
+    int64_t followed_s = time(NULL) - left_at;
     const char *name;
     json_t *key;
 
@@ -324,9 +329,9 @@ static bool was_removed_first(const json_t *bundle, json_t *keys, int64_t follow
 
         if (has_removed(bundle, json_string_value(key)) && age_s != NULL &&
             json_integer_value(age_s) >= followed_s)
-            return true;
+            return name;
     }
-    return false;
+    return NULL;
 }
 
 /* One is not enough: it may have been expelled rightly, and can then say anything. */
@@ -368,8 +373,21 @@ static json_t *ask_former(json_t *former, const char *key, const json_t *request
     return field_flag(bundle, "confirmed") ? TAKE(bundle) : NULL;
 }
 
+/* free() */
+static char *describe_claim(const json_t *former, const char *removed, const char *rest)
+{
+    CLEANUP(buf_fini) struct buf names = BUF_INIT;
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(json_object_get(former, "members"), name, address)
+        buf_appendf(&names, "%s%s", names.len > 0 ? ", " : "", name);
+    return xasprintf("the former members %.*s have a quorum, and say that they have removed %s%s",
+                     (int)names.len, (const char *)names.data, removed, rest);
+}
+
 /* `name` NULL: they claim nothing. A join may have deleted the file meanwhile. */
-static void note_claim(const char *dir, const char *name)
+static void note_claim(const char *dir, const char *name, bool contests)
 {
     struct trust_error ignored;
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
@@ -377,6 +395,14 @@ static void note_claim(const char *dir, const char *name)
 
     if (lock < 0 || former == NULL)
         return;
+    if (contests) {
+        CLEANUP(freep) char *text = describe_claim(
+            former, name,
+            " before this host followed its rescue or restore. This host serves neither side until "
+            "you run `conclave join` here with a token of the rightful one");
+
+        trust_file_write(dir, TRUST_CONTESTED_FILE, text, &ignored);
+    }
     json_object_set_new(former, "removed", json_string(name != NULL ? name : ""));
     trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
 }
@@ -385,42 +411,43 @@ json_t *trust_find_way_back(const char *dir, const char *key, const json_t *requ
                             const struct trust_host *host)
 {
     json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
-    int64_t left_at = field_number(former, "left_at"), followed_s = time(NULL) - left_at;
+    int64_t left_at = field_number(former, "left_at");
     json_auto_t *bundle = NULL;
     json_auto_t *keys = NULL;
-    const char *removed;
+    const char *removed, *first;
 
     if (!field_flag(former, "open") || host->has_authority)
         return NULL;
     bundle = ask_former(former, key, request, host->trust_port);
     keys = read_member_keys(dir);
     removed = find_removed(bundle, keys);
+    first = find_removed_first(bundle, json_object_get(former, "followed"), left_at);
     /* A host that was only told of its removal has followed nobody. */
-    if (removed != NULL && trusts_former_ca(dir, former) &&
-        (left_at == 0 || was_removed_first(bundle, keys, followed_s)))
+    if ((left_at == 0 ? removed : first) != NULL && trusts_former_ca(dir, former))
         return TAKE(bundle);
     /* Their addresses belong to the rescued cluster by now, as after they have joined it. */
     if (has_lost_most(bundle, former))
         trust_forget_way_back(dir);
     else
-        note_claim(dir, removed);
+        note_claim(dir, first != NULL ? first : removed, first != NULL);
     return NULL;
+}
+
+bool trust_is_contested(const char *dir)
+{
+    return trust_file_exists(dir, TRUST_CONTESTED_FILE);
 }
 
 char *trust_describe_conflict(const char *dir)
 {
     json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
-    CLEANUP(buf_fini) struct buf names = BUF_INIT;
-    const char *name;
-    json_t *address;
 
+    if (trust_is_contested(dir))
+        return trust_file_read(dir, TRUST_CONTESTED_FILE, NULL);
     if (field_is(former, "removed", "") || trust_file_exists(dir, TRUST_REGISTRY_FILE))
         return NULL;
-    json_object_foreach(json_object_get(former, "members"), name, address)
-        buf_appendf(&names, "%s%s", names.len > 0 ? ", " : "", name);
-    return xasprintf("the former members %.*s have a quorum, and say that they have removed %s. "
-                     "This host stays with the rescued or restored cluster",
-                     (int)names.len, (const char *)names.data, field_text(former, "removed"));
+    return describe_claim(former, field_text(former, "removed"),
+                          ". This host stays with the rescued or restored cluster");
 }
 
 void trust_forget_way_back(const char *dir)

@@ -19,6 +19,7 @@ struct local_call {
     void *state;
     const struct shape *request_shape, *response_shape; /* NULL: keys pass as they are */
     struct caller caller;
+    struct list link; /* in the proxy's local_calls */
 };
 
 /* Afterwards *message may lie in `room`. */
@@ -62,6 +63,17 @@ void local_call_send_shared(struct local_call *call, struct bytes head, struct s
 void local_call_end(struct local_call *call, int code, struct bytes text)
 {
     server_call_relay_end(call->client, code, text);
+}
+
+void local_calls_end(struct proxyd *p, const char *text)
+{
+    while (!list_empty(&p->local_calls)) {
+        struct local_call *call =
+            LIST_ENTRY(list_pop_front(&p->local_calls), struct local_call, link);
+
+        if (!local_call_has_ended(call))
+            server_call_end(call->client, GRPC_UNAVAILABLE, text);
+    }
 }
 
 void local_call_fail(struct local_call *call, int outcome)
@@ -116,6 +128,7 @@ struct local_call *local_call_new(struct proxyd *p, struct server_call *client,
     call->p = p;
     call->client = client;
     call->service = service;
+    list_push_back(&p->local_calls, &call->link);
     if (*p->conf->namespace != '\0' && !service->translates_keys) {
         call->request_shape = namespace_shape_of(etcd_method_types(client->method)->input);
         call->response_shape = namespace_shape_of(etcd_method_types(client->method)->output);
@@ -142,6 +155,7 @@ void local_call_free(struct local_call *call)
 {
     if (call == NULL)
         return;
+    list_remove(&call->link);
     call->service->close(call->state);
     caller_fini(&call->caller);
     free(call);

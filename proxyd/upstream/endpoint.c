@@ -81,7 +81,8 @@ static void set_fitness(struct endpoint *e, enum fitness checked)
 
 bool endpoint_is_usable(const struct endpoint *e)
 {
-    if (e->is_wiped || e->is_second_bootstrap || (e->was_empty && may_be_restored(e)))
+    if (e->args.p->is_contested || e->is_wiped || e->is_second_bootstrap ||
+        (e->was_empty && may_be_restored(e)))
         return false;
     return e->is_up && !e->is_loop && !e->is_gone && pin_admits(e->args.pin, &e->identity) &&
            http_client_connected(pool_control(e->pool));

@@ -64,9 +64,19 @@ void member_hosts_add_own(const struct proxyd_conf *conf, struct url_list *urls)
         add_host(address, conf->peer_port, urls);
 }
 
-bool member_hosts_are_split(const struct proxyd_conf *conf)
+static bool has_file(const struct proxyd_conf *conf, const char *name)
 {
-    CLEANUP(freep) char *path = xasprintf("%s/split", conf->server.trust_dir);
+    CLEANUP(freep) char *path = xasprintf("%s/%s", conf->server.trust_dir, name);
 
     return access(path, F_OK) == 0;
+}
+
+bool member_hosts_are_split(const struct proxyd_conf *conf)
+{
+    return has_file(conf, "split");
+}
+
+bool member_hosts_are_contested(const struct proxyd_conf *conf)
+{
+    return server_conf_is_managed(&conf->server) && has_file(conf, "contested");
 }

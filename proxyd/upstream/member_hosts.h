@@ -11,6 +11,8 @@ struct url_list;
 void member_hosts_add(const struct proxyd_conf *conf, struct url_list *urls);
 /* Whether these hosts have kept a quorum beside a rescued or restored one: the file `split`. */
 bool member_hosts_are_split(const struct proxyd_conf *conf);
+/* Whether the members that this host has left say that these hosts had been removed: the file `contested`. */
+bool member_hosts_are_contested(const struct proxyd_conf *conf);
 /* The address of this host if it may run a member (free()); otherwise NULL. */
 char *member_hosts_own_address(const struct proxyd_conf *conf);
 /* Adds the peer URL of that member. */

@@ -520,6 +520,19 @@ static void on_synced_list(void *user, const struct cluster_list *list)
     set_endpoints(m, &list->clients);
 }
 
+static void follow_contest(struct members *m)
+{
+    bool is_contested = member_hosts_are_contested(m->p->conf);
+
+    if (is_contested == m->p->is_contested)
+        return;
+    m->p->is_contested = is_contested;
+    review(m);
+    for (size_t i = 0; i < ENDPOINTS_MAX && is_contested; i++)
+        if (m->endpoints[i] != NULL)
+            pool_abort_all(m->endpoints[i]->pool);
+}
+
 /* The writes of an endpoint that is gone may still get their responses, so it stays until then. */
 static void on_tick(void *user)
 {
@@ -533,6 +546,7 @@ static void on_tick(void *user)
         tls_context_refresh(m->tls);
         if (m->peer_tls != NULL)
             tls_context_refresh(m->peer_tls);
+        follow_contest(m);
     }
     if (is_led(m))
         m->led_tick = m->tick_count;
@@ -618,6 +632,8 @@ size_t members_endpoint_count(const struct members *m)
 
 bool members_may_connect(const struct members *m)
 {
+    if (m->p->is_contested)
+        return false;
     FOR_EACH_ENDPOINT(e, m) {
         bool is_foreign = e->is_up && e->is_logged_as_foreign;
 
@@ -701,6 +717,7 @@ int members_new(struct proxyd *p, struct members **ret)
 
     *ret = m;
     m->p = p;
+    p->is_contested = member_hosts_are_contested(p->conf);
     m->steady = ENDPOINTS_MAX;
     m->scout = scout_new(m, replace_endpoint);
     m->tick = loop_timer_new(p->loop, "members", on_tick, m);

@@ -24,6 +24,9 @@ enum {
     CLIENT_TEXT_BYTES_MAX = 1024, /* it travels in a header field */
 };
 
+#define CONTESTED_TEXT                                                                             \
+    "this host may have followed the rescue of a removed member; run `conclave join` on it with a token of the rightful side"
+
 struct counts {
     size_t known, serving, foreign, connections;
 };
@@ -107,7 +110,10 @@ const char *members_unavailable_text(struct members *m)
 
     buf_clear(text);
     buf_appendf(text, PROXY_NO_MEMBER_TEXT);
-    each_cause(m, put_for_client, text);
+    if (m->p->is_contested)
+        buf_appendf(text, "; " CONTESTED_TEXT);
+    else
+        each_cause(m, put_for_client, text);
     buf_append_u8(text, '\0');
     return (const char *)text->data;
 }
@@ -141,7 +147,10 @@ static void report_outage(struct members *m)
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     buf_appendf(&text, "no member is available");
-    each_cause(m, put_for_operator, &text);
+    if (m->p->is_contested)
+        buf_appendf(&text, "; " CONTESTED_TEXT);
+    else
+        each_cause(m, put_for_operator, &text);
     set_status(m, xstrndup((const char *)text.data, MIN(text.len, (size_t)STATUS_CAUSE_BYTES)));
     if (!log_pace_every(&m->outage_pace, OUTAGE_LOG_MS, loop_now_ms(m->p->loop), NULL))
         return;

@@ -190,13 +190,19 @@ static uint64_t refresh_ms(const struct peer_poll *poll)
     return conf->standby ? SPARE_ASK_MS : dial_bounded_ms(conf->refresh_ms);
 }
 
+/* The file is read anew, because a call cannot be taken back. */
+static bool may_be_promoted(const struct peer_poll *poll)
+{
+    return poll->args.p->conf->standby && !member_hosts_are_contested(poll->args.p->conf);
+}
+
 static void accept_list(struct peer_poll *poll, const struct cluster_list *list, struct bytes json)
 {
     bool all_serve = poll->args.on_list(poll->args.user, list);
 
     if (!url_list_eq(&poll->listed, &list->peers))
         set_peers(poll, &list->peers);
-    if (poll->args.p->conf->standby)
+    if (may_be_promoted(poll))
         spare_on_members(poll->args.p, json);
     if (!list->is_whole || is_astray(poll))
         poll->interval_ms = INTERVAL_MS_MIN;
@@ -396,13 +402,14 @@ static void on_address(void *user, char *const *addresses, const char *why)
         request_over(poll, addresses != NULL ? strerror(errno) : why);
         return;
     }
-    http_call_start(q->client, &(struct http_call_args){
-                                   .method = BYTES_LIT("GET"),
-                                   .path = BYTES_LIT("/members"),
-                                   .headers = offer,
-                                   .header_count = conf->standby && asks_listed_peer(poll) ? 2 : 0,
-                                   .handler = &call_handler,
-                                   .user = poll});
+    http_call_start(q->client,
+                    &(struct http_call_args){
+                        .method = BYTES_LIT("GET"),
+                        .path = BYTES_LIT("/members"),
+                        .headers = offer,
+                        .header_count = may_be_promoted(poll) && asks_listed_peer(poll) ? 2 : 0,
+                        .handler = &call_handler,
+                        .user = poll});
 }
 
 /* Asks the next peer. The timer is also the deadline of that request. */

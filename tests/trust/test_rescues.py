@@ -183,7 +183,7 @@ def test_hosts_return_from_the_rescue_of_a_removed_member():
         expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.read("revoked")], [n2])
 
 
-@options(needs=NEEDS, cases=("rotating", "finished"))
+@options(needs=NEEDS, cases=("rotating", "finished", "backdated", "untimed"))
 def test_former_members_do_not_take_hosts_back(case: str) -> None:
     """After the end of the rotation, they do not even by claiming that the removal came first."""
     with Estate(lifetime_s=600) as e:
@@ -192,7 +192,7 @@ def test_former_members_do_not_take_hosts_back(case: str) -> None:
         for host in (n2, n3):
             host.stop()
         take_over(e, n1)
-        if case == "finished":
+        if case != "rotating":
             insist(lambda: n1.ask("rotate", finish=True))
         until("it follows the rescue", lambda: app.conclave("cert", "renew") and app.read("ca.pem") == n1.read("ca.pem"))
         app.stop()
@@ -202,10 +202,10 @@ def test_former_members_do_not_take_hosts_back(case: str) -> None:
             host.start()
         until("the order can be told", lambda: time.time() > left_at + 3)
         insist(lambda: n2.ask("remove", name="n1"))
-        for host in (n2, n3) if case == "finished" else ():
+        for host in (n2, n3) if case in ("backdated", "untimed") else ():
             host.stop()
             registry = host.registry()
-            registry["removals"] = {n1.key_id(): {"version": left_at - 3600}}
+            registry["removals"] = {n1.key_id(): {"version": left_at - 3600}} if case == "backdated" else {}
             host.write_registry(registry)
         for host in (n2, n3):
             if not host.process:
@@ -217,7 +217,8 @@ def test_former_members_do_not_take_hosts_back(case: str) -> None:
         app.stop()
         prepare_proxy(app)
         report = json.loads(app.conclave("doctor", "--timeout=1s", "--sample=0", "-w", "json", status=None))
-        expect_in("stop those members for good", report["checks"]["former-side"]["advice"])
+        expect("whether its proxy is stopped", (app.dir / "contested").exists(), case == "backdated")
+        expect_in("Decide which side" if case == "backdated" else "stop those members for good", report["checks"]["former-side"]["advice"])
         # No proxy responds, as when it is pinned to the other side, so even a repeated join resets it.
         (app.root / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{app.root}/calls\n')
         token = e.token("proxy", at=n2)
@@ -226,6 +227,51 @@ def test_former_members_do_not_take_hosts_back(case: str) -> None:
             app.conclave("join", "--proxy", token, "--timeout=2s", status=None)
             expect_in("clean --what=state", (app.root / "calls").read_text())
         expect("the side after a join", (n1.key_id() in app.revoked(), (app.dir / "authority/former.json").exists()), (True, False))
+
+
+@options(needs=NEEDS, cases=("former", "rescued"))
+def test_host_that_cannot_return_serves_neither_side(case: str) -> None:
+    """The case is the side that it joins in the end."""
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        for host in (n2, app):
+            host.stop()
+        e.force(n2)
+        insist(lambda: n1.ask("remove", name="n2"))
+        removed_at = time.time()
+        for host in (n1, n3):
+            host.stop()
+        n2.start()
+        insist(lambda: n2.ask("take-over"))
+        until("the order can be told", lambda: time.time() > removed_at + 2)
+        until("it follows", lambda: app.conclave("cert", "renew", status=None) and app.read("members") == f"n2={n2.address}\n")
+        insist(lambda: n2.ask("rotate", finish=True))
+        until("it sees the end of the rotation", lambda: app.conclave("cert", "renew") and app.read("ca.pem") == n2.read("ca.pem"))
+        n2.cut(n1, n3)
+        if case == "former":  # The rescued member has left its side, and has joined it with another key.
+            n2.stop()
+            (app.dir / "host-keys").write_text(app.read("host-keys").replace(n2.key_id(), "0" * 64))
+        for host in (n1, n3, app):
+            host.start()
+        remedy = "run `conclave join` here with a token of the rightful one"
+        until("it gives up", lambda: remedy in app.log())
+        app.stop()
+        for host in (n1, n3):
+            host.stop()
+        if not n2.process:
+            n2.start()
+        app.conclave("cert", "renew")
+        expect("its side, and whether it still refuses", (app.read("members"), (app.dir / "contested").exists()), (f"n2={n2.address}\n", True))
+        prepare_proxy(app)
+        expect_in(remedy, " ".join(app.conclave("status", "--timeout=1s", status=None).split()))
+        expect_in(remedy, app.conclave("doctor", "--timeout=1s", "--sample=0", "-w", "json", status=None))
+        for host in (n1, n3):
+            host.start()
+        (app.root / "systemctl").write_text("#!/bin/sh\n")
+        token = e.token("proxy", at=n1 if case == "former" else n2)
+        expect_in("Stopping the proxy, which serves neither side", app.conclave("join", "--proxy", token, "--timeout=3s", status=None))
+        expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.revoked()], [n2] if case == "former" else [n1, n3])
+        expect("what is left of the conflict", [name for name in ("contested", "authority/former.json") if (app.dir / name).exists()], [])
 
 
 @needs_driver

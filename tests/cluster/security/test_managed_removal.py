@@ -1,14 +1,24 @@
 """What a removed host has forged or rescued keeps no connection and no proxy. The tests play the trust daemon."""
 
 import contextlib
+import http.client
 import json
+import os
 import re
 import shutil
 import ssl
+import threading
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+
+import grpc
+from etcd3.etcdrpc import rpc_pb2 as pb
+from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
 from tests.cluster.shared.managed_hosts import Authority, Host, Site, replace
 from tests.lib import expect, options, throughout, until
-from tests.lib.harness import Target
+from tests.lib.harness import WITHOUT_RETRIES, Target
 
 
 def is_closed(connection: ssl.SSLSocket) -> bool:
@@ -95,6 +105,70 @@ def test_captured_proxy_returns(case: str, target: Target) -> None:
             proxy.write("members", f"n1={n1.ip}\nn3={n3.ip}\n".encode())
             proxy.revoke(n2)
             until("the proxy returns", lambda: value_at(proxy) == "real")
+        site.stop()
+
+
+def test_contested_proxy_serves_nothing(target: Target) -> None:
+    remedy, done = "run `conclave join`", threading.Event()
+
+    def stay_open(request: object) -> Iterator[object]:
+        yield request
+        done.wait()
+
+    def expect_refusal(what: str, call: grpc.Future) -> None:
+        expect(what, (call.code(), remedy in call.details()), (grpc.StatusCode.UNAVAILABLE, True))
+
+    with Site(target, 1) as site, contextlib.ExitStack() as stack:
+        n1, app = site.founders[0], site.add("app", "proxy")
+        site.run(n1, app)
+        stack.callback(done.set)
+        client = stack.enter_context(app.client(WITHOUT_RETRIES))
+        leases = stubs.LeaseStub(client.channel)
+        leases.LeaseGrant(pb.LeaseGrantRequest(ID=1, TTL=600), timeout=30)
+        create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a"))
+        streams = [stubs.WatchStub(client.channel).Watch(stay_open(create), timeout=30),
+                   leases.LeaseKeepAlive(stay_open(pb.LeaseKeepAliveRequest(ID=1)), timeout=30)]
+        for stream in streams:
+            next(stream)
+        wait = stack.enter_context(urllib.request.urlopen(f"http://{app.address}/v2/keys/a?wait=true", timeout=30))
+        app.write("contested", b"")
+        for stream in streams:
+            with contextlib.suppress(grpc.RpcError):
+                next(stream)
+            expect_refusal("an open stream", stream)
+        with contextlib.suppress(ConnectionError, http.client.IncompleteRead):
+            expect("the rest of a v2 wait", wait.read(), b"")
+        app.wait_log(remedy)
+        app.stop()
+        app.start()
+        until("it refuses after a restart", lambda: remedy in app.ctl("put", "a", "b", "--command-timeout=1s")[1])
+        for path in ("/readyz", "/v2/keys/a"):
+            try:
+                status, text = urllib.request.urlopen(f"http://{app.address}{path}", timeout=30).status, ""
+            except urllib.error.HTTPError as error:
+                status, text = error.code, error.read().decode()
+            expect(path, (status, remedy in text), (503, True))
+        expect("what was written", n1.ctl("get", "a"), (0, ""))
+        os.unlink(app.trust + "/contested")
+        app.wait_healthy()
+        site.stop()
+
+
+def test_contested_standby_is_not_promoted(target: Target) -> None:
+    with Site(target, 1) as site:
+        n1, standby = site.founders[0], site.add("s1", "standby")
+        site.run(n1)
+        standby.write("contested", b"")
+        standby.start()
+        standby.wait_log("connected to the member")
+        throughout("it does not offer itself", lambda: "a standby is available" not in n1.log(), 2)
+        os.unlink(standby.trust + "/contested")
+        n1.wait_log("a standby is available")
+        standby.write("contested", b"")
+        expect("the addition", n1.ctl("member", "add", "s1", "--learner", "--peer-urls", standby.peer_url)[0], 0)
+        throughout("it does not follow the call", lambda: "has added this standby" not in standby.log(), 4)
+        os.unlink(standby.trust + "/contested")
+        standby.wait_log("has added this standby")
         site.stop()
 
 
