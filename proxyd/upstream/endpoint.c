@@ -123,7 +123,7 @@ static void on_identity(void *user, const struct probe_result *result)
     e->is_suspect = false;
     if (result->identity.cluster_id == e->identity.cluster_id &&
         !incarnations_differ(result->identity.incarnation, e->identity.incarnation)) {
-        if (!e->is_wiped && !e->is_second_bootstrap)
+        if (!e->is_wiped && !e->is_second_bootstrap && !e->is_candidate)
             pin_note_revision(e->args.pin, &result->identity);
         return;
     }
@@ -344,7 +344,7 @@ static void on_open(void *user, const struct identity *identity)
                                               .user = e});
     check(e);
     report(e, ENDPOINT_CHANGED);
-    if (!e->is_second_bootstrap)
+    if (!e->is_second_bootstrap && !e->is_candidate)
         pin_note_revision(pin, identity);
 }
 

@@ -408,6 +408,9 @@ static bool replace_endpoint(struct members *m, struct endpoint *e)
     if (former == NULL || number == ENDPOINTS_MAX ||
         (suspects_second_bootstrap(m) && !pin_knows_member(&m->pin, e->identity.member_id)))
         return false;
+    /* A member that a restore has left behind must not hide the restored cluster from the pin. */
+    if (former->is_up && has_leader(former) && !has_leader(e))
+        return false;
     log_info("%s also leads to member %" PRIx64 ", which %s: moving there", e->url.text,
              e->identity.member_id, fitness_text(e->fitness));
     retire(former);

@@ -5,8 +5,10 @@
 
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
+#include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/upstream/members.h"
 #include "proxyd/upstream/members_internal.h"
 
 enum {
@@ -14,8 +16,11 @@ enum {
     FIRST_TICKS = 2,
     /* After an election, the old endpoint learns of the new leader within that time. */
     CONFIRM_TICKS = 4,
-    QUICK_ATTEMPTS = 16,
-    PAUSE_TICKS = 10, /* between later ones */
+    /* All proxies of a cluster do this at once, and its members need their time for an election. */
+    QUICK_ATTEMPTS = 6,
+    PAUSE_TICKS = 10, /* between later ones; it doubles */
+    PAUSE_DOUBLINGS = 2,
+    LISTED_URLS = 3, /* So many are probably the members' own, and get no quick attempts. */
     /* Timeouts of 1, 2, 4 and 8 s take turns: an address may be dead, or all may be distant. */
     TIMEOUT_TICKS = 10,
     TIMEOUT_STEPS = 4,
@@ -26,6 +31,7 @@ struct scout {
     struct members *m;
     bool (*replace)(struct members *m, struct endpoint *e);
     struct loop_timer *timer;
+    struct prng prng;
     struct endpoint *candidate; /* not among the members' endpoints, so it has no say in the pin */
     bool is_restored;           /* the candidate is, which only those endpoints may decide */
     unsigned int ticks_left;    /* of the candidate, or of the pause */
@@ -59,6 +65,22 @@ static bool is_stuck(const struct endpoint *e)
     return e->dialed_ms != 0 && loop_now_ms(e->args.p->loop) - e->dialed_ms >= SLOW_DIAL_MS;
 }
 
+static bool has_url_per_member(const struct members *m)
+{
+    return m->member_count != 0 && members_endpoint_count(m) == m->member_count;
+}
+
+static unsigned int pause_ticks(struct scout *s)
+{
+    unsigned int ticks;
+
+    if (s->attempts < QUICK_ATTEMPTS)
+        return 0;
+    ticks = (unsigned int)PAUSE_TICKS
+            << MIN(s->attempts - QUICK_ATTEMPTS, (unsigned int)PAUSE_DOUBLINGS);
+    return ticks + (unsigned int)prng_below(&s->prng, ticks / 2);
+}
+
 static void on_event(void *user, struct endpoint *e, enum endpoint_event event)
 {
     struct scout *s = user;
@@ -72,7 +94,7 @@ static void begin_attempt(struct scout *s)
         struct endpoint *e = s->m->endpoints[s->next];
 
         s->next = (s->next + 1) % ENDPOINTS_MAX;
-        if (e != NULL && is_stuck(e))
+        if (e != NULL && is_stuck(e) && !has_url_per_member(s->m))
             s->candidate = endpoint_new_candidate(e, on_event, s);
     }
     s->is_restored = false;
@@ -85,7 +107,8 @@ static void end_attempt(struct scout *s)
 {
     if (s->candidate != NULL)
         endpoint_free(TAKE(s->candidate));
-    s->ticks_left = ++s->attempts < QUICK_ATTEMPTS ? 0 : PAUSE_TICKS;
+    s->attempts++;
+    s->ticks_left = pause_ticks(s);
 }
 
 static void follow_attempt(struct scout *s, enum fitness best)
@@ -129,8 +152,9 @@ void scout_wake(struct scout *s)
 {
     if (loop_timer_active(s->timer) || best_fitness(s->m) == FITNESS_FIT)
         return;
-    s->attempts = s->timeouts = 0;
-    s->ticks_left = FIRST_TICKS;
+    s->attempts = members_endpoint_count(s->m) < LISTED_URLS ? 0 : QUICK_ATTEMPTS;
+    s->timeouts = 0;
+    s->ticks_left = FIRST_TICKS + pause_ticks(s);
     loop_timer_start(s->timer, TICK_MS, TICK_MS);
 }
 
@@ -140,6 +164,7 @@ struct scout *scout_new(struct members *m, bool (*replace)(struct members *m, st
 
     s->m = m;
     s->replace = replace;
+    prng_init(&s->prng, loop_clock_ns());
     s->timer = loop_timer_new(m->p->loop, "scout", on_tick, s);
     return s;
 }

@@ -1,6 +1,6 @@
 """A TCP load balancer: round robin over the servers that accept TCP, which is all that it checks.
 
-Usage: balancer.py LISTENING-FD PORT IP...   It exits when its standard input ends.
+Usage: balancer.py LISTENING-FD PORT IP...   It prints a dot for each connection, and exits when its standard input ends.
 """
 
 import contextlib
@@ -37,6 +37,7 @@ def serve(client: socket.socket, servers: list[tuple[str, int]], turn: int) -> N
 def accept(listener: socket.socket, servers: list[tuple[str, int]]) -> None:
     for turn in itertools.count():
         threading.Thread(target=serve, args=(listener.accept()[0], servers, turn), daemon=True).start()
+        print(".", end="", flush=True)
 
 
 if __name__ == "__main__":

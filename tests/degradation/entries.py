@@ -93,12 +93,17 @@ class Balancer(Entry):
     """It runs balancer.py in a session of its own, so that the test's busy clients do not starve it."""
 
     def __init__(self, cluster: Cluster, members: list[Member]) -> None:
-        with socket.create_server((OWN_IP, 0)) as listener:
+        self.dots = pathlib.Path(cluster.dir, "balancer.out")
+        with socket.create_server((OWN_IP, 0)) as listener, self.dots.open("wb") as output:
             address = f"{OWN_IP}:{listener.getsockname()[1]}"
             self.process = subprocess.Popen([sys.executable, "-I", pathlib.Path(__file__).with_name("balancer.py"),
                                              str(listener.fileno()), str(PORT), *(m.host.ip for m in members)],
-                                            stdin=subprocess.PIPE, pass_fds=[listener.fileno()], start_new_session=True)
+                                            stdin=subprocess.PIPE, stdout=output, pass_fds=[listener.fileno()],
+                                            start_new_session=True)
         super().__init__(cluster, address, [address])
+
+    def connections_total(self) -> int:
+        return self.dots.stat().st_size
 
     def close(self) -> None:
         self.process.kill()

@@ -4,13 +4,14 @@ import contextlib
 import http.client
 import pathlib
 import subprocess
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.cluster.shared.gateway import Gateway
-from tests.degradation.entries import ENTRIES, PORT, Entry, Name, OnePortCluster, refuses
+from tests.degradation.entries import ENTRIES, PORT, Balancer, Entry, Name, OnePortCluster, refuses
 from tests.degradation.test_proxy import FAULTS
-from tests.lib import Cluster, error_of, expect, links, options, pb, until
+from tests.lib import Cluster, error_of, expect, links, options, pb, throughout, until
 from tests.lib.cluster import SHARED_NAME, Member
 
 ONLY_OURS = "etcd has no such proxy, and no states"
@@ -75,6 +76,23 @@ def test_chain_of_proxies_follows_a_name_that_moves() -> None:
                 cluster.links.cut(victim, members)
                 pathlib.Path(cluster.dir, "hosts").write_text(f"{members[1].host.ip} {SHARED_NAME}\n")
         cluster.heal()
+
+
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_proxy_opens_few_connections_during_an_outage() -> None:
+    with OnePortCluster(3, FLAGS) as cluster:
+        survivor, members = with_victim_at(cluster.start(), 0)
+        with contextlib.closing(Balancer(cluster, [survivor])) as balancer:
+            proxy = balancer.add_proxy()
+            before, start = balancer.connections_total(), time.monotonic()
+            for member in members[1:]:
+                member.crash()
+            proxy.wait_log("has no leader")
+            until("it looks for another member", lambda: balancer.connections_total() > before)
+            throughout("it opens six connections, and then less than one in 2 s",
+                       lambda: balancer.connections_total() - before <= 6 + (time.monotonic() - start) / 2, 9)
+        for member in members[1:]:
+            member.start()
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
