@@ -721,7 +721,7 @@ const struct setting_def setting_defs[] = {
      .group = "Conclave",
      .help = "Kill and restart a daemon that is unresponsive for this long. 0 means ten election "
              "timeouts, but at least 30s. By default, gatewayd gets a third of that, "
-"and a gatewayd or proxyd that uses no CPU time a tenth."},
+             "and a gatewayd or proxyd that uses no CPU time a tenth."},
     /* Cluster block */
     {.name = "cluster-name", .type = SETTING_STRING, .yaml = "cluster.name",
      .daemons = FOR_RAFTD | FOR_PROXYD,

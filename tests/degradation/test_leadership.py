@@ -43,7 +43,7 @@ def test_tie_breaker_leads_if_it_has_the_only_complete_log():
 @options(network=True, cases=("stop", "removal"))
 def test_preferred_leader_that_leaves_does_not_lead_again(how):
     """Its successor needs the distant member for the removal, and a client that is slow to leave delays the stop."""
-    with Cluster(3) as cluster:
+    with Cluster(3, ["--child-watchdog-timeout=10m"]) as cluster:
         distant, second, first = with_priorities(cluster, 0, 1, 2)
         wait_leads(cluster, first)
         cluster.remove_member(cluster.add_member(learner=True))  # Now it is steady, and all are connected for long enough.

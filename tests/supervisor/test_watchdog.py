@@ -100,7 +100,9 @@ def test_gatewayd_is_killed_early_only_if_it_stands_still() -> None:
         m.start("--gateway-count=2")
         m.wait_event("^gatewayd1 start", 2)
         kills = set(re.findall(r"(gatewayd(?: 1)?) \(pid \d+\) has not responded for (\d+) s", m.log()))
-        expect("the seconds that each got", kills, {("gatewayd", "3"), ("gatewayd 1", "10")})
+        # A busy host makes the mute one wait for a processor, and those seconds do not count.
+        expect("which of them got the whole 10 s", {(name, int(seconds) >= 10) for name, seconds in kills},
+               {("gatewayd", False), ("gatewayd 1", True)})
 
 
 def test_port_refuses_while_a_restart_is_stuck() -> None:

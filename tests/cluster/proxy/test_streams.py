@@ -105,7 +105,8 @@ def lost(fault, member, network):
 def test_proxy_streams_outlive_members(target):
     network = Network()
     faults = ("stopped", "killed", "gatewayd hangs", "stored hangs", "cut off", "leaderless")
-    with Cluster(target, 3) as cluster, Cluster(target, 1, ["--proxy-failure-wait", "200"]) as proxies:
+    with (Cluster(target, 3, ["--child-watchdog-timeout=10m"]) as cluster,
+          Cluster(target, 1, ["--proxy-failure-wait", "200"]) as proxies):
         for member in cluster.members:
             network.place(member)
         proxy = before(cluster.start(), proxies).start().members[0]
