@@ -2,7 +2,7 @@
  * See etcd_rules.h. Apart from inverted ranges, stored is nowhere more lenient than etcd. So only an
  * entry that it has refused can be in doubt, and the state is then still the one before that entry.
  * The exceptions concern keys whose lease was missing (stored/kv/kv_orphans.h, etcd_orphans.h), and
- * a database that is ahead of its index.
+ * a database that is ahead of its index (etcd_first_write.h).
  */
 #include "restore/etcd_rules.h"
 
@@ -21,8 +21,6 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
-#include "restore/etcd_entry.h"
-#include "restore/etcd_log.h"
 #include "stored/auth_store/auth_store.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
@@ -31,12 +29,6 @@
 #include "stored/lease_table/lease_table.h"
 
 enum { FIRST_MINOR = 4, SERIES_COUNT = 4, NEVER = 1000, ALARM_DEACTIVATE = 2 };
-
-/* For an entry that a restart of etcd gets wrong too, so that ETCD_APPLY_IT_THERE is not enough. */
-#define REPLACE_OR_COMPARE                                                                         \
-    "If a majority can be migrated without this member, do that and replace it. Otherwise start "  \
-    "etcd once more on all members, write any key by the v3 API, replace those that differ in "    \
-    "`etcdctl endpoint hashkv --cluster`, and stop it"
 
 /* For each change, the first patch release of 3.4, 3.5, 3.6 and 3.7 that has it. */
 typedef int etcd_change[SERIES_COUNT];
@@ -288,7 +280,7 @@ int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t ind
     if (ends_doubtful_lease(&a)) {
         *ret_error = xasprintf(
             "entry %" PRIu64 " is only in etcd's log, and revokes a lease with keys that may be "
-            "older than its grant, which other members may have kept. " REPLACE_OR_COMPARE,
+            "older than its grant, which other members may have kept. " ETCD_REPLACE_OR_COMPARE,
             index);
         return -EBADMSG;
     }
@@ -302,117 +294,5 @@ int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t ind
             ? "set migrate-from-version to etcd's release, such as 3.5.16, or if that is not enough, "
             : "",
         ETCD_APPLY_IT_THERE);
-    return -EBADMSG;
-}
-
-/* ---- a database that is ahead of its index ---- */
-
-static struct bytes request_of(const struct etcd_entry *e, uint32_t field)
-{
-    return etcd_entry_may_change_v3(e) ? pb_find_bytes(e->data, field) : BYTES_EMPTY;
-}
-
-static bool ends_alarm(const struct etcd_entry *e)
-{
-    return pb_find_u64(request_of(e, PB_RAFT_REQUEST__ALARM), PB_ALARM_REQUEST__ACTION) ==
-           ALARM_DEACTIVATE;
-}
-
-/* Whether the log shows that the alarm which `end` ends was not active at `e`. */
-static bool is_ended_before(const struct etcd_log *log, const struct etcd_entry *e,
-                            const struct etcd_entry *end)
-{
-    struct bytes alarm = request_of(end, PB_RAFT_REQUEST__ALARM);
-
-    while (e != log->entries) {
-        struct bytes other = request_of(--e, PB_RAFT_REQUEST__ALARM);
-
-        if (other.len > 0 &&
-            pb_find_u64(other, PB_ALARM_REQUEST__MEMBER_ID) ==
-                pb_find_u64(alarm, PB_ALARM_REQUEST__MEMBER_ID) &&
-            pb_find_u64(other, PB_ALARM_REQUEST__ALARM) ==
-                pb_find_u64(alarm, PB_ALARM_REQUEST__ALARM))
-            return ends_alarm(e);
-    }
-    return false;
-}
-
-/* The lease that an entry grants unless it exists or an alarm is active, or 0. */
-static uint64_t granted_by(const struct etcd_entry *e)
-{
-    struct bytes grant = request_of(e, PB_RAFT_REQUEST__LEASE_GRANT);
-
-    if ((int64_t)pb_find_u64(grant, PB_LEASE_GRANT_REQUEST__TTL) > LEASE_TTL_MAX_S)
-        return 0;
-    return pb_find_u64(grant, PB_LEASE_GRANT_REQUEST__ID);
-}
-
-static bool is_granted_before(const struct etcd_log *log, const struct etcd_entry *e, uint64_t id)
-{
-    while (e != log->entries) {
-        if (granted_by(--e) == id)
-            return true;
-        if (ends_alarm(e) || pb_find_u64(request_of(e, PB_RAFT_REQUEST__LEASE_REVOKE),
-                                         PB_LEASE_REVOKE_REQUEST__ID) == id)
-            break;
-    }
-    return false;
-}
-
-static void add_lease_of_put(struct hmap *ids, struct bytes put)
-{
-    uint64_t id = pb_find_u64(put, PB_PUT_REQUEST__LEASE);
-
-    if (id != 0)
-        hmap_put(ids, id, ids);
-}
-
-static void add_leases_of_txn(struct hmap *ids, const struct kv_txn_request *m)
-{
-    for (size_t i = 0; i < m->success_count + m->failure_count; i++) {
-        const struct kv_op *op =
-            i < m->success_count ? &m->success[i] : &m->failure[i - m->success_count];
-
-        if (op->type == KV_OP_TXN)
-            add_leases_of_txn(ids, op->txn);
-        else if (op->type == KV_OP_PUT)
-            add_lease_of_put(ids, op->request);
-    }
-}
-
-/* Returns a later entry without which `write` may have failed, or NULL. */
-static const struct etcd_entry *find_enabler(const struct etcd_log *log,
-                                             const struct etcd_entry *write)
-{
-    CLEANUP(arena_fini) struct arena arena = ARENA_INIT;
-    CLEANUP(hmap_fini) struct hmap leases = {0};
-    struct kv_txn_request txn;
-
-    add_lease_of_put(&leases, request_of(write, PB_RAFT_REQUEST__PUT));
-    if (kv_decode_txn(request_of(write, PB_RAFT_REQUEST__TXN), SIZE_MAX, &arena, &txn) == OUT_OK)
-        add_leases_of_txn(&leases, &txn);
-    for (const struct etcd_entry *e = write + 1; e != log->entries + log->count; e++) {
-        uint64_t id = granted_by(e);
-
-        if ((ends_alarm(e) && !is_ended_before(log, write, e)) ||
-            (id != 0 && hmap_remove(&leases, id) != NULL && !is_granted_before(log, write, id)))
-            return e;
-    }
-    return NULL;
-}
-
-int etcd_rules_check_first_write(const struct etcd_rules *rules, const struct etcd_log *log,
-                                 uint64_t index, char **ret_error)
-{
-    const struct etcd_entry *later =
-        rules->is_3_5_or_later ? NULL : find_enabler(log, etcd_log_find(log, index));
-
-    if (later == NULL)
-        return 0;
-    *ret_error = xasprintf(
-        "entry %" PRIu64 " may have failed in etcd, but would succeed now, because etcd 3.4 may "
-        "have stored %s (entry %" PRIu64 ") ahead of it. If etcd still runs, write any key by the "
-        "v3 API and try again. " REPLACE_OR_COMPARE,
-        index, ends_alarm(later) ? "the end of an alarm" : "the grant of its lease", later->index);
     return -EBADMSG;
 }

@@ -9,7 +9,6 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
-struct etcd_log;
 struct hmap;
 struct kv;
 
@@ -32,14 +31,15 @@ bool etcd_keeps_empty_password(const struct etcd_rules *rules);
     "start etcd once more on a majority of the members and on this one, disarm its alarms, write " \
     "any key by the v3 API, and stop it"
 
+/* For an entry that a restart of etcd gets wrong too, so that ETCD_APPLY_IT_THERE is not enough. */
+#define ETCD_REPLACE_OR_COMPARE                                                                    \
+    "If a majority can be migrated without this member, do that and replace it. Otherwise start "  \
+    "etcd once more on all members, write any key by the v3 API, replace those that differ in "    \
+    "`etcdctl endpoint hashkv --cluster`, and stop it"
+
 /* Call it after `kv` has applied a carried entry with this outcome. Returns 0 if etcd's result is the
  * same, or -EBADMSG with *ret_error (free()) if it may not be. */
 int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t index,
                      struct bytes payload, int outcome, char **ret_error);
-/* The same for the first entry after the database's index that has made a revision. etcd 3.4 stores
- * its index with each revision, but not with leases and alarms, so those may be of later entries. If
- * this entry made a revision in etcd too, the database is older, and the rest is not in doubt. */
-int etcd_rules_check_first_write(const struct etcd_rules *rules, const struct etcd_log *log,
-                                 uint64_t index, char **ret_error);
 
 #endif

@@ -20,6 +20,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "restore/etcd_entry.h"
+#include "restore/etcd_first_write.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_members.h"
 #include "restore/etcd_orphans.h"
@@ -293,7 +294,7 @@ int takeover_check_entry(struct takeover *t, struct kv *kv, uint64_t index, stru
     if (r != 0 || t->first_revision == 0 || state.revision == t->first_revision)
         return r;
     t->first_revision = 0;
-    return etcd_rules_check_first_write(&rules, &t->log, index, t->error);
+    return etcd_first_write_check(&rules, &t->log, index, t->error);
 }
 
 int takeover_rehearse(struct takeover *t, struct kv *kv)
