@@ -14,7 +14,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
-enum { ANCHORS_MAX = 6, CHAIN_MAX = 64 };
+enum { ANCHORS_MAX = 6, DEPARTURES_PASSED = 2, CHAIN_MAX = 64 };
 
 static json_t *authority_of(const json_t *registry, const char *id)
 {
@@ -81,7 +81,7 @@ static void add_successors_of_keyless(const json_t *registry, json_t *set)
     }
 }
 
-/* The authorities that a chain has to pass. An expiry changes nothing here, so that the links that
+/* The authorities that clients need a chain to pass. An expiry changes nothing here, so that the links that
  * were saved last always suffice. */
 static json_t *find_anchors(const json_t *registry)
 {
@@ -105,6 +105,38 @@ static json_t *find_anchors(const json_t *registry)
     }
     add_successors_of_keyless(registry, anchors);
     return anchors;
+}
+
+/* A host that knows of a member's departure accepts a new member only by an authority that is later
+ * than that (tls_admitted.h), and may know only the first of those. So a chain also passes the first
+ * authority after each of the last departures. */
+static json_t *find_waypoints(const json_t *registry)
+{
+    json_t *waypoints = find_anchors(registry);
+    int64_t below = INT64_MAX;
+
+    for (int i = 0; i < DEPARTURES_PASSED; i++) {
+        const char *id, *first = NULL;
+        int64_t most = -1;
+        json_t *authority;
+
+        json_object_foreach(registry_table(registry, "authorities"), id, authority) {
+            int64_t excludes = field_number(authority, "excludes");
+
+            if (!registry_trusts(registry, id) || strcmp(id, registry_signer(registry)) == 0 ||
+                excludes >= below || excludes < most ||
+                (first != NULL && excludes == most && is_older(registry, first, id)))
+                continue;
+            first = id;
+            most = excludes;
+        }
+        if (first == NULL)
+            break;
+        json_object_set(waypoints, first, json_true());
+        below = most;
+    }
+    add_successors_of_keyless(registry, waypoints);
+    return waypoints;
 }
 
 /* The newest anchor before `from`, borrowed from the registry; NULL if there is none. The loser of two
@@ -172,7 +204,7 @@ static const char *link_between(const json_t *registry, const char *from, const 
 
 void chain_add_links(json_t *registry, int64_t now)
 {
-    json_auto_t *anchors = find_anchors(registry);
+    json_auto_t *anchors = find_waypoints(registry);
     const char *from = registry_signer(registry), *to;
 
     for (; from != NULL && (to = next_anchor(registry, anchors, from)) != NULL; from = to) {
@@ -193,7 +225,7 @@ void chain_add_links(json_t *registry, int64_t now)
 char *registry_chain(const json_t *registry, const char *certificate, bool to_retired)
 {
     CLEANUP(freep) char *first = pki_first_certificate(certificate);
-    json_auto_t *anchors = to_retired ? NULL : find_anchors(registry);
+    json_auto_t *anchors = to_retired ? NULL : find_waypoints(registry);
     const char *from = registry_signer(registry);
     struct buf text = BUF_INIT;
 

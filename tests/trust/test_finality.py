@@ -9,7 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import expect
-from tests.trust.estate import Estate, Host, insist, key_id_in, needs_driver, new_public_key, refuses, until
+from tests.trust.estate import Estate, Host, insist, key_id_in, leads_to, needs_driver, new_public_key, refuses, until
 from tests.trust.scenes import HOST_OPERATIONS, KEEPER_OPERATIONS, PLANTED, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
 
@@ -201,6 +201,19 @@ def test_chains_stay_short():
         until("its CA is dropped", lambda: clients[3].read("ca.pem") not in n1.read("ca.pem"))
         for client in clients[:3] + clients[4:]:
             client.reaches(n1)
+
+
+@needs_driver
+def test_chain_passes_the_first_ca_after_a_departure():
+    """A host that has missed later rotations accepts a member that it does not know only by that CA."""
+    with Estate() as e:
+        (n1, _, _), app = e.three(), e.join("app", "proxy")
+        e.client("keeps-the-first-ca")
+        insist(lambda: n1.ask("remove", name="n3"))
+        until("the host knows of the departure", lambda: "BEGIN" in app.read("admitted"))
+        app.stop()
+        insist(lambda: n1.ask("rotate"))
+        expect("the chain leads to the CA that the host requires", leads_to(e.join("n4").read("host.pem"), app.read("admitted")))
 
 
 @needs_driver
