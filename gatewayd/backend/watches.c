@@ -32,7 +32,7 @@ enum {
     CREATING_MAX = 256,      /* of one client */
     MESSAGE_COST = 256,      /* of a message without events */
     RUN_COST_MAX = 64 << 10, /* of deliveries that are done or queued as one */
-    PROGRESS_MAX = 4096,     /* waiting requests or responses; no credit bounds them */
+    PROGRESS_MAX = 4096,     /* waiting responses; no credit bounds them */
     NUMBERS_MIN = 64,
     KEEP_BYTES = 1 << 20,   /* of buffers, between messages */
     SHARE_BYTES = 64 << 10, /* events of one response that are not copied for each watcher */
@@ -57,7 +57,6 @@ struct watches_stream {
     struct watcher *unsent;   /* the first such one; those after it are unsent too */
     struct list creator_node; /* in client.creators */
     uint32_t creating_count;  /* sent, and not yet answered */
-    uint32_t progress_count;  /* requests that wait for the unsent watchers */
     struct list touched_node; /* in ws.touched */
     uint64_t received_units, acked_units;
     uint64_t received_events, pending_events;
@@ -206,7 +205,7 @@ static void set_unsent(struct watches_stream *s, struct watcher *w)
 {
     s->unsent = w;
     list_remove(&s->creator_node);
-    if (w != NULL)
+    if (w != NULL && !w->held)
         list_push_back(&s->client->creators, &s->creator_node);
 }
 
@@ -222,8 +221,6 @@ static void send_unsent(struct watches *ws, struct watch_client *c)
         if (w->cancel_wanted)
             send_empty(ws, PROTO_WATCH_CANCEL, w->number);
         set_unsent(s, watches_stream_next(s, w));
-        for (; s->unsent == NULL && s->progress_count > 0; s->progress_count--)
-            watches_progress(s, NULL);
     }
 }
 
@@ -245,6 +242,7 @@ struct watcher *watches_create(struct watches_stream *s, const struct watches_cr
     w->stream = s;
     w->start_revision = args->start_revision;
     w->flags = args->flags;
+    w->held = args->held;
     w->key_len = (uint32_t)args->key.len;
     w->range_end_len = (uint32_t)args->range_end.len;
     w->identity_len = (uint32_t)args->identity.len;
@@ -265,6 +263,22 @@ struct watcher *watches_create(struct watches_stream *s, const struct watches_cr
         set_unsent(s, w);
     send_unsent(ws, s->client);
     return w;
+}
+
+void watches_release(struct watcher *w)
+{
+    struct watches_stream *s = w->stream;
+
+    assert(w->held);
+    w->held = false;
+    if (s->unsent == w)
+        set_unsent(s, w);
+    send_unsent(s->ws, s->client);
+}
+
+bool watches_stream_is_sent(const struct watches_stream *s)
+{
+    return s->unsent == NULL || s->unsent->held;
 }
 
 struct watcher *watches_stream_next(const struct watches_stream *s, const struct watcher *after)
@@ -307,15 +321,18 @@ void watches_cancel(struct watcher *w)
     send_empty(ws, PROTO_WATCH_CANCEL, w->number);
 }
 
+void watches_drain_and_cancel(struct watcher *w)
+{
+    w->drains = true;
+    watches_cancel(w);
+}
+
 void watches_progress(struct watches_stream *s, const struct watcher *w)
 {
     uint32_t number = w != NULL ? w->number : s->number;
     struct buf *b;
 
-    if (w == NULL && s->unsent != NULL) { /* stored would answer for only a part of the stream. */
-        s->progress_count += s->progress_count < PROGRESS_MAX;
-        return;
-    }
+    assert(w != NULL || watches_stream_is_sent(s)); /* stored would answer for only a part. */
     b = backend_stored_begin(*s->ws->backend, PROTO_WATCH_PROGRESS, number);
     if (b == NULL)
         return;
@@ -453,11 +470,16 @@ static void on_canceled(struct watches *ws, uint64_t number, struct bytes body)
         watcher_free(w);
 }
 
+static bool wants_events(const struct watcher *w)
+{
+    return w->state == WATCHER_OPEN || (w->state == WATCHER_CANCELING && w->drains);
+}
+
 static void deliver(struct watcher *w, int64_t revision, struct bytes events)
 {
     struct watches_stream *s = w->stream;
 
-    if (w->state != WATCHER_OPEN || s->ops == NULL || events.len == 0)
+    if (!wants_events(w) || s->ops == NULL || events.len == 0)
         return;
     w->quiet = false;
     s->ops->events(s->user, w, revision, events);
@@ -469,7 +491,7 @@ static void deliver_blocks(struct watcher *w, int64_t revision, struct shared_by
     struct watches_stream *s = w->stream;
     struct buf *joined = &s->ws->joined;
 
-    if (w->state != WATCHER_OPEN || s->ops == NULL || count == 0)
+    if (!wants_events(w) || s->ops == NULL || count == 0)
         return;
     w->quiet = false;
     if (s->ops->large != NULL) {
@@ -536,13 +558,13 @@ static void take_history(struct watcher *w, const struct proto_watch_history *h)
 
     w->stream->received_units += proto_watch_units(h->events.len);
     touch(w->stream);
-    if (w->state == WATCHER_OPEN) {
+    if (wants_events(w)) {
         while (pb_next(&r, &f))
             count_events(w->stream, 1);
     }
     if (h->more) {
-        if (w->state != WATCHER_OPEN)
-            return; /* it gets no events any more */
+        if (!wants_events(w))
+            return;
         if (w->partial == NULL)
             w->partial = large_place_new(ws->large, h->next);
         large_place_add(w->partial, h->events);

@@ -45,11 +45,12 @@ struct watcher {
     bool asked : 1; /* `created` was not yet */
     bool listed : 1;
     bool progress_notify : 1, fragment : 1;
-    bool canceled : 1;
     bool quiet : 1; /* no events since the owner set it */
     /* own */
     bool announced : 1; /* the owner was told `created` */
     bool cancel_wanted : 1;
+    bool drains : 1; /* It gets events until stored confirms the cancellation. */
+    bool held : 1;   /* until watches_release; read only */
     bool behind : 1;
     bool unsent : 1; /* the stored of this link has not been sent it */
     uint8_t state;   /* enum watcher_state */
@@ -101,14 +102,23 @@ struct watches_create_args {
     struct bytes key, range_end, identity;
     int64_t start_revision;
     uint8_t flags;
+    bool
+        held; /* stored gets neither it nor a later watcher of the stream before watches_release. */
 };
 /* NULL: there are too many. */
 struct watcher *watches_create(struct watches_stream *s, const struct watches_create_args *args);
 /* The watchers of a stream one after the other, also those that are on their way in or out. after
  * NULL: the first; NULL: no more. */
 struct watcher *watches_stream_next(const struct watches_stream *s, const struct watcher *after);
+void watches_release(struct watcher *w);
+/* Whether stored gets the next request after the creation of every watcher that is not held. If not,
+ * `flush` is called when that may have changed. */
+bool watches_stream_is_sent(const struct watches_stream *s);
 void watches_cancel(struct watcher *w);
-void watches_progress(struct watches_stream *s, const struct watcher *w); /* w NULL: all of it */
+/* The same, but the events that are on their way still arrive. */
+void watches_drain_and_cancel(struct watcher *w);
+/* w NULL: all of the stream, which must be sent. */
+void watches_progress(struct watches_stream *s, const struct watcher *w);
 
 struct watches_stats {
     uint64_t watcher_count, stream_count, behind_count, events_total;

@@ -1,6 +1,6 @@
 /*
  * Watch service (etcd rpc.proto Watch): one stream of a client, with any number of watchers on it.
- * Requests are taken one by one, in order; ids are given when stored has accepted a watcher, as in
+ * Requests take effect in order (watch_order.h); ids are given when stored has accepted a watcher, as in
  * etcd, where a refused one uses up no id. What becomes of watchers is in gatewayd/backend/watches.h.
  *
  * Responses of a turn gather in one buffer and leave together.
@@ -15,6 +15,7 @@
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
 #include "gatewayd/v3/watch_ids.h"
+#include "gatewayd/v3/watch_order.h"
 #include "gatewayd/backend/watches.h"
 #include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
@@ -45,16 +46,14 @@ static const char *const refusal_texts[] = {
 /*
  * While stored has not accepted a watcher (`asked`), watch_id is what the client asked for, 0: any;
  * `refused` (an outcome: the caller is not who it says) and `refusal` are what it is to be told in
- * any case; `canceled` that a request of the client's came meanwhile. `listed`: the client knows
- * the id.
+ * any case. `listed`: the client knows the id.
  */
 struct watch_call {
     struct grpc_call *call;
     struct watches_stream *stream;
     struct watch_ids by_id;
-    int64_t next_id;
-    size_t asked_count;      /* watchers stored has not accepted yet */
-    bool asked_without_auth; /* One of them was sent while authentication seemed to be off. */
+    struct watch_order order;
+    bool asked_without_auth; /* An `asked` watcher came while authentication seemed to be off. */
     struct buf out;          /* framed responses of this turn */
     size_t out_count;
     size_t progress_count; /* watchers with progress_notify */
@@ -187,6 +186,7 @@ static void flush(void *user)
 {
     struct watch_call *wc = user;
 
+    watch_order_resume(&wc->order);
     write_out(wc);
     buf_trim(&wc->out, 0); /* most streams are quiet most of the time */
     if (!wc->call->base.ended)
@@ -194,15 +194,6 @@ static void flush(void *user)
 }
 
 /* ---- what becomes of watchers ---- */
-
-static int64_t give_id(struct watch_call *wc, int64_t wanted)
-{
-    if (wanted != 0)
-        return wanted;
-    while (watch_ids_get(&wc->by_id, wc->next_id) != NULL)
-        wc->next_id++;
-    return wc->next_id++;
-}
 
 static void respond_refused(struct watch_call *wc, int64_t revision, const char *reason)
 {
@@ -239,24 +230,21 @@ static void accept(struct watch_call *wc, struct watcher *w, int64_t revision)
         respond_refused(wc, revision, refusal_texts[IS_DUPLICATE]);
         return;
     }
-    w->watch_id = give_id(wc, w->watch_id);
+    if (w->watch_id == 0)
+        w->watch_id = watch_order_take_id(&wc->order);
     w->listed = true;
     w->quiet = true;
     watch_ids_add(&wc->by_id, w);
     if (w->progress_notify && wc->progress_count++ == 0)
         start_progress(wc);
     respond(wc, &(struct response){.revision = revision, .watch_id = w->watch_id, .created = true});
-    if (w->canceled)
-        watches_cancel(w);
 }
 
 static void on_created(void *user, struct watcher *w, int outcome, int64_t revision)
 {
     struct watch_call *wc = user;
 
-    assert(w->asked);
-    w->asked = false;
-    wc->asked_count--;
+    watch_order_answered(&wc->order, w);
     if (outcome == OUT_USER_EMPTY && wc->asked_without_auth) {
         end_anonymous(wc);
         return;
@@ -522,15 +510,13 @@ static void take_create(struct watch_call *wc, struct bytes message)
     refusal = refusal_of(&args);
     if (refusal != NOT_REFUSED || wc->call->auth_outcome != OUT_OK)
         args.flags |= PROTO_WATCH_REFUSE;
-    w = watches_create(wc->stream, &args);
+    wc->asked_without_auth = (wc->asked_without_auth && wc->order.first_asked != NULL) ||
+                             backend_auth_is_off(wc->call->gw->backend);
+    w = watch_order_create(&wc->order, args);
     if (w == NULL) {
         grpc_fail_outcome(wc->call, OUT_TOO_MANY_REQUESTS);
         return;
     }
-    w->asked = true;
-    wc->asked_without_auth = (wc->asked_without_auth && wc->asked_count > 0) ||
-                             backend_auth_is_off(wc->call->gw->backend);
-    wc->asked_count++;
     w->watch_id = options.watch_id;
     w->progress_notify = options.progress_notify;
     w->fragment = options.fragment;
@@ -538,21 +524,15 @@ static void take_create(struct watch_call *wc, struct bytes message)
     w->refused = (uint16_t)wc->call->auth_outcome;
 }
 
-/* A client may name an id that it asked for just before. */
-static void cancel_asked(struct watch_call *wc, int64_t id)
+static void fail_overfull(struct watch_call *wc)
 {
-    struct watcher *w = NULL;
-
-    while (wc->asked_count > 0 && id != 0 && (w = watches_stream_next(wc->stream, w)) != NULL) {
-        if (w->asked && w->watch_id == id)
-            w->canceled = true;
-    }
+    server_call_report(&wc->call->base, LIMIT_STREAM_QUEUE, WATCH_ORDER_BYTES_MAX);
+    grpc_fail_outcome(wc->call, OUT_TOO_MANY_REQUESTS);
 }
 
 static void take_cancel(struct watch_call *wc, struct bytes message)
 {
     struct pb_reader r = pb_reader(message);
-    struct watcher *w;
     struct pb_field f;
     int64_t id = 0;
 
@@ -566,11 +546,8 @@ static void take_cancel(struct watch_call *wc, struct bytes message)
         grpc_fail_outcome(wc->call, OUT_MALFORMED);
         return;
     }
-    w = watch_ids_get(&wc->by_id, id);
-    if (w != NULL)
-        watches_cancel(w);
-    else
-        cancel_asked(wc, id);
+    if (!watch_order_cancel(&wc->order, id))
+        fail_overfull(wc);
 }
 
 /* As in etcd, only a create request looks at the token. */
@@ -606,8 +583,8 @@ static void on_message(struct grpc_call *call, struct bytes message)
         take_create(wc, last.bytes);
     else if (last.number == PB_WATCH_REQUEST__CANCEL_REQUEST)
         take_cancel(wc, last.bytes);
-    else if (last.number == PB_WATCH_REQUEST__PROGRESS_REQUEST)
-        watches_progress(wc->stream, NULL);
+    else if (last.number == PB_WATCH_REQUEST__PROGRESS_REQUEST && !watch_order_progress(&wc->order))
+        fail_overfull(wc);
 }
 
 /* ---- life ---- */
@@ -624,6 +601,7 @@ static void free_state(struct grpc_call *call)
     struct watch_call *wc = call->state;
 
     watches_stream_close(wc->stream);
+    watch_order_fini(&wc->order);
     watch_ids_fini(&wc->by_id);
     buf_fini(&wc->out);
     loop_timer_free(wc->progress_timer);
@@ -639,6 +617,7 @@ static void watch(struct grpc_call *call)
     wc->call = call;
     wc->stream = watches_stream_new(call->gw->watches,
                                     server_request_connection_hash(call->base.request), &ops, wc);
+    wc->order = (struct watch_order){.stream = wc->stream, .ids = &wc->by_id};
 }
 
 const struct v3_handler v3_watch = {

@@ -53,7 +53,7 @@ static const struct {
     [LIMIT_WATCH_STALL] = {LIMIT_SCOPE_SERVER, "watch-stall",
         "canceled a watch whose client reads no events", NULL},
     [LIMIT_STREAM_QUEUE] = {LIMIT_SCOPE_SERVER, "stream-queue",
-        "ended a stream that sent more than", "bytes while its credentials were being checked"},
+        "ended a stream that sent more than", "bytes of requests that had to wait"},
     [LIMIT_TXN_OPS] = {LIMIT_SCOPE_SERVER, "txn-ops",
         "refused a txn of more than", "operations"},
     [LIMIT_WATCHERS] = {LIMIT_SCOPE_SERVER, "watchers",

@@ -9,9 +9,14 @@
  *
  * A response to a progress request must be true for all watches at once, which only a member can
  * ensure. So a stream that requests progress takes its watches out of their groups for good.
+ *
+ * Requests take effect in order. A cancel request waits with the create request before it. A progress
+ * request waits for the earlier creations, and then holds back the requests that would change the set
+ * of watches. It gives that up after HOLD_MS, because its response may never come.
  */
 #include "proxyd/streams/watch_stream.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -35,8 +40,10 @@ enum {
     NO_WATCH = -1,
     PAUSE_BYTES = 64 << 10, /* unread; the own feed then gets no more credit */
     FULL_BYTES = 1 << 20,   /* unread; a group then parks the watch instead of adding to them */
-    REQUESTS_MAX = 1 << 20, /* watches and deferred cancel requests; a member takes no more */
+    REQUESTS_MAX = 1 << 20, /* watches and waiting requests; a member takes no more */
     PROGRESS_RETRY_MS = 100,
+    PROGRESS_MAX = 4096, /* requests that one round responds to; a member also drops the rest */
+    HOLD_MS = 2000,      /* then a watch is catching up, or the cluster has no leader */
 };
 
 struct watch_stream {
@@ -51,11 +58,14 @@ struct watch_stream {
     struct buf header; /* the latest that the client has got */
     int64_t delivered; /* the highest revision of an event or a progress notification */
     bool is_unshared;
-    /* Progress requests: one waits for `now`, and one for progress up to its result. */
+    struct buf waiting; /* requests, of which the first `taken_bytes` are done */
+    size_t taken_bytes;
+    /* A round of progress requests waits for `now`, and then for progress up to its result. */
     struct now *now;
-    bool needs_now, needs_progress;
+    size_t round_count, next_round_count;
     int64_t progress_min;
-    struct loop_timer *progress_timer;
+    bool is_round_overdue;
+    struct loop_timer *progress_timer, *hold_timer;
 };
 
 struct watch {
@@ -77,6 +87,20 @@ static struct bytes spec_of(const struct watch *w)
     return bytes_of(w->spec, w->spec_len);
 }
 
+static bool is_creating(const struct watch_stream *s)
+{
+    return !list_empty(&s->watches) && !LIST_ENTRY(s->watches.prev, struct watch, link)->is_created;
+}
+
+static void end_round(struct watch_stream *s)
+{
+    now_forget(TAKE(s->now));
+    s->round_count = 0;
+    s->is_round_overdue = false;
+    loop_timer_stop(s->hold_timer);
+    loop_timer_start(s->progress_timer, 0, 0);
+}
+
 static void watch_free(struct watch *w)
 {
     struct watch_stream *s = w->stream;
@@ -92,7 +116,9 @@ static void watch_free(struct watch *w)
     free(w);
     if (s->by_id.count == 0) { /* nothing would notice a restore now */
         s->delivered = 0;
-        s->needs_progress = false;
+        s->next_round_count = 0;
+        if (s->round_count > 0)
+            end_round(s);
     }
 }
 
@@ -164,6 +190,8 @@ static void finish_create(struct watch *w)
         watch_free(w);
     while (r.pos < r.end)
         cancel_created(s, wire_get_u64(&r));
+    if (s->waiting.len > 0 && !is_creating(s))
+        loop_timer_start(s->progress_timer, 0, 0);
 }
 
 static void end_watch(struct watch *w, const struct watch_response *r)
@@ -325,7 +353,8 @@ static void on_progress(void *user, const struct watch_response *r)
     struct watch_stream *s = user;
     int64_t revision = r->header_revision;
 
-    if (!s->needs_progress || revision < s->progress_min || revision < s->delivered)
+    if (s->round_count == 0 || s->now != NULL || revision < s->progress_min ||
+        revision < s->delivered)
         return;
     LIST_FOREACH(node, &s->watches) {
         const struct watch *w = LIST_ENTRY(node, struct watch, link);
@@ -333,18 +362,18 @@ static void on_progress(void *user, const struct watch_response *r)
         if (w->own == NULL || !feed_watch_is_live(w->own))
             return;
         if (feed_watch_position(w->own)->start > revision)
-            s->needs_progress = false; /* a member does not respond either */
+            end_round(s); /* a member does not respond either */
         if (!watch_position_allows(feed_watch_position(w->own), revision))
             return;
     }
-    s->needs_progress = false;
     s->delivered = revision;
     keep_header(s, r->header);
-    send_status(s, NO_WATCH, false, false, "");
-    loop_timer_start(s->progress_timer, 0, 0);
+    for (size_t i = 0; i < s->round_count; i++)
+        send_status(s, NO_WATCH, false, false, "");
+    end_round(s);
 }
 
-static void pursue_progress(void *user);
+static void pursue_progress(struct watch_stream *s);
 
 static void on_now(void *user, struct bytes header, int64_t revision)
 {
@@ -352,25 +381,24 @@ static void on_now(void *user, struct bytes header, int64_t revision)
 
     s->now = NULL;
     s->progress_min = revision;
-    s->needs_progress = true;
     pursue_progress(s);
 }
 
 /* The response must cover the writes that any member has acknowledged before the request. Requests that
- * arrive meanwhile share the next response. */
-static void pursue_progress(void *user)
+ * arrive meanwhile make up the next round. */
+static void pursue_progress(struct watch_stream *s)
 {
-    struct watch_stream *s = user;
     const struct watch *first;
 
-    if (list_empty(&s->watches)) {
-        s->needs_now = s->needs_progress = false;
-    } else if (s->needs_progress) {
+    if (s->round_count > 0 && s->now == NULL) {
         watch_feed_request_progress(s->feed);
         loop_timer_start(s->progress_timer, PROGRESS_RETRY_MS, 0);
-    } else if (s->needs_now && s->now == NULL) {
+    } else if (s->round_count == 0 && s->next_round_count > 0) {
+        assert(!list_empty(&s->watches));
         first = LIST_ENTRY(s->watches.next, struct watch, link);
-        s->needs_now = false;
+        s->round_count = s->next_round_count;
+        s->next_round_count = 0;
+        loop_timer_start(s->hold_timer, HOLD_MS, 0);
         s->now =
             now_ask(s->p, watch_spec_key(spec_of(first)), local_call_caller(s->client), on_now, s);
     }
@@ -395,8 +423,10 @@ static void request_progress(struct watch_stream *s)
 {
     if (!s->is_unshared)
         leave_groups(s);
-    s->needs_now = true;
-    if (!s->needs_progress)
+    if (list_empty(&s->watches))
+        return;
+    s->next_round_count += s->next_round_count < PROGRESS_MAX;
+    if (s->round_count == 0)
         pursue_progress(s);
 }
 
@@ -442,7 +472,7 @@ static void create(struct watch_stream *s, struct bytes message)
                             &own_ops, w);
 }
 
-/* Requests take effect in order: a client may cancel an ID that it has only just requested. */
+/* A client may cancel an ID that it has only just requested. */
 static void cancel(struct watch_stream *s, struct bytes message)
 {
     uint64_t id = pb_find_u64(message, PB_WATCH_CANCEL_REQUEST__WATCH_ID);
@@ -457,6 +487,62 @@ static void cancel(struct watch_stream *s, struct bytes message)
         wire_put_u64(&last->cancels, id);
 }
 
+static bool must_wait(const struct watch_stream *s, uint32_t kind)
+{
+    if (s->is_round_overdue)
+        return false;
+    if (kind == PB_WATCH_REQUEST__PROGRESS_REQUEST)
+        return is_creating(s);
+    return s->round_count > 0 || s->next_round_count > 0;
+}
+
+static void run_request(struct watch_stream *s, uint32_t kind, struct bytes message)
+{
+    if (kind == PB_WATCH_REQUEST__CREATE_REQUEST)
+        create(s, message);
+    else if (kind == PB_WATCH_REQUEST__CANCEL_REQUEST)
+        cancel(s, message);
+    else if (kind == PB_WATCH_REQUEST__PROGRESS_REQUEST)
+        request_progress(s);
+}
+
+static void run_waiting(struct watch_stream *s)
+{
+    while (s->taken_bytes < s->waiting.len && !local_call_has_ended(s->client)) {
+        struct wire_reader r = wire_reader(
+            bytes_of(s->waiting.data + s->taken_bytes, s->waiting.len - s->taken_bytes));
+        uint32_t kind = wire_get_u32(&r);
+        struct bytes message = wire_get_bytes(&r);
+
+        if (must_wait(s, kind))
+            break;
+        s->taken_bytes = (size_t)(r.pos - s->waiting.data);
+        s->request_count--;
+        run_request(s, kind, message);
+    }
+    if (s->taken_bytes >
+        s->waiting.len / 2) { /* so that moving the rest takes linear time in all */
+        buf_consume(&s->waiting, s->taken_bytes);
+        s->taken_bytes = 0;
+    }
+    if (s->waiting.len == 0)
+        buf_trim(&s->waiting, 0);
+}
+
+static void on_progress_timer(void *user)
+{
+    pursue_progress(user);
+    run_waiting(user);
+}
+
+static void on_hold_timer(void *user)
+{
+    struct watch_stream *s = user;
+
+    s->is_round_overdue = true;
+    run_waiting(s);
+}
+
 static void take_request(void *state, struct bytes message)
 {
     struct watch_stream *s = state;
@@ -469,14 +555,14 @@ static void take_request(void *state, struct bytes message)
         r.bad = r.bad || f.type != PB_LENGTH;
         last = f; /* the last field of a oneof counts */
     }
-    if (r.bad)
+    if (r.bad) {
         reject_malformed(s);
-    else if (last.number == PB_WATCH_REQUEST__CREATE_REQUEST)
-        create(s, last.bytes);
-    else if (last.number == PB_WATCH_REQUEST__CANCEL_REQUEST)
-        cancel(s, last.bytes);
-    else if (last.number == PB_WATCH_REQUEST__PROGRESS_REQUEST)
-        request_progress(s);
+    } else if (s->waiting.len == 0 && !must_wait(s, last.number)) {
+        run_request(s, last.number, last.bytes);
+    } else if (count_request(s)) {
+        wire_put_u32(&s->waiting, last.number);
+        wire_put_bytes(&s->waiting, last.bytes);
+    }
 }
 
 /* ---- life ---- */
@@ -489,7 +575,8 @@ static void *stream_new(struct proxyd *p, struct local_call *client)
     s->client = client;
     list_init(&s->watches);
     list_init(&s->parked);
-    s->progress_timer = loop_timer_new(p->loop, "watch progress", pursue_progress, s);
+    s->progress_timer = loop_timer_new(p->loop, "watch progress", on_progress_timer, s);
+    s->hold_timer = loop_timer_new(p->loop, "watch hold", on_hold_timer, s);
     s->feed =
         watch_feed_new(&(struct watch_feed_args){.p = p,
                                                  .caller = local_call_caller(client),
@@ -513,6 +600,8 @@ static void stream_free(void *state)
     }
     now_forget(s->now);
     loop_timer_free(s->progress_timer);
+    loop_timer_free(s->hold_timer);
+    buf_fini(&s->waiting);
     hmap_fini(&s->by_id);
     buf_fini(&s->header);
     free(s);

@@ -547,7 +547,7 @@ Test(watches, a_creation_passes_those_of_another_client)
 
     for (size_t i = 0; i < FLOOD; i++)
         create(0);
-    watches_progress(stream, NULL);
+    cr_assert_not(watches_stream_is_sent(stream));
     ahead = sent_count;
     cr_assert_lt(ahead, FLOOD / 2);
     create_in(light);
@@ -557,6 +557,8 @@ Test(watches, a_creation_passes_those_of_another_client)
         say_created(sent[i].id, OUT_OK, true, 10, 11);
     }
     cr_assert_eq(told.created, FLOOD + 1);
+    cr_assert(watches_stream_is_sent(stream));
+    watches_progress(stream, NULL);
     expect_sent(FLOOD + 1, PROTO_WATCH_PROGRESS, 0);
     watches_stream_close(light);
 }
