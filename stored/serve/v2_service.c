@@ -254,6 +254,14 @@ static void on_event(void *user, const struct v2_event *e)
     }
 }
 
+/* Until a migrated store has begun, its history is only as long as etcd's log was. */
+static uint64_t oldest_index(const struct v2_store *v2)
+{
+    if (v2->begun || !v2_store_is_migrated(v2))
+        return v2_history_oldest(&v2->history);
+    return v2->history.count > 0 ? v2_history_at(&v2->history, 0)->index : v2->index + 1;
+}
+
 static void refuse_cleared(struct v2_lane *lane, uint64_t id, uint64_t since)
 {
     const struct v2_store *v2 = kv_v2(kv_of(lane->service));
@@ -264,7 +272,7 @@ static void refuse_cleared(struct v2_lane *lane, uint64_t id, uint64_t since)
     if (b == NULL)
         return;
     buf_appendf(&cause, "the requested history has been cleared [%" PRIu64 "/%" PRIu64 "]",
-                v2_history_oldest(&v2->history), since);
+                oldest_index(v2), since);
     v2_store_refuse(v2, V2_HISTORY_CLEARED, buf_bytes(&cause), &answer);
     proto_v2_event_encode(b, &(struct proto_v2_event){.answer = buf_bytes(&answer)});
     ipc_link_end(lane->gw->link);
@@ -309,7 +317,7 @@ static void begin_wait(struct v2_lane *lane, uint64_t id, const struct proto_v2_
         return;
     }
     lane->service->waits_total++;
-    if (since < v2_history_oldest(&v2->history)) {
+    if (since < oldest_index(v2)) {
         refuse_cleared(lane, id, since);
         return;
     }

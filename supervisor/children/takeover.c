@@ -136,19 +136,31 @@ static bool file_has(const struct setting_layer *file, const char *name, const c
     return false;
 }
 
-/* Whether the file leads to a database of etcd that is neither the one in `data_dir` nor its original. */
+static const char *file_text(const struct setting_layer *file, const char *name)
+{
+    for (size_t i = 0; i < setting_count; i++)
+        if (strcmp(setting_defs[i].name, name) == 0 && file->values[i].text != NULL)
+            return file->values[i].text;
+    return "";
+}
+
+/* Whether the file may lead to a database of etcd that is neither the one in `data_dir` nor its original. */
 static bool names_other_data(const struct setting_layer *file, const char *data_dir)
 {
+    const char *dir = file_text(file, "data-dir"), *name = file_text(file, "name");
     CLEANUP(freep) char *ours = xasprintf("%s/" DATA_ETCD_DB, data_dir);
-    CLEANUP(freep) char *theirs = NULL, *why = NULL;
+    CLEANUP(freep) char *theirs =
+        *dir != '\0' ? xasprintf("%s/" DATA_ETCD_DB, dir)
+                     : xasprintf("%s.etcd/" DATA_ETCD_DB, *name != '\0' ? name : "default");
+    CLEANUP(freep) char *why = NULL;
     struct snapshot_file a = {0}, b = {0};
     bool differs;
 
-    for (size_t i = 0; i < setting_count && theirs == NULL; i++)
-        if (strcmp(setting_defs[i].name, "data-dir") == 0 && file->values[i].text != NULL)
-            theirs = xasprintf("%s/" DATA_ETCD_DB, file->values[i].text);
-    differs = theirs != NULL && snapshot_file_open(theirs, &a, &why) == 0 &&
-              snapshot_file_open(ours, &b, &why) == 0 && !bytes_eq(a.map, b.map);
+    if (access(theirs, F_OK) != 0 && errno == ENOENT)
+        return false;
+    /* An interrupted migration has moved ours away. */
+    differs = snapshot_file_open(ours, &b, &why) == 0 &&
+              (snapshot_file_open(theirs, &a, &why) != 0 || !bytes_eq(a.map, b.map));
     snapshot_file_close(&a);
     snapshot_file_close(&b);
     return differs;

@@ -1,6 +1,7 @@
 """JSON stays off in a cluster that comes from etcd 3.4 with a configuration file, wherever its data goes."""
 
 import concurrent.futures
+import json
 import pathlib
 import re
 import shutil
@@ -175,14 +176,27 @@ def test_release_0_3_0_reads_the_mark():
         expect_in("queue", first.http("/v2/keys/?quorum=true")[1])
 
 
-@options(cases=["moved", "copied", "other"], not_on_etcd="it only opens its own")
+@options(not_on_etcd="it only opens its own")
+def test_v2_wait_skips_no_event_that_the_migration_has_dropped():
+    """The store has no key, so it has not begun, and the mark takes a place in its history."""
+    with etcd() as cluster:
+        member, _ = start_etcd_with_file(cluster, "enable-v2: true\n")
+        first = json.loads(member.http("/v2/keys/queue?value=first", "")[1])["node"]["modifiedIndex"]
+        for _ in range(1000):
+            NOBODY.must(member, "PUT", "keys/queue/key", "v")
+        NOBODY.must(member, "DELETE", "keys/queue?recursive=true")
+        restart(member)
+        expect_in('"errorCode":401', member.http(f"/v2/keys/queue?wait=true&recursive=true&waitIndex={first}")[1])
+
+
+@options(cases=["moved", "copied", "other", "unreadable"], not_on_etcd="it only opens its own")
 def test_data_dir_beside_the_file(case):
     with etcd() as cluster:
         member, _ = start_etcd_with_file(cluster)
         member.stop()
         (shutil.move if case == "moved" else shutil.copytree)(member.data_dir, f"{member.dir}/new")
         flags = [f"--data-dir={member.dir}/new", f"--runtime-dir={member.dir}"]
-        if case != "other":
+        if case in ("moved", "copied"):
             restart(member, *flags)
             with member.client() as client:
                 expect("whether etcd's key is there", client.get("k")[0] is not None)
@@ -192,6 +206,8 @@ def test_data_dir_beside_the_file(case):
         with member.client() as client:
             client.put("k", "newer")
         member.stop()
+        if case == "unreadable":
+            pathlib.Path(member.data_dir, "member/snap/db").write_bytes(b"corrupt")
         member.target, member.flags = Target.from_environment(), flags
         member.start()
         status, member.proc = member.proc.wait(60), None
