@@ -12,7 +12,8 @@
  *
  * Requests take effect in order. A cancel request waits with the create request before it. A progress
  * request waits for the earlier creations, and then holds back the requests that would change the set
- * of watches. It gives that up after HOLD_MS, because its response may never come.
+ * of watches. Its response may never come, so it gives that up when the member sends only events, or
+ * after HOLD_MS. That time runs on while requests wait, or slow rounds would build up a backlog.
  */
 #include "proxyd/streams/watch_stream.h"
 
@@ -43,7 +44,7 @@ enum {
     REQUESTS_MAX = 1 << 20, /* watches and waiting requests; a member takes no more */
     PROGRESS_RETRY_MS = 100,
     PROGRESS_MAX = 4096, /* requests that one round responds to; a member also drops the rest */
-    HOLD_MS = 2000,      /* then a watch is catching up, or the cluster has no leader */
+    HOLD_MS = 2000,      /* then the member is slow, or the cluster has no leader */
 };
 
 struct watch_stream {
@@ -65,6 +66,7 @@ struct watch_stream {
     size_t round_count, next_round_count;
     int64_t progress_min;
     bool is_round_overdue;
+    bool has_new_events; /* since the round has got `now` */
     struct loop_timer *progress_timer, *hold_timer;
 };
 
@@ -97,7 +99,8 @@ static void end_round(struct watch_stream *s)
     now_forget(TAKE(s->now));
     s->round_count = 0;
     s->is_round_overdue = false;
-    loop_timer_stop(s->hold_timer);
+    if (s->waiting.len == 0)
+        loop_timer_stop(s->hold_timer);
     loop_timer_start(s->progress_timer, 0, 0);
 }
 
@@ -163,6 +166,7 @@ static bool note_delivery(struct watch *w, const struct watch_response *r)
     if (r->last == 0 && (!w->wants_progress || local_call_queued(s->client) > FULL_BYTES))
         return false;
     s->delivered = MAX(s->delivered, r->last != 0 ? r->last : r->header_revision);
+    s->has_new_events = s->has_new_events || r->last != 0;
     keep_header(s, r->header);
     return true;
 }
@@ -381,6 +385,7 @@ static void on_now(void *user, struct bytes header, int64_t revision)
 
     s->now = NULL;
     s->progress_min = revision;
+    s->has_new_events = false;
     pursue_progress(s);
 }
 
@@ -398,7 +403,8 @@ static void pursue_progress(struct watch_stream *s)
         first = LIST_ENTRY(s->watches.next, struct watch, link);
         s->round_count = s->next_round_count;
         s->next_round_count = 0;
-        loop_timer_start(s->hold_timer, HOLD_MS, 0);
+        if (!loop_timer_active(s->hold_timer))
+            loop_timer_start(s->hold_timer, HOLD_MS, 0);
         s->now =
             now_ask(s->p, watch_spec_key(spec_of(first)), local_call_caller(s->client), on_now, s);
     }
@@ -506,7 +512,7 @@ static void run_request(struct watch_stream *s, uint32_t kind, struct bytes mess
         request_progress(s);
 }
 
-static void run_waiting(struct watch_stream *s)
+static void run_waiting(struct watch_stream *s, bool runs_all)
 {
     while (s->taken_bytes < s->waiting.len && !local_call_has_ended(s->client)) {
         struct wire_reader r = wire_reader(
@@ -514,7 +520,7 @@ static void run_waiting(struct watch_stream *s)
         uint32_t kind = wire_get_u32(&r);
         struct bytes message = wire_get_bytes(&r);
 
-        if (must_wait(s, kind))
+        if (!runs_all && must_wait(s, kind))
             break;
         s->taken_bytes = (size_t)(r.pos - s->waiting.data);
         s->request_count--;
@@ -525,22 +531,31 @@ static void run_waiting(struct watch_stream *s)
         buf_consume(&s->waiting, s->taken_bytes);
         s->taken_bytes = 0;
     }
-    if (s->waiting.len == 0)
-        buf_trim(&s->waiting, 0);
+    if (s->waiting.len > 0)
+        return;
+    buf_trim(&s->waiting, 0);
+    if (s->round_count == 0)
+        loop_timer_stop(s->hold_timer);
+}
+
+static void stop_holding(void *user)
+{
+    struct watch_stream *s = user;
+
+    run_waiting(s, true);
+    s->is_round_overdue = s->round_count > 0;
 }
 
 static void on_progress_timer(void *user)
 {
-    pursue_progress(user);
-    run_waiting(user);
-}
-
-static void on_hold_timer(void *user)
-{
     struct watch_stream *s = user;
+    bool is_catching_up = s->round_count > 0 && s->now == NULL && s->has_new_events;
 
-    s->is_round_overdue = true;
-    run_waiting(s);
+    pursue_progress(s);
+    if (is_catching_up)
+        stop_holding(s);
+    else
+        run_waiting(s, false);
 }
 
 static void take_request(void *state, struct bytes message)
@@ -576,7 +591,7 @@ static void *stream_new(struct proxyd *p, struct local_call *client)
     list_init(&s->watches);
     list_init(&s->parked);
     s->progress_timer = loop_timer_new(p->loop, "watch progress", on_progress_timer, s);
-    s->hold_timer = loop_timer_new(p->loop, "watch hold", on_hold_timer, s);
+    s->hold_timer = loop_timer_new(p->loop, "watch hold", stop_holding, s);
     s->feed =
         watch_feed_new(&(struct watch_feed_args){.p = p,
                                                  .caller = local_call_caller(client),

@@ -16,7 +16,7 @@ from google.protobuf import json_format
 from tests.compat.comparison import etcd_target
 from tests.differential import api
 from tests.differential.side import TIMEOUT_S, Side
-from tests.lib import expect, options
+from tests.lib import Cluster, expect, options
 from tests.lib.wire.watch_stream import Response, WatchStream
 
 KEY, FORBIDDEN, FUTURE, LAST_ID = b"a", b"z", 1 << 40, 1 << 30
@@ -179,3 +179,23 @@ def test_unanswered_progress_request_at_a_proxy(target):
             stream.cancel(0)
             expect("the next response", _describe(stream.next()), "canceled 0")
         side.members[0].resume(paused)
+
+
+@options(network=True, not_on_etcd="it needs a proxy")
+def test_slow_progress_builds_no_backlog_at_a_proxy(target):
+    """Each progress request takes two round trips, so waiting for them one by one would take 20 s."""
+    count = 50
+    with Cluster(1, target=target) as cluster:
+        proxy = cluster.start().add_proxy()
+        with WatchStream(proxy.address) as stream:
+            for _ in range(count + 1):
+                stream.create(key=KEY)
+                expect("a watch is created", stream.next().created)
+            cluster.links.delay(0.2, proxy)
+            for watch_id in range(count):
+                stream.progress()
+                stream.cancel(watch_id)
+            responses = [_describe(stream.next()) for _ in range(2 * count)]
+        cluster.heal()
+    expect("the cancellations", [r for r in responses if r != PROGRESS], [f"canceled {n}" for n in range(count)])
+    expect("the last cancellation has overtaken a progress response", responses[-1], PROGRESS)
