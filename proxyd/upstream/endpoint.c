@@ -315,6 +315,13 @@ static void on_pulse_beat(void *user)
 
 /* ---- the connection ---- */
 
+static bool vet(void *user, const struct identity *identity, bool serves)
+{
+    const struct endpoint *e = user;
+
+    return e->args.vet(e->args.members, identity, serves);
+}
+
 static void on_open(void *user, const struct identity *identity)
 {
     struct endpoint *e = user;
@@ -332,7 +339,7 @@ static void on_open(void *user, const struct identity *identity)
     e->lacks_readyz = e->refuses_status = e->is_suspect = e->is_logged_as_foreign = false;
     e->was_empty = pin_suspects_wipe(pin, identity, e->was_empty);
     e->is_wiped = e->is_low_on_space = false;
-    e->is_second_bootstrap = pin_knows_other_bootstrap(pin, identity);
+    e->is_second_bootstrap = !vet(e, identity, false);
     e->revision_due = is_behind ? pin->revision : 0;
     e->revision_due_epoch = pin->epoch;
     e->passed_over_beats = 0;
@@ -415,6 +422,8 @@ struct endpoint *endpoint_new(const struct endpoint_args *args, const char *url)
     e->pool = pool_new(&(struct pool_args){.p = args->p,
                                            .url = &e->url,
                                            .tls = args->tls,
+                                           .pin = args->pin,
+                                           .vet = vet,
                                            .on_open = on_open,
                                            .on_lost = on_lost,
                                            .is_fit = is_fit,

@@ -13,6 +13,7 @@
 
 struct endpoint;
 struct http_call;
+struct members;
 struct pin;
 struct proxyd;
 struct tls_context;
@@ -28,6 +29,9 @@ struct endpoint_args {
     const struct proxyd *p; /* the pointers are borrowed for the endpoint's life */
     struct tls_context *tls;
     struct pin *pin;
+    struct members *members;
+    /* For every connection: false if its member may belong to a second bootstrap. */
+    bool (*vet)(struct members *m, const struct identity *identity, bool serves);
     unsigned int number;
     void (*on_event)(void *user, struct endpoint *e, enum endpoint_event event);
     void *user;

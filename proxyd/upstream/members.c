@@ -32,6 +32,7 @@ enum {
     CONNECT_TICKS = 2, /* the first choice of a cluster waits no longer for a silent endpoint */
     OUTAGE_TICKS = 6,  /* at least OUTAGE_NS */
     LEAVE_BEATS = 2,   /* by then all members have told of an election, and nothing moves for it */
+    SUSPICION_TICKS = 60, /* The scout meets a member behind a shared URL again within that time. */
     DESCRIPTORS_MIN = 104, /* enough for the pools of seven members */
     DESCRIPTORS_MAX = 1024,
     DESCRIPTORS_OTHER = 40, /* the daemon's own, name lookups, a peer, the cache, certificates */
@@ -67,6 +68,7 @@ static void leave_former_members(struct members *m)
         if (m->endpoints[i] != NULL)
             pool_abort_all(m->endpoints[i]->pool);
     m->member_count = 0;
+    m->suspicion_end_tick = 0;
     m->led_tick = m->tick_count;
     begin_epoch(m, 0);
     if (m->poll != NULL)
@@ -175,7 +177,7 @@ static void follow_host(struct members *m, uint64_t cluster_id, struct incarnati
  * and lists that the proxy does not know may then be of the second cluster. */
 static bool suspects_second_bootstrap(const struct members *m)
 {
-    bool has_met_one = false;
+    bool has_met_one = m->tick_count < m->suspicion_end_tick;
 
     FOR_EACH_ENDPOINT(e, m) {
         if (e->is_up && pin_knows_other_bootstrap(&m->pin, &e->identity))
@@ -187,21 +189,35 @@ static bool suspects_second_bootstrap(const struct members *m)
     return has_met_one;
 }
 
-/* The hosts of a managed cluster never bootstrap by themselves. */
+static bool is_second_bootstrap(const struct members *m, const struct identity *identity)
+{
+    return pin_knows_other_bootstrap(&m->pin, identity) ||
+           (identity->bootstrap != 0 && identity->cluster_id == m->pin.cluster_id &&
+            !pin_knows_member(&m->pin, identity->member_id) && suspects_second_bootstrap(m));
+}
+
+/* Behind a shared URL, no connection stays with a refused member, so the proxy remembers the meeting.
+ * The hosts of a managed cluster never bootstrap by themselves. */
+static bool vet(struct members *m, const struct identity *identity, bool serves)
+{
+    if (pin_knows_other_bootstrap(&m->pin, identity) &&
+        members_endpoint_count(m) != m->member_count)
+        m->suspicion_end_tick = m->tick_count + SUSPICION_TICKS;
+    if (is_second_bootstrap(m, identity))
+        return false;
+    if (serves && !is_managed(m) && pin_admits(&m->pin, identity) &&
+        pin_note_member(&m->pin, identity))
+        list_cache_set_known(&m->cache, &m->pin.known);
+    return true;
+}
+
 static void compare_bootstraps(struct members *m)
 {
-    bool suspects = suspects_second_bootstrap(m), has_news = false;
-
     FOR_EACH_ENDPOINT(e, m) {
-        e->is_second_bootstrap = pin_knows_other_bootstrap(&m->pin, &e->identity) ||
-                                 (suspects && e->identity.bootstrap != 0 &&
-                                  e->identity.cluster_id == m->pin.cluster_id &&
-                                  !pin_knows_member(&m->pin, e->identity.member_id));
-        if (!is_managed(m) && endpoint_is_usable(e) && e->fitness >= FITNESS_LOW_ON_SPACE)
-            has_news = pin_note_member(&m->pin, &e->identity) || has_news;
+        e->is_second_bootstrap = is_second_bootstrap(m, &e->identity);
+        if (e->is_up)
+            vet(m, &e->identity, endpoint_is_usable(e) && e->fitness >= FITNESS_LOW_ON_SPACE);
     }
-    if (has_news)
-        list_cache_set_known(&m->cache, &m->pin.known);
 }
 
 static struct pin_ballot make_ballot(const struct members *m, struct pin_vote *votes)
@@ -433,6 +449,8 @@ static void add_endpoint(struct members *m, const char *url)
     m->endpoints[number] = endpoint_new(&(struct endpoint_args){.p = m->p,
                                                                 .tls = m->tls,
                                                                 .pin = &m->pin,
+                                                                .members = m,
+                                                                .vet = vet,
                                                                 .number = number,
                                                                 .on_event = on_endpoint_event,
                                                                 .user = m},

@@ -25,6 +25,7 @@ struct members {
     struct loop_timer *tick;
     uint64_t tick_count;
     uint64_t added_tick, led_tick; /* when an endpoint was last added, and one had a leader */
+    uint64_t suspicion_end_tick;   /* after a shared URL has led to a second bootstrap */
     char *own_address;             /* of a managed member's or standby's host; otherwise NULL */
     bool has_list;
     void (*on_change)(void *user);

@@ -26,6 +26,7 @@
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 #include "proxyd/upstream/dial.h"
+#include "proxyd/upstream/pin.h"
 #include "proxyd/upstream/probe.h"
 #include "proxyd/upstream/pulse.h"
 
@@ -48,6 +49,8 @@ enum {
     CALLS_MAX = 1000000000,                   /* stream IDs last for 2^30 */
 };
 
+#define SECOND_BOOTSTRAP_TEXT "it has led to a member that may have bootstrapped again"
+
 /* What paused readers leave unread counts against the member's queue limit for the connection. */
 static const size_t blocked_calls_max[TRAFFIC_COUNT] = {
     [TRAFFIC_SHORT] = 1, [TRAFFIC_KEEP_ALIVE] = 1, [TRAFFIC_GET] = 8,
@@ -60,8 +63,8 @@ struct connection {
     struct http_client *client;
     const struct http_client_load *load;
     struct probe *probe;
-    struct pulse *pulse; /* in a balanced pool */
-    uint64_t member_id;  /* 0 until it is probed */
+    struct pulse *pulse;      /* in a balanced pool */
+    struct identity identity; /* all 0 until it is probed */
     unsigned int unfit_beats;
     bool is_verified, is_draining;
     bool is_abandoned; /* for its member's failure */
@@ -159,7 +162,8 @@ static uint64_t bytes_from_member_of(void *connection)
         LIST_FOREACH(it, &pool->classes[i]) {
             const struct connection *other = LIST_ENTRY(it, struct connection, link);
 
-            if (other != c && (!pool->is_balanced || other->member_id == c->member_id))
+            if (other != c &&
+                (!pool->is_balanced || other->identity.member_id == c->identity.member_id))
                 others += other->load->bytes_in_total;
         }
     }
@@ -172,11 +176,23 @@ static bool should_leave(const struct connection *c)
     return pulse_fitness(c->pulse) != FITNESS_FIT && c->pool->args.is_fit(c->pool->args.user);
 }
 
+/* The verdict on a member can change with what the proxy learns of others. Its writes end too. */
+static bool passes_vetting(struct connection *c)
+{
+    bool serves = pulse_fitness(c->pulse) >= FITNESS_LOW_ON_SPACE;
+
+    if (c->pool->args.vet(c->pool->args.user, &c->identity, serves))
+        return true;
+    fail(c, SECOND_BOOTSTRAP_TEXT);
+    http_client_close(c->client);
+    return false;
+}
+
 static void on_pulse_news(void *user)
 {
     struct connection *c = user;
 
-    if (c->is_verified || c->is_draining || !http_client_connected(c->client))
+    if (!http_client_connected(c->client) || !passes_vetting(c) || c->is_verified || c->is_draining)
         return;
     if (should_leave(c))
         fail(c, "it has led to a member that does not serve");
@@ -189,11 +205,13 @@ static void on_pulse_beat(void *user)
     struct connection *c = user;
     bool is_queued = http_client_call_count(c->client) > c->streams_max;
 
+    if (!passes_vetting(c))
+        return;
     c->unfit_beats = should_leave(c) && !is_queued ? c->unfit_beats + 1 : 0;
     if (c->is_abandoned || c->unfit_beats < LEAVE_BEATS)
         return;
     log_info("closing a connection to %s: it leads to member %" PRIx64 ", which %s",
-             c->pool->args.url->text, c->member_id, fitness_text(pulse_fitness(c->pulse)));
+             c->pool->args.url->text, c->identity.member_id, fitness_text(pulse_fitness(c->pulse)));
     c->pool->wary_ticks = WARY_TICKS;
     c->is_abandoned = c->is_orphan = true;
     c->quiet_ticks = 0;
@@ -222,13 +240,24 @@ static void start_pulses(struct pool *pool)
 
 /* ---- opening and closing ---- */
 
+/* A member that the proxy knows, or checks on the control connection, can only lag. */
+static bool seems_wiped(const struct connection *c)
+{
+    const struct pool *pool = c->pool;
+
+    return c->identity.member_id != pool->control->identity.member_id &&
+           (c->identity.bootstrap == 0 ||
+            !pin_knows_member(pool->args.pin, c->identity.member_id)) &&
+           pin_suspects_wipe(pool->args.pin, &c->identity, false);
+}
+
 static void on_probed(void *user, const struct probe_result *result)
 {
     struct connection *c = user;
     struct pool *pool = c->pool;
 
     c->probe = NULL;
-    c->member_id = result->identity.member_id;
+    c->identity = result->identity;
     if (!http_client_connected(c->client))
         return; /* on_disconnected follows, and has the cause */
     if (result->is_loop) {
@@ -242,7 +271,13 @@ static void on_probed(void *user, const struct probe_result *result)
                 incarnations_differ(result->identity.incarnation, pool->incarnation))) {
         lose(pool, "its connections lead to different clusters", false);
     } else if (c != pool->control &&
-               (pool->is_balanced || c->member_id != pool->control->member_id)) {
+               incarnations_differ(c->identity.incarnation, pool->args.pin->incarnation)) {
+        fail(c, "it has led to a member in another incarnation");
+    } else if (c != pool->control &&
+               (!pool->args.vet(pool->args.user, &c->identity, false) || seems_wiped(c))) {
+        fail(c, SECOND_BOOTSTRAP_TEXT);
+    } else if (c != pool->control &&
+               (pool->is_balanced || c->identity.member_id != pool->control->identity.member_id)) {
         c->quiet_ticks = 0;
         start_pulses(pool);
     } else {

@@ -2,7 +2,7 @@
  * The connections to one client URL. The control connection carries only health checks, so no client
  * can affect them. Each traffic class has connections of its own, as many as the limits of the member
  * require. A connection carries no call until a probe has shown that it leads to the same cluster as
- * the control connection. Behind a load balancer they lead to different members. Once that has happened,
+ * the control connection, and to no second bootstrap. Behind a load balancer they lead to different members. Once that has happened,
  * each is checked by itself, and given up if its member fails while that of the control connection works.
  */
 #ifndef CONCLAVE_PROXYD_POOL_H
@@ -14,6 +14,7 @@
 
 struct http_client;
 struct identity;
+struct pin;
 struct pool;
 struct proxyd;
 struct tls_context;
@@ -23,11 +24,13 @@ struct pool_args {
     const struct proxyd *p; /* the pointers are borrowed for the pool's life */
     const struct url *url;
     struct tls_context *tls;
+    const struct pin *pin;
     /* After pool_open: the control connection is up, and this is its member. */
     void (*on_open)(void *user, const struct identity *identity);
     /* It could not be opened, or is lost. Calls in flight on other connections may still finish. */
     void (*on_lost)(void *user, const char *why, bool is_loop);
     bool (*is_fit)(void *user); /* whether the member of the control connection serves */
+    bool (*vet)(void *user, const struct identity *identity, bool serves); /* as in endpoint.h */
     void *user;
 };
 struct pool *pool_new(const struct pool_args *args);
