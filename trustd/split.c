@@ -189,17 +189,14 @@ void split_take_notice(struct trustd *t, struct request *r)
 static void take_way_back(const struct trustd *t)
 {
     json_auto_t *request = json_object();
-    json_auto_t *bundle = trust_find_way_back(t->dir, t->key, request, &t->self);
     struct trust_error e;
+    int r = trust_take_way_back(t->dir, t->key, request, &t->self, &e);
 
-    if (bundle == NULL)
-        return;
-    log_warn(
-        "most members accept this host, and had removed a member that it trusted; returning to them");
-    if (trust_bundle_update(t->dir, t->key, bundle, &e) < 0)
+    if (r < 0)
         log_error("%s", e.text);
-    else
-        trust_forget_way_back(t->dir);
+    else if (r > 0)
+        log_warn(
+            "most members accept this host, and had removed a member that it trusted; returning to them");
 }
 
 void split_reconsider(const struct trustd *t)

@@ -25,10 +25,11 @@ enum {
     PAUSE_MS_MIN = 1000,
     PAUSE_MS_MAX = 600000,
     COMPLAINT_MS = 600000,
+    FORMER_PAUSE_FACTOR = 20,
 };
 
 struct upkeep {
-    uint64_t started_ms, complained_ms, unreached_ms;
+    uint64_t started_ms, complained_ms, unreached_ms, former_due_ms;
     int64_t expires;
     char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
     bool is_failing, is_ready, shares_key, has_conflict, is_contested;
@@ -187,11 +188,27 @@ static void report_conflict(const struct trustd *t, struct upkeep *u)
     bool is_contested = conflict != NULL && trust_is_contested(t->dir);
 
     if (is_contested && !u->is_contested)
-        log_error("%s. " TRUST_CONTESTED_ADVICE, conflict);
+        log_error("%s. %s", conflict, trust_contested_advice(t->dir));
     else if (conflict != NULL && !u->has_conflict)
         log_warn("%s. " TRUST_CONFLICT_ADVICE, conflict);
     u->has_conflict = conflict != NULL;
     u->is_contested = is_contested;
+}
+
+/* A standby may have joined a rescued member before the others could tell it of that one's removal.
+ * Usually they are gone, so the waits for them get only a small share of a keeper's time. */
+static void ask_former_members(const struct trustd *t, struct upkeep *u)
+{
+    json_auto_t *request = json_pack("{sb}", "has_registry", true);
+    struct trust_host self = t->self;
+    uint64_t started_ms = now_ms();
+    struct trust_error ignored;
+
+    if (started_ms < u->former_due_ms)
+        return;
+    self.has_authority = true;
+    (void)trust_take_way_back(t->dir, t->key, request, &self, &ignored);
+    u->former_due_ms = started_ms + (now_ms() - started_ms) * FORMER_PAUSE_FACTOR;
 }
 
 static void run_round(struct trustd *t, struct upkeep *u)
@@ -209,11 +226,12 @@ static void run_round(struct trustd *t, struct upkeep *u)
         say_ready(u);
         if (r < 0)
             trust_note_outcome(t->dir, t->key, &e, NULL);
+        ask_former_members(t, u);
     } else {
         r = trust_refresh(t->dir, false, &e);
         report_shared_key(t, u);
-        report_conflict(t, u);
     }
+    report_conflict(t, u);
     report(t, u, r < 0 ? &e : NULL);
     copies_check_round(t, r == 0 && is_fresh);
 }

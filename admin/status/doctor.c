@@ -81,10 +81,13 @@ static void check_proxy(struct checkup *d)
 
 static void check_former_members(struct checkup *d)
 {
+    const char *dir = admin_setting(&d->host->settings, "cluster-trust-dir");
+
     if (d->host->conflict == NULL)
         return;
-    if (trust_is_contested(admin_setting(&d->host->settings, "cluster-trust-dir")))
-        checkup_add(d, GRADE_FAILED, 0, "%s", d->host->conflict)->advice = TRUST_CONTESTED_ADVICE;
+    if (trust_is_contested(dir))
+        checkup_add(d, GRADE_FAILED, 0, "%s", d->host->conflict)->advice =
+            trust_contested_advice(dir);
     else
         checkup_add(d, GRADE_WARNING, 0, "%s", d->host->conflict);
 }

@@ -281,6 +281,7 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     json_auto_t *response = NULL;
     struct trust_host host;
     char mark[PKI_ID_BYTES];
+    int returned;
 
     if (key == NULL)
         return -1;
@@ -289,13 +290,9 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     json_object_set_new(request, "certificate", json_string(certificate));
     add_proxy(dir, key, request);
     /* trustd's own refreshes do this, so that no command waits for members that are gone. */
-    if (!renew && trust_host_read(dir, &host, e) == 0 &&
-        (response = trust_find_way_back(dir, key, request, &host)) != NULL) {
-        if (trust_bundle_update(dir, key, response, e) < 0)
-            return -1;
-        trust_forget_way_back(dir);
-        return 0;
-    }
+    if (!renew && trust_host_read(dir, &host, e) == 0 && !host.has_authority &&
+        (returned = trust_take_way_back(dir, key, request, &host, e)) != 0)
+        return returned < 0 ? -1 : 0;
     if (ask_for_bundle(dir, key, request, &response, e) == 0 &&
         stay_with_quorum(dir, key, request, &response, e) == 0) {
         /* A member passes its file on, and the sender may be one whose removal it has missed. */

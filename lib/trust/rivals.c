@@ -6,14 +6,17 @@
  */
 #include "lib/trust/rivals.h"
 
+#include <stdlib.h>
 #include <time.h>
 #include "lib/trust/call.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/util/buf.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
 enum { FORMER_MS = 2000, TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300, GAP_S = 3600 };
+enum { SIDES_MAX = 16 };
 
 enum sign { SIGN_NONE, SIGN_SILENT, SIGN_RESPONDS, SIGN_READY };
 
@@ -167,14 +170,77 @@ static json_t *find_witness(const char *dir, struct trust_peer peer, const json_
     return NULL;
 }
 
-/* A host that cannot write this could not install the bundle either. */
-static void write_former(const char *dir, const json_t *former)
+/* The sides that this host has left, oldest first. The file is the last one, with the others in it. */
+static json_t *read_sides(const char *dir)
 {
-    struct trust_error ignored;
-    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+    json_t *last = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL), *sides = json_array();
 
-    if (lock >= 0)
-        trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+    json_array_extend(sides, json_object_get(last, "earlier"));
+    json_object_del(last, "earlier");
+    json_array_append_new(sides, last);
+    return sides;
+}
+
+static json_t *last_side(const json_t *sides)
+{
+    return json_array_get(sides, json_array_size(sides) - 1);
+}
+
+/* Under the directory's lock. A host that cannot write this could not install a bundle either. */
+static void write_sides(const char *dir, json_t *sides)
+{
+    json_auto_t *last = json_copy(last_side(sides));
+    json_auto_t *earlier = json_copy(sides);
+    struct trust_error ignored;
+
+    if (last == NULL) {
+        trust_file_remove(dir, TRUST_FORMER_FILE, &ignored);
+        return;
+    }
+    json_array_remove(earlier, json_array_size(earlier) - 1);
+    json_object_set(last, "earlier", earlier);
+    trust_file_write_json(dir, TRUST_FORMER_FILE, last, &ignored);
+}
+
+static bool is_same_side(const json_t *a, const json_t *b)
+{
+    static const char *const names[] = {"members", "keys", "ca", "followed"};
+
+    for (size_t i = 0; i < ARRAY_LEN(names); i++) {
+        const json_t *x = json_object_get(a, names[i]), *y = json_object_get(b, names[i]);
+
+        if (x != y && !json_equal(x, y))
+            return false;
+    }
+    return true;
+}
+
+/* Its index, or the length of the list. */
+static size_t find_side(const json_t *sides, const json_t *former)
+{
+    size_t i = 0;
+
+    while (i < json_array_size(sides) && !is_same_side(json_array_get(sides, i), former))
+        i++;
+    return i;
+}
+
+/* Under the directory's lock. A full list loses a side without a way back, or else its last one, so
+ * that a rival cannot push out the rightful members by rescuing again and again. */
+static void add_side(const char *dir, json_t *former)
+{
+    json_auto_t *sides = read_sides(dir);
+    size_t spare = json_array_size(sides) - 1;
+
+    if (json_object_update(json_array_get(sides, find_side(sides, former)), former) < 0) {
+        for (size_t i = 0; i < json_array_size(sides); i++)
+            if (!field_flag(json_array_get(sides, i), "open"))
+                spare = i;
+        if (json_array_size(sides) >= SIDES_MAX)
+            json_array_remove(sides, spare);
+        json_array_append(sides, former);
+    }
+    write_sides(dir, sides);
 }
 
 static bool has_lost_most(const json_t *bundle, const json_t *former)
@@ -195,17 +261,25 @@ static bool has_lost_most(const json_t *bundle, const json_t *former)
  * lost after it has dropped them from its list, so a later bundle may be the first to show that. */
 static void open_way_back(const char *dir, const json_t *bundle)
 {
-    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+    json_auto_t *sides = read_sides(dir);
+    json_t *former;
+    size_t i;
 
-    if (!has_lost_most(bundle, former) || field_flag(former, "open"))
-        return;
-    json_object_set(former, "open", json_true());
-    write_former(dir, former);
+    json_array_foreach(sides, i, former) {
+        if (lock >= 0 && has_lost_most(bundle, former) && !field_flag(former, "open")) {
+            json_object_set(former, "open", json_true());
+            write_sides(dir, sides);
+        }
+    }
 }
 
 static void keep_way_back(const char *dir, const struct trust_peer *peer, json_t *dropped,
                           const json_t *bundle)
 {
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
     json_auto_t *former =
         json_pack("{sO so ss ss ss* sI}", "members", dropped, "keys", read_member_keys(dir), "ca",
                   peer->authorities, "revoked", peer->revoked != NULL ? peer->revoked : "",
@@ -215,8 +289,10 @@ static void keep_way_back(const char *dir, const struct trust_peer *peer, json_t
     json_object_set_new(
         former, "followed",
         parse_member_keys(field_text(bundle, "host_keys"), json_object_get(bundle, "members")));
-    write_former(dir, former);
-    open_way_back(dir, bundle);
+    if (has_lost_most(bundle, former))
+        json_object_set(former, "open", json_true());
+    if (lock >= 0)
+        add_side(dir, former);
 }
 
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *request,
@@ -312,7 +388,7 @@ void trust_doubt_removal(const char *dir, const char *key)
     former =
         json_pack("{so ss ss ss* sb}", "members", trust_host_members(dir), "ca", authorities,
                   "revoked", revoked != NULL ? revoked : "", "admitted", admitted, "open", true);
-    trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+    add_side(dir, former);
 }
 
 /* The member that was removed before `left_at`, or NULL. One that was removed after this host had
@@ -387,50 +463,89 @@ static char *describe_claim(const json_t *former, const char *removed, const cha
 }
 
 /* `name` NULL: they claim nothing. A join may have deleted the file meanwhile. */
-static void note_claim(const char *dir, const char *name, bool contests)
+static void note_claim(const char *dir, const json_t *side, const char *name, bool contests)
 {
     struct trust_error ignored;
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
-    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+    json_auto_t *sides = read_sides(dir);
+    json_t *former = json_array_get(sides, find_side(sides, side));
 
     if (lock < 0 || former == NULL)
         return;
     if (contests) {
         CLEANUP(freep) char *text = describe_claim(
             former, name,
-            " before this host followed its rescue or restore. This host serves neither side until "
-            "you run `conclave join` here with a token of the rightful one");
+            trust_file_exists(dir, TRUST_REGISTRY_FILE)
+                ? " before this host followed its rescue or restore and became a member there. "
+                  "That member still runs, but this host's proxy serves neither side"
+                : " before this host followed its rescue or restore. This host serves neither side "
+                  "until you run `conclave join` here with a token of the rightful one");
 
         trust_file_write(dir, TRUST_CONTESTED_FILE, text, &ignored);
     }
     json_object_set_new(former, "removed", json_string(name != NULL ? name : ""));
-    trust_file_write_json(dir, TRUST_FORMER_FILE, former, &ignored);
+    write_sides(dir, sides);
 }
 
-json_t *trust_find_way_back(const char *dir, const char *key, const json_t *request,
-                            const struct trust_host *host)
+static void forget_side(const char *dir, const json_t *former, bool with_later_ones)
 {
-    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
-    int64_t left_at = field_number(former, "left_at");
-    json_auto_t *bundle = NULL;
-    json_auto_t *keys = NULL;
-    const char *removed, *first;
+    struct trust_error ignored;
+    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
+    json_auto_t *sides = read_sides(dir);
+    size_t i = find_side(sides, former);
 
-    if (!field_flag(former, "open") || host->has_authority)
-        return NULL;
-    bundle = ask_former(former, key, request, host->trust_port);
-    keys = read_member_keys(dir);
-    removed = find_removed(bundle, keys);
-    first = find_removed_first(bundle, json_object_get(former, "followed"), left_at);
+    while (json_array_remove(sides, i) == 0 && with_later_ones) {
+    }
+    if (lock >= 0)
+        write_sides(dir, sides);
+}
+
+/* The bundle of that side if the host is to return to it; otherwise NULL. */
+static json_t *hear_side(const char *dir, const char *key, const json_t *request,
+                         const struct trust_host *host, json_t *former, bool is_last)
+{
+    int64_t left_at = field_number(former, "left_at");
+    json_auto_t *bundle = ask_former(former, key, request, host->trust_port);
+    json_auto_t *keys = read_member_keys(dir);
+    json_t *followed = json_object_get(former, "followed");
+    const char *removed = find_removed(bundle, keys);
+    const char *first = find_removed_first(bundle, followed, left_at);
+    bool has_no_claim = bundle != NULL && removed == NULL && find_removed(bundle, followed) == NULL;
+
     /* A host that was only told of its removal has followed nobody. */
-    if ((left_at == 0 ? removed : first) != NULL && trusts_former_ca(dir, former))
+    if ((left_at == 0 ? removed : first) != NULL && !host->has_authority &&
+        trusts_former_ca(dir, former))
         return TAKE(bundle);
-    /* Their addresses belong to the rescued cluster by now, as after they have joined it. */
-    if (has_lost_most(bundle, former))
-        trust_forget_way_back(dir);
+    /* In the first case, their addresses belong to the rescued cluster, as after they have joined it. */
+    if (has_lost_most(bundle, former) || (has_no_claim && !is_last))
+        forget_side(dir, former, false);
     else
-        note_claim(dir, first != NULL ? first : removed, first != NULL);
+        note_claim(dir, former, first != NULL ? first : removed, first != NULL);
     return NULL;
+}
+
+/* Each side that is gone costs timeouts, so those between the first and the last take turns. */
+int trust_take_way_back(const char *dir, const char *key, const json_t *request,
+                        const struct trust_host *host, struct trust_error *e)
+{
+    json_auto_t *sides = read_sides(dir);
+    size_t count = json_array_size(sides), i;
+    size_t turn = count > 2 ? 1 + arc4random_uniform((uint32_t)count - 2) : 0;
+    json_t *former;
+
+    json_array_foreach(sides, i, former) {
+        json_auto_t *bundle = NULL;
+
+        if (field_flag(former, "open") && (i == 0 || i == turn || i + 1 == count))
+            bundle = hear_side(dir, key, request, host, former, i + 1 == count);
+        if (bundle == NULL)
+            continue;
+        if (trust_bundle_update(dir, key, bundle, e) < 0)
+            return -1;
+        forget_side(dir, former, true);
+        return 1;
+    }
+    return 0;
 }
 
 bool trust_is_contested(const char *dir)
@@ -438,23 +553,25 @@ bool trust_is_contested(const char *dir)
     return trust_file_exists(dir, TRUST_CONTESTED_FILE);
 }
 
+const char *trust_contested_advice(const char *dir)
+{
+    if (trust_file_exists(dir, TRUST_REGISTRY_FILE))
+        return "Decide which side has the right data. If it is this one, stop the former members for good, and run `conclave join --standby TOKEN` here with a token of this side. Otherwise run `conclave leave` here, and join the other side (docs/managed-clusters.md).";
+    return "Decide which side has the right data, and get a token there. Then run `conclave join TOKEN` here, with this host's --proxy or --standby (docs/managed-clusters.md).";
+}
+
 char *trust_describe_conflict(const char *dir)
 {
-    json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
+    json_auto_t *sides = read_sides(dir);
+    json_t *former;
+    size_t i;
 
     if (trust_is_contested(dir))
         return trust_file_read(dir, TRUST_CONTESTED_FILE, NULL);
-    if (field_is(former, "removed", "") || trust_file_exists(dir, TRUST_REGISTRY_FILE))
-        return NULL;
-    return describe_claim(former, field_text(former, "removed"),
-                          ". This host stays with the rescued or restored cluster");
-}
-
-void trust_forget_way_back(const char *dir)
-{
-    struct trust_error ignored;
-    CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
-
-    if (lock >= 0)
-        trust_file_remove(dir, TRUST_FORMER_FILE, &ignored);
+    json_array_foreach(sides, i, former) {
+        if (!field_is(former, "removed", "") && !trust_file_exists(dir, TRUST_REGISTRY_FILE))
+            return describe_claim(former, field_text(former, "removed"),
+                                  ". This host stays with the rescued or restored cluster");
+    }
+    return NULL;
 }

@@ -8,8 +8,8 @@ import socket
 import time
 
 from tests.lib import expect, expect_in, options, throughout
-from tests.trust.estate import NEEDS, Estate, insist, needs_driver, refuses, until
-from tests.trust.scenes import BACKUP, PLANTED, configure, entry, prepare_proxy, split_at, take_over
+from tests.trust.estate import NEEDS, Estate, Host, insist, needs_driver, refuses, until
+from tests.trust.scenes import BACKUP, PLANTED, configure, entry, prepare, prepare_proxy, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
 
 
@@ -229,22 +229,27 @@ def test_former_members_do_not_take_hosts_back(case: str) -> None:
         expect("the side after a join", (n1.key_id() in app.revoked(), (app.dir / "authority/former.json").exists()), (True, False))
 
 
+def capture(e: Estate, host: Host, n1: Host, n2: Host, n3: Host) -> None:
+    """The host misses the removal of n2, and follows its rescue. n1 and n3 are left stopped."""
+    for each in (n2, host):
+        each.stop()
+    e.force(n2)
+    insist(lambda: n1.ask("remove", name="n2"))
+    removed_at = time.time()
+    for each in (n1, n3):
+        each.stop()
+    n2.start()
+    insist(lambda: n2.ask("take-over"))
+    until("the order can be told", lambda: time.time() > removed_at + 2)
+    until("it follows", lambda: host.conclave("cert", "renew", status=None) and host.read("members") == f"n2={n2.address}\n")
+
+
 @options(needs=NEEDS, cases=("former", "rescued"))
 def test_host_that_cannot_return_serves_neither_side(case: str) -> None:
     """The case is the side that it joins in the end."""
     with Estate(lifetime_s=600) as e:
         (n1, n2, n3), app = e.three(), e.join("app", "proxy")
-        for host in (n2, app):
-            host.stop()
-        e.force(n2)
-        insist(lambda: n1.ask("remove", name="n2"))
-        removed_at = time.time()
-        for host in (n1, n3):
-            host.stop()
-        n2.start()
-        insist(lambda: n2.ask("take-over"))
-        until("the order can be told", lambda: time.time() > removed_at + 2)
-        until("it follows", lambda: app.conclave("cert", "renew", status=None) and app.read("members") == f"n2={n2.address}\n")
+        capture(e, app, n1, n2, n3)
         insist(lambda: n2.ask("rotate", finish=True))
         until("it sees the end of the rotation", lambda: app.conclave("cert", "renew") and app.read("ca.pem") == n2.read("ca.pem"))
         n2.cut(n1, n3)
@@ -272,6 +277,59 @@ def test_host_that_cannot_return_serves_neither_side(case: str) -> None:
         expect_in("Stopping the proxy, which serves neither side", app.conclave("join", "--proxy", token, "--timeout=3s", status=None))
         expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.revoked()], [n2] if case == "former" else [n1, n3])
         expect("what is left of the conflict", [name for name in ("contested", "authority/former.json") if (app.dir / name).exists()], [])
+
+
+def join_side(e: Estate, host: Host, member: Host) -> None:
+    host.raft = member.raft
+    with e.lock:
+        e.add_member(host.peer_url, member.raft, name=host.name)
+    host.start()
+    until(f"{host} has the CA key", host.has_authority)
+
+
+@options(needs=NEEDS, cases=("second", "list-is-full"))
+def test_further_rescues_do_not_hide_the_first_members(case: str) -> None:
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        capture(e, app, n1, n2, n3)
+        heir, other = Host(e, "heir"), Host(e, "other")
+        for host in (heir, other):
+            insist(lambda h=host: h.enroll(e.token("standby", at=n2)))
+            join_side(e, host, n2)
+        until("it knows all three", lambda: app.conclave("cert", "renew") and len(app.read("members").split()) == 3)
+        for host in (n2, other):
+            host.stop()
+        heir.raft = {key: m for key, m in heir.raft.items() if m["peerURLs"] == [heir.peer_url]}
+        insist(lambda: heir.ask("take-over"))
+        if case == "list-is-full":
+            first = json.loads(app.read("authority/former.json"))
+            sides = [first] + [first | {"members": {f"gone{i}": n2.address}} for i in range(15)]
+            (app.dir / "authority/former.json").write_text(json.dumps(sides[-1] | {"earlier": sides[:-1]}))
+        until("it follows again", lambda: app.conclave("cert", "renew") and app.read("members") == f"heir={heir.address}\n")
+        heir.cut(n1, n3)
+        for host in (n1, n3, app):
+            host.start()
+        until("it leaves that side", lambda: (app.dir / "contested").exists() or "n1=" in app.read("members"))
+
+
+@needs_driver
+def test_standby_that_has_joined_a_removed_member_reports_it() -> None:
+    with Estate(lifetime_s=600) as e:
+        (n1, n2, n3), standby = e.three(), e.join("s1", "standby")
+        capture(e, standby, n1, n2, n3)
+        n2.cut(n1, n3)
+        join_side(e, standby, n2)
+        for host in (n1, n3):
+            host.start()
+        claim = "have removed n2 before this host followed its rescue or restore and became a member there"
+        until("it hears of the removal", lambda: claim in standby.log())
+        expect("its CA key, and whether its proxy is stopped", (standby.has_authority(), (standby.dir / "contested").exists()), (True, True))
+        prepare(standby)
+        expect_in(claim, " ".join(standby.conclave("status", "--timeout=1s", status=None).split()))
+        report = json.loads(standby.conclave("doctor", "--timeout=1s", "--sample=0", "-w", "json", status=None))
+        expect_in("run `conclave leave` here", report["checks"]["former-side"]["advice"])
+        insist(lambda: standby.enroll(e.token("standby", at=n2)))
+        expect("what is left of the conflict", [name for name in ("contested", "authority/former.json") if (standby.dir / name).exists()], [])
 
 
 @needs_driver
