@@ -23,6 +23,7 @@
 #include "lib/conf/settings_table.h"
 #include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
+#include "lib/settings/misplaced.h"
 #include "lib/settings/settings.h"
 #include "lib/util/mask.h"
 #include "lib/util/same_file.h"
@@ -493,15 +494,21 @@ static char *peer_file(const struct planner *p, const char *kind)
 
 static int check_nothing_opens(const struct planner *p)
 {
-    const char *obstacle = closed_settings_obstacle(
-        (struct closed_settings){.auth_token = setting(p, "auth-token"),
-                                 .v2v3_prefix = setting(p, "experimental-enable-v2v3"),
-                                 .serves_v2 = admin_setting_is_given(&p->settings, "enable-v2") &&
-                                              admin_setting_is_on(&p->settings, "enable-v2")});
+    const char *file = config_file_of(&p->unit);
+    CLEANUP(freep) char *path = *file != '\0' ? absolute(p, file) : NULL;
+    CLEANUP(freep) char *misplaced = path != NULL ? settings_misplaced_key(path) : NULL;
+    const char *obstacle = closed_settings_obstacle((struct closed_settings){
+        .auth_token = setting(p, "auth-token"),
+        .v2v3_prefix = setting(p, "experimental-enable-v2v3"),
+        .serves_v2 = admin_setting_is_given(&p->settings, "enable-v2") &&
+                     admin_setting_is_on(&p->settings, "enable-v2"),
+        .has_empty_whitelist_flag = path == NULL &&
+                                    admin_setting_is_given(&p->settings, "host-whitelist") &&
+                                    *setting(p, "host-whitelist") == '\0'});
 
-    if (obstacle == NULL || p->unit.runs_conclave)
+    if ((obstacle == NULL && misplaced == NULL) || p->unit.runs_conclave)
         return 0;
-    return admin_fail("cannot adopt %s: %s", p->unit.name, obstacle);
+    return admin_fail("cannot adopt %s: %s", p->unit.name, obstacle != NULL ? obstacle : misplaced);
 }
 
 static int write_config(struct planner *p)

@@ -39,6 +39,7 @@ struct setting_value {
     char *text; /* NULL: not given */
     enum setting_source source;
     unsigned int line, column; /* in the file, from 1 */
+    bool is_in_block;          /* of the file, and not at its top level */
     bool overridden;           /* by settings_override */
 };
 

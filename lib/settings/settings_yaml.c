@@ -321,6 +321,7 @@ static int read_value(struct yaml_reader *rd, size_t id, const char *key,
     v->source = SOURCE_FILE;
     v->line = (unsigned int)key_node->start_mark.line + 1;
     v->column = (unsigned int)key_node->start_mark.column + 1;
+    v->is_in_block = strchr(key, '.') != NULL;
     if (strcmp(d->name, "cluster-members") == 0 && is_empty(n))
         return yaml_fail_at(rd, key_node->start_mark, "%s: no member is named", key);
     /* `spares: []` admits no standby, whereas a file without the key admits all. */

@@ -16,6 +16,7 @@
 #include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
 #include "lib/log/log.h"
+#include "lib/settings/misplaced.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/helper.h"
@@ -176,8 +177,8 @@ static bool may_override(const struct setting_def *d, const struct setting_layer
            strncmp(d->name, "log", 3) == 0;
 }
 
-/* With a configuration file, etcd ignores flags and variables, so those that remain in its unit may
- * say anything. Returns the refusal (free()) if one of them would count now, or else NULL. */
+/* With a configuration file, etcd ignores flags, variables and misplaced keys, so those may say anything.
+ * Returns the refusal (free()) if one of them would count now, or else NULL. */
 static char *override_obstacle(const char *data_dir, const struct settings *s)
 {
     CLEANUP(settings_error_fini) struct settings_error error = {0};
@@ -202,7 +203,7 @@ static char *override_obstacle(const char *data_dir, const struct settings *s)
         buf_appendf(&names, "%s%s", names.len > 0 ? ", " : "", name);
     }
     if (names.len == 0)
-        return NULL;
+        return settings_misplaced_key(s->file);
     return xasprintf(
         "etcd used only %s, but in Conclave these would override it: %.*s. Remove them, or "
         "move those that you want into the file",
@@ -221,7 +222,10 @@ static const char *settings_obstacle(const struct settings *s)
     return closed_settings_obstacle((struct closed_settings){
         .auth_token = settings_text(s, "auth-token"),
         .v2v3_prefix = settings_text(s, "experimental-enable-v2v3"),
-        .serves_v2 = settings_is_given(s, "enable-v2") && settings_bool(s, "enable-v2")});
+        .serves_v2 = settings_is_given(s, "enable-v2") && settings_bool(s, "enable-v2"),
+        .has_empty_whitelist_flag =
+            s->values[settings_find("host-whitelist")].source == SOURCE_FLAG &&
+            *settings_text(s, "host-whitelist") == '\0'});
 }
 
 int takeover_run(const char *data_dir, const struct settings *s, const char *libexec_dir,

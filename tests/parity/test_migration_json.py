@@ -189,6 +189,23 @@ def test_v2_wait_skips_no_event_that_the_migration_has_dropped():
         expect_in('"errorCode":401', member.http(f"/v2/keys/queue?wait=true&recursive=true&waitIndex={first}")[1])
 
 
+@options(cases=["client-cert-auth", "experimental-peer-skip-client-san-verification"], not_on_etcd="it only opens its own")
+def test_key_that_etcd_has_ignored_is_refused(key):
+    with etcd() as cluster:
+        member, _ = start_etcd_with_file(cluster, f"{key}: true\n")
+        result = adopt(member, "--dry-run")
+        expect_in(f"etcd ignores {key} at the top level", result.stdout + result.stderr)
+        member.stop()
+        member.target = Target.from_environment()
+        member.start()
+        status, member.proc = member.proc.wait(60), None
+        expect("the exit status", status, 1)
+        expect_in(f"etcd ignores {key} at the top level", member.log())
+        file = pathlib.Path(cluster.dir, "etcd.yml")
+        file.write_text(file.read_text().replace(f"{key}: true", f"{key}: false"))
+        restart(member)
+
+
 @options(cases=["moved", "copied", "other", "unreadable"], not_on_etcd="it only opens its own")
 def test_data_dir_beside_the_file(case):
     with etcd() as cluster:

@@ -173,6 +173,7 @@ def test_settings_that_would_open_something_are_refused():
         for flags, remedy in ((["--enable-grpc-gateway=false"], "Set console to off"),
                               (["--auth-token="], "set auth-token to simple"),
                               (["--enable-v2", "--experimental-enable-v2v3=/v2"], "Remove that setting"),
+                              (["--host-whitelist="], "Name the hosts"),
                               (["--migrate-from-version=3.5"], "such as 3.5.16")):
             switch(cluster, flags=flags)
             expect_in(remedy, refusal(member) or "it serves")
@@ -187,6 +188,7 @@ def test_adoption_keeps_the_settings_closed():
         member = cluster.members[0]
         for flags, status, text in ((["--enable-grpc-gateway=false"], 0, 'console: "off"'),
                                     (["--auth-token="], 1, "set auth-token to simple"),
+                                    (["--host-whitelist="], 1, "Name the hosts"),
                                     (["--enable-v2", "--experimental-enable-v2v3=/v2"], 1, "Remove that setting")):
             member.flags = flags
             result = adopt(cluster.start().members[0], "--dry-run")
