@@ -82,6 +82,8 @@ ELSEWHERE = {
     "`%s` opens it": "recovery/pipes/snapshots",
     "`age-keygen -y`": "recovery/pipes/packing",
     "it is a v2 backup": "cluster/storage/takeover/takeover-v2-backup",
+    "with a token of the rightful": "trust/rescues/host-that-cannot-return-serves-neither-side",
+    "Decide which side has the right data": "trust/rescues/host-that-cannot-return-serves-neither-side",
     "the snapshot lacks the v2 keys and users": "parity/migration-snapshots/snapshot-has-closed-v2-data-only-for-its-owner",
     "replace those that differ in": "parity/migration-rules/revocation-in-the-log-with-an-older-key",
     "its snapshot could lack acknowledged": "degradation/joining/member-in-doubt-refuses-a-snapshot",
