@@ -5,6 +5,9 @@
 #include <stdbool.h>
 
 #define SERVER_AUDIT_FAILURE "the audit log cannot be written, or is too slow"
+#define SERVER_AUDIT_REFUSAL "etcdserver: too many requests: " SERVER_AUDIT_FAILURE
+/* With its ID in this field, a proxy says that it tries other members after that error. */
+#define SERVER_RETRIES_FIELD "x-conclave-retries"
 
 struct server;
 struct server_call;

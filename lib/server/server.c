@@ -57,7 +57,7 @@ static void refuse_waiting(struct server_request *r)
 
 void server_audit_refuse(struct server_request *r)
 {
-    static const char text[] = "etcdserver: too many requests: " SERVER_AUDIT_FAILURE;
+    static const char text[] = SERVER_AUDIT_REFUSAL;
 
     limit_hit(LIMIT_AUDIT_LOG, 0, http_req_peer(r->http));
     server_request_step_aside(r);

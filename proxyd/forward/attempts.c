@@ -9,6 +9,7 @@
 #include "proxyd/proxyd.h"
 #include "proxyd/status.h"
 #include "proxyd/upstream/endpoint.h"
+#include "proxyd/upstream/grpc_call.h"
 #include "proxyd/upstream/members.h"
 
 enum { PAUSE_MS = 50, RETRY_MS_MAX = 5000, PROGRESS_MS = BUDGET_STALL_MS / 5 };
@@ -22,7 +23,7 @@ bool attempts_have_time(struct attempts *a)
 
 void attempts_reset(struct attempts *a)
 {
-    a->tried = a->give_up_ms = 0;
+    a->tried = a->refused = a->give_up_ms = 0;
 }
 
 void attempts_fail(struct attempts *a, int status, const char *text)
@@ -47,6 +48,28 @@ static struct endpoint *pick(struct attempts *a)
 bool attempts_have_member(struct attempts *a)
 {
     return pick(a) != NULL;
+}
+
+struct http_client *attempts_client(struct attempts *a, enum traffic traffic)
+{
+    a->client = endpoint_client_for(a->at, traffic);
+    return a->client;
+}
+
+/* An endpoint that has failed in another way may yet serve the request. */
+bool attempts_note_failure(struct attempts *a, struct bytes text)
+{
+    members_note_failure(a->p->members, a->at, a->client, text);
+    if (!refusal_is_of_one_member(text))
+        return false;
+    a->refused |= UINT64_C(1) << endpoint_number(a->at);
+    return (a->tried & ~a->refused) != 0 ||
+           members_have_alternative(a->p->members, a->at, a->tried);
+}
+
+bool attempts_await_voter(struct attempts *a)
+{
+    return members_have_alternative(a->p->members, a->at, UINT64_MAX);
 }
 
 void attempts_next(struct attempts *a)

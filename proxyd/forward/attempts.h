@@ -11,10 +11,13 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/server/budget.h"
+#include "lib/util/bytes.h"
 #include "lib/util/list.h"
+#include "proxyd/upstream/traffic.h"
 
 struct endpoint;
 struct http_call;
+struct http_client;
 struct loop_timer;
 struct proxyd;
 struct server_request;
@@ -46,6 +49,8 @@ struct attempts {
     const struct attempt_ops *ops;
     enum attempt_order order;
     struct endpoint *at;        /* of the latest attempt */
+    struct http_client *client; /* of that attempt, while it lasts */
+    uint64_t refused;           /* a bit for each endpoint whose member has refused the request */
     uint64_t tried;             /* a bit for each endpoint of this round */
     uint64_t give_up_ms;        /* 0: nothing has failed yet */
     uint64_t began_ns, sent_ns; /* of the first and the latest attempt */
@@ -58,6 +63,13 @@ struct attempts {
 void attempts_start(struct attempts *a);
 /* Sends to the next member, waits for one, or fails the request. */
 void attempts_next(struct attempts *a);
+/* The connection for the attempt at a->at. */
+struct http_client *attempts_client(struct attempts *a, enum traffic traffic);
+/* The attempt has failed with this text. Returns true if its member has refused the request for a reason
+ * of its own, and another may serve it. */
+bool attempts_note_failure(struct attempts *a, struct bytes text);
+/* A learner was chosen because no voter is connected. Returns true if one may be found soon. */
+bool attempts_await_voter(struct attempts *a);
 /* Whether this round has a member left. */
 bool attempts_have_member(struct attempts *a);
 /* Whether there is time for another attempt. The first call starts the clock. */

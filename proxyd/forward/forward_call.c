@@ -32,7 +32,6 @@ struct forward_call {
     struct buf response;                 /* framed; what has not been passed on */
     size_t unconsumed;                   /* bytes from the member that the client has not taken */
     uint64_t revision_min;               /* for serializable ordering */
-    uint64_t verify_only;                /* a bit for each endpoint that cannot sign a token */
     struct namespace_stream translation; /* of a unary response, into `response` */
     size_t passed_on;                    /* of a large one that is complete; otherwise 0 */
 };
@@ -310,21 +309,14 @@ static bool take_success(struct forward_call *f)
     return false;
 }
 
-/* Waiting helps only if a member has failed the login for another reason. */
-static bool another_may_sign(struct forward_call *f)
-{
-    f->verify_only |= UINT64_C(1) << endpoint_number(f->attempts.at);
-    return (f->attempts.tried & ~f->verify_only) != 0 || attempts_have_member(&f->attempts);
-}
-
 static bool may_retry(struct forward_call *f, int code, struct bytes text)
 {
     int outcome = grpc_outcome_of_text(text);
 
     if (outcome == OUT_NOT_SUPPORTED_FOR_LEARNER && endpoint_is_learner(f->attempts.at))
-        return false; /* it was chosen because there are only learners */
-    if (outcome == OUT_VERIFY_ONLY)
-        return another_may_sign(f);
+        return attempts_await_voter(&f->attempts);
+    if (attempts_note_failure(&f->attempts, text))
+        return true;
     if (outcome == OUT_NOT_LEADER && (f->method->flags & METHOD_LEADER) != 0)
         return true;
     return reads(f) ? refusal_is_temporary(code, text) : refusal_is_harmless(text);
@@ -354,6 +346,8 @@ static bool take_loss(struct forward_call *f)
 {
     uint32_t reset = http_call_reset_code(f->upstream);
 
+    if (reset == HTTP_RESET_REFUSED_STREAM)
+        (void)attempts_note_failure(&f->attempts, REFUSAL_NOT_SENT);
     if (server_call_is_late(f->call))
         server_call_fail(f->call, OUT_TIMEOUT);
     else if (f->call->streaming)
@@ -404,7 +398,7 @@ static bool send_to_member(struct attempts *a)
     prefix[0] = f->call->is_compressed && !lists_proxies(f);
     fields = forward_fields_of_call(a->p, f->call);
     f->upstream = http_call_start(
-        endpoint_client_for(a->at, traffic_of_call(f->method, f->request)),
+        attempts_client(a, traffic_of_call(f->method, f->request)),
         &(struct http_call_args){
             .method = BYTES_LIT("POST"),
             .path = bytes_str(f->method->path),

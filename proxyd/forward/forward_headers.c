@@ -7,6 +7,7 @@
 #include "lib/http/http_access.h"
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/call.h"
 #include "lib/server/client.h"
 #include "lib/server/passive.h"
@@ -19,6 +20,7 @@
 #define PROXY_IDS BYTES_LIT(SERVER_PROXY_FIELD)
 #define FORWARDED_FOR BYTES_LIT("x-forwarded-for")
 #define WAITED BYTES_LIT(SERVER_WAITED_FIELD)
+#define RETRIES BYTES_LIT(SERVER_RETRIES_FIELD)
 #define VIA BYTES_LIT("via")
 /* With this field, members do not take the name in the proxy's certificate for a user. */
 #define FOR_OTHERS BYTES_LIT("grpcgateway-accept")
@@ -180,6 +182,7 @@ static struct bytes begin_request(struct proxyd *p, const struct http_req *req, 
     for (size_t i = 0; i < ARRAY_LEN(names); i++)
         add(p, names[i], values[i]);
     add(p, FOR_OTHERS, BYTES_LIT("application/grpc"));
+    add(p, RETRIES, bytes_str(p->id));
     if (r->is_console)
         add(p, BYTES_LIT(SERVER_CONSOLE_FIELD), BYTES_LIT("1"));
     if (timeout_ms >= 0)
@@ -193,7 +196,7 @@ static struct bytes begin_request(struct proxyd *p, const struct http_req *req, 
 
 static bool is_end_to_end(struct bytes name, struct bytes connection)
 {
-    static const struct bytes own[] = {FORWARDED_FOR, PROXY_IDS, VIA, FOR_OTHERS};
+    static const struct bytes own[] = {FORWARDED_FOR, PROXY_IDS, VIA, FOR_OTHERS, RETRIES};
 
     return !is_hop_by_hop(name) && !is_in(name, own, ARRAY_LEN(own)) && !list_has(connection, name);
 }

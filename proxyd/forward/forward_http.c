@@ -204,7 +204,7 @@ static void on_member_data(void *user, struct http_call *upstream, struct bytes 
 
 /* ---- the end of an attempt; these functions return true if another one is to follow ---- */
 
-static bool may_retry(const struct forward *f)
+static bool may_retry(struct forward *f)
 {
     struct bytes body = buf_bytes(&f->response), text;
 
@@ -212,10 +212,14 @@ static bool may_retry(const struct forward *f)
         return false;
     if (peek_starts_with(body, BYTES_LIT("{\"errorCode\":300,"))) /* v2: Raft's error */
         text = peek_after(body, "\"cause\":\"");
+    else if (http_call_status(f->upstream) == 429 && !peek_starts_with(body, BYTES_LIT("{")))
+        text = body;
     else
         text = peek_after(body, "\"message\":\"");
+    if (attempts_note_failure(&f->attempts, text))
+        return true;
     if (refusal_is_of_learner(text) && endpoint_is_learner(f->attempts.at))
-        return false; /* it was chosen because there are only learners */
+        return attempts_await_voter(&f->attempts);
     return f->reads ? refusal_is_temporary(GRPC_UNKNOWN, text) : refusal_is_harmless(text);
 }
 
@@ -243,6 +247,8 @@ static bool take_response(struct forward *f)
 
 static bool take_loss(struct forward *f)
 {
+    if (http_call_reset_code(f->upstream) == HTTP_RESET_REFUSED_STREAM)
+        (void)attempts_note_failure(&f->attempts, REFUSAL_NOT_SENT);
     if (f->position.is_complete)
         end_response(f);
     else if (f->begun && !f->waits)
@@ -297,7 +303,7 @@ static bool send_to_member(struct attempts *a)
         v2_position_put_path(&f->position, path, &resumed);
         path = buf_bytes(&resumed);
     }
-    f->upstream = http_call_start(endpoint_client_for(a->at, traffic_of(f)),
+    f->upstream = http_call_start(attempts_client(a, traffic_of(f)),
                                   &(struct http_call_args){
                                       .method = http_req_method(f->req),
                                       .path = path,

@@ -393,6 +393,8 @@ static void on_answer(void *user, int code, struct bytes message)
         enter(c);
     } else if (code == GRPC_OK) {
         take_txn(c, message);
+    } else if (c->step == WITHDRAW && refusal_is_of_one_member(message)) {
+        try_again(c, message); /* No client waits for the error, and the key blocks others. */
     } else if (is_repeatable(c) ? refusal_is_temporary(code, message)
                                 : refusal_is_harmless(message)) {
         try_again(c, message);

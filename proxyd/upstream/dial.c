@@ -53,7 +53,8 @@ const char *dial_address(char *const *addresses, size_t attempt)
     return addresses[attempt % count];
 }
 
-char *dial_error(const struct http_client *client, int error, const struct url *url, bool is_peer)
+char *dial_error(const struct proxyd *p, const struct http_client *client, int error,
+                 const struct url *url, bool is_peer)
 {
     const char *tls_error = http_client_tls_error(client);
     const char *cause = error != 0 ? strerror(-error) : "it closed the connection";
@@ -62,6 +63,11 @@ char *dial_error(const struct http_client *client, int error, const struct url *
 
     if (*tls_error != '\0' && is_peer)
         return xstrdup(tls_error);
+    if (*tls_error != '\0' && *p->conf->endpoints != '\0')
+        return xasprintf(
+            "%s (check the URL and peer-trusted-ca-file, which is --cacert for grpc-proxy; "
+            "only members with auto-tls need proxy-insecure-skip-tls-verify)",
+            tls_error);
     if (*tls_error != '\0')
         return xasprintf("%s (check the URL and the TLS files; only members with auto-tls need "
                          "proxy-insecure-skip-tls-verify)",

@@ -25,7 +25,8 @@ struct http_client *dial(const struct proxyd *p, const struct dial_args *args);
 /* A member may listen on only one of the addresses of its name, so each attempt takes the next. */
 const char *dial_address(char *const *addresses, size_t attempt);
 /* The cause to log, from on_disconnected, with the likely mistake in the settings. free() */
-char *dial_error(const struct http_client *client, int error, const struct url *url, bool is_peer);
+char *dial_error(const struct proxyd *p, const struct http_client *client, int error,
+                 const struct url *url, bool is_peer);
 /* Limits a time from the settings to the range from 100 ms to a day. */
 uint64_t dial_bounded_ms(uint64_t ms);
 

@@ -26,6 +26,7 @@
 #include "proxyd/upstream/pin.h"
 #include "proxyd/upstream/pool.h"
 #include "proxyd/upstream/pulse.h"
+#include "proxyd/upstream/refusers.h"
 
 enum {
     RETRY_MS_MIN = 100,
@@ -59,16 +60,25 @@ static enum fitness judge(const struct endpoint *e)
     return e->is_low_on_space ? FITNESS_LOW_ON_SPACE : FITNESS_FIT;
 }
 
+static bool is_refuser(const struct endpoint *e, uint64_t member_id)
+{
+    return refusers_has(e->args.refusers, member_id, loop_now_ms(e->args.p->loop));
+}
+
 static void update_fitness(struct endpoint *e)
 {
     enum fitness before = e->fitness, fitness = judge(e);
+    bool was_healthy = before >= FITNESS_REFUSING, is_healthy = fitness == FITNESS_FIT;
+    const char *text = fitness_text(fitness); /* members.c logs refusals, with their cause */
 
+    if (is_healthy && is_refuser(e, e->identity.member_id))
+        fitness = FITNESS_REFUSING;
     if (fitness == before)
         return;
-    if (!e->is_candidate && (before != FITNESS_UNKNOWN || fitness != FITNESS_FIT))
-        log_info("the member at %s %s", e->url.text, fitness_text(fitness));
+    if (!e->is_candidate && (!is_healthy || (before != FITNESS_UNKNOWN && !was_healthy)))
+        log_info("the member at %s %s", e->url.text, text);
     e->fitness = fitness;
-    report(e, before == FITNESS_FIT ? ENDPOINT_FAILED : ENDPOINT_CHANGED);
+    report(e, was_healthy && !is_healthy ? ENDPOINT_FAILED : ENDPOINT_CHANGED);
 }
 
 static void set_fitness(struct endpoint *e, enum fitness checked)
@@ -295,10 +305,15 @@ static void check(struct endpoint *e)
         e->is_checking = true;
 }
 
+void endpoint_update_fitness(struct endpoint *e)
+{
+    if (is_connected(e))
+        update_fitness(e);
+}
+
 static void on_pulse_news(void *user)
 {
-    if (is_connected(user))
-        update_fitness(user);
+    endpoint_update_fitness(user);
 }
 
 static uint64_t bytes_received(void *user)
@@ -386,6 +401,13 @@ static bool is_fit(void *user)
     return e->fitness >= FITNESS_LOW_ON_SPACE;
 }
 
+static bool avoids(void *user, uint64_t member_id)
+{
+    const struct endpoint *e = user;
+
+    return e->fitness == FITNESS_FIT && is_refuser(e, member_id);
+}
+
 static void on_address(void *user, char *const *addresses, const char *why)
 {
     struct endpoint *e = user;
@@ -427,6 +449,7 @@ struct endpoint *endpoint_new(const struct endpoint_args *args, const char *url)
                                            .on_open = on_open,
                                            .on_lost = on_lost,
                                            .is_fit = is_fit,
+                                           .avoids = avoids,
                                            .user = e});
     e->timer = loop_timer_new(args->p->loop, "member", on_timer, e);
     loop_timer_start(e->timer, 0, 0);

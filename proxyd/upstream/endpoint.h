@@ -16,6 +16,7 @@ struct http_call;
 struct members;
 struct pin;
 struct proxyd;
+struct refusers;
 struct tls_context;
 
 enum endpoint_event {
@@ -32,6 +33,7 @@ struct endpoint_args {
     struct members *members;
     /* For every connection: false if its member may belong to a second bootstrap. */
     bool (*vet)(struct members *m, const struct identity *identity, bool serves);
+    const struct refusers *refusers;
     unsigned int number;
     void (*on_event)(void *user, struct endpoint *e, enum endpoint_event event);
     void *user;
@@ -78,7 +80,8 @@ struct endpoint *endpoint_new_candidate(struct endpoint *of,
                                         void (*on_event)(void *user, struct endpoint *e,
                                                          enum endpoint_event event),
                                         void *user);
-void endpoint_free(struct endpoint *e); /* its calls end */
+void endpoint_free(struct endpoint *e);           /* its calls end */
+void endpoint_update_fitness(struct endpoint *e); /* after a change of the refusers */
 /* It is connected and belongs to the pinned cluster. */
 bool endpoint_is_usable(const struct endpoint *e);
 /* Returns true if the response came from this proxy; the endpoint is then never used again. */

@@ -25,6 +25,7 @@ const char *fitness_text(enum fitness fitness)
         [FITNESS_SILENT] = "does not answer",
         [FITNESS_STALLED] = "has no leader or cannot read",
         [FITNESS_LOW_ON_SPACE] = "is low on disk space",
+        [FITNESS_REFUSING] = "refuses some calls",
         [FITNESS_FIT] = "is healthy",
     };
 

@@ -17,6 +17,7 @@ enum fitness {
     FITNESS_SILENT,
     FITNESS_STALLED, /* it answers, but has no leader or cannot read */
     FITNESS_LOW_ON_SPACE,
+    FITNESS_REFUSING, /* see refusers.h */
     FITNESS_FIT,
 };
 

@@ -4,13 +4,12 @@
 #include <stdlib.h>
 
 #include "lib/api/errors.h"
+#include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
 #include "lib/server/passive.h"
 #include "lib/util/digits.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/upstream/peek.h"
-
-#define NOT_SENT BYTES_LIT("httpproxy: the member did not take the request")
 
 struct caller caller_copy(const struct caller *from)
 {
@@ -34,15 +33,16 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
 {
     static const struct caller nobody;
     const struct caller *caller = args->caller != NULL ? args->caller : &nobody;
-    struct http_header headers[11] = {
+    struct http_header headers[12] = {
         HTTP_HEADER("content-type", "application/grpc"),
         HTTP_HEADER("te", "trailers"),
         /* With this header, members do not take the name in the proxy's certificate for a user. */
         HTTP_HEADER("grpcgateway-accept", "application/grpc"),
         {BYTES_LIT(SERVER_PROXY_FIELD), bytes_str(args->proxy_id)},
+        {BYTES_LIT(SERVER_RETRIES_FIELD), bytes_str(args->proxy_id)},
     };
     char digits[DIGITS_MAX];
-    size_t count = 4;
+    size_t count = 5;
 
     if (caller->token != NULL)
         headers[count++] = (struct http_header){BYTES_LIT("token"), bytes_str(caller->token)};
@@ -96,7 +96,7 @@ struct bytes grpc_message_of_call(const struct http_call *call)
     if (field(call, "grpc-status").data != NULL)
         return field(call, "grpc-message");
     if (http_call_reset_code(call) == HTTP_RESET_REFUSED_STREAM)
-        return NOT_SENT;
+        return REFUSAL_NOT_SENT;
     return BYTES_LIT("httpproxy: the member was lost");
 }
 
@@ -121,6 +121,13 @@ bool refusal_is_of_learner(struct bytes text)
     return grpc_outcome_of_text(text) == OUT_NOT_SUPPORTED_FOR_LEARNER;
 }
 
+/* The body of a plain HTTP response may end with a newline. */
+bool refusal_is_of_one_member(struct bytes text)
+{
+    return grpc_outcome_of_text(text) == OUT_VERIFY_ONLY ||
+           peek_starts_with(text, BYTES_LIT(SERVER_AUDIT_REFUSAL));
+}
+
 /* A write gets OUT_LEADER_CHANGED only when the former leader declined to append it. A write whose
  * result is unknown gets one of the timeouts. */
 bool refusal_is_harmless(struct bytes text)
@@ -128,7 +135,7 @@ bool refusal_is_harmless(struct bytes text)
     int outcome = grpc_outcome_of_text(text);
 
     return outcome == OUT_NOT_SUPPORTED_FOR_LEARNER || outcome == OUT_NO_LEADER ||
-           outcome == OUT_LEADER_CHANGED || bytes_eq(text, NOT_SENT);
+           outcome == OUT_LEADER_CHANGED || bytes_eq(text, REFUSAL_NOT_SENT);
 }
 
 /* The v2 API has no codes, and the Election service reports a failed step as UNKNOWN. */

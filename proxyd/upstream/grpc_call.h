@@ -43,8 +43,11 @@ void call_note_user(struct server_request *r, const struct http_call *upstream);
 /* The response is this proxy's own refusal of a request that has come back to it. */
 bool call_came_back(const struct http_call *call);
 
+#define REFUSAL_NOT_SENT BYTES_LIT("httpproxy: the member did not take the request")
+
 /* These tell from the text of an error that the request was refused before anything was executed. */
 bool refusal_is_of_learner(struct bytes text);
+bool refusal_is_of_one_member(struct bytes text); /* Waiting for that member does not help. */
 bool refusal_is_harmless(struct bytes text);
 /* After this status, a call that is safe to repeat may succeed at another member. */
 bool refusal_is_temporary(int code, struct bytes text);

@@ -20,6 +20,7 @@
 #include "proxyd/proxyd.h"
 #include "proxyd/upstream/member_hosts.h"
 #include "proxyd/upstream/endpoint_sync.h"
+#include "proxyd/upstream/grpc_call.h"
 #include "proxyd/upstream/members_internal.h"
 #include "proxyd/upstream/peer_poll.h"
 #include "proxyd/upstream/pool.h"
@@ -33,6 +34,7 @@ enum {
     OUTAGE_TICKS = 6,  /* at least OUTAGE_NS */
     LEAVE_BEATS = 2,   /* by then all members have told of an election, and nothing moves for it */
     SUSPICION_TICKS = 60, /* The scout meets a member behind a shared URL again within that time. */
+    REFUSAL_LOG_MS = 60000,
     DESCRIPTORS_MIN = 104, /* enough for the pools of seven members */
     DESCRIPTORS_MAX = 1024,
     DESCRIPTORS_OTHER = 40, /* the daemon's own, name lookups, a peer, the cache, certificates */
@@ -314,6 +316,12 @@ static void log_foreign(const struct members *m, struct endpoint *e)
              e->url.text, id, m->pin.cluster_id, advice);
 }
 
+/* A member that refuses some calls keeps its share of the others. */
+static enum fitness rank_of(const struct endpoint *e)
+{
+    return e->fitness == FITNESS_REFUSING ? FITNESS_FIT : e->fitness;
+}
+
 /* A learner refuses most requests, so it gets them only if no other member is known. */
 static void find_fittest(struct members *m)
 {
@@ -323,11 +331,11 @@ static void find_fittest(struct members *m)
         if (e->fitness != FITNESS_LEARNER)
             best = MAX(best, (enum fitness)FITNESS_SILENT);
         if (endpoint_is_usable(e))
-            best = MAX(best, e->fitness);
+            best = MAX(best, rank_of(e));
     }
     m->fittest = 0;
     FOR_EACH_ENDPOINT(e, m)
-        if (endpoint_is_usable(e) && e->fitness == best)
+        if (endpoint_is_usable(e) && rank_of(e) == best)
             m->fittest |= UINT64_C(1) << e->args.number;
 }
 
@@ -451,6 +459,7 @@ static void add_endpoint(struct members *m, const char *url)
                                                                 .pin = &m->pin,
                                                                 .members = m,
                                                                 .vet = vet,
+                                                                .refusers = &m->refusers,
                                                                 .number = number,
                                                                 .on_event = on_endpoint_event,
                                                                 .user = m},
@@ -688,6 +697,31 @@ void endpoint_suspect(struct endpoint *e)
 bool endpoint_is_learner(const struct endpoint *e)
 {
     return e->fitness == FITNESS_LEARNER;
+}
+
+void members_note_failure(struct members *m, struct endpoint *e, const struct http_client *client,
+                          struct bytes text)
+{
+    uint64_t now_ms = loop_now_ms(m->p->loop), member_id;
+
+    if (!refusal_is_of_one_member(text) &&
+        !(bytes_eq(text, REFUSAL_NOT_SENT) && pool_is_turned_away(e->pool, client)))
+        return;
+    member_id = pool_member_of(e->pool, client);
+    if (log_pace_every(&m->refusal_pace, REFUSAL_LOG_MS, now_ms, NULL))
+        log_warn("member %" PRIx64
+                 " at %s refuses some calls, which go to another member if possible: %.*s",
+                 member_id, e->url.text, (int)text.len, (const char *)text.data);
+    refusers_add(&m->refusers, member_id, now_ms);
+    FOR_EACH_ENDPOINT(each, m)
+        endpoint_update_fitness(each);
+}
+
+/* If `e` is still fit, a balancer has led the call to another member than the checks. */
+bool members_have_alternative(struct members *m, const struct endpoint *e, uint64_t tried)
+{
+    return pick_from(m, 0, tried) != NULL || e->fitness == FITNESS_FIT ||
+           scout_is_searching(m->scout);
 }
 
 bool endpoint_leads_back(struct endpoint *e, const struct http_call *call)

@@ -47,6 +47,12 @@ unsigned int endpoint_number(const struct endpoint *e);
 struct http_client *endpoint_client_for(struct endpoint *e, enum traffic traffic);
 struct http_client *endpoint_client(struct endpoint *e); /* for TRAFFIC_SHORT */
 bool endpoint_is_learner(const struct endpoint *e);
+/* For each call to `e` that has failed, with the connection that carried it and the text of its error.
+ * If the member has refused it for a reason of its own, the proxy looks for another behind the same URL. */
+void members_note_failure(struct members *m, struct endpoint *e, const struct http_client *client,
+                          struct bytes text);
+/* After that: whether the call can get to another member, now or soon. `tried` is as for members_pick. */
+bool members_have_alternative(struct members *m, const struct endpoint *e, uint64_t tried);
 /* Its revision is too low, so the next check asks for its identity even if it refuses Status. Another
  * proxy can move to a new cluster without closing its connections. */
 void endpoint_suspect(struct endpoint *e);

@@ -6,6 +6,7 @@
 #include "proxyd/upstream/endpoint.h"
 #include "proxyd/upstream/list_cache.h"
 #include "proxyd/upstream/pin.h"
+#include "proxyd/upstream/refusers.h"
 
 enum { ENDPOINTS_MAX = 64 /* numbers are bits */ };
 
@@ -16,6 +17,8 @@ struct members {
     unsigned int steady; /* for members_pick_steady; ENDPOINTS_MAX: none yet */
     uint64_t fittest;    /* bits of the endpoints that get requests */
     struct pin pin;
+    struct refusers refusers;
+    struct log_pace refusal_pace;
     size_t member_count; /* of the pinned cluster; 0: no list has told */
     struct list_cache cache;
     struct peer_poll *poll;     /* NULL with proxy-endpoints */

@@ -12,7 +12,10 @@
 #include "proxyd/proxyd.h"
 
 struct own_call {
+    struct members *members;
     struct endpoint *at;
+    struct http_client *client;
+    uint64_t tried;
     struct http_call *call;
     const struct caller *caller;
     struct buf answer;
@@ -57,17 +60,26 @@ static void on_closed(void *user, struct http_call *call, int error)
     CLEANUP(buf_fini) struct buf answer = BUF_INIT;
     struct own_call *c = user;
     struct own_call own;
+    struct bytes result;
     int code;
 
     if (error == -ECANCELED)
         return; /* it is forgotten */
     (void)endpoint_leads_back(c->at, call);
+    code = grpc_status_of_call(call, error);
+    result = code == GRPC_OK ? message_of(buf_bytes(&c->answer)) : grpc_message_of_call(call);
+    if (code != GRPC_OK) {
+        members_note_failure(c->members, c->at, c->client, result);
+        if (refusal_is_of_one_member(result) &&
+            members_have_alternative(c->members, c->at, c->tried)) {
+            code = GRPC_UNAVAILABLE;
+            result = REFUSAL_NOT_SENT; /* Every owner tries again after this one. */
+        }
+    }
     own = *c;
     answer = own.answer;
     free(c);
-    code = grpc_status_of_call(call, error);
-    own.done(own.user, code,
-             code == 0 ? message_of(buf_bytes(&answer)) : grpc_message_of_call(call));
+    own.done(own.user, code, result);
 }
 
 struct own_call *own_call_start(struct proxyd *p, const struct own_call_args *args, uint64_t *tried)
@@ -82,19 +94,22 @@ struct own_call *own_call_start(struct proxyd *p, const struct own_call_args *ar
         return NULL;
     grpc_frame_put(&request, args->message);
     c = xcalloc(1, sizeof(*c));
+    c->members = p->members;
     c->at = at;
+    c->client = endpoint_client(at);
+    c->tried = *tried;
     c->caller = args->caller;
     c->done = args->done;
     c->user = args->user;
-    c->call = grpc_call_start(endpoint_client(at), &(struct grpc_call_args){
-                                                       .proxy_id = p->id,
-                                                       .path = args->path,
-                                                       .caller = args->caller,
-                                                       .frames = buf_bytes(&request),
-                                                       .repeatable = args->repeatable,
-                                                       .handler = &handler,
-                                                       .user = c,
-                                                   });
+    c->call = grpc_call_start(c->client, &(struct grpc_call_args){
+                                             .proxy_id = p->id,
+                                             .path = args->path,
+                                             .caller = args->caller,
+                                             .frames = buf_bytes(&request),
+                                             .repeatable = args->repeatable,
+                                             .handler = &handler,
+                                             .user = c,
+                                         });
     if (c->call != NULL)
         return c;
     free(c);

@@ -369,7 +369,7 @@ static void request_over(struct peer_poll *poll, const char *why)
 static void on_disconnected(void *user, struct http_client *client, int error)
 {
     struct peer_poll *poll = user;
-    CLEANUP(freep) char *why = dial_error(client, error, &poll->request.url, true);
+    CLEANUP(freep) char *why = dial_error(poll->args.p, client, error, &poll->request.url, true);
 
     poll->request.was_reached |= *http_client_tls_error(client) != '\0' || error == -EPROTO;
     request_over(poll, why);

@@ -170,10 +170,19 @@ static uint64_t bytes_from_member_of(void *connection)
     return c->load->bytes_in_total + (pool->is_balanced ? others / BULK_BYTES : others);
 }
 
+static enum fitness fitness_of(const struct connection *c)
+{
+    const struct pool_args *args = &c->pool->args;
+    enum fitness told = pulse_fitness(c->pulse);
+
+    return told == FITNESS_FIT && args->avoids(args->user, c->identity.member_id) ? FITNESS_REFUSING
+                                                                                  : told;
+}
+
 /* If the member of the control connection is no better, the whole cluster may be in trouble. */
 static bool should_leave(const struct connection *c)
 {
-    return pulse_fitness(c->pulse) != FITNESS_FIT && c->pool->args.is_fit(c->pool->args.user);
+    return fitness_of(c) != FITNESS_FIT && c->pool->args.is_fit(c->pool->args.user);
 }
 
 /* The verdict on a member can change with what the proxy learns of others. Its writes end too. */
@@ -211,7 +220,7 @@ static void on_pulse_beat(void *user)
     if (c->is_abandoned || c->unfit_beats < LEAVE_BEATS)
         return;
     log_info("closing a connection to %s: it leads to member %" PRIx64 ", which %s",
-             c->pool->args.url->text, c->identity.member_id, fitness_text(pulse_fitness(c->pulse)));
+             c->pool->args.url->text, c->identity.member_id, fitness_text(fitness_of(c)));
     c->pool->wary_ticks = WARY_TICKS;
     c->is_abandoned = c->is_orphan = true;
     c->quiet_ticks = 0;
@@ -308,7 +317,7 @@ static void connection_free(struct connection *c)
 static void on_disconnected(void *user, struct http_client *client, int error)
 {
     struct connection *c = user;
-    CLEANUP(freep) char *why = dial_error(client, error, c->pool->args.url, false);
+    CLEANUP(freep) char *why = dial_error(c->pool->args.p, client, error, c->pool->args.url, false);
 
     fail(c, why);
     connection_free(c);
@@ -527,6 +536,32 @@ size_t pool_call_count(const struct pool *pool)
             count += client_calls(LIST_ENTRY(it, struct connection, link));
     }
     return count;
+}
+
+static const struct connection *connection_of(const struct pool *pool,
+                                              const struct http_client *client)
+{
+    for (size_t i = 0; i <= TRAFFIC_COUNT; i++) {
+        LIST_FOREACH(it, i < TRAFFIC_COUNT ? &pool->classes[i] : &pool->draining)
+            if (LIST_ENTRY(it, struct connection, link)->client == client)
+                return LIST_ENTRY(it, struct connection, link);
+    }
+    return pool->control != NULL && pool->control->client == client ? pool->control : NULL;
+}
+
+uint64_t pool_member_of(const struct pool *pool, const struct http_client *client)
+{
+    const struct connection *c = connection_of(pool, client);
+
+    return c != NULL ? c->identity.member_id : 0;
+}
+
+bool pool_is_turned_away(const struct pool *pool, const struct http_client *client)
+{
+    const struct connection *c = connection_of(pool, client);
+
+    return c != NULL && !c->is_draining && c->load->refusals_total != c->seen_refusals &&
+           c->load->blocked_calls == 0;
 }
 
 bool pool_has_tls_error(const struct pool *pool)

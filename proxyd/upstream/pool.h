@@ -10,6 +10,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 #include "proxyd/upstream/traffic.h"
 
 struct http_client;
@@ -31,6 +32,7 @@ struct pool_args {
     void (*on_lost)(void *user, const char *why, bool is_loop);
     bool (*is_fit)(void *user); /* whether the member of the control connection serves */
     bool (*vet)(void *user, const struct identity *identity, bool serves); /* as in endpoint.h */
+    bool (*avoids)(void *user, uint64_t member_id); /* It refuses calls, and that one does not. */
     void *user;
 };
 struct pool *pool_new(const struct pool_args *args);
@@ -41,6 +43,11 @@ int pool_open(struct pool *pool, const char *address);
 /* These two are for the time between on_open and on_lost, and never return NULL. */
 struct http_client *pool_control(const struct pool *pool);
 struct http_client *pool_client(struct pool *pool, enum traffic traffic);
+
+/* The ID of the member that `client` leads to, or 0. */
+uint64_t pool_member_of(const struct pool *pool, const struct http_client *client);
+/* Whether that member has lately reset calls as refused, and not for a reader that has paused. */
+bool pool_is_turned_away(const struct pool *pool, const struct http_client *client);
 
 void pool_set_limit(struct pool *pool, size_t connections_max);
 void pool_tick(struct pool *pool); /* once a second: closes idle and silent connections */

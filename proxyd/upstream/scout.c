@@ -1,4 +1,4 @@
-/* See scout.h. Time is counted in ticks, so that a pause of this process is blamed on no member. */
+/* See scout.h. Attempts are timed in ticks, so that a pause of this process is blamed on no member. */
 #include "proxyd/upstream/scout.h"
 
 #include <stdlib.h>
@@ -25,6 +25,7 @@ enum {
     TIMEOUT_TICKS = 10,
     TIMEOUT_STEPS = 4,
     SLOW_DIAL_MS = 1000,
+    SEARCH_MS = 3000, /* less than the usual timeout of a client */
 };
 
 struct scout {
@@ -37,7 +38,8 @@ struct scout {
     unsigned int ticks_left;    /* of the candidate, or of the pause */
     unsigned int better_ticks;
     unsigned int attempts, timeouts; /* since an endpoint was healthy */
-    size_t next;                     /* number of the endpoint whose turn it is */
+    uint64_t woken_ms;
+    size_t next; /* number of the endpoint whose turn it is */
 };
 
 static bool is_admitted(const struct members *m, const struct endpoint *e)
@@ -154,8 +156,15 @@ void scout_wake(struct scout *s)
         return;
     s->attempts = members_endpoint_count(s->m) < LISTED_URLS ? 0 : QUICK_ATTEMPTS;
     s->timeouts = 0;
+    s->woken_ms = loop_now_ms(s->m->p->loop);
     s->ticks_left = FIRST_TICKS + pause_ticks(s);
     loop_timer_start(s->timer, TICK_MS, TICK_MS);
+}
+
+bool scout_is_searching(const struct scout *s)
+{
+    return loop_timer_active(s->timer) && s->attempts < QUICK_ATTEMPTS &&
+           !has_url_per_member(s->m) && loop_now_ms(s->m->p->loop) - s->woken_ms < SEARCH_MS;
 }
 
 struct scout *scout_new(struct members *m, bool (*replace)(struct members *m, struct endpoint *e))

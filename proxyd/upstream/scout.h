@@ -17,5 +17,7 @@ struct scout;
 struct scout *scout_new(struct members *m, bool (*replace)(struct members *m, struct endpoint *e));
 void scout_free(struct scout *s); /* accepts NULL */
 void scout_wake(struct scout *s); /* The endpoints have changed. It rests while one is healthy. */
+/* Whether it has only just begun, so that a call may wait for the result. */
+bool scout_is_searching(const struct scout *s);
 
 #endif

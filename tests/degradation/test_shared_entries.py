@@ -2,17 +2,22 @@
 
 import contextlib
 import http.client
+import json
 import pathlib
 import subprocess
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.cluster.security.test_audit_durability import PUT, REASON, full_log
 from tests.cluster.shared.gateway import Gateway
 from tests.degradation.entries import ENTRIES, PORT, Balancer, Entry, Name, OnePortCluster, refuses
 from tests.degradation.test_proxy import FAULTS
-from tests.lib import Cluster, error_of, expect, links, options, pb, throughout, until
+from tests.lib import Cluster, error_of, expect, links, options, pb, throughout, until, wire
+from tests.lib.client import ROOT
 from tests.lib.cluster import SHARED_NAME, Member
+from tests.parity.commands import must
+from tests.parity.test_jwt_keys import VERIFY_ONLY, auth_token, make_pair
 
 ONLY_OURS = "etcd has no such proxy, and no states"
 URL = f"http://{SHARED_NAME}:{PORT}"
@@ -64,6 +69,73 @@ def test_proxy_leaves(case: str) -> None:
             FAULTS[fault](cluster, victim)
         cluster.heal()
         victim.thaw()
+
+
+@contextlib.contextmanager
+def failing_audit_log(member: Member) -> Iterator[None]:
+    with full_log(member), wire.Http2(member.endpoint()) as connection:
+        connection.start(PUT, wire.msg((1, "held")), end=True)
+        member.wait_log("audit log ./audit.log cannot be written")
+        yield
+
+
+# The entry, and the victim's place in its order. Behind the balancer, the second member gets the first write.
+REFUSERS = {"name": ("name", 0), "balancer-checked": ("balancer", 0), "balancer-other": ("balancer", 1)}
+
+
+@options(network=True, cases=list(REFUSERS), not_on_etcd=ONLY_OURS)
+def test_proxy_leaves_a_failing_audit_log(case: str) -> None:
+    kind, place = REFUSERS[case]
+    with OnePortCluster(3, [*FLAGS, "--audit-log=./audit.log"]) as cluster, contextlib.ExitStack() as stack:
+        victim, members = with_victim_at(cluster.start(), place)
+        proxy = stack.enter_context(contextlib.closing(ENTRIES[kind](cluster, members))).add_proxy()
+        client = stack.enter_context(proxy.client())
+        lock = json.dumps({"name": "bG9jaw==", "lease": client.grant(600)})
+        writes = {"/v3/kv/put": '{"key":"aw=="}', "/v2/keys/queue": "", "/v3/lock/lock": lock}
+
+        stack.enter_context(failing_audit_log(victim))
+        until("a put succeeds", lambda: error_of(client.put, "key") is None)
+        expect("the statuses", [proxy.http(path, body)[0] for path, body in writes.items()], [200, 201, 200])
+
+        for member in members:
+            if member is not victim:
+                stack.enter_context(failing_audit_log(member))
+        expect("the error if all refuse", error_of(client.put, "key"), "etcdserver: too many requests: " + REASON)
+        responses = [proxy.http(path, body) for path, body in writes.items()]
+        # The lock service reports any failed step as UNKNOWN.
+        expect(f"the refusals {responses}", [(status, REASON in text) for status, text in responses],
+               [(429, True), (429, True), (500, True)])
+        expect("a read", client.range("key").count, 1)
+        proxy.wait_log(REASON)
+
+
+@options(network=True, cases=list(ENTRIES), not_on_etcd=ONLY_OURS)
+def test_proxy_finds_the_member_that_can_sign(kind: str) -> None:
+    with OnePortCluster(3, ["--bcrypt-cost=4"]) as cluster:
+        private, public = make_pair(f"{cluster.dir}/a")
+        signer = cluster.members[2]
+        for member in cluster.members:
+            member.flags = [auth_token(private, public) if member is signer else auth_token(public)]
+        with contextlib.closing(ENTRIES[kind](cluster.start(), cluster.members)) as entry:
+            proxy = entry.add_proxy()
+            must(signer, "user", "add", ":".join(ROOT))
+            must(signer, "auth", "enable")
+            login = json.dumps({"name": ROOT[0], "password": ROOT[1]})
+            until("six logins in a row", lambda: all(proxy.http("/v3/auth/authenticate", login)[0] == 200 for _ in range(6)))
+            signer.stop()
+            until("the proxy passes the reason on", lambda: VERIFY_ONLY in proxy.http("/v3/auth/authenticate", login)[1])
+
+
+@options(network=True, cases=list(ENTRIES), not_on_etcd=ONLY_OURS)
+def test_proxy_passes_a_learner_and_a_member_that_stops(kind: str) -> None:
+    with OnePortCluster(3, FLAGS) as cluster:
+        victim, voters = with_victim_at(cluster.start(), 0)
+        learner = cluster.add_member(learner=True)
+        learner.start()
+        learner.wait_state("learner")
+        with contextlib.closing(ENTRIES[kind](cluster, [learner, *voters])) as entry, served_afterwards(entry.add_proxy()):
+            victim.stop()
+        victim.start()
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
