@@ -202,8 +202,7 @@ static bool is_second_bootstrap(const struct members *m, const struct identity *
  * The hosts of a managed cluster never bootstrap by themselves. */
 static bool vet(struct members *m, const struct identity *identity, bool serves)
 {
-    if (pin_knows_other_bootstrap(&m->pin, identity) &&
-        members_endpoint_count(m) != m->member_count)
+    if (pin_knows_other_bootstrap(&m->pin, identity) && !members_have_own_urls(m))
         m->suspicion_end_tick = m->tick_count + SUSPICION_TICKS;
     if (is_second_bootstrap(m, identity))
         return false;
@@ -658,6 +657,17 @@ size_t members_endpoint_count(const struct members *m)
     FOR_EACH_ENDPOINT(e, m)
         count++;
     return count;
+}
+
+/* The counts are also equal if three members each advertise the same three balancers. */
+bool members_have_own_urls(const struct members *m)
+{
+    FOR_EACH_ENDPOINT(a, m)
+        FOR_EACH_ENDPOINT(b, m)
+            if (a != b && a->is_up && b->is_up && a->identity.member_id != 0 &&
+                a->identity.member_id == b->identity.member_id)
+                return false;
+    return m->member_count != 0 && members_endpoint_count(m) == m->member_count;
 }
 
 bool members_may_connect(const struct members *m)

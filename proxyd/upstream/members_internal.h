@@ -46,6 +46,8 @@ struct members {
     for (size_t e##_number = 0; e##_number < ENDPOINTS_MAX; e##_number++)                          \
         for (struct endpoint *e = (m)->endpoints[e##_number]; e != NULL && !e->is_gone; e = NULL)
 
+/* Whether each URL seems to lead to one member only, so that another connection would find no other. */
+bool members_have_own_urls(const struct members *m);
 /* Once a second: tells the log and the service manager whether members serve, and why not. */
 void members_report(struct members *m);
 

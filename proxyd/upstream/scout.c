@@ -67,11 +67,6 @@ static bool is_stuck(const struct endpoint *e)
     return e->dialed_ms != 0 && loop_now_ms(e->args.p->loop) - e->dialed_ms >= SLOW_DIAL_MS;
 }
 
-static bool has_url_per_member(const struct members *m)
-{
-    return m->member_count != 0 && members_endpoint_count(m) == m->member_count;
-}
-
 static unsigned int pause_ticks(struct scout *s)
 {
     unsigned int ticks;
@@ -96,7 +91,7 @@ static void begin_attempt(struct scout *s)
         struct endpoint *e = s->m->endpoints[s->next];
 
         s->next = (s->next + 1) % ENDPOINTS_MAX;
-        if (e != NULL && is_stuck(e) && !has_url_per_member(s->m))
+        if (e != NULL && is_stuck(e) && !members_have_own_urls(s->m))
             s->candidate = endpoint_new_candidate(e, on_event, s);
     }
     s->is_restored = false;
@@ -164,7 +159,7 @@ void scout_wake(struct scout *s)
 bool scout_is_searching(const struct scout *s)
 {
     return loop_timer_active(s->timer) && s->attempts < QUICK_ATTEMPTS &&
-           !has_url_per_member(s->m) && loop_now_ms(s->m->p->loop) - s->woken_ms < SEARCH_MS;
+           !members_have_own_urls(s->m) && loop_now_ms(s->m->p->loop) - s->woken_ms < SEARCH_MS;
 }
 
 struct scout *scout_new(struct members *m, bool (*replace)(struct members *m, struct endpoint *e))

@@ -71,6 +71,23 @@ def test_proxy_leaves(case: str) -> None:
         victim.thaw()
 
 
+@options(network=True, not_on_etcd=ONLY_OURS)
+def test_proxy_leaves_behind_as_many_balancers_as_members() -> None:
+    """Each balancer leads the proxy's checks to the victim."""
+    with OnePortCluster(3, FLAGS) as cluster, contextlib.ExitStack() as stack:
+        victim = cluster.members[0]
+        urls = [stack.enter_context(contextlib.closing(Balancer(cluster, cluster.members))).url for _ in cluster.members]
+        for member in cluster.members:
+            member.flags = ["--advertise-client-urls=" + ",".join(urls)]
+        proxy = cluster.start().add_proxy()
+        for url in urls:
+            proxy.wait_log(f"connected to the member at {url}")
+        with served_afterwards(proxy):
+            FAULTS["cut-off"](cluster, victim)
+            proxy.wait_log("also leads to member")
+        cluster.heal()
+
+
 @contextlib.contextmanager
 def failing_audit_log(member: Member) -> Iterator[None]:
     with full_log(member), wire.Http2(member.endpoint()) as connection:
