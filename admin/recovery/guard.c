@@ -26,6 +26,7 @@ void guard_look(struct guard *g, const struct managed *m, enum guard_command com
         texts_add(pool, &g->former,
                   pool_printf(pool, "%s", json_string_value(json_array_get(former, i))));
     g->witnesses = m->is_enrolled ? trust_list_witnesses(m->trust_dir) : NULL;
+    g->trust_dir = m->trust_dir;
     g->command = command;
     g->own_name = m->is_enrolled ? m->host.name : admin_setting(&m->settings, "name");
     g->own_id = own == NULL ? 0 : own->id != 0 ? own->id : own->view.id;
@@ -250,7 +251,8 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
     struct survey *s = &g->host.cluster;
     CLEANUP(url_list_fini) struct url_list given = {0};
     struct texts expelled = {0}, others = {0}, alive = {0};
-    const char *lines = "";
+    const char *lines = "", *witness;
+    json_t *address;
 
     add_unlisted_hosts(s, &g->host.args.members);
     url_list_split(bytes_str(expel), &given);
@@ -275,6 +277,18 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
             lines = pool_printf(&s->pool,
                                 "%s\n  %s: it is a member of the former cluster, and responds",
                                 lines, *name);
+    }
+    /* Once the rotation after a removal has ended, a standby cannot say so to the removed host. */
+    json_object_foreach(g->witnesses, witness, address) {
+        if (texts_have(&others, witness) ||
+            !trust_has_other_ca_at(g->trust_dir, json_string_value(address)))
+            continue;
+        texts_add(&s->pool, &alive, witness);
+        if (!texts_have(&expelled, witness))
+            lines = pool_printf(
+                &s->pool,
+                "%s\n  %s: it has a CA that this host does not know, so the cluster has gone on without this host, and may have removed it",
+                lines, witness);
     }
     if (g->command == GUARD_RESTORE && refuse_running_majority(g) < 0)
         return -1;

@@ -22,7 +22,7 @@ enum guard_command { GUARD_RESCUE, GUARD_RESTORE, GUARD_RESTORE_UNMANAGED };
 struct guard {
     struct host_survey host; /* Only `cluster` is filled. */
     enum guard_command command;
-    const char *own_name;
+    const char *own_name, *trust_dir;
     struct texts former; /* members that an earlier run has dropped, and that still respond */
     json_t *witnesses;   /* of trust_list_witnesses; NULL without managed certificates */
     uint64_t own_id;     /* 0: this host's member does not respond */

@@ -74,13 +74,22 @@ static bool serves_as_member(const char *dir, const char *address)
     return reply.status == 404;
 }
 
-static bool refuses_key_at(const char *dir, const char *address, unsigned int port)
+static enum refusal refusal_at(const char *dir, const char *address, unsigned int port)
 {
     CLEANUP(freep) char *url = trust_url(address, port);
     CLEANUP(reply_fini) struct reply reply = {0};
 
     trust_get(dir, url, "/version", PROBE_MS, &reply);
-    return reply.contact.refusal == REFUSAL_REMOVED;
+    return reply.contact.refusal;
+}
+
+bool trust_has_other_ca_at(const char *dir, const char *address)
+{
+    struct trust_error ignored;
+    struct trust_host self;
+
+    return trust_host_read(dir, &self, &ignored) == 0 &&
+           refusal_at(dir, address, self.client_port) == REFUSAL_OTHER_CLUSTER;
 }
 
 json_t *trust_find_former_members(const char *dir)
@@ -147,8 +156,8 @@ bool trust_is_refused_at(const char *dir, const char *address)
     if (trust_call(&peer, "overview", NULL, CALL_MS, &response, &e) < 0 && e.code == TRUST_REMOVED)
         return true;
     /* A standby has no trust port, and a member may be ahead of its trustd. */
-    return refuses_key_at(dir, address, self.client_port) ||
-           refuses_key_at(dir, address, self.peer_port);
+    return refusal_at(dir, address, self.client_port) == REFUSAL_REMOVED ||
+           refusal_at(dir, address, self.peer_port) == REFUSAL_REMOVED;
 }
 
 bool trust_has_given_up(const char *dir, const char *name)

@@ -19,6 +19,8 @@ json_t *trust_find_former_members(const char *dir);
 json_t *trust_list_witnesses(const char *dir);
 /* Whether a host of this cluster at the address says, at any port, that this host's key is revoked. */
 bool trust_is_refused_at(const char *dir, const char *address);
+/* Whether this host and the one at the address do not know each other's CA. */
+bool trust_has_other_ca_at(const char *dir, const char *address);
 /* Whether a rescue or restore has dropped that member, and no host of its name has joined since. */
 bool trust_has_given_up(const char *dir, const char *name);
 

@@ -16,9 +16,9 @@ import threading
 from functools import partial
 
 from tests.lib import expect, expect_in
-from tests.trust.estate import Estate, Host, insist, needs_driver, refuses, until
+from tests.trust.estate import Estate, Host, insist, leads_to, needs_driver, refuses, until
 from tests.trust.scenes import BACKUP, clone, entry, expect_refusal, prepare, prepare_proxy, split_at, take_over
-from tests.trust.stand_ins import serve_readiness
+from tests.trust.stand_ins import serve_readiness, serves
 
 GONE = "203.0.113.1"  # No machine can bind it.
 
@@ -189,6 +189,26 @@ def test_removed_host_is_refused_before_any_change():
                                 ("leave --keep-proxy", "`conclave join --proxy TOKEN`")):
             expect_refusal(n3, f"{command} --timeout=10s", phrase)
             expect(f"whether the data is in place after {command}", wal.exists(), True)
+
+
+@needs_driver
+def test_removed_host_is_refused_by_a_standby_after_the_rotation():
+    with Estate() as e:
+        (n1, n2, n3), spare = e.three(), e.join("spare", "standby")
+        until("n3 knows the standby", lambda: spare.key_id() in n3.registry()["hosts"])
+        n3.stop()
+        insist(lambda: n1.ask("remove", name="n3"))
+        until("the standby's chain no longer leads to the first CA", lambda: not leads_to(spare.read("host.pem"), n3.read("ca.pem")))
+        for host in (n1, n2):
+            host.stop()
+        prepare(n3)
+        prepare_restore(n3)
+        wal = n3.root / "data/member/wal/0000000000000000-0000000000000000.wal"
+        wal.parent.mkdir(parents=True)
+        wal.touch()
+        with serves(spare, {}):
+            for command in "rescue --force", "restore backup.db":
+                expect_refusal(n3, f"{command} --expel=n1,n2 --timeout=10s", "spare: it has a CA that this host does not know")
 
 
 @needs_driver
