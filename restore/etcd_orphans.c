@@ -18,6 +18,7 @@ enum { TXN_DEPTH_MAX = 100 }; /* Deeper puts go unnoticed, which only adds to th
 /* An imported lease that has keys. */
 struct grant {
     const struct lease *lease; /* NULL: the log has its end, but not its grant */
+    uint64_t index;            /* of its entry */
     struct hmap put;           /* hashes of keys */
     bool has_ended;            /* after the database, so later entries are about another lease */
     bool has_orphan;
@@ -25,6 +26,7 @@ struct grant {
 
 struct scan {
     struct kv *kv;
+    uint64_t index;     /* of the entry that is being read */
     struct hmap grants; /* by ID */
 };
 
@@ -68,6 +70,7 @@ static struct grant *note_grant(struct scan *s, uint64_t id)
     if (g == NULL && l != NULL && l->keys.count > 0) {
         g = xcalloc(1, sizeof(*g));
         g->lease = l;
+        g->index = s->index;
         hmap_put(&s->grants, id, g);
     }
     return g;
@@ -109,6 +112,7 @@ void etcd_orphans_find(const struct etcd_log *log, uint64_t index, struct kv *kv
 
         if (!etcd_entry_may_change_v3(e))
             continue;
+        s.index = e->index;
         note_put(&s, pb_find_bytes(e->data, PB_RAFT_REQUEST__PUT));
         note_txn(&s, pb_find_bytes(e->data, PB_RAFT_REQUEST__TXN), 0);
         request = pb_find_bytes(e->data, PB_RAFT_REQUEST__LEASE_GRANT);
@@ -125,7 +129,7 @@ void etcd_orphans_find(const struct etcd_log *log, uint64_t index, struct kv *kv
         if (g->lease != NULL)
             lease_keys_each(&g->lease->keys, check_key, g);
         if (g->has_orphan)
-            hmap_put(ret_ids, id, ret_ids);
+            hmap_put(ret_ids, id, (void *)(uintptr_t)g->index);
         grant_free(g);
     }
     hmap_fini(&s.grants);

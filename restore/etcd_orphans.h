@@ -18,7 +18,8 @@ struct etcd_log;
 struct hmap;
 struct kv;
 
-/* `kv` has been imported as of entry `index`. Adds the IDs of those leases to the set `ret_ids`. */
+/* `kv` has been imported as of entry `index`. Maps the ID of each such lease to the index of
+ * its grant, as a pointer, in `ret_ids`. */
 void etcd_orphans_find(const struct etcd_log *log, uint64_t index, struct kv *kv,
                        struct hmap *ret_ids);
 

@@ -261,12 +261,17 @@ static const char *doubt_about(const struct applied *a)
     return doubt_about_kind(a, is_denied);
 }
 
+/* A grant that the database cannot have has failed, because the lease is there. It is no sign. */
 static bool ends_doubtful_lease(const struct applied *a)
 {
-    return a->payload.kind == PROTO_KIND_LEASE_REVOKE && a->outcome == OUT_OK &&
-           a->rules->doubtful_leases != NULL &&
-           hmap_get(a->rules->doubtful_leases,
-                    pb_find_u64(a->payload.body, PB_LEASE_REVOKE_REQUEST__ID)) != NULL;
+    uintptr_t granted_at;
+
+    if (a->payload.kind != PROTO_KIND_LEASE_REVOKE || a->outcome != OUT_OK ||
+        a->rules->doubtful_leases == NULL)
+        return false;
+    granted_at = (uintptr_t)hmap_get(a->rules->doubtful_leases,
+                                     pb_find_u64(a->payload.body, PB_LEASE_REVOKE_REQUEST__ID));
+    return granted_at != 0 && granted_at <= a->rules->stored_up_to;
 }
 
 int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t index,

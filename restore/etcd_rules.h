@@ -17,6 +17,7 @@ struct etcd_rules {
     int minor, patch;      /* of release 3.minor.patch; minor is 0 if that is unknown */
     bool is_3_5_or_later;  /* by its database */
     const struct hmap *doubtful_leases; /* of etcd_orphans_find; may be NULL */
+    uint64_t stored_up_to;              /* The database cannot have the grant of a later entry. */
 };
 
 /* `version` is a release such as "3.5.16"; NULL and other texts mean that it is unknown. */

@@ -272,6 +272,7 @@ struct etcd_rules takeover_rules(const struct takeover *t)
         etcd_rules_of(t->args->etcd_version, t->is_3_5_or_later, t->args->election_ms);
 
     rules.doubtful_leases = &t->doubtful_leases;
+    rules.stored_up_to = t->stored_up_to;
     return rules;
 }
 
@@ -281,6 +282,7 @@ void takeover_note_revision(struct takeover *t, const struct kv *kv)
 
     kv_get_state(kv, &state);
     t->first_revision = state.revision;
+    t->stored_up_to = t->is_3_5_or_later ? t->index : UINT64_MAX;
 }
 
 int takeover_check_entry(struct takeover *t, struct kv *kv, uint64_t index, struct bytes payload,
@@ -294,6 +296,7 @@ int takeover_check_entry(struct takeover *t, struct kv *kv, uint64_t index, stru
     if (r != 0 || t->first_revision == 0 || state.revision == t->first_revision)
         return r;
     t->first_revision = 0;
+    t->stored_up_to = MIN(t->stored_up_to, index);
     return etcd_first_write_check(&rules, &t->log, index, t->error);
 }
 

@@ -36,6 +36,7 @@ struct takeover {
     uint64_t carried_count;
     struct hmap doubtful_leases; /* of etcd_orphans_find, as of the import */
     int64_t first_revision;      /* of the keyspace before any entry; 0 once it has a later one */
+    uint64_t stored_up_to;       /* as in etcd_rules; for 3.4, the first write tells it */
 };
 
 void takeover_init(struct takeover *t, const struct takeover_args *args, char **error);

@@ -435,6 +435,32 @@ def test_revocation_in_the_log_with_an_older_key(case):
             expect("the keys", [client.get(k)[0] for k in (key, "attached")], [None, None])
 
 
+@options(not_on_etcd="it only opens its own")
+def test_repeated_grant_in_the_log_is_no_sign_of_an_older_key():
+    with etcd() as cluster:
+        member = cluster.members[0]
+        db = f"{member.data_dir}/member/snap/db"
+        with cluster.start().client() as client:
+            client.call("Lease/LeaseGrant", msg((1, 600), (2, 7)))
+            client.put("attached", lease=7)
+            ctl(member, "snapshot", "save", f"{cluster.dir}/file")
+        cluster.stop()
+        shutil.rmtree(member.data_dir)
+        restore(cluster, f"{cluster.dir}/file")  # The log no longer has the first grant.
+        with cluster.start().client() as client:
+            client.put("before")
+            client.call("Maintenance/Hash")  # makes etcd write its database
+            shutil.copy(db, f"{member.dir}/earlier")
+            client.put("after")
+            expect_in("already exists", error_of(client.call, "Lease/LeaseGrant", msg((1, 600), (2, 7))))
+            client.call("Lease/LeaseRevoke", msg((1, 7)))
+        switch(cluster)
+        shutil.copy(f"{member.dir}/earlier", db)
+        expect("the refusal", refusal(member), None)
+        with cluster.client() as client:
+            expect("the keys that exist", [client.get(key)[0] is not None for key in ("after", "attached")], [True, False])
+
+
 @options(cases=["put", "txn", "revocation", "alarm", "ordinary"], not_on_etcd="it only opens its own")
 def test_failed_write_does_not_succeed_in_the_replay(case):
     """etcd 3.4 stores a grant or the end of an alarm without its index. Later releases need no refusal."""
