@@ -37,9 +37,19 @@ static struct {
     struct buf body; /* what they point at */
 } last;
 
+/* gatewayd asks for the view every few seconds, and checks both daemons while it has requests. */
+static bool is_upkeep(const struct ipc_frame *f)
+{
+    struct proto_read read;
+
+    return f->type == PROTO_VIEW_GET || f->type == PROTO_STATUS_GET ||
+           (f->type == PROTO_READ && proto_read_decode(f->body, &read) == 0 &&
+            read.kind == PROTO_READ_STATUS);
+}
+
 static void on_frame(struct side *s, const struct ipc_frame *f)
 {
-    if (f->type == PROTO_VIEW_GET) /* gatewayd asks every few seconds. */
+    if (is_upkeep(f))
         return;
     buf_clear(&last.body);
     buf_append_bytes(&last.body, f->body);
