@@ -12,10 +12,11 @@ enum {
     ROUNDING_DIVISOR = 100, /* gRPC's C library sends a timeout with three digits. */
     AWAY_MS_MIN = 300,      /* A client's next connection is held for longer. */
     QUICK_MS = 3000,
+    BACKOFF_FACTOR = 2, /* A client that finds no open port stays away for longer than a refusal. */
 };
 
 struct refused_call {
-    uint64_t refused_ms, deadline_ms;
+    uint64_t refused_ms, deadline_ms, refusal_ms;
     unsigned int count; /* 0: unused */
 };
 
@@ -44,7 +45,7 @@ static bool is_same(const struct refused_call *call, const struct call_sighting 
     if (call->count == 0 || away_ms < AWAY_MS_MIN)
         return false;
     if (s->deadline_ms == 0 || call->deadline_ms == 0)
-        return gap_ms == 0 && away_ms <= QUICK_MS;
+        return gap_ms == 0 && away_ms <= QUICK_MS + BACKOFF_FACTOR * call->refusal_ms;
     return gap_ms < away_ms / 2 &&
            gap_ms <= JITTER_MS + (call->deadline_ms - call->refused_ms) / ROUNDING_DIVISOR;
 }
@@ -80,5 +81,5 @@ void refused_calls_add(struct refused_calls *c, const struct call_sighting *s)
     }
     if (call == NULL)
         call = &ring->calls[ring->next++ % CALLS_PER_KEY];
-    *call = (struct refused_call){s->now_ms, s->deadline_ms, count + 1};
+    *call = (struct refused_call){s->now_ms, s->deadline_ms, s->refusal_ms, count + 1};
 }

@@ -16,6 +16,7 @@ struct call_sighting {
     uint64_t key; /* a hash of the client's host and of what is known of the call */
     uint64_t now_ms;
     uint64_t deadline_ms; /* 0: none, so that only the key and a quick return tell */
+    uint64_t refusal_ms;  /* for which the port now refuses connections, which delays a return */
 };
 
 /* All zero at first. It holds a bounded number of calls. */

@@ -20,10 +20,13 @@
 enum {
     /* A client sends all its waiting calls at once, and the repeated one need not be the first. */
     TRIAL_MS = 50,
-    SHARED_ATTEMPTS = 3,     /* to get a client of a shared name to another member */
-    REFUSAL_MS = 100,        /* for the first of them, and twice as long for each further one */
-    CLOSES_MS = 10000,       /* gRPC connects five times within that time. */
-    PATIENT_HOLD_MS = 15000, /* gRPC gives up a connection after 20 s. */
+    SHARED_ATTEMPTS = 3,            /* to get a client of a shared name to another member */
+    REFUSAL_MS = 100,               /* for the first of them */
+    DETOUR_MS = HTTP_HOLD_MS + 200, /* what another member takes to send that client away */
+    SLOW_CLIENT_MS = 200,
+    ASSUMED_MEMBERS = 5,          /* until raftd has reported them */
+    CLOSES_MS = 10000,            /* gRPC connects five times within that time. */
+    PATIENT_HOLD_MS = 15000,      /* gRPC gives up a connection after 20 s. */
     KEEP_ALIVE_REFUSAL_MS = 1000, /* Some libraries connect only for their next stream. */
     HTTP_REFUSAL_INTERVAL_MS = 2000,
     ATTEMPTS_PER_STEP =
@@ -132,6 +135,36 @@ static bool should_leave(const struct steering *s, const struct server_request *
 
 /* ---- etcd's Go client ---- */
 
+static unsigned int members_behind_name(const struct steering *s)
+{
+    size_t count = targets_member_count(s->targets);
+
+    return count == 0 ? ASSUMED_MEMBERS : (unsigned int)MAX(count, (size_t)SHARED_ATTEMPTS);
+}
+
+/* Go's dialer starts at the first address each time, so it reaches a member only while all before that
+ * one refuse. A call that is back after a refusal was sent away by a later member too. So each refusal
+ * outlasts one more such detour, up to all members but this one and a healthy one. */
+static uint64_t refusal_ms_for(const struct steering *s, unsigned int count)
+{
+    uint64_t detours_max = members_behind_name(s) - 2;
+
+    assert(count != 0);
+    return REFUSAL_MS +
+           MIN((uint64_t)(count - 1) * DETOUR_MS, detours_max * DETOUR_MS + SLOW_CLIENT_MS);
+}
+
+static bool has_tried_all(const struct steering *s, enum target target,
+                          const struct call_sighting *sighting, unsigned int count)
+{
+    if (count <= (target == TARGET_MEMBER ? 0 : SHARED_ATTEMPTS))
+        return false;
+    /* If no time is left for the detours, this member's error says more than a timeout. */
+    return target != TARGET_SHARED_NAME || count > members_behind_name(s) ||
+           (sighting->deadline_ms != 0 &&
+            sighting->deadline_ms < sighting->now_ms + refusal_ms_for(s, count));
+}
+
 /* Returns false if the call is to run here. */
 static bool send_go_away(struct steering *s, struct grpc_call *call)
 {
@@ -139,7 +172,7 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
     struct call_sighting sighting = sighting_of(s, r, call->base.message);
     unsigned int count = refused_calls_count(&s->refused, &sighting);
     enum target target = target_of(s, r);
-    bool has_no_other = count > (target == TARGET_MEMBER ? 0 : SHARED_ATTEMPTS);
+    bool has_no_other = has_tried_all(s, target, &sighting, count);
     struct http_return next = {.hold_ms = HTTP_HOLD_MS};
 
     if (has_no_other && is_in_service(s))
@@ -153,9 +186,10 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
         next.hold_ms = HTTP_PARTLY_HOLD_MS * MIN(1 + count / ATTEMPTS_PER_STEP, 9U);
     /* It never stops for good: the client may have been too slow, or the other members down. */
     if (target == TARGET_SHARED_NAME && count != 0 &&
-        (!has_no_other || count % SHARED_ATTEMPTS == 0))
-        http_req_refuse_connections(
-            r->http, (uint64_t)REFUSAL_MS << (MIN(count, (unsigned int)SHARED_ATTEMPTS) - 1));
+        (!has_no_other || count % SHARED_ATTEMPTS == 0)) {
+        sighting.refusal_ms = refusal_ms_for(s, count);
+        http_req_refuse_connections(r->http, sighting.refusal_ms);
+    }
     refused_calls_add(&s->refused, &sighting);
     /* A call with many responses is repeated only by gRPC itself. */
     if (r->method->type == GRPC_SERVER_STREAM)

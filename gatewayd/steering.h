@@ -8,7 +8,7 @@
  * - A client that may have come through a load balancer or a DNS name of all members (targets.h)
  *   is made to connect again without delay.
  * - Go's dialer takes the first address of a name that accepts TCP. If its call comes back, the port
- *   refuses connections for a moment.
+ *   refuses connections for a moment, and for longer if other members send it back too.
  * - A client with one name or balancer opens its next keep-alive stream on the same connection. So
  *   it loses that too, in any state, if a stream ends because this member cannot renew leases.
  * - etcd's v2 client repeats a request that is redirected, also to the same URL.

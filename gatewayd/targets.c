@@ -93,10 +93,14 @@ static bool is_localhost(const char *authority, const char *port)
            (authority[len] == '\0' || strcmp(authority + len, port) == 0);
 }
 
+size_t targets_member_count(const struct targets *t)
+{
+    return json_array_size(json_object_get(t->view, "members"));
+}
+
 static bool is_only_member(const struct targets *t)
 {
-    return json_array_size(json_object_get(t->view, "members")) == 1 &&
-           !backend_status(t->gw->backend)->has_others;
+    return targets_member_count(t) == 1 && !backend_status(t->gw->backend)->has_others;
 }
 
 enum target targets_classify(const struct targets *t, const struct http_req *req)

@@ -7,6 +7,7 @@
 #define CONCLAVE_GATEWAYD_TARGETS_H
 
 #include <stdbool.h>
+#include <stddef.h>
 
 struct gatewayd;
 struct http_req;
@@ -22,6 +23,7 @@ struct targets *targets_new(struct gatewayd *gw);
 void targets_free(struct targets *t);    /* accepts NULL */
 void targets_refresh(struct targets *t); /* It also does so by itself, every few seconds. */
 
+size_t targets_member_count(const struct targets *t); /* 0 before the first report */
 enum target targets_classify(const struct targets *t, const struct http_req *req);
 /* Whether this member advertises the scheme, host and port of the request. */
 bool targets_is_advertised(const struct targets *t, const struct http_req *req);

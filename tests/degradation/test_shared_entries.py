@@ -96,6 +96,33 @@ def failing_audit_log(member: Member) -> Iterator[None]:
         yield
 
 
+# The size of the cluster, and the faults at the first addresses of the name.
+BROKEN = {"two-of-3": (3, ("audit", "audit")), "three-of-5": (5, ("audit", "cut-off", "audit"))}
+
+
+@options(network=True, cases=list(BROKEN), not_on_etcd=ONLY_OURS)
+def test_go_client_passes_broken_members(case: str) -> None:
+    """Its dialer starts at the first address each time, so all of them have to refuse connections at once."""
+    size, faults = BROKEN[case]
+    with OnePortCluster(size, [*FLAGS, "--audit-log=./audit.log"]) as cluster, contextlib.ExitStack() as stack:
+        members = cluster.start().members
+        name = stack.enter_context(contextlib.closing(Name(cluster, members)))
+        for member, fault in zip(members, faults, strict=False):
+            if fault == "audit":
+                stack.enter_context(failing_audit_log(member))
+            else:
+                FAULTS[fault](cluster, member)
+                member.wait_state(fault)
+        with members[-1].client() as client:
+            until("a quorum serves", lambda: error_of(client.put, "key") is None)
+        expect("the error of a put", name.put("key", 60)[1], "")
+        cluster.heal()
+        if "cut-off" not in faults:
+            stack.enter_context(failing_audit_log(members[-1]))
+            error = name.put("key", 60)[1]
+            expect(f"the error if all refuse names the cause: {error}", REASON in error)
+
+
 # The entry, and the victim's place in its order. Behind the balancer, the second member gets the first write.
 REFUSERS = {"name": ("name", 0), "balancer-checked": ("balancer", 0), "balancer-other": ("balancer", 1)}
 

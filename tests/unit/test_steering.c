@@ -71,25 +71,35 @@ Test(refused_calls, only_the_same_call_has_come_back)
         struct call_sighting next;
         unsigned int count;
     } rows[] = {
-        {31000, {1, 3000, 31000}, 1},
-        {31000, {1, 3000, 31100}, 1},
-        {31000, {2, 3000, 31000}, 0},
-        {31000, {1, 3000, 33000}, 0},
-        {31000, {1, 1400, 31400}, 0},
-        {31000, {1, 1010, 31000}, 0},
-        {31000, {1, 3000, 0}, 0},
-        {901000, {1, 3000, 903000}, 0},
-        {901000, {1, 25000, 902000}, 1},
-        {0, {1, 3000, 0}, 1},
-        {0, {1, 5000, 0}, 0},
-        {0, {1, 3000, 31000}, 0},
+        {31000, {1, 3000, 31000, 0}, 1},
+        {31000, {1, 3000, 31100, 0}, 1},
+        {31000, {2, 3000, 31000, 0}, 0},
+        {31000, {1, 3000, 33000, 0}, 0},
+        {31000, {1, 1400, 31400, 0}, 0},
+        {31000, {1, 1010, 31000, 0}, 0},
+        {31000, {1, 3000, 0, 0}, 0},
+        {901000, {1, 3000, 903000, 0}, 0},
+        {901000, {1, 25000, 902000, 0}, 1},
+        {0, {1, 3000, 0, 0}, 1},
+        {0, {1, 5000, 0, 0}, 0},
+        {0, {1, 3000, 31000, 0}, 0},
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
         struct refused_calls calls = {0};
 
-        refused_calls_add(&calls, &(struct call_sighting){1, 1000, rows[i].first_deadline_ms});
+        refused_calls_add(&calls, &(struct call_sighting){1, 1000, rows[i].first_deadline_ms, 0});
         cr_expect_eq(refused_calls_count(&calls, &rows[i].next), rows[i].count, "row %zu", i);
         refused_calls_clear(&calls);
     }
+}
+
+Test(refused_calls, a_refusal_gives_a_call_without_a_deadline_longer_to_come_back)
+{
+    struct refused_calls calls = {0};
+
+    refused_calls_add(&calls, &(struct call_sighting){.now_ms = 1000, .refusal_ms = 1300});
+    cr_expect_eq(refused_calls_count(&calls, &(struct call_sighting){.now_ms = 5000}), 1);
+    cr_expect_eq(refused_calls_count(&calls, &(struct call_sighting){.now_ms = 7000}), 0);
+    refused_calls_clear(&calls);
 }
