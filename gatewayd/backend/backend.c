@@ -631,8 +631,9 @@ static void on_raft_status(struct backend *b, const struct ipc_frame *frame)
 
     if (proto_raft_status_decode(frame->body, &status) != 0)
         return;
-    if (status.term == 0) /* A new raftd has yet to load the members. */
-        status.has_others = b->status.has_others;
+    /* A new raftd may have yet to apply the members. An only member soon leads. */
+    if (status.term == 0 || status.leader_id != status.member_id)
+        status.has_others = status.has_others || b->status.has_others;
     b->status = status;
     b->reported_state = status.member_state;
     if (member_is_under_repair(status.member_state))
