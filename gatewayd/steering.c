@@ -24,10 +24,12 @@ enum {
     REFUSAL_MS = 100,               /* for the first of them */
     DETOUR_MS = HTTP_HOLD_MS + 200, /* what another member takes to send that client away */
     SLOW_CLIENT_MS = 200,
-    ASSUMED_MEMBERS = 5,          /* until raftd has reported them */
-    CLOSES_MS = 10000,            /* gRPC connects five times within that time. */
-    PATIENT_HOLD_MS = 15000,      /* gRPC gives up a connection after 20 s. */
-    KEEP_ALIVE_REFUSAL_MS = 1000, /* Some libraries connect only for their next stream. */
+    ASSUMED_MEMBERS = 5,     /* until raftd has reported them */
+    CLOSES_MS = 10000,       /* gRPC connects five times within that time. */
+    PATIENT_HOLD_MS = 15000, /* gRPC gives up a connection after 20 s. */
+    /* Some libraries connect only for their next stream, and Go's client visits another broken
+     * member twice before that one refuses too. */
+    KEEP_ALIVE_REFUSAL_MS = REFUSAL_MS + 2 * DETOUR_MS,
     HTTP_REFUSAL_INTERVAL_MS = 2000,
     ATTEMPTS_PER_STEP =
         10, /* Holds grow, so that Go's 100 attempts last for a quarter of an hour. */

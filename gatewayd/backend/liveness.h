@@ -13,6 +13,7 @@
 /* All zero at first. */
 struct liveness {
     uint64_t down_ticks, up_ticks; /* in a row */
+    uint64_t outage_ticks; /* down after a loss, however many very short lives came between */
     uint64_t silent_ticks;
     uint64_t heard_ticks; /* those of up_ticks that followed a sign of life */
     unsigned int losses;  /* since it last stayed up */

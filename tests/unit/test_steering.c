@@ -50,6 +50,21 @@ Test(liveness, a_crash_loop_lasts_through_short_lives)
     cr_expect_not(fails_after(&l, WORKS, 1));
 }
 
+Test(liveness, a_crash_right_after_an_outage_is_a_loop)
+{
+    for (unsigned int life_ticks = 0; life_ticks <= 2; life_ticks++) {
+        struct liveness l = {0};
+
+        liveness_on_lost(&l);
+        cr_expect(fails_after(&l, DOWN, 5));
+        liveness_on_heard(&l);
+        cr_expect_not(fails_after(&l, WORKS, life_ticks));
+        liveness_on_lost(&l);
+        cr_expect_eq(liveness_crashes(&l), life_ticks < 2);
+        cr_expect_not(fails_after(&l, WORKS, 5));
+    }
+}
+
 Test(liveness, a_second_hang_is_a_loop)
 {
     struct liveness l = {0};
