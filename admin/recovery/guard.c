@@ -287,7 +287,7 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
         if (!texts_have(&expelled, witness))
             lines = pool_printf(
                 &s->pool,
-                "%s\n  %s: it has a CA that this host does not know, so the cluster has gone on without this host, and may have removed it",
+                "%s\n  %s: it has a CA that this host does not know, so either the cluster has gone on without this host and may have removed it, or that host is outdated or in another cluster",
                 lines, witness);
     }
     if (g->command == GUARD_RESTORE && refuse_running_majority(g) < 0)
