@@ -74,7 +74,8 @@ static void on_tick(void *user)
 }
 
 /* A member that 0.3.0 has migrated lacks a compaction at revision 0 that was in etcd's database, and
- * would apply a txn differently that reads at revision -1. All other members refuse this entry. */
+ * would apply a txn differently that reads at revision -1. All other members refuse this entry.
+ * So the chain hashes differ at once, and the minority is repaired before a client's write depends on it. */
 void stored_auto_compact_on_role(struct stored_auto_compact *ac)
 {
     struct kv *kv = stored_state_kv(ac->args.state);

@@ -330,20 +330,23 @@ def test_releases_that_restore_a_compaction_at_zero_form_no_cluster() -> None:
 
 @options(**WITH_RELEASE)
 def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
+    """The repeated compaction succeeds only at the old member, which is therefore repaired."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"txn"))
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"key", revision=-1))
-    with Cluster(2, target=Target("etcd")).start() as cluster:
+    with Cluster(3, target=Target("etcd")).start() as cluster:
         compact_at_zero(cluster)
-        for member, target in zip(cluster.members, (Target.from_environment(), released())):
+        old = cluster.members[2]
+        for member in cluster.members:
             member.stop()
-            member.target = target
+            member.target = released() if member is old else Target.from_environment()
         for member in cluster.members:
             member.start()
-        cluster.wait_healthy()
-        with cluster.members[1].client() as old:
-            until("the old member has the compaction", lambda: error_of(old.call, "KV/Txn", pb.TxnRequest(success=[read])), 20)
-            expect_in("compacted", error_of(old.call, "KV/Txn", pb.TxnRequest(success=[put, read])) or "no error")
-        expect_agreement(cluster)
+        until("the old member is repaired", lambda: glob.glob(f"{old.data_dir}/member/db.corrupt*"), 60)
+        for member in cluster.members:
+            with member.client(wait_for_ready=True) as client:
+                until("the txn is refused", lambda c=client: "compacted" in (
+                    error_of(c.call, "KV/Txn", pb.TxnRequest(success=[put, read])) or ""), 60)
+                until("the member has only etcd's key", lambda c=client: c.get("key")[0] and not c.get("txn")[0], 60, despite=RpcError)
 
 
 @options(cases=["rolling", "all-at-once"], **WITH_RELEASE)
