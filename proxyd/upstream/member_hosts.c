@@ -8,6 +8,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "lib/util/hosts.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/macros.h"
 #include "lib/util/url.h"
@@ -44,6 +45,22 @@ void member_hosts_add(const struct proxyd_conf *conf, struct url_list *urls)
             add_host(address + 1, conf->peer_port, urls);
     }
     fclose(f);
+}
+
+bool member_hosts_lack(const struct proxyd_conf *conf, const char *address)
+{
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+
+    member_hosts_add(conf, &urls);
+    for (size_t i = 0; i < urls.count; i++) {
+        CLEANUP(freep) char *why = NULL;
+        CLEANUP(url_fini) struct url url = {0};
+
+        if (url_parse(bytes_str(urls.items[i]), &url, &why) == 0 &&
+            host_same_address(url.host, address))
+            return false;
+    }
+    return urls.count > 0;
 }
 
 char *member_hosts_own_address(const struct proxyd_conf *conf)

@@ -9,6 +9,8 @@ struct url_list;
 
 /* Adds the peer URL of each host in the file. It is only a hint, so a missing file adds nothing. */
 void member_hosts_add(const struct proxyd_conf *conf, struct url_list *urls);
+/* Whether the file lists hosts, but none at this address. */
+bool member_hosts_lack(const struct proxyd_conf *conf, const char *address);
 /* Whether these hosts have kept a quorum beside a rescued or restored one: the file `split`. */
 bool member_hosts_are_split(const struct proxyd_conf *conf);
 /* Whether the members that this host has left say that these hosts had been removed: the file `contested`. */

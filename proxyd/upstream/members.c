@@ -221,6 +221,14 @@ static void compare_bootstraps(struct members *m)
     }
 }
 
+/* The proxy's list can be older than its host's. The rescue of a member that has left, or that a standby
+ * has replaced, has outdated data. */
+static bool is_rescued_former_member(const struct members *m, const struct endpoint *e)
+{
+    return is_managed(m) && m->pin.incarnation.is_known && !pin_admits(&m->pin, &e->identity) &&
+           member_hosts_lack(m->p->conf, e->url.host);
+}
+
 static struct pin_ballot make_ballot(const struct members *m, struct pin_vote *votes)
 {
     struct pin_ballot ballot = {.votes = votes,
@@ -230,7 +238,8 @@ static struct pin_ballot make_ballot(const struct members *m, struct pin_vote *v
 
     FOR_EACH_ENDPOINT(e, m) {
         ballot.endpoint_count += !e->is_loop;
-        if (e->is_up && !pin_knows_other_bootstrap(&m->pin, &e->identity))
+        if (e->is_up && !pin_knows_other_bootstrap(&m->pin, &e->identity) &&
+            !is_rescued_former_member(m, e))
             votes[ballot.vote_count++] = (struct pin_vote){.cluster_id = e->identity.cluster_id,
                                                            .member_id = e->identity.member_id,
                                                            .first_revision = e->first_revision,

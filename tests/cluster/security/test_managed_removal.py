@@ -108,6 +108,20 @@ def test_captured_proxy_returns(case: str, target: Target) -> None:
         site.stop()
 
 
+def test_proxy_does_not_follow_a_member_that_its_host_no_longer_lists(target: Target) -> None:
+    """As after a replacement, the host's key is not revoked. The proxy's own list still has it."""
+    with Site(target, 3) as site:
+        proxy = site.add("app", "proxy")
+        n1, n2, n3 = split(site, proxy)
+        proxy.write("members", f"n1={n1.ip}\nn3={n3.ip}\n".encode())
+        proxy.start()
+        proxy.wait_log("incarnation")
+        throughout("it does not follow", lambda: value_at(proxy) != "rescued", 8)  # An outage lasts five seconds.
+        site.run(n1, n3)
+        until("it serves the others", lambda: value_at(proxy) == "real")
+        site.stop()
+
+
 def test_contested_proxy_serves_nothing(target: Target) -> None:
     remedy, done = "run `conclave join`", threading.Event()
 
