@@ -289,6 +289,19 @@ static bool follows_host(struct peer_poll *poll, const struct cluster_list *list
     return poll->args.on_host_list(poll->args.user, list, is_own);
 }
 
+/* A replaced member keeps a valid key, and the configuration may still list it. */
+static bool is_of_rescued_former_member(const struct peer_poll *poll,
+                                        const struct cluster_list *list)
+{
+    const struct pin *pin = poll->args.pin;
+
+    return is_managed(poll) && list->incarnation.number != 0 &&
+           (!pin->incarnation.is_known ||
+            incarnations_differ(list->incarnation, pin->incarnation)) &&
+           !cluster_list_has(&poll->own, poll->urls.items[poll->request.peer]) &&
+           member_hosts_lack(poll->args.p->conf, poll->request.url.host);
+}
+
 static void consider_list(struct peer_poll *poll, const struct cluster_list *list)
 {
     uint64_t pinned = follows_host(poll, list) ? list->cluster_id : poll->args.pin->cluster_id;
@@ -298,6 +311,13 @@ static void consider_list(struct peer_poll *poll, const struct cluster_list *lis
     if (!asks_listed_peer(poll) && !is_managed(poll) &&
         (list->cluster_id != pinned || list->incarnation.number == 0)) {
         set_result(poll, 0, xstrdup("is not in the member list"));
+        return;
+    }
+    if (is_of_rescued_former_member(poll, list)) {
+        set_result(
+            poll, 0,
+            xstrdup(
+                "is in another incarnation, and not among this host's members; if it is the rightful one, join this host again"));
         return;
     }
     if (pinned != 0 && list->cluster_id != 0 && list->cluster_id != pinned) {

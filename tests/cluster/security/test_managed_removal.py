@@ -1,6 +1,7 @@
 """What a removed host has forged or rescued keeps no connection and no proxy. The tests play the trust daemon."""
 
 import contextlib
+import glob
 import http.client
 import json
 import os
@@ -108,12 +109,16 @@ def test_captured_proxy_returns(case: str, target: Target) -> None:
         site.stop()
 
 
-def test_proxy_does_not_follow_a_member_that_its_host_no_longer_lists(target: Target) -> None:
+@options(cases=("pinned", "reset"))
+def test_proxy_does_not_follow_a_member_that_its_host_no_longer_lists(case: str, target: Target) -> None:
     """As after a replacement, the host's key is not revoked. The proxy's own list still has it."""
     with Site(target, 3) as site:
         proxy = site.add("app", "proxy")
         n1, n2, n3 = split(site, proxy)
         proxy.write("members", f"n1={n1.ip}\nn3={n3.ip}\n".encode())
+        if case == "reset":
+            (pin,) = glob.glob(f"{proxy.dir}/**/proxy/cluster", recursive=True)
+            os.unlink(pin)
         proxy.start()
         proxy.wait_log("incarnation")
         throughout("it does not follow", lambda: value_at(proxy) != "rescued", 8)  # An outage lasts five seconds.
