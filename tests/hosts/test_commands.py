@@ -142,7 +142,8 @@ def lost_data_is_replaced_as_the_log_says(s):
 
 
 def stopped_member_is_replaced_with_its_data(s):
-    join = f"join --yes {s.tokens['member_token']}"
+    # The last step has replaced a member, which can void the earlier tokens.
+    join = "join --yes " + re.search(r"conclave1_\S+", s.n1.sh("conclave token create"))[0]
     refused(s.n2, f"{join} --replace n3", "cannot replace n3")
     refused(s.n2, "restore /var/lib/conclave-backup/$(ls /var/lib/conclave-backup | tail -1) --yes", "still run")
     s.n2.sh(f"systemctl stop conclave; conclave {join} --replace n2; ls -d /var/lib/conclave/set-aside-*/member/db")
