@@ -424,6 +424,8 @@ def test_encryption_and_the_ca():
         archiver.start().reach(put(client, "stale"))
         archiver.wait("a stale member has checked", lambda s: s["has_authority"])
         expect("and has not undone the change", fetched_version(), 5)
+        until("the new CA causes a backup", lambda: site.backups()[-1]["reason"] == "access", pause_s=POLL_S)
+        archiver.reach(put(client, "last"))  # No backup has it, so a fetch needs the last segment.
         archiver.stop()
         for path in filter(os.path.isfile, glob.glob(f"{site.location}/**", recursive=True)):
             expect(f"{path} has no secret", not re.search(b"CA-KEY|CONFIDENTIAL", read(path)))
