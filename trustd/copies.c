@@ -7,9 +7,9 @@
 #include <systemd/sd-daemon.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
 #include "lib/trust/files.h"
 #include "lib/trust/machine.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -19,11 +19,6 @@ enum {
     /* Two hosts that share a key each ask a random member every few seconds. */
     REMEMBER_MS = 90000,
 };
-
-static json_int_t now_ms(void)
-{
-    return (json_int_t)(loop_clock_ns() / 1000000);
-}
 
 /* ---- this host ---- */
 
@@ -132,8 +127,10 @@ static const json_t *recent(const struct trustd *t, const char *id, const char *
 {
     const json_t *sighting = json_object_get(json_object_get(t->sightings, id), kind);
 
-    return sighting != NULL && now_ms() < field_number(sighting, "at_ms") + REMEMBER_MS ? sighting
-                                                                                        : NULL;
+    return sighting != NULL &&
+                   (json_int_t)clock_monotonic_ms() < field_number(sighting, "at_ms") + REMEMBER_MS
+               ? sighting
+               : NULL;
 }
 
 /* Takes `where`. */
@@ -143,8 +140,9 @@ static void note(struct trustd *t, const struct request *r, const char *kind, js
         log_warn("the key of %s is used by a %s host at %s",
                  field_text(registry_get(t->registry, "hosts", r->caller), "name"),
                  strcmp(kind, "displaced") == 0 ? kind : "second", json_string_value(where));
-    json_object_set_new(sightings_of(t, r->caller), kind,
-                        json_pack("{so sI}", "where", where, "at_ms", now_ms()));
+    json_object_set_new(
+        sightings_of(t, r->caller), kind,
+        json_pack("{so sI}", "where", where, "at_ms", (json_int_t)clock_monotonic_ms()));
 }
 
 void copies_note_standing(struct trustd *t, const struct request *r)
@@ -183,7 +181,7 @@ void copies_note_refresh(struct trustd *t, const struct request *r)
     }
     json_object_set_new(seen, "last",
                         json_pack("{ss sO sb sI}", "mark", mark, "address", address, "has_returned",
-                                  has_returned, "at_ms", now_ms()));
+                                  has_returned, "at_ms", (json_int_t)clock_monotonic_ms()));
 }
 
 const char *copies_last_address(const struct trustd *t, const char *id)

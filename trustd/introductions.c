@@ -9,17 +9,12 @@
  */
 #include <stdlib.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
 /* A keeper repeats its introduction in each exchange, for as long as it is refused. */
 enum { KEEP_MS = 30000, INTRODUCTIONS_MAX = 32 };
-
-static json_int_t now_ms(void)
-{
-    return (json_int_t)(loop_clock_ns() / 1000000);
-}
 
 static char *statement(const char *id, const char *name, const char *address)
 {
@@ -73,7 +68,7 @@ void introductions_prune(struct trustd *t)
     json_object_foreach_safe(t->introductions, next, id, introduction) {
         const json_t *host = registry_get(t->registry, "hosts", id);
 
-        if (now_ms() >= field_number(introduction, "until_ms") ||
+        if ((json_int_t)clock_monotonic_ms() >= field_number(introduction, "until_ms") ||
             (registry_is_keeper(host) &&
              field_number(host, "version") >= field_number(introduction, "version")) ||
             !is_genuine(t, t->registry, id, introduction))
@@ -112,7 +107,8 @@ int op_introduce(struct trustd *t, struct request *r)
     if (is_new)
         log_info("%s at %s has the CA key, which this member's registry does not show; asking it",
                  name, address);
-    json_object_set_new(r->in, "until_ms", json_integer(now_ms() + KEEP_MS));
+    json_object_set_new(r->in, "until_ms",
+                        json_integer((json_int_t)clock_monotonic_ms() + KEEP_MS));
     json_object_set_new(t->introductions, r->caller, json_deep_copy(r->in));
     return 0;
 }

@@ -14,20 +14,16 @@
 #include <time.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/trust/rivals.h"
+#include "lib/trust/way_back.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange_internal.h"
 
 enum { ASK_MS = 2000 };
 enum { WATCH_MS = 10000, WATCH_SPLIT_MS = 1000, NOTICE_MS = 3 * WATCH_MS, DOUBT_MS = 30000 };
-
-static json_int_t now_ms(void)
-{
-    return (json_int_t)(loop_clock_ns() / 1000000);
-}
 
 static const json_t *host_of(const struct trustd *t, const char *id)
 {
@@ -39,7 +35,7 @@ static const json_t *host_of(const struct trustd *t, const char *id)
 static bool has_notice(const struct trustd *t, const char *id)
 {
     return json_object_get(t->notices, id) != NULL &&
-           now_ms() < field_number(t->notices, id) + NOTICE_MS;
+           (json_int_t)clock_monotonic_ms() < field_number(t->notices, id) + NOTICE_MS;
 }
 
 static bool has_sent_notice(const struct trustd *t, const struct visit *v)
@@ -135,8 +131,8 @@ static bool has_long_lacked_quorum(struct trustd *t, bool lacks_it)
     if (!lacks_it || !t->has_member)
         t->doubted_ms = 0;
     else if (t->doubted_ms == 0)
-        t->doubted_ms = (uint64_t)now_ms();
-    return t->doubted_ms != 0 && (uint64_t)now_ms() >= t->doubted_ms + DOUBT_MS;
+        t->doubted_ms = clock_monotonic_ms();
+    return t->doubted_ms != 0 && clock_monotonic_ms() >= t->doubted_ms + DOUBT_MS;
 }
 
 void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
@@ -180,7 +176,7 @@ void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_
 void split_take_notice(struct trustd *t, struct request *r)
 {
     trustd_assert_locked();
-    json_object_set_new(t->notices, r->caller, json_integer(now_ms()));
+    json_object_set_new(t->notices, r->caller, json_integer((json_int_t)clock_monotonic_ms()));
     /* A member that has never had a quorum beside the caller's is only waiting to give way. */
     json_object_set_new(r->out, "split",
                         json_boolean(registry_get(t->registry, "splits", r->caller) != NULL));
@@ -258,7 +254,7 @@ int split_watch(struct trustd *t, struct trust_error *e)
     const char *id;
 
     if (t->watched_ms != 0 &&
-        (uint64_t)now_ms() < t->watched_ms + (t->is_watching ? WATCH_SPLIT_MS : WATCH_MS))
+        clock_monotonic_ms() < t->watched_ms + (t->is_watching ? WATCH_SPLIT_MS : WATCH_MS))
         return 0;
     json_object_foreach(registry_table(t->registry, "lost"), id, record) {
         if (!is_address_in_use(t, field_text(host_of(t, id), "address")))
@@ -266,7 +262,7 @@ int split_watch(struct trustd *t, struct trust_error *e)
     }
     if (x.count > 0 && exchange_run(&x, t, e) < 0)
         return -1;
-    t->watched_ms = x.count > 0 ? (uint64_t)now_ms() : 0;
+    t->watched_ms = x.count > 0 ? clock_monotonic_ms() : 0;
     t->is_watching = false;
     for (size_t i = 0; i < x.count; i++) {
         const struct visit *v = &x.visits[i];

@@ -5,9 +5,9 @@
 #include <time.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
 #include "lib/trust/files.h"
-#include "lib/trust/rivals.h"
+#include "lib/trust/way_back.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -34,11 +34,6 @@ struct upkeep {
     char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
     bool is_failing, is_ready, shares_key, has_conflict, is_contested;
 };
-
-static uint64_t now_ms(void)
-{
-    return loop_clock_ns() / 1000000;
-}
 
 static void say_ready(struct upkeep *u)
 {
@@ -104,13 +99,13 @@ static uint64_t keeper_pause_ms(struct trustd *t, const struct upkeep *u)
     bool is_busy;
 
     trustd_lock(t);
-    is_busy = renumber_is_pending(t) || strcmp(t->unreached, u->unreached) != 0 ||
-              (*t->unreached != '\0' && now_ms() < u->unreached_ms + UNREACHED_BUSY_MS) ||
-              json_object_size(t->introductions) > 0 || t->is_watching || !trustd_has_spread(t) ||
-              !sync_is_fresh(t) || certificates_has_new_strays(t) ||
-              certificates_rotation_is_active(t) ||
-              !json_is_true(registry_setting(t->registry, "secured")) ||
-              json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
+    is_busy =
+        renumber_is_pending(t) || strcmp(t->unreached, u->unreached) != 0 ||
+        (*t->unreached != '\0' && clock_monotonic_ms() < u->unreached_ms + UNREACHED_BUSY_MS) ||
+        json_object_size(t->introductions) > 0 || t->is_watching || !trustd_has_spread(t) ||
+        !sync_is_fresh(t) || certificates_has_new_strays(t) || certificates_rotation_is_active(t) ||
+        !json_is_true(registry_setting(t->registry, "secured")) ||
+        json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
     trustd_unlock(t);
     return is_busy ? KEEPER_BUSY_PAUSE_MS : KEEPER_PAUSE_MS;
 }
@@ -123,7 +118,7 @@ static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
         return KEEPER_PAUSE_MS;
     if (t->registry != NULL)
         return keeper_pause_ms(t, u);
-    if (t->self.role == TRUST_MEMBER && now_ms() < u->started_ms + CANDIDATE_FOR_MS)
+    if (t->self.role == TRUST_MEMBER && clock_monotonic_ms() < u->started_ms + CANDIDATE_FOR_MS)
         return CANDIDATE_PAUSE_MS;
     host = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
     return (uint64_t)MIN(MAX(field_number(host, "refresh_ms"), (int64_t)PAUSE_MS_MIN),
@@ -144,13 +139,14 @@ static void report(const struct trustd *t, struct upkeep *u, const struct trust_
         log_info("this host's certificate is kept current again");
     if (facts.expires != u->expires)
         log_info("this host's certificate is valid until %s", until);
-    if (failure != NULL && (!u->is_failing || now_ms() >= u->complained_ms + COMPLAINT_MS)) {
+    if (failure != NULL &&
+        (!u->is_failing || clock_monotonic_ms() >= u->complained_ms + COMPLAINT_MS)) {
         /* An outage is no danger to a certificate that has most of its time left. */
         log_write(time(NULL) > (facts.issued + facts.expires) / 2 ? LOG_LEVEL_ERROR
                                                                   : LOG_LEVEL_WARN,
                   "cannot keep this host's certificate current, which is valid until %s: %s", until,
                   failure->text);
-        u->complained_ms = now_ms();
+        u->complained_ms = clock_monotonic_ms();
     }
     u->is_failing = failure != NULL;
     u->expires = facts.expires;
@@ -168,7 +164,7 @@ static void report_unreached(const struct trustd *t, struct upkeep *u)
     else
         log_info("all members respond on port %u again", t->self.trust_port);
     snprintf(u->unreached, sizeof(u->unreached), "%s", t->unreached);
-    u->unreached_ms = now_ms();
+    u->unreached_ms = clock_monotonic_ms();
 }
 
 static void report_shared_key(const struct trustd *t, struct upkeep *u)
@@ -201,14 +197,14 @@ static void ask_former_members(const struct trustd *t, struct upkeep *u)
 {
     json_auto_t *request = json_pack("{sb}", "has_registry", true);
     struct trust_host self = t->self;
-    uint64_t started_ms = now_ms();
+    uint64_t started_ms = clock_monotonic_ms();
     struct trust_error ignored;
 
     if (started_ms < u->former_due_ms)
         return;
     self.has_authority = true;
     (void)trust_take_way_back(t->dir, t->key, request, &self, &ignored);
-    u->former_due_ms = started_ms + (now_ms() - started_ms) * FORMER_PAUSE_FACTOR;
+    u->former_due_ms = started_ms + (clock_monotonic_ms() - started_ms) * FORMER_PAUSE_FACTOR;
 }
 
 static void run_round(struct trustd *t, struct upkeep *u)
@@ -239,7 +235,7 @@ static void run_round(struct trustd *t, struct upkeep *u)
 void *upkeep_run(void *arg)
 {
     struct trustd *t = arg;
-    struct upkeep u = {.started_ms = now_ms()};
+    struct upkeep u = {.started_ms = clock_monotonic_ms()};
     struct trust_error e;
 
     if (t->registry == NULL && trust_prepare_proxy_file(t->dir, t->key, t->self.role, &e) < 0)
@@ -251,12 +247,12 @@ void *upkeep_run(void *arg)
         sd_notify(0, "STATUS=removed from the cluster");
     }
     for (uint64_t last_ms = 0;; usleep(TICK_MS * 1000)) {
-        if (last_ms == 0 || now_ms() >= last_ms + pause_ms(t, &u)) {
+        if (last_ms == 0 || clock_monotonic_ms() >= last_ms + pause_ms(t, &u)) {
             if (t->self.is_removed)
                 split_reconsider(t);
             else
                 run_round(t, &u);
-            last_ms = now_ms();
+            last_ms = clock_monotonic_ms();
         }
         identity_follow(t);
     }

@@ -18,7 +18,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "lib/trust/presence.h"
-#include "lib/trust/rivals.h"
+#include "lib/trust/way_back.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/small_file.h"
 #include "lib/util/tree.h"

@@ -17,7 +17,7 @@
 #include "lib/survey/doctor_flags.h"
 #include "lib/survey/report.h"
 #include "lib/survey/visit.h"
-#include "lib/trust/rivals.h"
+#include "lib/trust/way_back.h"
 #include "lib/util/tcp.h"
 #include "lib/util/text.h"
 #include "lib/util/url.h"

@@ -6,7 +6,7 @@
 #include <unistd.h>
 #include "lib/tls/tls.h"
 #include "lib/util/json_fields.h"
-#include "lib/trust/rivals.h"
+#include "lib/trust/way_back.h"
 #include "lib/util/xmalloc.h"
 
 /* A certificate is renewed by half of its lifetime, and overdue with a quarter of it left. */

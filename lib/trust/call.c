@@ -1,11 +1,13 @@
 /* See call.h. */
 #include "lib/trust/call.h"
 
+#include <stdlib.h>
 #include <string.h>
 #include "lib/api/grpc_code.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/trust/pki.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
 enum { CONNECT_MS = 2000 };
@@ -156,4 +158,31 @@ int trust_call(const struct trust_peer *peer, const char *operation, const json_
     if (peer->admitted != NULL && *peer->admitted != '\0')
         return call_admitted(peer, operation, request, timeout_ms, ret, e);
     return call_once(peer, peer->authorities, NULL, operation, request, timeout_ms, ret, e);
+}
+
+bool trust_confirms_membership(const struct trust_peer *peer, long timeout_ms)
+{
+    json_auto_t *request = json_pack("{sb}", "confirm", true);
+    json_auto_t *response = NULL;
+    struct trust_error ignored;
+
+    return trust_call(peer, "members", request, timeout_ms, &response, &ignored) == 0 &&
+           field_flag(response, "confirmed");
+}
+
+struct trust_peer trust_peer_read(const char *dir, struct trust_error *e)
+{
+    struct trust_peer peer = {0};
+
+    peer.own_key = peer.owned[0] = trust_file_read(dir, TRUST_KEY_FILE, e);
+    peer.authorities = peer.owned[1] = trust_file_read(dir, TRUST_CA_FILE, e);
+    peer.revoked = peer.owned[2] = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    peer.admitted = peer.owned[3] = trust_read_admitted(dir);
+    return peer;
+}
+
+void trust_peer_fini(struct trust_peer *peer)
+{
+    for (size_t i = 0; i < ARRAY_LEN(peer->owned); i++)
+        free(peer->owned[i]);
 }

@@ -30,10 +30,18 @@ struct trust_peer {
     const char *revoked; /* key IDs to which nothing is sent; may be NULL */
     /* From trust_read_admitted; it limits `authorities`; NULL or "": there is none. */
     const char *admitted;
+    char *owned[4]; /* the texts that trust_peer_read has read */
 };
+
+/* A peer that gets the key of `dir`, and is verified by its files. `own_key` and `authorities` are NULL
+ * if they cannot be read. `e` may be NULL. */
+struct trust_peer trust_peer_read(const char *dir, struct trust_error *e);
+void trust_peer_fini(struct trust_peer *peer);
 
 /* *ret is also set if the server responded with an error, which may have further fields. */
 int trust_call(const struct trust_peer *peer, const char *operation, const json_t *request,
                long timeout_ms, json_t **ret, struct trust_error *e);
+/* Whether that trustd confirms its membership through Raft. */
+bool trust_confirms_membership(const struct trust_peer *peer, long timeout_ms);
 
 #endif

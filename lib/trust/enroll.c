@@ -195,7 +195,7 @@ static int enroll_at(const char *dir, const char *address, const char *key,
     const struct trust_token *token = a->token;
     struct trust_peer peer = {.address = address, .port = token->port, .own_key = key};
     json_auto_t *claims = json_incref(json_object_get(responses, address));
-    CLEANUP(freep) char *authority = trust_fetch_authority(&peer, token, &claims, e);
+    CLEANUP(freep) char *authority = NULL;
     CLEANUP(freep) char *proxy_key = trust_proxy_public_key(key);
     json_auto_t *request =
         json_pack("{ss ss ss ss ss* ss* ss ss sb}", "id", token->id, "secret", token->secret,
@@ -205,7 +205,9 @@ static int enroll_at(const char *dir, const char *address, const char *key,
                   a->needs_secured);
     json_auto_t *bundle = NULL;
 
-    if (authority == NULL)
+    if (claims == NULL && trust_fetch_claims(&peer, token, &claims, e) < 0)
+        return -1;
+    if ((authority = trust_claimed_authority(claims, address, token, e)) == NULL)
         return -1;
     if (own != NULL && !field_is(claims, "domain", own->domain))
         return trust_fail(e, TRUST_FOREIGN,

@@ -7,6 +7,7 @@
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/trust/rivals.h"
+#include "lib/trust/way_back.h"
 #include "lib/util/xmalloc.h"
 
 enum { REFRESH_MS = 5000 };

@@ -22,28 +22,32 @@ static int fail_void(const struct trust_token *token, enum trust_code code, stru
                       token->id);
 }
 
-/* The connection is not verified, so only a certificate with the token's key ID is believed. */
-char *trust_fetch_authority(const struct trust_peer *peer, const struct trust_token *token,
-                            json_t **claims, struct trust_error *e)
+int trust_fetch_claims(const struct trust_peer *peer, const struct trust_token *token, json_t **ret,
+                       struct trust_error *e)
 {
     json_auto_t *request = json_pack("{ss}", "authority", token->authority);
-    CLEANUP(freep) char *certificate = NULL;
+
+    if (trust_call(peer, "ca", request, CA_MS, ret, e) == 0 || e->code == TRUST_NOT_FOUND)
+        return 0;
+    /* Whatever else it says is no reason to act. */
+    e->code = TRUST_UNREACHABLE;
+    return -1;
+}
+
+/* The connection is not verified, so only a certificate with the token's key ID is believed. */
+char *trust_claimed_authority(const json_t *claims, const char *address,
+                              const struct trust_token *token, struct trust_error *e)
+{
+    CLEANUP(freep) char *certificate = pki_first_certificate(field_text(claims, "certificate"));
     struct pki_facts facts;
 
-    if (*claims == NULL && trust_call(peer, "ca", request, CA_MS, claims, e) < 0 &&
-        e->code != TRUST_NOT_FOUND) {
-        /* Whatever else it says is no reason to act. */
-        e->code = TRUST_UNREACHABLE;
-        return NULL;
-    }
-    certificate = pki_first_certificate(field_text(*claims, "certificate"));
     if (certificate == NULL || !pki_read(certificate, &facts) ||
         strcmp(facts.key_id, token->authority) != 0) {
         trust_fail(
             e, TRUST_UNVERIFIED,
             "%s does not have the CA that the token names: the token is of another cluster, or "
             "was altered. Its secret was not sent",
-            peer->address);
+            address);
         return NULL;
     }
     return TAKE(certificate);
@@ -86,7 +90,8 @@ static int ask_at(const char *dir, const char *key, const struct trust_token *to
     json_auto_t *claims = NULL;
 
     if (*authority == NULL &&
-        (*authority = trust_fetch_authority(&peer, token, &claims, e)) == NULL)
+        (trust_fetch_claims(&peer, token, &claims, e) < 0 ||
+         (*authority = trust_claimed_authority(claims, peer.address, token, e)) == NULL))
         return -1;
     peer.authorities = *authority;
     return trust_call_by_token(dir, peer, token, operation, request, CA_MS, ret, e);

@@ -5,10 +5,12 @@
 #include "lib/trust/call.h"
 #include "lib/trust/token.h"
 
-/* The certificate of the token's CA; free(). *claims is the response to `ca`, which is not
- * verified. If it is set already, nothing is fetched. */
-char *trust_fetch_authority(const struct trust_peer *peer, const struct trust_token *token,
-                            json_t **claims, struct trust_error *e);
+/* Asks for the token's CA. *ret is the response, which is not verified, and may be NULL. */
+int trust_fetch_claims(const struct trust_peer *peer, const struct trust_token *token, json_t **ret,
+                       struct trust_error *e);
+/* The certificate of the token's CA in such a response from `address`, or NULL; free(). */
+char *trust_claimed_authority(const json_t *claims, const char *address,
+                              const struct trust_token *token, struct trust_error *e);
 /* trust_call for a peer whose `authorities` is that certificate. */
 int trust_call_by_token(const char *dir, struct trust_peer peer, const struct trust_token *token,
                         const char *operation, const json_t *request, long timeout_ms, json_t **ret,

@@ -247,10 +247,7 @@ int trust_keep_aside(const char *dir, char **ret_path, struct trust_error *e)
 
 void trust_announce(const char *dir, const char *standing)
 {
-    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
-    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+    CLEANUP(trust_peer_fini) struct trust_peer peer = trust_peer_read(dir, NULL);
     json_auto_t *members = trust_host_members(dir);
     json_auto_t *request = json_pack("{ss}", "standing", standing);
     struct trust_host host;
@@ -259,23 +256,19 @@ void trust_announce(const char *dir, const char *standing)
     struct trust_error e;
     size_t refusals = 0;
 
-    if (key == NULL || authorities == NULL || trust_host_read(dir, &host, &e) < 0)
+    if (peer.own_key == NULL || peer.authorities == NULL || trust_host_read(dir, &host, &e) < 0)
         return;
+    peer.port = host.trust_port;
     json_object_foreach(members, name, address) {
-        const struct trust_peer peer = {.address = json_string_value(address),
-                                        .port = host.trust_port,
-                                        .own_key = key,
-                                        .authorities = authorities,
-                                        .revoked = revoked,
-                                        .admitted = admitted};
         json_auto_t *response = NULL;
 
+        peer.address = json_string_value(address);
         if (trust_call(&peer, "announce", request, ANNOUNCE_MS, &response, &e) == 0 ||
             e.code != TRUST_REMOVED)
             continue;
         /* Fewer may have been rescued by mistake, while the rest needs this member for a quorum. */
         if (2 * ++refusals >= json_object_size(members) ||
             !trust_file_exists(dir, TRUST_REGISTRY_FILE))
-            trust_note_outcome(dir, key, &e, response);
+            trust_note_outcome(dir, peer.own_key, &e, response);
     }
 }

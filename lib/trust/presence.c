@@ -137,21 +137,14 @@ json_t *trust_list_witnesses(const char *dir)
 /* The key is not pinned, because the address may be that of a later member. */
 bool trust_is_refused_at(const char *dir, const char *address)
 {
-    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
-    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
-    struct trust_peer peer = {.address = address,
-                              .own_key = key,
-                              .authorities = authorities,
-                              .revoked = revoked,
-                              .admitted = admitted};
+    CLEANUP(trust_peer_fini) struct trust_peer peer = trust_peer_read(dir, NULL);
     json_auto_t *response = NULL;
     struct trust_host self;
     struct trust_error e;
 
-    if (key == NULL || authorities == NULL || trust_host_read(dir, &self, &e) < 0)
+    if (peer.own_key == NULL || peer.authorities == NULL || trust_host_read(dir, &self, &e) < 0)
         return false;
+    peer.address = address;
     peer.port = self.trust_port;
     if (trust_call(&peer, "overview", NULL, CALL_MS, &response, &e) < 0 && e.code == TRUST_REMOVED)
         return true;

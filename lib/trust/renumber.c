@@ -175,20 +175,16 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
 
 json_t *trust_ask_for_original(const char *dir, const json_t *plan, const json_t *skipped)
 {
-    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
-    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+    CLEANUP(trust_peer_fini) struct trust_peer peer = trust_peer_read(dir, NULL);
     json_auto_t *members = trust_host_members(dir);
     json_auto_t *sighting = NULL;
-    struct trust_peer peer = {
-        .own_key = key, .authorities = authorities, .revoked = revoked, .admitted = admitted};
     struct trust_error ignored;
     struct trust_host self;
     const char *name;
     json_t *known;
 
-    if (key == NULL || authorities == NULL || trust_host_read(dir, &self, &ignored) < 0)
+    if (peer.own_key == NULL || peer.authorities == NULL ||
+        trust_host_read(dir, &self, &ignored) < 0)
         return NULL;
     peer.port = self.trust_port;
     json_object_foreach(members, name, known) {
@@ -245,10 +241,7 @@ bool trust_is_moving(const char *dir, const struct trust_host *host)
 
 int trust_find_members(const char *dir, json_t *plan, struct trust_error *e)
 {
-    CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
-    CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, e);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
-    CLEANUP(freep) char *admitted = trust_read_admitted(dir);
+    CLEANUP(trust_peer_fini) struct trust_peer peer = trust_peer_read(dir, e);
     CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
     json_auto_t *request = json_pack("{ss*}", "certificate", certificate);
     struct trust_error best = {0};
@@ -256,21 +249,17 @@ int trust_find_members(const char *dir, json_t *plan, struct trust_error *e)
     const char *name;
     json_t *address;
 
-    if (key == NULL || authorities == NULL || trust_host_read(dir, &self, e) < 0)
+    if (peer.own_key == NULL || peer.authorities == NULL || trust_host_read(dir, &self, e) < 0)
         return -1;
+    peer.port = self.trust_port;
     json_object_foreach(plan, name, address) {
-        const struct trust_peer peer = {.address = json_string_value(address),
-                                        .port = self.trust_port,
-                                        .own_key = key,
-                                        .authorities = authorities,
-                                        .revoked = revoked,
-                                        .admitted = admitted};
         json_auto_t *bundle = NULL;
 
         if (strcmp(name, self.name) == 0)
             continue;
+        peer.address = json_string_value(address);
         if (trust_call(&peer, "refresh", request, VISIT_MS, &bundle, e) == 0)
-            return trust_bundle_update(dir, key, bundle, e);
+            return trust_bundle_update(dir, peer.own_key, bundle, e);
         if (!trust_keep_asking(&best, e))
             return -1;
     }
