@@ -7,6 +7,7 @@
 
 #include "lib/etcd/adopt_note.h"
 #include "lib/etcd/fields.h"
+#include "lib/etcd/kv_check.h"
 #include "lib/etcd/txn_checks.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
@@ -258,6 +259,36 @@ bool etcd_entry_may_change_v3(const struct etcd_entry *e)
                 return requests[i].kind != PROTO_KIND_NOTHING;
     }
     return true;
+}
+
+static void each_put_of_txn(struct bytes txn, unsigned int depth,
+                            void (*visit)(void *user, struct bytes put), void *user)
+{
+    struct pb_reader r = pb_reader(txn);
+    struct pb_field f;
+
+    while (depth <= KV_TXN_DEPTH_MAX && pb_next(&r, &f)) { /* stored refuses a deeper one. */
+        struct bytes put;
+
+        if (f.type != PB_LENGTH ||
+            (f.number != PB_TXN_REQUEST__SUCCESS && f.number != PB_TXN_REQUEST__FAILURE))
+            continue;
+        put = pb_find_bytes(f.bytes, PB_REQUEST_OP__REQUEST_PUT);
+        if (put.len > 0)
+            visit(user, put);
+        each_put_of_txn(pb_find_bytes(f.bytes, PB_REQUEST_OP__REQUEST_TXN), depth + 1, visit, user);
+    }
+}
+
+void etcd_entry_each_put(const struct etcd_entry *e, void (*visit)(void *user, struct bytes put),
+                         void *user)
+{
+    struct bytes data = etcd_entry_may_change_v3(e) ? e->data : BYTES_EMPTY;
+    struct bytes put = pb_find_bytes(data, PB_RAFT_REQUEST__PUT);
+
+    if (put.len > 0)
+        visit(user, put);
+    each_put_of_txn(pb_find_bytes(data, PB_RAFT_REQUEST__TXN), 0, visit, user);
 }
 
 int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2,

@@ -21,6 +21,9 @@ int etcd_entry_carry(const struct etcd_entry *e, const struct etcd_v2_effect *v2
                      struct etcd_rules rules, struct buf *payload, char **ret_error);
 /* False for membership changes, v2 requests, reads and the like. */
 bool etcd_entry_may_change_v3(const struct etcd_entry *e);
+/* Visits the PutRequests of an entry. The log does not show which branch of a txn was taken, so both count. */
+void etcd_entry_each_put(const struct etcd_entry *e, void (*visit)(void *user, struct bytes put),
+                         void *user);
 /* The note that the entry is (lib/etcd/adopt_note.h), or 0. */
 uint64_t etcd_entry_note(const struct etcd_entry *e, uint64_t *ret_sender);
 

@@ -5,9 +5,7 @@
 #include <inttypes.h>
 
 #include "lib/etcd/fields.h"
-#include "lib/etcd/kv_check.h"
-#include "lib/proto/outcome.h"
-#include "lib/util/arena.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -17,8 +15,6 @@
 #include "restore/etcd_rules.h"
 #include "stored/lease_table/lease_table.h"
 
-enum { ALARM_DEACTIVATE = 2 };
-
 static struct bytes request_of(const struct etcd_entry *e, uint32_t field)
 {
     return etcd_entry_may_change_v3(e) ? pb_find_bytes(e->data, field) : BYTES_EMPTY;
@@ -27,7 +23,7 @@ static struct bytes request_of(const struct etcd_entry *e, uint32_t field)
 static bool ends_alarm(const struct etcd_entry *e)
 {
     return pb_find_u64(request_of(e, PB_RAFT_REQUEST__ALARM), PB_ALARM_REQUEST__ACTION) ==
-           ALARM_DEACTIVATE;
+           ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__DEACTIVATE;
 }
 
 /* Whether the log shows that the alarm which `end` ends was not active at `e`. */
@@ -71,7 +67,7 @@ static bool is_granted_before(const struct etcd_log *log, const struct etcd_entr
     return false;
 }
 
-static void add_lease_of_put(struct hmap *ids, struct bytes put)
+static void add_lease_of_put(void *ids, struct bytes put)
 {
     uint64_t id = pb_find_u64(put, PB_PUT_REQUEST__LEASE);
 
@@ -79,30 +75,13 @@ static void add_lease_of_put(struct hmap *ids, struct bytes put)
         hmap_put(ids, id, ids);
 }
 
-static void add_leases_of_txn(struct hmap *ids, const struct kv_txn_request *m)
-{
-    for (size_t i = 0; i < m->success_count + m->failure_count; i++) {
-        const struct kv_op *op =
-            i < m->success_count ? &m->success[i] : &m->failure[i - m->success_count];
-
-        if (op->type == KV_OP_TXN)
-            add_leases_of_txn(ids, op->txn);
-        else if (op->type == KV_OP_PUT)
-            add_lease_of_put(ids, op->request);
-    }
-}
-
 /* Returns a later entry without which `write` may have failed, or NULL. */
 static const struct etcd_entry *find_enabler(const struct etcd_log *log,
                                              const struct etcd_entry *write)
 {
-    CLEANUP(arena_fini) struct arena arena = ARENA_INIT;
     CLEANUP(hmap_fini) struct hmap leases = {0};
-    struct kv_txn_request txn;
 
-    add_lease_of_put(&leases, request_of(write, PB_RAFT_REQUEST__PUT));
-    if (kv_decode_txn(request_of(write, PB_RAFT_REQUEST__TXN), SIZE_MAX, &arena, &txn) == OUT_OK)
-        add_leases_of_txn(&leases, &txn);
+    etcd_entry_each_put(write, add_lease_of_put, &leases);
     for (const struct etcd_entry *e = write + 1; e != log->entries + log->count; e++) {
         uint64_t id = granted_by(e);
 

@@ -13,8 +13,6 @@
 #include "stored/kv/kv.h"
 #include "stored/lease_table/lease_table.h"
 
-enum { TXN_DEPTH_MAX = 100 }; /* Deeper puts go unnoticed, which only adds to the doubt. */
-
 /* An imported lease that has keys. */
 struct grant {
     const struct lease *lease; /* NULL: the log has its end, but not its grant */
@@ -37,28 +35,14 @@ static void grant_free(struct grant *g)
     free(g);
 }
 
-static void note_put(struct scan *s, struct bytes request)
+static void note_put(void *user, struct bytes request)
 {
+    struct scan *s = user;
     struct grant *g = hmap_get(&s->grants, pb_find_u64(request, PB_PUT_REQUEST__LEASE));
     struct bytes key = pb_find_bytes(request, PB_PUT_REQUEST__KEY);
 
     if (g != NULL && !g->has_ended)
         hmap_put(&g->put, XXH3_64bits(key.data, key.len), g);
-}
-
-/* The log does not show which branch was taken, so both count. */
-static void note_txn(struct scan *s, struct bytes request, unsigned int depth)
-{
-    struct pb_reader r = pb_reader(request);
-    struct pb_field f;
-
-    while (depth < TXN_DEPTH_MAX && pb_next(&r, &f)) {
-        if (f.type != PB_LENGTH ||
-            (f.number != PB_TXN_REQUEST__SUCCESS && f.number != PB_TXN_REQUEST__FAILURE))
-            continue;
-        note_put(s, pb_find_bytes(f.bytes, PB_REQUEST_OP__REQUEST_PUT));
-        note_txn(s, pb_find_bytes(f.bytes, PB_REQUEST_OP__REQUEST_TXN), depth + 1);
-    }
 }
 
 /* A repeated grant has failed. */
@@ -113,8 +97,7 @@ void etcd_orphans_find(const struct etcd_log *log, uint64_t index, struct kv *kv
         if (!etcd_entry_may_change_v3(e))
             continue;
         s.index = e->index;
-        note_put(&s, pb_find_bytes(e->data, PB_RAFT_REQUEST__PUT));
-        note_txn(&s, pb_find_bytes(e->data, PB_RAFT_REQUEST__TXN), 0);
+        etcd_entry_each_put(e, note_put, &s);
         request = pb_find_bytes(e->data, PB_RAFT_REQUEST__LEASE_GRANT);
         if (request.len > 0)
             note_grant(&s, pb_find_u64(request, PB_LEASE_GRANT_REQUEST__ID));

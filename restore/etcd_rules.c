@@ -12,6 +12,7 @@
 
 #include "lib/etcd/fields.h"
 #include "lib/etcd/kv_check.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/etcd/txn_checks.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
@@ -28,7 +29,7 @@
 #include "stored/kv/store_alarms.h"
 #include "stored/lease_table/lease_table.h"
 
-enum { FIRST_MINOR = 4, SERIES_COUNT = 4, NEVER = 1000, ALARM_DEACTIVATE = 2 };
+enum { FIRST_MINOR = 4, SERIES_COUNT = 4, NEVER = 1000 };
 
 /* For each change, the first patch release of 3.4, 3.5, 3.6 and 3.7 that has it. */
 typedef int etcd_change[SERIES_COUNT];
@@ -128,7 +129,9 @@ static bool may_have_passed_an_alarm(const struct applied *a, bool is_denied)
     if (surely_has(a->rules, checks_during_alarms))
         return false;
     if (p->kind == PROTO_KIND_ALARM)
-        return is_full && pb_find_u64(p->body, PB_ALARM_REQUEST__ACTION) == ALARM_DEACTIVATE &&
+        return is_full &&
+               pb_find_u64(p->body, PB_ALARM_REQUEST__ACTION) ==
+                   ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__DEACTIVATE &&
                pb_find_u64(p->body, PB_ALARM_REQUEST__ALARM) == STORE_ALARM_CORRUPT;
     if (has_alarm(a, STORE_ALARM_CORRUPT))
         return is_denied || a->outcome == OUT_CORRUPT;

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
 #include "lib/loop/loop.h"
@@ -35,7 +36,6 @@ enum {
     CLEAR_AFTER_MS_MAX = 600000,
     FOLLOWER_DELAY_MS = 1000,
     SETTLED_MS = 2000, /* a member that is still full raises its alarm again well within this */
-    ALARM_DEACTIVATE = 2,
 };
 
 struct stored_quota_compact {
@@ -135,7 +135,8 @@ static void propose_clearing(struct stored_quota_compact *qc, const struct quota
         log_info("clearing the NOSPACE alarm of member %016" PRIx64
                  " (quota-auto-compaction): %" PRIu64 " of %" PRIu64 " bytes are in use",
                  alarms->list[i].member_id, usage->used, usage->quota);
-        pb_put_u64(&body, PB_ALARM_REQUEST__ACTION, ALARM_DEACTIVATE);
+        pb_put_u64(&body, PB_ALARM_REQUEST__ACTION,
+                   ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__DEACTIVATE);
         pb_put_u64(&body, PB_ALARM_REQUEST__MEMBER_ID, alarms->list[i].member_id);
         pb_put_u64(&body, PB_ALARM_REQUEST__ALARM, STORE_ALARM_NOSPACE);
         stored_raftd_propose_own(qc->args.raftd, 0, PROTO_KIND_ALARM, buf_bytes(&body));

@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 #include "lib/etcd/fields.h"
+#include "lib/etcd/rpc.pb-c.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -158,7 +159,8 @@ static void raise_alarm(struct stored_space *space)
     space->raise_after_ms = loop_now_ms(space->args.loop) + RAISE_AGAIN_MS;
     log_warn("the keyspace needs %" PRIu64 " of %" PRIu64 " bytes: raising the NOSPACE alarm",
              used_bytes(space), space->quota_bytes);
-    pb_put_u64(&body, PB_ALARM_REQUEST__ACTION, 1); /* ACTIVATE */
+    pb_put_u64(&body, PB_ALARM_REQUEST__ACTION,
+               ETCDSERVERPB__ALARM_REQUEST__ALARM_ACTION__ACTIVATE);
     pb_put_u64(&body, PB_ALARM_REQUEST__MEMBER_ID, stored_state_member_id(space->args.state));
     pb_put_u64(&body, PB_ALARM_REQUEST__ALARM, STORE_ALARM_NOSPACE);
     stored_raftd_propose_own(space->args.raftd, 0, PROTO_KIND_ALARM, buf_bytes(&body));
