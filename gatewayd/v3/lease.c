@@ -6,12 +6,16 @@
  * client sends meanwhile goes with the next one, so a client that renews thousands of leases on a
  * stream costs few messages and is answered in its order. While that question is slow, the leases
  * behind it are renewed by reminders, whose responses are dropped, so that none expires in the queue.
+ *
+ * As in etcd, the keep-alives before one that ends the stream get their responses. stored denies a
+ * question as a whole, so a denied one is halved until the first forbidden lease is alone.
  */
 #include <stdlib.h>
 #include <time.h>
 
 #include "gatewayd/availability.h"
 #include "gatewayd/backend/auth_cache.h"
+#include "gatewayd/backend/auth_header.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/steering.h"
 #include "gatewayd/v3/call.h"
@@ -206,6 +210,8 @@ struct keep_alive {
     uint64_t asked_ms;
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
+    size_t suspect_count;     /* leases at the front of the queue, of which one was denied */
+    int end_outcome;          /* of a message that ends the stream once the queue is empty */
     bool half_closed;
     bool is_refused; /* and the watchdog will say so */
 };
@@ -315,20 +321,16 @@ static bool delays_refusal(const struct grpc_call *call)
            loop_now_ms(call->gw->loop) - http_req_start_ms(http) < LEADER_WAIT_MS;
 }
 
-/* Takes the result of the last lookup. Returns false if that ends the stream. */
+/* Takes the result of the last lookup. Returns false if no lease can be renewed with it. */
 static bool take_identity(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
 
-    if (call->auth_outcome != OUT_OK && !outlives_token(state, call->auth_outcome)) {
-        fail_keep_alive(call, call->auth_outcome);
-        return false;
-    }
     if (call->auth_outcome == OUT_OK && state->stamp != call->stamp) {
         auth_stamp_unref(state->stamp);
         state->stamp = call->stamp != NULL ? auth_stamp_ref(call->stamp) : NULL;
     }
-    return true;
+    return call->auth_outcome == OUT_OK || outlives_token(state, call->auth_outcome);
 }
 
 /* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
@@ -375,18 +377,23 @@ static void start_watchdog(struct grpc_call *call)
 static void ask(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
-    size_t len = MIN(state->waiting.len, RENEWALS_MAX * sizeof(int64_t));
+    size_t count_max = state->suspect_count > 0 ? (state->suspect_count + 1) / 2 : RENEWALS_MAX;
+    size_t len = MIN(state->waiting.len, count_max * sizeof(int64_t));
 
     if (call->base.ended || state->is_refused || state->asked.question != NULL ||
         backend_call_active(&call->backend) || server_call_queued(&call->base) > QUEUED_BYTES_MAX)
         return;
     if (state->waiting.len == 0) {
-        if (state->half_closed)
+        if (state->end_outcome != OUT_OK)
+            grpc_fail_outcome(call, state->end_outcome);
+        else if (state->half_closed)
             server_call_end(&call->base, GRPC_OK, "");
         return;
     }
-    if (!take_identity(call))
+    if (!take_identity(call)) {
+        fail_keep_alive(call, call->auth_outcome);
         return;
+    }
     start_watchdog(call);
     buf_clear(&state->asked_ids);
     buf_append(&state->asked_ids, state->waiting.data, len);
@@ -427,6 +434,7 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     struct keep_alive *state = CONTAINER_OF(share, struct keep_alive, asked);
     struct wire_reader r = wire_reader(answers);
     struct grpc_call *call = state->call;
+    size_t count = state->asked_ids.len / sizeof(int64_t);
 
     if (state->reminding != NULL)
         loop_timer_stop(state->reminding);
@@ -444,9 +452,14 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     }
     if (grpc_auth_is_stale(call, outcome, buf_bytes(&state->asked_identity))) {
         requeue_asked(state);
+    } else if (count > 1 && (auth_outcome_is_denial(outcome) || outcome == OUT_AUTH_OLD_REVISION)) {
+        state->suspect_count = count;
+        requeue_asked(state);
     } else if (outcome != OUT_OK) {
         fail_keep_alive(call, outcome);
         return;
+    } else {
+        state->suspect_count -= MIN(count, state->suspect_count);
     }
     while (r.pos < r.end)
         server_call_send(&call->base, wire_get_bytes(&r));
@@ -470,10 +483,12 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
     struct keep_alive *state = call->state;
     int64_t number[3];
 
-    if (!take_identity(call))
+    if (state->end_outcome != OUT_OK)
         return;
+    take_identity(call); /* A failure counts when this message has its turn. */
     if (decode_numbers(message, number) != 0) {
-        grpc_fail_outcome(call, OUT_MALFORMED);
+        state->end_outcome = OUT_MALFORMED;
+        ask(call);
         return;
     }
     if (state->waiting.len >= RENEWALS_WAITING_MAX * sizeof(int64_t)) {
