@@ -87,14 +87,14 @@ def invalid_sort_option(x):
 
 @row(BEFORE, "Txn")
 def nested_put_without_space(x):
-    """Despite a NOSPACE alarm, etcd 3.4.23 and 3.5.16 accept a put that is in a nested txn. 3.7.1 does not."""
+    """Listed: despite a NOSPACE alarm, etcd 3.4.23 and 3.5.16 accept a put that is in a nested txn. 3.7.1 does not."""
     x.is_omitted = x.model.has_alarm and len(x.parts["TxnRequest"]) > 1
     return x.is_omitted
 
 
 @row(BEFORE, "Watch")
 def negative_start_revision(x):
-    """etcd 3.4.23 and 3.5.16 accept the watch, and can crash. 3.5.30 refuses it."""
+    """Listed: etcd 3.4.23 and 3.5.16 accept the watch, and can crash. 3.5.30 refuses it."""
     return x.request.start_revision < 0 and predict(x, _refused(x, "etcdserver: mvcc: required revision has been compacted"))
 
 

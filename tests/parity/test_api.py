@@ -53,6 +53,33 @@ def test_hash_outlasts_its_compaction():
             expect("a comparison of members hashes again", (compared["hash"], int(compared["compact_revision"])), hash_at(0)[:2])
 
 
+def test_watch_outside_the_history():
+    """As in etcd 3.5.30 and 3.7.1. The third watch shows that the others were due for a notification."""
+    with Cluster(1, ["--watch-progress-notify-interval=100ms"]).start() as cluster, cluster.client() as client:
+        for node in [*cluster.members, cluster.add_proxy()]:
+            with cluster.client(node).watch("k", timeout=60, start_revision=-1) as stream:
+                refusal, future = next(stream), client.put("other").header.revision + 1
+                expect("a negative start", (refusal.watch_id, refusal.created, refusal.canceled, refusal.cancel_reason),
+                       (-1, True, True, COMPACTED))
+                for start in (future, 0):
+                    stream.send(pb.WatchRequest(create_request={"key": b"k", "start_revision": start, "progress_notify": True}))
+                    expect("the watch is created", next(stream).created)
+                expect("the notified watches", {next(stream).watch_id for _ in range(3)}, {1})
+                client.put("other")
+                expect("the first notification of the future watch", next(r for r in stream if r.watch_id == 0).header.revision, future)
+
+
+def test_nested_put_needs_space():
+    """As in etcd 3.7.1."""
+    with Cluster(1).start() as cluster, cluster.client() as client:
+        def nest(op):
+            return cluster.members[0].http("/v3/kv/txn", json.dumps({"success": [{"request_txn": {"success": [op]}}]}))
+        post(cluster.members[0], "maintenance/alarm", {"action": "ACTIVATE", "memberID": 7, "alarm": "NOSPACE"})
+        expect("the put is refused", "database space exceeded" in nest({"request_put": {"key": "aw=="}})[1])
+        expect("the key", client.get("k")[0], None)
+        expect("a deletion", nest({"request_delete_range": {"key": "aw=="}})[0], 200)
+
+
 def test_versions_and_sizes():
     with Cluster(1).start() as cluster:
         member = cluster.members[0]
