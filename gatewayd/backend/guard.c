@@ -24,7 +24,7 @@ static void check_free(struct probe *base)
 
 static void refuse(struct check *c, int outcome)
 {
-    bool is_denial = auth_outcome_is_denial(outcome) || outcome == OUT_AUTH_OLD_REVISION;
+    bool is_denial = auth_outcome_is_denial(outcome);
 
     if (is_denial && c->need == PROTO_AUTH_NEED_V2_ROOT)
         server_respond_text(c->base.req, 403,
@@ -45,14 +45,16 @@ static void on_need(struct backend_call *call, int outcome, struct bytes part, u
     struct check *c = CONTAINER_OF(call, struct check, base.backend);
     const struct check passed = *c;
 
-    if (outcome != OUT_OK) {
+    if (outcome != OUT_OK && outcome != OUT_AUTH_OLD_REVISION) {
         refuse(c, outcome);
         return;
     }
     server_request_of(c->base.req)->state = NULL;
     probe_end(&c->base);
-    /* Without a link to stored, it was not known that v3 authentication is off and v2's decides. */
-    if (passed.need == PROTO_AUTH_NEED_ROOT && backend_auth_is_off(passed.base.gw->backend))
+    /* The v2 users have changed since the lookup. Or, without a link to stored, it was not known that
+     * v3 authentication is off and v2's decides. */
+    if (outcome != OUT_OK ||
+        (passed.need == PROTO_AUTH_NEED_ROOT && backend_auth_is_off(passed.base.gw->backend)))
         guard_request(passed.base.gw, passed.base.req, passed.guard, passed.serve);
     else
         passed.serve(passed.base.gw, passed.base.req);
@@ -76,6 +78,12 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
     }
     probe_set_caller(&c->base, stamp);
     ask_need(c);
+}
+
+bool v2_is_served(const struct gatewayd *gw)
+{
+    return gw->conf->enable_v2 &&
+           (gw->conf->enable_v2_explicit || !backend_auth_state(gw->backend)->v2_migrated);
 }
 
 bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req)

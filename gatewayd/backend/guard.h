@@ -25,6 +25,8 @@ enum guard {
 /* Calls `serve`, at once or later, or refuses the request. `serve` may give it a probe of its own. */
 void guard_request(struct gatewayd *gw, struct http_req *req, enum guard guard,
                    void (*serve)(struct gatewayd *gw, struct http_req *req));
+/* Whether this member has a v2 API at all. */
+bool v2_is_served(const struct gatewayd *gw);
 /* Whether the listener of that request has a v2 API even if the cluster was migrated from etcd. */
 bool guard_listener_has_v2(const struct gatewayd *gw, const struct http_req *req);
 

@@ -5,6 +5,7 @@
 #include "gatewayd/backend/backend.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -112,9 +113,10 @@ void token_gate_note_success(struct token_gate *g, const struct backend_call *ca
     g->stored_generation = backend_stored_generation(g->backend);
 }
 
-void token_gate_doubt(struct token_gate *g, struct token_doubt *d)
+void token_gate_doubt(struct token_gate *g, struct token_doubt *d, struct bytes user)
 {
     token_gate_forget(d);
+    d->user_crc = crc32c(0, user.data, user.len);
     d->refresh = g->refresh_count + 1;
     list_push_back(&g->doubts, &d->node);
     refresh(g);
@@ -126,10 +128,19 @@ void token_gate_forget(struct token_doubt *d)
         list_remove(&d->node);
 }
 
-void token_gate_note_logout(struct token_gate *g)
+void token_gate_note_logout(struct token_gate *g, uint32_t user_crc)
 {
-    while (!list_empty(&g->doubts)) {
-        struct token_doubt *d = LIST_ENTRY(list_pop_front(&g->doubts), struct token_doubt, node);
+    struct list revoked; /* A callback may add or forget other doubts. */
+
+    list_init(&revoked);
+    LIST_FOREACH_SAFE(it, next, &g->doubts) {
+        if (user_crc != 0 && LIST_ENTRY(it, struct token_doubt, node)->user_crc != user_crc)
+            continue;
+        list_remove(it);
+        list_push_back(&revoked, it);
+    }
+    while (!list_empty(&revoked)) {
+        struct token_doubt *d = LIST_ENTRY(list_pop_front(&revoked), struct token_doubt, node);
 
         d->on_revoked(d);
     }

@@ -24,6 +24,7 @@ enum { TOKEN_GATE_MS = 500 }; /* a constant, because settings may differ between
 struct token_doubt {
     struct list node;
     uint64_t refresh; /* the first one that began afterwards */
+    uint32_t user_crc;
     /* A token was revoked before a read index confirmed the admission. It may be the stream's. */
     void (*on_revoked)(struct token_doubt *d);
 };
@@ -39,8 +40,9 @@ bool token_gate_is_open(struct token_gate *g);
 void token_gate_ask(struct token_gate *g, struct backend_call *call);
 void token_gate_note_success(struct token_gate *g, const struct backend_call *call);
 
-void token_gate_doubt(struct token_gate *g, struct token_doubt *d);
+void token_gate_doubt(struct token_gate *g, struct token_doubt *d, struct bytes user);
 void token_gate_forget(struct token_doubt *d);
-void token_gate_note_logout(struct token_gate *g);
+/* user_crc: the CRC-32C of the only user who has lost tokens; 0: anybody may have. */
+void token_gate_note_logout(struct token_gate *g, uint32_t user_crc);
 
 #endif

@@ -7,8 +7,8 @@
 #include <time.h>
 #include "config.h"
 #include "gatewayd/backend/backend.h"
+#include "gatewayd/backend/guard.h"
 #include "gatewayd/gatewayd.h"
-#include "gatewayd/v2/v2.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/metrics/setting_info.h"
 #include "lib/offsite/status.h"

@@ -1,6 +1,7 @@
 /* The front of API 2: its routes. */
 #include <string.h>
 
+#include "gatewayd/backend/guard.h"
 #include "gatewayd/gatewayd.h"
 #include "lib/server/client.h"
 #include "lib/server/request.h"

@@ -12,6 +12,7 @@
  * The decision is made before anything is proposed, so members of all releases apply the same.
  */
 #include "gatewayd/backend/auth_header.h"
+#include "gatewayd/backend/guard.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v2/v2.h"
 #include "lib/http/http_server.h"
@@ -33,12 +34,6 @@ static const char closed_text[] =
 static const char migrated_text[] =
     "the v2 API is disabled, as it is by default in etcd, from which this cluster was migrated: "
     "set enable-v2: true to serve it, including the v2 keys that etcd had";
-
-bool v2_is_served(const struct gatewayd *gw)
-{
-    return gw->conf->enable_v2 &&
-           (gw->conf->enable_v2_explicit || !backend_auth_state(gw->backend)->v2_migrated);
-}
 
 static bool is_open(const struct gatewayd *gw)
 {

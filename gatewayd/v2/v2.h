@@ -58,7 +58,6 @@ struct v2_call {
     struct auth_stamp *stamp;             /* what the identity points at */
     void (*identified)(struct v2_call *); /* what goes on when it is known */
     void (*permitted)(struct v2_call *);
-    bool again; /* it was asked for anew */
 
     uint64_t cost;             /* keys.c: bytes that the write adds */
     bool linearizable;         /* keys.c */
@@ -80,8 +79,6 @@ void v2_auth_enable_serve(struct v2_call *call);
 
 /* ---- gate.c ---- */
 
-/* Whether this member has a v2 API at all. */
-bool v2_is_served(const struct gatewayd *gw);
 /* Continues with `next`, at once or later, unless v3 authentication closes the route to the caller. */
 void v2_gate_pass(struct v2_call *call, enum v2_subject subject,
                   void (*next)(struct v2_call *call));

@@ -26,13 +26,9 @@ static void refuse(struct v2_call *call)
 bool v2_is_about_identity(struct v2_call *call, int outcome)
 {
     switch (outcome) {
-    case OUT_AUTH_OLD_REVISION: /* users or roles changed under way */
-        if (!call->again) {
-            call->again = true;
-            v2_identify(call, call->identified);
-            return true;
-        }
-        break;
+    case OUT_AUTH_OLD_REVISION: /* stored has announced the change, so the next stamp is newer. */
+        v2_identify(call, call->identified);
+        return true;
     case OUT_AUTH_FAILED:
     case OUT_PERMISSION_DENIED:
         break;

@@ -7,6 +7,7 @@
  * authentication is enabled in between, the result is that of the opposite order.
  */
 #include <string.h>
+#include "gatewayd/backend/guard.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
@@ -39,11 +40,17 @@ static void fail(struct grpc_call *call, int outcome)
         grpc_fail_outcome(call, outcome);
 }
 
+static void on_v2_user(struct grpc_call *call, int outcome);
+
 static void on_v2_user_checked(struct backend_call *backend, int outcome, struct bytes part,
                                uint64_t total_bytes)
 {
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
 
+    if (outcome == OUT_AUTH_OLD_REVISION) {
+        grpc_auth_resolve_v2(call, on_v2_user);
+        return;
+    }
     call->backend.identity = BYTES_EMPTY; /* A v2 user means nothing to the entry. */
     if (outcome == OUT_OK)
         grpc_forward_proposal(call, PROTO_KIND_AUTH_ENABLE);
@@ -66,8 +73,7 @@ static void on_caller_checked(struct backend_call *backend, int outcome, struct 
 {
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
     const struct proto_auth_state *auth = backend_auth_state(call->gw->backend);
-    const struct gatewayd_conf *conf = call->gw->conf;
-    bool is_dormant = auth->v2_migrated && !(conf->enable_v2 && conf->enable_v2_explicit);
+    bool is_dormant = auth->v2_migrated && !v2_is_served(call->gw);
 
     if (outcome != OUT_OK && outcome != OUT_PERMISSION_DENIED)
         grpc_fail_outcome(call, outcome);

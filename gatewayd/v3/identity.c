@@ -226,8 +226,14 @@ static void doubt_admission(struct grpc_call *call)
     if (has_revocable_token(call) && (call->handler->token_need != NULL || !call->has_read_index)) {
         call->has_read_index = true;
         call->doubt.on_revoked = on_doubt_revoked;
-        token_gate_doubt(call->gw->token_gate, &call->doubt);
+        token_gate_doubt(call->gw->token_gate, &call->doubt,
+                         proto_stamp_user(call->backend.identity));
     }
+}
+
+bool grpc_auth_outlasts_changes(const struct grpc_call *call)
+{
+    return call->base.token.data == NULL || has_revocable_token(call);
 }
 
 /* After UNAVAILABLE, etcd's Go client logs in and resumes its watches. It gives up a canceled one. */
@@ -439,7 +445,7 @@ static void doubt_local_read(struct grpc_call *call)
         (checks_keys(call->base.method) && token_gate_is_open(call->gw->token_gate)))
         return;
     call->doubt.on_revoked = on_read_doubt_revoked;
-    token_gate_doubt(call->gw->token_gate, &call->doubt);
+    token_gate_doubt(call->gw->token_gate, &call->doubt, proto_stamp_user(call->backend.identity));
 }
 
 static void on_resolved(struct grpc_call *call, int outcome)

@@ -35,6 +35,9 @@ bool grpc_auth_is_outdated(const struct grpc_call *call);
  * once or when it is known who the caller is. */
 void grpc_auth_message(struct grpc_call *call, struct bytes message);
 void grpc_auth_half_close(struct grpc_call *call);
+/* Whether the identity for such a stream's current message stays good if users or roles change before
+ * stored sees it. A JWT's does not, and the stream ends if a change revokes its simple token. */
+bool grpc_auth_outlasts_changes(const struct grpc_call *call);
 /* Looks the caller of such a stream up again, and then calls on_refreshed. If a message waits for a
  * lookup already, that message follows instead. */
 void grpc_auth_refresh(struct grpc_call *call);

@@ -133,11 +133,17 @@ static void on_refused(struct grpc_call *call, int outcome)
     backend_read(call->gw->backend, &call->backend, PROTO_READ_SNAPSHOT, false);
 }
 
+static void on_v2_user(struct grpc_call *call, int outcome);
+
 static void on_second_attempt(struct backend_call *backend, int outcome, struct bytes part,
                               uint64_t total_bytes)
 {
-    if (outcome == OUT_AUTH_FAILED)
-        on_refused(CONTAINER_OF(backend, struct grpc_call, backend), outcome);
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    if (outcome == OUT_AUTH_OLD_REVISION) /* of the v2 users */
+        grpc_auth_resolve_v2(call, on_v2_user);
+    else if (outcome == OUT_AUTH_FAILED)
+        on_refused(call, outcome);
     else
         on_part(backend, outcome, part, total_bytes);
 }

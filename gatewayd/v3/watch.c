@@ -510,6 +510,8 @@ static void take_create(struct watch_call *wc, struct bytes message)
     refusal = refusal_of(&args);
     if (refusal != NOT_REFUSED || wc->call->auth_outcome != OUT_OK)
         args.flags |= PROTO_WATCH_REFUSE;
+    if (grpc_auth_outlasts_changes(wc->call))
+        args.flags |= PROTO_WATCH_AGAIN;
     wc->asked_without_auth = (wc->asked_without_auth && wc->order.first_asked != NULL) ||
                              backend_auth_is_off(wc->call->gw->backend);
     w = watch_order_create(&wc->order, args);

@@ -35,7 +35,7 @@ enum {
     PROTO_WATCH_PREV_KV = 4,
     PROTO_WATCH_REFUSE = 8, /* the request is refused for a reason of gatewayd's: stored checks the
                                rights and tells the revision (outcome OUT_CANCELED), no more */
-    PROTO_WATCH_AGAIN = 16, /* stored accepted it before: the identity may be older than the last
+    PROTO_WATCH_AGAIN = 16, /* it is resumed, or has no JWT: the identity may be older than the last
                                change of auth, the user's rights of now count */
     PROTO_WATCH_FLAGS = 31,
 };

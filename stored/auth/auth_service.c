@@ -649,10 +649,13 @@ static void tell(struct stored_auth *auth, struct stored_gateway *gw)
     ipc_link_end(gw->link);
 }
 
-/* Without a body, the message says that a token may have been revoked. */
-static void tell_logout(struct stored_gateway *gw)
+/* Without a body, the message says that a token of `user`, or of anybody if that is empty, may have
+ * been revoked. */
+static void tell_logout(struct stored_gateway *gw, struct bytes user)
 {
-    ipc_link_send(gw->link, PROTO_AUTH_CHANGED, 0, BYTES_EMPTY);
+    uint32_t user_crc = user.len > 0 ? crc32c(0, user.data, user.len) : 0;
+
+    ipc_link_send(gw->link, PROTO_AUTH_CHANGED, user_crc, BYTES_EMPTY);
 }
 
 void stored_auth_tell(struct stored_auth *auth, struct bytes request)
@@ -666,9 +669,15 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
                        v2_migrated != auth->told_v2_migrated ||
                        has_applied != auth->told_has_applied;
     bool has_logout = logouts != auth->told_logouts;
+    /* Only the deletion of a user and a new password both change auth and revoke tokens. */
+    bool is_one_change =
+        generation == auth->told_generation + 1 && logouts == auth->told_logouts + 1;
+    struct bytes user;
 
     if (LIKELY(!has_changed && !has_logout))
         return;
+    /* Every request that changes a user has the name in this field. */
+    user = pb_find_bytes(request, PB_AUTH_USER_ADD_REQUEST__NAME);
     auth->told_v2_in_use = v2_in_use;
     auth->told_v2_migrated = v2_migrated;
     auth->told_has_applied = has_applied;
@@ -677,9 +686,7 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
     if (has_changed) {
         auth_snapshot_publish(kv_of(auth), stored_state_cluster_id(auth->args.state),
                               auth->args.run_dir);
-        /* Every request that changes a user has the name in this field. */
-        user_ages_save(&auth->ages, kv_auth_store(kv_of(auth)), auth->args.run_dir,
-                       pb_find_bytes(request, PB_AUTH_USER_ADD_REQUEST__NAME));
+        user_ages_save(&auth->ages, kv_auth_store(kv_of(auth)), auth->args.run_dir, user);
     }
     for (uint64_t i = 0; i < auth->args.gateways->count; i++) {
         struct stored_gateway *gw = &auth->args.gateways->items[i];
@@ -687,7 +694,7 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
         if (gw->generation != 0 && has_changed)
             tell(auth, gw);
         if (gw->generation != 0 && has_logout)
-            tell_logout(gw);
+            tell_logout(gw, is_one_change ? user : BYTES_EMPTY);
     }
 }
 
@@ -703,7 +710,7 @@ void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)
         return;
     tell(auth, gw);
     if (kv_auth_store(kv_of(auth))->enabled) /* It may have missed one. */
-        tell_logout(gw);
+        tell_logout(gw, BYTES_EMPTY);
 }
 
 /* ---- the key ---- */

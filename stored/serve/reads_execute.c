@@ -159,7 +159,9 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         /* It has v2 keys and password hashes. With v3 auth, the caller is root by now. */
         if (!auth_snapshot_is_permitted(kv_of(reads), stored_state_cluster_id(reads->args.state),
                                         m->identity, body))
-            return OUT_AUTH_FAILED;
+            return kv_v2_is_root(kv_of(reads), m->identity) == OUT_AUTH_OLD_REVISION
+                       ? OUT_AUTH_OLD_REVISION
+                       : OUT_AUTH_FAILED;
         export = stored_export_new(reads->args.transfer,
                                    auth_snapshot_scope(body) != SNAPSHOT_WITHOUT_V2);
         if (export == NULL)

@@ -1,13 +1,16 @@
 """Calls with several steps outlast changes of users and roles, and give a user nothing that it has lost."""
 
+import concurrent.futures
 import contextlib
+import itertools
+import json
 import pathlib
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import grpc
 
-from tests.lib import Client, Cluster, error_of, expect, expect_in, options, pb, until
+from tests.lib import Client, Cluster, error_of, expect, expect_in, options, pb, until, wire
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.parity.tokens import add_reader, flags, show
 
@@ -30,6 +33,25 @@ def add_waiter(root: Client, name: str) -> tuple[str, str]:
 def change_auth(root: Client) -> None:
     root.call("Auth/RoleAdd", msg((1, "other")))
     root.call("Auth/RoleDelete", msg((1, "other")))
+
+
+@contextlib.contextmanager
+def constantly(*changes: Callable[[], object]) -> Iterator[None]:
+    """Repeats each change in a thread of its own."""
+    done = threading.Event()
+
+    def repeat(change: Callable[[], object]) -> None:
+        while not done.is_set():
+            change()
+
+    with concurrent.futures.ThreadPoolExecutor(len(changes)) as pool:
+        runs = [pool.submit(repeat, change) for change in changes]
+        try:
+            yield
+        finally:
+            done.set()
+    for run in runs:
+        run.result()
 
 
 def metadata_of(client: Client) -> list[tuple[str, str]]:
@@ -152,31 +174,102 @@ def test_waiter_with_a_certificate_outlasts_enable_and_disable() -> None:
 @options(not_on_etcd="etcd fails a request that meets a change")
 def test_requests_during_constant_changes() -> None:
     with with_auth() as (cluster, root):
-        ann, done = cluster.client(user=add_waiter(root, "ann")), threading.Event()
+        ann = cluster.client(user=add_waiter(root, "ann"))
         lease = ann.grant(600)
-
-        def churn() -> None:
-            while not done.is_set():
-                change_auth(root)
 
         def once(path: str, request: bytes) -> bytes:
             return ann.channel.unary_unary(path)(request, timeout=WAIT_S, metadata=metadata_of(ann))
 
         ann.put("q", "v", lease)
-        thread = threading.Thread(target=churn)
-        thread.start()
-        try:
-            with ann.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, WAIT_S) as stream:
+        with constantly(lambda: change_auth(root)), ann.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, WAIT_S) as stream:
+            for _ in range(20):
+                key = fields_of(once(WAITS["lock"], msg((1, "q"), (2, lease))))[2][0]
+                once("/v3lockpb.Lock/Unlock", msg((1, key)))
+                once("/etcdserverpb.KV/Put", msg((1, "q2")))
                 for _ in range(20):
-                    key = fields_of(once(WAITS["lock"], msg((1, "q"), (2, lease))))[2][0]
-                    once("/v3lockpb.Lock/Unlock", msg((1, key)))
-                    once("/etcdserverpb.KV/Put", msg((1, "q2")))
-                    for _ in range(20):
-                        stream.send(pb.LeaseKeepAliveRequest(ID=lease))
-                        expect("the renewed TTL", next(stream).TTL, 600)
-        finally:
-            done.set()
-            thread.join()
+                    stream.send(pb.LeaseKeepAliveRequest(ID=lease))
+                    expect("the renewed TTL", next(stream).TTL, 600)
+
+
+@options(cases=["roles", "passwords", "certificate"], not_on_etcd="etcd fails a request that meets a change")
+def test_watches_begin_during_constant_changes(case: str) -> None:
+    with Cluster(1, flags(600), tls=case == "certificate") as cluster:
+        cluster.start().enable_auth()
+        root = cluster.client()
+        user = add_waiter(root, "somebody")
+        add_reader(root, "other-user")
+        changes = itertools.count()
+
+        def change() -> None:
+            if case == "passwords":
+                root.call("Auth/UserChangePassword", msg((1, "other-user"), (2, "pw")))
+            else:
+                change_auth(root)
+            next(changes)
+
+        for node in cluster.members if case == "certificate" else [*cluster.members, cluster.add_proxy()]:
+            client = cluster.client(node, user=user)
+            client.user = None if case == "certificate" else user
+            with client.stream("Watch/Watch", pb.WatchResponse, WAIT_S) as stream, constantly(change):
+                for _ in range(10):
+                    keys = [b"q", b"z", b"q"] * 100
+                    for key in keys:
+                        stream.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)))
+                    for key in keys:
+                        expect(f"the refusal of {key} at {node}", next(stream).cancel_reason.rpartition(": ")[2],
+                               "permission denied" if key == b"z" else "")
+        expect("there were changes", next(changes) > 0)
+
+
+@options(not_on_etcd="its snapshots have no v2 keys")
+def test_v2_root_during_constant_changes() -> None:
+    login, roles = wire.basic("root:pw"), itertools.count()
+    with Cluster(1, flags(600)) as cluster:
+        member = cluster.start().members[0]
+        client = member.client()
+
+        def must(method: str, path: str, body: dict | bytes = b"") -> None:
+            status, _, text = wire.http_call(member.endpoint(WAIT_S), method, path, body, login)
+            expect(f"{method} {path}: {status} {text}", status in (200, 201))
+
+        def add_role() -> None:
+            name = f"r{next(roles)}"
+            must("PUT", f"/v2/auth/roles/{name}", {"role": name})
+
+        must("PUT", "/v2/auth/users/root", {"user": "root", "password": "pw"})
+        must("PUT", "/v2/auth/enable")
+        metadata = [("authorization", login["Authorization"])]
+        with constantly(add_role, add_role, add_role):
+            for _ in range(20):
+                must("PUT", "/v2/keys/k", b"value=v")
+                must("GET", "/v2/keys/k?quorum=true")
+                expect("a snapshot", list(client.channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")(b"", WAIT_S, metadata)) != [])
+                expect_in("root user does not exist",
+                          failure_of(client.channel.unary_unary("/etcdserverpb.Auth/AuthEnable").future(b"", WAIT_S, metadata)))
+
+
+@options(not_on_etcd="etcd before 3.5.28 checks no keep-alive")
+def test_keep_alives_before_the_end_of_their_stream_get_responses() -> None:
+    with Cluster(3, flags(600)) as cluster:
+        cluster.start().enable_auth()
+        root = cluster.client()
+        user, permitted, forbidden = add_waiter(root, "ann"), [root.grant(600) for _ in range(3)], root.grant(600)
+        root.put("q", "v", permitted[0])
+        root.put("secret", "v", forbidden)
+        for node, count in itertools.product([cluster.wait_leader(), cluster.followers()[0], cluster.add_proxy()], (0, 1, 5, 1500)):
+            ann, leases = cluster.client(node, user=user), [permitted[i % 3] for i in range(count)]
+            for last, error in (msg((1, forbidden)), "permission denied"), (b"\x08", "unmarshal"):
+                requests = [*(msg((1, lease)) for lease in leases), last, msg((1, permitted[0]))]
+                call = ann.channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")(iter(requests), WAIT_S, metadata_of(ann))
+                renewed = []
+                with contextlib.suppress(grpc.RpcError):
+                    renewed.extend(pb.LeaseKeepAliveResponse.FromString(response).ID for response in call)
+                expect(f"the responses at {node} before {call.details()}", renewed, leases)
+                expect_in(error, call.details())
+            body = "".join(json.dumps({"ID": lease}) for lease in [*leases, forbidden, permitted[0]])
+            *results, end = node.http("/v3/lease/keepalive", body, WAIT_S, {"Authorization": ann.token})[1].splitlines()
+            expect(f"the JSON responses at {node}", [int(json.loads(line)["result"]["ID"]) for line in results], leases)
+            expect_in("permission denied", end)
 
 
 @options(not_on_etcd="etcd before 3.5.28 lists all leases for anybody")

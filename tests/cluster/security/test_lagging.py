@@ -125,6 +125,23 @@ def test_a_token_is_refused_after_its_logout():
         expect("the write", root.get("app/other")[0], None)
 
 
+@options(cases={"password": [("UserChangePassword", (2, "new"))],
+                "namesake": [("UserDelete",), ("UserAdd", (2, "pw")), ("UserGrantRole", (2, "app"))]})
+def test_a_watch_shows_nothing_after_its_user_has_lost_the_token(changes):
+    with secured() as (follower, root, app):
+        with lagging(follower, app):
+            for method, *fields in changes:
+                root.call(f"Auth/{method}", msg((1, "app"), *fields))
+            root.put("app/k", "later")
+            watch = start_stream(app, "/etcdserverpb.Watch/Watch", msg((1, rng("app/k"))))
+        with contextlib.suppress(grpc.RpcError):
+            for response in map(pb.WatchResponse.FromString, watch):
+                expect("the watch's events", list(response.events), [])
+                if response.canceled:
+                    return
+        expect("the end of the stream", watch.code(), grpc.StatusCode.UNAVAILABLE)
+
+
 def test_a_serializable_read_shows_nothing_after_the_logout():
     """gatewayd admits the read from its cache, and the next stored applies the logout and a write before it serves it."""
     body = json.dumps({"key": base64.b64encode(b"app/k").decode(), "serializable": True})
