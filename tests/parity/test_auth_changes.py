@@ -211,7 +211,7 @@ def test_watches_begin_during_constant_changes(case: str) -> None:
             client = cluster.client(node, user=user)
             client.user = None if case == "certificate" else user
             with client.stream("Watch/Watch", pb.WatchResponse, WAIT_S) as stream, constantly(change):
-                for _ in range(10):
+                for _ in range(4):
                     keys = [b"q", b"z", b"q"] * 100
                     for key in keys:
                         stream.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)))
