@@ -8,8 +8,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/log/log.h"
-#include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/removal.h"
 #include "lib/tls/tls_relay.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
@@ -322,14 +322,7 @@ void revocations_note_removal(struct revocations *v, uint64_t id)
 /* 0 unless the entry removes a member. */
 static uint64_t removed_by(const struct raft_entry *e)
 {
-    struct proto_conf_change change;
-    struct proto_payload payload;
-
-    if (e != NULL && e->type == RAFT_ENTRY_CONF &&
-        proto_payload_decode(raft_entry_bytes(e), &payload) == 0 &&
-        proto_conf_change_decode(payload.body, &change) == 0 && change.op == PROTO_CONF_REMOVE)
-        return change.member.id;
-    return 0;
+    return e != NULL && e->type == RAFT_ENTRY_CONF ? proto_removal_target(raft_entry_bytes(e)) : 0;
 }
 
 void revocations_note_entry(struct revocations *v, const struct raft_entry *e)
