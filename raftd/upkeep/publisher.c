@@ -168,6 +168,19 @@ uint64_t publisher_start_index(const struct publisher *p)
     return p->start_index;
 }
 
+/* A managed cluster changes the setting by itself, and a discovery token serves only one bootstrap. */
+static void warn_of_second_bootstrap(const struct publisher *p)
+{
+    const struct raftd_conf *conf = p->args.self->conf;
+    CLEANUP(freep) char *token = finding_read(conf->data_dir, DATA_DISCOVERY);
+
+    if (strcmp(conf->initial_cluster_state, "new") == 0 && *conf->tls.trust_dir == '\0' &&
+        token == NULL && raftd_members_count_others(p->args.members, p->args.self->member_id) != 0)
+        log_warn("the cluster is bootstrapped, so set initial-cluster-state to existing on every "
+                 "member; that needs no restart. With new, a majority of initial-cluster that "
+                 "loses its data and reaches no other member starts a second, empty cluster");
+}
+
 static void note_published(struct publisher *p, const char *name)
 {
     const struct raftd_self *self = p->args.self;
@@ -187,6 +200,7 @@ static void note_published(struct publisher *p, const char *name)
     p->ready_told = true;
     log_info("published local member to cluster through raft; caught up to index %" PRIu64,
              p->start_index);
+    warn_of_second_bootstrap(p);
     daemon_ready(self->daemon);
 }
 

@@ -196,3 +196,16 @@ def test_proxy_refuses_it_behind_a_balancer() -> None:
             entry.lead_to(member)
             until(f"the proxy tries {member}", lambda: has(proxy, "new") or entry.count > 0)
             throughout(f"the proxy refuses {member}", lambda: not has(proxy, "new"), 3)
+
+
+@options(cases={"three": 3, "single": 1}, not_on_etcd="etcd does not warn")
+def test_start_warns_while_the_state_is_new(size: int) -> None:
+    warning = "set initial-cluster-state to existing on every member"
+    with Cluster(size) as cluster:
+        member = cluster.start().members[0]
+        for state in "new", "existing":
+            member.stop()
+            member.state = state
+            member.start()
+            until("it is ready", lambda: "ready to serve client requests" in member.log().split("==== start")[-1])
+            expect(f"warnings with {state}", member.log().split("==== start")[-1].count(warning), int(size > 1 and state == "new"))
