@@ -37,6 +37,7 @@
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
 #include "raftd/members/known_tables.h"
+#include "raftd/members/notices.h"
 #include "raftd/members/roster.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd_ipc.h"
@@ -240,6 +241,12 @@ static void make_members(struct raftd *r)
         .consensus = r->consensus,
         .tables = r->tables,
     });
+    r->notices = notices_new(&(struct notices_args){
+        .self = &r->self,
+        .consensus = r->consensus,
+        .peers = r->peers,
+        .roster = r->roster,
+    });
     r->contacts = contacts_new(&(struct contacts_args){
         .self = &r->self,
         .identity = disk_identity(r->disk),
@@ -274,6 +281,7 @@ static void make_members(struct raftd *r)
         .members = roster_members(r->roster),
         .first = &r->first,
         .roster = r->roster,
+        .notices = r->notices,
         .logs = r->logs,
         .done = on_born,
         .user = r,
@@ -297,6 +305,7 @@ static void make_states(struct raftd *r)
         .self = &r->self,
         .peers = r->peers,
         .members = roster_members(r->roster),
+        .tables = r->tables,
         .presume = presume_state,
         .user = r,
     });
@@ -421,6 +430,7 @@ static void make_replication(struct raftd *r)
         .self = &r->self,
         .feed = r->feed,
         .roster = r->roster,
+        .notices = r->notices,
         .consensus = r->consensus,
         .peers = r->peers,
         .logs = r->logs,
@@ -666,6 +676,7 @@ static void free_objects(struct raftd *r)
     forks_free(r->forks);
     revocations_fini(&r->revocations);
     contacts_free(r->contacts);
+    notices_free(r->notices);
     roster_free(r->roster);
     known_tables_free(r->tables);
     consensus_free(r->consensus);

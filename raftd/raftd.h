@@ -40,6 +40,7 @@ struct raftd {
     struct boot_cluster first; /* initial-cluster; empty unless this process creates the log */
     struct known_tables *tables;
     struct roster *roster;
+    struct notices *notices;
     struct contacts *contacts;
     struct revocations revocations;
     struct healer *healer;

@@ -13,6 +13,7 @@
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/snap_receiver.h"
 #include "raftd/links/stored_link.h"
+#include "raftd/members/notices.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/raftd.h"
@@ -148,7 +149,7 @@ static void gather(struct raftd *r)
     f->is_named = roster_is_named(r->roster);
     f->is_learner = status->is_learner;
     f->is_removed = roster_is_removed(r->roster);
-    f->is_said_removed = roster_has_notice(r->roster);
+    f->is_said_removed = notices_are_pending(r->notices);
     f->is_leaving = r->state.is_stopping || changes_has_handed_over(r->changes);
     f->applied_index = feed_applied_index(r->feed);
     f->start_index = publisher_start_index(r->publisher);

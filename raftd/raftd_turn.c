@@ -21,6 +21,7 @@
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
+#include "raftd/members/notices.h"
 #include "raftd/members/roster.h"
 #include "raftd/raftd.h"
 #include "raftd/repair/condition.h"
@@ -178,12 +179,12 @@ void raftd_turn(void *user)
 
 static void judge_removal_notice(struct raftd *r)
 {
-    uint64_t accuser = roster_judge_notice(r->roster);
+    uint64_t accuser = notices_judge(r->notices);
 
     if (accuser == 0)
         return;
     forks_check_accuser(r->forks, accuser);
-    roster_end_by_notice(r->roster);
+    notices_end_member(r->notices);
 }
 
 void raftd_tick(void *user)

@@ -23,6 +23,7 @@
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/boot_cluster.h"
+#include "raftd/members/notices.h"
 #include "raftd/members/replacement.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
@@ -416,9 +417,10 @@ int birth_on_members(struct birth *bi, uint64_t from, struct bytes body)
         /* In one history, this member's removal comes after all that it has applied. */
         if (raftd_members_has_further_removal(bi->args.members, &members))
             return 0;
-        if (disk_wal(bi->args.disk) == NULL) /* It is part of no quorum. */
-            roster_end_removed(bi->args.roster, &members);
-        roster_hear_removed(bi->args.roster, from, m.members);
+        notices_hear(bi->args.notices, from, m.members);
+        /* Without a WAL it has no leader to wait for. */
+        if (disk_wal(bi->args.disk) == NULL && notices_are_confirmed(bi->args.notices))
+            notices_end_member(bi->args.notices);
     } else if (!bi->joins) {
         hear_new_cluster(bi, from, m.cluster_id, &members);
     } else if (m.cluster_id != 0 && members.count != 0) {

@@ -14,6 +14,7 @@
 struct birth;
 struct boot_cluster;
 struct disk;
+struct notices;
 struct peer_logs;
 struct peers;
 struct raftd_members;
@@ -28,6 +29,7 @@ struct birth_args {
     const struct raftd_members *members;
     struct boot_cluster *first;
     struct roster *roster;
+    struct notices *notices;
     struct peer_logs *logs;
     void (*done)(void *user); /* the ids are known and the log is open */
     void *user;

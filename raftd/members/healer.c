@@ -12,6 +12,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
+#include "raftd/members/reconfig.h"
 #include "raftd/members/replacement.h"
 #include "raftd/members/spares.h"
 #include "raftd/members/table.h"
@@ -194,10 +195,8 @@ static void warn_stuck(struct healer *h, uint64_t lost, const char *why, uint64_
 
 static void warn_held(struct healer *h, uint64_t lost, uint64_t now_ms)
 {
-    CLEANUP(freep) char *why =
-        xasprintf("removed members with old data could then form a second cluster with the absent "
-                  "member %" PRIx64 ". Bring that one back or remove it first",
-                  h->args.find_fork_risk(h->args.user, lost));
+    uint64_t absent = h->args.find_fork_risk(h->args.user, lost);
+    CLEANUP(freep) char *why = reconfig_describe_fork_risk(absent, !risks_fork(h, absent));
 
     warn_stuck(h, lost, why, now_ms);
 }

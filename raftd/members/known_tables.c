@@ -8,12 +8,14 @@
 #include "lib/datadir/member_files.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
+#include "lib/util/member_id.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
 #include "raftd/file_saver.h"
 #include "raftd/members/table.h"
 
-/* Four voters and no removal. A smaller cluster admits no member while one is absent. */
-enum { PRESUMED_VERSION = 4 };
+/* Three voters and no removal. A smaller cluster commits nothing while one is absent. */
+enum { LEAST_VERSION = 3 };
 
 struct note {
     uint64_t id, version;
@@ -64,38 +66,77 @@ static const struct note *find(const struct known_tables *k, uint64_t id)
     return NULL;
 }
 
-static bool is_listed(const struct raftd_members *members, uint64_t id)
+static bool is_removed(const struct raftd_members *members, uint64_t id)
 {
     const struct raftd_member *m = raftd_members_find(members, id);
 
-    return m != NULL && !m->removed;
+    return m != NULL && m->removed;
 }
 
-void known_tables_note(struct known_tables *k, const struct raftd_members *members, uint64_t id)
+/* While the log is replayed, the table lacks members whose notes are still needed. */
+static void raise_note(struct known_tables *k, const struct raftd_members *members,
+                       struct note fresh)
 {
-    const struct note *old = find(k, id), fresh = {id, raftd_members_version(members)};
+    const struct note *old = find(k, fresh.id);
 
-    if (!is_listed(members, id) || (old != NULL && old->version >= fresh.version))
+    if (raftd_members_find(members, fresh.id) == NULL || is_removed(members, fresh.id) ||
+        (old != NULL && old->version >= fresh.version))
         return;
     for (size_t i = k->count; i > 0; i--)
-        if (k->notes[i - 1].id == id || !is_listed(members, k->notes[i - 1].id))
+        if (k->notes[i - 1].id == fresh.id || is_removed(members, k->notes[i - 1].id))
             k->notes[i - 1] = k->notes[--k->count];
     if (k->count < ARRAY_LEN(k->notes))
         k->notes[k->count++] = fresh;
     save(k);
 }
 
-/* The first entries of a bootstrap make small tables that no member ever has by themselves. */
-void known_tables_note_addition(struct known_tables *k, const struct raftd_members *members,
-                                uint64_t id)
+void known_tables_note(struct known_tables *k, const struct raftd_members *members, uint64_t id)
 {
-    if (raftd_members_version(members) > PRESUMED_VERSION)
-        known_tables_note(k, members, id);
+    raise_note(k, members, (struct note){id, raftd_members_version(members)});
+}
+
+/* The cluster's ID is derived from those of its founders, under etcd and after a restore too. */
+void known_tables_note_founders(struct known_tables *k, const struct raftd_members *members,
+                                uint64_t cluster_id)
+{
+    CLEANUP(freep) uint64_t *ids = xcalloc(members->count + 1, sizeof(*ids));
+
+    for (size_t i = 0; i < members->count; i++)
+        ids[i] = members->list[i].id;
+    if (cluster_id_derive(ids, members->count) != cluster_id)
+        return;
+    for (size_t i = 0; i < members->count; i++)
+        raise_note(k, members, (struct note){ids[i], members->count});
+}
+
+void known_tables_encode(const struct known_tables *k, struct buf *b)
+{
+    wire_put_u8(b, (uint8_t)k->count);
+    for (const struct note *n = k->notes; n != k->notes + k->count; n++) {
+        wire_put_u64(b, n->id);
+        wire_put_u64(b, n->version);
+    }
+}
+
+/* No note goes beyond this member's own table. The sender repeats it until that has caught up. */
+void known_tables_hear(struct known_tables *k, const struct raftd_members *members,
+                       struct wire_reader *r)
+{
+    uint64_t own = raftd_members_version(members);
+
+    for (size_t left = wire_get_u8(r); left > 0; left--) {
+        uint64_t id = wire_get_u64(r);
+        uint64_t version = wire_get_u64(r);
+
+        if (r->bad)
+            return;
+        raise_note(k, members, (struct note){id, MIN(version, own)});
+    }
 }
 
 uint64_t known_tables_version(const struct known_tables *k, uint64_t id)
 {
     const struct note *n = find(k, id);
 
-    return n != NULL ? n->version : PRESUMED_VERSION;
+    return MAX(n != NULL ? n->version : 0, (uint64_t)LEAST_VERSION);
 }

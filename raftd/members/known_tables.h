@@ -1,28 +1,35 @@
 /*
- * The newest member table that each other member is known to have applied, by its version
+ * The newest member table that each member is known to have, by its version
  * (raftd_members_version). It tells a leader which removals an absent member has missed.
  *
- * The notes are kept in member/known-tables. A note that is lost or old only makes the leader more
- * careful, so the file is not synced.
+ * Members pass their notes on, so that each leader knows what an earlier one has relied on. They are
+ * kept in member/known-tables. A note that is lost or old only makes the leader refuse more, so the
+ * file is not synced.
  */
 #ifndef CONCLAVE_RAFTD_MEMBERS_KNOWN_TABLES_H
 #define CONCLAVE_RAFTD_MEMBERS_KNOWN_TABLES_H
 
 #include <stdint.h>
 
+struct buf;
 struct known_tables;
 struct loop;
 struct raftd_members;
+struct wire_reader;
 
 struct known_tables *known_tables_new(struct loop *loop, const char *member_dir);
 void known_tables_free(struct known_tables *k);
 
-/* That member has applied `members`. */
+/* That member votes in no table before `members`. */
 void known_tables_note(struct known_tables *k, const struct raftd_members *members, uint64_t id);
-/* `members` is the first table that has that member, so it votes in no earlier one. */
-void known_tables_note_addition(struct known_tables *k, const struct raftd_members *members,
-                                uint64_t id);
-/* A member without a note is taken to have missed every removal. */
+/* If `members` lists just the founders of that cluster, notes the table that they all began with. */
+void known_tables_note_founders(struct known_tables *k, const struct raftd_members *members,
+                                uint64_t cluster_id);
+void known_tables_encode(const struct known_tables *k, struct buf *b);
+/* Takes the notes of another member, as far as `r` has any. */
+void known_tables_hear(struct known_tables *k, const struct raftd_members *members,
+                       struct wire_reader *r);
+/* A member without a note is taken to have missed all that it can have missed. */
 uint64_t known_tables_version(const struct known_tables *k, uint64_t id);
 
 #endif

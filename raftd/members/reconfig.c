@@ -1,8 +1,10 @@
 /* Checks a membership change as a pure function of the leader's view. */
 #include "raftd/members/reconfig.h"
 
+#include <inttypes.h>
 #include "lib/proto/outcome.h"
 #include "lib/util/sim_bug.h"
+#include "lib/util/xmalloc.h"
 #include "raftd/members/table.h"
 
 static bool is_voter(const struct raftd_member *m)
@@ -104,28 +106,54 @@ static bool is_absent_voter(const struct reconfig_view *v, const struct raftd_me
     return is_voter(m) && m->id != v->self && counts_of(v, m->id) == MEMBER_COUNTS_NOT;
 }
 
-/* The table of an absent voter has V voters and R removed ones, and so the version V + 2R. Removed
- * members with old data are a quorum with it if `gone` - R is above V / 2. If they are not, they are
- * none of any later table either. */
+/* The voters that could return without anything later than the table of that version. */
+static uint64_t count_gone(const struct reconfig_view *v, uint64_t leaving, uint64_t version)
+{
+    const struct raftd_member *end = v->members->list + v->members->count;
+    uint64_t gone = 0;
+
+    for (const struct raftd_member *m = v->members->list; m != end; m++)
+        gone += m->id == leaving || (m->removed && !m->is_learner) ||
+                (is_absent_voter(v, m) && v->known_version(v->user, m->id) <= version);
+    return gone;
+}
+
+/* A table with V voters and R removed ones has the version V + 2R, so those that are gone are a quorum
+ * of it if their number less R is above V / 2. Between the versions of two absent voters, that number
+ * stays the same. A lower version never makes a removal pass, so outdated notes are safe. */
 uint64_t reconfig_find_fork_risk(const struct reconfig_view *v, uint64_t id)
 {
     const struct raftd_member *leaving = raftd_members_find(v->members, id);
     const struct raftd_member *end = v->members->list + v->members->count;
-    uint64_t gone = 0, oldest = 0, version = UINT64_MAX;
+    uint64_t oldest = 0;
+    bool is_risky = false;
 
     if (!v->strict || v->known_version == NULL || leaving == NULL || !is_voter(leaving))
         return 0;
     for (const struct raftd_member *m = v->members->list; m != end; m++) {
-        gone += m == leaving || is_absent_voter(v, m) || (m->removed && !m->is_learner);
-        if (m != leaving && is_absent_voter(v, m) && v->known_version(v->user, m->id) < version) {
+        uint64_t version;
+
+        if (m == leaving || !is_absent_voter(v, m))
+            continue;
+        version = v->known_version(v->user, m->id);
+        is_risky |= 2 * count_gone(v, id, version) > version;
+        if (oldest == 0 || version < v->known_version(v->user, oldest))
             oldest = m->id;
-            version = v->known_version(v->user, m->id);
-        }
     }
-    /* One that has been absent as long counts towards that quorum already. */
-    if (is_absent_voter(v, leaving) && v->known_version(v->user, id) <= version)
-        return 0;
-    return 2 * gone > version ? oldest : 0;
+    return is_risky ? oldest : 0;
+}
+
+char *reconfig_describe_fork_risk(uint64_t absent, bool is_removable)
+{
+    return xasprintf(
+        "removed members with old data could then form a second cluster with the absent member "
+        "%" PRIx64 ". %s",
+        absent,
+        is_removable ? "Bring that one back or remove it first"
+                     : "That one cannot be removed first either, because several absent members "
+                       "may have missed changes. Bring one of them back. To accept the risk, give "
+                       "the members strict-reconfig-check=false, or in a managed cluster use "
+                       "--ignore-absent");
 }
 
 /* No setting allows this: a repair needs a source. */

@@ -41,8 +41,10 @@ struct reconfig_view {
 /* 0; OUT_MEMBER_NOT_ENOUGH_STARTED, OUT_UNHEALTHY, OUT_LEARNER_NOT_READY; then those of
  * raftd_members_check; then OUT_TOO_MANY_LEARNERS. The order is etcd's. */
 int reconfig_check(const struct reconfig_view *v, const struct proto_conf_change *c);
-/* Returns an absent voter with which removed members could form a quorum after the removal of `id`,
- * or 0. reconfig_check refuses such a removal with OUT_UNHEALTHY. */
+/* Returns 0, unless removed members could form a quorum with an absent voter after the removal of `id`.
+ * It then returns the one that is furthest behind, and reconfig_check refuses with OUT_UNHEALTHY. */
 uint64_t reconfig_find_fork_risk(const struct reconfig_view *v, uint64_t id);
+/* The reason and the remedy, for the log. `is_removable`: the removal of `absent` has no such risk. */
+char *reconfig_describe_fork_risk(uint64_t absent, bool is_removable);
 
 #endif

@@ -18,24 +18,15 @@
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 
-enum {
-    REMOVED_EXIT_MS = 1000,
-    /* A follower forgets a silent leader within two election timeouts. */
-    NOTICE_TIMEOUTS = 3,
-    DENIAL_MS = 5000, /* longer than a peer takes to repeat its notice */
-};
+enum { REMOVED_EXIT_MS = 1000 };
 
 struct roster {
     struct roster_args args;
     struct raftd_members members;
+    bool is_loaded;
     uint64_t members_index, applied_index;
-    uint64_t removed_at_ms;      /* when this member executed its own removal; 0: it has not */
-    bool voter_told;             /* to the supervisor of a former spare */
-    struct raftd_members notice; /* a peer's table that shows this member as removed */
-    uint64_t notice_from;        /* 0: there is none */
-    uint64_t notice_due_ms;      /* 0: no tick of the core has seen it yet */
-    bool notice_logged;
-    uint64_t denier, denied_until_ms; /* the newest sender of such a table */
+    uint64_t removed_at_ms; /* when this member executed its own removal; 0: it has not */
+    bool voter_told;        /* to the supervisor of a former spare */
 };
 
 struct roster *roster_new(const struct roster_args *args)
@@ -51,13 +42,17 @@ void roster_free(struct roster *ro)
     if (ro == NULL)
         return;
     raftd_members_fini(&ro->members);
-    raftd_members_fini(&ro->notice);
     free(ro);
 }
 
 const struct raftd_members *roster_members(const struct roster *ro)
 {
     return &ro->members;
+}
+
+bool roster_is_loaded(const struct roster *ro)
+{
+    return ro->is_loaded;
 }
 
 uint64_t roster_index(const struct roster *ro)
@@ -86,6 +81,8 @@ int roster_load(struct roster *ro, struct bytes list, uint64_t index)
         return e;
     }
     ro->members_index = ro->applied_index = index;
+    ro->is_loaded = true;
+    known_tables_note_founders(ro->args.tables, &ro->members, ro->args.self->cluster_id);
     return 0;
 }
 
@@ -125,8 +122,9 @@ void roster_execute(struct roster *ro, uint64_t index, struct bytes data)
             change.op = raftd_members_conf_op(c.op);
             change.id = c.member.id;
             log_info("%s %016" PRIx64 " at index %" PRIu64, change_text(c.op), c.member.id, index);
-            if (c.op == PROTO_CONF_ADD_VOTER || c.op == PROTO_CONF_ADD_LEARNER)
-                known_tables_note_addition(ro->args.tables, &ro->members, c.member.id);
+            if (c.op == PROTO_CONF_ADD_VOTER || c.op == PROTO_CONF_PROMOTE)
+                known_tables_note(ro->args.tables, &ro->members, c.member.id);
+            known_tables_note_founders(ro->args.tables, &ro->members, ro->args.self->cluster_id);
         } else {
             log_warn("membership change at index %" PRIu64 " has no effect: %s", index,
                      outcome_name(out));
@@ -197,54 +195,6 @@ void roster_check_removed(struct roster *ro)
     }
 }
 
-void roster_hear_removed(struct roster *ro, uint64_t from, struct bytes list)
-{
-    ro->denier = from;
-    ro->denied_until_ms =
-        self_now_ms(ro->args.self) + DENIAL_MS + NOTICE_TIMEOUTS * ro->args.self->conf->election_ms;
-    if (ro->notice_from == 0 && raftd_members_load(&ro->notice, list) == 0)
-        ro->notice_from = from;
-}
-
-/* A removed member gets no heartbeats, and is told again for as long as it calls. So a member that
- * still has a leader can drop the notice, unless the leader sent it. */
-uint64_t roster_judge_notice(struct roster *ro)
-{
-    uint64_t now = self_now_ms(ro->args.self);
-    uint64_t leader = raft_leader(consensus_raft(ro->args.consensus));
-
-    if (ro->notice_from == 0)
-        return 0;
-    /* The notice of a fork may have arrived before the table that exposes it. */
-    if (raftd_members_has_further_removal(&ro->members, &ro->notice)) {
-        ro->notice_from = ro->notice_due_ms = 0;
-        return 0;
-    }
-    if (ro->notice_due_ms == 0)
-        ro->notice_due_ms = now + NOTICE_TIMEOUTS * ro->args.self->conf->election_ms;
-    if (leader == ro->notice_from)
-        return ro->notice_from;
-    /* Meanwhile the two compare their logs, which may show a fork. */
-    if (now < ro->notice_due_ms)
-        return 0;
-    if (consensus_lacks_quorum(ro->args.consensus))
-        return ro->notice_from;
-    if (leader == 0)
-        return 0;
-    if (!ro->notice_logged)
-        log_warn("member %016" PRIx64 " lists this member as removed, but a quorum does not: was "
-                 "it started with force-new-cluster? It is ignored",
-                 ro->notice_from);
-    ro->notice_logged = true;
-    ro->notice_from = ro->notice_due_ms = 0;
-    return 0;
-}
-
-NORETURN void roster_end_by_notice(struct roster *ro)
-{
-    roster_end_removed(ro, &ro->notice);
-}
-
 /* A learner refuses most requests, so a former spare keeps its proxy until this member votes. */
 static void tell_promotion(struct roster *ro)
 {
@@ -256,16 +206,6 @@ static void tell_promotion(struct roster *ro)
     ro->voter_told = self != NULL && !self->removed && !self->is_learner;
     if (ro->voter_told)
         daemon_change_role(ro->args.self->daemon, DAEMON_ROLE_VOTER, "");
-}
-
-bool roster_has_notice(const struct roster *ro)
-{
-    return ro->notice_from != 0;
-}
-
-bool roster_is_denied_by(const struct roster *ro, uint64_t id)
-{
-    return id == ro->denier && self_now_ms(ro->args.self) < ro->denied_until_ms;
 }
 
 void roster_tick(struct roster *ro)

@@ -26,6 +26,7 @@ struct roster *roster_new(const struct roster_args *args);
 void roster_free(struct roster *ro);
 /* The pointer stays valid for the roster's life. The table is empty until stored has said HELLO. */
 const struct raftd_members *roster_members(const struct roster *ro);
+bool roster_is_loaded(const struct roster *ro);
 /* The index of the entry as of which the table was last loaded or changed. */
 uint64_t roster_index(const struct roster *ro);
 /* No entry after roster_index and up to this one has changed the table. */
@@ -48,16 +49,6 @@ bool roster_is_removed(const struct roster *ro);
 NORETURN void roster_end_removed(struct roster *ro, const struct raftd_members *members);
 /* If this member was removed, it ends a moment later, so that the others still hear from it. */
 void roster_check_removed(struct roster *ro);
-/* Takes another member's word that this one was removed. `list` is that member's table. The word
- * counts only if this member then finds no leader. */
-void roster_hear_removed(struct roster *ro, uint64_t from, struct bytes list);
-/* Returns that member once its word counts, and otherwise 0. To be called at each tick. */
-uint64_t roster_judge_notice(struct roster *ro);
-NORETURN void roster_end_by_notice(struct roster *ro);
-/* Whether that member has lately said that this one was removed. */
-bool roster_is_denied_by(const struct roster *ro, uint64_t id);
-/* Whether a peer has reported this member as removed, and no quorum has contradicted it yet. */
-bool roster_has_notice(const struct roster *ro);
 void roster_tick(struct roster *ro);
 
 #endif

@@ -10,6 +10,7 @@
 #include "raftd/keyspace/feed.h"
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
+#include "raftd/members/notices.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -86,7 +87,7 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
     if (raft == NULL)
         return 0;
     /* Its higher term would depose the leader, whose absence then confirms the notice. */
-    if (roster_is_denied_by(ms->args.roster, h->from) && raft_leader(raft) != h->from)
+    if (notices_have_sender(ms->args.notices, h->from) && raft_leader(raft) != h->from)
         return 0;
     if (peer_raft_msg_decode(f->body, h, &m) != 0)
         return -EBADMSG;

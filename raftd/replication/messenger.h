@@ -8,6 +8,7 @@ struct appends;
 struct consensus;
 struct messenger;
 struct feed;
+struct notices;
 struct peer_frame;
 struct peer_header;
 struct peer_logs;
@@ -20,6 +21,7 @@ struct messenger_args {
     const struct raftd_self *self;
     struct feed *feed;
     struct roster *roster;
+    const struct notices *notices;
     struct consensus *consensus;
     struct peers *peers;
     struct peer_logs *logs;

@@ -172,14 +172,15 @@ static void explain_refusal(struct changes *ch, struct reconfig_view view,
                             const struct proto_conf_change *c)
 {
     uint64_t absent = c->op == PROTO_CONF_REMOVE ? reconfig_find_fork_risk(&view, c->member.id) : 0;
+    bool is_removable = reconfig_find_fork_risk(&view, absent) == 0;
+    CLEANUP(freep) char *why = NULL;
 
     view.known_version = NULL;
-    if (absent != 0 && reconfig_check(&view, c) == 0 &&
-        log_pace_allows(&ch->fork_pace, self_now_ms(ch->args.self), NULL))
-        log_warn("refusing to remove member %" PRIx64 ": removed members with old data could then "
-                 "form a second cluster with the absent member %" PRIx64
-                 ". Bring that one back or remove it first",
-                 c->member.id, absent);
+    if (absent == 0 || reconfig_check(&view, c) != 0 ||
+        !log_pace_allows(&ch->fork_pace, self_now_ms(ch->args.self), NULL))
+        return;
+    why = reconfig_describe_fork_risk(absent, is_removable);
+    log_warn("refusing to remove member %" PRIx64 ": %s", c->member.id, why);
 }
 
 /* A proof holds for one change, in one term, and for as long as its request can wait. It ends with
@@ -204,6 +205,18 @@ static struct proof *proof_of(struct changes *ch, const struct proto_conf_change
     return oldest;
 }
 
+/* The check has relied on these members, whose reports may lag. Should they fail now, a later check
+ * must not find them further behind. */
+static void note_proven(struct changes *ch, const struct proof *p)
+{
+    const struct raftd_members *members = ch->args.members;
+    uint64_t index;
+
+    for (size_t i = 0; i < members->count && p->entry.term != 0; i++)
+        if (match(ch, members->list[i].id, &index) && index >= p->entry.index)
+            known_tables_note(ch->args.tables, members, members->list[i].id);
+}
+
 /* Returns -EAGAIN until the members that the change relies on have stored an entry that was appended
  * after it came. An empty one serves for that, as the log may be idle. */
 static int check_change(struct changes *ch, const struct proto_conf_change *c)
@@ -225,8 +238,10 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
     }
     ch->checked = p;
     view.state = proven_state_of;
-    if (reconfig_check(&view, c) == 0)
+    if (reconfig_check(&view, c) == 0) {
+        note_proven(ch, p);
         return 0;
+    }
     if (p->entry.term == 0 && raft_propose(consensus_raft(ch->args.consensus), RAFT_ENTRY_NORMAL,
                                            BYTES_EMPTY, &p->entry) == 0) {
         p->began_ms = self_now_ms(ch->args.self);

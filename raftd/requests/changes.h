@@ -25,7 +25,7 @@ struct changes_args {
     struct consensus *consensus;
     struct peers *peers;
     const struct raftd_members *members;
-    const struct known_tables *tables;
+    struct known_tables *tables;
     struct peer_logs *logs;
     const struct states *states;
     struct role *role;

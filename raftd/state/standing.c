@@ -61,6 +61,11 @@ static void follow_leader(struct standing *s, const struct standing_facts *f)
     }
 }
 
+static bool is_alone(const struct standing *s, const struct standing_facts *f)
+{
+    return f->now_ms - s->quorum_ms >= AWAY_TIMEOUTS * f->election_ms;
+}
+
 static enum member_state state_once_served(const struct standing *s, const struct standing_facts *f)
 {
     /* Without writes nothing lags, but reads at a stalled stored time out all the same. */
@@ -72,6 +77,8 @@ static enum member_state state_once_served(const struct standing *s, const struc
 
     if (f->is_removed)
         return MEMBER_REMOVED;
+    if (f->is_said_removed && is_alone(s, f))
+        return MEMBER_CATCHING_UP;
     /* stored also stalls while it takes in a snapshot, which ends the lag. */
     if (is_behind && (disk_hangs || (stored_hangs && !f->receives_snapshot)))
         return MEMBER_HUNG;
@@ -96,13 +103,11 @@ static enum member_state state_once_served(const struct standing *s, const struc
  * to do, but not before a leader has had the time to show how old that state is. */
 static enum member_state state_after_start(const struct standing *s, const struct standing_facts *f)
 {
-    bool is_alone = f->now_ms - s->quorum_ms >= AWAY_TIMEOUTS * f->election_ms;
-
     if (f->start_index != 0 && f->applied_index >= f->start_index)
         return state_once_served(s, f);
     if (f->applied_index < f->served_index)
-        return is_alone ? MEMBER_IN_DOUBT : MEMBER_REPLAYING;
-    return is_alone && !f->is_said_removed ? state_once_served(s, f) : MEMBER_CATCHING_UP;
+        return is_alone(s, f) ? MEMBER_IN_DOUBT : MEMBER_REPLAYING;
+    return is_alone(s, f) ? state_once_served(s, f) : MEMBER_CATCHING_UP;
 }
 
 static enum member_state decide(const struct standing *s, const struct standing_facts *f)

@@ -6,6 +6,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
+#include "raftd/members/known_tables.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peers.h"
@@ -129,6 +130,7 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, hears);
     wire_put_u8(b, has_met_earlier_release(s));
     wire_put_u8(b, peers_is_at_former_url(s->args.peers, id));
+    known_tables_encode(s->args.tables, b);
     peers_end(s->args.peers);
 }
 
@@ -174,6 +176,7 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
 {
     struct wire_reader r = wire_reader(body);
     uint8_t state = wire_get_u8(&r);
+    const struct raftd_member *sender;
     struct member_report m;
     struct row *row = row_of(s, from);
 
@@ -192,6 +195,9 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
     m.misses_you = wire_get_u8(&r) != 0;
     if (row == NULL)
         return 0;
+    sender = raftd_members_find(s->args.members, from);
+    if (sender != NULL && !sender->removed)
+        known_tables_hear(s->args.tables, s->args.members, &r);
     row->has_report = true;
     row->report = m;
     if (!row->told_heard && states_hears(s, from))

@@ -11,6 +11,7 @@
 #include "lib/proto/member_state.h"
 #include "lib/util/bytes.h"
 
+struct known_tables;
 struct peers;
 struct raft;
 struct raftd_members;
@@ -20,7 +21,7 @@ struct successor_candidate;
 
 enum { LEADER_PRIORITY_DEFAULT = 1 };
 
-/* The body of PEER_STATE. Later releases may append fields. */
+/* The body of PEER_STATE, up to the notes of known_tables.h. Later releases may append fields. */
 struct member_report {
     enum member_state state;
     uint64_t priority;
@@ -39,6 +40,7 @@ struct states_args {
     const struct raftd_self *self;
     struct peers *peers;
     const struct raftd_members *members;
+    struct known_tables *tables;
     /* What is known of a member whose release sends no reports. */
     enum member_state (*presume)(void *user, uint64_t id);
     void *user;

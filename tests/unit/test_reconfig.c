@@ -5,6 +5,7 @@
 
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
+#include "lib/util/prng.h"
 #include "raftd/members/reconfig.h"
 #include "raftd/members/table.h"
 
@@ -226,7 +227,9 @@ Test(reconfig, table)
         {{"VVVXVV", "++---+", .versions = "777057"}, PROTO_CONF_REMOVE, 5, "", 0},
         {{"VVVV", "++-+", .versions = "4434"}, PROTO_CONF_REMOVE, 2, "", OUT_UNHEALTHY},
         {{"VVVVV", "+++--", .versions = "55555"}, PROTO_CONF_REMOVE, 4, "", 0},
-        {{"VVVXVV", "+++---", .versions = "777044"}, PROTO_CONF_REMOVE, 5, "", 0},
+        {{"VVVXVV", "+++---", .versions = "777066"}, PROTO_CONF_REMOVE, 5, "", 0},
+        {{"VVVXVV", "+++---", .versions = "777044"}, PROTO_CONF_REMOVE, 5, "", OUT_UNHEALTHY},
+        {{"VVVXVV", "+++---", .versions = "777045"}, PROTO_CONF_REMOVE, 5, "", OUT_UNHEALTHY},
         /* moving */
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://x:1", 0},
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://2:1", 0},
@@ -244,4 +247,111 @@ Test(reconfig, table)
                      rows[i].world.members, rows[i].world.connected, (int)rows[i].op,
                      outcome_name(out), outcome_name(rows[i].expected));
     }
+}
+
+/* ---- a search for forks ---- */
+
+enum { HISTORY_MEMBERS = 14, HISTORY_STEPS = 60, HISTORY_SEEDS = 2000 };
+
+struct history {
+    char members[HISTORY_MEMBERS + 1], connected[HISTORY_MEMBERS + 1]; /* as in struct world */
+    int has[HISTORY_MEMBERS]; /* the version of each member's newest table */
+    int version;
+    unsigned int voters[2 * HISTORY_MEMBERS + 1]; /* of each version's table, as bits */
+};
+
+/* All that are connected store it. */
+static void commit_change(struct history *h)
+{
+    h->version++;
+    for (size_t i = 0; h->members[i] != '\0'; i++) {
+        h->voters[h->version] |= (unsigned int)(h->members[i] == 'V') << i;
+        if (h->connected[i] == '+')
+            h->has[i] = h->version;
+    }
+}
+
+/* A removed member can return with any of its tables. A voter elects nobody who is behind it. */
+static bool allows_fork_with_voter(const struct history *h)
+{
+    for (int version = 1; version < h->version; version++) {
+        int removed = 0, behind = 0;
+
+        for (size_t i = 0; h->members[i] != '\0'; i++) {
+            if ((h->voters[version] >> i & 1) == 0)
+                continue;
+            removed += h->members[i] == 'X';
+            behind += h->members[i] == 'V' && h->has[i] <= version;
+        }
+        if (behind != 0 && 2 * (removed + behind) > __builtin_popcount(h->voters[version]))
+            return true;
+    }
+    return false;
+}
+
+/* Whether no absent voter is further behind than this absent one, and the others have a quorum. */
+static bool is_due_for_removal(const struct history *h, size_t absent)
+{
+    int present = 0;
+
+    for (size_t i = 0; h->members[i] != '\0'; i++) {
+        if (h->members[i] == 'V' && h->has[i] < h->has[absent])
+            return false;
+        present += h->connected[i] == '+';
+    }
+    return h->connected[absent] == '-' && 2 * present > __builtin_popcount(h->voters[h->version]);
+}
+
+static void try_change(struct history *h, struct prng *random, bool forgets, size_t i)
+{
+    char notes[HISTORY_MEMBERS];
+    const struct world w = {h->members, h->connected, .versions = notes};
+    bool adds = h->members[i] == '\0';
+
+    for (size_t k = 0; k < HISTORY_MEMBERS; k++)
+        notes[k] = (char)('0' + h->has[k] - (forgets ? (int)prng_below(random, 3) : 0));
+    if (check(&w, adds ? PROTO_CONF_ADD_VOTER : PROTO_CONF_REMOVE, i + 1, "http://x:1") != 0) {
+        cr_assert(adds || forgets || !is_due_for_removal(h, i), "%s, %s: %zu stays", h->members,
+                  h->connected, i + 1);
+        return;
+    }
+    h->members[i] = adds ? 'V' : 'X';
+    h->connected[i] = adds ? '+' : '-';
+    commit_change(h);
+}
+
+/* Outdated notes allow no fork, and with exact ones the absent members can be removed in turn. */
+Test(reconfig, search)
+{
+    int removals = 0;
+
+    for (uint64_t seed = 0; seed < HISTORY_SEEDS; seed++) {
+        struct history h = {0};
+        size_t founders = 3 + seed % 7;
+        struct prng random;
+
+        prng_init(&random, seed);
+        memset(h.members, 'V', founders);
+        memset(h.connected, '+', founders);
+        h.version = (int)founders - 1;
+        commit_change(&h);
+        for (int step = 0; step < HISTORY_STEPS; step++) {
+            size_t i = 1 + prng_below(&random, MIN(strlen(h.members), (size_t)HISTORY_MEMBERS - 1));
+
+            if (h.members[i] == 'X')
+                continue;
+            if (h.members[i] == '\0' || prng_below(&random, 2) == 0) {
+                try_change(&h, &random, seed % 2 == 0, i);
+                removals += h.members[i] == 'X';
+            } else if (h.connected[i] == '+') {
+                h.connected[i] = '-';
+            } else if (prng_below(&random, 2) == 0) {
+                h.connected[i] = '+';
+                h.has[i] = h.version;
+            }
+            if (allows_fork_with_voter(&h))
+                cr_assert_fail("seed %d: %s, %s", (int)seed, h.members, h.connected);
+        }
+    }
+    cr_expect_gt(removals, HISTORY_SEEDS);
 }

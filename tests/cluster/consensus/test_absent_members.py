@@ -10,10 +10,14 @@ NOT_ETCD = "etcd allows it"
 REASON = "could then form a second cluster with the absent member"
 
 
+def notes_of(member: Member) -> pathlib.Path:
+    return pathlib.Path(member.data_dir, "member/known-tables")
+
+
 def wait_noted(cluster: Cluster, version: int) -> None:
     """Until every member has saved that all others have the table of that version."""
     for member in cluster.members:
-        notes = pathlib.Path(member.data_dir, "member/known-tables")
+        notes = notes_of(member)
         wanted = {f"{other.id:016x} {version}" for other in cluster.members if other is not member}
         until(f"the notes of {member}", lambda n=notes, w=wanted: n.exists() and w <= set(n.read_text().splitlines()))
 
@@ -76,6 +80,47 @@ def test_two_dead_members_of_five_are_removed() -> None:
             member.stop()
         for member in dead:
             cluster.remove_member(member)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_dead_founders_are_removed_without_notes() -> None:
+    """As after an upgrade, or a migration from etcd, that they did not live to see."""
+    with Cluster(5) as cluster:
+        members = sorted(cluster.start().members, key=lambda member: member.id)
+        for member in members:
+            member.stop()
+        for member in members[2:]:
+            notes_of(member).unlink(missing_ok=True)
+            member.start()
+        for member in members[:2]:
+            cluster.remove_member(member)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_unsure_leader_refuses_until_a_member_tells_it() -> None:
+    """One absent member has missed two removals. The other has not, and with old data it would complete their quorum."""
+    with Cluster(7) as cluster:
+        via, other, witness, late, early, *removed = cluster.start().members
+        early.stop()
+        for member in removed:
+            cluster.remove_member(member)
+        until("the witness has saved its note", lambda: f"{late.id:016x} 9" in notes_of(witness).read_text())
+        for member in late, witness, other, via:
+            member.stop()
+        saved = notes_of(witness).read_text()
+        for member in witness, other, via:
+            notes_of(member).unlink()
+        for member in witness, other, via:
+            member.start()
+        expect_refusal(cluster, via, late, early)
+        expect("the leader names the override", any("To accept the risk" in m.log() for m in cluster.members))
+        witness.stop()
+        notes_of(witness).write_text(saved)
+        witness.start()
+        cluster.wait_leader([via, other, witness])
+        cluster.move_leader(via)
+        cluster.remove_member(early)
+        cluster.remove_member(late)
 
 
 @options(not_on_etcd=NOT_ETCD)

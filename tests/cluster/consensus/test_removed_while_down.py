@@ -1,6 +1,9 @@
-"""A member that has missed its removal serves nothing once a peer has reported it."""
+"""A member that has missed its removal serves nothing once a peer has reported it. A false report costs a member nothing."""
 
-from tests.lib import Cluster, error_of, expect, options, until
+import os
+
+from tests.cluster.shared.identity import FORCE, holds, restart, write
+from tests.lib import Cluster, error_of, expect, options, throughout, until
 
 
 @options(not_on_etcd="it reads the member's state")
@@ -20,4 +23,53 @@ def test_serves_no_read_before_it_exits() -> None:
         until("it exits", has_exited)
         expect("whether it served a read", any(served), False)
         expect("whether it was in a state that serves", "member state: no-quorum" in removed.log()[logged:], False)
+        removed.wait_log("permanently removed")
+
+
+@options(cases=("serving", "without-wal"), not_on_etcd="it believes any member")
+def test_outlasts_the_report_of_a_removed_member(case: str) -> None:
+    """That one was forced and has lost the record of it, so it lists all others as removed."""
+    with Cluster(5, ["--heartbeat-interval=50", "--election-timeout=500"]) as cluster:
+        *real, absent, removed = cluster.start().members
+        write(absent, "before")
+        for member in absent, removed:
+            member.stop()
+        cluster.remove_member(removed)
+        for member in real:
+            member.stop()
+        restart(removed, *FORCE)
+        write(removed, "forced")
+        removed.stop()
+        os.unlink(os.path.join(removed.data_dir, "member/identity"))
+        if case == "without-wal":
+            absent.lose_wal()
+        absent.start()
+        absent.wait_state("no-quorum" if case == "serving" else "repairing-wal")
+        restart(removed)
+        if case == "serving":
+            absent.wait_log("too few others confirm")
+            absent.wait_state("catching-up")
+            with absent.client() as client:
+                expect("whether it serves a read", error_of(client.get, "before", serializable=True, timeout=1) is None, False)
+        else:
+            removed.wait_healthy()
+            throughout("it keeps running", lambda: absent.is_running, 3)
+        for member in real:
+            member.start()
+        write(absent, "after")
+        holds(absent, "before")
+        holds(absent, "forced", False)
+
+
+@options(not_on_etcd="it believes any member")
+def test_exits_once_enough_members_report_it() -> None:
+    with Cluster(5, ["--heartbeat-interval=50", "--election-timeout=500"]) as cluster:
+        _, second, *others, removed = cluster.start().members
+        removed.stop()
+        cluster.remove_member(removed)
+        for member in second, *others:
+            member.stop()
+        removed.start()
+        removed.wait_log("too few others confirm")
+        second.start()
         removed.wait_log("permanently removed")
