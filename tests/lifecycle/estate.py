@@ -27,7 +27,7 @@ class Host(Machine):
         super().__init__(*args, **settings)
         self.is_learner = False
         self.images = []
-        self.removed_from = None  # the incarnation and the peers that it knew
+        self.removed_from = None  # the incarnation and the other voters that it knew
 
     @property
     def is_forced(self):

@@ -78,7 +78,7 @@ def remove(e):
     if is_down:
         host.halt(coin(e))
     e.remove(host)
-    host.removed_from = e.incarnation, list(e.members)
+    host.removed_from = e.incarnation, e.voters()
     e.write()
     if is_down and all_reboot:
         for other in e.members:
@@ -392,7 +392,10 @@ def revive(e):
     host = e.rng.choice(stopped)
     e.say(f"start the stray {host}")
     host.start()
-    if host.removed_from and host.removed_from[0] == e.incarnation and set(host.removed_from[1]) & set(e.members):
-        e.expect_exit(host, "it was removed")
+    if host.removed_from and host.removed_from[0] == e.incarnation:
+        known = host.removed_from[1]
+        reporters = len(set(known) & set(e.members))
+        if reporters and 2 * (reporters + 1) > len(known) + (not host.is_learner):
+            e.expect_exit(host, "it was removed")
     e.hold()
     return True
