@@ -76,15 +76,20 @@ static unsigned int await_etcd(const struct adoption *a)
 int adopt_check_others_discard(const struct adoption *a, bool has_waited)
 {
     bool lacks_etcd = has_waited && (await_etcd(a) & MEMBER_RUNS_ETCD) == 0;
-    json_auto_t *foreign = adopt_members_in(a, MEMBER_FOREIGN);
-    json_auto_t *gone =
-        json_array_size(foreign) > 0 ? adopt_members_in(a, MEMBER_UNREACHABLE) : NULL;
-    CLEANUP(freep) char *names = adopt_members_describe(foreign);
+    json_auto_t *outside = adopt_members_in(a, MEMBER_FOREIGN | MEMBER_UNREACHABLE);
+    json_auto_t *foreign = json_array();
+    CLEANUP(freep) char *names = NULL;
+    json_t *member;
+    size_t i;
 
+    json_array_foreach(outside, i, member) {
+        if (adopt_member_state(member) == MEMBER_FOREIGN)
+            json_array_append(foreign, member);
+    }
     if (json_array_size(foreign) == 0 ||
-        (!lacks_etcd &&
-         2 * (json_array_size(foreign) + json_array_size(gone)) <= json_object_size(a->members)))
+        (!lacks_etcd && 2 * json_array_size(outside) <= json_object_size(a->members)))
         return 0;
+    names = adopt_members_describe(foreign);
     return admin_fail(
         "%s was not started, because its old data cannot join %s. If the others have kept the writes, copy the newest " DATA_SET_ASIDE
         "*/" DATA_RETURN_SNAPSHOT
