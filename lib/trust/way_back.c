@@ -311,7 +311,7 @@ static json_t *hear_side(const char *dir, const char *key, const json_t *request
     /* In the first case, their addresses belong to the rescued cluster, as after they have joined it. */
     if (has_lost_most(bundle, former) || (has_no_claim && !is_last))
         forget_side(dir, former, false);
-    else
+    else if (first != NULL || !field_is(former, "removed", removed != NULL ? removed : ""))
         note_claim(dir, former, first != NULL ? first : removed, first != NULL);
     return NULL;
 }
