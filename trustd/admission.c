@@ -89,6 +89,13 @@ static const char *find_running(const struct trustd *t, const char *id, const js
     return unreached_includes(t, field_text(host, "name")) ? NULL : field_text(host, "address");
 }
 
+/* A member that a standby has replaced is a standby. */
+static bool may_replace(const struct request *r, const json_t *host)
+{
+    return field_is(r->in, "role", "member") || field_is(host, "role", "proxy") ||
+           field_is(r->in, "role", registry_present_role(host));
+}
+
 /* A clone that was reset still has its original's name. Silence at this member proves no loss. */
 static int fail_taken(const struct trustd *t, struct request *r, const char *id,
                       const char *conflict, const char *flag)
@@ -101,9 +108,15 @@ static int fail_taken(const struct trustd *t, struct request *r, const char *id,
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "%s, and %s is running at %s; choose another %s%s", conflict, name, where,
                           flag,
-                          cluster_counts(t, id)
+                          cluster_counts(t, id) || !may_replace(r, host)
                               ? ""
                               : ". If it was lost only a moment ago, add --replace with its name");
+    if (!may_replace(r, host))
+        return trust_fail(
+            &r->error, TRUST_CONFLICT,
+            "%s; choose another %s. Only if %s is gone for good, or was this host, take "
+            "it out first with conclave remove on a member, and get a new token",
+            conflict, flag, name);
     return trust_fail(
         &r->error, TRUST_CONFLICT,
         "%s; choose another %s. Only if %s is gone for good, take its place with --replace %s",
@@ -121,7 +134,7 @@ static int check_others(const struct trustd *t, struct request *r)
     json_t *host;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        const char *other = field_text(host, "name"), *role = field_text(host, "role");
+        const char *other = field_text(host, "name"), *role = registry_present_role(host);
         CLEANUP(freep) char *conflict = NULL;
 
         if (!registry_is_live(host) || field_is(host, "role", "client") ||
@@ -129,8 +142,7 @@ static int check_others(const struct trustd *t, struct request *r)
             field_is(own, "former_key", id))
             continue;
         if (strcmp(other, replace) == 0) {
-            if (field_is(r->in, "role", "member") || field_is(host, "role", "proxy") ||
-                (field_is(host, "role", field_text(r->in, "role")) && !field_flag(host, "keeper")))
+            if (may_replace(r, host))
                 continue;
             return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",
                               field_text(r->in, "role"), other);

@@ -28,6 +28,7 @@ void guard_look(struct guard *g, const struct managed *m, enum guard_command com
     g->witnesses = m->is_enrolled ? trust_list_witnesses(m->trust_dir) : NULL;
     g->trust_dir = m->trust_dir;
     g->command = command;
+    g->lacks_ca_key = *m->host.name != '\0' && (!m->host.has_authority || m->host.is_removed);
     g->own_name = m->is_enrolled ? m->host.name : admin_setting(&m->settings, "name");
     g->own_id = own == NULL ? 0 : own->id != 0 ? own->id : own->view.id;
 }
@@ -197,6 +198,24 @@ static void explain_to_restore(const struct survey *s)
         admin_fail("%s", cause_advice(cause_of_cluster(s)));
 }
 
+/* Such a host must not advise stopping the cluster. A replaced member may not know yet that it is one. */
+static bool is_outsider(const struct guard *g)
+{
+    const struct survey *s = &g->host.cluster;
+
+    FOR_EACH(m, s->members, s->member_count)
+        if (guard_is_self(g, m) && !m->listed->is_learner)
+            return g->lacks_ca_key;
+    return g->lacks_ca_key || (s->has_quorum && *g->own_name != '\0');
+}
+
+static int advise_outsider(const char *names)
+{
+    return admin_fail(
+        "This host is no member, so a restore here would make a second cluster. Run it on a member. Only if their cluster is to be given up, stop Conclave on %s, and run this command again",
+        names);
+}
+
 /* A majority of the others would keep acknowledging writes that the restored cluster never gets. */
 static int refuse_running_majority(struct guard *g)
 {
@@ -208,6 +227,8 @@ static int refuse_running_majority(struct guard *g)
             texts_add(&s->pool, &names, m->name);
     if (2 * (int)names.count <= s->voters)
         return 0;
+    if (is_outsider(g))
+        return advise_outsider(texts_join(&s->pool, &names, ", "));
     admin_fail(
         "%s still run, and would keep accepting writes. If their data is really to be replaced, stop the member there first (systemctl stop conclave conclave-trust)",
         texts_join(&s->pool, &names, ", "));
@@ -221,6 +242,8 @@ static int advise(struct guard *g, bool is_forced, const char *names)
     const struct survey *s = &g->host.cluster;
     enum cause cause = cause_of_cluster(s);
 
+    if (g->command == GUARD_RESTORE && is_outsider(g))
+        return advise_outsider(names);
     if (g->command == GUARD_RESTORE) {
         explain_to_restore(s);
         return admin_fail(

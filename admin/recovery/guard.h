@@ -26,6 +26,7 @@ struct guard {
     struct texts former; /* members that an earlier run has dropped, and that still respond */
     json_t *witnesses;   /* of trust_list_witnesses; NULL without managed certificates */
     uint64_t own_id;     /* 0: this host's member does not respond */
+    bool lacks_ca_key;   /* This host is enrolled, and knows that it is no member. */
 };
 
 /* Asks every port of every member. It takes a few seconds if one does not respond. */
