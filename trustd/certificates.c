@@ -3,6 +3,7 @@
 #include <time.h>
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -98,6 +99,7 @@ void certificates_retire_former_key(struct trustd *t, const char *id)
 
 int op_refresh(struct trustd *t, struct request *r)
 {
+    json_object_set_new(t->refreshes, r->caller, json_integer((json_int_t)clock_monotonic_ms()));
     copies_note_refresh(t, r);
     certificates_retire_former_key(t, r->caller);
     /* After a long absence its copy would take the caller back to old members and authorities. */

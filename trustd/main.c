@@ -9,6 +9,7 @@
 #include "lib/log/log.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -101,6 +102,8 @@ int main(int argc, char **argv)
     if (log_open("trustd", LOG_LEVEL_INFO, LOG_FORMAT_TEXT, "default") < 0)
         return EXIT_FAILURE;
     t.strays = json_object();
+    t.refreshes = json_object();
+    t.started_ms = clock_monotonic_ms();
     t.outside = json_object();
     t.relayed = json_object();
     t.introductions = json_object();

@@ -328,6 +328,8 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
 
     if (is_final && strcmp(id, t->self.key_id) == 0)
         return refuse_own(t, e);
+    if (is_final)
+        seats_end_postponement(t, id);
     if (is_final && await_absence(t, id, e) < 0)
         return -1;
     host = registry_get(t->registry, "hosts", id);

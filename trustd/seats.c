@@ -195,6 +195,17 @@ void seats_postpone(struct trustd *t, const char *id)
                  now);
 }
 
+void seats_end_postponement(struct trustd *t, const char *id)
+{
+    json_t *seat;
+
+    if (has_passed(t, field_number(seat_of(t, id), "revoke_at")))
+        return;
+    seat = json_deep_copy(seat_of(t, id));
+    json_object_set_new(seat, "revoke_at", json_integer(1));
+    registry_put(t->registry, "seats", id, seat, time(NULL));
+}
+
 enum departure seats_departure(const struct trustd *t, const char *id, const char *member,
                                const json_t *view, const struct sync_result *sync)
 {
@@ -222,9 +233,13 @@ enum departure seats_departure(const struct trustd *t, const char *id, const cha
     /* A restore gives the only member another ID. */
     if (next != NULL && json_array_size(json_object_get(t->cluster, "members")) == 1)
         return DEPARTURE_RETURNED;
+    /* A trustd of release 0.3.0 adds a removed host again without a token. The time before a
+     * postponed revocation is only for becoming a proxy. */
     if (next != NULL)
-        return is_requested && knows_requests && !rejoins(t, seat) ? DEPARTURE_FINAL
-                                                                   : DEPARTURE_RETURNED;
+        return is_requested && (knows_requests || field_number(seat, "revoke_at") != 0) &&
+                       !rejoins(t, seat)
+                   ? DEPARTURE_FINAL
+                   : DEPARTURE_RETURNED;
     if (rejoins(t, seat))
         return DEPARTURE_REJOINS;
     if (field_number(seat, "revoke_at") != 0)

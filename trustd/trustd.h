@@ -29,14 +29,16 @@ struct trustd {
     char *key;
 
     pthread_mutex_t lock;
-    json_t *registry;          /* NULL: this host is no keeper */
-    json_t *borrowed;          /* CAs for its own files, see exchange.c; NULL: none */
-    json_t *cluster;           /* the last response to `members`; NULL: there has been none */
-    json_t *strays;            /* key ID: since when (ms) it shows a certificate of an unknown CA */
-    json_t *outside;           /* key ID: true for a keeper that did not vote in a confirmed list */
-    json_t *relayed;           /* key ID: true if the member has its revocation only from Raft */
-    json_t *introductions;     /* key ID: the request with which a keeper has made itself known */
-    json_t *sightings;         /* key ID: what copies.c knows of the machines that use it */
+    json_t *registry;      /* NULL: this host is no keeper */
+    json_t *borrowed;      /* CAs for its own files, see exchange.c; NULL: none */
+    json_t *cluster;       /* the last response to `members`; NULL: there has been none */
+    json_t *strays;        /* key ID: since when (ms) it shows a certificate of an unknown CA */
+    json_t *outside;       /* key ID: true for a keeper that did not vote in a confirmed list */
+    json_t *relayed;       /* key ID: true if the member has its revocation only from Raft */
+    json_t *introductions; /* key ID: the request with which a keeper has made itself known */
+    json_t *sightings;     /* key ID: what copies.c knows of the machines that use it */
+    json_t *refreshes;     /* key ID: when (ms) it last asked for a refresh */
+    uint64_t started_ms;
     bool has_member;           /* the local member responded to the last request for its list */
     bool lacks_run_dir;        /* as last logged */
     bool has_synced;           /* it has tried to, since the start */
@@ -291,8 +293,9 @@ void seats_note(struct trustd *t);
 void seats_dismiss(json_t *host);
 void seats_take(struct trustd *t, const char *id, const json_t *member);
 void seats_vacate(struct trustd *t, const char *id, bool may_rejoin);
-/* Sets the time of the host's revocation. */
+/* These set the time of the host's revocation. */
 void seats_postpone(struct trustd *t, const char *id);
+void seats_end_postponement(struct trustd *t, const char *id);
 /* Whether there is a `member`, and no other is noted for the host. */
 bool seats_match(const struct trustd *t, const char *id, const json_t *member);
 /* Whether the host may be added and promoted without showing a token again, by the last list. */
@@ -407,6 +410,11 @@ void renumber_finish(struct trustd *t);
 int op_announce(struct trustd *t, struct request *r);
 int op_locate(struct trustd *t, struct request *r);
 int op_renumber(struct trustd *t, struct request *r);
+
+/* ---- exposure.c ---- */
+
+/* The `incomplete_removal` of the overview: a new object, or JSON's null. */
+json_t *exposure_describe(const struct trustd *t);
 
 /* ---- overview.c ---- */
 

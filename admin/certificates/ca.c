@@ -2,6 +2,7 @@
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
+#include "admin/cluster/removal.h"
 #include "admin/host/system.h"
 #include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
@@ -174,6 +175,7 @@ static int rotate(const struct ctl_args *args)
                          timeout_ms, &change) < 0 ||
          read_rotation(dir, timeout_ms, change, &r) < 0))
         return -1;
+    removal_ask_and_warn(dir);
     return report(&r);
 }
 

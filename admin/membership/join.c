@@ -16,6 +16,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/probe.h"
+#include "admin/cluster/removal.h"
 #include "admin/host/system.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
@@ -235,6 +236,12 @@ static int check_standing(const struct join *j)
         return admin_fail("this host is already the %s %s at %s of this cluster. To change its "
                           "address, run `conclave renumber %s`",
                           trust_role_name(h->role), h->name, h->address, m->self.address);
+    /* A replaced member keeps its certificate, and so its role in the files. */
+    if (j->list != NULL && own == NULL && h->role == TRUST_MEMBER &&
+        j->token.role == TRUST_STANDBY && cluster_find(j->list, "name", h->name) == NULL)
+        return admin_fail(
+            "this host has joined as the member %s, and is no member now. If a standby has replaced it, it is a standby already, and needs no join. To make it a member, join with a member's token. To start over as a standby, run `conclave leave` first",
+            h->name);
     if (j->list != NULL && (strcmp(h->name, m->self.name) != 0 ||
                             (h->role != TRUST_PROXY && h->role != j->token.role)))
         return admin_fail("this host is already the %s %s%s%s of this cluster. To start over, run "
@@ -568,6 +575,8 @@ static int run(const struct ctl_args *args)
         refuse_working_member(&j) < 0 || /* The question may have been open for long. */
         replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
         return -1;
+    if (j.replace != NULL)
+        removal_ask_and_warn(j.m.trust_dir);
     return report(&j.m);
 }
 

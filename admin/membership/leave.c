@@ -246,6 +246,7 @@ static int run(const struct ctl_args *args)
                                           .force = ctl_args_bool(args, "force"),
                                           .ignore_absent = ctl_args_bool(args, "ignore-absent")};
     CLEANUP(freep) char *name = NULL;
+    bool had_ca_key;
 
     if ((!l.force && standing_require_home() < 0) || managed_open(&l.m, args) < 0 ||
         check_keep_proxy(&l) < 0)
@@ -257,10 +258,16 @@ static int run(const struct ctl_args *args)
     if (l.force && !l.keep_proxy && is_copy(&l.m))
         return leave_as_copy(&l, ctl_args_bool(args, "yes"));
     name = xstrdup(own_name(&l.m));
+    had_ca_key = l.m.host.has_authority;
     /* The cluster may change while the question is open. */
     if (survey(&l) < 0 || confirm(&l, ctl_args_bool(args, "yes")) < 0 || survey(&l) < 0 ||
         tell_cluster(&l) < 0 || clear_host(&l) < 0)
         return -1;
+    if (had_ca_key && !l.force)
+        admin_warn(
+            "%s had the CA key, so its removal is incomplete until all hosts have confirmed it "
+            "and the old CA is dropped. Until then, conclave status on a member reports it.",
+            name);
     return admin_result(json_pack("{sbsb}", "changed", true, "proxy", l.keep_proxy), "%s %s.", name,
                         l.keep_proxy ? "now runs only the local proxy" : "has left the cluster");
 }

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
+#include "admin/cluster/removal.h"
 #include "admin/membership/managed.h"
 #include "admin/membership/quorum.h"
 #include "admin/cli/output.h"
@@ -82,6 +83,48 @@ static int fail_unknown(const struct managed *m, struct quorum *q, const char *n
                       (const char *)names.data);
 }
 
+/* A member that has left Raft by another way may have been dismissed already. */
+static bool has_ca_key(const json_t *overview, const char *name)
+{
+    const json_t *host = cluster_find_in(overview, "hosts", "name", name);
+
+    return field_flag(host, "keeper") ||
+           (field_is(host, "role", "standby") &&
+            list_has_text(json_object_get(json_object_get(overview, REMOVAL_FIELD), "members"),
+                          name));
+}
+
+/* Those that will not hear of the removal of `name`, as far as this member knows: a new array. */
+static json_t *list_absent(const struct quorum *q, const json_t *overview, const char *name)
+{
+    json_t *absent = json_array(), *host;
+    size_t i;
+
+    json_array_foreach(json_object_get(overview, "hosts"), i, host) {
+        const char *other = field_text(host, "name");
+        const struct listed *member = find_by_name(&q->view, other);
+
+        if (strcmp(other, name) != 0 &&
+            (list_has_text(json_object_get(overview, "silent"), other) ||
+             (member != NULL && member != q->self && !member->is_connected)))
+            json_array_append_new(absent, json_string(other));
+    }
+    return absent;
+}
+
+static void warn_of_absent(const json_t *absent, const json_t *overview, const char *name)
+{
+    CLEANUP(freep) char *names = cluster_names(absent);
+
+    admin_warn(
+        "%s has the CA key, and can pose as the cluster to every host that misses its removal%s. The removal is incomplete until each such host is back or is removed too.%s%s%s",
+        name,
+        json_array_size(json_object_get(overview, "clients")) > 0
+            ? ", and to every client until that has a new certificate and ca.pem"
+            : "",
+        *names != '\0' ? " These hosts seem to be absent: " : "", names, *names != '\0' ? "." : "");
+}
+
 static int confirm(struct quorum *q, const struct listed *member, bool has_key, const char *name,
                    bool yes)
 {
@@ -94,52 +137,42 @@ static int confirm(struct quorum *q, const struct listed *member, bool has_key, 
                          quorum_describe_rest(q, member));
 }
 
-/* The removed member's copy of the old CA stays trusted until the rotation is finished. */
-static void warn_of_clients(const json_t *overview, const char *name)
+/* Whether a wait can change the report. The CA is dropped a moment after the last host has confirmed. */
+static bool is_progressing(const json_t *removal, const json_t *absent)
 {
-    if (json_array_size(json_object_get(overview, "clients")) > 0)
-        admin_warn(
-            "the old CA stays trusted while client certificates depend on it, and %s can pose as the cluster to a client that has the old ca.pem. Issue them again, install each with its new ca.pem, then see --finish in conclave ca rotate --help.",
-            name);
-}
-
-/* The application hosts and standbys that lack a certificate of a CA after `generation`; free(). Such a
- * certificate comes together with the revocation. */
-static char *find_uninformed(const json_t *overview, int64_t generation)
-{
-    json_auto_t *hosts = json_array();
-    json_t *host;
+    json_t *hosts = json_object_get(removal, "hosts"), *host;
     size_t i;
 
-    json_array_foreach(json_object_get(overview, "hosts"), i, host) {
-        if (!field_flag(host, "keeper") && field_number(host, "generation") <= generation)
-            json_array_append(hosts, host);
+    json_array_foreach(hosts, i, host) {
+        if (json_is_string(host) && !list_has_text(absent, json_string_value(host)))
+            return true;
     }
-    return cluster_names(hosts);
+    return field_flag(removal, "ca_trusted") && json_array_size(hosts) == 0 &&
+           json_array_size(json_object_get(removal, "clients")) == 0;
 }
 
-/* A host that is off is no failure, and the removal is done, so nothing in here fails the command. */
-static void await_hosts(const struct managed *m, const json_t *before, const char *name)
+/* Returns the last report, or NULL if there was none. The member is out, so nothing fails here. */
+static json_t *await_hosts(const struct managed *m, const json_t *absent, const char *name)
 {
-    int64_t generation = field_number(json_object_get(before, "authority"), "generation");
     uint64_t end_ms = clock_monotonic_ms() + MIN(m->timeout_ms, (uint64_t)HOSTS_MS);
-    CLEANUP(freep) char *names = find_uninformed(before, generation);
+    json_t *removal = NULL;
 
-    while (*names != '\0' && clock_monotonic_ms() < end_ms) {
+    for (;; admin_sleep_ms(HOSTS_POLL_MS)) {
         json_auto_t *overview = NULL;
         struct trust_error ignored;
+        /* While this host's trustd is down, a member that has missed the removal may respond. */
+        bool is_informed = trust_request(m->trust_dir, "overview", NULL, CLUSTER_CALL_MS, &overview,
+                                         &ignored) == 0 &&
+                           cluster_find_in(overview, "hosts", "name", name) == NULL;
 
-        admin_waiting("Waiting for %s to learn of the removal.", names);
-        admin_sleep_ms(HOSTS_POLL_MS);
-        if (trust_request(m->trust_dir, "overview", NULL, CLUSTER_CALL_MS, &overview, &ignored) < 0)
-            continue;
-        free(names);
-        names = find_uninformed(overview, generation);
+        if (is_informed) {
+            json_decref(removal);
+            removal = json_incref(json_object_get(overview, REMOVAL_FIELD));
+        }
+        if ((is_informed && !is_progressing(removal, absent)) || clock_monotonic_ms() >= end_ms)
+            return removal;
+        admin_waiting("Waiting for the other hosts to confirm the removal.");
     }
-    if (*names != '\0')
-        admin_warn(
-            "these hosts have not confirmed the removal: %s. They still trust %s until they reach a member, so keep it off or away from them until `conclave cert list` shows them with the new CA.",
-            names, name);
 }
 
 /* trustd removes the member that it takes for the host's, and one of an earlier release may find
@@ -153,8 +186,25 @@ static int remove_voter(const struct managed *m, const struct listed *member)
     return cluster_remove_member(&m->settings, member->id, m->timeout_ms);
 }
 
-static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked)
+static const char *describe_rotation(const json_t *revoked, const json_t *removal)
 {
+    if (removal != NULL && !field_flag(removal, "ca_trusted"))
+        return " It had the CA key, so the CA was rotated. Earlier tokens are void.";
+    return field_flag(revoked, "rotating")
+               ? " It had the CA key, so the CA is being rotated. Earlier tokens are void."
+               : " It had the CA key, so the members will rotate the CA. Earlier tokens are void.";
+}
+
+static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked,
+                  json_t *removal)
+{
+    bool is_complete = !had_ca_key || json_is_null(removal);
+
+    if (had_ca_key && removal == NULL)
+        admin_warn(
+            "the members have not said who still trusts %s, which those of release 0.3.0 cannot; see conclave status later.",
+            name);
+    removal_warn(removal);
     cluster_warn_unreached(revoked, true);
     if (!field_is(revoked, "revoked_token", ""))
         admin_warn(
@@ -166,13 +216,11 @@ static int report(const char *name, bool is_member, bool had_ca_key, const json_
             "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
             name, field_text(revoked, "token"));
     return admin_result(
-        json_pack("{sssbsbsb}", "name", name, "member", is_member, "revoked", revoked != NULL,
-                  "rotating", field_flag(revoked, "rotating")),
-        "%s is removed.%s", name,
-        !had_ca_key ? ""
-        : field_flag(revoked, "rotating")
-            ? " It had the CA key, so the CA is being rotated. Earlier tokens are void."
-            : " It had the CA key, so the members will rotate the CA. Earlier tokens are void.");
+        json_pack("{sssbsbsbso*sO*}", "name", name, "member", is_member, "revoked", revoked != NULL,
+                  "rotating", field_flag(revoked, "rotating"), "complete",
+                  had_ca_key ? json_boolean(is_complete) : NULL, REMOVAL_FIELD, removal),
+        "%s is removed.%s%s", name, had_ca_key ? describe_rotation(revoked, removal) : "",
+        is_complete ? "" : " The removal is not complete yet.");
 }
 
 static int run(const struct ctl_args *args)
@@ -180,7 +228,7 @@ static int run(const struct ctl_args *args)
     const char *name = args->argv[0], *host_name;
     CLEANUP(managed_fini) struct managed m = {0};
     CLEANUP(quorum_fini) struct quorum q = {0};
-    json_auto_t *overview = NULL, *revoked = NULL;
+    json_auto_t *overview = NULL, *revoked = NULL, *absent = NULL, *removal = NULL;
     const struct listed *member;
     bool is_host, is_client, had_ca_key;
 
@@ -221,9 +269,12 @@ static int run(const struct ctl_args *args)
     }
     if (member == NULL && !is_host && !is_client)
         return fail_unknown(&m, &q, name);
+    had_ca_key = is_host && has_ca_key(overview, name);
+    absent = list_absent(&q, overview, name);
+    if (had_ca_key)
+        warn_of_absent(absent, overview, name);
     if (confirm(&q, member, is_host, name, ctl_args_bool(args, "yes")) < 0)
         return -1;
-    had_ca_key = is_host && field_flag(cluster_find_in(overview, "hosts", "name", name), "keeper");
     if ((is_host || is_client) &&
         cluster_request(m.trust_dir, "remove",
                         json_pack("{sssbsb}", "name", name, "client", is_client, "check_absent",
@@ -233,13 +284,12 @@ static int run(const struct ctl_args *args)
     if (member != NULL && remove_voter(&m, member) < 0)
         return -1;
     if (had_ca_key) {
-        await_hosts(&m, overview, name);
+        removal = await_hosts(&m, absent, name);
         admin_warn(
             "discard all earlier join tokens, because %s can pose as the cluster to a new host that uses one.",
             name);
-        warn_of_clients(overview, name);
     }
-    return report(name, member != NULL, had_ca_key, revoked);
+    return report(name, member != NULL, had_ca_key, revoked, removal);
 }
 
 static const struct ctl_flag flags[] = {

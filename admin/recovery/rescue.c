@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
+#include "admin/cluster/removal.h"
 #include "admin/membership/managed.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
@@ -242,7 +243,7 @@ static bool is_forced(const struct managed *m)
            (admin_settings_at_start(&started) && admin_setting_is_on(&started, FORCE));
 }
 
-static int force(const struct managed *m, const struct ctl_args *args)
+static int force(const struct managed *m, const struct ctl_args *args, const char *expelled)
 {
     const char *start[] = {
         "systemctl", "start", "--no-block", UNIT_MEMBER, m->settings.is_managed ? UNIT_TRUST : NULL,
@@ -260,7 +261,7 @@ static int force(const struct managed *m, const struct ctl_args *args)
     /* The cluster may change while the question is open. */
     if (confirm(m, args, true) < 0 || (!ctl_args_bool(args, "yes") && confirm(m, args, false) < 0))
         return disarm();
-    if (revocations_save(m) < 0)
+    if (revocations_save(m, expelled) < 0)
         return disarm();
     admin_progress("Restarting the member as a cluster of its own.");
     /* A setting that has acted before is armed again by a start without it. */
@@ -269,15 +270,16 @@ static int force(const struct managed *m, const struct ctl_args *args)
     return restart(m, true) < 0 ? disarm() : managed_wait_alone(m);
 }
 
-/* The repetition of an interrupted command may lack its --expel, and asks nothing. A standby that
- * serves the former cluster has to be revoked all the same. free() */
+/* The repetition of an interrupted command asks nothing. A standby that has meanwhile become a member
+ * of the former cluster has to be revoked all the same. free() */
 static char *list_expelled(const struct managed *m, const struct ctl_args *args)
 {
     json_auto_t *former =
         m->is_enrolled && is_forced(m) ? trust_find_former_members(m->trust_dir) : NULL;
+    CLEANUP(freep) char *named = revocations_recall(m, ctl_args_string(args, "expel"));
     struct buf list = BUF_INIT;
 
-    buf_appendf(&list, "%s", ctl_args_string(args, "expel"));
+    buf_appendf(&list, "%s", named);
     for (size_t i = 0; i < json_array_size(former); i++)
         buf_appendf(&list, ",%s", json_string_value(json_array_get(former, i)));
     buf_append_u8(&list, '\0');
@@ -302,17 +304,19 @@ static int run(const struct ctl_args *args)
     if (m.settings.is_managed && managed_check_authority(&m) < 0)
         return -1;
     expelled = list_expelled(&m, args);
-    if (force(&m, args) < 0)
+    if (force(&m, args, expelled) < 0)
         return -1;
-    if (m.settings.is_managed && managed_take_over(&m, expelled, result) < 0)
+    if (m.settings.is_managed && revocations_apply(&m, expelled, result) < 0)
         return m.host.is_removed ? disarm() : -1;
     if (restart(&m, false) < 0 || managed_wait_alone(&m) < 0 || managed_serve(&m, false) < 0)
         return -1;
     summary = xasprintf("%s serves as the only member. Add members again soon.\n%s",
                         admin_setting(&m.settings, "name"),
                         m.settings.is_managed ? KEEP_OFF_MANAGED : KEEP_OFF);
-    if (m.settings.is_managed)
+    if (m.settings.is_managed) {
+        removal_ask_and_warn(m.trust_dir);
         return managed_invite(&m, TAKE(result), summary);
+    }
     return admin_result(json_pack("{ss}", "name", admin_setting(&m.settings, "name")), "%s",
                         summary);
 }

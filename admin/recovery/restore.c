@@ -9,6 +9,7 @@
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"
+#include "admin/cluster/removal.h"
 #include "admin/membership/init.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
@@ -62,8 +63,7 @@ static int check_authority(const struct managed *m, const struct ctl_args *args)
     if (!m->has_config && !m->is_enrolled)
         return 0;
     if ((!m->host.has_authority || m->host.is_removed) && check_others_stopped(m, NULL, args) < 0)
-        return admin_fail(
-            "This host has no CA key, so a restore here would make a second cluster. Run it on a member");
+        return -1;
     return managed_check_authority(m);
 }
 
@@ -121,12 +121,12 @@ static int replace_data(const struct managed *m, const char *file, int64_t bump)
     return restore_data_lock(&data) < 0 ? -1 : restore_data_replace(&data, &member, stderr);
 }
 
-static int restore(struct managed *m, const char *file, int64_t bump)
+static int restore(struct managed *m, const char *file, int64_t bump, const char *expelled)
 {
     bool was_running = admin_unit_is_running(UNIT_MEMBER);
 
     admin_progress("Restoring.");
-    if (revocations_save(m) < 0 || managed_configure(m, false) < 0 ||
+    if (revocations_save(m, expelled) < 0 || managed_configure(m, false) < 0 ||
         admin_systemctl("stop", UNIT_MEMBER) < 0)
         return -1;
     if (replace_data(m, file, bump) < 0) {
@@ -168,7 +168,7 @@ static int run(const struct ctl_args *args)
         .timeline = ctl_args_string(args, "timeline"),
         .identity = ctl_args_string(args, "identity"),
         .credentials_file = ctl_args_string(args, "credentials-file")};
-    CLEANUP(freep) char *advice = NULL, *summary = NULL;
+    CLEANUP(freep) char *advice = NULL, *summary = NULL, *expelled = NULL;
     int64_t bump = ctl_args_int(args, "bump-revision");
     json_auto_t *backup = NULL, *result = NULL;
     bool yes = ctl_args_bool(args, "yes");
@@ -181,6 +181,7 @@ static int run(const struct ctl_args *args)
     if (managed_open(&m, args) < 0 || managed_refuse_other_config(&m) < 0 ||
         check_authority(&m, args) < 0 || init_plan(&m, args) < 0)
         return -1;
+    expelled = revocations_recall(&m, ctl_args_string(args, "expel"));
     source.trust_dir = m.trust_dir;
     /* A member whose off-host backups work must not depend on the stored CA. */
     source.wants_authority =
@@ -197,11 +198,11 @@ static int run(const struct ctl_args *args)
     /* With the timer stopped, the new cluster gets a first backup of its own. */
     if ((source.authority != NULL && !m.is_enrolled ? restore_ca_install(&m, source.authority)
                                                     : init_create_ca(&m, args)) < 0 ||
-        restore(&m, source.path, bump) < 0 ||
-        managed_take_over(&m, ctl_args_string(args, "expel"), result) < 0 ||
-        managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
-        managed_back_up(&m) < 0)
+        restore(&m, source.path, bump, expelled) < 0 ||
+        revocations_apply(&m, expelled, result) < 0 || managed_serve(&m, false) < 0 ||
+        admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 || managed_back_up(&m) < 0)
         return -1;
+    removal_ask_and_warn(m.trust_dir);
     advice = advise(&m, &source);
     summary = xasprintf("%s serves the backup's data as the only member.%s", m.host.name, advice);
     return managed_invite(&m, TAKE(result), summary);

@@ -281,7 +281,7 @@ static int check_others(struct restore *r)
     m.data_dir = xstrdup(r->data.data_dir);
     m.is_enrolled = trust_host_read(m.trust_dir, &m.host, &e) == 0;
     guard_look(&g, &m, GUARD_RESTORE);
-    return guard_check(&g, r->expel, false) < 0 ? -1 : revocations_save(&m);
+    return guard_check(&g, r->expel, false) < 0 ? -1 : revocations_save(&m, "");
 }
 
 /* Without a terminal nothing is asked, as for a file: --yes would also switch off check_members. */

@@ -7,6 +7,7 @@
 #include "admin/adopt/return.h"
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
+#include "admin/cluster/removal.h"
 #include "admin/cluster/standing.h"
 #include "admin/host/system.h"
 #include "admin/status/status_problems.h"
@@ -182,6 +183,15 @@ static void check_rotation(struct checkup *d)
         checkup_add(d, GRADE_WARNING, 0, "%s", d->host->rotation);
 }
 
+static void check_removal(struct checkup *d)
+{
+    CLEANUP(freep) char *text = removal_describe(d->host->removal);
+
+    if (text != NULL)
+        checkup_add(d, GRADE_WARNING, 0, "%s", text)->advice =
+            pool_take(&d->survey->pool, removal_advise(d->host->removal));
+}
+
 static void check_hosts(struct checkup *d)
 {
     if (d->survey->member_count == 0)
@@ -258,6 +268,7 @@ static const struct check checks_of_host[] = {
     {"trust-port", check_trust_port,
      .advice =
          "Open that port in the firewall, in both directions, and see `systemctl status conclave-trust` there."},
+    {"removal", .run = check_removal},
     {"ca-rotation", .run = check_rotation,
      .advice =
          "Start the hosts that it waits for, and issue those clients' certificates again on a member (docs/managed-clusters.md). A host that runs may have followed the other side of a split, and has to join again."},

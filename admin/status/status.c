@@ -3,6 +3,7 @@
 #include <time.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
+#include "admin/cluster/removal.h"
 #include "admin/status/status_problems.h"
 #include "admin/status/status_survey.h"
 #include "lib/survey/causes.h"
@@ -227,6 +228,14 @@ static void put_next_expiry(struct buf *b, const struct survey *s)
     buf_appendf(b, ", %s%s\n", next->name, next->is_managed ? "; automatic renewal" : "");
 }
 
+static void put_removal(struct buf *b, const json_t *removal)
+{
+    CLEANUP(freep) char *text = removal_describe(removal), *advice = removal_advise(removal);
+
+    if (text != NULL)
+        buf_appendf(b, "Removal:      %s\n              %s\n", text, advice);
+}
+
 static void put_problems(struct buf *b, const struct texts *problems)
 {
     for (size_t i = 0; i < MIN(problems->count, (size_t)PROBLEMS_SHOWN); i++)
@@ -263,6 +272,7 @@ static void put_cluster(struct buf *b, struct host_survey *host)
     put_next_expiry(b, s);
     if (host->rotation != NULL)
         buf_appendf(b, "              %s\n", host->rotation);
+    put_removal(b, host->removal);
     put_problems(b, &s->problems);
 }
 
@@ -287,6 +297,7 @@ static json_t *to_json(const struct host_survey *s)
     json_put_text(o, "cluster_name", admin_setting(&s->settings, "cluster-name"));
     json_object_set(o, "hosts", json_object_get(s->overview, "hosts"));
     json_object_set(o, "authority", json_object_get(s->overview, "authority"));
+    json_object_set(o, REMOVAL_FIELD, s->removal);
     json_put_text(o, "trust_error", s->trust_error);
     json_put_text(o, "renewal_error", s->renewal_error);
     if (s->is_removed || s->settings.is_managed)

@@ -4,6 +4,8 @@
 #include <errno.h>
 #include <time.h>
 #include <unistd.h>
+#include "admin/cluster/removal.h"
+#include "admin/status/status_problems.h"
 #include "lib/tls/tls.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/way_back.h"
@@ -98,6 +100,24 @@ static void read_authority(struct host_survey *s)
             s->rotation = pool_printf(&s->cluster.pool, "%s and others", s->rotation);
 }
 
+/* trustd acts on a removal through the API only after some seconds, and only with a majority. */
+static void read_removal(struct host_survey *s)
+{
+    s->removal = json_deep_copy(json_object_get(s->overview, REMOVAL_FIELD));
+    if (!s->cluster.has_quorum || s->cluster.member_count == 0 || s->cluster.conflict_count > 0)
+        return;
+    FOR_EACH(host, s->hosts, s->host_count) {
+        if (!host->is_keeper || status_is_member(&s->cluster, host))
+            continue;
+        if (!json_is_object(s->removal))
+            s->removal = json_pack("{s[] s[] s[] s[] sb}", "members", "unrevoked", "hosts",
+                                   "clients", "ca_trusted", true);
+        if (!list_has_text(json_object_get(s->removal, "members"), host->name))
+            json_array_append_new(json_object_get(s->removal, "members"), json_string(host->name));
+        json_array_append_new(json_object_get(s->removal, "unrevoked"), json_string(host->name));
+    }
+}
+
 /* The two sides refuse each other's keys, so only trustd knows of the other one. */
 static void read_split(struct host_survey *s)
 {
@@ -179,6 +199,7 @@ void status_add_certificates(struct host_survey *s)
     if (s->trust_error == NULL) {
         read_hosts(s);
         read_authority(s);
+        read_removal(s);
         read_split(s);
     }
     if (trust_host_read(admin_setting(&s->settings, "cluster-trust-dir"), &host, &e) < 0) {

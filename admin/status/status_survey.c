@@ -334,5 +334,6 @@ void host_survey_fini(struct host_survey *s)
 {
     admin_settings_fini(&s->settings);
     json_decref(s->overview);
+    json_decref(s->removal);
     survey_fini(&s->cluster);
 }

@@ -30,6 +30,7 @@ struct host_survey {
     struct enrolled *hosts;
     size_t host_count;
     const char *rotation; /* a sentence, while the CA is being rotated */
+    json_t *removal;      /* see admin/cluster/removal.h */
     const char *conflict; /* of trust_describe_conflict */
     const char *trust_error, *renewal_error;
 };

@@ -19,6 +19,8 @@ enum {
     REFRESH_MS = 5000,
     /* All hosts together ask about 20 times a second at most. */
     REFRESH_MS_PER_HOST = 50,
+    /* A host that runs misses one member for so many rounds with a chance below 1 in 400. */
+    SILENT_ROUNDS = 6,
 };
 
 static json_t *authority_of(const json_t *registry, const char *id)
@@ -50,17 +52,21 @@ bool registry_is_usable(const json_t *registry, const char *id)
 
 /* ---- rotation ---- */
 
+int64_t registry_count_departures(const json_t *host)
+{
+    return field_number(host, "dismissals") + (field_flag(host, "keeper") &&
+                                               !registry_is_live(host) &&
+                                               !field_flag(host, "dismissed"));
+}
+
 int64_t registry_count_former_keepers(const json_t *registry)
 {
     int64_t count = 0;
     const char *id;
     json_t *host;
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        count += field_number(host, "dismissals") + (field_flag(host, "keeper") &&
-                                                     !registry_is_live(host) &&
-                                                     !field_flag(host, "dismissed"));
-    }
+    json_object_foreach(registry_table(registry, "hosts"), id, host)
+        count += registry_count_departures(host);
     return count;
 }
 
@@ -355,6 +361,17 @@ static int64_t refresh_ms(const json_t *registry, int64_t lifetime_s)
                             REFRESH_MS_PER_HOST / REFRESH_MS;
 
     return MIN(steps * REFRESH_MS, lifetime_s * 1000 / 20);
+}
+
+/* A host asks a random member, so each of them hears it once in about `members` periods. */
+bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,
+                        int64_t now)
+{
+    int64_t period_ms =
+        refresh_ms(registry, json_integer_value(registry_setting(registry, "lifetime")));
+
+    return quiet_ms > SILENT_ROUNDS * (int64_t)members * period_ms ||
+           field_number(registry_get(registry, "reports", id), "seen") + 2 * SEEN_STEP_S < now;
 }
 
 /* The CAs whose keys a member has that Raft has removed; NULL if there is none. A rescue may be a

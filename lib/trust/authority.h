@@ -9,7 +9,8 @@ bool registry_has_signing_key(const json_t *registry);
 bool registry_is_usable(const json_t *registry, const char *id);
 /* Adds a new signer. The earlier authorities stay trusted until they are retired. */
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e);
-/* How often a keeper has left, or was removed or dismissed. */
+/* How often a keeper has left, or was removed or dismissed: this one, or any. */
+int64_t registry_count_departures(const json_t *host);
 int64_t registry_count_former_keepers(const json_t *registry);
 /* Whether such a host may have the key of this authority, or of the signer. */
 bool registry_is_exposed(const json_t *registry, const char *authority);
@@ -35,6 +36,10 @@ int registry_report(json_t *registry, const char *id, const char *certificate, i
 /* The same for a client's new certificate, which leaves its earlier ones valid. */
 int registry_report_client(json_t *registry, const char *id, const char *certificate,
                            const char *anchor, int64_t now, struct trust_error *e);
+
+/* Whether the host `id` seems to be off. It has not asked this member, one of `members`, for `quiet_ms`. */
+bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,
+                        int64_t now);
 
 /* The content of the trust directory of host `id`, which has `certificate` now ("": none). That is
  * renewed if it is due. `members` is {NAME: ADDRESS}. A new object. */

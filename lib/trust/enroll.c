@@ -20,7 +20,7 @@ static int remove_files(const char *dir, struct trust_error *e)
         TRUST_CA_FILE,       TRUST_REVOKED_FILE,   TRUST_MEMBERS_FILE,   TRUST_RECEIVED_FILE,
         TRUST_MACHINE_FILE,  TRUST_COPY_FILE,      TRUST_MOVED_FILE,     TRUST_PROXY_FILE,
         TRUST_DOUBT_FILE,    TRUST_SPLIT_FILE,     TRUST_HOST_KEYS_FILE, TRUST_FORMER_FILE,
-        TRUST_ADMITTED_FILE, TRUST_CONTESTED_FILE,
+        TRUST_ADMITTED_FILE, TRUST_CONTESTED_FILE, TRUST_EXPELLED_FILE,
     };
 
     if (trust_file_remove(dir, TRUST_HOST_FILE, e) < 0 || trust_remove_registry(dir, e) < 0)

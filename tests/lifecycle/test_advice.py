@@ -100,7 +100,6 @@ UNTESTED = {
     "differs from another's: see `conclave doctor`": "only reads",
     "see conclave restore --config-file FILE --help": "only names a help page",
     "see `alarm list`": "only reads",
-    "until `conclave cert list` shows them": "only reads",
     "is read by `snapshot restore`": "only names the command for another kind of file",
     "joins by `member add`": "only names the procedure of docs/operations.md",
     "was it started with force-new-cluster?": "a question",

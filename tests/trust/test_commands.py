@@ -15,8 +15,8 @@ import subprocess
 import threading
 from functools import partial
 
-from tests.lib import expect, expect_in
-from tests.trust.estate import Estate, Host, insist, leads_to, needs_driver, refuses, until
+from tests.lib import expect, expect_in, options
+from tests.trust.estate import NEEDS, Estate, Host, insist, leads_to, needs_driver, refuses, until
 from tests.trust.scenes import BACKUP, clone, entry, expect_refusal, prepare, prepare_proxy, split_at, take_over
 from tests.trust.stand_ins import serve_readiness, serves
 
@@ -310,27 +310,130 @@ def test_removal_beside_an_absent_member_is_refused():
         expect_in("n3 is removed", run(n1, *re.search(r"`conclave (remove \w+)`", said)[1].split()))
 
 
+def view_of_all(e):
+    members = [{"id": f"{int(key):x}", "name": m["name"], "connected": True} for key, m in e.raft.items()]
+    return {"id": members[0]["id"], "leader": members[0]["id"], "members": members}
+
+
+def incomplete_removal(host):
+    return json.JSONDecoder().raw_decode(host.conclave("status", "-w", "json", "--timeout=10s", status=None))[0]["incomplete_removal"]
+
+
 @needs_driver
 def test_removal_names_who_still_trusts_the_member():
     with Estate(lifetime_s=30) as e:  # Hosts then ask every 1.5 s.
-        n1, n2, off = e.first, e.join("n2"), e.join("off", "proxy")
+        n1, n2, off, lost = e.first, e.join("n2"), e.join("off", "proxy"), e.join("lost", "standby")
         app = e.join("app", "proxy")
         e.client("kube")
+        e.client("retired")
         off.stop()
+        lost.stop()
         prepare(n1)
 
-        def view():
-            members = [{"id": f"{int(key):x}", "name": m["name"], "connected": True} for key, m in e.raft.items()]
-            return {"id": members[0]["id"], "leader": members[0]["id"], "members": members}
+        def reports(hosts, clients, is_trusted):
+            wanted = {"members": ["n2"], "unrevoked": [], "hosts": hosts, "clients": clients, "ca_trusted": is_trusted}
+            until(f"the status has {wanted}", lambda: wanted == {
+                key: sorted(value) if isinstance(value, list) else value for key, value in incomplete_removal(n1).items()})
 
-        with member_responds(n1, {"/conclave/view": view}):
-            said = n1.conclave("remove", "n2", "--yes", "--timeout=6s", status=None)
-        names = re.search(r"have not confirmed the removal: (.*?)\.", said)
-        expect(f"whether {said!r} names the host that is off", bool(names) and "off" in names[1], True)
-        expect("whether the other knows or is named", n2.key_id() in app.revoked() or "app" in names[1], True)
-        expect_in("new ca.pem", said)
-        expect_in("discard all earlier join tokens", said)
-        expect_in("n2 is removed", said)
+        with member_responds(n1, {"/conclave/view": partial(view_of_all, e)}):
+            expect("the report before", incomplete_removal(n1), None)
+            said = n1.conclave("remove", "n2", "--yes", "--timeout=4s", status=None)
+            names = re.search(r"may still trust that member: (.*?);", said)
+            expect(f"whether {said!r} names the host that is off", bool(names) and "off" in names[1], True)
+            expect("whether the other knows or is named", n2.key_id() in app.revoked() or "app" in names[1], True)
+            for phrase in "new ca.pem", "discard all earlier join tokens", "n2 is removed", "not complete yet":
+                expect_in(phrase, said)
+            reports(["lost", "off"], ["kube", "retired"], True)
+            expect_in("the removal of n2 is incomplete", n1.conclave("ca", "rotate", "--finish", "--yes", "--timeout=2s", status=None))
+            n1.stop()
+            n1.start()
+            reports(["lost", "off"], ["kube", "retired"], False)
+            expect_in("Removal:      the removal of n2 is incomplete", n1.conclave("status", "--timeout=10s", status=None))
+            said = n1.conclave("doctor", "--sample=0", "--timeout=10s", status=None)
+            expect(f"a warning in {said}", bool(re.search(r"warning +removal +the removal of n2 is incomplete", said)), True)
+            off.start()
+            e.client("kube")
+            reports(["lost"], ["retired"], False)
+            n1.conclave("remove", "lost", "--yes")
+            n1.conclave("cert", "revoke", "retired", "--yes")
+            expect("the report afterwards", incomplete_removal(n1), None)
+
+
+@needs_driver
+def test_remove_names_the_absent_before_it_asks():
+    with Estate() as e:
+        n1, _, off, app = e.first, e.join("n2"), e.join("off", "proxy"), e.join("app", "proxy")
+        off.stop()
+        n1.stop()
+        n1.set_clock(0)
+        n1.start()
+        prepare(n1)
+        n1.set_clock(100)
+        until("n1 misses only that host", lambda: app.call(n1, "refresh") and n1.ask("overview")["silent"] == ["off"])
+        with member_responds(n1, {"/conclave/view": partial(view_of_all, e)}):
+            expect_in("These hosts seem to be absent: off.", n1.conclave("remove", "n2", status=1))
+            expect("the members without a confirmation", len(e.raft), 2)
+            with e.lock:
+                e.remove_member(e.member_of(e.hosts[1]))
+            until("the status reports the removal through the API", lambda: (incomplete_removal(n1) or {}).get("members") == ["n2"])
+
+
+@needs_driver
+def test_remove_ends_with_the_rotation():
+    with Estate(lifetime_s=600) as e:
+        n1, _ = e.first, e.join("n2")
+        prepare(n1)
+        with member_responds(n1, {"/conclave/view": partial(view_of_all, e)}):
+            result = json.loads(n1.conclave("remove", "n2", "--yes", "-w", "json"))
+        expect("whether it is complete", result["complete"], result["incomplete_removal"] is None)
+        expect("whether it is complete too early", result["complete"] and n1.authorities() > 1, False)
+        until("it is complete", lambda: n1.ask("overview")["incomplete_removal"] is None)
+
+
+@options(needs=NEEDS, cases={"rescue": ("rescue", "--force"), "restore": ("restore", "backup.db")})
+def test_resumed_command_remembers_the_expelled(command):
+    with Estate() as e:
+        n1, spare, idle = e.first, e.join("spare", "standby"), e.join("idle", "standby")
+        spare.stop()
+        prepare(n1)
+        prepare_restore(n1)
+        (n1.root / "data/member/wal").mkdir(parents=True)
+        (n1.root / "data/member/wal/0000000000000000-0000000000000000.wal").touch()
+        (n1.root / "systemctl").write_text("#!/bin/sh\necho active\n")
+        pages = {"/conclave/view": {}}
+        with member_responds(n1, pages):
+            expect_in("timed out", n1.conclave(*command, "--expel=spare", "--yes", "--timeout=1s", status=1))
+            expect("the keys that are revoked too early", n1.revoked(), set())
+            pages["/v3/cluster/member/list"] = {"members": [{}]}
+            if command[0] == "rescue":
+                pages["/conclave/view"] = view_of_all(e)
+            said = n1.conclave(*command, "--yes", status=None)
+        expect(f"the revoked hosts after {said}", [h for h in (spare, idle) if h.key_id() in n1.revoked()], [spare])
+        expect_in("has named spare in --expel", said)
+
+
+@needs_driver
+def test_replaced_member_gets_advice_that_works():
+    with Estate(lifetime_s=600) as e:
+        (n1, _, n3), spare = e.three(), e.join("spare", "standby")
+        replace_by_standby(e, n3, spare)
+        until("the report names it", lambda: (r := n1.ask("overview")["incomplete_removal"]) and r["members"] == r["hosts"] == ["n3"])
+        n3.start()
+        until("n3 is a standby", lambda: not n3.has_authority())
+        prepare(n3)
+        prepare_restore(n3)
+        said = expect_refusal(n3, "restore backup.db", "This host is no member", "Run it on a member")
+        expect(f"whether {said!r} advises to stop the cluster first", "there first" in said, False)
+        token = e.token("standby")
+        expect_refusal(n3, f"join --standby {token}", "it is a standby already")
+        n3.stop()
+        again = Host(e, "n3")  # as after `leave --force`
+        refuses("conflict", "the cluster has a standby named n3", lambda: insist(lambda: again.enroll(token)))
+        insist(lambda: again.enroll(token, replace="n3"))
+        expect("whether its former key is revoked", n3.key_id() in n1.revoked(), True)
+        n2 = e.hosts[1]
+        n2.stop()
+        refuses("conflict", "take it out first", lambda: insist(lambda: Host(e, "n2").enroll(token)))
 
 
 @needs_driver

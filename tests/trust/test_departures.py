@@ -88,6 +88,24 @@ def test_host_with_an_unknown_cause_needs_a_token_and_is_revoked() -> None:
 
 
 @needs_driver
+def test_host_that_awaits_its_revocation_is_reported_and_cannot_return() -> None:
+    with Estate() as e:
+        n1 = e.first
+        begin_securing(n1)
+        host = e.join("n2")
+        host.stop()
+        remove_member(e, host)
+        refuses("denied", "new token", lambda: insist(lambda: host.call(n1, "add")))
+        report = n1.ask("overview")["incomplete_removal"]
+        expect("the report", (report["members"], report["unrevoked"]), (["n2"], ["n2"]))
+        with e.lock:  # A trustd of release 0.3.0 does this for any host that has joined as a member.
+            e.add_member(host.peer_url, name="n2", isLearner=True)
+        refuses("removed", "n2", lambda: insist(lambda: host.call(n1, "promote")))
+        expect("the members", names(e), ["n1"])
+        until("the removal is complete", lambda: n1.ask("overview")["incomplete_removal"] is None)
+
+
+@needs_driver
 def test_unfinished_leave_ends_in_a_revocation() -> None:
     with Estate() as e:
         n1, n2 = e.first, e.join("n2")

@@ -1,0 +1,116 @@
+/*
+ * Who still trusts a former member. Its removal is incomplete for as long as anybody does.
+ *
+ * A host gets a certificate of a later CA only together with the news, and its report keeps naming the
+ * CA of the last one that it has shown, also after that CA is dropped. So all of this follows from the
+ * registry, and every member says the same.
+ */
+#include <time.h>
+#include "trustd/trustd.h"
+
+/* `lowest` is the least number of former keepers that a CA still in use excludes. */
+struct exposure {
+    const json_t *registry;
+    int64_t lowest;
+};
+
+static bool note_authority(struct exposure *x, const char *id)
+{
+    x->lowest =
+        MIN(x->lowest, field_number(registry_get(x->registry, "authorities", id), "excludes"));
+    return registry_is_exposed(x->registry, id);
+}
+
+static void add_name(json_t *names, const json_t *host)
+{
+    if (!list_has_text(names, field_text(host, "name")))
+        json_array_append_new(names, json_string(field_text(host, "name")));
+}
+
+/* A certificate of a dropped CA opens nothing, but its holder has that CA until it is given another. */
+static json_t *list_clients(struct exposure *x)
+{
+    json_auto_t *certificates = chain_client_certificates(x->registry), *renewed = json_object();
+    json_t *names = json_array(), *one;
+    size_t i;
+
+    json_array_foreach(certificates, i, one) {
+        const json_t *client = registry_get(x->registry, "hosts", field_text(one, "key"));
+
+        if (!registry_is_exposed(x->registry, field_text(one, "anchor")))
+            json_object_set(renewed, field_text(client, "name"), json_true());
+    }
+    json_array_foreach(certificates, i, one) {
+        const json_t *client = registry_get(x->registry, "hosts", field_text(one, "key"));
+        const char *anchor = field_text(one, "anchor");
+
+        if (field_number(one, "expires") >= time(NULL) &&
+            (registry_trusts(x->registry, anchor) ||
+             json_object_get(renewed, field_text(client, "name")) == NULL) &&
+            note_authority(x, anchor))
+            add_name(names, client);
+    }
+    return names;
+}
+
+static int64_t departed_at(const json_t *registry, const char *id, const json_t *host)
+{
+    if (field_flag(host, "dismissed"))
+        return field_number(host, "version");
+    return MAX(field_number(host, "version"),
+               MAX(field_number(registry_get(registry, "removals", id), "version"),
+                   field_number(registry_get(registry, "lost", id), "version")));
+}
+
+/* A CA records only how many keepers had gone before it, so these are the last `count` to go. A host
+ * that has gone twice counts once, which may name one too many, but never one too few. */
+static json_t *list_former_keepers(const json_t *registry, int64_t count)
+{
+    json_auto_t *left = json_copy(registry_table(registry, "hosts"));
+    json_t *names = json_array(), *host;
+
+    while (count > 0) {
+        const char *id, *last = NULL;
+        int64_t last_at = -1;
+
+        json_object_foreach(left, id, host) {
+            if (registry_count_departures(host) > 0 && departed_at(registry, id, host) > last_at) {
+                last = id;
+                last_at = departed_at(registry, id, host);
+            }
+        }
+        if (last == NULL)
+            break;
+        add_name(names, json_object_get(left, last));
+        count--;
+        json_object_del(left, last);
+    }
+    return names;
+}
+
+json_t *exposure_describe(const struct trustd *t)
+{
+    int64_t former_keepers = registry_count_former_keepers(t->registry);
+    struct exposure x = {t->registry, former_keepers};
+    json_auto_t *hosts = json_array(), *unrevoked = json_array(), *clients = list_clients(&x);
+    bool is_ca_trusted = false;
+    const char *id;
+    json_t *record;
+
+    json_object_foreach(registry_table(t->registry, "authorities"), id, record)
+        is_ca_trusted |= registry_trusts(t->registry, id) && note_authority(&x, id);
+    json_object_foreach(registry_table(t->registry, "hosts"), id, record) {
+        if (!registry_is_live(record) || field_is(record, "role", "client"))
+            continue;
+        if (field_number(registry_get(t->registry, "seats", id), "revoke_at") != 0)
+            add_name(unrevoked, record);
+        else if (note_authority(&x,
+                                field_text(registry_get(t->registry, "reports", id), "authority")))
+            add_name(hosts, record);
+    }
+    if (x.lowest == former_keepers && json_array_size(unrevoked) == 0)
+        return json_null();
+    return json_pack("{so sO sO sO sb}", "members",
+                     list_former_keepers(t->registry, former_keepers - x.lowest), "unrevoked",
+                     unrevoked, "hosts", hosts, "clients", clients, "ca_trusted", is_ca_trusted);
+}
