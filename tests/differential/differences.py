@@ -307,6 +307,16 @@ def login_before_validation(x):
     return False
 
 
+@row(AFTER, "UserAdd", "UserChangePassword")
+def root_before_hashing(x):
+    """Listed: only root learns that a password is too long. etcd hashes it before it checks the caller."""
+    if (not _is_root(x) and x.ours == (_login_error(x) or DENIED) and
+            x.theirs == Error("UNKNOWN", "bcrypt: password length exceeds 72 bytes")):
+        x.ours = x.theirs
+        return True
+    return False
+
+
 @row(AFTER)
 def jwt_of_a_deleted_user(x):
     """Listed: it is denied what needs root. etcd reports that the user is not found."""
