@@ -4,7 +4,8 @@
  *
  * - LeaseLeases lists only the leases that belong to the namespace.
  * - A lease that has keys and does not belong to it is not found by LeaseTimeToLive and LeaseRevoke.
- * - LeaseRevoke is denied if it would delete a key outside of the namespace.
+ * - LeaseRevoke is denied if the lease is seen to have a key outside of the namespace. That catches
+ *   mistakes; a key ends with its lease in any case, and only permissions protect it.
  */
 #ifndef CONCLAVE_PROXYD_NAMESPACE_LEASES_H
 #define CONCLAVE_PROXYD_NAMESPACE_LEASES_H

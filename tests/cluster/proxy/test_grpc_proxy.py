@@ -8,9 +8,10 @@ from threading import Event
 
 import grpc
 
+from tests.cluster.shared.auth import login
 from tests.cluster.shared.bootstrap import name_server
 from tests.cluster.shared.gateway import ETCD, agrees, outcome, proxy
-from tests.cluster.shared.logins import enable_auth
+from tests.cluster.shared.logins import enable_auth, must
 from tests.cluster.shared.proxy import ask
 from tests.cluster.shared.snapshots import ctl
 from tests.lib import Failure, expect, options, until
@@ -139,6 +140,24 @@ def test_grpc_proxy_namespace_leases(target):
                ["OK", "NOT_FOUND", "PERMISSION_DENIED", "OK", "NOT_FOUND"])
         expect("the leases that are left", listed(outside), [foreign, foreign_new, mixed, *own[1:]])
     return "5 kinds of leases"
+
+
+@options(not_on_etcd="its proxy checks nothing")
+def test_grpc_proxy_namespace_revocation_without_read_permission(target):
+    """The proxy cannot see the keys, so the member's permission check decides alone."""
+    with Cluster(target, 1, ["--bcrypt-cost=4"]).start() as cluster, proxy(cluster, "--namespace", "ns/") as p:
+        member, root = cluster.members[0], "--user=root:pw"
+        enable_auth(member)
+        for command in ("role add ann", "role grant-permission ann write ns/ --prefix", "user grant-role ann ann"):
+            must(member, root, *command.split())
+        with Caller(p) as nobody, Caller(p, login(nobody, "ann", "a")) as ann:
+            for lease in 1, 2:
+                ann.must(LEASE + "LeaseGrant", msg((1, 600), (2, lease)))
+                ann.must(KV + "Put", msg((1, str(lease)), (3, lease)))
+            must(member, root, "put", "outside", "v", "--lease=2")
+            expect("the revocations", [ann.call(LEASE + "LeaseRevoke", msg((1, lease)))[0][0].name for lease in (1, 2)],
+                   ["OK", "PERMISSION_DENIED"])
+        expect("the keys", must(member, root, "get", "", "--prefix", "--keys-only").split(), ["ns/2", "outside"])
 
 
 def within(member, p):
