@@ -253,6 +253,7 @@ static void make_write_path(struct stored *s)
         .auth = s->auth,
         .compact = s->compact,
         .contents = s->contents,
+        .leases = s->leases,
         .reclaim = s->reclaim,
         .report = s->report,
         .respond = respond_in_parts,

@@ -17,6 +17,7 @@ struct stored_conf;
 struct stored_contents;
 struct stored_gateway;
 struct stored_gateways;
+struct stored_leases;
 struct stored_raftd;
 struct stored_reclaim;
 struct stored_report;
@@ -35,6 +36,7 @@ struct stored_apply_args {
     struct stored_auth *auth;
     struct stored_compact *compact;
     struct stored_contents *contents;
+    struct stored_leases *leases;
     struct stored_reclaim *reclaim;
     struct stored_report *report;
     /* Takes a response that has to be sent in parts. */

@@ -9,6 +9,9 @@
  * needs proof that the renewal holds under any successor (lease_proof.c), but no disk. A remaining
  * TTL, and the statement that a lease is gone, are linearizable reads.
  *
+ * The response to a revocation is a call too. It asks for the TTL of lease 0, which never exists.
+ * Once the primary has said so, it has applied the revocation, and no predecessor renews any more.
+ *
  * A call of several clients' keep-alives has parts, which must not wait for each other. It gets its
  * response as soon as one part is complete. The other parts are deferred: the caller asks again.
  */
@@ -67,6 +70,12 @@ struct item {
     bool begins_part; /* never set for the first item */
 };
 
+/* A struct lease_revocation that waits. */
+struct revocation {
+    int outcome;
+    struct buf response, end;
+};
+
 struct lease_call {
     struct list node;
     /* The caller is a gatewayd of this member, */
@@ -81,6 +90,7 @@ struct lease_call {
     bool with_keys, with_origin;
     bool names_callers; /* A member of release 0.3.0 does not, and has checked them by itself. */
     struct buf stamps;  /* A call of a gatewayd has one. */
+    struct revocation *revocation; /* NULL for other calls */
     size_t count;
     struct item items[];
 };
@@ -111,6 +121,11 @@ static void call_free(struct stored_leases *leases, struct lease_call *call)
     list_remove(&call->node);
     leases->call_count--;
     buf_fini(&call->stamps);
+    if (call->revocation != NULL) {
+        buf_fini(&call->revocation->response);
+        buf_fini(&call->revocation->end);
+        free(call->revocation);
+    }
     free(call);
 }
 
@@ -193,12 +208,31 @@ static int admit_ttl(struct stored_leases *leases, const struct lease_call *call
                               buf_bytes(&leases->message));
 }
 
+/* The entry is applied, so an error must not claim that it had no effect. */
+static void send_revocation(struct stored_leases *leases, const struct lease_call *call,
+                            int outcome)
+{
+    const struct revocation *r = call->revocation;
+
+    if (outcome != OUT_OK) {
+        lease_host_respond(leases, call->gw, call->read_id, OUT_TIMEOUT, BYTES_EMPTY);
+        return;
+    }
+    if (r->end.len > 0)
+        lease_host_report_end(leases, call->gw, buf_bytes(&r->end));
+    lease_host_respond(leases, call->gw, call->read_id, r->outcome, buf_bytes(&r->response));
+}
+
 static void send_result(struct stored_leases *leases, const struct lease_call *call, int outcome)
 {
     struct kv_range *keys = NULL;
 
     if (call->gw->generation != call->gateway_generation)
         return; /* The gatewayd died, and its successor uses the same ids. */
+    if (call->revocation != NULL) {
+        send_revocation(leases, call, outcome);
+        return;
+    }
     if (outcome == OUT_OK && call->items[0].op == OP_TTL)
         outcome = admit_ttl(leases, call);
     for (const struct item *item = call->items; item < call->items + call->count; item++)
@@ -250,7 +284,11 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
     if (item->op == OP_TTL)
         item->ttl =
             l != NULL ? MIN(lease_keeper_remaining(&leases->keeper, l), MAX(l->ttl - 1, 0)) : -1;
-    if (item->op == OP_TTL || l == NULL)
+    /* A revocation of this member is applied here, and any successor applies it before it renews. */
+    if (l == NULL)
+        return (call->revocation != NULL || lease_proof_is_current(leases, call->round)) &&
+               leases->now_ms > leases->predecessor_until_ms;
+    if (item->op == OP_TTL)
         return lease_proof_is_current(leases, call->round);
     renewal = lease_keeper_renew(&leases->keeper, l);
     if (renewal == LEASE_MUST_CLEAR) {
@@ -459,7 +497,7 @@ int stored_leases_forward_result(struct stored_leases *leases, uint64_t id, stru
 }
 
 /* The leader responds to a keep-alive from what it has applied. If this member is ahead of that, it
- * may already have told a client that the lease is revoked. */
+ * may already have shown a client that the lease's keys are gone. */
 static void drop_revoked(struct stored_leases *leases, struct lease_call *call)
 {
     for (size_t i = 0; i < call->count; i++)
@@ -479,7 +517,7 @@ void lease_calls_answered(struct stored_leases *leases)
 
         if (is_keep_alive && caught_up)
             drop_revoked(leases, call);
-        if (is_keep_alive || caught_up)
+        if (is_keep_alive || caught_up || call->revocation != NULL)
             finish(leases, call, OUT_OK);
     }
 }
@@ -618,6 +656,18 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
                                        .stamp = buf_bytes(&call->stamps),
                                        .begins_part = is_shared && i > 0};
     return OUT_OK;
+}
+
+void stored_leases_revoked(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
+                           const struct lease_revocation *revocation)
+{
+    struct lease_call *call = call_from_gateway(leases, gw, id, BYTES_EMPTY, 1);
+
+    call->items[0] = (struct item){.op = OP_TTL};
+    call->revocation = xcalloc(1, sizeof(*call->revocation));
+    call->revocation->outcome = revocation->outcome;
+    buf_append_bytes(&call->revocation->response, revocation->response);
+    buf_append_bytes(&call->revocation->end, revocation->end);
 }
 
 /* ---- events from lease_service.c ---- */

@@ -120,6 +120,12 @@ void lease_host_respond(struct stored_leases *leases, struct stored_gateway *gw,
     stored_gateway_send_result(gw, id, outcome, message);
 }
 
+void lease_host_report_end(struct stored_leases *leases, struct stored_gateway *gw,
+                           struct bytes end)
+{
+    ipc_link_send(gw->link, PROTO_LEASE_ENDED, 0, end);
+}
+
 void lease_host_took_over(struct stored_leases *leases)
 {
     log_info("managing the expiry of %zu leases as leader in term %" PRIu64,

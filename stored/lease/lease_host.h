@@ -48,6 +48,8 @@ void lease_host_reply(struct stored_leases *leases, uint64_t member_id, uint64_t
 /* The response to a gatewayd. */
 void lease_host_respond(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
                         int outcome, struct bytes message);
+void lease_host_report_end(struct stored_leases *leases, struct stored_gateway *gw,
+                           struct bytes end);
 
 /* Events that only operators care about. */
 void lease_host_took_over(struct stored_leases *leases);

@@ -26,6 +26,8 @@ static void step_down(struct stored_leases *leases)
     lease_calls_step_down(leases);
     leases->keeper_id++;
     leases->keeper_asked_ms = leases->begin_asked_ms = 0;
+    /* Every read index of an earlier term was requested before this member was elected. */
+    leases->predecessor_until_ms = lease_host_now_ms(leases) + LEADER_LEASE_MS;
 }
 
 void stored_leases_role(struct stored_leases *leases)
@@ -72,6 +74,8 @@ static void try_keep(struct stored_leases *leases)
         leases->now_ms = leases->keeper.time.proven_at_ms; /* It has read the clock again. */
         lease_time_expect(&leases->keeper.time, 0, leases->role.election_ms);
         leases->clock.informed = true;
+        if (table_of(leases)->granted == 0) /* No predecessor has a lease to renew. */
+            leases->predecessor_until_ms = 0;
         leases->clock_due_ms = leases->now_ms + LEASE_CLOCK_MIN_MS;
         lease_host_took_over(leases);
     } else if (v2_store_wants_begin(kv_v2(kv_of(leases)))) {

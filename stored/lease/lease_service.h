@@ -34,12 +34,22 @@ struct stored_leases_args {
     void *user;
 };
 
+/* The result of a LEASE_REVOKE entry after which the lease is gone. */
+struct lease_revocation {
+    int outcome;
+    struct bytes response;
+    struct bytes end; /* the body of LEASE_ENDED, which has to precede the response; may be empty */
+};
+
 struct stored_leases *stored_leases_new(const struct stored_leases_args *args);
 void stored_leases_free(struct stored_leases *leases);
 
 /* Takes keep-alives, or LEASE_TTL, whose permission it checks. OUT_OK means that the answer is sent later. */
 int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
                        enum proto_read_kind kind, struct bytes stamp, struct bytes body);
+/* Sends a copy of the result once no member can renew the lease, or else OUT_TIMEOUT. */
+void stored_leases_revoked(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
+                           const struct lease_revocation *revocation);
 /* Takes LeaseLeases from the caller with that stamp. Returns -EINPROGRESS, or a refusal. */
 int stored_leases_list(struct stored_leases *leases, struct stored_gateway *gw, uint64_t id,
                        struct bytes stamp);

@@ -53,9 +53,10 @@ struct stored_leases {
     struct lease_proof proof;
     uint64_t keeper_id; /* changes with the role, so that older proposals do not count */
     uint64_t keeper_asked_ms, begin_asked_ms;
-    uint64_t applied_index; /* in the last turn */
-    uint64_t clock_due_ms;  /* when the clock is to be proposed next */
-    bool expiring;          /* more leases may be due than the last entry took */
+    uint64_t predecessor_until_ms; /* No earlier primary renews for a keep-alive that is later. */
+    uint64_t applied_index;        /* in the last turn */
+    uint64_t clock_due_ms;         /* when the clock is to be proposed next */
+    bool expiring;                 /* more leases may be due than the last entry took */
 
     /* calls; lease_calls.c draws their way through these lists */
     struct list fresh, waiting, forwards, answered;

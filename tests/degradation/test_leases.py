@@ -1,5 +1,6 @@
 """A live client keeps its lease through the cluster's trouble, and an abandoned lease still expires."""
 
+import concurrent.futures
 import contextlib
 import itertools
 import json
@@ -118,6 +119,47 @@ def test_keep_alives_need_no_disk():
         with hung_disks(cluster):
             expect("a put fails", error_of(client.put, "key", timeout=0.5))
             throughout("keep-alives succeed", lambda: client.keep_alive(lease) == 60, 3, 0.5)
+
+
+def revoke(client, lease):
+    """Returns the error, or None. A lease that is not found counts as revoked."""
+    error = error_of(client.call, "Lease/LeaseRevoke", msg((1, lease)), timeout=60)
+    return None if "lease not found" in str(error) else error
+
+
+def test_revocation_waits_for_a_slow_leader():
+    """Its stored would renew the lease until it has applied the entry. A repeated request must not say more than the first."""
+    with Cluster(3, ["--election-timeout", "10000"]) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+        follower = cluster.start().followers()[0]
+        leader, client = cluster.leader(), follower.client()
+        lease = client.grant(600)
+        client.put("key", lease=lease)
+        pids = leader.pause(["stored"])
+        revocations = [pool.submit(revoke, client, lease) for _ in range(2)]
+        until("the follower has applied it", lambda: not client.range("key", serializable=True).kvs)
+        client.put("other")
+        throughout("no revocation is acknowledged", lambda: not any(r.done() for r in revocations), 1, 0.1)
+        leader.resume(pids)
+        expect("their errors", [r.result() for r in revocations], [None, None])
+        expect("keep-alives", [member.client().keep_alive(lease) for member in cluster.members], [0] * 3)
+        expect("remaining TTLs", [ttl_of(member.client(), lease) for member in cluster.members], [-1] * 3)
+
+
+def test_deposed_leader_renews_no_revoked_lease():
+    """The election is over before the last read index of the old leader has run out."""
+    with Cluster(3, ["--heartbeat-interval", "20", "--election-timeout", "200"]) as cluster:
+        clients = {member: member.client() for member in cluster.start().members}
+        for _ in range(3):
+            leader = cluster.wait_leader()
+            old, other = clients[leader], next(client for member, client in clients.items() if member is not leader)
+            lease = until("a grant", lambda: other.grant(600), despite=RpcError)
+            until("a keep-alive", lambda: old.keep_alive(lease), despite=RpcError)
+            pids = leader.pause(["raftd"])
+            until("the lease is revoked", lambda: revoke(other, lease) is None)
+            with contextlib.suppress(RpcError):
+                expect("the TTL from the old leader", old.keep_alive(lease, timeout=0.3), 0)
+            leader.resume(pids)
+            expect("the TTL once it follows", until("it responds", lambda: [old.keep_alive(lease)], despite=RpcError), [0])
 
 
 def test_lease_does_not_expire_behind_a_slow_keep_alive():

@@ -257,6 +257,12 @@ void lease_host_respond(struct stored_leases *leases, struct stored_gateway *gw,
     op_answer(s, op_get(s, id), &result);
 }
 
+void lease_host_report_end(struct stored_leases *leases, struct stored_gateway *gw,
+                           struct bytes end)
+{
+    sim_fail(host_of(leases)->sim, "a record for an audit log that is off");
+}
+
 void lease_host_took_over(struct stored_leases *leases)
 {
     struct sim *s = host_of(leases)->sim;

@@ -249,9 +249,8 @@ Test(stored_leases, a_member_does_not_renew_a_lease_that_it_knows_as_revoked)
     become_keeper(&one);
     follow(&one);
     pb_put_i64(&b, 1, LEASE);
-    side_expect_outcome(
-        &one, side_commit(&one, PROTO_KIND_LEASE_REVOKE, MEMBER, GENERATION, buf_bytes(&b)),
-        OUT_OK);
+    side_commit(&one, PROTO_KIND_LEASE_REVOKE, MEMBER + 1, GENERATION, buf_bytes(&b));
+    side_apply_all(&one);
     id = renew(&one);
     until(one.forward_count >= 1);
     answer_forward(&one, OUT_OK, LEASE_TTL);

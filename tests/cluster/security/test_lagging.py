@@ -181,3 +181,5 @@ def test_keep_alives_reach_a_leader_of_the_earlier_release():
                 lease = client.grant(600)
                 result = until("a keep-alive", lambda c=caller, i=lease: c.first_of_stream(LEASE + "LeaseKeepAlive", msg((1, i)))[1])
                 expect("the TTL", fields_of(result)[3], [600])
+                caller.must(LEASE + "LeaseRevoke", msg((1, lease)))
+                expect("the TTL after a revocation", client.keep_alive(lease), 0)
