@@ -61,12 +61,12 @@ static void on_auth_changed(void *user)
     json_gate_auth_changed(gw);
 }
 
-static void on_token_revoked(void *user, uint32_t user_crc)
+static void on_token_revoked(void *user, uint32_t user_crc, uint32_t token_crc)
 {
     struct gatewayd *gw = user;
 
     gw->login_changes++;
-    token_gate_note_logout(gw->token_gate, user_crc);
+    token_gate_note_logout(gw->token_gate, user_crc, token_crc);
 }
 
 static void on_others_write(void *user)

@@ -703,7 +703,8 @@ static void on_auth_changed(struct backend *b, const struct ipc_frame *frame)
         if (b->on_logout != NULL)
             b->on_logout(b->logout_user);
         if (b->args.on_token_revoked != NULL)
-            b->args.on_token_revoked(b->args.user, (uint32_t)frame->id);
+            b->args.on_token_revoked(b->args.user, (uint32_t)frame->id,
+                                     (uint32_t)(frame->id >> 32));
         return;
     }
     if (proto_auth_state_decode(frame->body, &b->auth) != 0)

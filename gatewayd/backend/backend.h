@@ -104,7 +104,7 @@ struct backend_args {
     void (*on_change)(void *user); /* links or raft status changed; may be NULL */
     /* identities handed out are not good any more; may be NULL */
     void (*on_auth_changed)(void *user);
-    void (*on_token_revoked)(void *user, uint32_t user_crc);   /* may be NULL */
+    void (*on_token_revoked)(void *user, uint32_t user_crc, uint32_t token_crc); /* may be NULL */
     void (*on_waits_for_room)(struct server_request *request); /* for calls that have one */
     void (*on_others_write)(void *user); /* clients of other members do; may be NULL */
     /* `message` is a proto_lease_end; may be NULL */

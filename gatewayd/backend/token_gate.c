@@ -7,6 +7,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
+#include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 
 #define WINDOW_NS (TOKEN_GATE_MS * UINT64_C(1000000))
@@ -22,6 +23,7 @@ struct token_gate {
     uint64_t refresh_count;
     struct loop_timer *retry;
     struct list doubts; /* the oldest first */
+    struct list holders;
 };
 
 static void refresh(struct token_gate *g)
@@ -68,6 +70,7 @@ struct token_gate *token_gate_new(struct loop *loop, struct backend *backend)
     g->refresh.done = on_refreshed;
     g->retry = loop_timer_new(loop, "token gate", on_retry, g);
     list_init(&g->doubts);
+    list_init(&g->holders);
     return g;
 }
 
@@ -128,10 +131,56 @@ void token_gate_forget(struct token_doubt *d)
         list_remove(&d->node);
 }
 
-void token_gate_note_logout(struct token_gate *g, uint32_t user_crc)
+static uint32_t crc_of_digest(struct bytes token)
+{
+    const uint8_t *dot = memchr(token.data, '.', token.len);
+    uint8_t digest[SHA256_BYTES];
+
+    sha256_of(bytes_of(token.data, (size_t)(dot - token.data)), digest);
+    return crc32c(0, digest, sizeof(digest));
+}
+
+void token_gate_hold(struct token_gate *g, struct token_holder *h, struct bytes token,
+                     struct bytes user)
+{
+    if (h->node.next == NULL) {
+        h->is_revocable = token_is_revocable(token);
+        h->token_crc = h->is_revocable ? crc_of_digest(token) : 0;
+        h->user_crc = crc32c(0, user.data, user.len);
+        h->auth_revision = backend_auth_state(g->backend)->revision;
+        list_push_back(&g->holders, &h->node);
+    }
+    if (h->is_revocable) /* A JWT stays valid after a new password. */
+        h->may_be_revoked = false;
+}
+
+void token_gate_release(struct token_holder *h)
+{
+    if (h->node.next != NULL)
+        list_remove(&h->node);
+}
+
+static void mark_holders(struct token_gate *g, uint32_t user_crc, uint32_t token_crc)
+{
+    uint64_t revision = backend_auth_state(g->backend)->revision;
+
+    LIST_FOREACH(it, &g->holders) {
+        struct token_holder *h = LIST_ENTRY(it, struct token_holder, node);
+
+        if (user_crc != 0)
+            h->may_be_revoked |= h->user_crc == user_crc;
+        else if (token_crc != 0)
+            h->may_be_revoked |= h->token_crc == token_crc;
+        else
+            h->may_be_revoked |= h->is_revocable || h->auth_revision != revision;
+    }
+}
+
+void token_gate_note_logout(struct token_gate *g, uint32_t user_crc, uint32_t token_crc)
 {
     struct list revoked; /* A callback may add or forget other doubts. */
 
+    mark_holders(g, user_crc, token_crc);
     list_init(&revoked);
     LIST_FOREACH_SAFE(it, next, &g->doubts) {
         if (user_crc != 0 && LIST_ENTRY(it, struct token_doubt, node)->user_crc != user_crc)

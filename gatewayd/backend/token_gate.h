@@ -4,6 +4,8 @@
  * A logout is acknowledged TOKEN_GATE_MS after it has committed. A member that has applied a read
  * index which it requested less than that long ago therefore knows of every acknowledged logout.
  * While requests with tokens arrive, it requests one twice as often, so they wait for nothing.
+ *
+ * A revoked token is refused like an expired one. The gate tells them apart for open streams.
  */
 #ifndef CONCLAVE_GATEWAYD_TOKEN_GATE_H
 #define CONCLAVE_GATEWAYD_TOKEN_GATE_H
@@ -29,6 +31,15 @@ struct token_doubt {
     void (*on_revoked)(struct token_doubt *d);
 };
 
+/* A stream that may outlive the expiry of its token. Its owner embeds and zeroes it. */
+struct token_holder {
+    struct list node;
+    uint32_t user_crc, token_crc;
+    uint64_t auth_revision; /* when the stream began */
+    bool is_revocable;
+    bool may_be_revoked;
+};
+
 struct token_gate *token_gate_new(struct loop *loop, struct backend *backend);
 void token_gate_free(struct token_gate *g); /* NULL is fine */
 
@@ -42,7 +53,12 @@ void token_gate_note_success(struct token_gate *g, const struct backend_call *ca
 
 void token_gate_doubt(struct token_gate *g, struct token_doubt *d, struct bytes user);
 void token_gate_forget(struct token_doubt *d);
-/* user_crc: the CRC-32C of the only user who has lost tokens; 0: anybody may have. */
-void token_gate_note_logout(struct token_gate *g, uint32_t user_crc);
+/* Call this whenever the token has just been found valid. */
+void token_gate_hold(struct token_gate *g, struct token_holder *h, struct bytes token,
+                     struct bytes user);
+void token_gate_release(struct token_holder *h);
+/* The CRC-32C of the only user who has lost tokens, or of the digest of the only revoked token. If
+ * both are 0, any token may be revoked. */
+void token_gate_note_logout(struct token_gate *g, uint32_t user_crc, uint32_t token_crc);
 
 #endif

@@ -16,6 +16,7 @@
 #include "gatewayd/availability.h"
 #include "gatewayd/backend/auth_cache.h"
 #include "gatewayd/backend/auth_header.h"
+#include "gatewayd/backend/token_gate.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/steering.h"
 #include "gatewayd/v3/call.h"
@@ -210,8 +211,9 @@ struct keep_alive {
     uint64_t asked_ms;
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
-    size_t suspect_count;     /* leases at the front of the queue, of which one was denied */
-    int end_outcome;          /* of a message that ends the stream once the queue is empty */
+    struct token_holder holder;
+    size_t suspect_count; /* leases at the front of the queue, of which one was denied */
+    int end_outcome;      /* of a message that ends the stream once the queue is empty */
     bool half_closed;
     bool is_refused; /* and the watchdog will say so */
 };
@@ -245,6 +247,7 @@ static void free_keep_alive(struct grpc_call *call)
     loop_timer_free(state->reminding);
     loop_timer_free(state->watchdog);
     auth_stamp_unref(state->stamp);
+    token_gate_release(&state->holder);
     backlog_reset(&state->backlog);
     buf_fini(&state->waiting);
     buf_fini(&state->asked_ids);
@@ -252,11 +255,12 @@ static void free_keep_alive(struct grpc_call *call)
     free(state);
 }
 
-/* Clients made for etcd before 3.5.28 do not expect a stream to end with its token. It keeps its
- * user, as a watch does, and stored still checks that user's permissions for each renewal. */
+/* Clients made for etcd before 3.5.28 do not expect a stream to end when its token expires. It
+ * keeps its user, and stored still checks that user's permissions for each renewal. */
 static bool outlives_token(const struct keep_alive *state, int outcome)
 {
-    return outcome == OUT_INVALID_AUTH_TOKEN && state->stamp != NULL;
+    return outcome == OUT_INVALID_AUTH_TOKEN && state->stamp != NULL &&
+           !state->holder.may_be_revoked;
 }
 
 static struct bytes identity_of(const struct keep_alive *state)
@@ -486,6 +490,9 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
     if (state->end_outcome != OUT_OK)
         return;
     take_identity(call); /* A failure counts when this message has its turn. */
+    if (call->auth_outcome == OUT_OK && identity_of(state).len > 0)
+        token_gate_hold(call->gw->token_gate, &state->holder, call->base.token,
+                        proto_stamp_user(identity_of(state)));
     if (decode_numbers(message, number) != 0) {
         state->end_outcome = OUT_MALFORMED;
         ask(call);

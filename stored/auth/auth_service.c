@@ -650,12 +650,15 @@ static void tell(struct stored_auth *auth, struct stored_gateway *gw)
 }
 
 /* Without a body, the message says that a token of `user`, or of anybody if that is empty, may have
- * been revoked. */
-static void tell_logout(struct stored_gateway *gw, struct bytes user)
+ * been revoked. `logout` is the body of the entry if that was the logout of one token, or empty. */
+static void tell_logout(struct stored_gateway *gw, struct bytes user, struct bytes logout)
 {
     uint32_t user_crc = user.len > 0 ? crc32c(0, user.data, user.len) : 0;
+    uint64_t token_crc = logout.len == sizeof(uint64_t) + AUTH_TOKEN_DIGEST_BYTES
+                             ? crc32c(0, logout.data + sizeof(uint64_t), AUTH_TOKEN_DIGEST_BYTES)
+                             : 0;
 
-    ipc_link_send(gw->link, PROTO_AUTH_CHANGED, user_crc, BYTES_EMPTY);
+    ipc_link_send(gw->link, PROTO_AUTH_CHANGED, token_crc << 32 | user_crc, BYTES_EMPTY);
 }
 
 void stored_auth_tell(struct stored_auth *auth, struct bytes request)
@@ -694,7 +697,8 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
         if (gw->generation != 0 && has_changed)
             tell(auth, gw);
         if (gw->generation != 0 && has_logout)
-            tell_logout(gw, is_one_change ? user : BYTES_EMPTY);
+            tell_logout(gw, is_one_change ? user : BYTES_EMPTY,
+                        has_changed ? BYTES_EMPTY : request);
     }
 }
 
@@ -710,7 +714,7 @@ void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)
         return;
     tell(auth, gw);
     if (kv_auth_store(kv_of(auth))->enabled) /* It may have missed one. */
-        tell_logout(gw, BYTES_EMPTY);
+        tell_logout(gw, BYTES_EMPTY, BYTES_EMPTY);
 }
 
 /* ---- the key ---- */

@@ -5,6 +5,7 @@ import os
 import pathlib
 import queue
 import subprocess
+import urllib.request
 
 import grpc
 
@@ -230,3 +231,38 @@ def test_keep_alive_stream_outlives_its_token(target):
         must(m, ROOT, "user", "revoke-role", "ann", "all")
         expect("after ann has lost her role", [renew() for renew in streams], [OLD, OLD, 600, 600])
     return "until its user's permissions may have changed"
+
+
+@options(not_on_etcd="it has no logout")
+def test_keep_alive_stream_ends_with_a_revoked_token(target):
+    """Only the streams of that token or user end, also if the token has expired before."""
+    with Cluster(target, 1, ["--bcrypt-cost=4", "--auth-token-ttl=4"]) as cluster, contextlib.ExitStack() as stack:
+        m = cluster.start().members[0]
+        proxy = stack.enter_context(proxy_of(cluster)).members[0]
+        enable_auth(m)
+        admit_ann(m)
+        lease, nobody = grant(m, 600), stack.enter_context(Caller(m))
+
+        def change_password(name):
+            with Caller(m, login(nobody, "root", "pw")) as admin:
+                admin.must("/etcdserverpb.Auth/UserChangePassword", msg((1, name), (2, "new")))
+
+        def opened(name, password):
+            token = login(nobody, name, password)
+            streams = [keep_alive_stream(stack, node, token, lease) for node in (m, proxy)]
+            expect("the first renewals", [renew() for renew in streams], [600] * 2)
+            return token, lambda: [renew() for renew in streams]
+        _, ann = opened("ann", "a")
+        token, root = opened("root", "pw")
+        last = stack.enter_context(Caller(m, token))
+        last.metadata.append(("x-conclave-passive", "1"))
+        until("the tokens have expired", lambda: last.call(KV + "Range", rng("k"))[0] == BAD_TOKEN, pause_s=0.2)
+        token, leaver = opened("ann", "a")
+        logout = urllib.request.Request(m.client_url + "/conclave/logout", b"", {"Authorization": token})
+        urllib.request.urlopen(logout, timeout=WAIT_S).close()
+        expect("after a logout", [leaver(), ann(), root()], [[BAD_TOKEN] * 2, [600] * 2, [600] * 2])
+        _, recent = opened("ann", "a")
+        change_password("ann")
+        expect("after a new password", [recent(), ann(), root()], [[BAD_TOKEN] * 2, [BAD_TOKEN] * 2, [600] * 2])
+        change_password("root")
+        expect("after a new password for root", root(), [BAD_TOKEN] * 2)
