@@ -15,6 +15,7 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/tls/tls.h"
+#include "lib/tls/tls_address.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peers_internal.h"
@@ -518,7 +519,7 @@ static int shake_hands(struct caller *c)
     c->state = GREETING;
     if (p->tls.skip_san || tls_stream_peer_role(c->conn.transport.tls) != TLS_PEER_NO_ROLE)
         return 0;
-    r = peer_tls_check_names(p->loop, c->conn.transport.tls, &c->from, on_names, c, &c->lookup);
+    r = tls_check_address(p->loop, c->conn.transport.tls, &c->from, on_names, c, &c->lookup);
     if (r < 0)
         return refuse_names(c);
     if (r > 0)

@@ -3,9 +3,7 @@
  *
  *   peer_conn.c      a socket on the loop, plain or TLS
  *   peer_window.c    how much bulk data may be in the network
- *   peer_names.c     addresses, and names that need a resolver
- *   peer_reverse.c   all names of an address
- *   peer_tls.c       how https:// URLs are set up, and where a certificate may be used from
+ *   peer_tls.c       how https:// URLs are set up
  *   peers_lane.c     a connection we dial: its queue, its end, the next one
  *   peers_caller.c   a connection that somebody made to us
  *   peers_offer.c    a connection that we dial for a member that cannot dial us
@@ -24,6 +22,7 @@
 #include <sys/socket.h>
 #include "lib/log/log_pace.h"
 #include "lib/loop/loop.h"
+#include "lib/loop/peer_names.h"
 #include "lib/tls/transport.h"
 #include "lib/util/buf.h"
 #include "lib/util/list.h"
@@ -35,8 +34,6 @@ struct tls_context;
 
 enum {
     PEER_READ_BYTES = 64 * 1024, /* one recv */
-    PEER_ADDRESSES_MAX = 8,      /* of one host name */
-    PEER_NAMES_MAX = 128,        /* of one certificate */
 };
 
 /* ---- peer_conn.c ---- */
@@ -71,53 +68,6 @@ bool peer_conn_measure(const struct peer_conn *c, struct peer_window_input *ret)
 int peer_conn_flush(struct peer_conn *c);  /* such output; negative errno: over */
 void peer_conn_close(struct peer_conn *c); /* more than once is fine */
 
-/* ---- peer_names.c ---- */
-
-socklen_t peer_address_len(const struct sockaddr_storage *a);
-void peer_address_format(const struct sockaddr_storage *a, char *to, size_t size); /* no port */
-bool peer_address_parse(const char *text, struct sockaddr_storage *ret);           /* false: none */
-bool peer_address_same_host(const struct sockaddr_storage *a, const struct sockaddr_storage *b);
-bool peer_address_is_any(const struct sockaddr_storage *a);
-uint16_t peer_address_port(const struct sockaddr_storage *a);
-void peer_address_clear_port(struct sockaddr_storage *a);
-
-struct peer_lookup;
-typedef void (*peer_lookup_cb)(void *user, const struct peer_lookup *answer);
-struct peer_lookup {
-    peer_lookup_cb done; /* loop thread only, as user and timer */
-    void *user;
-    struct loop_timer *timer;
-    atomic_int state;
-    char *host, *port;
-    char *names[PEER_NAMES_MAX];
-    size_t name_count;
-    struct sockaddr_storage from;
-    /* the answer */
-    struct sockaddr_storage addresses[PEER_ADDRESSES_MAX];
-    size_t address_count;
-    bool matches;
-};
-/* Both answer later, never from within the call, and free the lookup then. */
-struct peer_lookup *peer_lookup_host(struct loop *loop, const char *host, const char *port,
-                                     peer_lookup_cb cb, void *user);
-/* Is one of the names a name of `from`? "*.example.com" is all names that end so. */
-struct peer_lookup *peer_lookup_names(struct loop *loop, char **names, size_t count,
-                                      const struct sockaddr_storage *from, peer_lookup_cb cb,
-                                      void *user);
-void peer_lookup_forget(struct peer_lookup *lookup); /* NULL is fine */
-
-/* ---- peer_reverse.c: not for the loop's thread ---- */
-
-/* Whether the address has a name that `is_it` accepts. */
-typedef bool (*peer_name_test)(const void *user, const char *name);
-bool peer_reverse_by_file(const char *address, peer_name_test is_it, const void *user);
-/* Takes seconds when no name server answers. */
-bool peer_reverse_by_network(const char *address, peer_name_test is_it, const void *user);
-/* The part of it that reads a name server's answer. */
-bool peer_reverse_in_answer(const uint8_t *answer, size_t len, peer_name_test is_it,
-                            const void *user);
-extern const char *peer_hosts_file; /* tests have their own */
-
 /* ---- peer_tls.c ---- */
 
 struct peer_tls {
@@ -135,11 +85,6 @@ void peer_tls_close(struct peer_tls *t); /* its connections are gone */
 bool peers_are_managed(const struct peers *p);
 bool peers_are_securing(const struct peers *p);
 void peers_check_revocations(struct peers *p); /* now and then */
-/* etcd's rule for members' certificates: one that has addresses or names must be used from there.
- * 0: it is; -EACCES: it is not; 1: cb will know (answer->matches). */
-int peer_tls_check_names(struct loop *loop, struct tls_stream *s,
-                         const struct sockaddr_storage *from, peer_lookup_cb cb, void *user,
-                         struct peer_lookup **ret_lookup);
 
 /* ---- peers_lane.c ---- */
 

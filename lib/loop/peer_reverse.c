@@ -3,6 +3,8 @@
  * hosts, and every PTR record. The C library gives the names of the first line, and of several PTR
  * records one, which may be another one each time.
  */
+#include "lib/loop/peer_names.h"
+
 #include <arpa/inet.h>
 #include <arpa/nameser.h>
 #include <netdb.h>
@@ -13,7 +15,6 @@
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "raftd/peer/peers_internal.h"
 
 enum {
     ANSWER_BYTES = 64 << 10, /* as long as one can be */
