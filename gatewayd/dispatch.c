@@ -181,7 +181,7 @@ static void run_call(void *backend, struct server_call *base)
         return;
     if (UNLIKELY(is_unrecordable))
         server_audit_refuse(base->request);
-    else if (base->request->protocol != SERVER_GRPC && !json_gate_admits_call(call_of(base)))
+    else if (!json_gate_admits_call(call_of(base)))
         return;
     else if (base->method == &etcd_method_status)
         grpc_status_begin(call_of(base));

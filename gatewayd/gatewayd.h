@@ -41,6 +41,7 @@ struct gatewayd_conf {
     bool enable_grpc_gateway_explicit, console_explicit;
     bool auth_open_cluster_info;
     bool stop_grpc_on_defrag;
+    bool verifies_scrapers;
     char *feature_gates; /* A=true,B=false */
     char *metrics;       /* "basic" or "extensive" */
 };
@@ -57,7 +58,7 @@ struct gatewayd {
     struct v2_waits *v2_waits;
     bool v2_exposed; /* v2/gate.c */
     struct log_pace v2_refusals;
-    bool is_json_default_known, is_json_off_by_default; /* v3/json_gate.c */
+    bool is_json_default_known, is_json_off_by_default, is_migrated; /* v3/json_gate.c */
     struct auth_cache *auth_cache;
     struct token_gate *token_gate;
     uint64_t auth_changes;  /* of any kind */

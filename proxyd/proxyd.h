@@ -43,6 +43,7 @@ struct proxyd_conf {
     char *peer_cert_file, *peer_key_file, *peer_trusted_ca_file;
     char *peer_client_cert_file, *peer_client_key_file;
     bool peer_auto_tls;
+    bool console_explicit;
 };
 extern const struct conf_field proxyd_conf_fields[];
 

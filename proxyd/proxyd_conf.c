@@ -34,5 +34,7 @@ const struct conf_field proxyd_conf_fields[] = {
     {FIELD("peer-auto-tls", CONF_BOOL, peer_auto_tls)},
     {FIELD("proxy-serializable-ordering", CONF_BOOL, serializable_ordering)},
     {FIELD("discovery-srv", CONF_STRING, srv_domain)},
+    {FIELD("console-explicit", CONF_BOOL, console_explicit), .def = "false",
+     .help = "console is not at its default"},
     CONF_END,
 };

@@ -18,6 +18,7 @@ void json_gate_auth_changed(struct gatewayd *gw)
     const struct gatewayd_conf *conf = gw->conf;
 
     gw->is_json_default_known |= state->json_off || !state->is_empty;
+    gw->is_migrated |= state->json_off || state->v2_migrated;
     if (!state->json_off || gw->is_json_off_by_default)
         return;
     gw->is_json_off_by_default = true;
@@ -31,6 +32,19 @@ void json_gate_auth_changed(struct gatewayd *gw)
                  "them and the console, or set it to false to confirm this");
 }
 
+static bool has_console(const struct server *s)
+{
+    return strcmp(server_console_mode(s), "off") != 0;
+}
+
+/* A proxy sends its console's JSON on as gRPC, and puts its own field before any of the client's. */
+static bool is_from_default_console(const struct server_request *r)
+{
+    return server_request_is_from_console(r) &&
+           !bytes_eq(http_req_header(r->http, SERVER_CONSOLE_FIELD),
+                     BYTES_LIT(SERVER_CONSOLE_EXPLICIT));
+}
+
 static bool is_undecided(const struct gatewayd *gw, const struct server_request *r)
 {
     const struct gatewayd_conf *conf = gw->conf;
@@ -38,6 +52,8 @@ static bool is_undecided(const struct gatewayd *gw, const struct server_request 
     if (gw->is_json_default_known || server_request_is_admin(r))
         return false;
     if (r->is_console && conf->console_explicit)
+        return false;
+    if (r->protocol == SERVER_GRPC && conf->console_explicit && has_console(r->server))
         return false;
     return !(conf->enable_grpc_gateway_explicit && conf->server.enable_grpc_gateway);
 }
@@ -57,7 +73,16 @@ static bool refuse_if_closed(struct grpc_call *call)
 {
     const struct server_request *r = call->base.request;
 
-    if (r->is_console ? strcmp(server_console_mode(r->server), "off") != 0
+    if (r->protocol == SERVER_GRPC) {
+        if (!call->gw->is_migrated || server_serves_json(r->server) || has_console(r->server))
+            return false;
+        server_call_end(
+            &call->base, GRPC_PERMISSION_DENIED,
+            "this cluster was migrated from etcd, and its members serve neither JSON "
+            "nor the console: set console to on or read-only at the proxy to use its console");
+        return true;
+    }
+    if (r->is_console ? has_console(r->server)
                       : server_serves_json(r->server) || server_request_is_admin(r))
         return false;
     server_call_refuse(&call->base, 404, GRPC_NOT_FOUND, "404 page not found");
@@ -92,6 +117,8 @@ bool json_gate_admits_call(struct grpc_call *call)
     static const uint8_t need = PROTO_AUTH_NEED_USER;
     const struct etcd_method *method = call->base.method;
 
+    if (call->base.request->protocol == SERVER_GRPC && !is_from_default_console(call->base.request))
+        return true;
     if (refuse_if_closed(call))
         return false;
     /* These two show no data, and are how one looks at a member without a keyspace. */

@@ -4,6 +4,9 @@
 
 #include <stdbool.h>
 
+/* The value of SERVER_CONSOLE_FIELD from a proxy whose `console` is set, and not just on by default. */
+#define SERVER_CONSOLE_EXPLICIT "explicit"
+
 struct server;
 
 void server_close_json(struct server *s);

@@ -504,7 +504,7 @@ void settings_write(const struct settings *s, unsigned int daemon, struct buf *o
         buf_appendf(out, "enable-v2-explicit=true\n");
     if (daemon == FOR_GATEWAYD && settings_is_given(s, "enable-grpc-gateway"))
         buf_appendf(out, "enable-grpc-gateway-explicit=true\n");
-    if (daemon == FOR_GATEWAYD && settings_is_given(s, "console"))
+    if ((daemon == FOR_GATEWAYD || daemon == FOR_PROXYD) && settings_is_given(s, "console"))
         buf_appendf(out, "console-explicit=true\n");
     if (daemon == FOR_RAFTD && s->values[must_find("initial-cluster")].source == SOURCE_CLUSTER)
         buf_appendf(out, "initial-cluster-from-block=true\n");

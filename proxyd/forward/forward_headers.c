@@ -10,6 +10,7 @@
 #include "lib/server/audit_needs.h"
 #include "lib/server/call.h"
 #include "lib/server/client.h"
+#include "lib/server/json_switch.h"
 #include "lib/server/passive.h"
 #include "lib/server/server.h"
 #include "lib/util/digits.h"
@@ -110,6 +111,17 @@ static struct bytes client_of(const struct http_req *req)
     return colon != NULL ? bytes_of(peer.data, (size_t)(colon - peer.data)) : peer;
 }
 
+const char *forward_console_of(const struct proxyd *p, const struct server_request *r)
+{
+    if (!server_request_is_from_console(r))
+        return NULL;
+    if (r->is_console ? p->conf->console_explicit
+                      : bytes_eq(http_req_header(r->http, SERVER_CONSOLE_FIELD),
+                                 BYTES_LIT(SERVER_CONSOLE_EXPLICIT)))
+        return SERVER_CONSOLE_EXPLICIT;
+    return "1";
+}
+
 char *forward_chain_of(const struct server_request *r)
 {
     struct buf text = BUF_INIT;
@@ -184,7 +196,7 @@ static struct bytes begin_request(struct proxyd *p, const struct http_req *req, 
     add(p, FOR_OTHERS, BYTES_LIT("application/grpc"));
     add(p, RETRIES, bytes_str(p->id));
     if (r->is_console)
-        add(p, BYTES_LIT(SERVER_CONSOLE_FIELD), BYTES_LIT("1"));
+        add(p, BYTES_LIT(SERVER_CONSOLE_FIELD), bytes_str(forward_console_of(p, r)));
     if (timeout_ms >= 0)
         add(p, BYTES_LIT("grpc-timeout"), values[TEXT_TIMEOUT]);
     if (values[TEXT_WAITED].len != 0)

@@ -27,5 +27,7 @@ struct forward_fields forward_fields_of_response(struct proxyd *p, const struct 
                                                  const struct http_call *upstream);
 /* The X-Forwarded-For of a call that the proxy makes for this request; free(). */
 char *forward_chain_of(const struct server_request *r);
+/* Its SERVER_CONSOLE_FIELD, a literal; NULL: none. */
+const char *forward_console_of(const struct proxyd *p, const struct server_request *r);
 
 #endif

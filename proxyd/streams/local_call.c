@@ -137,7 +137,7 @@ struct local_call *local_call_new(struct proxyd *p, struct server_call *client,
         call->caller.token = xstrndup((const char *)client->token.data, client->token.len);
     call->caller.forwarded_for = forward_chain_of(client->request);
     call->caller.connection = server_request_connection_hash(client->request);
-    call->caller.is_console = server_request_is_from_console(client->request);
+    call->caller.console = forward_console_of(p, client->request);
     call->caller.is_passive = server_request_is_passive(client->request);
     call->caller.request = client->request;
     call->caller.requires_leader = client->requires_leader;

@@ -18,7 +18,7 @@ struct caller caller_copy(const struct caller *from)
         .forwarded_for = from->forwarded_for != NULL ? xstrdup(from->forwarded_for) : NULL,
         .connection = from->connection,
         .requires_leader = from->requires_leader,
-        .is_console = from->is_console,
+        .console = from->console,
         .is_passive = from->is_passive,
     };
 }
@@ -53,8 +53,9 @@ struct http_call *grpc_call_start(struct http_client *client, const struct grpc_
         headers[count++] =
             (struct http_header){BYTES_LIT(SERVER_CONNECTION_FIELD),
                                  bytes_of(digits, digits_put(digits, caller->connection, 16))};
-    if (caller->is_console)
-        headers[count++] = HTTP_HEADER(SERVER_CONSOLE_FIELD, "1");
+    if (caller->console != NULL)
+        headers[count++] =
+            (struct http_header){BYTES_LIT(SERVER_CONSOLE_FIELD), bytes_str(caller->console)};
     if (caller->is_passive)
         headers[count++] = HTTP_HEADER(SERVER_PASSIVE_FIELD, "1");
     if (caller->requires_leader)

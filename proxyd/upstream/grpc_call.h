@@ -15,7 +15,8 @@ struct caller {
     char *token;         /* owned; NULL: not sent */
     char *forwarded_for; /* likewise */
     uint32_t connection; /* server_request_connection_hash; 0: not sent */
-    bool requires_leader, is_console;
+    const char *console; /* forward_console_of */
+    bool requires_leader;
     bool is_passive;                /* the call does not keep the token from expiring */
     struct server_request *request; /* borrowed, and NULL in a copy; it is told its user */
 };

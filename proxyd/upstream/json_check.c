@@ -29,7 +29,7 @@ struct json_check {
     void *user;
 };
 
-/* The console does not depend on enable-grpc-gateway. */
+/* The console does not depend on enable-grpc-gateway. A migrated member refuses its calls itself. */
 static bool gateway_allows(const struct proxyd *p, const struct server_call *call)
 {
     return call->request->is_console || loop_now_ms(p->loop) < p->json_allowed_until_ms;

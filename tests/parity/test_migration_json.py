@@ -7,6 +7,7 @@ import re
 import shutil
 
 from tests.cluster.shared.adoption import adopt
+from tests.cluster.shared.console_client import Page
 from tests.cluster.shared.snapshots import ctl, restore
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, Target, expect, expect_in, options, released_build, until
@@ -118,6 +119,36 @@ def test_mark_travels_with_the_data(case):
         first.id = first.status().header.member_id
         cluster.remove_member(first)
         expect_after_restore(added, expected)
+
+
+def console_of(proxy):
+    """Whether it serves a read, one that claims an explicit setting, a write and a watch."""
+    page, claim = Page(proxy.address), {f"{prefix}X-Conclave-Console": "explicit" for prefix in ("", "Grpc-Metadata-")}
+    responses = [page.call("/kv/range", {"key": "aw=="}), page.call("/kv/range", {"key": "aw=="}, headers=claim),
+                 page.call("/kv/put", {"key": "eA=="})]
+    for response in responses:
+        if response.status != 200:
+            expect_in("set console to on", response.body.decode())
+    return [*(r.status == 200 for r in responses),
+            "result" in page.first_message("/console/v3/watch", {"create_request": {"key": "aw=="}})]
+
+
+@options(cases=["by-default", "by-setting", "new-cluster"], not_on_etcd="it only opens its own")
+def test_console_of_a_proxy_stays_closed(case):
+    closed = ["--enable-grpc-gateway=false", "--console=off"]
+    with Cluster(1, QUICK) if case == "new-cluster" else etcd() as cluster:
+        member, expected = start_etcd_with_file(cluster) if case == "by-default" else (cluster.start().members[0], OFF)
+        restart(member, *closed * (case != "by-default"))
+        plain, explicit = cluster.add_proxy(), cluster.add_proxy(["--console=on"])
+        expect("a proxy's console", console_of(plain), [expected == ON or case == "new-cluster"] * 4)
+        expect("one that is set to on", console_of(explicit), [True] * 4)
+        with plain.client() as client:
+            client.put("k", "over gRPC")
+        if case == "by-default":
+            for flag in "--console=on", "--enable-grpc-gateway=true":
+                restart(member, flag)
+                plain.wait_healthy()
+                expect(f"a proxy's console with {flag} at the member", console_of(plain), [True] * 4)
 
 
 @options(not_on_etcd="it only opens its own")
