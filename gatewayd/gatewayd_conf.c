@@ -26,5 +26,6 @@ const struct conf_field gatewayd_conf_fields[] = {
     {FIELD("experimental-stop-grpc-service-on-defrag", CONF_BOOL, stop_grpc_on_defrag)},
     {FIELD("feature-gates", CONF_STRING, feature_gates)},
     {FIELD("metrics", CONF_STRING, metrics)},
+    {FIELD("metrics-client-san-verification", CONF_BOOL, verifies_scrapers)},
     CONF_END,
 };

@@ -23,6 +23,7 @@
 #include "lib/conf/settings_table.h"
 #include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
+#include "lib/settings/closed_tls.h"
 #include "lib/settings/misplaced.h"
 #include "lib/settings/settings.h"
 #include "lib/util/mask.h"
@@ -70,13 +71,21 @@ static char *absolute(const struct planner *p, const char *path)
 
 /* ---- etcd's settings ---- */
 
+/* `lead` is the name and its equals sign. */
+static const char *variable_of(const struct etcd_unit *u, const char *lead)
+{
+    const char *value = "";
+
+    for (const char *word = NULL; (word = words_next(&u->env, word)) != NULL;)
+        if (starts_with(word, lead))
+            value = word + strlen(lead);
+    return value;
+}
+
 static const char *config_file_of(const struct etcd_unit *u)
 {
-    const char *file = "", *word = NULL;
+    const char *file = variable_of(u, "ETCD_CONFIG_FILE="), *word = NULL;
 
-    while ((word = words_next(&u->env, word)) != NULL)
-        if (starts_with(word, "ETCD_CONFIG_FILE="))
-            file = strchr(word, '=') + 1;
     while ((word = words_next(&u->argv, word)) != NULL) {
         const char *name = word + strspn(word, "-");
 
@@ -492,11 +501,28 @@ static char *peer_file(const struct planner *p, const char *kind)
     return xstrdup(*given == '\0' ? "" : copy != NULL ? copy : path);
 }
 
+static const char *setting_of(const void *planner, const char *name)
+{
+    return setting(planner, name);
+}
+
+static struct etcd_settings etcd_settings_of(const struct planner *p)
+{
+    return (struct etcd_settings){.text = setting_of,
+                                  .user = p,
+                                  .dir = p->unit.dir,
+                                  .ssl_cert_file = variable_of(&p->unit, "SSL_CERT_FILE="),
+                                  .ssl_cert_dir = variable_of(&p->unit, "SSL_CERT_DIR="),
+                                  .loses_variables = true};
+}
+
 static int check_nothing_opens(const struct planner *p)
 {
     const char *file = config_file_of(&p->unit);
     CLEANUP(freep) char *path = *file != '\0' ? absolute(p, file) : NULL;
     CLEANUP(freep) char *misplaced = path != NULL ? settings_misplaced_key(path) : NULL;
+    const struct etcd_settings etcd = etcd_settings_of(p);
+    CLEANUP(freep) char *of_tls = closed_tls_obstacle(&etcd);
     const char *obstacle = closed_settings_obstacle((struct closed_settings){
         .auth_token = setting(p, "auth-token"),
         .v2v3_prefix = setting(p, "experimental-enable-v2v3"),
@@ -506,13 +532,16 @@ static int check_nothing_opens(const struct planner *p)
                                     admin_setting_is_given(&p->settings, "host-whitelist") &&
                                     *setting(p, "host-whitelist") == '\0'});
 
-    if ((obstacle == NULL && misplaced == NULL) || p->unit.runs_conclave)
+    if (obstacle == NULL)
+        obstacle = misplaced != NULL ? misplaced : of_tls;
+    if (obstacle == NULL || p->unit.runs_conclave)
         return 0;
-    return admin_fail("cannot adopt %s: %s", p->unit.name, obstacle != NULL ? obstacle : misplaced);
+    return admin_fail("cannot adopt %s: %s", p->unit.name, obstacle);
 }
 
 static int write_config(struct planner *p)
 {
+    const struct etcd_settings etcd = etcd_settings_of(p);
     struct adoption *a = p->adoption;
 
     buf_appendf(&p->config, "# Written by conclave adopt from the settings of %s.\n", a->unit);
@@ -534,6 +563,12 @@ static int write_config(struct planner *p)
     if (!p->unit.runs_conclave && !admin_setting_is_given(&p->settings, "enable-v2"))
         buf_appendf(&p->config, "# As in etcd, where the v2 API is off by default.\n"
                                 "enable-v2: false\n");
+    if (!p->unit.runs_conclave && closed_tls_checks_scrapers(&etcd) &&
+        !admin_setting_is_given(&p->settings, METRICS_SAN_SETTING))
+        buf_appendf(
+            &p->config,
+            "# As in etcd, a scraper's certificate must name its address.\n" METRICS_SAN_SETTING
+            ": true\n");
     buf_appendf(&p->config, "# Without its data, this member must not bootstrap an empty cluster.\n"
                             "initial-cluster-state: existing\n");
     a->config = text_of(&p->config);

@@ -1,6 +1,7 @@
 /* The small routes (etcd api/etcdhttp): version, health, metrics. */
 #include "gatewayd/status/routes.h"
 
+#include <assert.h>
 #include <string.h>
 
 #include "config.h"
@@ -15,6 +16,7 @@
 #include "lib/server/request.h"
 #include "gatewayd/status/metrics.h"
 #include "gatewayd/backend/probe.h"
+#include "gatewayd/status/scrapers.h"
 #include "gatewayd/status/view.h"
 #include "lib/http/http_path.h"
 #include "lib/server/passive.h"
@@ -79,8 +81,11 @@ static void on_request(void *backend, struct server_request *r)
 {
     const struct route *route = find_route(r->http);
 
+    assert(!route->on_metrics_port || route->guard == GUARD_NONE);
     if (route->verb != NULL && !server_request_verb_is(r, route->verb))
         server_respond_text(r->http, 405, BYTES_LIT("Method Not Allowed\n"));
+    else if (http_req_tag(r->http) == SERVER_PORT_METRICS)
+        scraper_check(backend, r->http, route->serve);
     else
         guard_request(backend, r->http, route->guard, route->serve);
 }

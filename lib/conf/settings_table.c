@@ -647,6 +647,10 @@ const struct setting_def setting_defs[] = {
      .daemons = FOR_GATEWAYD, .reloadable = true, .series = "", .group = "Conclave",
      .help = "With authentication enabled, still let anyone read the member list, status and "
              "alarms, as etcd up to 3.5 does. Older Patroni needs this.", .in_sample = true},
+    {.name = "metrics-client-san-verification", .type = SETTING_BOOL, .def = "false",
+     .daemons = FOR_GATEWAYD, .series = "", .group = "Conclave",
+     .help = "At an HTTPS URL of listen-metrics-urls, refuse a client certificate whose SANs do not "
+             "name the address that it connects from, as etcd does."},
     {.name = "console", .type = SETTING_ENUM, .def = "on", .values = "on,read-only,off",
      .daemons = FOR_GATEWAYD | FOR_PROXYD, .series = "", .group = "Conclave",
      .help = "Web console of this member or proxy, at /console/: on, read-only or off.",

@@ -58,6 +58,19 @@ static bool decode(struct buf *der, struct bytes text)
     return text.len % 4 == 0 && base64_decode(der, text) == 0;
 }
 
+/* Whether Go refuses what take_line has dropped between `line` and `after`. It takes a carriage
+ * return anywhere among base64, but on a boundary line only before the line feed. */
+static bool has_stray_end(struct bytes line, struct bytes after, bool is_boundary)
+{
+    for (const uint8_t *at = line.data + line.len; at < after.data; at++) {
+        bool is_return = *at == '\r' && (!is_boundary || (at + 1 < after.data && at[1] == '\n'));
+
+        if (*at != ' ' && *at != '\t' && *at != '\n' && !is_return)
+            return true;
+    }
+    return false;
+}
+
 /* Reads what follows a BEGIN line, and stops before the next one. */
 static bool read_body(struct pem_reader *r)
 {
@@ -70,9 +83,12 @@ static bool read_body(struct pem_reader *r)
         if (read_begin(line, &type))
             return false;
         r->rest = after;
-        if (read_boundary(line, BYTES_LIT("-----END "), &type))
+        if (read_boundary(line, BYTES_LIT("-----END "), &type)) {
+            r->go_skips |= has_stray_end(line, after, true);
             return bytes_eq(type, r->type) && decode(&r->der, buf_bytes(&text));
+        }
         in_headers = in_headers && memchr(line.data, ':', line.len) != NULL;
+        r->go_skips |= !in_headers && has_stray_end(line, after, false);
         for (size_t i = 0; !in_headers && i < line.len; i++)
             if (line.data[i] != ' ' && line.data[i] != '\t' && line.data[i] != '\r')
                 buf_append_secret(&text, &line.data[i], 1);
@@ -83,8 +99,11 @@ static bool read_body(struct pem_reader *r)
 bool pem_next(struct pem_reader *r)
 {
     while (r->rest.len > 0) {
-        if (!read_begin(take_line(&r->rest), &r->type))
+        struct bytes line = take_line(&r->rest);
+
+        if (!read_begin(line, &r->type))
             continue;
+        r->go_skips = line.data[0] != '-' || has_stray_end(line, r->rest, true);
         buf_wipe(&r->der);
         if (read_body(r))
             return true;

@@ -15,6 +15,7 @@ struct pem_reader {
     struct bytes type; /* of the current block, such as CERTIFICATE */
     struct buf der;    /* its decoded content */
     size_t skipped;    /* corrupt blocks so far */
+    bool go_skips; /* The current block has one of the characters that only this reader ignores. */
 };
 
 /* Moves to the next intact block. False: there is none. */

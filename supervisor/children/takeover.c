@@ -16,6 +16,7 @@
 #include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
 #include "lib/log/log.h"
+#include "lib/settings/closed_tls.h"
 #include "lib/settings/misplaced.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -228,6 +229,23 @@ static const char *settings_obstacle(const struct settings *s)
             *settings_text(s, "host-whitelist") == '\0'});
 }
 
+static const char *text_of(const void *settings, const char *name)
+{
+    return settings_text(settings, name);
+}
+
+static char *tls_obstacle(const struct settings *s)
+{
+    const struct etcd_settings etcd = {
+        .text = text_of, .user = s, .dir = ".", .ssl_cert_file = getenv("SSL_CERT_FILE")};
+
+    if (closed_tls_relies_on_scraper_check(&etcd) && !settings_is_given(s, METRICS_SAN_SETTING))
+        return xstrdup("at listen-metrics-urls, etcd refuses a certificate that does not name the "
+                       "address that it connects from, and no client URL serves metrics there. "
+                       "Set " METRICS_SAN_SETTING " to true to keep that, or to false");
+    return closed_tls_obstacle(&etcd);
+}
+
 int takeover_run(const char *data_dir, const struct settings *s, const char *libexec_dir,
                  char **ret_why)
 {
@@ -251,9 +269,12 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 NULL};
     CLEANUP(freep) char *why = NULL;
     CLEANUP(freep) char *overrides = override_obstacle(data_dir, s);
+    CLEANUP(freep) char *of_tls = tls_obstacle(s);
     const char *obstacle = overrides != NULL ? overrides : settings_obstacle(s);
     int r;
 
+    if (obstacle == NULL)
+        obstacle = of_tls;
     if (obstacle != NULL) {
         *ret_why = xasprintf("not migrating etcd's data in %s: %s", data_dir, obstacle);
         return -EINVAL;

@@ -1,0 +1,170 @@
+/* See closed_tls.h. */
+#include "lib/settings/closed_tls.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include "lib/conf/conf.h"
+#include "lib/tls/tls_etcd.h"
+#include "lib/util/macros.h"
+#include "lib/util/network.h"
+#include "lib/util/text.h"
+#include "lib/util/url.h"
+#include "lib/util/xmalloc.h"
+
+struct side {
+    const char *ca, *crl, *auth, *urls[3];
+};
+
+static const struct side clients = {
+    "trusted-ca-file",
+    "client-crl-file",
+    "client-cert-auth",
+    {"listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"}};
+static const struct side peers = {"peer-trusted-ca-file",
+                                  "peer-crl-file",
+                                  "peer-client-cert-auth",
+                                  {"listen-peer-urls", "initial-advertise-peer-urls"}};
+
+static const char *text_of(const struct etcd_settings *s, const char *name)
+{
+    return s->text(s->user, name);
+}
+
+static bool is_set(const char *text)
+{
+    return text != NULL && *text != '\0';
+}
+
+static bool is_on(const struct etcd_settings *s, const char *name)
+{
+    bool value = false;
+
+    (void)conf_parse_bool(text_of(s, name), &value);
+    return value;
+}
+
+static bool has_https(const struct etcd_settings *s, const char *urls)
+{
+    return urls != NULL && strcasestr(text_of(s, urls), "https://") != NULL;
+}
+
+static bool verifies(const struct etcd_settings *s, const struct side *side)
+{
+    return is_set(text_of(s, side->ca)) || is_on(s, side->auth);
+}
+
+/* ---- files ---- */
+
+enum content { CAS, CRL, KEY };
+
+static char *file_obstacle(const struct etcd_settings *s, const char *name, const char *file,
+                           enum content content)
+{
+    CLEANUP(freep) char *path = NULL, *why = NULL;
+
+    if (!is_set(file))
+        return NULL;
+    path = *file == '/' ? xstrdup(file) : xasprintf("%s/%s", s->dir, file);
+    why = content == CRL ? tls_etcd_cannot_read_crl(path)
+                         : tls_etcd_skips_block(path, content == CAS);
+    return why != NULL ? xasprintf("%s: %s", name, why) : NULL;
+}
+
+/* Go leaves out the system's own CAs only if both variables are set. */
+static char *system_cas_obstacle(const struct etcd_settings *s, const struct side *side)
+{
+    if (s->loses_variables && is_set(s->ssl_cert_file) && is_set(s->ssl_cert_dir))
+        return xasprintf("etcd trusts only the CAs of SSL_CERT_FILE and SSL_CERT_DIR, and Conclave "
+                         "would trust the system's. Put those CAs into one file, name it in %s, "
+                         "and restart etcd",
+                         side->ca);
+    return s->loses_variables ? NULL : file_obstacle(s, "SSL_CERT_FILE", s->ssl_cert_file, CAS);
+}
+
+static char *side_obstacle(const struct etcd_settings *s, const struct side *side)
+{
+    const char *ca = text_of(s, side->ca);
+    bool verifies_dialed = side == &peers && !is_on(s, "peer-auto-tls");
+    bool has_tls = false;
+    char *why;
+
+    for (size_t i = 0; i < ARRAY_LEN(side->urls); i++)
+        has_tls = has_tls || has_https(s, side->urls[i]);
+    if (!has_tls || !(verifies(s, side) || verifies_dialed))
+        return NULL;
+    why = is_set(ca) ? file_obstacle(s, side->ca, ca, CAS) : system_cas_obstacle(s, side);
+    if (why == NULL && verifies(s, side))
+        why = file_obstacle(s, side->crl, text_of(s, side->crl), CRL);
+    return why;
+}
+
+static char *token_obstacle(const struct etcd_settings *s)
+{
+    CLEANUP(freep) char *options = xstrdup(text_of(s, "auth-token"));
+    char *rest = options, *why = NULL;
+
+    if (strcmp(strsep(&rest, ","), "jwt") != 0)
+        return NULL;
+    for (const char *option; why == NULL && (option = strsep(&rest, ",")) != NULL;)
+        if (starts_with(option, "pub-key=") || starts_with(option, "priv-key="))
+            why = file_obstacle(s, "auth-token", strchr(option, '=') + 1, KEY);
+    return why;
+}
+
+char *closed_tls_obstacle(const struct etcd_settings *s)
+{
+    char *why = side_obstacle(s, &clients);
+
+    if (why == NULL)
+        why = side_obstacle(s, &peers);
+    return why != NULL ? why : token_obstacle(s);
+}
+
+/* ---- scrapers ---- */
+
+bool closed_tls_checks_scrapers(const struct etcd_settings *s)
+{
+    return has_https(s, "listen-metrics-urls") && verifies(s, &clients);
+}
+
+/* False at the end of the comma list `*rest`. It skips URLs whose scheme does not begin with `scheme`. */
+static bool next_url(char **rest, const char *scheme, struct url *ret)
+{
+    for (const char *item; (item = strsep(rest, ",")) != NULL;) {
+        CLEANUP(freep) char *error = NULL;
+
+        url_fini(ret);
+        if (url_parse(bytes_str(item), ret, &error) == 0 && starts_with(ret->scheme, scheme))
+            return true;
+    }
+    return false;
+}
+
+/* Whoever reaches a loopback address is on this host, and reaches its other addresses too. */
+static bool clients_are_served_at(const struct etcd_settings *s, const char *host)
+{
+    const char *http_urls = text_of(s, "listen-client-http-urls");
+    CLEANUP(freep) char *urls =
+        xstrdup(is_set(http_urls) ? http_urls : text_of(s, "listen-client-urls"));
+    CLEANUP(url_fini) struct url u = {0};
+    struct network address;
+    bool is_loopback =
+        network_parse_address(bytes_str(host), &address) && network_is_loopback(&address);
+
+    for (char *rest = urls; next_url(&rest, "http", &u);)
+        if (is_loopback || strcmp(u.host, host) == 0 || strcmp(u.host, "0.0.0.0") == 0 ||
+            strcmp(u.host, "::") == 0 || *u.host == '\0')
+            return true;
+    return false;
+}
+
+bool closed_tls_relies_on_scraper_check(const struct etcd_settings *s)
+{
+    CLEANUP(freep) char *urls = xstrdup(text_of(s, "listen-metrics-urls"));
+    CLEANUP(url_fini) struct url u = {0};
+
+    for (char *rest = urls; verifies(s, &clients) && next_url(&rest, "https", &u);)
+        if (!clients_are_served_at(s, url_dial_host(&u)))
+            return true;
+    return false;
+}

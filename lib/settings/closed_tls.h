@@ -1,0 +1,24 @@
+/* Finds certificates and tokens that etcd refused, and that would be admitted after a migration. */
+#ifndef CONCLAVE_SETTINGS_CLOSED_TLS_H
+#define CONCLAVE_SETTINGS_CLOSED_TLS_H
+
+#include <stdbool.h>
+
+#define METRICS_SAN_SETTING "metrics-client-san-verification"
+
+struct etcd_settings {
+    const char *(*text)(const void *user, const char *name);
+    const void *user;
+    const char *dir;                          /* of relative paths */
+    const char *ssl_cert_file, *ssl_cert_dir; /* etcd's variables; NULL: not set */
+    bool loses_variables;                     /* Conclave will run without them. */
+};
+
+/* Why the files that these settings name forbid a migration, and the remedy (free()); or NULL. */
+char *closed_tls_obstacle(const struct etcd_settings *s);
+/* Whether etcd compares the certificates of scrapers with their addresses. */
+bool closed_tls_checks_scrapers(const struct etcd_settings *s);
+/* Whether it does so at an address where no client port serves the same routes without that check. */
+bool closed_tls_relies_on_scraper_check(const struct etcd_settings *s);
+
+#endif
