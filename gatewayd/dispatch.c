@@ -245,10 +245,13 @@ static void put_incarnation(void *backend, struct buf *out)
     const struct gatewayd *gw = backend;
     const struct proto_raft_status *raft = backend_status(gw->backend);
 
-    if (raft->bootstrap == 0) /* also if raftd has sent no status yet */
+    if (!raft->has_incarnation) { /* also if raftd has sent no status yet */
         buf_append_bytes(out, BYTES_LIT(SERVER_INCARNATION_PENDING));
-    else
-        buf_appendf(out, "%" PRIx64 ";%" PRIx64, raft->incarnation, raft->bootstrap);
+        return;
+    }
+    buf_appendf(out, "%" PRIx64 ";%" PRIx64, raft->incarnation, raft->marks[0]);
+    for (size_t i = 1; i < ARRAY_LEN(raft->marks) && raft->marks[i] != 0; i++)
+        buf_appendf(out, ",%" PRIx64, raft->marks[i]);
 }
 
 static void on_fence(struct backend_call *call, int outcome, struct bytes part,

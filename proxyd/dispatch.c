@@ -223,6 +223,13 @@ static struct server_description describe(void *backend)
     };
 }
 
+static void put_incarnation(void *backend, struct buf *out)
+{
+    const struct proxyd *p = backend;
+
+    members_put_incarnation(p->members, out);
+}
+
 static const struct server_front *const fronts[] = {&endpoints_front, &status_front,
                                                     &forward_http_front, NULL};
 
@@ -241,6 +248,7 @@ const struct server_backend proxyd_backend = {
     .on_started = status_count_request,
     .on_finished = on_finished,
     .describe = describe,
+    .put_incarnation = put_incarnation,
     .descriptors_reserved = members_descriptors_needed,
     .request_bytes_max = FORWARD_BYTES_MAX,
 };

@@ -10,6 +10,7 @@
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
+#include "lib/server/request.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/streams/contender.h"
@@ -51,8 +52,14 @@ static void on_members_change(void *user)
     struct proxyd *p = user;
 
     if (p->is_contested)
-        local_calls_end(p, members_unavailable_text(p->members));
+        local_calls_end(p, NULL, members_unavailable_text(p->members));
     attempts_resume(p);
+}
+
+/* A proxy in front of this one was told the former incarnation when its stream began. */
+static void on_epoch(void *user)
+{
+    local_calls_end(user, SERVER_INCARNATION_FIELD, "httpproxy: the cluster was restored");
 }
 
 /* Ready without a member: on most hosts a proxy starts before those it looks for. */
@@ -65,7 +72,7 @@ int proxyd_start(void *state, struct daemon *d)
         return r;
     if (p->read_only)
         log_info("this proxy is read-only");
-    members_on_change(p->members, on_members_change, p);
+    members_on_change(p->members, on_members_change, on_epoch, p);
     p->registration = registration_new(p);
     daemon_ready(d);
     return 0;

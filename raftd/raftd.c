@@ -349,6 +349,7 @@ static void make_proposer(struct raftd *r)
 {
     r->role = role_new(&(struct role_args){
         .self = &r->self,
+        .logs = r->logs,
         .identity = disk_identity(r->disk),
         .consensus = r->consensus,
         .stored = r->stored,

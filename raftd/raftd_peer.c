@@ -281,12 +281,16 @@ static bool accepts(void *user, uint64_t id, const struct peer_introduction *the
 static void tell_members(void *user, struct buf *head, struct buf *body)
 {
     const struct raftd *r = user;
-    uint64_t term, index;
+    uint64_t term, index, marks[8];
 
     raftd_log_end(r, &term, &index);
     raftd_members_json(roster_members(r->roster), body);
+    peer_logs_get_marks(r->logs, marks, ARRAY_LEN(marks));
+    buf_appendf(head, "X-Conclave-Marks: %" PRIx64, marks[0]);
+    for (size_t i = 1; i < ARRAY_LEN(marks) && marks[i] != 0; i++)
+        buf_appendf(head, ",%" PRIx64, marks[i]);
     buf_appendf(head,
-                "X-Conclave-Incarnation: %" PRIx64 "\r\nX-Conclave-Leader: %" PRIx64 "\r\n"
+                "\r\nX-Conclave-Incarnation: %" PRIx64 "\r\nX-Conclave-Leader: %" PRIx64 "\r\n"
                 "X-Conclave-Last-Log-Term: %" PRIu64 "\r\nX-Conclave-Last-Log-Index: %" PRIu64
                 "\r\n",
                 identity_incarnation(disk_identity(r->disk)),

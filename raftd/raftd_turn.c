@@ -135,6 +135,7 @@ static void tell_role(struct raftd *r)
     bool grant = role_may_grant(r->role) && !forwarded_change_waits(r->forwarded) &&
                  !proposals_change_waits(r->proposals) && !publisher_change_waits(r->publisher);
 
+    peer_logs_make_marks(r->logs);
     if (!role_push(r->role, grant))
         return;
     moves_settle(r->moves);

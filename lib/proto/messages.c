@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <string.h>
+#include "lib/util/macros.h"
 #include "lib/proto/proto_internal.h"
 
 void proto_hello_encode(struct buf *b, const struct proto_hello *m)
@@ -69,7 +70,9 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u64(b, m->read_indexes_failed);
     wire_put_u64(b, m->election_timeout_ms);
     wire_put_u64(b, m->incarnation);
-    wire_put_u64(b, m->bootstrap);
+    wire_put_u8(b, m->has_incarnation);
+    for (size_t i = 0; i < ARRAY_LEN(m->marks); i++)
+        wire_put_u64(b, m->marks[i]);
     wire_put_str(b, m->repair);
 }
 
@@ -101,7 +104,9 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->read_indexes_failed = wire_get_u64(&r);
     ret->election_timeout_ms = wire_get_u64(&r);
     ret->incarnation = wire_get_u64(&r);
-    ret->bootstrap = wire_get_u64(&r);
+    ret->has_incarnation = get_bool(&r);
+    for (size_t i = 0; i < ARRAY_LEN(ret->marks); i++)
+        ret->marks[i] = wire_get_u64(&r);
     repair = wire_get_bytes(&r);
     if (repair.len >= sizeof(ret->repair))
         return -EBADMSG;

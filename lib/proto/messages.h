@@ -179,10 +179,9 @@ struct proto_raft_status {
     uint64_t read_indexes_failed;
     uint64_t election_timeout_ms;
     uint64_t incarnation;
-    /* A founder's digest of the WAL that it bootstrapped, which tells two bootstraps with the same IDs
-     * apart. 1: the member is no founder; 0: it has no WAL yet. */
-    uint64_t bootstrap;
-    char repair[160]; /* what a member under repair is doing or waiting for; otherwise empty */
+    bool has_incarnation; /* false until the member has a WAL */
+    uint64_t marks[8];    /* of its cluster (raftd/logs/README.md), followed by zeros */
+    char repair[160];     /* what a member under repair is doing or waiting for; otherwise empty */
 };
 void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m);
 int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret);

@@ -22,6 +22,7 @@
 #define FORWARDED_FOR BYTES_LIT("x-forwarded-for")
 #define WAITED BYTES_LIT(SERVER_WAITED_FIELD)
 #define RETRIES BYTES_LIT(SERVER_RETRIES_FIELD)
+#define INCARNATION BYTES_LIT(SERVER_INCARNATION_FIELD)
 #define VIA BYTES_LIT("via")
 /* With this field, members do not take the name in the proxy's certificate for a user. */
 #define FOR_OTHERS BYTES_LIT("grpcgateway-accept")
@@ -213,7 +214,13 @@ static bool is_end_to_end(struct bytes name, struct bytes connection)
     return !is_hop_by_hop(name) && !is_in(name, own, ARRAY_LEN(own)) && !list_has(connection, name);
 }
 
-struct forward_fields forward_fields_of_request(struct proxyd *p, const struct server_request *r)
+static bool wants_incarnation(const struct server_request *r)
+{
+    return http_req_header_named(r->http, INCARNATION).data != NULL;
+}
+
+struct forward_fields forward_fields_of_request(struct proxyd *p, const struct server_request *r,
+                                                bool asks_incarnation)
 {
     struct bytes connection = begin_request(p, r->http, -1);
     bool is_foreign = server_request_origin_is_foreign(r);
@@ -225,6 +232,8 @@ struct forward_fields forward_fields_of_request(struct proxyd *p, const struct s
         if (bytes_eq(h.name, BYTES_LIT("origin")) ? is_foreign : is_end_to_end(h.name, connection))
             add(p, h.name, h.value);
     }
+    if (asks_incarnation && !wants_incarnation(r))
+        add(p, INCARNATION, BYTES_LIT("?"));
     return fields_of(p);
 }
 
@@ -285,6 +294,7 @@ struct forward_fields forward_fields_of_response(struct proxyd *p, const struct 
         struct http_header h = http_call_header_at(upstream, i);
 
         if (!is_hop_by_hop(h.name) && !bytes_eq(h.name, BYTES_LIT(SERVER_USER_FIELD)) &&
+            (!bytes_eq(h.name, INCARNATION) || wants_incarnation(r)) &&
             (!r->is_console || is_for_console(h.name)) &&
             (allows_origin || !peek_starts_with(h.name, BYTES_LIT("access-control-"))))
             add(p, h.name, h.value);

@@ -20,7 +20,8 @@ struct forward_fields {
     size_t count;
 };
 
-struct forward_fields forward_fields_of_request(struct proxyd *p, const struct server_request *r);
+struct forward_fields forward_fields_of_request(struct proxyd *p, const struct server_request *r,
+                                                bool asks_incarnation);
 /* For a gRPC call with the client's metadata and the time that it has left. */
 struct forward_fields forward_fields_of_call(struct proxyd *p, const struct server_call *call);
 struct forward_fields forward_fields_of_response(struct proxyd *p, const struct server_request *r,

@@ -111,9 +111,11 @@ static void on_member_headers(void *user, struct http_call *upstream, int status
     call_note_user(f->request, upstream);
     if (!f->waits || status != 200)
         return;
-    verdict = v2_position_begin(&f->position, http_call_header(upstream, "x-etcd-index"),
-                                http_call_header(upstream, "x-etcd-cluster-id"),
-                                members_epoch(f->attempts.p->members));
+    verdict = endpoint_has_moved(f->attempts.at, upstream)
+                  ? V2_BEHIND
+                  : v2_position_begin(&f->position, http_call_header(upstream, "x-etcd-index"),
+                                      http_call_header(upstream, "x-etcd-cluster-id"),
+                                      members_epoch(f->attempts.p->members));
     if (verdict == V2_CONTINUES) {
         attempts_reset(&f->attempts);
         if (!f->begun)
@@ -293,7 +295,7 @@ static bool send_to_member(struct attempts *a)
     static const struct http_call_handler handler = {
         .on_headers = on_member_headers, .on_data = on_member_data, .on_closed = on_member_closed};
     struct forward *f = CONTAINER_OF(a, struct forward, attempts);
-    struct forward_fields fields = forward_fields_of_request(a->p, f->request);
+    struct forward_fields fields = forward_fields_of_request(a->p, f->request, f->waits);
     struct bytes body = http_req_body(f->req), path = http_req_path(f->req);
     CLEANUP(buf_fini) struct buf resumed = BUF_INIT;
 

@@ -65,13 +65,21 @@ void local_call_end(struct local_call *call, int code, struct bytes text)
     server_call_relay_end(call->client, code, text);
 }
 
-void local_calls_end(struct proxyd *p, const char *text)
+void local_calls_end(struct proxyd *p, const char *field, const char *text)
 {
-    while (!list_empty(&p->local_calls)) {
-        struct local_call *call =
-            LIST_ENTRY(list_pop_front(&p->local_calls), struct local_call, link);
+    struct list todo;
 
-        if (!local_call_has_ended(call))
+    list_init(&todo);
+    while (!list_empty(&p->local_calls))
+        list_push_back(&todo, list_pop_front(&p->local_calls));
+    while (!list_empty(&todo)) {
+        struct local_call *call = LIST_ENTRY(list_pop_front(&todo), struct local_call, link);
+
+        if (local_call_has_ended(call))
+            continue;
+        if (field != NULL && http_req_header(call->client->request->http, field).data == NULL)
+            list_push_back(&p->local_calls, &call->link);
+        else
             server_call_end(call->client, GRPC_UNAVAILABLE, text);
     }
 }

@@ -34,8 +34,8 @@ void local_call_free(struct local_call *call); /* accepts NULL */
 void local_call_message(struct local_call *call, struct bytes message);
 void local_call_half_close(struct local_call *call);
 void local_call_drained(struct local_call *call);
-/* Ends every open call with Unavailable. */
-void local_calls_end(struct proxyd *p, const char *text);
+/* Ends every open call that has this header field with Unavailable; NULL: all. */
+void local_calls_end(struct proxyd *p, const char *field, const char *text);
 
 /* ---- for the service; sending does nothing once the call has ended ---- */
 

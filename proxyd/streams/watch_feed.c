@@ -428,6 +428,8 @@ static void on_headers(void *user, struct http_call *call, int status)
     struct watch_feed *f = user;
 
     call_note_user(f->args.caller->request, call);
+    if (endpoint_has_moved(f->at, call))
+        reset_stream(f);
 }
 
 /* Fragments wait for the last one, so that the loss of a member leaves no client with half a revision. */
@@ -500,6 +502,7 @@ static bool open_stream(struct watch_feed *f)
                                       .caller = f->args.caller,
                                       .frames = buf_bytes(&request),
                                       .stays_open = true,
+                                      .asks_incarnation = true,
                                       .repeatable = true,
                                       .paced = true,
                                       .handler = &handler,

@@ -143,6 +143,13 @@ static char *copy_string(const json_t *object, const char *key)
     return text != NULL ? xstrdup(text) : NULL;
 }
 
+static struct marks marks_of(const json_t *object, const char *key)
+{
+    const char *text = json_string_value(json_object_get(object, key));
+
+    return marks_parse(text != NULL ? bytes_str(text) : BYTES_EMPTY);
+}
+
 int cluster_list_load(const char *data_dir, struct cluster_list *ret,
                       struct cluster_origin *ret_origin)
 {
@@ -150,6 +157,7 @@ int cluster_list_load(const char *data_dir, struct cluster_list *ret,
     CLEANUP(freep) char *id = NULL;
     CLEANUP(freep) char *incarnation = NULL;
     CLEANUP(freep) char *left = NULL;
+    struct marks marks;
     json_error_t error;
     json_t *file;
 
@@ -169,14 +177,8 @@ int cluster_list_load(const char *data_dir, struct cluster_list *ret,
 
         ret->left_clusters.ids[i] = text != NULL ? cluster_list_id(bytes_str(text)) : 0;
     }
-    for (size_t i = 0; i < ARRAY_LEN(ret->known.list); i++) {
-        const char *text = json_string_value(json_array_get(json_object_get(file, "Members"), i));
-
-        if (text != NULL && strchr(text, ';') != NULL)
-            ret->known.list[i] =
-                (struct known_member){cluster_list_id(bytes_str(text)),
-                                      cluster_list_id(bytes_str(strchr(text, ';') + 1))};
-    }
+    marks = marks_of(file, "Marks");
+    ret->left_marks = marks_of(file, "LeftMarks");
     ret_origin->urls = copy_string(file, "ConfiguredURLs");
     ret_origin->token = copy_string(file, "ConfiguredToken");
     json_decref(file);
@@ -185,7 +187,8 @@ int cluster_list_load(const char *data_dir, struct cluster_list *ret,
     ret->cluster_id = id != NULL ? cluster_list_id(bytes_str(id)) : 0;
     ret->left_incarnation = left != NULL ? cluster_list_id(bytes_str(left)) : 0;
     if (incarnation != NULL)
-        ret->incarnation = (struct incarnation){true, cluster_list_id(bytes_str(incarnation))};
+        ret->incarnation = (struct incarnation){
+            .is_known = true, .number = cluster_list_id(bytes_str(incarnation)), .marks = marks};
     return 0;
 }
 
@@ -198,14 +201,13 @@ static json_t *array_of_ids(const struct left_clusters *left)
     return array;
 }
 
-static json_t *array_of_members(const struct known_members *known)
+static void set_marks(json_t *object, const char *key, const struct marks *marks)
 {
-    json_t *array = json_array();
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
-    for (size_t i = 0; i < ARRAY_LEN(known->list) && known->list[i].id != 0; i++)
-        json_array_append_new(array, json_sprintf("%" PRIx64 ";%" PRIx64, known->list[i].id,
-                                                  known->list[i].bootstrap));
-    return array;
+    marks_put(&text, marks);
+    if (marks_are_known(marks))
+        json_object_set_new(object, key, json_stringn((const char *)text.data, text.len));
 }
 
 static json_t *array_of(const struct url_list *urls)
@@ -233,8 +235,8 @@ char *cluster_list_format(const struct cluster_list *list, const struct cluster_
                             json_sprintf("%" PRIx64, list->left_incarnation));
     if (list->left_clusters.ids[0] != 0)
         json_object_set_new(file, "LeftClusterIDs", array_of_ids(&list->left_clusters));
-    if (list->known.list[0].id != 0)
-        json_object_set_new(file, "Members", array_of_members(&list->known));
+    set_marks(file, "Marks", &list->incarnation.marks);
+    set_marks(file, "LeftMarks", &list->left_marks);
     json_object_set_new(file, "ConfiguredURLs", json_string(origin->urls));
     json_object_set_new(file, "ConfiguredToken", json_string(origin->token));
     return json_dumps(file, JSON_COMPACT);

@@ -17,20 +17,13 @@ struct left_clusters {
     uint64_t ids[16];
 };
 
-/* The members that have served, newest first, each with its identity's `bootstrap`. */
-struct known_members {
-    struct known_member {
-        uint64_t id, bootstrap; /* 0: none */
-    } list[32];
-};
-
 struct cluster_list {
     struct url_list peers, clients;
     uint64_t cluster_id; /* 0: not known */
     struct incarnation incarnation;
     uint64_t left_incarnation;          /* only in the file; as in struct pin */
     struct left_clusters left_clusters; /* likewise */
-    struct known_members known;         /* likewise */
+    struct marks left_marks;            /* likewise */
     size_t member_count;
     bool has_leader; /* by the peer's word */
     bool is_whole;   /* every member has said where it serves clients */

@@ -91,8 +91,7 @@ static void set_fitness(struct endpoint *e, enum fitness checked)
 
 bool endpoint_is_usable(const struct endpoint *e)
 {
-    if (e->args.p->is_contested || e->is_wiped || e->is_second_bootstrap ||
-        (e->was_empty && may_be_restored(e)))
+    if (e->args.p->is_contested || e->is_wiped || (e->was_empty && may_be_restored(e)))
         return false;
     return e->is_up && !e->is_loop && !e->is_gone && pin_admits(e->args.pin, &e->identity) &&
            http_client_connected(pool_control(e->pool));
@@ -104,6 +103,28 @@ bool endpoint_is_usable(const struct endpoint *e)
 static bool is_connected(const struct endpoint *e)
 {
     return e->is_up && http_client_connected(pool_control(e->pool));
+}
+
+void endpoint_reconnect(struct endpoint *e)
+{
+    pool_abort_all(e->pool);
+    if (e->is_up)
+        http_client_close(pool_control(e->pool));
+}
+
+/* A proxy can follow a restore, and a member can learn its incarnation or its marks. */
+static void follow_incarnation(struct endpoint *e, struct incarnation now)
+{
+    struct incarnation *known = &e->identity.incarnation;
+
+    if (incarnations_differ(now, *known)) {
+        endpoint_reconnect(e);
+    } else if (now.is_known && (!known->is_known || now.awaits_marks != known->awaits_marks ||
+                                memcmp(&now.marks, &known->marks, sizeof(now.marks)) != 0)) {
+        *known = now;
+        e->is_logged_as_foreign = e->is_logged_as_foreign && !pin_admits(e->args.pin, &e->identity);
+        report(e, ENDPOINT_CHANGED);
+    }
 }
 
 static void on_revision(void *user, const struct probe_result *result)
@@ -118,7 +139,7 @@ static void on_revision(void *user, const struct probe_result *result)
     e->revision_due = 0;
     e->identity.revision = revision;
     e->is_wiped = e->was_empty = e->was_empty && is_restored;
-    if (is_restored && !e->is_second_bootstrap)
+    if (is_restored && pin_admits(e->args.pin, &e->identity))
         report(e, e->is_wiped ? ENDPOINT_CHANGED : ENDPOINT_RESTORED);
     set_fitness(e, FITNESS_FIT);
 }
@@ -133,13 +154,11 @@ static void on_identity(void *user, const struct probe_result *result)
     e->is_suspect = false;
     if (result->identity.cluster_id == e->identity.cluster_id &&
         !incarnations_differ(result->identity.incarnation, e->identity.incarnation)) {
-        if (!e->is_wiped && !e->is_second_bootstrap && !e->is_candidate)
+        if (!e->is_wiped && !e->is_candidate)
             pin_note_revision(e->args.pin, &result->identity);
         return;
     }
-    /* A proxy has followed a restore, or an upgraded member has learned its incarnation. */
-    pool_abort_all(e->pool);
-    http_client_close(pool_control(e->pool));
+    endpoint_reconnect(e);
 }
 
 static void on_status(void *user, const struct probe_result *result)
@@ -278,6 +297,9 @@ static void on_checked(void *user, struct http_call *call, int error)
         e->pause_ms = 0;
     if (!is_connected(e) || endpoint_note_loop(e, call))
         return;
+    follow_incarnation(e, incarnation_of_response(call));
+    if (!is_connected(e))
+        return;
     if (fitness == FITNESS_FIT)
         check_reads(e);
     else
@@ -294,6 +316,7 @@ static void check(struct endpoint *e)
         .path = "/grpc.health.v1.Health/Check",
         .caller = &(struct caller){.requires_leader = true},
         .frames = GRPC_EMPTY_FRAME,
+        .asks_incarnation = true,
         .handler = &handler,
         .user = e,
     };
@@ -330,13 +353,6 @@ static void on_pulse_beat(void *user)
 
 /* ---- the connection ---- */
 
-static bool vet(void *user, const struct identity *identity, bool serves)
-{
-    const struct endpoint *e = user;
-
-    return e->args.vet(e->args.members, identity, serves);
-}
-
 static void on_open(void *user, const struct identity *identity)
 {
     struct endpoint *e = user;
@@ -354,7 +370,6 @@ static void on_open(void *user, const struct identity *identity)
     e->lacks_readyz = e->refuses_status = e->is_suspect = e->is_logged_as_foreign = false;
     e->was_empty = pin_suspects_wipe(pin, identity, e->was_empty);
     e->is_wiped = e->is_low_on_space = false;
-    e->is_second_bootstrap = !vet(e, identity, false);
     e->revision_due = is_behind ? pin->revision : 0;
     e->revision_due_epoch = pin->epoch;
     e->passed_over_beats = 0;
@@ -366,7 +381,7 @@ static void on_open(void *user, const struct identity *identity)
                                               .user = e});
     check(e);
     report(e, ENDPOINT_CHANGED);
-    if (!e->is_second_bootstrap && !e->is_candidate)
+    if (!e->is_candidate)
         pin_note_revision(pin, identity);
 }
 
@@ -408,12 +423,28 @@ static bool avoids(void *user, uint64_t member_id)
     return e->fitness == FITNESS_FIT && is_refuser(e, member_id);
 }
 
+/* An IPv4 and an IPv6 address are usually of one host. */
+static bool are_several(char *const *addresses)
+{
+    size_t counts[2] = {0};
+
+    for (; *addresses != NULL; addresses++)
+        counts[strchr(*addresses, ':') != NULL]++;
+    return MAX(counts[0], counts[1]) > 1;
+}
+
+bool endpoint_is_shared(const struct endpoint *e)
+{
+    return e->has_several_addresses || pool_is_balanced(e->pool);
+}
+
 static void on_address(void *user, char *const *addresses, const char *why)
 {
     struct endpoint *e = user;
     int r = addresses != NULL ? pool_open(e->pool, dial_address(addresses, e->address_turn)) : 0;
 
     e->lookup = NULL;
+    e->has_several_addresses = addresses != NULL && are_several(addresses);
     e->dialed_ms = loop_now_ms(e->args.p->loop);
     if (addresses == NULL || r < 0)
         on_lost(e, r < 0 ? strerror(-r) : why, false);
@@ -445,7 +476,6 @@ struct endpoint *endpoint_new(const struct endpoint_args *args, const char *url)
                                            .url = &e->url,
                                            .tls = args->tls,
                                            .pin = args->pin,
-                                           .vet = vet,
                                            .on_open = on_open,
                                            .on_lost = on_lost,
                                            .is_fit = is_fit,

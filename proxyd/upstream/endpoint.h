@@ -13,7 +13,6 @@
 
 struct endpoint;
 struct http_call;
-struct members;
 struct pin;
 struct proxyd;
 struct refusers;
@@ -30,9 +29,6 @@ struct endpoint_args {
     const struct proxyd *p; /* the pointers are borrowed for the endpoint's life */
     struct tls_context *tls;
     struct pin *pin;
-    struct members *members;
-    /* For every connection: false if its member may belong to a second bootstrap. */
-    bool (*vet)(struct members *m, const struct identity *identity, bool serves);
     const struct refusers *refusers;
     unsigned int number;
     void (*on_event)(void *user, struct endpoint *e, enum endpoint_event event);
@@ -48,7 +44,6 @@ struct endpoint {
     bool is_logged_as_foreign; /* on this connection */
     bool was_empty;            /* and has not caught up since, on any connection */
     bool is_wiped;             /* a linearizable read on this connection has confirmed that */
-    bool is_second_bootstrap;  /* by the pin's known members; members.c sets it */
     bool is_gone;             /* from the member list, or replaced; freed when its calls are over */
     bool is_candidate;        /* of scout.h; it logs nothing */
     char *error;              /* why it was last lost; NULL while it is up and before that */
@@ -70,6 +65,7 @@ struct endpoint {
     bool is_checking, is_reading;         /* the first two parts of a check */
     bool lacks_readyz;                    /* etcd, or a port for gRPC alone */
     bool refuses_status;
+    bool has_several_addresses;
     bool is_suspect;                           /* see endpoint_suspect */
     uint64_t revision_due, revision_due_epoch; /* that it must reach unless it was restored; or 0 */
 };
@@ -82,6 +78,9 @@ struct endpoint *endpoint_new_candidate(struct endpoint *of,
                                         void *user);
 void endpoint_free(struct endpoint *e);           /* its calls end */
 void endpoint_update_fitness(struct endpoint *e); /* after a change of the refusers */
+void endpoint_reconnect(struct endpoint *e);      /* its calls end, from the loop */
+/* Whether its URL is known to lead to several members. */
+bool endpoint_is_shared(const struct endpoint *e);
 /* It is connected and belongs to the pinned cluster. */
 bool endpoint_is_usable(const struct endpoint *e);
 /* Returns true if the response came from this proxy; the endpoint is then never used again. */

@@ -11,6 +11,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
+#include "proxyd/upstream/pin.h"
 
 /* It outlives the cache if need be. The worker owns data_dir, text and result. */
 struct list_writer {
@@ -103,7 +104,7 @@ void list_cache_init(struct list_cache *c, struct loop *loop, const struct proxy
                  conf->data_dir);
     if (remembers(c, "members")) {
         c->list.cluster_id = c->list.left_incarnation = 0;
-        c->list.known = (struct known_members){0};
+        marks_add(&c->list.left_marks, &c->list.incarnation.marks);
         c->list.incarnation = (struct incarnation){0};
     }
     if (conf->sync_ns == 0)
@@ -204,17 +205,11 @@ void list_cache_update(struct list_cache *c, uint64_t cluster_id, const struct u
     c->is_saved = true; /* after a failure too, or every poll would log it */
 }
 
-void list_cache_set_known(struct list_cache *c, const struct known_members *known)
+void list_cache_set_incarnation(struct list_cache *c, const struct pin *pin)
 {
-    c->list.known = *known;
-    save(c, false);
-    c->is_saved = true;
-}
-
-void list_cache_set_incarnation(struct list_cache *c, struct incarnation incarnation, uint64_t left)
-{
-    c->list.incarnation = incarnation;
-    c->list.left_incarnation = left;
+    c->list.incarnation = pin->incarnation;
+    c->list.left_incarnation = pin->left;
+    c->list.left_marks = pin->left_marks;
     save(c, true);
     c->is_saved = true;
 }

@@ -9,6 +9,7 @@
 
 struct list_writer;
 struct loop;
+struct pin;
 struct proxyd_conf;
 
 struct list_cache {
@@ -25,8 +26,6 @@ void list_cache_fini(struct list_cache *c);
 /* Has the file written if this differs from it, and logs a failure. A NULL list stays as it is. */
 void list_cache_update(struct list_cache *c, uint64_t cluster_id, const struct url_list *peers,
                        const struct url_list *clients);
-void list_cache_set_incarnation(struct list_cache *c, struct incarnation incarnation,
-                                uint64_t left);
-void list_cache_set_known(struct list_cache *c, const struct known_members *known);
+void list_cache_set_incarnation(struct list_cache *c, const struct pin *pin);
 
 #endif

@@ -33,7 +33,6 @@ enum {
     CONNECT_TICKS = 2, /* the first choice of a cluster waits no longer for a silent endpoint */
     OUTAGE_TICKS = 6,  /* at least OUTAGE_NS */
     LEAVE_BEATS = 2,   /* by then all members have told of an election, and nothing moves for it */
-    SUSPICION_TICKS = 60, /* The scout meets a member behind a shared URL again within that time. */
     REFUSAL_LOG_MS = 60000,
     DESCRIPTORS_MIN = 104, /* enough for the pools of seven members */
     DESCRIPTORS_MAX = 1024,
@@ -51,7 +50,9 @@ static bool is_managed(const struct members *m)
 
 static bool has_leader(const struct endpoint *e)
 {
-    return !e->is_wiped && !e->is_second_bootstrap &&
+    return !e->is_wiped &&
+           !pin_is_second_bootstrap(e->args.pin, e->identity.cluster_id,
+                                    &e->identity.incarnation) &&
            (e->fitness == FITNESS_UNKNOWN || e->fitness >= FITNESS_LOW_ON_SPACE);
 }
 
@@ -62,6 +63,8 @@ static void begin_epoch(struct members *m, uint64_t revision)
     m->p->revision_seen = 0;
     FOR_EACH_ENDPOINT(e, m)
         pool_abort_repeatable(e->pool); /* streams that were resumed before this was known */
+    if (m->on_epoch != NULL)
+        m->on_epoch(m->change_user);
 }
 
 static void leave_former_members(struct members *m)
@@ -70,7 +73,6 @@ static void leave_former_members(struct members *m)
         if (m->endpoints[i] != NULL)
             pool_abort_all(m->endpoints[i]->pool);
     m->member_count = 0;
-    m->suspicion_end_tick = 0;
     m->led_tick = m->tick_count;
     begin_epoch(m, 0);
     if (m->poll != NULL)
@@ -89,7 +91,6 @@ static void pin_cluster(struct members *m, uint64_t cluster_id, const char *why)
     }
     m->pin.cluster_id = cluster_id;
     m->pin.incarnation = (struct incarnation){0};
-    m->cache.list.known = m->pin.known = (struct known_members){0};
     list_cache_update(&m->cache, cluster_id, NULL, NULL);
     if (former == 0) {
         log_info("serving cluster %" PRIx64, cluster_id);
@@ -113,8 +114,10 @@ static void pin_incarnation(struct members *m, struct incarnation incarnation, c
     struct incarnation former = m->pin.incarnation;
 
     m->pin.incarnation = incarnation;
-    m->pin.left = former.number;
-    list_cache_set_incarnation(&m->cache, incarnation, m->pin.left);
+    if (!former.is_known || former.number != incarnation.number)
+        m->pin.left = former.number;
+    marks_add(&m->pin.left_marks, &former.marks);
+    list_cache_set_incarnation(&m->cache, &m->pin);
     if (former.is_known && why != NULL) {
         log_warn(
             "following a restore or a forced start, or returning from one: leaving incarnation %" PRIx64
@@ -175,50 +178,12 @@ static void follow_host(struct members *m, uint64_t cluster_id, struct incarnati
         pin_incarnation(m, incarnation, why);
 }
 
-/* Whether a founder has bootstrapped again, and no member that has served before has a leader. Members
- * and lists that the proxy does not know may then be of the second cluster. */
-static bool suspects_second_bootstrap(const struct members *m)
+/* A cluster of 0.3.0 gets its marks in an upgrade, and a new one with its first leader. */
+static void learn_marks(struct members *m)
 {
-    bool has_met_one = m->tick_count < m->suspicion_end_tick;
-
-    FOR_EACH_ENDPOINT(e, m) {
-        if (e->is_up && pin_knows_other_bootstrap(&m->pin, &e->identity))
-            has_met_one = true;
-        else if (endpoint_is_usable(e) && e->fitness >= FITNESS_LOW_ON_SPACE &&
-                 pin_knows_member(&m->pin, e->identity.member_id))
-            return false;
-    }
-    return has_met_one;
-}
-
-static bool is_second_bootstrap(const struct members *m, const struct identity *identity)
-{
-    return pin_knows_other_bootstrap(&m->pin, identity) ||
-           (identity->bootstrap != 0 && identity->cluster_id == m->pin.cluster_id &&
-            !pin_knows_member(&m->pin, identity->member_id) && suspects_second_bootstrap(m));
-}
-
-/* Behind a shared URL, no connection stays with a refused member, so the proxy remembers the meeting.
- * The hosts of a managed cluster never bootstrap by themselves. */
-static bool vet(struct members *m, const struct identity *identity, bool serves)
-{
-    if (pin_knows_other_bootstrap(&m->pin, identity) && !members_have_own_urls(m))
-        m->suspicion_end_tick = m->tick_count + SUSPICION_TICKS;
-    if (is_second_bootstrap(m, identity))
-        return false;
-    if (serves && !is_managed(m) && pin_admits(&m->pin, identity) &&
-        pin_note_member(&m->pin, identity))
-        list_cache_set_known(&m->cache, &m->pin.known);
-    return true;
-}
-
-static void compare_bootstraps(struct members *m)
-{
-    FOR_EACH_ENDPOINT(e, m) {
-        e->is_second_bootstrap = is_second_bootstrap(m, &e->identity);
-        if (e->is_up)
-            vet(m, &e->identity, endpoint_is_usable(e) && e->fitness >= FITNESS_LOW_ON_SPACE);
-    }
+    FOR_EACH_ENDPOINT(e, m)
+        if (endpoint_is_usable(e) && pin_note_marks(&m->pin, &e->identity))
+            list_cache_set_incarnation(&m->cache, &m->pin);
 }
 
 /* The proxy's list can be older than its host's. The rescue of a member that has left, or that a standby
@@ -238,8 +203,10 @@ static struct pin_ballot make_ballot(const struct members *m, struct pin_vote *v
 
     FOR_EACH_ENDPOINT(e, m) {
         ballot.endpoint_count += !e->is_loop;
-        if (e->is_up && !pin_knows_other_bootstrap(&m->pin, &e->identity) &&
-            !is_rescued_former_member(m, e))
+        /* Until an outage, the pinned cluster may still be behind the same URL. */
+        if (m->pin.incarnation.is_known && !is_outage(m) && endpoint_is_shared(e))
+            ballot.endpoint_count++;
+        if (e->is_up && !is_rescued_former_member(m, e))
             votes[ballot.vote_count++] = (struct pin_vote){.cluster_id = e->identity.cluster_id,
                                                            .member_id = e->identity.member_id,
                                                            .first_revision = e->first_revision,
@@ -289,11 +256,17 @@ static void log_foreign(const struct members *m, struct endpoint *e)
 
     if (!e->is_up || m->pin.cluster_id == 0 || e->is_logged_as_foreign)
         return;
-    if (pin_knows_other_bootstrap(&m->pin, &e->identity)) {
+    if (is_rescued_former_member(m, e) && e->identity.incarnation.number != 0 &&
+        !e->identity.incarnation.awaits_marks) {
+        e->is_logged_as_foreign = true;
+        log_warn("refusing the member at %s: it " PEER_POLL_FORMER_MEMBER_TEXT, e->url.text);
+        return;
+    }
+    if (pin_is_second_bootstrap(&m->pin, id, &e->identity.incarnation)) {
         e->is_logged_as_foreign = true;
         advice = advise_reset(m);
         log_warn(
-            "refusing the member at %s: it has bootstrapped again, and lacks the data that it has "
+            "refusing the member at %s: it has bootstrapped again, and lacks the data that this proxy has "
             "served. Stop it, and recover the cluster from a member that has the data or from a "
             "backup. If the cluster was emptied on purpose, %s",
             e->url.text, advice);
@@ -310,10 +283,11 @@ static void log_foreign(const struct members *m, struct endpoint *e)
     }
     if (id == m->pin.cluster_id) {
         e->is_logged_as_foreign = incarnations_differ(e->identity.incarnation, m->pin.incarnation);
-        if (e->is_logged_as_foreign)
-            log_warn("ignoring the member at %s: it is in incarnation %" PRIx64
-                     " of the cluster, and this proxy serves incarnation %" PRIx64,
-                     e->url.text, e->identity.incarnation.number, m->pin.incarnation.number);
+        if (e->is_logged_as_foreign) {
+            CLEANUP(freep) char *why = pin_explain(&m->pin, &e->identity.incarnation);
+
+            log_warn("ignoring the member at %s: %s", e->url.text, why);
+        }
         return;
     }
     e->is_logged_as_foreign = true;
@@ -361,7 +335,7 @@ static bool is_passed_over(const struct members *m, const struct endpoint *e)
 static void review(struct members *m)
 {
     update_pin(m);
-    compare_bootstraps(m);
+    learn_marks(m);
     FOR_EACH_ENDPOINT(e, m)
         log_foreign(m, e);
     find_fittest(m);
@@ -437,8 +411,7 @@ static bool replace_endpoint(struct members *m, struct endpoint *e)
     struct endpoint *former = find_endpoint(m, e->url.text);
     unsigned int number = free_number(m);
 
-    if (former == NULL || number == ENDPOINTS_MAX ||
-        (suspects_second_bootstrap(m) && !pin_knows_member(&m->pin, e->identity.member_id)))
+    if (former == NULL || number == ENDPOINTS_MAX)
         return false;
     /* A member that a restore has left behind must not hide the restored cluster from the pin. */
     if (former->is_up && has_leader(former) && !has_leader(e))
@@ -465,8 +438,6 @@ static void add_endpoint(struct members *m, const char *url)
     m->endpoints[number] = endpoint_new(&(struct endpoint_args){.p = m->p,
                                                                 .tls = m->tls,
                                                                 .pin = &m->pin,
-                                                                .members = m,
-                                                                .vet = vet,
                                                                 .refusers = &m->refusers,
                                                                 .number = number,
                                                                 .on_event = on_endpoint_event,
@@ -496,8 +467,6 @@ static bool on_peer_list(void *user, const struct cluster_list *list)
     struct members *m = user;
     bool all_serve = true;
 
-    if (suspects_second_bootstrap(m))
-        return false;
     m->member_count = list->member_count;
     list_cache_update(&m->cache, list->cluster_id != 0 ? list->cluster_id : m->pin.cluster_id,
                       &list->peers, NULL);
@@ -514,6 +483,9 @@ static void on_other_list(void *user, const struct cluster_list *list)
 {
     struct members *m = user;
 
+    /* Its endpoints then tell the log and the clients why they are refused. */
+    if (!m->has_list && pin_is_second_bootstrap(&m->pin, list->cluster_id, &list->incarnation))
+        set_endpoints(m, &list->clients);
     if (list->cluster_id == m->pin.cluster_id
             ? !is_outage(m) || pin_has_left(&m->pin, list->incarnation)
             : is_led(m) || pin_has_left_cluster(&m->pin, list->cluster_id))
@@ -558,6 +530,16 @@ static void on_synced_list(void *user, const struct cluster_list *list)
     set_endpoints(m, &list->clients);
 }
 
+/* All synced members may have been replaced. Marks show whether a configured URL still leads to
+ * their cluster, and the next list removes it again. */
+static void try_configured_endpoints(struct members *m)
+{
+    if (m->sync == NULL || !marks_are_known(&m->pin.incarnation.marks))
+        return;
+    for (size_t i = 0; i < m->cache.configured.count; i++)
+        add_endpoint(m, m->cache.configured.items[i]);
+}
+
 static void follow_contest(struct members *m)
 {
     bool is_contested = member_hosts_are_contested(m->p->conf);
@@ -588,6 +570,8 @@ static void on_tick(void *user)
     }
     if (is_led(m))
         m->led_tick = m->tick_count;
+    if (is_outage(m))
+        try_configured_endpoints(m);
     if (m->tick_count - m->added_tick == CONNECT_TICKS || is_outage(m))
         review(m);
     for (size_t i = 0; i < ENDPOINTS_MAX; i++) {
@@ -748,9 +732,22 @@ bool endpoint_leads_back(struct endpoint *e, const struct http_call *call)
     return endpoint_note_loop(e, call);
 }
 
+bool endpoint_has_moved(struct endpoint *e, const struct http_call *call)
+{
+    if (!incarnations_differ(incarnation_of_response(call), e->args.pin->incarnation))
+        return false;
+    endpoint_reconnect(e);
+    return true;
+}
+
 uint64_t members_epoch(const struct members *m)
 {
     return m->pin.epoch;
+}
+
+void members_put_incarnation(const struct members *m, struct buf *out)
+{
+    incarnation_put(out, &m->pin.incarnation);
 }
 
 void members_note_revision(struct members *m, uint64_t cluster_id, uint64_t revision)
@@ -758,8 +755,10 @@ void members_note_revision(struct members *m, uint64_t cluster_id, uint64_t revi
     pin_note_revision(&m->pin, &(struct identity){.cluster_id = cluster_id, .revision = revision});
 }
 
-void members_on_change(struct members *m, void (*on_change)(void *user), void *user)
+void members_on_change(struct members *m, void (*on_change)(void *user),
+                       void (*on_epoch)(void *user), void *user)
 {
+    m->on_epoch = on_epoch;
     m->on_change = on_change;
     m->change_user = user;
 }
@@ -801,7 +800,7 @@ int members_new(struct proxyd *p, struct members **ret)
     m->pin.incarnation = m->cache.list.incarnation;
     m->pin.left = m->cache.list.left_incarnation;
     m->pin.left_clusters = m->cache.list.left_clusters;
-    m->pin.known = m->cache.list.known;
+    m->pin.left_marks = m->cache.list.left_marks;
     r = proxyd_tls_new(p->conf, PROXYD_TLS_MEMBERS, &m->tls);
     if (r < 0)
         return r;

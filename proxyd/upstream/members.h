@@ -53,17 +53,24 @@ void members_note_failure(struct members *m, struct endpoint *e, const struct ht
                           struct bytes text);
 /* After that: whether the call can get to another member, now or soon. `tried` is as for members_pick. */
 bool members_have_alternative(struct members *m, const struct endpoint *e, uint64_t tried);
-/* Its revision is too low, so the next check asks for its identity even if it refuses Status. Another
- * proxy can move to a new cluster without closing its connections. */
+/* Its revision is too low, so the next check asks for its identity even if it refuses Status. A proxy
+ * of 0.3.0 can move to a new cluster without telling. */
 void endpoint_suspect(struct endpoint *e);
+/* For a call that has asked for the incarnation, at its response headers: whether that is another than
+ * the pinned one, as when `e` is a proxy that has followed a restore. `e` then connects anew. */
+bool endpoint_has_moved(struct endpoint *e, const struct http_call *call);
 /* By this answer, its member is this very proxy: it is left alone from now on. */
 bool endpoint_leads_back(struct endpoint *e, const struct http_call *call);
 
-/* Told when an endpoint is connected, or all have failed: requests that wait look again. */
-void members_on_change(struct members *m, void (*on_change)(void *user), void *user);
+/* Told when an endpoint is connected, or all have failed: requests that wait look again.
+ * on_epoch comes when members_epoch has grown. */
+void members_on_change(struct members *m, void (*on_change)(void *user),
+                       void (*on_epoch)(void *user), void *user);
 /* The epoch grows when the proxy finds that the cluster was restored. Revisions, v2 indexes and tokens of
  * an earlier epoch are meaningless, so nothing may be resumed from them. */
 uint64_t members_epoch(const struct members *m);
+/* The pinned one, for a proxy in front of this one. */
+void members_put_incarnation(const struct members *m, struct buf *out);
 /* From the header of a response. A restore that keeps the cluster ID shows as a lower revision. */
 void members_note_revision(struct members *m, uint64_t cluster_id, uint64_t revision);
 /* File descriptors that clients must leave free: for connections, name lookups and the cache file. */

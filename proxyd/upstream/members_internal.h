@@ -28,10 +28,9 @@ struct members {
     struct loop_timer *tick;
     uint64_t tick_count;
     uint64_t added_tick, led_tick; /* when an endpoint was last added, and one had a leader */
-    uint64_t suspicion_end_tick;   /* after a shared URL has led to a second bootstrap */
     char *own_address;             /* of a managed member's or standby's host; otherwise NULL */
     bool has_list;
-    void (*on_change)(void *user);
+    void (*on_change)(void *user), (*on_epoch)(void *user);
     void *change_user;
 
     unsigned int outage_ticks; /* for how long no member has served */

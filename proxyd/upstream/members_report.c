@@ -34,7 +34,7 @@ struct counts {
 static bool is_foreign(const struct members *m, const struct endpoint *e)
 {
     return e->is_up && m->pin.cluster_id != 0 &&
-           (e->is_wiped || e->is_second_bootstrap || e->identity.cluster_id != m->pin.cluster_id ||
+           (e->is_wiped || e->identity.cluster_id != m->pin.cluster_id ||
             incarnations_differ(e->identity.incarnation, m->pin.incarnation));
 }
 
@@ -53,13 +53,15 @@ static struct counts count(const struct members *m)
 
 static char *cause_of(const struct members *m, const struct endpoint *e)
 {
-    if (e->is_up && (e->is_wiped || e->is_second_bootstrap))
+    if (e->is_up && e->is_wiped)
         return xstrdup("has bootstrapped again with an empty store");
     if (is_foreign(m, e) && e->identity.cluster_id == m->pin.cluster_id)
-        return xstrdup("is in another incarnation");
+        return xstrdup(pin_cause(&m->pin, &e->identity.incarnation));
     if (is_foreign(m, e))
         return xasprintf("belongs to cluster %" PRIx64 ", not %" PRIx64, e->identity.cluster_id,
                          m->pin.cluster_id);
+    if (e->is_up && e->identity.incarnation.awaits_marks && !endpoint_is_usable(e))
+        return xstrdup("has never had a leader");
     if (e->is_up)
         return xstrdup(fitness_text(e->fitness));
     return xstrdup(e->error != NULL ? e->error : fitness_text(FITNESS_UNKNOWN));

@@ -141,7 +141,7 @@ static size_t count_to_ask(const struct peer_poll *poll)
     bool may_be_stale =
         (pinned.number != 0 || is_managed(poll)) && !poll->has_list && poll->failed_rounds != 0;
 
-    return (pinned.is_known || is_managed(poll)) &&
+    return (pinned.is_known || marks_are_known(&poll->args.pin->left_marks) || is_managed(poll)) &&
                    (may_be_stale || is_astray(poll) || poll->args.is_outage(poll->args.user))
                ? poll->urls.count
                : poll->listed.count;
@@ -262,13 +262,11 @@ static void consider_other_list(struct peer_poll *poll, const struct cluster_lis
 static void consider_other_incarnation(struct peer_poll *poll, const struct cluster_list *list)
 {
     struct peer *peer = &poll->peers[poll->request.peer];
+    CLEANUP(freep) char *why = pin_explain(poll->args.pin, &list->incarnation);
 
     if (!peer->is_other_incarnation)
-        log_warn("ignoring the member list of %s: it is in incarnation %" PRIx64
-                 " of the cluster, and this proxy serves incarnation %" PRIx64,
-                 poll->request.url.text, list->incarnation.number,
-                 poll->args.pin->incarnation.number);
-    set_result(poll, list->cluster_id, xstrdup("is in another incarnation"));
+        log_warn("ignoring the member list of %s: %s", poll->request.url.text, why);
+    set_result(poll, list->cluster_id, xstrdup(pin_cause(poll->args.pin, &list->incarnation)));
     peer->is_other_incarnation = true;
     poll->args.on_other_list(poll->args.user, list);
 }
@@ -302,22 +300,26 @@ static bool is_of_rescued_former_member(const struct peer_poll *poll,
            member_hosts_lack(poll->args.p->conf, poll->request.url.host);
 }
 
+/* A former member's list is stale, or that of wiped hosts, unless it was rescued, or has a leader and
+ * the cluster's marks: then all listed members were replaced. In a managed cluster, former members are
+ * revoked. */
+static bool may_be_of_unlisted_member(const struct peer_poll *poll, const struct cluster_list *list,
+                                      uint64_t pinned)
+{
+    return is_managed(poll) || (list->cluster_id == pinned && list->incarnation.number != 0) ||
+           (list->has_leader && pin_has_served(poll->args.pin, &list->incarnation.marks));
+}
+
 static void consider_list(struct peer_poll *poll, const struct cluster_list *list)
 {
     uint64_t pinned = follows_host(poll, list) ? list->cluster_id : poll->args.pin->cluster_id;
 
-    /* A former member's list is stale, or that of wiped hosts, unless it was rescued. In a
-     * managed cluster, former members are revoked. */
-    if (!asks_listed_peer(poll) && !is_managed(poll) &&
-        (list->cluster_id != pinned || list->incarnation.number == 0)) {
+    if (!asks_listed_peer(poll) && !may_be_of_unlisted_member(poll, list, pinned)) {
         set_result(poll, 0, xstrdup("is not in the member list"));
         return;
     }
     if (is_of_rescued_former_member(poll, list)) {
-        set_result(
-            poll, 0,
-            xstrdup(
-                "is in another incarnation, and not among this host's members; if it is the rightful one, join this host again"));
+        set_result(poll, 0, xstrdup(PEER_POLL_FORMER_MEMBER_TEXT));
         return;
     }
     if (pinned != 0 && list->cluster_id != 0 && list->cluster_id != pinned) {

@@ -15,6 +15,9 @@ struct proxyd;
 struct tls_context;
 struct url_list;
 
+#define PEER_POLL_FORMER_MEMBER_TEXT                                                               \
+    "is in another incarnation, and not among this host's members; to choose, run `conclave join` on this host with a token of the rightful side"
+
 struct peer_poll_args {
     const struct proxyd *p; /* the pointers are borrowed for the poll's life */
     struct tls_context *tls;

@@ -1,8 +1,10 @@
 /* See pin.h. */
 #include "proxyd/upstream/pin.h"
 
+#include <inttypes.h>
 #include <string.h>
 #include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
 
 enum { EMPTY_REVISION = 1 };
 
@@ -16,14 +18,19 @@ struct tally {
 bool pin_admits(const struct pin *pin, const struct identity *identity)
 {
     return identity->cluster_id == pin->cluster_id &&
+           !(identity->incarnation.awaits_marks && marks_are_known(&pin->incarnation.marks)) &&
            (pin->incarnation.is_known || !identity->incarnation.is_known) &&
            !incarnations_differ(identity->incarnation, pin->incarnation);
 }
 
 bool pin_has_left(const struct pin *pin, struct incarnation incarnation)
 {
-    return incarnations_differ(incarnation, pin->incarnation) &&
-           (incarnation.number == 0 || incarnation.number == pin->left);
+    if (!incarnations_differ(incarnation, pin->incarnation))
+        return false;
+    /* Two restores of one snapshot have the same number. */
+    if (incarnation.number != 0 && incarnation.number == pin->incarnation.number)
+        return marks_overlap(&incarnation.marks, &pin->left_marks);
+    return incarnation.number == 0 || incarnation.number == pin->left;
 }
 
 void pin_leave_cluster(struct pin *pin)
@@ -49,36 +56,44 @@ bool pin_suspects_wipe(const struct pin *pin, const struct identity *identity, b
            (was_empty || identity->revision <= EMPTY_REVISION);
 }
 
-static const struct known_member *find_known(const struct pin *pin, uint64_t member_id)
+bool pin_has_served(const struct pin *pin, const struct marks *marks)
 {
-    for (size_t i = 0; i < ARRAY_LEN(pin->known.list); i++)
-        if (member_id != 0 && pin->known.list[i].id == member_id)
-            return &pin->known.list[i];
-    return NULL;
+    return marks_overlap(marks, &pin->incarnation.marks) || marks_overlap(marks, &pin->left_marks);
 }
 
-bool pin_knows_member(const struct pin *pin, uint64_t member_id)
+bool pin_is_second_bootstrap(const struct pin *pin, uint64_t cluster_id,
+                             const struct incarnation *incarnation)
 {
-    return find_known(pin, member_id) != NULL;
+    return cluster_id == pin->cluster_id && incarnation->number == 0 &&
+           marks_are_known(&incarnation->marks) &&
+           incarnations_differ(*incarnation, pin->incarnation) &&
+           !pin_has_served(pin, &incarnation->marks);
 }
 
-bool pin_knows_other_bootstrap(const struct pin *pin, const struct identity *identity)
+const char *pin_cause(const struct pin *pin, const struct incarnation *other)
 {
-    const struct known_member *known = find_known(pin, identity->member_id);
-
-    return identity->cluster_id == pin->cluster_id && identity->bootstrap > BOOTSTRAP_NO_FOUNDER &&
-           known != NULL && known->bootstrap != identity->bootstrap;
+    return pin_is_second_bootstrap(pin, pin->cluster_id, other)
+               ? "has bootstrapped again with an empty store"
+               : "is in another incarnation";
 }
 
-bool pin_note_member(struct pin *pin, const struct identity *identity)
+char *pin_explain(const struct pin *pin, const struct incarnation *other)
 {
-    struct known_member *list = pin->known.list;
+    if (pin_is_second_bootstrap(pin, pin->cluster_id, other))
+        return xstrdup("it has bootstrapped again");
+    if (other->number == pin->incarnation.number)
+        return xstrdup("it is of another bootstrap, or another restore of the same snapshot");
+    return xasprintf("it is in incarnation %" PRIx64
+                     " of the cluster, and this proxy serves incarnation %" PRIx64,
+                     other->number, pin->incarnation.number);
+}
 
-    if (identity->bootstrap == 0 || identity->member_id == 0 ||
-        pin_knows_member(pin, identity->member_id))
+bool pin_note_marks(struct pin *pin, const struct identity *identity)
+{
+    if (!pin_admits(pin, identity) ||
+        !marks_add(&pin->incarnation.marks, &identity->incarnation.marks))
         return false;
-    memmove(list + 1, list, sizeof(pin->known.list) - sizeof(*list));
-    list[0] = (struct known_member){identity->member_id, identity->bootstrap};
+    pin->incarnation.awaits_marks = false;
     return true;
 }
 
@@ -92,7 +107,7 @@ static bool is_for(const struct pin_vote *v, uint64_t cluster_id, struct incarna
 {
     return v->cluster_id == cluster_id &&
            (!incarnation.is_known ||
-            (v->incarnation.is_known && v->incarnation.number == incarnation.number));
+            (v->incarnation.is_known && !incarnations_differ(v->incarnation, incarnation)));
 }
 
 static struct tally count_incarnation(const struct pin_ballot *b, uint64_t cluster_id,
@@ -169,6 +184,12 @@ static bool is_stronger(const struct tally *a, const struct tally *b)
     return a->members != b->members ? a->members > b->members : a->revision > b->revision;
 }
 
+static bool may_be_second_bootstrap(const struct pin *pin, const struct pin_vote *v)
+{
+    return pin_is_second_bootstrap(pin, v->cluster_id, &v->incarnation) ||
+           (pin->incarnation.is_known && v->incarnation.number == 0 && v->incarnation.awaits_marks);
+}
+
 /* A rescue leaves one member, so it needs no majority. Only time tells it from an election. */
 struct incarnation pin_choose_incarnation(const struct pin *pin, const struct pin_ballot *b)
 {
@@ -179,9 +200,10 @@ struct incarnation pin_choose_incarnation(const struct pin *pin, const struct pi
         const struct pin_vote *v = &b->votes[i];
         struct tally t = count_incarnation(b, pin->cluster_id, v->incarnation);
 
-        if (v->cluster_id != pin->cluster_id || !v->incarnation.is_known)
+        if (v->cluster_id != pin->cluster_id || !v->incarnation.is_known ||
+            may_be_second_bootstrap(pin, v))
             continue;
-        if (pin->incarnation.is_known && v->incarnation.number == pin->incarnation.number) {
+        if (pin->incarnation.is_known && !incarnations_differ(v->incarnation, pin->incarnation)) {
             if (v->has_leader)
                 return pin->incarnation;
         } else if (best.members == 0 || is_stronger(&t, &best)) {

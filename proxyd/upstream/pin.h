@@ -18,22 +18,27 @@ struct pin {
     struct incarnation incarnation;
     uint64_t left; /* the incarnation that was served before that one, or 0 */
     struct left_clusters left_clusters;
-    struct known_members known;
+    struct marks left_marks; /* of the incarnations that were served before */
 };
 /* Rules out a return to the pinned cluster, which is about to be replaced. */
 void pin_leave_cluster(struct pin *pin);
 bool pin_has_left_cluster(const struct pin *pin, uint64_t cluster_id);
 /* Whether that incarnation is known to be older than the pinned one. */
 bool pin_has_left(const struct pin *pin, struct incarnation incarnation);
-/* Whether such a member gets requests. One that reports no incarnation fits any. */
+/* Whether such a member gets requests. One that reports no incarnation fits any. One that
+ * awaits its marks fits only until the pin has some. */
 bool pin_admits(const struct pin *pin, const struct identity *identity);
 /* Whether it may have bootstrapped again: the same settings give the same ID, and incarnation 0. */
 bool pin_suspects_wipe(const struct pin *pin, const struct identity *identity, bool was_empty);
-/* Whether it has certainly done so: it is a founder, and has served with another WAL. */
-bool pin_knows_other_bootstrap(const struct pin *pin, const struct identity *identity);
-bool pin_knows_member(const struct pin *pin, uint64_t member_id);
-/* For a member that serves. Returns whether it is new. */
-bool pin_note_member(struct pin *pin, const struct identity *identity);
+/* Whether it has certainly done so: it was not restored, and its marks are new to the proxy. */
+bool pin_is_second_bootstrap(const struct pin *pin, uint64_t cluster_id,
+                             const struct incarnation *incarnation);
+/* For a member of the pinned cluster in another incarnation: a few words, and a clause to be freed. */
+const char *pin_cause(const struct pin *pin, const struct incarnation *other);
+char *pin_explain(const struct pin *pin, const struct incarnation *other);
+bool pin_has_served(const struct pin *pin, const struct marks *marks);
+/* Returns whether the pin has learned a mark. */
+bool pin_note_marks(struct pin *pin, const struct identity *identity);
 void pin_note_revision(struct pin *pin, const struct identity *identity);
 
 /* A connected endpoint. */

@@ -49,8 +49,6 @@ enum {
     CALLS_MAX = 1000000000,                   /* stream IDs last for 2^30 */
 };
 
-#define SECOND_BOOTSTRAP_TEXT "it has led to a member that may have bootstrapped again"
-
 /* What paused readers leave unread counts against the member's queue limit for the connection. */
 static const size_t blocked_calls_max[TRAFFIC_COUNT] = {
     [TRAFFIC_SHORT] = 1, [TRAFFIC_KEEP_ALIVE] = 1, [TRAFFIC_GET] = 8,
@@ -80,7 +78,6 @@ struct pool {
     char *address;
     struct connection *control; /* NULL: the pool is not open */
     uint64_t cluster_id;
-    struct incarnation incarnation;
     struct list classes[TRAFFIC_COUNT], draining;
     size_t count, count_max;
     bool is_balanced; /* its connections have led to different members */
@@ -185,23 +182,11 @@ static bool should_leave(const struct connection *c)
     return fitness_of(c) != FITNESS_FIT && c->pool->args.is_fit(c->pool->args.user);
 }
 
-/* The verdict on a member can change with what the proxy learns of others. Its writes end too. */
-static bool passes_vetting(struct connection *c)
-{
-    bool serves = pulse_fitness(c->pulse) >= FITNESS_LOW_ON_SPACE;
-
-    if (c->pool->args.vet(c->pool->args.user, &c->identity, serves))
-        return true;
-    fail(c, SECOND_BOOTSTRAP_TEXT);
-    http_client_close(c->client);
-    return false;
-}
-
 static void on_pulse_news(void *user)
 {
     struct connection *c = user;
 
-    if (!http_client_connected(c->client) || !passes_vetting(c) || c->is_verified || c->is_draining)
+    if (!http_client_connected(c->client) || c->is_verified || c->is_draining)
         return;
     if (should_leave(c))
         fail(c, "it has led to a member that does not serve");
@@ -214,8 +199,6 @@ static void on_pulse_beat(void *user)
     struct connection *c = user;
     bool is_queued = http_client_call_count(c->client) > c->streams_max;
 
-    if (!passes_vetting(c))
-        return;
     c->unfit_beats = should_leave(c) && !is_queued ? c->unfit_beats + 1 : 0;
     if (c->is_abandoned || c->unfit_beats < LEAVE_BEATS)
         return;
@@ -249,15 +232,23 @@ static void start_pulses(struct pool *pool)
 
 /* ---- opening and closing ---- */
 
-/* A member that the proxy knows, or checks on the control connection, can only lag. */
+/* A member with the pinned marks, or one that the control connection checks, can only lag. */
 static bool seems_wiped(const struct connection *c)
 {
-    const struct pool *pool = c->pool;
+    const struct pin *pin = c->pool->args.pin;
 
-    return c->identity.member_id != pool->control->identity.member_id &&
-           (c->identity.bootstrap == 0 ||
-            !pin_knows_member(pool->args.pin, c->identity.member_id)) &&
-           pin_suspects_wipe(pool->args.pin, &c->identity, false);
+    return c->identity.member_id != c->pool->control->identity.member_id &&
+           !marks_overlap(&c->identity.incarnation.marks, &pin->incarnation.marks) &&
+           pin_suspects_wipe(pin, &c->identity, false);
+}
+
+/* This can become true while the connection is open. */
+static bool is_outside_pin(const struct connection *c)
+{
+    const struct incarnation *pinned = &c->pool->args.pin->incarnation;
+
+    return incarnations_differ(c->identity.incarnation, *pinned) ||
+           (c->identity.incarnation.awaits_marks && marks_are_known(&pinned->marks));
 }
 
 static void on_probed(void *user, const struct probe_result *result)
@@ -275,16 +266,12 @@ static void on_probed(void *user, const struct probe_result *result)
         CLEANUP(freep) char *why = xasprintf("it does not report its cluster: %s", result->error);
 
         fail(c, why);
-    } else if (c != pool->control &&
-               (result->identity.cluster_id != pool->cluster_id ||
-                incarnations_differ(result->identity.incarnation, pool->incarnation))) {
+    } else if (c != pool->control && result->identity.cluster_id != pool->cluster_id) {
+        pool->is_balanced |= c->identity.member_id != pool->control->identity.member_id;
         lose(pool, "its connections lead to different clusters", false);
-    } else if (c != pool->control &&
-               incarnations_differ(c->identity.incarnation, pool->args.pin->incarnation)) {
-        fail(c, "it has led to a member in another incarnation");
-    } else if (c != pool->control &&
-               (!pool->args.vet(pool->args.user, &c->identity, false) || seems_wiped(c))) {
-        fail(c, SECOND_BOOTSTRAP_TEXT);
+    } else if (c != pool->control && (is_outside_pin(c) || seems_wiped(c))) {
+        pool->is_balanced |= c->identity.member_id != pool->control->identity.member_id;
+        fail(c, "it has led to a member of another bootstrap or incarnation");
     } else if (c != pool->control &&
                (pool->is_balanced || c->identity.member_id != pool->control->identity.member_id)) {
         c->quiet_ticks = 0;
@@ -292,10 +279,8 @@ static void on_probed(void *user, const struct probe_result *result)
     } else {
         release(c);
         pool->cluster_id = result->identity.cluster_id;
-        if (c == pool->control) {
-            pool->incarnation = result->identity.incarnation;
+        if (c == pool->control)
             pool->args.on_open(pool->args.user, &result->identity);
-        }
     }
 }
 
@@ -421,7 +406,8 @@ struct http_client *pool_client(struct pool *pool, enum traffic traffic)
 
     LIST_FOREACH(it, &pool->classes[traffic]) {
         c = LIST_ENTRY(it, struct connection, link);
-        if (!http_client_accepts_calls(c->client))
+        if (!http_client_accepts_calls(c->client) ||
+            (c->identity.incarnation.awaits_marks && is_outside_pin(c)))
             continue;
         if (has_room(c, traffic))
             return client_for(c, traffic);
@@ -455,7 +441,8 @@ static void tick_connection(struct connection *c, bool is_kept)
     c->forgiven_resets = MIN(c->forgiven_resets + RESETS_PER_TICK, load->resets_total);
     if (!c->is_verified && c->quiet_ticks >= VERIFY_TICKS)
         fail(c, "it does not respond");
-    else if (load->calls_total > CALLS_MAX || (c->quiet_ticks >= IDLE_TICKS && !is_kept))
+    else if (load->calls_total > CALLS_MAX || (c->quiet_ticks >= IDLE_TICKS && !is_kept) ||
+             is_outside_pin(c))
         drain(c);
 }
 
@@ -562,6 +549,11 @@ bool pool_is_turned_away(const struct pool *pool, const struct http_client *clie
 
     return c != NULL && !c->is_draining && c->load->refusals_total != c->seen_refusals &&
            c->load->blocked_calls == 0;
+}
+
+bool pool_is_balanced(const struct pool *pool)
+{
+    return pool->is_balanced;
 }
 
 bool pool_has_tls_error(const struct pool *pool)

@@ -2,8 +2,9 @@
  * The connections to one client URL. The control connection carries only health checks, so no client
  * can affect them. Each traffic class has connections of its own, as many as the limits of the member
  * require. A connection carries no call until a probe has shown that it leads to the same cluster as
- * the control connection, and to no second bootstrap. Behind a load balancer they lead to different members. Once that has happened,
- * each is checked by itself, and given up if its member fails while that of the control connection works.
+ * the control connection, and that the pin admits its member. Behind a load balancer they lead to
+ * different members. Once that has happened, each is checked by itself, and given up if its member fails
+ * while that of the control connection works.
  */
 #ifndef CONCLAVE_PROXYD_POOL_H
 #define CONCLAVE_PROXYD_POOL_H
@@ -31,7 +32,6 @@ struct pool_args {
     /* It could not be opened, or is lost. Calls in flight on other connections may still finish. */
     void (*on_lost)(void *user, const char *why, bool is_loop);
     bool (*is_fit)(void *user); /* whether the member of the control connection serves */
-    bool (*vet)(void *user, const struct identity *identity, bool serves); /* as in endpoint.h */
     bool (*avoids)(void *user, uint64_t member_id); /* It refuses calls, and that one does not. */
     void *user;
 };
@@ -55,6 +55,7 @@ void pool_abort_repeatable(struct pool *pool);   /* as http_client_abort_repeata
 void pool_abort_all(struct pool *pool);          /* ends all calls of clients, from the loop */
 size_t pool_call_count(const struct pool *pool); /* without health checks */
 size_t pool_connection_count(const struct pool *pool);
+bool pool_is_balanced(const struct pool *pool); /* Its connections have led to different members. */
 bool pool_has_tls_error(const struct pool *pool); /* as the end of its last connection */
 /* From the member of the control connection, on the connections that are open, so only a change has a meaning. */
 uint64_t pool_bytes_received(const struct pool *pool);

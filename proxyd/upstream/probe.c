@@ -13,7 +13,6 @@
 #include "lib/server/request.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "proxyd/upstream/cluster_list.h"
 #include "proxyd/upstream/grpc_call.h"
 #include "proxyd/upstream/peek.h"
 
@@ -42,13 +41,6 @@ void probe_forget(struct probe *p)
     free(p);
 }
 
-struct incarnation incarnation_of_response(const struct http_call *call)
-{
-    struct bytes hex = http_call_header(call, SERVER_INCARNATION_FIELD);
-
-    return (struct incarnation){.is_known = hex.len != 0, .number = cluster_list_id(hex)};
-}
-
 static void finish(struct probe *p, const struct probe_result *result)
 {
     char *error = TAKE(p->error); /* the result may point to it */
@@ -62,14 +54,9 @@ static void finish(struct probe *p, const struct probe_result *result)
 static void finish_with_identity(struct probe *p, const struct http_call *call,
                                  struct probe_result *result)
 {
-    struct bytes field = http_call_header(call, SERVER_INCARNATION_FIELD);
-
-    if (bytes_eq(field, BYTES_LIT(SERVER_INCARNATION_PENDING))) {
+    if (incarnation_is_pending(call))
         result->error = "it is starting";
-    } else {
-        result->identity.incarnation = incarnation_of_response(call);
-        result->identity.bootstrap = cluster_list_id(peek_after(field, ";"));
-    }
+    result->identity.incarnation = incarnation_of_response(call);
     finish(p, result);
 }
 

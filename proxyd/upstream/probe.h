@@ -7,30 +7,17 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "proxyd/upstream/incarnation.h"
 
-struct http_call;
 struct http_client;
 struct probe;
-
-/* docs/repair.md. etcd and earlier releases report none. */
-struct incarnation {
-    bool is_known;
-    uint64_t number;
-};
-static inline bool incarnations_differ(struct incarnation a, struct incarnation b)
-{
-    return a.is_known && b.is_known && a.number != b.number;
-}
-struct incarnation incarnation_of_response(const struct http_call *call);
 
 /* All 0 for a server that implements none of the methods that report it. */
 struct identity {
     uint64_t cluster_id, member_id, revision;
     uint64_t leader_id; /* only from Status; 0: not known */
     struct incarnation incarnation;
-    uint64_t bootstrap; /* as in proto_raft_status; 0: not reported */
 };
-enum { BOOTSTRAP_NO_FOUNDER = 1 };
 
 struct probe_result {
     const char *error; /* NULL: the identity is valid */

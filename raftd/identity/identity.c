@@ -278,11 +278,9 @@ uint64_t identity_log_digest(uint64_t log)
     return log != 0 ? sha256_u64(bytes_of(&log, sizeof(log))) : 0;
 }
 
-uint64_t identity_bootstrap(const struct identity *id)
+bool identity_has_incarnation(const struct identity *id)
 {
-    if (!id->is_settled)
-        return 0;
-    return id->record.origin == ORIGIN_BOOTSTRAP ? identity_log_digest(id->record.log) : 1;
+    return id->is_settled;
 }
 
 /* A forced start removes all other IDs, so each member in the table was added after it. */

@@ -177,6 +177,39 @@ void known_logs_forget(struct known_logs *k, uint64_t member)
     k->moves++;
 }
 
+/* ---- marks ---- */
+
+size_t known_logs_count_marks(const struct known_logs *k)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < k->count; i++)
+        count += log_claim_is_mark(&k->list[i]);
+    return count;
+}
+
+void known_logs_forget_marks(struct known_logs *k)
+{
+    for (size_t i = k->count; i > 0; i--)
+        if (log_claim_is_mark(&k->list[i - 1]))
+            known_logs_forget(k, k->list[i - 1].member);
+}
+
+bool known_logs_have_other_marks(const struct known_logs *k, const struct log_claim *claims,
+                                 size_t count)
+{
+    bool has_marks = false;
+
+    for (size_t i = 0; i < count; i++) {
+        if (!log_claim_is_mark(&claims[i]))
+            continue;
+        if (known_logs_find(k, claims[i].member) != NULL)
+            return false;
+        has_marks = true;
+    }
+    return has_marks && known_logs_count_marks(k) != 0;
+}
+
 /* ---- as bytes ---- */
 
 void log_claim_encode(struct buf *b, const struct log_claim *c)

@@ -30,6 +30,12 @@ struct log_claim {
     uint64_t from, to;
 };
 
+/* A mark of the cluster (README.md) has the form of a note on a member that does not exist. */
+static inline bool log_claim_is_mark(const struct log_claim *c)
+{
+    return c->member == c->log && c->process == 0;
+}
+
 enum log_verdict {
     LOG_IS_KNOWN,
     LOG_IS_NEW,   /* the member's first log, which counts once it is noted durably */
@@ -69,6 +75,11 @@ enum log_verdict known_logs_take(struct known_logs *k, const struct log_claim *c
  * has to be repaired. */
 void known_logs_hear(struct known_logs *k, const struct log_claim *c);
 void known_logs_forget(struct known_logs *k, uint64_t member);
+size_t known_logs_count_marks(const struct known_logs *k);
+void known_logs_forget_marks(struct known_logs *k);
+/* Whether both `claims` and `k` have marks, but none in common. */
+bool known_logs_have_other_marks(const struct known_logs *k, const struct log_claim *claims,
+                                 size_t count);
 
 /* Claims as part of a message, and notes as a file. Decoders return 0 or -EBADMSG. */
 void log_claim_encode(struct buf *b, const struct log_claim *c);

@@ -14,6 +14,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
 #include "lib/util/macros.h"
@@ -85,6 +86,16 @@ static void on_saved(void *user)
     own_log_tick(l->own);
 }
 
+/* A bootstrap writes the entries of term 1 itself. */
+static bool is_written_by_leader(const struct peer_logs *l)
+{
+    struct wal *wal = disk_wal(l->args.disk);
+    uint64_t last = wal_info(wal)->last_index, term = 0;
+
+    (void)wal_entry_term(wal, last, &term);
+    return last != 0 && term != 1;
+}
+
 void peer_logs_start(struct peer_logs *l)
 {
     assert(l->own == NULL); /* A process makes claims about one log. */
@@ -95,6 +106,8 @@ void peer_logs_start(struct peer_logs *l)
         .user = l,
     });
     l->known = log_notes_known(l->notes);
+    if (!is_written_by_leader(l))
+        known_logs_forget_marks(l->known); /* The file may have outlived an earlier log. */
     l->own = own_log_new(&(struct own_log_args){
         .self = l->args.self,
         .consensus = l->args.consensus,
@@ -108,6 +121,44 @@ void peer_logs_start(struct peer_logs *l)
 void peer_logs_on_members(struct peer_logs *l)
 {
     own_log_on_members(l->own);
+}
+
+/* ---- marks ---- */
+
+static uint64_t leader_of(const struct peer_logs *l)
+{
+    const struct raft *raft = consensus_raft(l->args.consensus);
+
+    return raft != NULL ? raft_leader(raft) : 0;
+}
+
+static void add_mark(struct peer_logs *l, uint64_t log)
+{
+    uint64_t mark = identity_log_digest(log);
+
+    known_logs_hear(l->known, &(struct log_claim){.member = mark, .log = mark});
+}
+
+/* A leader knows the logs of a majority, and a follower that of its leader. So members that do this
+ * without knowing of each other still have marks in common. */
+void peer_logs_make_marks(struct peer_logs *l)
+{
+    if (l->known == NULL || leader_of(l) == 0 || known_logs_count_marks(l->known) != 0)
+        return;
+    for (size_t i = 0, count = l->known->count; i < count; i++)
+        add_mark(l, l->known->list[i].log);
+    add_mark(l, own_log_claim(l->own).log);
+    log_notes_save(l->notes);
+}
+
+void peer_logs_get_marks(const struct peer_logs *l, uint64_t *ret, size_t count)
+{
+    memset(ret, 0, count * sizeof(*ret));
+    if (l->known == NULL || (leader_of(l) == 0 && !is_written_by_leader(l)))
+        return;
+    for (size_t i = 0, n = 0; i < l->known->count && n < count; i++)
+        if (log_claim_is_mark(&l->known->list[i]))
+            ret[n++] = l->known->list[i].log;
 }
 
 /* ---- telling ---- */
@@ -284,12 +335,9 @@ static void overrule(struct peer_logs *l, const struct peer_frame *f, const stru
 static bool is_of_second_bootstrap(struct peer_logs *l, const struct log_claim *claims,
                                    size_t count)
 {
-    struct wal *wal = disk_wal(l->args.disk);
     const struct log_claim own = own_log_claim(l->own);
-    uint64_t last = wal_info(wal)->last_index, term = 0;
 
-    (void)wal_entry_term(wal, last, &term);
-    if (last == 0 || term == 1 || identity_is_in_later_incarnation(disk_identity(l->args.disk)) ||
+    if (!is_written_by_leader(l) || identity_is_in_later_incarnation(disk_identity(l->args.disk)) ||
         !known_logs_are_of_other_history(l->known, &own, claims, count))
         return false;
     if (log_pace_every(&l->other_history_pace, OTHER_HISTORY_LOG_MS, self_now_ms(l->args.self),
@@ -318,11 +366,9 @@ static void keep_early(struct peer_logs *l, const struct log_claim *c)
 static bool takes_notes(const struct peer_logs *l, const struct log_claim *claims, size_t count)
 {
     const struct identity *identity = disk_identity(l->args.disk);
-    const struct raft *raft = consensus_raft(l->args.consensus);
     uint64_t from = claims[0].member, sponsor = identity_sponsor(identity);
 
-    if (!identity_is_in_later_incarnation(identity) || from == sponsor ||
-        (raft != NULL && raft_leader(raft) == from))
+    if (!identity_is_in_later_incarnation(identity) || from == sponsor || leader_of(l) == from)
         return true;
     for (size_t i = 1; i < count; i++)
         if (known_logs_judge(l->known, &claims[i]) == LOG_IS_OTHER)
@@ -330,10 +376,22 @@ static bool takes_notes(const struct peer_logs *l, const struct log_claim *claim
     return sponsor == 0 || consensus_leader_changes(l->args.consensus) != 0;
 }
 
+/* Other marks may be of another bootstrap, unless they are the leader's. A leader therefore repeats its
+ * own to a member that has others. */
+static bool takes_marks(struct peer_logs *l, const struct log_claim *claims, size_t count)
+{
+    if (leader_of(l) == claims[0].member || !known_logs_have_other_marks(l->known, claims, count))
+        return true;
+    if (leader_of(l) == l->args.self->member_id)
+        find_other(l, claims[0].member)->told_changes = UINT64_MAX;
+    return false;
+}
+
 int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const struct peer_frame *f)
 {
     struct log_claim claims[KNOWN_LOGS_MAX];
     size_t count;
+    bool with_marks;
 
     if (log_claims_decode(f->body, claims, &count) != 0 || count == 0 ||
         claims[0].member != h->from)
@@ -356,13 +414,14 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
     }
     if (l->own == NULL || !take_claim(l, f, &claims[0]))
         return 0;
+    with_marks = takes_marks(l, claims, count);
     if (!takes_notes(l, claims, count))
         count = 1;
     for (size_t i = 1; i < count; i++) {
         const struct raftd_member *m = raftd_members_find(l->args.members, claims[i].member);
 
         if (claims[i].member != l->args.self->member_id && claims[i].member != h->from &&
-            (m == NULL || !m->removed))
+            (m == NULL || !m->removed) && (with_marks || !log_claim_is_mark(&claims[i])))
             known_logs_hear(l->known, &claims[i]);
     }
     log_notes_save(l->notes);
@@ -473,7 +532,7 @@ uint64_t peer_logs_refused_count(const struct peer_logs *l)
 
 bool peer_logs_knows_none(const struct peer_logs *l)
 {
-    return l->known == NULL || l->known->count == 0;
+    return l->known == NULL || l->known->count == known_logs_count_marks(l->known);
 }
 
 bool peer_logs_may_campaign(const struct peer_logs *l)

@@ -8,6 +8,7 @@
 #define CONCLAVE_RAFTD_LOGS_PEER_LOGS_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 #include "raftd/peer/peers.h"
 
@@ -43,6 +44,9 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
 int peer_logs_on_durable(struct peer_logs *l, const struct peer_header *h,
                          const struct peer_frame *f);
 
+/* Gives the cluster its marks, if this member has a leader and knows none. */
+void peer_logs_make_marks(struct peer_logs *l);
+
 /* The queries below may be made before peer_logs_start too, and on a member that has no log. */
 
 /* Whether this member's own log is refused. The member then takes no part, and ends soon. */
@@ -60,6 +64,8 @@ bool peer_logs_on_lost(struct peer_logs *l, uint64_t id, uint64_t process, uint6
 uint64_t peer_logs_known_log(const struct peer_logs *l, uint64_t id);
 /* Whether this member knows no log of any member, as before its first contact. */
 bool peer_logs_knows_none(const struct peer_logs *l);
+/* Fills `ret` with marks of the cluster, and then zeros. A member that has had no leader has none. */
+void peer_logs_get_marks(const struct peer_logs *l, uint64_t *ret, size_t count);
 /* Whether a frame on this connection counts. */
 bool peer_logs_counts(const struct peer_logs *l, const struct peer_header *h,
                       const struct peer_frame *f);

@@ -182,7 +182,7 @@ static bool had_other_members(const struct rejoin *j)
     CLEANUP(freep) char *error = NULL;
 
     for (size_t i = 0; i < j->notes.count; i++)
-        if (j->notes.list[i].member != self->member_id)
+        if (j->notes.list[i].member != self->member_id && !log_claim_is_mark(&j->notes.list[i]))
             return true;
     return boot_cluster_parse(self->conf->initial_cluster, &first, &error) == 0 && first.count > 1;
 }

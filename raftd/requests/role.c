@@ -9,9 +9,11 @@
 #include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/ipc/ipc.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
@@ -20,6 +22,7 @@
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
+#include "raftd/logs/peer_logs.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
@@ -65,12 +68,13 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
         .cluster_id = ro->args.self->cluster_id,
         .member_id = ro->args.self->member_id,
         .incarnation = identity_incarnation(ro->args.identity),
-        .bootstrap = identity_bootstrap(ro->args.identity),
+        .has_incarnation = identity_has_incarnation(ro->args.identity),
         .member_state = states_own(ro->args.states)->state,
         .applied_index = feed_applied_index(ro->args.feed),
         .leader_changes = consensus_leader_changes(ro->args.consensus),
         .election_timeout_ms = ro->args.self->conf->election_ms,
     };
+    peer_logs_get_marks(ro->args.logs, ret->marks, ARRAY_LEN(ret->marks));
     ro->args.count_requests(ro->args.user, ret);
     if (raft == NULL)
         return;
@@ -120,6 +124,7 @@ bool role_push(struct role *ro, bool grant)
     struct raft *raft = consensus_raft(ro->args.consensus);
     struct proto_raft_status *told = &ro->told, now;
 
+    peer_logs_get_marks(ro->args.logs, now.marks, ARRAY_LEN(now.marks));
     if (ro->told_valid && told->leader_id == raft_leader(raft) &&
         told->term == raft_get_term(raft) &&
         told->state == (enum proto_raft_state)raft_get_state(raft) &&
@@ -130,7 +135,8 @@ bool role_push(struct role *ro, bool grant)
         told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
         told->knows_of_earlier_release == states_knows_of_earlier_release(ro->args.states) &&
         told->reaches_0_3 == states_reaches_0_3(ro->args.states) &&
-        told->bootstrap == identity_bootstrap(ro->args.identity) && grant == ro->granted)
+        told->has_incarnation == identity_has_incarnation(ro->args.identity) &&
+        memcmp(told->marks, now.marks, sizeof(now.marks)) == 0 && grant == ro->granted)
         return false;
     role_get_status(ro, &now);
     now.local_reads = grant;

@@ -13,6 +13,7 @@ struct feed;
 struct gateways;
 struct hashes;
 struct identity;
+struct peer_logs;
 struct proto_raft_status;
 struct raftd_self;
 struct role;
@@ -23,6 +24,7 @@ struct stored_link;
 struct role_args {
     const struct raftd_self *self;
     const struct identity *identity;
+    const struct peer_logs *logs;
     struct consensus *consensus;
     struct stored_link *stored;
     struct gateways *gateways;

@@ -12,6 +12,11 @@
 
 enum { OLD = 7, NEW = 8, OTHER = 9 };
 
+#define IN(incarnation)                                                                            \
+    {                                                                                              \
+        .is_known = true, .number = (incarnation)                                                  \
+    }
+
 Test(proxy_upstream, which_cluster_is_served)
 {
     /* clang-format off */
@@ -36,11 +41,11 @@ Test(proxy_upstream, which_cluster_is_served)
          {{NEW, 1, 9, true, {0}}, {NEW, 2, 9, true, {0}}}},
         {"a restore", OLD, NEW, 3, 3, true, {{NEW, 1, 9, false, {0}}, {NEW, 2, 9, false, {0}}}},
         {"a restore of an empty backup", OLD, NEW, 3, 3, true,
-         {{NEW, 1, 1, true, {true, 7}}, {NEW, 2, 1, true, {true, 7}}}},
+         {{NEW, 1, 1, true, IN(7)}, {NEW, 2, 1, true, IN(7)}}},
         {"an empty cluster of etcd", OLD, OLD, 3, 3, true,
          {{NEW, 1, 1, true, {0}}, {NEW, 2, 1, true, {0}}}},
         {"a re-created cluster that has been written to", OLD, OLD, 3, 3, true,
-         {{NEW, 1, 9, true, {true, 0}}, {NEW, 2, 9, true, {true, 0}}}},
+         {{NEW, 1, 9, true, IN(0)}, {NEW, 2, 9, true, IN(0)}}},
         {"a member left out", OLD, NEW, 3, 3, true,
          {{NEW, 1, 9, true, {0}}, {NEW, 2, 9, true, {0}}, {OLD, 3, 20, false, {0}}}},
         {"the old cluster serves", OLD, OLD, 3, 3, true,
@@ -68,7 +73,7 @@ Test(proxy_upstream, a_managed_proxy_follows_no_wiped_or_former_cluster)
 {
     struct pin pin = {.cluster_id = OLD};
     struct pin_vote votes[] = {
-        {NEW, 1, 1, true, {true, 0}}, {OLD, 2, 9, true, {true, 0}}, {OLD, 3, 9, true, {true, 0}}};
+        {NEW, 1, 1, true, IN(0)}, {OLD, 2, 9, true, IN(0)}, {OLD, 3, 9, true, IN(0)}};
     struct pin_ballot ballot = {.votes = votes,
                                 .vote_count = 1,
                                 .endpoint_count = 3,
@@ -87,7 +92,7 @@ Test(proxy_upstream, a_managed_proxy_follows_no_wiped_or_former_cluster)
     pin_leave_cluster(&pin);
     pin.cluster_id = OTHER;
     cr_expect(pin_choose(&pin, &ballot) == OTHER, "after another restore");
-    votes[0] = (struct pin_vote){OTHER + 1, 1, 9, true, {true, 6}};
+    votes[0] = (struct pin_vote){OTHER + 1, 1, 9, true, IN(6)};
     cr_expect(pin_choose(&pin, &ballot) == OTHER + 1, "they do not hide a third restore");
 }
 
@@ -114,8 +119,8 @@ Test(proxy_upstream, former_clusters_outlast_a_restart)
 
 Test(proxy_upstream, only_an_outage_moves_to_another_incarnation)
 {
-    const struct pin pin = {.cluster_id = OLD, .incarnation = {true, 0}};
-    struct pin_vote votes[] = {{OLD, 3, 9, true, {true, 7}}, {OLD, 1, 5, false, {true, 0}}};
+    const struct pin pin = {.cluster_id = OLD, .incarnation = IN(0)};
+    struct pin_vote votes[] = {{OLD, 3, 9, true, IN(7)}, {OLD, 1, 5, false, IN(0)}};
     struct pin_ballot ballot = {
         .votes = votes, .vote_count = 2, .endpoint_count = 3, .member_count = 3};
 
@@ -129,12 +134,12 @@ Test(proxy_upstream, only_an_outage_moves_to_another_incarnation)
 
 Test(proxy_upstream, an_outage_does_not_lead_back_to_a_former_incarnation)
 {
-    const struct pin pin = {.cluster_id = OLD, .incarnation = {true, 7}, .left = 5};
+    const struct pin pin = {.cluster_id = OLD, .incarnation = IN(7), .left = 5};
     const uint64_t formers[] = {0, 5};
 
     for (size_t i = 0; i < ARRAY_LEN(formers); i++) {
-        struct pin_vote votes[] = {{OLD, 2, 9, true, {true, formers[i]}},
-                                   {OLD, 3, 9, true, {true, formers[i]}}};
+        struct pin_vote votes[] = {{OLD, 2, 9, true, IN(formers[i])},
+                                   {OLD, 3, 9, true, IN(formers[i])}};
         struct pin_ballot ballot = {.votes = votes,
                                     .vote_count = 2,
                                     .endpoint_count = 3,

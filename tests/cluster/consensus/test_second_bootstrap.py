@@ -3,58 +3,13 @@
 import glob
 import re
 import shutil
-import socketserver
 import subprocess
-import threading
 
 from tests.cluster.shared.bootstrap import ends
-from tests.degradation import balancer
-from tests.lib import Cluster, error_of, expect, options, throughout, until
-from tests.lib.cluster import Member
+from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
+from tests.lib import Cluster, expect, options, throughout, until
 
 NOT_ETCD = "etcd mixes them"
-
-
-def write(member: Member, key: str) -> None:
-    with member.client() as client:
-        until(f"{member} takes a write", lambda: error_of(client.put, key, "value", timeout=2) is None)
-
-
-def has(member: Member, key: str) -> bool:
-    """False also if it refuses the read."""
-    found = []
-    with member.client() as client:
-        error_of(lambda: found.append(client.get(key, serializable=True, timeout=2)[0]))
-    return any(found)
-
-
-class Balancer(socketserver.ThreadingTCPServer):
-    """Leads each new connection to `member`, and counts those since `lead_to`."""
-
-    daemon_threads = True
-
-    def __init__(self, member: Member) -> None:
-        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.lead_to(member)
-        threading.Thread(target=self.serve_forever, daemon=True).start()
-
-    def lead_to(self, member: Member) -> None:
-        self.member, self.count = member, 0
-
-    def finish_request(self, request, client_address) -> None:
-        host, port = self.member.address.split(":")
-        self.count += 1
-        balancer.serve(request, [(host, int(port))], 0)
-
-    def __exit__(self, *exception: object) -> None:
-        self.shutdown()
-        self.server_close()
-
-
-def wipe(*members: Member) -> None:
-    for member in members:
-        member.stop()
-        shutil.rmtree(member.data_dir)
 
 
 @options(not_on_etcd=NOT_ETCD, cases={"same-ids": [], "other-ids": ["--initial-cluster-token=another"]})
@@ -175,27 +130,33 @@ def test_proxy_refuses_it(case: tuple[list[str], str]) -> None:
 
 @options(not_on_etcd=NOT_ETCD)
 def test_proxy_refuses_it_behind_a_balancer() -> None:
-    """The proxy has met one of its members, and not by a health check. It has passed the revision of the first cluster."""
+    """The proxy has met none of its members. It has passed the revision of the first cluster."""
     with Cluster(3) as cluster, Balancer(cluster.members[0]) as entry:
-        survivor, met, unmet = cluster.start().members
-        proxy = cluster.add_proxy(way=[f"--proxy-endpoints=http://127.0.0.1:{entry.server_address[1]}"])
-        entry.lead_to(met)
+        survivor, *unmet = cluster.start().members
+        proxy = cluster.add_proxy(["--proxy-failure-wait=200"], way=[f"--proxy-endpoints={entry.url}"])
         write(proxy, "old")
-        until("a connection to the second member serves", lambda: has(proxy, "old") and entry.count > 0)
-        entry.lead_to(survivor)
+        until("the survivor has the key", lambda: has(survivor, "old"))
+        proxy.stop()
         survivor.stop()
-        wipe(met, unmet)
-        for member in met, unmet:
+        wipe(*unmet)
+        for member in unmet:
             member.start()
         for _ in range(3):
-            write(met, "new")
-        connected = proxy.log().count("connected to the member")
+            write(unmet[0], "new")
         survivor.start()
+        until("the survivor serves", lambda: has(survivor, "old"))
+        connected = proxy.log().count("connected to the member")
+        proxy.start()
         until("the proxy returns to the survivor", lambda: proxy.log().count("connected to the member") > connected)
-        for member in met, unmet:
-            entry.lead_to(member)
-            until(f"the proxy tries {member}", lambda: has(proxy, "new") or entry.count > 0)
-            throughout(f"the proxy refuses {member}", lambda: not has(proxy, "new"), 3)
+        entry.lead_to(unmet[0])
+        until("the proxy opens another connection", lambda: has(proxy, "new") or entry.count > 0)
+        throughout("the proxy refuses that connection", lambda: not has(proxy, "new"), 2)
+        survivor.stop()
+        until("the proxy decides", lambda: "it has bootstrapped again" in proxy.log() or has(proxy, "new"))
+        expect("the key of the second cluster", has(proxy, "new"), False)
+        entry.lead_to(survivor)
+        survivor.start()
+        until("the proxy finds the survivor", lambda: has(proxy, "old"))
 
 
 @options(cases={"three": 3, "single": 1}, not_on_etcd="etcd does not warn")

@@ -1,0 +1,126 @@
+"""A proxy knows its cluster by the marks that all members report, whichever members it has met."""
+
+from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
+from tests.cluster.shared.snapshots import restore, save
+from tests.lib import Cluster, expect, options, released_build, until
+from tests.lib.cluster import Member
+from tests.lib.harness import Target
+from tests.parity.proxies import Proxy
+
+NOT_ETCD = "etcd has no marks"
+QUICK = ["--proxy-failure-wait=200"]
+
+
+def replace(cluster: Cluster, member: Member) -> Member:
+    successor = cluster.add_member()
+    successor.start()
+    successor.wait_healthy()
+    cluster.move_leader(successor)
+    member.own_way = member.own_way or ["--initial-cluster", f"{member.name}={member.peer_url}"]
+    cluster.remove_member(member)
+    member.stop()
+    write(successor, "replaced")
+    return successor
+
+
+def expect_refusal(proxy: Member, founder: Member) -> None:
+    """The emptied founder passes the revision of the first cluster before the proxy returns."""
+    proxy.stop()
+    wipe(founder)
+    founder.start()
+    for _ in range(8):
+        write(founder, "new")
+    proxy.start()
+    until("the proxy decides", lambda: "it has bootstrapped again" in proxy.log() or has(proxy, "new"))
+    expect("the key of the second cluster", has(proxy, "new"), False)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_founder_that_had_left_before_the_proxy_came() -> None:
+    with Cluster(1) as cluster, Balancer(cluster.members[0]) as entry:
+        founder, = cluster.start().members
+        successor = replace(cluster, founder)
+        entry.lead_to(successor)
+        proxy = cluster.add_proxy(way=[f"--proxy-endpoints={entry.url}"])
+        entry.lead_to(founder)
+        expect_refusal(proxy, founder)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_configured_url_after_all_members_were_replaced() -> None:
+    """One proxy is stopped meanwhile, and one, which syncs its endpoints, is paused."""
+    with Cluster(1) as cluster, Balancer(cluster.members[0], for_peers=True) as peers, Balancer(cluster.members[0]) as clients:
+        founder, = cluster.start().members
+        stopped = cluster.add_proxy(way=["--initial-cluster", f"any={peers.url}"])
+        paused = Proxy(cluster, "paused", "grpc-proxy", "start", "--listen-addr={}", "--endpoints", clients.url,
+                       "--endpoints-auto-sync-interval=200ms")
+        paused.start()
+        paused.wait_log("removed endpoint")
+        stopped.stop()
+        paused.freeze()
+        successor = replace(cluster, founder)
+        for entry in peers, clients:
+            entry.lead_to(successor)
+        stopped.start()
+        paused.thaw()
+        for proxy in stopped, paused:
+            until(f"{proxy} finds {successor}", lambda p=proxy: has(p, "replaced"), pause_s=0.2)
+
+
+@options(not_on_etcd=NOT_ETCD, needs=["install", "released:6f6fbf4"])
+def test_marks_come_with_an_upgrade() -> None:
+    with Cluster(2) as cluster:
+        for member in cluster.members:
+            member.target = Target("conclave", released_build("6f6fbf4"))
+        upgraded, old = cluster.start().members
+        proxy = cluster.add_proxy(QUICK)
+        write(proxy, "old")
+        upgraded.stop()
+        upgraded.target = cluster.target
+        upgraded.start()
+        until("the proxy uses both", lambda: "endpoints_available 2" in proxy.http("/proxy/metrics")[1])
+        write(proxy, "mixed")
+        expect("restores", "restores_total 0" in proxy.http("/proxy/metrics")[1])
+        proxy.stop()
+        upgraded.stop()
+        wipe(old)
+        wipe(upgraded)
+        old.target = cluster.target
+        cluster.start()
+        for _ in range(4):
+            write(old, "new")
+        proxy.start()
+        until("the proxy decides", lambda: "it has bootstrapped again" in proxy.log() or has(proxy, "new"))
+        expect("the key of the second cluster", has(proxy, "new"), False)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_watches_end_with_each_restore_of_one_snapshot() -> None:
+    """The restored member passes their revision while the inner proxy is paused. Both restores have one incarnation."""
+    with Cluster(1) as cluster:
+        member, = cluster.start().members
+        backup = f"{cluster.dir}/backup"
+        save(member, backup)
+        inner = cluster.add_proxy(QUICK)
+        outer = cluster.add_proxy(QUICK, way=[f"--proxy-endpoints={inner.client_url}"])
+        for turn in range(2):
+            with inner.client() as near, outer.client() as far, near.watch("key", timeout=60) as at_inner, \
+                    far.watch("key", timeout=60) as at_outer:
+                watches = {inner: at_inner, outer: at_outer}
+                for watch in watches.values():
+                    expect("the watch is created", next(watch).created)
+                write(member, "key")
+                for watch in watches.values():
+                    expect("the events", len(next(watch).events), 1)
+                inner.freeze()
+                wipe(member)
+                restore(cluster, backup)
+                member.start()
+                for _ in range(4 + 4 * turn):
+                    write(member, "key")
+                inner.thaw()
+                for proxy, watch in watches.items():
+                    response = next(watch)
+                    expect(f"restore {turn}: the watch at {proxy}", (len(response.events), response.compact_revision > 0), (0, True))
+            for proxy in inner, outer:
+                proxy.wait_healthy()
