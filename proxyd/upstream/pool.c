@@ -1,9 +1,5 @@
 /*
- * See pool.h. A connection goes through these states:
- *
- *   dialed, calls are held --probe--> verified --GOAWAY, stream IDs, pool lost--> draining --> closed
- *
- * A call takes the first connection of its class that has room, so later ones become idle and are
+ * See pool.h. A call takes the first connection of its class that has room, so later ones become idle and are
  * closed. If none has room, the call waits on a new one for a few round trips. If that fails, the call
  * ends as refused and its owner sends it again.
  *
@@ -13,20 +9,16 @@
 #include "proxyd/upstream/pool.h"
 
 #include <errno.h>
-#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 
-#include "lib/log/log.h"
-#include "lib/log/log_pace.h"
-#include "lib/loop/loop.h"
 #include "lib/util/list.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 #include "proxyd/upstream/dial.h"
 #include "proxyd/upstream/pin.h"
+#include "proxyd/upstream/pool_internal.h"
 #include "proxyd/upstream/probe.h"
 #include "proxyd/upstream/pulse.h"
 
@@ -35,11 +27,6 @@ enum {
     SILENT_TICKS = 10,
     VERIFY_TICKS = 3,
     IDLE_TICKS = 10,
-    NO_DIAL_TICKS = 2,
-    WARY_TICKS = 30,
-    LEAVE_BEATS = 2,   /* by then the control connection has told of an election too */
-    BULK_BYTES = 4096, /* far more than the pulses of a second */
-    WARNING_MS = 60000,
     /* A member tolerates 1,000 resets at once and 100 a second, and then sends GOAWAY. */
     RESETS_MAX = 500,
     RESETS_PER_TICK = 100,
@@ -54,181 +41,6 @@ static const size_t blocked_calls_max[TRAFFIC_COUNT] = {
     [TRAFFIC_SHORT] = 1, [TRAFFIC_KEEP_ALIVE] = 1, [TRAFFIC_GET] = 8,
     [TRAFFIC_BULK] = 8,  [TRAFFIC_UPLOAD] = 8,     [TRAFFIC_WAIT] = 32,
 };
-
-struct connection {
-    struct list link; /* in its class, or in pool->draining; the control connection is in none */
-    struct pool *pool;
-    struct http_client *client;
-    const struct http_client_load *load;
-    struct probe *probe;
-    struct pulse *pulse;      /* in a balanced pool */
-    struct identity identity; /* all 0 until it is probed */
-    unsigned int unfit_beats;
-    bool is_verified, is_draining;
-    bool is_abandoned; /* for its member's failure */
-    bool is_orphan;    /* the pool was lost since it was opened */
-    uint32_t streams_max;
-    unsigned int quiet_ticks;
-    uint64_t seen_calls, seen_bytes, seen_refusals, forgiven_resets; /* of the totals in `load` */
-};
-
-struct pool {
-    bool has_tls_error;
-    struct pool_args args;
-    char *address;
-    struct connection *control; /* NULL: the pool is not open */
-    uint64_t cluster_id;
-    struct list classes[TRAFFIC_COUNT], draining;
-    size_t count, count_max;
-    bool is_balanced; /* its connections have led to different members */
-    unsigned int no_dial_ticks;
-    unsigned int wary_ticks; /* A balancer has lately led to a member that did not serve. */
-    struct log_pace warning_pace;
-};
-
-/* ---- one connection ---- */
-
-static void drain(struct connection *c)
-{
-    list_remove(&c->link);
-    list_push_back(&c->pool->draining, &c->link);
-    c->is_draining = true;
-    probe_forget(TAKE(c->probe));
-    if (!c->is_verified || http_client_call_count(c->client) == 0)
-        http_client_close(c->client);
-}
-
-static void lose(struct pool *pool, const char *why, bool is_loop)
-{
-    struct connection *control = TAKE(pool->control);
-
-    pool->has_tls_error = *http_client_tls_error(control->client) != '\0';
-    drain(control);
-    http_client_close(control->client);
-    for (size_t i = 0; i < TRAFFIC_COUNT; i++)
-        while (!list_empty(&pool->classes[i]))
-            drain(LIST_ENTRY(pool->classes[i].next, struct connection, link));
-    LIST_FOREACH(it, &pool->draining)
-        LIST_ENTRY(it, struct connection, link)->is_orphan = true;
-    pool->args.on_lost(pool->args.user, why, is_loop);
-}
-
-static void warn_shared(struct pool *pool, const char *why)
-{
-    if (!log_pace_every(&pool->warning_pace, WARNING_MS, loop_now_ms(pool->args.p->loop), NULL))
-        return;
-    log_warn("cannot open another connection to %s, so calls share the open ones: %s",
-             pool->args.url->text, why);
-}
-
-static void fail(struct connection *c, const char *why)
-{
-    struct pool *pool = c->pool;
-
-    if (c == pool->control) {
-        lose(pool, why, false);
-        return;
-    }
-    if (!c->is_verified && !c->is_draining) {
-        pool->no_dial_ticks = NO_DIAL_TICKS;
-        pool->wary_ticks = pool->is_balanced ? WARY_TICKS : 0;
-        warn_shared(pool, why);
-    }
-    drain(c);
-}
-
-static void release(struct connection *c)
-{
-    c->is_verified = true;
-    c->quiet_ticks = 0;
-    c->streams_max = http_client_streams_max(c->client);
-    http_client_release(c->client);
-}
-
-/* ---- behind a load balancer ---- */
-
-/* On a saturated link, a response queues behind the data of other connections. The pulses of those
- * must not count: they may come from another proxy in front of the same member. */
-static uint64_t bytes_from_member_of(void *connection)
-{
-    const struct connection *c = connection;
-    const struct pool *pool = c->pool;
-    uint64_t others = 0;
-
-    for (size_t i = 0; i < TRAFFIC_COUNT; i++) {
-        LIST_FOREACH(it, &pool->classes[i]) {
-            const struct connection *other = LIST_ENTRY(it, struct connection, link);
-
-            if (other != c &&
-                (!pool->is_balanced || other->identity.member_id == c->identity.member_id))
-                others += other->load->bytes_in_total;
-        }
-    }
-    return c->load->bytes_in_total + (pool->is_balanced ? others / BULK_BYTES : others);
-}
-
-static enum fitness fitness_of(const struct connection *c)
-{
-    const struct pool_args *args = &c->pool->args;
-    enum fitness told = pulse_fitness(c->pulse);
-
-    return told == FITNESS_FIT && args->avoids(args->user, c->identity.member_id) ? FITNESS_REFUSING
-                                                                                  : told;
-}
-
-/* If the member of the control connection is no better, the whole cluster may be in trouble. */
-static bool should_leave(const struct connection *c)
-{
-    return fitness_of(c) != FITNESS_FIT && c->pool->args.is_fit(c->pool->args.user);
-}
-
-static void on_pulse_news(void *user)
-{
-    struct connection *c = user;
-
-    if (!http_client_connected(c->client) || c->is_verified || c->is_draining)
-        return;
-    if (should_leave(c))
-        fail(c, "it has led to a member that does not serve");
-    else
-        release(c);
-}
-
-static void on_pulse_beat(void *user)
-{
-    struct connection *c = user;
-    bool is_queued = http_client_call_count(c->client) > c->streams_max;
-
-    c->unfit_beats = should_leave(c) && !is_queued ? c->unfit_beats + 1 : 0;
-    if (c->is_abandoned || c->unfit_beats < LEAVE_BEATS)
-        return;
-    log_info("closing a connection to %s: it leads to member %" PRIx64 ", which %s",
-             c->pool->args.url->text, c->identity.member_id, fitness_text(fitness_of(c)));
-    c->pool->wary_ticks = WARY_TICKS;
-    c->is_abandoned = c->is_orphan = true;
-    c->quiet_ticks = 0;
-    drain(c);
-    http_client_abort_repeatable(c->client);
-}
-
-static void start_pulses(struct pool *pool)
-{
-    pool->is_balanced = true;
-    for (size_t i = 0; i < TRAFFIC_COUNT; i++) {
-        LIST_FOREACH(it, &pool->classes[i]) {
-            struct connection *c = LIST_ENTRY(it, struct connection, link);
-
-            if (c->pulse == NULL && c->probe == NULL)
-                c->pulse = pulse_new(&(struct pulse_args){.p = pool->args.p,
-                                                          .client = c->client,
-                                                          .is_only_check = true,
-                                                          .bytes_received = bytes_from_member_of,
-                                                          .on_news = on_pulse_news,
-                                                          .on_beat = on_pulse_beat,
-                                                          .user = c});
-        }
-    }
-}
 
 /* ---- opening and closing ---- */
 
@@ -261,23 +73,23 @@ static void on_probed(void *user, const struct probe_result *result)
     if (!http_client_connected(c->client))
         return; /* on_disconnected follows, and has the cause */
     if (result->is_loop) {
-        lose(pool, result->error, true);
+        pool_lose(pool, result->error, true);
     } else if (result->error != NULL) {
         CLEANUP(freep) char *why = xasprintf("it does not report its cluster: %s", result->error);
 
-        fail(c, why);
+        connection_fail(c, why);
     } else if (c != pool->control && result->identity.cluster_id != pool->cluster_id) {
         pool->is_balanced |= c->identity.member_id != pool->control->identity.member_id;
-        lose(pool, "its connections lead to different clusters", false);
+        pool_lose(pool, "its connections lead to different clusters", false);
     } else if (c != pool->control && (is_outside_pin(c) || seems_wiped(c))) {
         pool->is_balanced |= c->identity.member_id != pool->control->identity.member_id;
-        fail(c, "it has led to a member of another bootstrap or incarnation");
+        connection_fail(c, "it has led to a member of another bootstrap or incarnation");
     } else if (c != pool->control &&
                (pool->is_balanced || c->identity.member_id != pool->control->identity.member_id)) {
         c->quiet_ticks = 0;
-        start_pulses(pool);
+        pool_start_pulses(pool);
     } else {
-        release(c);
+        connection_release(c);
         pool->cluster_id = result->identity.cluster_id;
         if (c == pool->control)
             pool->args.on_open(pool->args.user, &result->identity);
@@ -286,7 +98,7 @@ static void on_probed(void *user, const struct probe_result *result)
 
 static void on_goaway(void *user, struct http_client *client)
 {
-    fail(user, "it is stopping");
+    connection_fail(user, "it is stopping");
 }
 
 static void connection_free(struct connection *c)
@@ -304,7 +116,7 @@ static void on_disconnected(void *user, struct http_client *client, int error)
     struct connection *c = user;
     CLEANUP(freep) char *why = dial_error(c->pool->args.p, client, error, c->pool->args.url, false);
 
-    fail(c, why);
+    connection_fail(c, why);
     connection_free(c);
 }
 
@@ -386,7 +198,7 @@ static struct connection *grow(struct pool *pool, enum traffic traffic, size_t c
     if (pool->no_dial_ticks != 0)
         return NULL;
     if (!may_grow(pool, class_count)) {
-        warn_shared(pool, "the descriptors that are reserved for members are in use");
+        pool_warn_shared(pool, "the descriptors that are reserved for members are in use");
         return NULL;
     }
     c = connection_new(pool, traffic == TRAFFIC_WAIT ? WAIT_WINDOW_BYTES : 0);
@@ -395,7 +207,7 @@ static struct connection *grow(struct pool *pool, enum traffic traffic, size_t c
         return c;
     }
     pool->no_dial_ticks = NO_DIAL_TICKS;
-    warn_shared(pool, strerror(errno));
+    pool_warn_shared(pool, strerror(errno));
     return NULL;
 }
 
@@ -440,10 +252,10 @@ static void tick_connection(struct connection *c, bool is_kept)
         c->seen_refusals = load->refusals_total;
     c->forgiven_resets = MIN(c->forgiven_resets + RESETS_PER_TICK, load->resets_total);
     if (!c->is_verified && c->quiet_ticks >= VERIFY_TICKS)
-        fail(c, "it does not respond");
+        connection_fail(c, "it does not respond");
     else if (load->calls_total > CALLS_MAX || (c->quiet_ticks >= IDLE_TICKS && !is_kept) ||
              is_outside_pin(c))
-        drain(c);
+        connection_drain(c);
 }
 
 static bool has_long_been_silent(struct connection *c)
@@ -470,7 +282,7 @@ static void tick_control(struct connection *c)
     if (!has_long_been_silent(c))
         return;
     pool_abort_all(c->pool);
-    fail(c, strerror(ETIMEDOUT));
+    connection_fail(c, strerror(ETIMEDOUT));
 }
 
 void pool_set_limit(struct pool *pool, size_t connections_max)
@@ -568,7 +380,7 @@ size_t pool_connection_count(const struct pool *pool)
 
 uint64_t pool_bytes_received(const struct pool *pool)
 {
-    return pool->control != NULL ? bytes_from_member_of(pool->control) : 0;
+    return pool->control != NULL ? connection_bytes_from_member(pool->control) : 0;
 }
 
 int pool_open(struct pool *pool, const char *address)
