@@ -60,6 +60,7 @@
 #include "raftd/requests/timeline.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
+#include "raftd/upkeep/comparison.h"
 #include "raftd/upkeep/corruption.h"
 #include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
@@ -515,6 +516,7 @@ static void make_repair(struct raftd *r)
         .stored = r->stored,
         .hashes = r->hashes,
         .proposer = r->proposer,
+        .comparison = r->comparison,
         .history = &r->history,
         .condition = r->condition,
         .refetch = r->refetch,
@@ -523,6 +525,25 @@ static void make_repair(struct raftd *r)
 
 static void make_upkeep(struct raftd *r)
 {
+    r->corruption = corruption_new(&(struct corruption_args){
+        .self = &r->self,
+        .consensus = r->consensus,
+        .peers = r->peers,
+        .members = roster_members(r->roster),
+        .hashes = r->hashes,
+        .proposer = r->proposer,
+    });
+    r->comparison = comparison_new(&(struct comparison_args){
+        .self = &r->self,
+        .member_dir = disk_member_dir(r->disk),
+        .peers = r->peers,
+        .members = roster_members(r->roster),
+        .stored = r->stored,
+        .feed = r->feed,
+        .hashes = r->hashes,
+        .proposer = r->proposer,
+        .corruption = r->corruption,
+    });
     r->publisher = publisher_new(&(struct publisher_args){
         .self = &r->self,
         .consensus = r->consensus,
@@ -531,6 +552,7 @@ static void make_upkeep(struct raftd *r)
         .proposer = r->proposer,
         .reads = r->reads,
         .changes = r->changes,
+        .comparison = r->comparison,
     });
     r->stall = stall_new(&(struct stall_args){
         .self = &r->self,
@@ -551,14 +573,6 @@ static void make_upkeep(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .states = r->states,
-    });
-    r->corruption = corruption_new(&(struct corruption_args){
-        .self = &r->self,
-        .consensus = r->consensus,
-        .peers = r->peers,
-        .members = roster_members(r->roster),
-        .hashes = r->hashes,
-        .proposer = r->proposer,
     });
     r->reach = reach_new(&(struct reach_args){
         .self = &r->self,
@@ -651,11 +665,12 @@ static void free_objects(struct raftd *r)
     healer_free(r->healer);
     scrub_free(r->scrub);
     reach_free(r->reach);
-    corruption_free(r->corruption);
     leadership_free(r->leadership);
     succession_free(r->succession);
     stall_free(r->stall);
     publisher_free(r->publisher);
+    comparison_free(r->comparison);
+    corruption_free(r->corruption);
     readies_free(r->readies);
     messenger_free(r->messenger);
     questions_free(r->questions);

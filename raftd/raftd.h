@@ -86,6 +86,7 @@ struct raftd {
     struct succession *succession;
     struct leadership *leadership;
     struct corruption *corruption;
+    struct comparison *comparison;
     struct reach *reach;
     struct scrub *scrub;
 

@@ -217,6 +217,7 @@ static int on_contents(struct raftd *r, struct bytes body)
     if (proto_contents_decode(body, &m) != 0)
         return -EBADMSG;
     corruption_on_contents(r->corruption, &m);
+    consensus_arm(r->consensus);
     return 0;
 }
 

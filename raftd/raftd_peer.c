@@ -73,6 +73,7 @@ static int on_hash(struct raftd *r, uint64_t from, struct bytes body)
         return 0;
     hashes_on_peer(r->hashes, from, &m);
     succession_on_peer_applied(r->succession, from, m.index);
+    consensus_arm(r->consensus); /* A comparison may be complete. */
     return 0;
 }
 

@@ -22,6 +22,7 @@
 #include "raftd/replication/readies.h"
 #include "raftd/requests/changes.h"
 #include "raftd/state/states.h"
+#include "raftd/upkeep/comparison.h"
 #include "raftd/upkeep/publisher.h"
 #include "raftd/upkeep/stall.h"
 #include "raftd/wal/wal.h"
@@ -146,6 +147,7 @@ static void gather(struct raftd *r)
     f->has_keyspace = stored_link_is_up(r->stored);
     f->keyspace_is_stalled = f->has_keyspace && stall_is_fault(r->stall);
     f->receives_snapshot = snap_receiver_source(r->snap_receiver) != 0;
+    f->awaits_comparison = comparison_is_awaited(r->comparison);
     f->is_named = roster_is_named(r->roster);
     f->is_learner = status->is_learner;
     f->is_removed = roster_is_removed(r->roster);
@@ -168,6 +170,9 @@ static void log_change(const struct raftd *r, enum member_state from, enum membe
         log_warn("member state: slow; a WAL write takes %" PRIu64 " ms here and %" PRIu64
                  " ms on a quorum of the others",
                  f->disk_ms, f->quorum_disk_ms);
+    else if (to == MEMBER_IN_DOUBT && f->awaits_comparison)
+        log_warn("member state: in-doubt; serving only the member list until there is a quorum "
+                 "with which this migrated member can compare its contents");
     else if (to == MEMBER_IN_DOUBT)
         log_warn("member state: in-doubt; serving only the member list until there "
                  "is a quorum: before it crashed, this member may have served entries up to "

@@ -39,6 +39,7 @@
 #include "raftd/requests/timeline.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
+#include "raftd/upkeep/comparison.h"
 #include "raftd/upkeep/corruption.h"
 #include "raftd/upkeep/leadership.h"
 #include "raftd/upkeep/publisher.h"
@@ -141,6 +142,16 @@ static void tell_role(struct raftd *r)
     moves_settle(r->moves);
 }
 
+/* Clients wait for this, so it is not left to the next tick. */
+static void hurry_comparison(struct raftd *r)
+{
+    if (!comparison_is_awaited(r->comparison))
+        return;
+    comparison_run(r->comparison, publisher_start_index(r->publisher));
+    if (!comparison_is_awaited(r->comparison))
+        publisher_run(r->publisher);
+}
+
 void raftd_turn(void *user)
 {
     struct raftd *r = user;
@@ -168,6 +179,7 @@ void raftd_turn(void *user)
     }
     consensus_refresh(r->consensus);
     publisher_check_ready(r->publisher);
+    hurry_comparison(r);
     raftd_state_update(r);
     tell_role(r);
     if (leader_known || proposals_flush_is_due(r->proposals))
@@ -229,6 +241,7 @@ void raftd_tick(void *user)
     moves_settle(r->moves);
     hashes_tick(r->hashes);
     corruption_tick(r->corruption);
+    comparison_run(r->comparison, publisher_start_index(r->publisher));
     divergence_tick(r->divergence);
     refetch_tick(r->refetch);
     condition_tick(r->condition);

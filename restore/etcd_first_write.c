@@ -103,7 +103,9 @@ int etcd_first_write_check(const struct etcd_rules *rules, const struct etcd_log
     *ret_error = xasprintf(
         "entry %" PRIu64 " may have failed in etcd, but would succeed now, because etcd 3.4 may "
         "have stored %s (entry %" PRIu64 ") ahead of it. If etcd still runs, write any key by the "
-        "v3 API and try again. " ETCD_REPLACE_OR_COMPARE,
+        "v3 API and try again. If a majority can be migrated without this member, do that and "
+        "replace it. Otherwise start etcd once more on all members, write any key by the v3 API, "
+        "replace those that differ in `etcdctl endpoint hashkv --cluster`, and stop it",
         index, ends_alarm(later) ? "the end of an alarm" : "the grant of its lease", later->index);
     return -EBADMSG;
 }

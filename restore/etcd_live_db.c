@@ -185,17 +185,86 @@ static int take(struct etcd_view *v, int fd)
 
 int etcd_view_take(struct etcd_view *view, const char *path)
 {
-    CLEANUP(closep) int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
+    int r = fd < 0 ? -errno : take(view, fd);
 
-    return fd < 0 ? -errno : take(view, fd);
+    view->fd = fd;
+    view->has_fd = fd >= 0;
+    return r;
 }
 
 void etcd_view_fini(struct etcd_view *view)
 {
     if (view->map != NULL)
         munmap(view->map, view->map_bytes);
+    if (view->has_fd)
+        close(view->fd);
     buf_fini(&view->runs);
     *view = (struct etcd_view){0};
+}
+
+/* An etcd that was stopped within a compaction never finishes it, and commits nothing either. */
+static int check_unchanged(const struct etcd_view *v, int fd)
+{
+    CLEANUP(etcd_view_fini) struct etcd_view now = {0};
+    int r = take(&now, fd);
+
+    if (r != 0 || now.db.transaction == v->db.transaction)
+        return r;
+    return v->scheduled <= v->finished && now.scheduled == v->scheduled ? 0 : -EBUSY;
+}
+
+/* ---- older revisions ---- */
+
+/* Returns 0 or -ENOENT. The last child of each level is in the view, and must not be read again. */
+static int find_key(struct etcd_view *v, const struct bbolt_bucket *bucket, struct bytes key)
+{
+    struct bytes page = bucket->inline_page;
+    uint64_t id = bucket->root;
+    bool is_in_view = true;
+    int r = id != 0 ? bbolt_page_get(&v->db, id, &page) : 0;
+
+    v->pages_left = BBOLT_CURSOR_DEPTH;
+    for (unsigned int depth = 0; r == 0 && depth < BBOLT_CURSOR_DEPTH; depth++) {
+        bool is_branch = bbolt_page_flags(page) == BBOLT_PAGE_BRANCH;
+        uint32_t count = bbolt_page_count(page), i = count;
+        struct bbolt_item item;
+
+        if (BBOLT_HEADER_BYTES + count * BBOLT_ELEMENT_BYTES > page.len)
+            break;
+        do {
+            if (i-- == 0)
+                return -ENOENT;
+            r = is_branch ? bbolt_branch_child(page, i, &item.key, &id)
+                          : bbolt_leaf_item(page, i, &item);
+        } while (r == 0 && bytes_cmp(item.key, key) > 0);
+        if (r == 0 && !is_branch)
+            return bytes_eq(item.key, key) ? 0 : -ENOENT;
+        is_in_view = is_in_view && i == count - 1;
+        if (r == 0)
+            r = is_in_view ? bbolt_page_get(&v->db, id, &page) : load_page(v, v->fd, id, &page);
+    }
+    return r != 0 ? r : -EBADMSG;
+}
+
+int etcd_view_lacks_deletion(struct etcd_view *view, int64_t main, int64_t sub)
+{
+    uint8_t key[18] = {[8] = '_', [17] = 't'};
+    struct bbolt_bucket keys;
+    int r, changed;
+
+    if (main <= view->scheduled)
+        return 0;
+    wire_store_be64(key, (uint64_t)main);
+    wire_store_be64(key + 9, (uint64_t)sub);
+    r = find_bucket(view, ETCD_KEY, &keys) ? find_key(view, &keys, bytes_of(key, sizeof(key)))
+                                           : -EBADMSG;
+    if (r == 0)
+        return 0;
+    changed = check_unchanged(view, view->fd);
+    if (changed != 0)
+        return changed == -EBUSY ? -EAGAIN : changed;
+    return r == -ENOENT ? 1 : r;
 }
 
 /* ---- a copy ---- */
@@ -215,17 +284,6 @@ static int write_copy(const struct etcd_view *v, int source, const char *to)
     for (size_t i = 0; i < v->runs.len / sizeof(*runs) && r == 0; i++)
         r = lseek(fd, runs[i].data - v->map, SEEK_SET) < 0 ? -errno : file_write_all(fd, runs[i]);
     return r;
-}
-
-/* An etcd that was stopped within a compaction never finishes it, and commits nothing either. */
-static int check_unchanged(const struct etcd_view *v, int fd)
-{
-    CLEANUP(etcd_view_fini) struct etcd_view now = {0};
-    int r = take(&now, fd);
-
-    if (r != 0 || now.db.transaction == v->db.transaction)
-        return r;
-    return v->scheduled <= v->finished && now.scheduled == v->scheduled ? 0 : -EBUSY;
 }
 
 int etcd_live_db_copy(const char *path, const char *to)

@@ -16,6 +16,7 @@
 #ifndef CONCLAVE_RESTORE_ETCD_LIVE_DB_H
 #define CONCLAVE_RESTORE_ETCD_LIVE_DB_H
 
+#include <stdbool.h>
 #include <stdint.h>
 #include "lib/bbolt/bbolt.h"
 #include "lib/util/buf.h"
@@ -28,6 +29,8 @@ struct etcd_view {
     /* Private. */
     int64_t scheduled, finished; /* compactions */
     uint8_t *map;
+    int fd; /* of etcd_view_take, if has_fd */
+    bool has_fd;
     size_t map_bytes;
     uint64_t pages_left;
     struct buf runs; /* struct bytes: what was read into the map */
@@ -36,6 +39,9 @@ struct etcd_view {
 /* Begin with zeros, and call etcd_view_fini whatever the result. */
 int etcd_view_take(struct etcd_view *view, const char *path);
 void etcd_view_fini(struct etcd_view *view);
+/* For a revision up to the view's: 1 if it has no deletion at that place, or 0 if it has one or is
+ * compacted. This reads older pages, so a compaction since the view can cause -EAGAIN. */
+int etcd_view_lacks_deletion(struct etcd_view *view, int64_t main, int64_t sub);
 
 /* Replaces the file `to`, and does not sync it. -EBUSY: etcd has compacted meanwhile, or still does. */
 int etcd_live_db_copy(const char *path, const char *to);

@@ -1,7 +1,7 @@
 /*
  * See etcd_rules.h. Apart from inverted ranges, stored is nowhere more lenient than etcd. So only an
  * entry that it has refused can be in doubt, and the state is then still the one before that entry.
- * The exceptions concern keys whose lease was missing (stored/kv/kv_orphans.h, etcd_orphans.h), and
+ * The exceptions concern keys whose lease was missing (stored/kv/kv_orphans.h), and
  * a database that is ahead of its index (etcd_first_write.h).
  */
 #include "restore/etcd_rules.h"
@@ -18,7 +18,6 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/arena.h"
-#include "lib/util/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -264,19 +263,6 @@ static const char *doubt_about(const struct applied *a)
     return doubt_about_kind(a, is_denied);
 }
 
-/* A grant that the database cannot have has failed, because the lease is there. It is no sign. */
-static bool ends_doubtful_lease(const struct applied *a)
-{
-    uintptr_t granted_at;
-
-    if (a->payload.kind != PROTO_KIND_LEASE_REVOKE || a->outcome != OUT_OK ||
-        a->rules->doubtful_leases == NULL)
-        return false;
-    granted_at = (uintptr_t)hmap_get(a->rules->doubtful_leases,
-                                     pb_find_u64(a->payload.body, PB_LEASE_REVOKE_REQUEST__ID));
-    return granted_at != 0 && granted_at <= a->rules->stored_up_to;
-}
-
 int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t index,
                      struct bytes payload, int outcome, char **ret_error)
 {
@@ -285,13 +271,6 @@ int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t ind
 
     if (proto_payload_decode(payload, &a.payload) != 0)
         return 0;
-    if (ends_doubtful_lease(&a)) {
-        *ret_error = xasprintf(
-            "entry %" PRIu64 " is only in etcd's log, and revokes a lease with keys that may be "
-            "older than its grant, which other members may have kept. " ETCD_REPLACE_OR_COMPARE,
-            index);
-        return -EBADMSG;
-    }
     doubt = doubt_about(&a);
     if (doubt == NULL)
         return 0;

@@ -9,15 +9,12 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
-struct hmap;
 struct kv;
 
 struct etcd_rules {
     int64_t lease_ttl_min; /* the seconds to which it raises a lease's TTL */
     int minor, patch;      /* of release 3.minor.patch; minor is 0 if that is unknown */
     bool is_3_5_or_later;  /* by its database */
-    const struct hmap *doubtful_leases; /* of etcd_orphans_find; may be NULL */
-    uint64_t stored_up_to;              /* The database cannot have the grant of a later entry. */
 };
 
 /* `version` is a release such as "3.5.16"; NULL and other texts mean that it is unknown. */
@@ -31,12 +28,6 @@ bool etcd_keeps_empty_password(const struct etcd_rules *rules);
 #define ETCD_APPLY_IT_THERE                                                                        \
     "start etcd once more on a majority of the members and on this one, disarm its alarms, write " \
     "any key by the v3 API, and stop it"
-
-/* For an entry that a restart of etcd gets wrong too, so that ETCD_APPLY_IT_THERE is not enough. */
-#define ETCD_REPLACE_OR_COMPARE                                                                    \
-    "If a majority can be migrated without this member, do that and replace it. Otherwise start "  \
-    "etcd once more on all members, write any key by the v3 API, replace those that differ in "    \
-    "`etcdctl endpoint hashkv --cluster`, and stop it"
 
 /* Call it after `kv` has applied a carried entry with this outcome. Returns 0 if etcd's result is the
  * same, or -EBADMSG with *ret_error (free()) if it may not be. */

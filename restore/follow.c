@@ -11,9 +11,9 @@
 #include <sys/file.h>
 #include <unistd.h>
 
-#include "lib/bbolt/etcd_release.h"
 #include "lib/etcd/adopt_note.h"
 #include "lib/loop/loop.h"
+#include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
@@ -22,7 +22,6 @@
 #include "lib/util/xmalloc.h"
 #include "restore/etcd_entry.h"
 #include "restore/etcd_live_db.h"
-#include "restore/etcd_orphans.h"
 #include "restore/log_tail.h"
 #include "restore/replica.h"
 #include "restore/takeover_internal.h"
@@ -47,6 +46,11 @@ struct facts {
     uint64_t lease_count, auth_revision;
 };
 
+/* The last key that a revocation has deleted. */
+struct deletion {
+    int64_t main, sub;
+};
+
 struct follower {
     const struct takeover_args *etcd;
     const char *dir;
@@ -59,6 +63,7 @@ struct follower {
     struct log_tail tail;    /* up to t.index */
     struct buf facts;        /* as of each entry from facts_index to t.index */
     uint64_t facts_index;
+    struct buf deletions;            /* that etcd's database has yet to show, oldest first */
     uint64_t etcd_index, etcd_bytes; /* of etcd's database */
     uint64_t viewed_ns;
     bool is_compared;
@@ -111,8 +116,45 @@ static void note_facts(struct follower *f)
     buf_append(&f->facts, &facts, sizeof(facts));
 }
 
+static void note_revocation(void *user, const struct proto_lease_end *end)
+{
+    struct follower *f = user;
+    struct deletion last = {end->revision, (int64_t)end->key_count - 1};
+
+    if (end->key_count > 0)
+        buf_append(&f->deletions, &last, sizeof(last));
+}
+
+/* Opening the replica has attached every key to the lease that it names. The running etcd has not if
+ * the key is older than the grant, and its revocation then deletes fewer keys. */
+static int compare_deletions(struct follower *f, struct etcd_view *v)
+{
+    const struct deletion *d = (const void *)f->deletions.data;
+    size_t count = f->deletions.len / sizeof(*d), done = 0;
+
+    for (; done < count && d[done].main <= v->revision; done++) {
+        int r = etcd_view_lacks_deletion(v, d[done].main, d[done].sub);
+
+        if (r == -EAGAIN)
+            break;
+        if (r < 0)
+            return fail(f, r, f->etcd_db);
+        if (r > 0) {
+            f->error = xasprintf("at revision %" PRId64 ", etcd has revoked a lease and kept a key "
+                                 "that is older than its grant",
+                                 d[done].main);
+            return -EBADMSG;
+        }
+    }
+    if (done > 0) {
+        f->deletions.len -= done * sizeof(*d);
+        memmove(f->deletions.data, d + done, f->deletions.len);
+    }
+    return 0;
+}
+
 /* etcd 3.4 keeps only its keys in step with its index. */
-static int compare(struct follower *f, const struct etcd_view *v)
+static int compare(struct follower *f, struct etcd_view *v)
 {
     size_t skipped = v->index - f->facts_index, offset = skipped * sizeof(struct facts);
     struct facts own;
@@ -123,7 +165,7 @@ static int compare(struct follower *f, const struct etcd_view *v)
     assert(offset < f->facts.len);
     memcpy(&own, f->facts.data + offset, sizeof(own));
     if (own.revision != v->revision ||
-        (f->t.is_3_5_or_later &&
+        (f->t.rules.is_3_5_or_later &&
          (own.lease_count != v->lease_count || own.auth_revision != v->auth_revision))) {
         f->error = xasprintf("at entry %" PRIu64 ", etcd has revision %" PRId64 ", %" PRIu64
                              " leases and auth revision %" PRIu64 ", but the copy has %" PRId64
@@ -135,7 +177,7 @@ static int compare(struct follower *f, const struct etcd_view *v)
     f->facts.len -= offset;
     memmove(f->facts.data, f->facts.data + offset, f->facts.len);
     f->facts_index += skipped;
-    return 0;
+    return compare_deletions(f, v);
 }
 
 /* ---- the first state ---- */
@@ -172,11 +214,11 @@ static int open_log(struct follower *f, uint64_t below)
     return e == 0 ? etcd_log_open_live(t->place.wal, t->snapshot.index, &t->log, &f->error) : e;
 }
 
-/* Opening the replica has attached all keys to their leases, which the running etcd may not have. */
 static void begin_following(struct follower *f)
 {
     takeover_note_revision(&f->t, replica_kv(f->replica));
-    etcd_orphans_find(&f->t.log, f->t.index, replica_kv(f->replica), &f->t.doubtful_leases);
+    kv_set_lease_observer(replica_kv(f->replica), note_revocation, f);
+    buf_clear(&f->deletions);
     log_tail_clear(&f->tail);
     buf_clear(&f->facts);
     f->facts_index = f->t.index;
@@ -293,7 +335,7 @@ static int resume(struct follower *f)
     e = etcd_view_take(&view, f->etcd_db);
     if (e != 0)
         return fail(f, e, f->etcd_db);
-    t->is_3_5_or_later = etcd_db_is_3_5_or_later(&view.db);
+    takeover_read_release(t, &view.db);
     t->index = f->noted_index = state.applied_index;
     t->term = state.applied_term;
     e = check_log_continues(f);

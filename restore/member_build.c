@@ -11,6 +11,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
+#include "lib/datadir/uncompared.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/util/tree.h"
@@ -242,6 +243,10 @@ static int complete(struct build *b, const char *member_dir)
 
     if (e == 0)
         e = write_identity(b, member_dir);
+    /* Restored members need no comparison, because their chain hashes begin with that of the file. */
+    if (e == 0 && !b->args->is_restore &&
+        (e = finding_write(member_dir, DATA_UNCOMPARED, UNCOMPARED_MIGRATION, true)) != 0)
+        fail(b, e, member_dir);
     if (e == 0 && ((e = tree_sync(member_dir)) != 0 || (e = tree_sync(b->args->dir)) != 0))
         fail(b, e, b->args->dir);
     return e;

@@ -23,7 +23,6 @@
 #include "restore/etcd_first_write.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_members.h"
-#include "restore/etcd_orphans.h"
 #include "restore/etcd_snapshot.h"
 #include "restore/etcd_tree.h"
 #include "restore/member_build.h"
@@ -60,6 +59,12 @@ static int lock_db(struct takeover *t, const char *path)
     return e;
 }
 
+void takeover_read_release(struct takeover *t, const struct bbolt *db)
+{
+    t->rules =
+        etcd_rules_of(t->args->etcd_version, etcd_db_is_3_5_or_later(db), t->args->election_ms);
+}
+
 int takeover_open_db(struct takeover *t, const char *path)
 {
     CLEANUP(freep) char *why = NULL;
@@ -75,7 +80,7 @@ int takeover_open_db(struct takeover *t, const char *path)
         *t->error = xasprintf("%s: %s", path, why != NULL ? why : strerror(-e));
         return e;
     }
-    t->is_3_5_or_later = etcd_db_is_3_5_or_later(&t->file.db);
+    takeover_read_release(t, &t->file.db);
     root = bbolt_root(&t->file.db);
     if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_META]), &meta) == 0 &&
         bbolt_get(&meta, BYTES_LIT("consistent_index"), &value) == 0 &&
@@ -225,7 +230,7 @@ static int execute(struct takeover *t, struct etcd_tree *tree, uint64_t index, c
 {
     int r = 0;
 
-    tree->refuses_dir_update = t->is_3_5_or_later;
+    tree->refuses_dir_update = t->rules.is_3_5_or_later;
     for (uint64_t i = t->snapshot.index + 1; i <= index && r == 0; i++) {
         const struct etcd_entry *e = etcd_log_find(&t->log, i);
 
@@ -257,7 +262,7 @@ static int fill_v2(void *user, struct v2_store *store, struct lease_table *lease
     /* by which v2_store_begin knows that it was taken over */
     store->index = MAX(store->index, (uint64_t)V2_FIRST_INDEX + 1);
     /* In a configuration file of etcd 3.4, enable-grpc-gateway is false by default. */
-    store->json_off = t->args->is_json_unset && !t->is_3_5_or_later;
+    store->json_off = t->args->is_json_unset && !t->rules.is_3_5_or_later;
     return r;
 }
 
@@ -266,44 +271,30 @@ int takeover_advance_tree(struct takeover *t)
     return execute(t, &t->tree, t->index, t->error);
 }
 
-struct etcd_rules takeover_rules(const struct takeover *t)
-{
-    struct etcd_rules rules =
-        etcd_rules_of(t->args->etcd_version, t->is_3_5_or_later, t->args->election_ms);
-
-    rules.doubtful_leases = &t->doubtful_leases;
-    rules.stored_up_to = t->stored_up_to;
-    return rules;
-}
-
 void takeover_note_revision(struct takeover *t, const struct kv *kv)
 {
     struct kv_state state;
 
     kv_get_state(kv, &state);
     t->first_revision = state.revision;
-    t->stored_up_to = t->is_3_5_or_later ? t->index : UINT64_MAX;
 }
 
 int takeover_check_entry(struct takeover *t, struct kv *kv, uint64_t index, struct bytes payload,
                          int outcome)
 {
-    struct etcd_rules rules = takeover_rules(t);
-    int r = etcd_rules_check(&rules, kv, index, payload, outcome, t->error);
+    int r = etcd_rules_check(&t->rules, kv, index, payload, outcome, t->error);
     struct kv_state state;
 
     kv_get_state(kv, &state);
     if (r != 0 || t->first_revision == 0 || state.revision == t->first_revision)
         return r;
     t->first_revision = 0;
-    t->stored_up_to = MIN(t->stored_up_to, index);
-    return etcd_first_write_check(&rules, &t->log, index, t->error);
+    return etcd_first_write_check(&t->rules, &t->log, index, t->error);
 }
 
 int takeover_rehearse(struct takeover *t, struct kv *kv)
 {
     CLEANUP(buf_fini) struct buf payload = BUF_INIT;
-    struct etcd_rules rules = takeover_rules(t);
     const struct etcd_entry *e;
     int r = 0;
 
@@ -313,7 +304,8 @@ int takeover_rehearse(struct takeover *t, struct kv *kv)
 
         buf_clear(&payload);
         if (etcd_entry_may_change_v3(e) &&
-            (r = etcd_entry_carry(e, &(struct etcd_v2_effect){0}, rules, &payload, t->error)) != 0)
+            (r = etcd_entry_carry(e, &(struct etcd_v2_effect){0}, t->rules, &payload, t->error)) !=
+                0)
             return r;
         entry.data = buf_bytes(&payload);
         r = kv_apply(kv, &entry, NULL);
@@ -329,7 +321,6 @@ static int rehearse(void *user, struct kv *kv)
 {
     struct takeover *t = user;
 
-    etcd_orphans_find(&t->log, t->index, kv, &t->doubtful_leases);
     takeover_note_revision(t, kv);
     return takeover_rehearse(t, kv);
 }
@@ -347,7 +338,7 @@ int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct 
             "any key by API 3, and stop it");
         r = -EBADMSG;
     }
-    return r == 0 ? etcd_entry_carry(e, &v2, takeover_rules(t), payload, ret_error) : r;
+    return r == 0 ? etcd_entry_carry(e, &v2, t->rules, payload, ret_error) : r;
 }
 
 /* What the database does not have yet goes into the new log as it is in the old one, committed or not: raft
@@ -482,7 +473,6 @@ void takeover_init(struct takeover *t, const struct takeover_args *args, char **
 void takeover_fini(struct takeover *t)
 {
     buf_fini(&t->encoded_members);
-    hmap_fini(&t->doubtful_leases);
     etcd_tree_fini(&t->tree);
     v2_store_fini(&t->keys);
     store_members_fini(&t->members);

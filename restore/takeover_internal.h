@@ -3,7 +3,6 @@
 #define CONCLAVE_RESTORE_TAKEOVER_INTERNAL_H
 
 #include "lib/bbolt/snapshot_file.h"
-#include "lib/util/hmap.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_rules.h"
 #include "restore/etcd_snapshot.h"
@@ -23,7 +22,7 @@ struct takeover {
     char **error;
     int lock_fd;
     struct snapshot_file file;
-    bool is_3_5_or_later;
+    struct etcd_rules rules;       /* of takeover_read_release */
     struct etcd_snapshot snapshot; /* the newest, of API 2 */
     struct etcd_log log;
     uint64_t index, term; /* the last entry that the database has */
@@ -34,21 +33,19 @@ struct takeover {
     struct etcd_tree tree; /* as of the entry that is being carried */
     struct v2_store keys;
     uint64_t carried_count;
-    struct hmap doubtful_leases; /* of etcd_orphans_find, as of the import */
-    int64_t first_revision;      /* of the keyspace before any entry; 0 once it has a later one */
-    uint64_t stored_up_to;       /* as in etcd_rules; for 3.4, the first write tells it */
+    int64_t first_revision; /* of the keyspace before any entry; 0 once it has a later one */
 };
 
 void takeover_init(struct takeover *t, const struct takeover_args *args, char **error);
 void takeover_fini(struct takeover *t);
 void takeover_read_clock(struct takeover *t);
 
+void takeover_read_release(struct takeover *t, const struct bbolt *db);
 int takeover_open_db(struct takeover *t, const char *path);
 /* With database, snapshot and log open: finds index, term and members, and loads the tree. */
 int takeover_find_state(struct takeover *t);
 /* Brings the tree from the snapshot to t->index. */
 int takeover_advance_tree(struct takeover *t);
-struct etcd_rules takeover_rules(const struct takeover *t);
 /* Call it before `kv` applies its first entry. */
 void takeover_note_revision(struct takeover *t, const struct kv *kv);
 /* Call it after `kv` has applied a carried entry. Refuses one whose effect in etcd may be another. */

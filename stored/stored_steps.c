@@ -80,6 +80,7 @@ void stored_steps_turn(void *user)
     stored_quota_compact_work(s->quota_compact);
     stored_reclaim_work(s->reclaim);
     stored_scrub_work(s->scrub);
+    stored_contents_work(s->contents);
     stored_usage_work(s->usage);
 }
 

@@ -24,6 +24,7 @@
 #include "lib/util/same_file.h"
 #include "lib/datadir/format.h"
 #include "lib/datadir/member_files.h"
+#include "lib/datadir/uncompared.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/takeover.h"
@@ -281,6 +282,23 @@ const char *datadir_displaced(const struct datadir *d)
     return d->wal_fd >= 0 && file_is_displaced(d->wal_fd, d->wal_path) ? d->wal_path : NULL;
 }
 
+/* Releases up to 0.3.0 replace the note with one that lacks this line, so a downgrade shows too. Returns
+ * the line, or nothing if the next start has to try again. */
+static const char *request_comparison(const struct datadir *d)
+{
+    CLEANUP(freep) char *compares = note_value(d, "compares");
+    CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, d->path);
+    int r = 0;
+
+    if (compares == NULL && datadir_has(member, DATA_RAFTD_LOCK))
+        r = finding_write(member, DATA_UNCOMPARED, "", true);
+    if (r < 0)
+        log_error("cannot write %s/" DATA_UNCOMPARED ": %s; this member will request the "
+                  "comparison that follows an upgrade only at its next start",
+                  member, strerror(-r));
+    return r < 0 ? "" : "compares=1\n";
+}
+
 int datadir_note(struct datadir *d)
 {
     CLEANUP(freep) char *before = note_value(d, "generation");
@@ -294,8 +312,8 @@ int datadir_note(struct datadir *d)
     clock_gettime(CLOCK_REALTIME, &now);
     /* seconds leave room for 2^20 generations each and stay below 2^63 for ever */
     d->generation = MAX(reserved, (uint64_t)now.tv_sec << 20);
-    text = xasprintf("pid=%ld\ngeneration=%" PRIu64 "\n", (long)getpid(),
-                     d->generation + generation_block);
+    text = xasprintf("pid=%ld\ngeneration=%" PRIu64 "\n%s", (long)getpid(),
+                     d->generation + generation_block, request_comparison(d));
     len = strlen(text);
     /* The text is written in place, which works on a full disk and never leaves an empty file. */
     if (pwrite(d->file_fd, text, len, 0) != (ssize_t)len)

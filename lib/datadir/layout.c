@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "lib/datadir/predecessors.h"
+#include "lib/datadir/uncompared.h"
 #include "lib/util/macros.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -52,6 +53,7 @@ const struct datadir_entry datadir_entries[] = {
     {IN_MEMBER(DATA_FORKED), .writer = "raftd"},
     {IN_MEMBER(DATA_REVOKED), .writer = "raftd"},
     {IN_MEMBER(DATA_REPAIRS), .writer = "raftd"},
+    {IN_MEMBER(DATA_UNCOMPARED), .writer = "supervisor, restore, raftd"},
     {IN_MEMBER(DATA_TIMES), .writer = "stored"},
     {IN_MEMBER(DATA_DB), .writer = "stored"},
     {IN_DB(DATA_SYNCED), .writer = "stored"},

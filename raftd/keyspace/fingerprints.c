@@ -60,10 +60,11 @@ bool fingerprints_judge(const struct fingerprint_report *voters, size_t count,
     }
     if (count == 0 || own->told.index == 0)
         return false;
-    *ret = (struct fingerprint_verdict){0};
+    *ret = (struct fingerprint_verdict){.counts_differ = counts_differ};
     /* With equal counts the cause is unknown, and only a majority may overrule a member. */
-    if (!is_same(&best.report->told, &own->told) && (counts_differ || best.same * 2 > count))
-        *ret = (struct fingerprint_verdict){.reference = best.report->member_id,
-                                            .is_next = is_last || !is_voter};
+    if (!is_same(&best.report->told, &own->told) && (counts_differ || best.same * 2 > count)) {
+        ret->reference = best.report->member_id;
+        ret->is_next = is_last || !is_voter;
+    }
     return true;
 }

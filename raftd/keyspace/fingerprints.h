@@ -26,6 +26,7 @@ struct fingerprint_report {
 struct fingerprint_verdict {
     uint64_t reference; /* the voter whose keyspace should replace the own one; 0: none */
     bool is_next;       /* Voters are repaired one at a time, and no other one comes first. */
+    bool counts_differ;
 };
 
 /* `own` may be that of a learner. Returns false unless all fingerprints are of the same entry and

@@ -18,6 +18,8 @@
 #include "raftd/self.h"
 
 enum { HASH_EVERY_TICKS = 10, HASH_RING = 4096 };
+/* Releases up to 0.3.0 have only these bits of a contents hash. The others cover the leases. */
+static const uint64_t earlier_contents_mask = (UINT64_C(1) << 33) - 1;
 
 struct hashes {
     struct hashes_args args;
@@ -26,6 +28,7 @@ struct hashes {
     struct proto_fingerprint fingerprint;
     bool fingerprint_is_final;
     uint64_t reference; /* as of the last fingerprints that could be judged */
+    bool counts_agree;  /* likewise */
     struct {
         uint64_t index, hash;
     } hashes[HASH_RING];
@@ -164,6 +167,7 @@ static bool judge_fingerprints(struct hashes *h)
     if (!fingerprints_judge(voters, count, &own, &verdict))
         return false;
     h->reference = verdict.reference;
+    h->counts_agree = !verdict.counts_differ;
     return verdict.is_next;
 }
 
@@ -174,8 +178,7 @@ static void tell_hashes(struct hashes *h)
 {
     struct peer_hash m = {.index = h->applied_index,
                           .chain_hash = h->chain_hash,
-                          .contents_index = h->contents.index,
-                          .contents_hash = h->contents.hash};
+                          .contents_index = h->contents.index};
 
     if (h->applied_index == 0)
         return;
@@ -188,6 +191,10 @@ static void tell_hashes(struct hashes *h)
         b = peers_begin(h->args.peers, h->args.members->list[i].id, PEER_LANE_MAIN, PEER_HASH);
         if (b == NULL)
             continue;
+        m.contents_hash = h->contents.hash;
+        if (peers_lacks(h->args.peers, h->args.members->list[i].id,
+                        PEER_HEADER_KNOWS_RESERVED_LEASES))
+            m.contents_hash &= earlier_contents_mask;
         m.fingerprint = peers_knows_repair(h->args.peers, h->args.members->list[i].id)
                             ? h->fingerprint
                             : (struct proto_fingerprint){0};
@@ -286,7 +293,7 @@ void hashes_reset(struct hashes *h)
     h->contents = (struct proto_contents){0};
     h->fingerprint = (struct proto_fingerprint){0};
     h->reference = 0;
-    h->diverged = false;
+    h->diverged = h->counts_agree = false;
 }
 
 /* ---- results ---- */
@@ -343,12 +350,24 @@ size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)
 
 struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id)
 {
-    if (id == h->args.self->member_id)
-        return h->contents;
+    struct proto_contents told =
+        id == h->args.self->member_id ? h->contents : (struct proto_contents){0};
+
     for (size_t i = 0; i < h->peer_hash_count; i++)
         if (h->peer_hashes[i].id == id)
-            return h->peer_hashes[i].contents;
-    return (struct proto_contents){0};
+            told = h->peer_hashes[i].contents;
+    for (size_t i = 0; i < h->peer_hash_count; i++) {
+        struct proto_contents other = h->peer_hashes[i].contents;
+
+        if (other.index == told.index && other.hash != 0 && other.hash <= earlier_contents_mask)
+            told.hash &= earlier_contents_mask;
+    }
+    return told;
+}
+
+bool hashes_counts_agree(const struct hashes *h)
+{
+    return h->counts_agree;
 }
 
 uint64_t hashes_reference(const struct hashes *h)

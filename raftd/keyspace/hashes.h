@@ -1,7 +1,7 @@
 /*
  * Exchanges hashes with the other members. The chain hash covers the executed entries, and
  * tells each member by itself whether it differs from most others. The contents hash covers
- * everything in the keyspace; it is only collected here, and upkeep/corruption.h judges it.
+ * everything in the keyspace; it is only collected here, and upkeep/ judges it.
  * The fingerprint covers some state that neither of them does (fingerprints.h).
  */
 #ifndef CONCLAVE_RAFTD_KEYSPACE_HASHES_H
@@ -51,8 +51,11 @@ uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 bool hashes_diverged(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);
-/* The newest contents hash of any member, this one included. It is all zero if there is none. */
+/* The newest contents hash of any member, this one included. It is all zero if there is none. If a
+ * member of an earlier release has hashed the same entry, it covers only what that member's does. */
 struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id);
+/* Whether the voters' fingerprints have been judged, and had the same count of grants. */
+bool hashes_counts_agree(const struct hashes *h);
 /* The voter whose keyspace should replace this member's, by the fingerprints; 0: none. */
 uint64_t hashes_reference(const struct hashes *h);
 /* Whether the keyspace is to be discarded now. If so, no newer fingerprint is reported until stored

@@ -17,6 +17,7 @@
 #include "raftd/repair/refetch.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/self.h"
+#include "raftd/upkeep/comparison.h"
 
 struct divergence {
     struct divergence_args args;
@@ -55,34 +56,6 @@ static bool chain_is_outvoted(const struct divergence *d)
                      condition_confirmed_index(d->args.condition, ids[i]) >=
                          hashes_differs_since(d->args.hashes, ids[i]);
     return is_majority(d, confirmed);
-}
-
-static size_t count_contents(const struct divergence *d, struct proto_contents wanted)
-{
-    size_t count = 0;
-
-    for (size_t i = 0; i < d->args.members->count; i++) {
-        const struct raftd_member *m = &d->args.members->list[i];
-        struct proto_contents told = hashes_contents_of(d->args.hashes, m->id);
-
-        count += !m->removed && told.index == wanted.index && told.hash == wanted.hash;
-    }
-    return count;
-}
-
-static bool contents_are_outvoted(const struct divergence *d)
-{
-    struct proto_contents own = hashes_contents_of(d->args.hashes, d->args.self->member_id);
-
-    for (size_t i = 0; own.hash != 0 && i < d->args.members->count; i++) {
-        struct proto_contents told =
-            hashes_contents_of(d->args.hashes, d->args.members->list[i].id);
-
-        if (told.index == own.index && told.hash != 0 && told.hash != own.hash &&
-            is_majority(d, count_contents(d, told)))
-            return true;
-    }
-    return false;
 }
 
 /* A keyspace is given up for another one only while that leaves every other voter serving. */
@@ -135,7 +108,7 @@ void divergence_tick(struct divergence *d)
         return;
     if (chain_is_outvoted(d))
         refetch_discard(d->args.refetch, "its chain hash differs from that of the majority");
-    else if (contents_are_outvoted(d))
+    else if (comparison_is_lost(d->args.comparison))
         refetch_discard(d->args.refetch, "its contents differ from those of the majority");
     else if (fingerprint_is_outranked(d))
         refetch_discard(

@@ -7,6 +7,7 @@
 
 #include <stddef.h>
 
+struct comparison;
 struct condition;
 struct divergence;
 struct hashes;
@@ -24,6 +25,7 @@ struct divergence_args {
     struct stored_link *stored;
     struct hashes *hashes;
     struct proposer *proposer;
+    const struct comparison *comparison;
     struct repair_history *history;
     struct condition *condition;
     struct refetch *refetch;

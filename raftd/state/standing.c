@@ -123,6 +123,8 @@ static enum member_state decide(const struct standing *s, const struct standing_
         return MEMBER_STARTING;
     if (f->applied_index < f->replay_index)
         return MEMBER_REPLAYING;
+    if (f->awaits_comparison)
+        return is_alone(s, f) ? MEMBER_IN_DOUBT : MEMBER_JOINING;
     if (f->keyspace_has_served)
         return state_once_served(s, f);
     return f->is_named ? state_after_start(s, f) : MEMBER_JOINING;

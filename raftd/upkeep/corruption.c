@@ -15,20 +15,15 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/members/table.h"
-#include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peers.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/self.h"
 #include "raftd/upkeep/contents.h"
 
-enum { UPGRADE_CHECK_PAUSE_MS = 5000 }; /* at first; it doubles while a member fails to respond */
-
 struct corruption {
     struct corruption_args args;
     uint64_t contents_judged; /* the index of the newest comparison that is over */
     uint64_t corrupt_checked_ms;
-    /* Since a member of 0.3.0 was last connected; the pause is 0 if no comparison is due. */
-    uint64_t upgrade_pause_ms, upgrade_checked_ms, upgrade_contents;
 };
 
 struct corruption *corruption_new(const struct corruption_args *args)
@@ -44,7 +39,7 @@ void corruption_free(struct corruption *c)
     free(c);
 }
 
-static void propose_corrupt(struct corruption *c, uint64_t member_id)
+void corruption_raise_alarm(struct corruption *c, uint64_t member_id)
 {
     CLEANUP(buf_fini) struct buf body = BUF_INIT; /* etcdserverpb.AlarmRequest */
 
@@ -86,7 +81,7 @@ static bool compare_contents(struct corruption *c, bool late)
         answered += contents_answered(&list[i], index);
         odd += list[i].is_odd;
         if (list[i].is_odd)
-            propose_corrupt(c, list[i].member_id);
+            corruption_raise_alarm(c, list[i].member_id);
     }
     log_info("compared what %zu of %zu members hold as of entry %" PRIu64 ": %zu differ", answered,
              count, index, odd);
@@ -99,11 +94,11 @@ static void raise_for_chains(struct corruption *c)
     size_t count = hashes_list_different(c->args.hashes, ids);
 
     if (hashes_diverged(c->args.hashes)) {
-        propose_corrupt(c, c->args.self->member_id);
+        corruption_raise_alarm(c, c->args.self->member_id);
         return;
     }
     for (size_t i = 0; i < count; i++)
-        propose_corrupt(c, ids[i]);
+        corruption_raise_alarm(c, ids[i]);
 }
 
 void corruption_on_contents(struct corruption *c, const struct proto_contents *m)
@@ -114,48 +109,12 @@ void corruption_on_contents(struct corruption *c, const struct proto_contents *m
     hashes_note_contents(c->args.hashes, m);
 }
 
-/* Any member may ask, because the leader may be the one that was upgraded last. */
-static void compare_after_upgrade(struct corruption *c, uint64_t now)
-{
-    uint64_t index = hashes_contents_of(c->args.hashes, c->args.self->member_id).index;
-    bool is_ready = true, is_done = index > c->upgrade_contents;
-
-    for (size_t i = 0; i < c->args.members->count; i++) {
-        uint64_t id = c->args.members->list[i].id;
-        struct contents_answer a;
-
-        if (c->args.members->list[i].removed)
-            continue;
-        answer_of(c, id, &a);
-        if (peers_lacks(c->args.peers, id, PEER_HEADER_KNOWS_RESERVED_LEASES)) {
-            /* After 0.1.0 the fingerprints decide, and a majority may be wrong. */
-            c->upgrade_pause_ms =
-                peers_knows_repair(c->args.peers, id) ? UPGRADE_CHECK_PAUSE_MS : 0;
-            c->upgrade_checked_ms = now;
-            c->upgrade_contents = index;
-            return;
-        }
-        is_ready = is_ready && a.is_up && (a.told.index == 0 || a.told.hash != 0);
-        is_done = is_done && contents_answered(&a, index);
-    }
-    if (is_done)
-        c->upgrade_pause_ms = 0;
-    if (!is_ready)
-        c->upgrade_checked_ms = now;
-    if (c->upgrade_pause_ms == 0 || now - c->upgrade_checked_ms < c->upgrade_pause_ms)
-        return;
-    c->upgrade_pause_ms *= 2;
-    c->upgrade_checked_ms = now;
-    proposer_propose_own(c->args.proposer, PROTO_KIND_CONTENTS, BYTES_EMPTY);
-}
-
 void corruption_tick(struct corruption *c)
 {
     const struct raftd_self *self = c->args.self;
     uint64_t now = self_now_ms(self);
     bool due = now - c->corrupt_checked_ms >= self->conf->corrupt_check_ns / 1000000;
 
-    compare_after_upgrade(c, now);
     if (self->conf->corrupt_check_ns == 0 || !consensus_is_leader(c->args.consensus) ||
         !compare_contents(c, due) || !due)
         return;

@@ -1,12 +1,11 @@
 /*
  * The leader's periodic check for corruption. Every corrupt-check-time it asks all members for a
  * contents hash, and raises the CORRUPT alarm for members whose contents or chain differ.
- *
- * Members of 0.3.0 can differ in keys although their chains are equal (stored/kv/kv_orphans.h). So the
- * hashes are also asked for when the last of them has been upgraded. An outvoted member repairs itself.
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_CORRUPTION_H
 #define CONCLAVE_RAFTD_UPKEEP_CORRUPTION_H
+
+#include <stdint.h>
 
 struct consensus;
 struct corruption;
@@ -31,5 +30,7 @@ void corruption_free(struct corruption *c);
 /* Takes stored's CONTENTS. */
 void corruption_on_contents(struct corruption *c, const struct proto_contents *m);
 void corruption_tick(struct corruption *c);
+/* Proposes the CORRUPT alarm for a member, once. */
+void corruption_raise_alarm(struct corruption *c, uint64_t member_id);
 
 #endif

@@ -24,6 +24,7 @@
 #include "raftd/requests/proposer.h"
 #include "raftd/requests/reads.h"
 #include "raftd/self.h"
+#include "raftd/upkeep/comparison.h"
 
 struct publisher {
     struct publisher_args args;
@@ -185,7 +186,7 @@ static void note_published(struct publisher *p, const char *name)
 {
     const struct raftd_self *self = p->args.self;
 
-    if (p->publish_at_ms == UINT64_MAX)
+    if (p->publish_at_ms == UINT64_MAX || comparison_is_awaited(p->args.comparison))
         return;
     p->publish_at_ms = UINT64_MAX;
     p->is_claiming = false;

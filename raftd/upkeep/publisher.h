@@ -9,6 +9,7 @@
 #include <stdint.h>
 
 struct changes;
+struct comparison;
 struct consensus;
 struct feed;
 struct proposer;
@@ -25,12 +26,14 @@ struct publisher_args {
     struct proposer *proposer;
     struct reads *reads;
     struct changes *changes;
+    const struct comparison *comparison;
 };
 
 struct publisher *publisher_new(const struct publisher_args *args);
 void publisher_free(struct publisher *p);
 /* A member is ready when its attributes are published and it has applied everything that the
- * cluster had committed when this process started. To be called once per turn. */
+ * cluster had committed when this process started, and no comparison is awaited. To be called once
+ * per turn. */
 void publisher_check_ready(struct publisher *p);
 /* The read index that stands for that moment; 0: it is not known yet. */
 uint64_t publisher_start_index(const struct publisher *p);

@@ -46,7 +46,8 @@ void lease_host_get_role(const struct stored_leases *leases, struct lease_role *
     if (!stored_raftd_has_role(raftd))
         return;
     ret->term = role->term;
-    ret->leads = role->state == PROTO_RAFT_LEADER;
+    /* No lease may run out while a migrated cluster compares its contents and takes no keep-alive. */
+    ret->leads = role->state == PROTO_RAFT_LEADER && role->member_state != MEMBER_JOINING;
     ret->has_leader = role->leader_id != 0;
     ret->all_upgraded = role->all_upgraded;
 }

@@ -1,6 +1,6 @@
 /*
- * Reads the tree of API 2 from memory and then every version from the engine. No client waits, so
- * the slices are short and have pauses between them.
+ * Reads the tree of API 2 from memory and then every version from the engine. The slices are
+ * short, and have pauses between them unless the member serves nobody before it has the result.
  *
  * The tree counts only once the cluster has begun to write by API 2. That happens at the same entry
  * everywhere, and raftd admits no member of a release without API 2 afterwards.
@@ -46,6 +46,7 @@ struct stored_contents {
     struct v2_state tree;
     bool tree_is_read;
     uint32_t tree_crc;
+    uint64_t lease_count;
     struct loop_timer *timer;
 };
 
@@ -100,7 +101,7 @@ static uint32_t add_response(uint32_t crc, struct bytes response)
     return crc32c(crc, b.data, b.len);
 }
 
-static void on_timer(void *user)
+static void work_slice(void *user)
 {
     struct stored_contents *contents = user;
     CLEANUP(buf_fini) struct buf response = BUF_INIT; /* HashKVResponse without its header */
@@ -121,10 +122,23 @@ static void on_timer(void *user)
         stored_turn_fatal(contents->args.turn, "the engine cannot be read");
         return;
     }
-    /* Bit 32 keeps the hash from being 0, which tells raftd that the reading is under way. */
+    /* Bit 32 keeps the hash from being 0, which tells raftd that the reading is under way. The bits
+     * above it are 0 only in earlier releases (raftd/keyspace/hashes.c). */
     tell(contents, contents->index,
-         1ULL << 32 | add_response(contents->tree_crc, buf_bytes(&response)));
+         contents->lease_count << 34 | 3ULL << 32 |
+             add_response(contents->tree_crc, buf_bytes(&response)));
     end(contents);
+}
+
+void stored_contents_work(struct stored_contents *contents)
+{
+    if (contents->hash == NULL ||
+        stored_raftd_role(contents->args.raftd)->member_state != MEMBER_JOINING)
+        return;
+    work_slice(contents);
+    /* Otherwise a turn follows when the engine has read. */
+    if (contents->hash != NULL && !kv_hash_waits(contents->hash))
+        stored_turn_request(contents->args.turn);
 }
 
 static void begin_tree(struct stored_contents *contents)
@@ -145,12 +159,15 @@ void stored_contents_begin(struct stored_contents *contents, uint64_t index)
 {
     static const struct kv_header nobody = {0};
     uint64_t pause_ms = PAUSE_MS * 1000 / MIN(processors_usable(), 1000U);
+    struct kv_stats stats;
     int r;
 
     end(contents);
     r = kv_hash_new(stored_state_kv(contents->args.state), 0, &nobody, &contents->hash);
     assert(r == OUT_OK); /* the present is never compacted away */
     contents->index = index;
+    kv_get_stats(stored_state_kv(contents->args.state), &stats);
+    contents->lease_count = stats.lease_count;
     begin_tree(contents);
     tell(contents, index, 0);
     loop_timer_start(contents->timer, pause_ms, pause_ms);
@@ -174,7 +191,8 @@ struct stored_contents *stored_contents_new(const struct stored_contents_args *a
     struct stored_contents *contents = xcalloc(1, sizeof(*contents));
 
     contents->args = *args;
-    contents->timer = loop_timer_new(contents->args.loop, "hash of everything", on_timer, contents);
+    contents->timer =
+        loop_timer_new(contents->args.loop, "hash of everything", work_slice, contents);
     return contents;
 }
 

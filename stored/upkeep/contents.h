@@ -28,6 +28,8 @@ void stored_contents_free(struct stored_contents *contents);
 
 /* Starts a hash as of `index`, the entry executed last. An unfinished hash is given up. */
 void stored_contents_begin(struct stored_contents *contents, uint64_t index);
+/* Call this in each turn. */
+void stored_contents_work(struct stored_contents *contents);
 /* Call this before the state closes. */
 void stored_contents_give_up(struct stored_contents *contents);
 

@@ -39,7 +39,6 @@ struct stored_orphans {
     struct buf proposed;      /* the last txn */
     struct loop_timer *timer; /* runs while there is work */
     struct log_pace pace;
-    bool has_compared;
 };
 
 static void respond(struct stored_orphans *orphans, struct waiting_grant *w, int outcome)
@@ -82,17 +81,6 @@ static int64_t find_urgent(const struct stored_orphans *orphans, struct kv *kv)
                                                                                : granted;
 }
 
-static void compare_once(struct stored_orphans *orphans, struct kv *kv)
-{
-    struct stored_raftd *raftd = orphans->args.raftd;
-
-    if (orphans->has_compared || !stored_raftd_is_up(raftd) || !stored_raftd_has_leader(raftd))
-        return;
-    orphans->has_compared = true;
-    if (stored_raftd_role(raftd)->has_others && kv_orphans_any(kv) != 0)
-        stored_raftd_propose_own(raftd, 0, PROTO_KIND_CONTENTS, BYTES_EMPTY);
-}
-
 void stored_orphans_work(struct stored_orphans *orphans)
 {
     struct kv *kv = stored_state_kv(orphans->args.state);
@@ -102,7 +90,6 @@ void stored_orphans_work(struct stored_orphans *orphans)
 
     if (kv == NULL)
         return;
-    compare_once(orphans, kv);
     urgent = find_urgent(orphans, kv);
     if (urgent == 0 && list_empty(&orphans->waiting))
         return;

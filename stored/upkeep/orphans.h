@@ -6,9 +6,6 @@
  * fewer, so it has none when the grant is applied. A grant from etcd's log has not asked, and its
  * orphans are cleared as soon as it has been applied. A member of 0.3.0 does not ask either, so all
  * orphans are cleared as soon as one is connected.
- *
- * If members of 0.3.0 have disagreed about the end of a lease, those that kept its keys have orphans.
- * A store that starts with some therefore has the members compare their contents.
  */
 #ifndef CONCLAVE_STORED_UPKEEP_ORPHANS_H
 #define CONCLAVE_STORED_UPKEEP_ORPHANS_H

@@ -349,7 +349,7 @@ def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
                 until("the member has only etcd's key", lambda c=client: c.get("key")[0] and not c.get("txn")[0], 60, despite=RpcError)
 
 
-@options(cases=["rolling", "all-at-once"], **WITH_RELEASE)
+@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority"], **WITH_RELEASE)
 def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> None:
     """The lease has a second key, so the revisions and chain hashes are equal. A put even leaves no key without its lease."""
     lease = 0x1122334402
@@ -362,27 +362,38 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
                 found.append(sum(kv.version for kv in client.range(key).kvs))
         return found
 
-    with Cluster(3) as cluster:
-        start_with_orphans(cluster, [lease], released())
+    def restart_all_as(target: Target) -> None:
+        for member in cluster.members:
+            member.stop()
+            member.target = target
+        cluster.start()
+
+    with Cluster(2 if upgrade == "no-majority" else 3) as cluster:
+        start_with_orphans(cluster, [lease], cluster.target if upgrade == "after-a-downgrade" else released())
+        if upgrade == "after-a-downgrade":
+            restart_all_as(released())
         with cluster.members[0].client(wait_for_ready=True) as client:
             grant(client, lease)
             client.put("attached", "v", lease)
             versions()  # All members have applied the grant.
-            restart_as(cluster.members[2], released())
+            restart_as(cluster.members[-1], released())
             revoke(client, lease)
-            if upgrade == "rolling":
-                client.put(key, "again")
-        kept = 2 if upgrade == "rolling" else 1
-        expect("the key's versions under 0.3.0", versions(), [kept, kept, kept - 1])
+            client.put(key, "again")
+        expect("the key's versions under 0.3.0", versions(), [2] * (len(cluster.members) - 1) + [1])
         if upgrade == "rolling":
             for member in cluster.members:
                 restart_as(member, cluster.target)
         else:
-            for member in cluster.members:
-                member.stop()
-                member.target = cluster.target
-            cluster.start()
-        until("the members agree", lambda: versions() == [kept] * 3, 60, despite=RpcError, pause_s=0.5)
+            restart_all_as(cluster.target)
+        if upgrade == "all-at-once":  # The comparison is still due after a restart.
+            restart_all_as(cluster.target)
+        if upgrade == "no-majority":
+            with cluster.client() as client:
+                until("writes are refused", lambda: "corrupt cluster" in (error_of(client.put, "any") or ""), 60, pause_s=0.5)
+            return
+        until("the members agree", lambda: versions() == [2] * 3, 60, despite=RpcError, pause_s=0.5)
+        until("no comparison is due", lambda: not any(
+            os.path.exists(f"{m.data_dir}/member/uncompared") for m in cluster.members[:2]), 60)
 
 
 @options(not_on_etcd="etcd runs the calls of a connection in any order")

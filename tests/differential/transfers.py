@@ -70,10 +70,6 @@ def migration(search, steps=150):
     with the database from before these requests, as after a crash. So they are only in the log."""
     search.enable_auth()
     (etcd,) = search.etcd.members
-    # A failed grant in the log would otherwise look like a grant after its keys, which refuses a migration.
-    for kv in search.must(api.RangeRequest(**api.ALL)).kvs:
-        if kv.lease:
-            search.send(api.PutRequest(key=kv.key, value=kv.value, lease=kv.lease))
     search.must(api.PutRequest(key=b"c"))  # etcd 3.4 would repeat the entries after the last revision.
     search.watches.close_journal()
     with search.etcd_alone():

@@ -85,7 +85,8 @@ ELSEWHERE = {
     "with a token of the rightful": "trust/rescues/host-that-cannot-return-serves-neither-side",
     "Decide which side has the right data": "trust/rescues/host-that-cannot-return-serves-neither-side",
     "the snapshot lacks the v2 keys and users": "parity/migration-snapshots/snapshot-has-closed-v2-data-only-for-its-owner",
-    "replace those that differ in": "parity/migration-rules/revocation-in-the-log-with-an-older-key",
+    "replace those that differ in": "parity/migration-rules/failed-write-does-not-succeed-in-the-replay",
+    "start the member whose data is right": "parity/migration-rules/members-that-differ-serve-only-the-contents-of-a-majority-forced",
     "its snapshot could lack acknowledged": "degradation/joining/member-in-doubt-refuses-a-snapshot",
 }
 # Advice that no test follows, and why.

@@ -72,7 +72,6 @@ def test_first_logins_wait_for_the_first_leader():
     """Only a leader can commit the key with which a member vouches for a user."""
     with etcd(3) as cluster, concurrent.futures.ThreadPoolExecutor(1) as pool:
         cluster.start().enable_auth()
-        # A member that stops with an entry that it has not applied is in doubt. Each login is an entry, and so is a handover.
         first = cluster.followers()[0]
         others = [member for member in cluster.members if member is not first]
         login = json.dumps({"name": "root", "password": "secret"})
@@ -82,7 +81,7 @@ def test_first_logins_wait_for_the_first_leader():
             member.stop()
             member.target = Target.from_environment()
         first.start()
-        first.wait_state("no-quorum")
+        first.wait_state("in-doubt")
 
         def log_in():
             status, text = first.http("/v3/auth/authenticate", login, 120)
@@ -95,7 +94,8 @@ def test_first_logins_wait_for_the_first_leader():
         expect("a login that has waited", waiting.result(), 200)
 
 
-def test_resumed_copy_keeps_a_key_that_is_older_than_its_lease():
+@options(cases=["resumed", "hidden-grant"])
+def test_copy_keeps_a_key_that_is_older_than_its_lease(case):
     """The running etcd has not attached that key. The lease has another, so the revisions would not differ."""
     lease = 0x1122334402
     with etcd(1) as cluster:
@@ -104,17 +104,24 @@ def test_resumed_copy_keeps_a_key_that_is_older_than_its_lease():
         with cluster.start().client() as client:
             client.call("Lease/LeaseGrant", msg((1, 600), (2, lease)))
             client.put("attached", lease=lease)
+            if case == "hidden-grant":  # The log does not show that this branch is not taken.
+                client.call("KV/Txn", msg((3, msg((2, msg((1, f"orphan{lease}"), (3, lease)))))))
+            ordinary = client.grant(600)
+            client.put("ordinary", lease=ordinary)
             client.call("Maintenance/Hash")  # makes etcd write its database
             follower = Follower(cluster.members[0])
             follower.await_ready()
-            follower.kill()
-            follower.start()
-            follower.await_ready()
+            if case == "resumed":
+                follower.kill()
+                follower.start()
+                follower.await_ready()
             follower.pause()
-            client.call("Lease/LeaseRevoke", msg((1, lease)))
+            client.call("Lease/LeaseRevoke", msg((1, ordinary)))
+            revision = client.call("Lease/LeaseRevoke", msg((1, lease)), pb.LeaseRevokeResponse).header.revision
+            put_many(client, 40, bytes(2000))  # The revocations are no longer on the last page.
             client.call("Maintenance/Hash")
             follower.resume()
-            until("the copy is made again", lambda: "older than its grant" in str(follower.remarks), 20)
+            until("the copy is made again", lambda: f"at revision {revision}, etcd has revoked" in str(follower.remarks), 20)
         switch(cluster, [follower])
 
 

@@ -9,7 +9,7 @@ from tests.cluster.shared import logins
 from tests.cluster.shared.adoption import adopt
 from tests.cluster.shared.snapshots import ctl, file_with_orphans, restore
 from tests.cluster.shared.v2 import NOBODY
-from tests.lib import Cluster, Target, error_of, expect, expect_in, options, pb, released_build, until
+from tests.lib import Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, until
 from tests.lib.ports import free_port
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -399,44 +399,105 @@ def test_grant_of_a_missing_lease_in_the_log_is_refused():
             expect("the key after the revocation", client.get(f"orphan{lease}")[0], None)
 
 
-@options(cases=["orphan", "put-again", "txn"], not_on_etcd="it only opens its own")
-def test_revocation_in_the_log_with_an_older_key(case):
-    """The database has the grant. The running etcd has kept a key that was not put since, and a start would delete it."""
+@options(cases=["key-kept", "key-deleted", "lease", "forced"], not_on_etcd="it only opens its own")
+def test_members_that_differ_serve_only_the_contents_of_a_majority(case):
+    """The running etcd has not attached a key that is older than its lease's grant, and a start does. A member that has the
+    revocation only in its log therefore deletes the key, or denies the revocation if the user may not write it."""
     lease = 0x1122334402
     key = f"orphan{lease}"
-    with etcd() as cluster:
-        member = cluster.members[0]
-        db = f"{member.data_dir}/member/snap/db"
+
+    def state(member):
+        with member.client(wait_for_ready=True) as client:
+            has_key = client.get(key)[0] is not None
+            leases = client.call("Lease/LeaseLeases", b"", pb.LeaseLeasesResponse).leases
+            return has_key, lease in [found.ID for found in leases]
+
+    def write_database(member):
+        found = state(member)
+        with member.client() as client:
+            client.call("Maintenance/Hash")
+        return found
+
+    with Cluster(3, QUICK, target=Target("etcd")) as cluster:
+        first, second, odd = cluster.members
+        replaying = [first, second] if case == "key-deleted" else [odd]
         file_with_orphans(f"{cluster.dir}/file", [lease])
         restore(cluster, f"{cluster.dir}/file")
-        with cluster.start().client() as client:
+        cluster.start()
+        if case == "lease":
+            with cluster.client() as client:
+                client.call("Auth/UserAdd", msg((1, WRITER[0]), (2, WRITER[1])))
+            cluster.enable_auth()
+        with cluster.client(first) as client, cluster.client(first, user=WRITER if case == "lease" else None) as revoker:
             client.call("Lease/LeaseGrant", msg((1, 600), (2, lease)))
-            client.put("attached", lease=lease)
-            if case == "put-again":
-                client.put(key, lease=lease)
-            elif case == "txn":
-                client.call("KV/Txn", msg((2, msg((4, msg((2, msg((2, msg((1, key), (3, lease)))))))))))
-            client.call("Maintenance/Hash")  # makes etcd write its database
-            shutil.copy(db, f"{member.dir}/earlier")
-            client.call("Lease/LeaseRevoke", msg((1, lease)))
-            expect("etcd has kept the key", client.get(key)[0] is not None, case == "orphan")
-        switch(cluster)
-        shutil.copy(f"{member.dir}/earlier", db)
-        why = refusal(member)
-        if case == "orphan":
-            expect_in("keys that may be older than its grant", why or "")
-            switch(cluster, Target("etcd"))
-            with cluster.start().client() as client:
-                client.put("key")
-            switch(cluster)
-            why = refusal(member)
-        expect("the refusal", why, None)
-        with cluster.client() as client:
-            expect("the keys", [client.get(k)[0] for k in (key, "attached")], [None, None])
+            if case != "lease":
+                client.put("attached", lease=lease)
+            # This branch is not taken, but the log looks like that of an ordinary lease.
+            client.call("KV/Txn", msg((3, msg((2, msg((1, key), (3, lease)))))))
+            for member in replaying:
+                write_database(member)
+                shutil.copy(f"{member.data_dir}/member/snap/db", f"{member.dir}/earlier")
+            revoker.call("Lease/LeaseRevoke", msg((1, lease)))
+            client.put("last")
+        for member in cluster.members:
+            expect(f"the state of etcd at {member}", write_database(member), (True, False))
+        for member in cluster.members:
+            member.crash()
+            member.target = Target.from_environment()
+            if member in replaying:
+                shutil.copy(f"{member.dir}/earlier", f"{member.data_dir}/member/snap/db")
+        for member in first, odd:
+            member.start()
+        for member in first, odd:
+            member.wait_log("no majority has others")
+        odd.stop()
+        odd.start()
+        until("they have compared again", lambda: odd.state_name() == "joining" and odd.log().count("no majority has others") > 1)
+        for member in first, odd:
+            with member.client(user=None) as client:
+                read = pb.RangeRequest(key=key.encode(), serializable=True)
+                expect("a serializable read fails", error_of(client.call, "KV/Range", read, timeout=0.5) is not None)
+            expect("its state", member.state_name(), "joining")
+            expect("leases can run out", "managing the expiry" in member.log(), False)
+        if case == "forced":
+            for member in first, odd:
+                member.stop()
+            odd.flags = ["--force-new-cluster"]
+            odd.start()
+            expect("the state", until("a response", lambda: state(odd), despite=RpcError), (False, False))
+            return
+        second.start()
+        for member in odd, first, second:
+            expect(f"the first response of {member}", until("a response", lambda m=member: state(m), 60, despite=RpcError),
+                   (case != "key-deleted", False))
+        expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
 
 
-@options(not_on_etcd="it only opens its own")
-def test_repeated_grant_in_the_log_is_no_sign_of_an_older_key():
+@options(cases=["voter", "learner"], not_on_etcd="it only opens its own")
+def test_migration_needs_no_absent_member(case):
+    with Cluster(3 if case == "voter" else 1, QUICK, target=Target("etcd")) as cluster:
+        cluster.start()
+        if case == "learner":
+            cluster.add_member(learner=True).start()
+            cluster.members[-1].wait_log("ready to serve client requests")
+        absent = cluster.members[-1]
+        with cluster.client(cluster.members[0]) as client:
+            client.put("key", lease=client.grant(600))
+        cluster.stop()
+        for member in cluster.members:
+            member.target = Target.from_environment()
+        for group in [m for m in cluster.members if m is not absent], [absent]:
+            for member in group:
+                member.start()
+            for member in group:
+                member.wait_state("learner" if member is absent and case == "learner" else "serving")
+                member.wait_log("members have the contents of this one")
+                expect("the mark of the comparison", os.path.exists(f"{member.data_dir}/member/uncompared"), False)
+
+
+@options(cases=["before", "after"], not_on_etcd="it only opens its own")
+def test_repeated_grant_in_the_log_is_no_sign_of_an_older_key(case):
+    """The failed grant is before or after the entry up to which the database reaches."""
     with etcd() as cluster:
         member = cluster.members[0]
         db = f"{member.data_dir}/member/snap/db"
@@ -448,11 +509,17 @@ def test_repeated_grant_in_the_log_is_no_sign_of_an_older_key():
         shutil.rmtree(member.data_dir)
         restore(cluster, f"{cluster.dir}/file")  # The log no longer has the first grant.
         with cluster.start().client() as client:
+            def repeat_grant():
+                expect_in("already exists", error_of(client.call, "Lease/LeaseGrant", msg((1, 600), (2, 7))))
+
+            if case == "before":
+                repeat_grant()
             client.put("before")
             client.call("Maintenance/Hash")  # makes etcd write its database
             shutil.copy(db, f"{member.dir}/earlier")
             client.put("after")
-            expect_in("already exists", error_of(client.call, "Lease/LeaseGrant", msg((1, 600), (2, 7))))
+            if case == "after":
+                repeat_grant()
             client.call("Lease/LeaseRevoke", msg((1, 7)))
         switch(cluster)
         shutil.copy(f"{member.dir}/earlier", db)

@@ -1,0 +1,13 @@
+/*
+ * member/uncompared exists while the keyspace has yet to be compared with those of the other members
+ * (raftd/upkeep/comparison.h). The supervisor creates it empty after an earlier release has run, which
+ * works on a full disk too. Earlier releases ignore it.
+ */
+#ifndef CONCLAVE_DATADIR_UNCOMPARED_H
+#define CONCLAVE_DATADIR_UNCOMPARED_H
+
+#define DATA_UNCOMPARED "uncompared"
+/* With this text, the member serves nothing until then. */
+#define UNCOMPARED_MIGRATION "migration\n"
+
+#endif

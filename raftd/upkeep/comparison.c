@@ -1,0 +1,204 @@
+/* Proposes CONTENTS entries with a growing pause, and counts the members that report each hash. */
+#include "raftd/upkeep/comparison.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+#include "lib/datadir/member_files.h"
+#include "lib/datadir/uncompared.h"
+#include "lib/log/log.h"
+#include "lib/proto/entry.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/file_saver.h"
+#include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/hashes.h"
+#include "raftd/links/stored_link.h"
+#include "raftd/members/table.h"
+#include "raftd/peer/peer_msg.h"
+#include "raftd/peer/peers.h"
+#include "raftd/requests/proposer.h"
+#include "raftd/self.h"
+#include "raftd/upkeep/corruption.h"
+
+enum { BACKGROUND_PAUSE_MS = 5000, DOUBLINGS_MAX = 8 };
+
+struct comparison {
+    struct comparison_args args;
+    struct file_saver *file;
+    bool is_due, is_awaited;
+    uint64_t void_index;     /* Hashes up to this entry may be older than a divergence. */
+    uint64_t reported_index; /* of the last comparison without a majority */
+    uint64_t paused_ms;      /* when the pause before the next proposal began */
+    unsigned int attempts;
+};
+
+/* What the members have reported about one entry. */
+struct tally {
+    size_t members, voters;
+    size_t up, reading, answered;
+    size_t same, same_voters; /* with the hash in question */
+};
+
+struct comparison *comparison_new(const struct comparison_args *args)
+{
+    struct comparison *c = xcalloc(1, sizeof(*c));
+    CLEANUP(freep) char *text = finding_read(args->member_dir, DATA_UNCOMPARED);
+
+    c->args = *args;
+    c->file = file_saver_new(args->self->loop, args->member_dir, DATA_UNCOMPARED,
+                             !args->self->conf->unsafe_no_fsync);
+    c->is_due = text != NULL;
+    c->is_awaited = text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0;
+    if (c->is_awaited)
+        log_info("this member was migrated, and serves once a majority has the same contents");
+    return c;
+}
+
+void comparison_free(struct comparison *c)
+{
+    if (c != NULL)
+        file_saver_free(c->file);
+    free(c);
+}
+
+/* ---- counting ---- */
+
+/* This member counts for its own hash even before it has one, since it may need no other. */
+static struct tally count(const struct comparison *c, struct proto_contents wanted)
+{
+    struct tally t = {0};
+
+    for (size_t i = 0; i < c->args.members->count; i++) {
+        const struct raftd_member *m = &c->args.members->list[i];
+        struct proto_contents told = hashes_contents_of(c->args.hashes, m->id);
+        bool is_self = m->id == c->args.self->member_id;
+        bool is_up = is_self || peers_is_up(c->args.peers, m->id);
+        bool is_same =
+            told.index == wanted.index && told.hash == wanted.hash && (is_self || told.hash != 0);
+
+        if (m->removed)
+            continue;
+        t.members++;
+        t.voters += !m->is_learner;
+        t.up += is_up;
+        t.reading += is_up && told.index != 0 && told.hash == 0;
+        t.answered += is_up && told.index == wanted.index && told.hash != 0;
+        t.same += is_same;
+        t.same_voters += is_same && !m->is_learner;
+    }
+    return t;
+}
+
+/* The voters break a tie, so that an absent learner stops no migration. */
+static bool is_majority(const struct comparison *c, struct tally t)
+{
+    return t.same * 2 > t.members ||
+           (c->is_due && t.same * 2 == t.members && t.same_voters * 2 > t.voters);
+}
+
+bool comparison_is_lost(const struct comparison *c)
+{
+    struct proto_contents own = hashes_contents_of(c->args.hashes, c->args.self->member_id);
+
+    for (size_t i = 0; own.hash != 0 && i < c->args.members->count; i++) {
+        struct proto_contents told =
+            hashes_contents_of(c->args.hashes, c->args.members->list[i].id);
+
+        if (told.index == own.index && told.hash != 0 && told.hash != own.hash &&
+            is_majority(c, count(c, told)))
+            return true;
+    }
+    return false;
+}
+
+bool comparison_is_awaited(const struct comparison *c)
+{
+    return c->is_awaited;
+}
+
+/* ---- acting ---- */
+
+static bool reaches_earlier_release(const struct comparison *c)
+{
+    return !peers_all_have(c->args.peers, PEER_HEADER_KNOWS_RESERVED_LEASES);
+}
+
+static void postpone(struct comparison *c)
+{
+    c->paused_ms = self_now_ms(c->args.self);
+    c->attempts = 0;
+}
+
+/* If a crash of the host brings the file back, the members only compare again. */
+static void finish(struct comparison *c, struct tally t)
+{
+    if (t.members > 1)
+        log_info("%zu of %zu members have the contents of this one", t.same, t.members);
+    c->is_due = c->is_awaited = false;
+    finding_remove(c->args.member_dir, DATA_UNCOMPARED);
+}
+
+static void report_no_majority(struct comparison *c, struct tally t, uint64_t index)
+{
+    c->reported_index = index;
+    log_error("as of entry %" PRIu64 ", only %zu of %zu members have the contents of this one, and "
+              "no majority has others. %s start the member whose data is right with "
+              "force-new-cluster, and replace the others",
+              index, t.same, t.members,
+              t.up < t.members ? "Start the missing members, or" : "Stop all members,");
+    if (!c->is_awaited)
+        corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
+}
+
+/* Another entry would make the members that are reading start over. Any member proposes, because the
+ * leader may need no comparison. */
+static void propose(struct comparison *c, struct tally t, bool has_hash)
+{
+    uint64_t now = self_now_ms(c->args.self);
+    uint64_t pause_ms = c->is_awaited ? c->args.self->conf->election_ms : BACKGROUND_PAUSE_MS;
+    bool is_first = c->is_awaited && !has_hash && c->attempts == 0;
+
+    /* After a migration by 0.1.0 a majority may be wrong, so the fingerprints decide first. */
+    if (!c->is_awaited && (t.up < t.members || !hashes_counts_agree(c->args.hashes)))
+        postpone(c);
+    if (t.reading > 0) {
+        c->paused_ms = now;
+    } else if ((is_first || now - c->paused_ms >= pause_ms << c->attempts) &&
+               proposer_propose_own(c->args.proposer, PROTO_KIND_CONTENTS, BYTES_EMPTY) == 0) {
+        c->paused_ms = now;
+        c->attempts = MIN(c->attempts + 1, (unsigned int)DOUBLINGS_MAX);
+    }
+}
+
+void comparison_run(struct comparison *c, uint64_t start_index)
+{
+    struct proto_contents own = hashes_contents_of(c->args.hashes, c->args.self->member_id);
+    bool has_hash;
+    struct tally t;
+
+    if (!c->is_awaited && reaches_earlier_release(c)) {
+        if (!c->is_due)
+            file_saver_write(c->file, BYTES_EMPTY);
+        c->is_due = true;
+        c->void_index = MAX(own.index, feed_applied_index(c->args.feed));
+        postpone(c);
+        return;
+    }
+    /* The member table is current only once the member has caught up. */
+    if (!c->is_due || !stored_link_is_up(c->args.stored) || start_index == 0 ||
+        feed_applied_index(c->args.feed) < start_index) {
+        postpone(c);
+        return;
+    }
+    has_hash = own.hash != 0 && (c->is_awaited || own.index > MAX(c->void_index, start_index));
+    t = count(c, own);
+    if ((has_hash || t.same == 1) && is_majority(c, t)) {
+        finish(c, t);
+        return;
+    }
+    if (has_hash && own.index > c->reported_index && t.answered == t.up && t.answered > t.same &&
+        (c->is_awaited || t.up == t.members) && !comparison_is_lost(c))
+        report_no_majority(c, t, own.index);
+    propose(c, t, has_hash);
+}

@@ -1,0 +1,51 @@
+/*
+ * Has the members compare their contents until a majority confirms this member's, in the two cases
+ * where keyspaces can differ although their chain hashes are equal (lib/datadir/uncompared.h):
+ *
+ * - After a migration. Each member has converted its own database and replays another part of etcd's
+ *   log, and etcd's members may have differed already. The member serves nothing meanwhile.
+ * - After an earlier release has run, here or on a connected member (stored/kv/kv_orphans.h). The member
+ *   has served that keyspace before, so this runs in the background, once all members are upgraded.
+ *
+ * A member that a majority contradicts repairs itself, and is then compared again.
+ */
+#ifndef CONCLAVE_RAFTD_UPKEEP_COMPARISON_H
+#define CONCLAVE_RAFTD_UPKEEP_COMPARISON_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+struct comparison;
+struct corruption;
+struct feed;
+struct hashes;
+struct peers;
+struct proposer;
+struct raftd_members;
+struct raftd_self;
+struct stored_link;
+
+struct comparison_args {
+    const struct raftd_self *self;
+    const char *member_dir;
+    struct peers *peers;
+    const struct raftd_members *members;
+    struct stored_link *stored;
+    struct feed *feed;
+    struct hashes *hashes;
+    struct proposer *proposer;
+    struct corruption *corruption;
+};
+
+/* Blocks. */
+struct comparison *comparison_new(const struct comparison_args *args);
+void comparison_free(struct comparison *c);
+
+/* To be called at each tick, and in each turn while it is awaited. `start_index` is the publisher's. */
+void comparison_run(struct comparison *c, uint64_t start_index);
+/* Whether this member must not serve yet. */
+bool comparison_is_awaited(const struct comparison *c);
+/* Whether a majority has other contents than this member, in any comparison. */
+bool comparison_is_lost(const struct comparison *c);
+
+#endif
