@@ -1,5 +1,10 @@
 """A proxy knows its cluster by the marks that all members report, whichever members it has met."""
 
+import contextlib
+import http.client
+import pathlib
+
+from tests.cluster.shared.proxy import ask
 from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
 from tests.cluster.shared.snapshots import restore, save
 from tests.lib import Cluster, expect, options, released_build, until
@@ -24,10 +29,7 @@ def replace(cluster: Cluster, member: Member) -> Member:
 
 
 def expect_refusal(proxy: Member, founder: Member) -> None:
-    """The emptied founder passes the revision of the first cluster before the proxy returns."""
-    proxy.stop()
-    wipe(founder)
-    founder.start()
+    """The second cluster passes the revision of the first before the stopped proxy returns."""
     for _ in range(8):
         write(founder, "new")
     proxy.start()
@@ -42,6 +44,10 @@ def test_founder_that_had_left_before_the_proxy_came() -> None:
         successor = replace(cluster, founder)
         entry.lead_to(successor)
         proxy = cluster.add_proxy(way=[f"--proxy-endpoints={entry.url}"])
+        proxy.stop()
+        successor.stop()
+        wipe(founder)
+        founder.start()
         entry.lead_to(founder)
         expect_refusal(proxy, founder)
 
@@ -79,25 +85,20 @@ def test_marks_come_with_an_upgrade() -> None:
         upgraded.target = cluster.target
         upgraded.start()
         until("the proxy uses both", lambda: "endpoints_available 2" in proxy.http("/proxy/metrics")[1])
+        until("it pins the marks", lambda: '"Marks"' in pathlib.Path(proxy.data_dir, "proxy/cluster").read_text(encoding="ascii"))
         write(proxy, "mixed")
         expect("restores", "restores_total 0" in proxy.http("/proxy/metrics")[1])
         proxy.stop()
-        upgraded.stop()
-        wipe(old)
-        wipe(upgraded)
+        wipe(old, upgraded)
         old.target = cluster.target
         cluster.start()
-        for _ in range(4):
-            write(old, "new")
-        proxy.start()
-        until("the proxy decides", lambda: "it has bootstrapped again" in proxy.log() or has(proxy, "new"))
-        expect("the key of the second cluster", has(proxy, "new"), False)
+        expect_refusal(proxy, old)
 
 
 @options(not_on_etcd=NOT_ETCD)
 def test_watches_end_with_each_restore_of_one_snapshot() -> None:
     """The restored member passes their revision while the inner proxy is paused. Both restores have one incarnation."""
-    with Cluster(1) as cluster:
+    with Cluster(1, ["--enable-v2"]) as cluster:
         member, = cluster.start().members
         backup = f"{cluster.dir}/backup"
         save(member, backup)
@@ -105,7 +106,10 @@ def test_watches_end_with_each_restore_of_one_snapshot() -> None:
         outer = cluster.add_proxy(QUICK, way=[f"--proxy-endpoints={inner.client_url}"])
         for turn in range(2):
             with inner.client() as near, outer.client() as far, near.watch("key", timeout=60) as at_inner, \
-                    far.watch("key", timeout=60) as at_outer:
+                    far.watch("key", timeout=60) as at_outer, \
+                    contextlib.closing(http.client.HTTPConnection(outer.address, timeout=60)) as v2:
+                v2.request("GET", "/v2/keys/key?wait=true")
+                wait = v2.getresponse()
                 watches = {inner: at_inner, outer: at_outer}
                 for watch in watches.values():
                     expect("the watch is created", next(watch).created)
@@ -118,9 +122,34 @@ def test_watches_end_with_each_restore_of_one_snapshot() -> None:
                 member.start()
                 for _ in range(4 + 4 * turn):
                     write(member, "key")
+                    ask(member, "/v2/keys/key", "PUT", b"value=restored")
                 inner.thaw()
                 for proxy, watch in watches.items():
                     response = next(watch)
                     expect(f"restore {turn}: the watch at {proxy}", (len(response.events), response.compact_revision > 0), (0, True))
+                with contextlib.suppress(http.client.IncompleteRead, ConnectionError):
+                    expect(f"restore {turn}: the v2 wait", wait.read(), b"")
             for proxy in inner, outer:
                 proxy.wait_healthy()
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_forced_member_is_not_all_members_behind_a_balancer() -> None:
+    """The proxy loses its connection, and the balancer leads the next one to a member that has left the others."""
+    with Cluster(3) as cluster, Balancer(cluster.members[0]) as entry:
+        first, other, forced = cluster.start().members
+        proxy = cluster.add_proxy(QUICK, way=[f"--proxy-endpoints={entry.url}"])
+        entry.lead_to(other)
+        write(proxy, "old")
+        forced.stop()
+        forced.own_way = [*cluster.way(), "--force-new-cluster"]
+        forced.start()
+        write(forced, "forced")
+        entry.lead_to(forced)
+        first.kill("gatewayd")
+        until("the proxy decides", lambda: "ignoring the member" in proxy.log() or "following a restore" in proxy.log())
+        entry.lead_to(other)
+        write(other, "later")
+        until("the proxy serves", lambda: has(proxy, "later") or has(proxy, "forced"))
+        expect("the keys", (has(proxy, "later"), has(proxy, "forced")), (True, False))
+        expect("restores", "restores_total 0" in proxy.http("/proxy/metrics")[1])
