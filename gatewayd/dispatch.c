@@ -224,6 +224,13 @@ static void on_closed(struct server_call *base)
 
 /* ---- completion ---- */
 
+static void on_failure(void *backend, const struct server_request *r)
+{
+    const struct gatewayd *gw = backend;
+
+    steering_on_failure(gw->steering, r);
+}
+
 static void on_finished(void *backend, const struct server_request *r)
 {
     struct gatewayd *gw = backend;
@@ -296,6 +303,7 @@ const struct server_backend gatewayd_backend = {
         },
     .fronts = fronts,
     .on_sent = activity_on_sent,
+    .on_failure = on_failure,
     .on_finished = on_finished,
     .describe = describe,
     .put_incarnation = put_incarnation,

@@ -433,14 +433,13 @@ static bool admits_http_request(struct steering *s, struct server_request *r)
 
 /* The request may have arrived before the member noticed its failure, and may even time out before.
  * Its client sees the error, as it would with a list, and its next attempt goes elsewhere. */
-static void on_http_failure(void *user, struct http_req *req)
+void steering_on_failure(struct steering *s, const struct server_request *r)
 {
-    struct steering *s = user;
-    const struct server_request *r = server_request_of(req);
+    struct http_req *req = r->http;
     uint64_t now_ms = loop_now_ms(s->gw->loop);
     bool has_waited = now_ms - http_req_start_ms(req) >= backend_election_ms(s->gw->backend);
 
-    if (r == NULL || !is_json_or_v2(r) || !reaches_others_by_reconnecting(s, r))
+    if (!is_json_or_v2(r) || !reaches_others_by_reconnecting(s, r))
         return;
     if (!availability_declines(s->gw->availability, r, NULL) &&
         !(has_waited && availability_is_at_fault(s->gw->availability)))
@@ -455,10 +454,8 @@ static void on_http_failure(void *user, struct http_req *req)
 
 bool steering_admits_request(struct steering *s, struct server_request *r)
 {
-    if (is_json_or_v2(r)) {
-        http_req_report_failures(r->http, on_http_failure, s);
+    if (is_json_or_v2(r))
         availability_watch_daemons(s->gw->availability);
-    }
     /* An HTTP/2 proxy can put a v2 write on the connection of gRPC calls. */
     if (UNLIKELY(r->method == NULL && http_req_is_on_trial(r->http)))
         http_req_keep_connection(r->http, 0);
@@ -543,7 +540,7 @@ void steering_on_refusal(struct steering *s, struct grpc_call *call)
 void steering_on_finished(struct steering *s, const struct server_request *r)
 {
     if (r->code == GRPC_UNAVAILABLE && http_req_status(r->http) == 200)
-        on_http_failure(s, r->http);
+        steering_on_failure(s, r);
 }
 
 void steering_on_change(struct steering *s)

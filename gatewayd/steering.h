@@ -44,6 +44,8 @@ void steering_on_refusal(struct steering *s, struct grpc_call *call);
 bool steering_can_move(const struct steering *s, const struct server_request *r);
 /* Its stream is about to end, because a keep-alive has had no response. */
 void steering_on_stuck_keep_alive(struct steering *s, struct server_request *r);
+/* A response with a status of 500 or more is about to begin. */
+void steering_on_failure(struct steering *s, const struct server_request *r);
 void steering_on_finished(struct steering *s, const struct server_request *r);
 void steering_forget(struct grpc_call *call); /* It is closed. */
 

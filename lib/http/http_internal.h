@@ -331,15 +331,13 @@ struct http_conn {
     uint64_t refusal_ms;       /* of its listener, after the client has seen the GOAWAY */
     uint64_t unheard_until_ms; /* for how long that is awaited; 0: it is not */
     bool awaits_refusal;       /* nothing is sent until its listener may refuse again */
-    void (*on_failure)(void *user, struct http_req *req); /* http_req_report_failures */
-    void *failure_user;
-    uint64_t usable_ms;     /* HTTP/2: when awaited_settings was set */
-    uint32_t library;       /* HTTP/2: a hash of which settings the client began with */
-    uint64_t kept_until_ms; /* http_req_keep_connection */
-    uint64_t linger_ms;     /* when lingering began */
-    bool doomed : 1;        /* to be destroyed at the next safe place */
-    bool finish : 1;        /* close when the output has left */
-    bool lingering : 1;     /* output shut down; reading until the peer closes too */
+    uint64_t usable_ms;        /* HTTP/2: when awaited_settings was set */
+    uint32_t library;          /* HTTP/2: a hash of which settings the client began with */
+    uint64_t kept_until_ms;    /* http_req_keep_connection */
+    uint64_t linger_ms;        /* when lingering began */
+    bool doomed : 1;           /* to be destroyed at the next safe place */
+    bool finish : 1;           /* close when the output has left */
+    bool lingering : 1;        /* output shut down; reading until the peer closes too */
     bool read_closed : 1;
     bool read_paused : 1; /* by the protocol */
     bool draining : 1;

@@ -541,9 +541,11 @@ static bool answer_goes_on(const struct http_req *req)
 
 static void set_status(struct http_req *req, int status)
 {
+    struct http_server *server = req->conn->server;
+
     req->status = status;
-    if (UNLIKELY(status >= 500) && req->conn->on_failure != NULL)
-        req->conn->on_failure(req->conn->failure_user, req);
+    if (UNLIKELY(status >= 500) && server->handler->on_failure != NULL)
+        server->handler->on_failure(server->user, req);
 }
 
 void http_respond(struct http_req *req, const struct http_response *response)

@@ -75,6 +75,9 @@ struct http_handler {
     /* Everything given to http_respond_data has left the queue of this stream. May call
      * http_respond_data or _end. May be NULL. */
     void (*on_drained)(void *user, struct http_req *req);
+    /* A response with a status of 500 or more is about to begin, also one to a request that
+     * on_headers has not seen. May be NULL. */
+    void (*on_failure)(void *user, struct http_req *req);
     /* The request is over; see above. */
     void (*on_closed)(void *user, struct http_req *req);
     /* A TLS handshake failed, or somebody tries one on a plain port, for the log. `why` speaks of the

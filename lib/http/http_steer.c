@@ -325,10 +325,3 @@ void http_req_refuse_connections_in_turn(struct http_req *req)
     take_turn(req->conn);
     start_timer(req->conn->server);
 }
-
-void http_req_report_failures(struct http_req *req, void (*fn)(void *user, struct http_req *req),
-                              void *user)
-{
-    req->conn->on_failure = fn;
-    req->conn->failure_user = user;
-}

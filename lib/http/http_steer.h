@@ -64,9 +64,4 @@ void http_req_refuse_connections(struct http_req *req, uint64_t for_ms);
  * the response to this request waits for the next refusal. */
 void http_req_refuse_connections_in_turn(struct http_req *req);
 
-/* From now on, `fn` is called before a response with a status of 500 or more begins on the connection
- * of this request, in time to dismiss it. */
-void http_req_report_failures(struct http_req *req, void (*fn)(void *user, struct http_req *req),
-                              void *user);
-
 #endif

@@ -256,6 +256,15 @@ static void on_drained(void *user, struct http_req *req)
         r->front->on_drained(r->server->backend, r);
 }
 
+static void on_failure(void *user, struct http_req *req)
+{
+    const struct server *s = user;
+    const struct server_request *r = server_request_of(req);
+
+    if (r != NULL && s->ops->on_failure != NULL)
+        s->ops->on_failure(s->backend, r);
+}
+
 static void on_closed(void *user, struct http_req *req)
 {
     struct server_request *r = server_request_of(req);
@@ -302,6 +311,7 @@ const struct http_handler server_pipeline = {
     .on_data = on_data,
     .on_end = on_end,
     .on_drained = on_drained,
+    .on_failure = on_failure,
     .on_closed = on_closed,
     .on_rejected = on_rejected,
     .on_limit = limit_hit_by_http,

@@ -124,6 +124,8 @@ struct server_backend {
     /* Runs for each piece of a v3 response, with the size of its messages. For any other response it
      * runs once, with the size of the body, or 0 if that follows in pieces. May be NULL. */
     void (*on_sent)(void *backend, const struct server_request *request, size_t len);
+    /* Runs before a response with a status of 500 or more begins. May be NULL. */
+    void (*on_failure)(void *backend, const struct server_request *request);
     /* The completion hook: called exactly once for every request of every protocol. */
     void (*on_finished)(void *backend, const struct server_request *request);
     /* The largest single request, for a backend that leaves the limit to another server. 0: what
