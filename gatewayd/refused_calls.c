@@ -18,6 +18,7 @@ enum {
 struct refused_call {
     uint64_t refused_ms, deadline_ms, refusal_ms;
     unsigned int count; /* 0: unused */
+    unsigned int refusal_count;
 };
 
 struct ring {
@@ -65,11 +66,22 @@ unsigned int refused_calls_count(const struct refused_calls *c, const struct cal
     return call != NULL ? call->count : 0;
 }
 
+struct call_refusals refused_calls_refusals(const struct refused_calls *c,
+                                            const struct call_sighting *s)
+{
+    const struct refused_call *call = find(hmap_get(&c->by_key, s->key), s);
+
+    if (call == NULL)
+        return (struct call_refusals){0};
+    return (struct call_refusals){call->refusal_count, s->now_ms - call->refused_ms};
+}
+
 void refused_calls_add(struct refused_calls *c, const struct call_sighting *s)
 {
     struct ring *ring = hmap_get(&c->by_key, s->key);
     struct refused_call *call = find(ring, s);
     unsigned int count = call != NULL ? call->count : 0;
+    unsigned int refusal_count = call != NULL ? call->refusal_count : 0;
 
     if (s->deadline_ms != 0 && s->deadline_ms <= s->now_ms)
         return;
@@ -81,5 +93,6 @@ void refused_calls_add(struct refused_calls *c, const struct call_sighting *s)
     }
     if (call == NULL)
         call = &ring->calls[ring->next++ % CALLS_PER_KEY];
-    *call = (struct refused_call){s->now_ms, s->deadline_ms, s->refusal_ms, count + 1};
+    *call = (struct refused_call){s->now_ms, s->deadline_ms, s->refusal_ms, count + 1,
+                                  s->refusal_ms != 0 ? refusal_count + 1 : 0};
 }

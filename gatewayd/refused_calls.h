@@ -19,6 +19,12 @@ struct call_sighting {
     uint64_t refusal_ms;  /* for which the port now refuses connections, which delays a return */
 };
 
+/* The refusals of the port that a call has caused in a row, up to when it was last sent away. */
+struct call_refusals {
+    unsigned int count;
+    uint64_t away_ms; /* since then */
+};
+
 /* All zero at first. It holds a bounded number of calls. */
 struct refused_calls {
     struct hmap by_key;
@@ -27,6 +33,8 @@ struct refused_calls {
 void refused_calls_clear(struct refused_calls *c);
 /* How often the call has been sent away. */
 unsigned int refused_calls_count(const struct refused_calls *c, const struct call_sighting *s);
+struct call_refusals refused_calls_refusals(const struct refused_calls *c,
+                                            const struct call_sighting *s);
 void refused_calls_add(struct refused_calls *c, const struct call_sighting *s);
 
 #endif

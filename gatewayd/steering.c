@@ -31,6 +31,8 @@ enum {
      * member twice before that one refuses too. */
     KEEP_ALIVE_REFUSAL_MS = REFUSAL_MS + 2 * DETOUR_MS,
     HTTP_REFUSAL_INTERVAL_MS = 2000,
+    READER_MS = 60000, /* for how long one read counts */
+    PAUSE_MS = 15000,
     ATTEMPTS_PER_STEP =
         10, /* Holds grow, so that Go's 100 attempts last for a quarter of an hour. */
     PARKED_BYTES_MAX = 64 << 20, /* uncompressed, which lib/http does not see */
@@ -38,6 +40,12 @@ enum {
 
 /* etcd client/v3/retry.go, isSafeRetryMutableRPC; the same from 3.4 to 3.7 */
 static const char go_repeats_text[] = "there is no connection available";
+
+/* Of refusals, after they have failed to move a client. */
+struct pause {
+    uint64_t start_ms;
+    unsigned int count; /* since the member last knew of a quorum */
+};
 
 struct steering {
     struct gatewayd *gw;
@@ -49,6 +57,9 @@ struct steering {
     struct loop_timer *timer; /* resumes them */
     enum member_state state;  /* at the last change */
     uint64_t http_refusal_ms;
+    /* A JSON or v2 client is also back if it merely connects for each request. That says nothing
+     * about the other members, so it stops no refusal for Go's client. */
+    struct pause pause, http_pause;
 };
 
 static enum member_state state_of(const struct steering *s)
@@ -135,6 +146,72 @@ static bool should_leave(const struct steering *s, const struct server_request *
            (awaits_settings(r) || is_ctl_by_shared_name(s, r));
 }
 
+/* ---- pauses of refusals ---- */
+
+static bool may_be_without_quorum(const struct steering *s)
+{
+    enum member_state state = state_of(s);
+
+    return state == MEMBER_NO_QUORUM || state == MEMBER_CUT_OFF || state == MEMBER_FAILED;
+}
+
+/* Metrics and status do not count, since nearly every member is asked for them. */
+static bool is_served_read(const struct server_request *r)
+{
+    if (r->method != NULL)
+        return r->code == GRPC_OK &&
+               (r->method == &etcd_method_range || r->method == &etcd_method_txn ||
+                r->method == &etcd_method_range_stream || r->method == &etcd_method_member_list);
+    if (r->protocol == SERVER_V2)
+        return http_req_status(r->http) == 200 || http_req_status(r->http) == 404;
+    return http_req_status(r->http) == 200 && r->route != NULL &&
+           (strcmp(r->route, "/livez") == 0 || strcmp(r->route, "/health") == 0);
+}
+
+static bool has_readers(const struct steering *s, const struct server_request *r)
+{
+    return may_be_without_quorum(s) && http_req_port_is_needed(r->http);
+}
+
+static bool is_paused(const struct steering *s, const struct pause *p,
+                      const struct server_request *r)
+{
+    static const unsigned int factors[] = {1, 4, 16};
+    uint64_t pause_ms = PAUSE_MS;
+
+    if (p->count == 0)
+        return false;
+    if (has_readers(s, r))
+        pause_ms *= factors[MIN((size_t)p->count, ARRAY_LEN(factors)) - 1];
+    return loop_now_ms(s->gw->loop) < p->start_ms + pause_ms;
+}
+
+static void start_pause(struct steering *s, struct pause *p, const struct server_request *r)
+{
+    if (may_be_without_quorum(s) && !is_paused(s, p, r))
+        *p = (struct pause){loop_now_ms(s->gw->loop), p->count + 1};
+}
+
+/* Records what it grants. A repeated JSON or v2 request cannot be recognized, so its host stands
+ * for it. */
+static bool grants_http_refusal(struct steering *s, const struct server_request *r)
+{
+    struct call_sighting host = {.key = crc32c(0, r->client.data, r->client.len),
+                                 .now_ms = loop_now_ms(s->gw->loop),
+                                 .deadline_ms = CALL_IS_PATIENT};
+
+    if (is_paused(s, &s->pause, r))
+        return false;
+    if (!has_readers(s, r))
+        return true;
+    if (refused_calls_refusals(&s->refused, &host).count != 0)
+        start_pause(s, &s->http_pause, r);
+    if (!is_paused(s, &s->http_pause, r))
+        host.refusal_ms = HTTP_REFUSAL_MS;
+    refused_calls_add(&s->refused, &host);
+    return host.refusal_ms != 0;
+}
+
 /* ---- etcd's Go client ---- */
 
 static unsigned int members_behind_name(const struct steering *s)
@@ -167,6 +244,56 @@ static bool has_tried_all(const struct steering *s, enum target target,
             sighting->deadline_ms < sighting->now_ms + refusal_ms_for(s, count));
 }
 
+/* What readers bear for one call: enough to pass as many members as a quorum can spare. One that
+ * still votes may send clients away too, so the second pause is followed by one refusal more. */
+static unsigned int refusals_max(const struct steering *s)
+{
+    return (members_behind_name(s) - 1) / 2 + (s->pause.count == 2);
+}
+
+/* Another member would have held its connection too. */
+static bool has_missed_refusal(struct call_refusals earlier)
+{
+    return earlier.count != 0 && earlier.away_ms < 2 * HTTP_HOLD_MS;
+}
+
+/* A call without a deadline may be taken for that of another client, so it proves less. */
+static bool has_left_in_vain(const struct steering *s, const struct server_request *r,
+                             const struct call_sighting *sighting, unsigned int count)
+{
+    struct call_refusals earlier = refused_calls_refusals(&s->refused, sighting);
+    bool has_deadline = sighting->deadline_ms != 0;
+
+    if (earlier.count == 0 || has_missed_refusal(earlier))
+        return false;
+    if (!has_readers(s, r))
+        return has_deadline && count > members_behind_name(s);
+    return earlier.count >= (has_deadline ? refusals_max(s) : members_behind_name(s));
+}
+
+/* Returns 0 for no refusal. */
+static uint64_t next_refusal_ms(const struct steering *s, const struct server_request *r,
+                                const struct call_sighting *sighting, unsigned int count)
+{
+    struct call_refusals earlier = refused_calls_refusals(&s->refused, sighting);
+
+    if (count == 0 || is_paused(s, &s->pause, r))
+        return 0;
+    if (has_readers(s, r)) {
+        unsigned int step = MIN(earlier.count + 1, refusals_max(s) + has_missed_refusal(earlier));
+
+        /* Passing another member takes three detours. With less time, it would not even be back. */
+        if (step > 1 && !has_missed_refusal(earlier) && sighting->deadline_ms != 0 &&
+            sighting->deadline_ms < sighting->now_ms + 3 * DETOUR_MS)
+            return 0;
+        return refusal_ms_for(s, step);
+    }
+    /* It never stops for good: the client may have been too slow, or the other members down. */
+    if (has_tried_all(s, TARGET_SHARED_NAME, sighting, count) && count % SHARED_ATTEMPTS != 0)
+        return 0;
+    return refusal_ms_for(s, count);
+}
+
 /* Returns false if the call is to run here. */
 static bool send_go_away(struct steering *s, struct grpc_call *call)
 {
@@ -177,6 +304,8 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
     bool has_no_other = has_tried_all(s, target, &sighting, count);
     struct http_return next = {.hold_ms = HTTP_HOLD_MS};
 
+    if (has_left_in_vain(s, r, &sighting, count))
+        start_pause(s, &s->pause, r);
     if (has_no_other && is_in_service(s))
         return false;
     /* As without a quorum, it gets its watch, or learns that there is no leader. */
@@ -186,12 +315,10 @@ static bool send_go_away(struct steering *s, struct grpc_call *call)
     next.awaits_service = target == TARGET_MEMBER && !is_in_service(s) && count < ATTEMPTS_PER_STEP;
     if (has_no_other || next.awaits_service)
         next.hold_ms = HTTP_PARTLY_HOLD_MS * MIN(1 + count / ATTEMPTS_PER_STEP, 9U);
-    /* It never stops for good: the client may have been too slow, or the other members down. */
-    if (target == TARGET_SHARED_NAME && count != 0 &&
-        (!has_no_other || count % SHARED_ATTEMPTS == 0)) {
-        sighting.refusal_ms = refusal_ms_for(s, count);
+    if (target == TARGET_SHARED_NAME)
+        sighting.refusal_ms = next_refusal_ms(s, r, &sighting, count);
+    if (sighting.refusal_ms != 0)
         http_req_refuse_connections(r->http, sighting.refusal_ms);
-    }
     refused_calls_add(&s->refused, &sighting);
     /* A call with many responses is repeated only by gRPC itself. */
     if (r->method->type == GRPC_SERVER_STREAM)
@@ -358,8 +485,9 @@ void steering_on_stuck_keep_alive(struct steering *s, struct server_request *r)
 {
     if (!steering_can_move(s, r) || !availability_is_at_fault(s->gw->availability))
         return;
-    if (target_of(s, r) == TARGET_SHARED_NAME)
-        http_req_refuse_connections(r->http, KEEP_ALIVE_REFUSAL_MS);
+    if (target_of(s, r) == TARGET_SHARED_NAME && !is_paused(s, &s->pause, r))
+        http_req_refuse_connections(r->http,
+                                    has_readers(s, r) ? REFUSAL_MS : KEEP_ALIVE_REFUSAL_MS);
     http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
 }
 
@@ -419,7 +547,8 @@ static bool is_json_or_v2(const struct server_request *r)
 static bool admits_http_request(struct steering *s, struct server_request *r)
 {
     enum target target = target_of(s, r);
-    bool redirects = target != TARGET_MEMBER && should_redirect(s, r);
+    bool redirects = target != TARGET_MEMBER && should_redirect(s, r) &&
+                     (target != TARGET_SHARED_NAME || grants_http_refusal(s, r));
 
     if (target == TARGET_MEMBER)
         return true;
@@ -445,9 +574,9 @@ void steering_on_failure(struct steering *s, const struct server_request *r)
         !(has_waited && availability_is_at_fault(s->gw->availability)))
         return;
     if (target_of(s, r) == TARGET_SHARED_NAME &&
-        now_ms >= s->http_refusal_ms + HTTP_REFUSAL_INTERVAL_MS) {
+        now_ms >= s->http_refusal_ms + HTTP_REFUSAL_INTERVAL_MS && grants_http_refusal(s, r)) {
         s->http_refusal_ms = now_ms;
-        http_req_refuse_connections(req, HTTP_REFUSAL_MS);
+        http_req_refuse_connections(req, has_readers(s, r) ? REFUSAL_MS : HTTP_REFUSAL_MS);
     }
     http_req_dismiss_connection(req, (struct http_return){.hold_ms = HTTP_HOLD_MS});
 }
@@ -536,9 +665,13 @@ void steering_on_refusal(struct steering *s, struct grpc_call *call)
         turn_away(s, r, &call->base.message);
 }
 
-/* A stream reports its error after a status of 200. */
 void steering_on_finished(struct steering *s, const struct server_request *r)
 {
+    /* A reader that came by a shared name gets to the next address. */
+    if (UNLIKELY(may_be_without_quorum(s)) && is_served_read(r) &&
+        target_of(s, r) != TARGET_SHARED_NAME)
+        http_req_need_port(r->http, READER_MS);
+    /* A stream reports its error after a status of 200. */
     if (r->code == GRPC_UNAVAILABLE && http_req_status(r->http) == 200)
         steering_on_failure(s, r);
 }
@@ -551,6 +684,8 @@ void steering_on_change(struct steering *s)
     targets_refresh(s->targets);
     if (is_in_service(s))
         refused_calls_clear(&s->refused);
+    if (!may_be_without_quorum(s))
+        s->pause = s->http_pause = (struct pause){0};
     if (!list_empty(&s->parked))
         loop_timer_start(s->timer, 0, 0);
 }

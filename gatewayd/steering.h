@@ -13,6 +13,10 @@
  *   it loses that too, in any state, if a stream ends because this member cannot renew leases.
  * - etcd's v2 client repeats a request that is redirected, also to the same URL.
  *
+ * A refusal also hits those who read from this member, and is useless if no member has a quorum. A
+ * member that hears nobody learns that only from a client that is back afterwards. It then pauses
+ * its refusals: sooner and for longer if it has such readers, and never for good.
+ *
  * Forwarding was rejected: it would lose the client's certificate or address, report another member's
  * health as this one's, and fail at a member that is cut off. So was refusing connections for as long
  * as the member is unhealthy, which would hide its status and metrics when they are needed.

@@ -77,7 +77,7 @@ int http_conn_new(struct http_server *server, int listener_fd, int fd, const str
     conn->listener_fd = listener_fd;
     conn->tag = scheme.tag;
     conn->optional = optional;
-    conn->read_ms = loop_now_ms(server->loop);
+    conn->opened_ms = conn->read_ms = loop_now_ms(server->loop);
     if (server->limits.header_ms_max != 0)
         conn->deadline_ms = conn->read_ms + server->limits.header_ms_max;
     if (scheme.tls != NULL)

@@ -325,8 +325,9 @@ struct http_conn {
     uint64_t reading_until_ms;     /* no deadline cuts off a large response before that */
     struct http_chunk_queue spent; /* chunks that segments of this round point at */
     uint64_t deadline_ms;          /* 0: none; what for depends on the state */
-    uint64_t read_ms;              /* when input last came */
-    uint64_t held_until_ms;        /* HTTP/2: nothing is sent before; 0: not held */
+    uint64_t opened_ms;
+    uint64_t read_ms;          /* when input last came */
+    uint64_t held_until_ms;    /* HTTP/2: nothing is sent before; 0: not held */
     uint64_t partly_hold_ms;   /* what remains of an endless hold once the server serves partly */
     uint64_t refusal_ms;       /* of its listener, after the client has seen the GOAWAY */
     uint64_t unheard_until_ms; /* for how long that is awaited; 0: it is not */
@@ -364,6 +365,7 @@ struct http_listener {
     bool paused;                 /* out of descriptors, or refusing: until the next tick */
     uint64_t refuses_until_ms;   /* 0: this process has not stopped the socket */
     uint64_t rests_until_ms;     /* http_req_refuse_connections_in_turn */
+    uint64_t needed_until_ms;    /* http_req_need_port */
 };
 
 struct http_server {

@@ -16,7 +16,8 @@ enum {
     BACKOFF_MS = 10000, /* the longest that gRPC waits after the closes of as long a time */
     UNHEARD_MS = 500,
     AT_ONCE_MS = 200,
-    REST_MS = 500, /* etcd's v2 client waits a second for a response */
+    NEW_MS = HTTP_PARTLY_HOLD_MS + 1000, /* by when a connection has brought its first request */
+    REST_MS = 500,                       /* etcd's v2 client waits a second for a response */
     HOSTS_MAX = 65536,
 };
 
@@ -67,29 +68,36 @@ void http_steer_reopen(struct http_listener *l)
     loop_io_set(l->io, LOOP_READ);
 }
 
-static void refuse_for(struct http_conn *conn, uint64_t for_ms)
+/* NULL if the connection was adopted, or the server drains. */
+static struct http_listener *listener_of(const struct http_conn *conn)
 {
     LIST_FOREACH(it, &conn->server->listeners) {
         struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
 
-        if (l->fd != conn->listener_fd)
-            continue;
-        l->refuses_until_ms = MAX(l->refuses_until_ms, loop_now_ms(conn->server->loop) + for_ms);
-        tcp_set_listening(l->fd, false);
+        if (l->fd == conn->listener_fd)
+            return l;
     }
+    return NULL;
+}
+
+static void refuse_for(struct http_conn *conn, uint64_t for_ms)
+{
+    struct http_listener *l = listener_of(conn);
+
+    if (l == NULL)
+        return;
+    l->refuses_until_ms = MAX(l->refuses_until_ms, loop_now_ms(conn->server->loop) + for_ms);
+    tcp_set_listening(l->fd, false);
 }
 
 /* A response goes out only while enough of a refusal is left for its client to connect again. */
 static void take_turn(struct http_conn *conn)
 {
+    struct http_listener *l = listener_of(conn);
     uint64_t now_ms = loop_now_ms(conn->server->loop);
 
     conn->awaits_refusal = false;
-    LIST_FOREACH(it, &conn->server->listeners) {
-        struct http_listener *l = LIST_ENTRY(it, struct http_listener, link);
-
-        if (l->fd != conn->listener_fd || conn->server->availability == HTTP_AVAILABLE)
-            continue;
+    if (l != NULL && conn->server->availability != HTTP_AVAILABLE) {
         if (now_ms >= l->rests_until_ms) {
             l->rests_until_ms = now_ms + HTTP_REFUSAL_MS + REST_MS;
             refuse_for(conn, HTTP_REFUSAL_MS);
@@ -324,4 +332,19 @@ void http_req_refuse_connections_in_turn(struct http_req *req)
 {
     take_turn(req->conn);
     start_timer(req->conn->server);
+}
+
+void http_req_need_port(struct http_req *req, uint64_t for_ms)
+{
+    struct http_listener *l = listener_of(req->conn);
+
+    if (l != NULL && http_req_start_ms(req) <= req->conn->opened_ms + NEW_MS)
+        l->needed_until_ms = loop_now_ms(l->server->loop) + for_ms;
+}
+
+bool http_req_port_is_needed(const struct http_req *req)
+{
+    const struct http_listener *l = listener_of(req->conn);
+
+    return l != NULL && l->needed_until_ms > loop_now_ms(l->server->loop);
 }
