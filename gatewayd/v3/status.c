@@ -126,6 +126,9 @@ static void on_raft_part(struct backend_call *backend, int outcome, struct bytes
 
     if (outcome == OUT_OK && proto_raft_status_decode(part, &state->raft) != 0)
         outcome = OUT_INTERNAL;
+    /* In a crash loop, raftd reports good health during each of its short lives. */
+    if (backend_status(state->call->gw->backend)->member_state == MEMBER_FAILED)
+        state->raft.member_state = MEMBER_FAILED;
     status_part_done(state, outcome);
 }
 
