@@ -9,6 +9,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
 
 #define WINDOW_NS (TOKEN_GATE_MS * UINT64_C(1000000))
 
@@ -140,14 +141,25 @@ static uint32_t crc_of_digest(struct bytes token)
     return crc32c(0, digest, sizeof(digest));
 }
 
+static uint64_t revision_of(struct bytes stamp)
+{
+    struct wire_reader r = wire_reader(stamp);
+
+    (void)wire_get_u8(&r); /* which API */
+    return wire_get_u64(&r);
+}
+
 void token_gate_hold(struct token_gate *g, struct token_holder *h, struct bytes token,
-                     struct bytes user)
+                     struct bytes stamp)
 {
     if (h->node.next == NULL) {
+        struct bytes user = proto_stamp_user(stamp);
+
         h->is_revocable = token_is_revocable(token);
         h->token_crc = h->is_revocable ? crc_of_digest(token) : 0;
         h->user_crc = crc32c(0, user.data, user.len);
-        h->auth_revision = backend_auth_state(g->backend)->revision;
+        h->auth_revision = revision_of(stamp);
+        h->may_be_revoked = h->auth_revision < backend_auth_state(g->backend)->revision;
         list_push_back(&g->holders, &h->node);
     }
     if (h->is_revocable) /* A JWT stays valid after a new password. */

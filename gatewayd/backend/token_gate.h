@@ -35,7 +35,7 @@ struct token_doubt {
 struct token_holder {
     struct list node;
     uint32_t user_crc, token_crc;
-    uint64_t auth_revision; /* when the stream began */
+    uint64_t auth_revision; /* of its first stamp; a JWT has that of its login */
     bool is_revocable;
     bool may_be_revoked;
 };
@@ -55,7 +55,7 @@ void token_gate_doubt(struct token_gate *g, struct token_doubt *d, struct bytes 
 void token_gate_forget(struct token_doubt *d);
 /* Call this whenever the token has just been found valid. */
 void token_gate_hold(struct token_gate *g, struct token_holder *h, struct bytes token,
-                     struct bytes user);
+                     struct bytes stamp);
 void token_gate_release(struct token_holder *h);
 /* The CRC-32C of the only user who has lost tokens, or of the digest of the only revoked token. If
  * both are 0, any token may be revoked. */

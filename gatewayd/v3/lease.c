@@ -283,6 +283,8 @@ static void remind(void *user)
         loop_timer_stop(state->reminding);
         return;
     }
+    if (state->call->auth_outcome == OUT_INVALID_AUTH_TOKEN && state->holder.may_be_revoked)
+        return;
     backlog_note(b, buf_bytes(&state->waiting));
     /* stored renews the leases of a pending reminder by itself, and keeps even a canceled one. */
     if (state->reminder.question != NULL && b->reminded == b->ids.len && b->ids.len <= len_max)
@@ -487,12 +489,13 @@ static void keep_alive_message(struct grpc_call *call, struct bytes message)
     struct keep_alive *state = call->state;
     int64_t number[3];
 
-    if (state->end_outcome != OUT_OK)
+    if (state->end_outcome != OUT_OK) {
+        ask(call); /* The queue may have waited for this message's lookup. */
         return;
+    }
     take_identity(call); /* A failure counts when this message has its turn. */
     if (call->auth_outcome == OUT_OK && identity_of(state).len > 0)
-        token_gate_hold(call->gw->token_gate, &state->holder, call->base.token,
-                        proto_stamp_user(identity_of(state)));
+        token_gate_hold(call->gw->token_gate, &state->holder, call->base.token, identity_of(state));
     if (decode_numbers(message, number) != 0) {
         state->end_outcome = OUT_MALFORMED;
         ask(call);
