@@ -341,9 +341,13 @@ int cluster_move(struct trustd *t, const json_t *member, const char *address, st
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct request *r)
 {
-    const char *path = json_is_false(json_object_get(r->in, "check_absent"))
-                           ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
-                           : "/v3/cluster/member/remove";
+    bool ignores_absent = json_is_false(json_object_get(r->in, "check_absent"));
+    const char *path = ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
+                                      : "/v3/cluster/member/remove";
+    const char *override = ignores_absent
+                               ? ""
+                               : ". If two absent members block each other's removal, conclave "
+                                 "remove with --ignore-absent accepts the risk of a second cluster";
     struct trust_error *e = &r->error;
     const json_t *member;
 
@@ -355,10 +359,11 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
         return 0;
     if (change(t, path, id_request(member), e) < 0)
         return trust_fail(e, e->code == TRUST_NOT_FOUND ? TRUST_BUSY : e->code,
-                          "the cluster cannot remove %s now: %s%s", name, e->text,
+                          "the cluster cannot remove %s now: %s%s%s", name, e->text,
                           e->code == TRUST_BUSY
                               ? ". If another member is absent, bring it back or remove it first"
-                              : "");
+                              : "",
+                          e->code == TRUST_BUSY ? override : "");
     log_info("removed the member %s", name);
     return 0;
 }

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "lib/proto/removal.h"
 #include "lib/trust/call.h"
 #include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
@@ -102,16 +103,18 @@ const char *cluster_name_of(const json_t *member)
     return field_text(member, field_is(member, "name", "") ? "id" : "name");
 }
 
-int cluster_remove_member(const struct admin_settings *s, uint64_t id, uint64_t timeout_ms)
+int cluster_remove_member(const struct admin_settings *s, uint64_t id, bool ignores_absent,
+                          uint64_t timeout_ms)
 {
+    const char *path = ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
+                                      : "/v3/cluster/member/remove";
     CLEANUP(freep) char *decimal = xasprintf("%" PRIu64, id);
     json_auto_t *request = json_pack("{ss}", "ID", decimal);
     struct cluster_wait w = cluster_wait_begin(timeout_ms);
     struct trust_error e;
 
     /* "Not found" follows an attempt that succeeded although its response was lost. */
-    while (trust_call_member(admin_socket(s), "/v3/cluster/member/remove", request, CLUSTER_CALL_MS,
-                             NULL, &e) < 0 &&
+    while (trust_call_member(admin_socket(s), path, request, CLUSTER_CALL_MS, NULL, &e) < 0 &&
            e.code != TRUST_NOT_FOUND)
         if (!cluster_retry(&w, "the removal", &e))
             return -1;

@@ -56,6 +56,7 @@ char *cluster_names(const json_t *list);
 void cluster_warn_unreached(const json_t *response, bool is_revocation);
 
 /* Removes a member by the admin socket; it may be the local one. Reports a failure. */
-int cluster_remove_member(const struct admin_settings *s, uint64_t id, uint64_t timeout_ms);
+int cluster_remove_member(const struct admin_settings *s, uint64_t id, bool ignores_absent,
+                          uint64_t timeout_ms);
 
 #endif

@@ -150,7 +150,8 @@ static int tell_cluster(const struct leave *l)
     admin_progress("Asking the cluster to remove %s.", own_name(m));
     /* While a cluster is being secured, its other members may have no trustd yet. */
     if (l->quorum.self != NULL && !m->host.is_secured &&
-        cluster_remove_member(&m->settings, l->quorum.self->id, m->timeout_ms) < 0)
+        cluster_remove_member(&m->settings, l->quorum.self->id, l->ignore_absent, m->timeout_ms) <
+            0)
         return -1;
     return m->is_enrolled ? leave_managed(l) : 0;
 }

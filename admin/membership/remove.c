@@ -177,13 +177,13 @@ static json_t *await_hosts(const struct managed *m, const json_t *absent, const 
 
 /* trustd removes the member that it takes for the host's, and one of an earlier release may find
  * none. So success rests on the member list alone. */
-static int remove_voter(const struct managed *m, const struct listed *member)
+static int remove_voter(const struct managed *m, const struct listed *member, bool ignores_absent)
 {
     CLEANUP(local_view_fini) struct local_view now = cluster_view(&m->settings);
 
     if (now.view.count > 0 && view_find_id(&now.view, member->id) == NULL)
         return 0;
-    return cluster_remove_member(&m->settings, member->id, m->timeout_ms);
+    return cluster_remove_member(&m->settings, member->id, ignores_absent, m->timeout_ms);
 }
 
 static const char *describe_rotation(const json_t *revoked, const json_t *removal)
@@ -281,7 +281,7 @@ static int run(const struct ctl_args *args)
                                   !ctl_args_bool(args, "ignore-absent")),
                         m.timeout_ms, &revoked) < 0)
         return -1;
-    if (member != NULL && remove_voter(&m, member) < 0)
+    if (member != NULL && remove_voter(&m, member, ctl_args_bool(args, "ignore-absent")) < 0)
         return -1;
     if (had_ca_key) {
         removal = await_hosts(&m, absent, name);

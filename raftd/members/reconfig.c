@@ -152,7 +152,7 @@ char *reconfig_describe_fork_risk(uint64_t absent, bool is_removable)
         is_removable ? "Bring that one back or remove it first"
                      : "That one cannot be removed first either, because several absent members "
                        "may have missed changes. Bring one of them back. To accept the risk, give "
-                       "the members strict-reconfig-check=false, or in a managed cluster use "
+                       "the members strict-reconfig-check=false, or use conclave remove with "
                        "--ignore-absent");
 }
 

@@ -93,7 +93,8 @@ def test_removed_members_with_old_files_do_not_vote_again() -> None:
         insist(lambda: m1.ask("remove", name=removed[0].name))
 
         def is_refused() -> bool:
-            refuses("busy", "unhealthy cluster. If another member is absent", lambda: m1.ask("remove", name=removed[1].name))
+            for words in "unhealthy cluster. If another member is absent", "--ignore-absent accepts the risk of a second cluster":
+                refuses("busy", words, lambda: m1.ask("remove", name=removed[1].name))
             return any("could then form a second cluster" in (h.root / "member.log").read_text() for h in (m1, app, removed[1]))
 
         until("the leader refuses the second removal", is_refused)

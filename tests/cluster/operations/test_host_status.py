@@ -339,6 +339,25 @@ def test_remove_and_leave_follow_the_survey(target):
     return "a stalled member is not counted on"
 
 
+def test_ignore_absent_needs_no_managed_certificates(target):
+    with site(target, 5) as cluster:
+        for host in cluster.members:
+            host.file.write_text(host.file.read_text().replace("strict-reconfig-check: false\n", ""))
+        via, _, absent, first, second = cluster.start().members
+        shows(via, "healthy")
+        absent.stop()
+        shows(via, "degraded")
+        must(0, f"{first.name} is removed", *via.command("remove", "--yes", first.name))
+
+        def is_refused():
+            must(1, "", *via.command("remove", "--yes", "--timeout=2s", second.name))
+            return any("could then form a second cluster" in host.log() for host in cluster.members)
+
+        until("the leader refuses the second removal", is_refused)
+        must(0, f"{second.name} is removed", *via.command("remove", "--yes", "--ignore-absent", second.name))
+    return "the flag reaches the leader"
+
+
 def test_leave_beside_a_stalled_half(target):
     with site(target, 2).start() as cluster:
         name = until("a leader", lambda: shows(cluster.members[0], "healthy").get("leader"))
