@@ -164,7 +164,7 @@ def restore_fences_a_running_member(s):
     refused(s.n2, "restore short.db --yes", "cannot be restored")
     refused(s.n2, "restore backup.db --yes", "n1: it responds", "--expel n1")
     refused(s.n2, "restore backup.db --expel n1", "--yes")
-    refused(s.n3, "restore /etc/hostname --yes", "no CA key")
+    refused(s.n3, "restore /etc/hostname --yes", "This host is no member", "Run it on a member")
     load, s.load = s.load, None
     remark = load.finish()
     restored = result(s.n2, "restore backup.db --yes --expel n1 --bump-revision 1000000")
