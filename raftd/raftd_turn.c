@@ -192,11 +192,9 @@ void raftd_turn(void *user)
 
 static void judge_removal_notice(struct raftd *r)
 {
-    uint64_t accuser = notices_judge(r->notices);
-
-    if (accuser == 0)
+    if (!notices_judge(r->notices))
         return;
-    forks_check_accuser(r->forks, accuser);
+    forks_check_accusers(r->forks, r->notices);
     notices_end_member(r->notices);
 }
 

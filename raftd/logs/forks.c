@@ -21,6 +21,7 @@
 #include "raftd/consensus/disk.h"
 #include "raftd/identity/identity.h"
 #include "raftd/logs/fork_rules.h"
+#include "raftd/members/notices.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
@@ -295,10 +296,11 @@ NORETURN static void stop(const struct forks *f)
     daemon_exit(f->args.self->daemon, DAEMON_EXIT_CORRUPT, "%s", text);
 }
 
-void forks_check_accuser(const struct forks *f, uint64_t id)
+void forks_check_accusers(const struct forks *f, const struct notices *notices)
 {
-    if (forks_refuses(f, id))
-        stop(f);
+    for (const struct other *o = f->others; o != f->others + f->count; o++)
+        if (is_refused(o) && notices_have_sender(notices, o->id))
+            stop(f);
 }
 
 static bool must_stop(struct forks *f)

@@ -12,6 +12,7 @@
 struct consensus;
 struct disk;
 struct forks;
+struct notices;
 struct raftd_self;
 struct roster;
 
@@ -39,8 +40,8 @@ void forks_start(struct forks *f);
 bool forks_refuses(const struct forks *f, uint64_t id);
 /* Needs the core. May end the process. */
 void forks_tick(struct forks *f);
-/* To be called before that member's notice of this one's removal is believed, which may set the files
- * aside. Ends the process instead if the notice is of another history. */
-void forks_check_accuser(const struct forks *f, uint64_t id);
+/* To be called before the notices of this member's removal are believed, which may set the files
+ * aside. Ends the process instead if one of them is of another history. */
+void forks_check_accusers(const struct forks *f, const struct notices *notices);
 
 #endif

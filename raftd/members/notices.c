@@ -27,7 +27,7 @@ struct notices {
     struct notices_args args;
     struct raftd_members table; /* of the newest notice */
     uint64_t from;              /* its sender; 0: none is pending */
-    uint64_t due_ms;            /* 0: no tick of the core has seen one yet */
+    uint64_t due_ms;            /* 0: no tick of the core has seen the last new sender yet */
     struct sender senders[PEERS_MAX];
     bool is_wait_logged, is_overruling_logged;
 };
@@ -62,6 +62,8 @@ void notices_hear(struct notices *n, uint64_t from, struct bytes list)
     if (is_removed(n, from) || raftd_members_load(&n->table, list) != 0)
         return;
     n->from = from;
+    if (!notices_have_sender(n, from))
+        n->due_ms = 0; /* This one's log has to be compared too. */
     for (struct sender *s = n->senders; s != n->senders + PEERS_MAX && row->id != from; s++)
         if (s->id == from || s->until_ms < row->until_ms)
             row = s;
@@ -155,7 +157,7 @@ static void overrule(struct notices *n)
 
 /* A removed member gets no heartbeats, and is told again for as long as it calls. So a member that
  * still has a leader can drop the notice, unless the leader has sent one. */
-uint64_t notices_judge(struct notices *n)
+bool notices_judge(struct notices *n)
 {
     uint64_t now = self_now_ms(n->args.self);
     uint64_t leader = raft_leader(consensus_raft(n->args.consensus));
@@ -165,22 +167,22 @@ uint64_t notices_judge(struct notices *n)
         raftd_members_has_further_removal(roster_members(n->args.roster), &n->table))
         drop(n);
     if (n->from == 0)
-        return 0;
+        return false;
     if (n->due_ms == 0)
         n->due_ms = now + NOTICE_TIMEOUTS * n->args.self->conf->election_ms;
     if (notices_have_sender(n, leader))
-        return notices_are_confirmed(n) ? leader : 0;
+        return notices_are_confirmed(n);
     /* Meanwhile they compare their logs, which may show a fork. */
     if (now < n->due_ms)
-        return 0;
+        return false;
     if (leader != 0) {
         overrule(n);
     } else if (consensus_lacks_quorum(n->args.consensus)) {
         if (notices_are_confirmed(n))
-            return n->from;
+            return true;
         log_wait(n);
     }
-    return 0;
+    return false;
 }
 
 NORETURN void notices_end_member(struct notices *n)

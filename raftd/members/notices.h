@@ -33,8 +33,8 @@ void notices_free(struct notices *n);
 void notices_hear(struct notices *n, uint64_t from, struct bytes list);
 /* Whether enough members have lately sent one. */
 bool notices_are_confirmed(const struct notices *n);
-/* Returns a sender once the notices count, and otherwise 0. To be called at each tick of the core. */
-uint64_t notices_judge(struct notices *n);
+/* Whether the notices count now. To be called at each tick of the core. */
+bool notices_judge(struct notices *n);
 NORETURN void notices_end_member(struct notices *n);
 /* Whether that member has lately sent one. */
 bool notices_have_sender(const struct notices *n, uint64_t id);

@@ -103,6 +103,18 @@ def test_absent_member_stops_and_keeps_its_fork(case: str) -> None:
 
 
 @options(not_on_etcd=NOT_ETCD)
+def test_late_report_of_a_removal_keeps_the_fork() -> None:
+    with fork(1, 1) as ((first, second), (absent,), (removed, other)):
+        holds(removed, "forked")
+        for member in absent, other:
+            member.stop()
+        first.start()
+        removed.wait_log("too few others confirm")
+        second.start()
+        expect_stop(removed)
+
+
+@options(not_on_etcd=NOT_ETCD)
 def test_fork_that_removes_a_real_member_does_not_end_it() -> None:
     with fork(1, 1) as (real, (absent,), _):
         victim, other = real

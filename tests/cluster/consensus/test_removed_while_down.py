@@ -61,6 +61,20 @@ def test_outlasts_the_report_of_a_removed_member(case: str) -> None:
         holds(absent, "forced", False)
 
 
+@options(cases=("intact", "without-wal"), not_on_etcd="it removes the WAL's files")
+def test_exits_on_the_one_report_among_three(case: str) -> None:
+    with Cluster(3, ["--heartbeat-interval=50", "--election-timeout=500"]) as cluster:
+        _, other, removed = cluster.start().members
+        write(removed, "before")
+        removed.stop()
+        cluster.remove_member(removed)
+        other.stop()
+        if case == "without-wal":
+            removed.lose_wal()
+        removed.start()
+        removed.wait_log("permanently removed")
+
+
 @options(not_on_etcd="it believes any member")
 def test_exits_once_enough_members_report_it() -> None:
     with Cluster(5, ["--heartbeat-interval=50", "--election-timeout=500"]) as cluster:
