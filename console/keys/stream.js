@@ -36,6 +36,20 @@ const max = (a, b) => a > b ? a : b;
 /** @param {Cursor} cursor @param {bigint} next */
 const moveTo = (cursor, next) => Object.assign(cursor, {next, delivered: 0, received: 0});
 
+/** @typedef {{number: string, marks: string[]}} Incarnation two bootstraps share a number, but no mark */
+
+/** @param {string} text `NUMBER;MARK,MARK...` @returns {Incarnation | undefined} nothing if the server does not say */
+function parseIncarnation(text) {
+  const [number, ...marks] = text.split(/[;,]/);
+  return /^[0-9a-f]+$/.test(number) ? {number, marks: marks.filter((mark) => !/^0?$/.test(mark))} : undefined;
+}
+
+/** @param {Incarnation | undefined} a @param {Incarnation | undefined} b @returns {boolean} */
+function areOtherHistories(a, b) {
+  if (!a || !b) return false;
+  return a.number !== b.number || (a.marks.length > 0 && b.marks.length > 0 && !a.marks.some((mark) => b.marks.includes(mark)));
+}
+
 /**
  * Runs one watch stream. It ends with what `onResult` returns other than undefined, and throws if it breaks.
  * @template T
@@ -80,6 +94,8 @@ export class Watch {
   #seen = 0n;
   #compacted = 1n;
   #cluster = '';
+  /** @type {Incarnation | undefined} */
+  #incarnation;
   /** The last put that was delivered, unless its revision deleted the key again. @type {{key: string, mod_revision: string} | undefined} */
   #witness;
   #retryMs = FIRST_RETRY_MS;
@@ -110,9 +126,13 @@ export class Watch {
 
   /** A linearizable read renews the login, and reveals a restore, after which revisions repeat. @param {AbortSignal} signal */
   async #locate(signal) {
-    const {header} = await call('kv/range', {key: toBase64(this.cursors[0].range.start), count_only: true}, {signal});
+    let reported = '';
+    const {header} = await call('kv/range', {key: toBase64(this.cursors[0].range.start), count_only: true},
+      {signal, onIncarnation: (text) => reported = text});
+    const incarnation = parseIncarnation(reported);
     const revision = BigInt(header.revision);
-    const isRestored = this.#cluster !== '' && (revision < this.#seen || header.cluster_id !== this.#cluster || await this.#isRewritten(signal));
+    const isRestored = this.#cluster !== '' && (revision < this.#seen || header.cluster_id !== this.#cluster ||
+      areOtherHistories(incarnation, this.#incarnation) || await this.#isRewritten(signal));
     if (isRestored) {
       this.#compacted = 1n;
       this.#witness = undefined;
@@ -121,9 +141,10 @@ export class Watch {
     for (const cursor of this.cursors) if (isRestored || !cursor.next) moveTo(cursor, revision + 1n);
     this.#seen = revision;
     this.#cluster = header.cluster_id;
+    if (incarnation || isRestored) this.#incarnation = incarnation;
   }
 
-  /** Finds a restored cluster that has passed the old revision. @param {AbortSignal} signal @returns {Promise<boolean>} */
+  /** Finds a restored cluster that has passed the old revision and reports no incarnation, such as etcd. @param {AbortSignal} signal @returns {Promise<boolean>} */
   async #isRewritten(signal) {
     if (!this.#witness) return false;
     const {key, mod_revision: revision} = this.#witness;

@@ -4,9 +4,10 @@ import {field, h, input} from './dom.js';
 import {requireChanges, session, updateSession} from './session.js';
 import {askForV2Root, v2Authorization} from './v2login.js';
 
-/** @typedef {{signal?: AbortSignal, timeoutMs?: number, maxBytes?: number}} Options */
+/** @typedef {{signal?: AbortSignal, timeoutMs?: number, maxBytes?: number, onIncarnation?: (text: string) => void}} Options */
 
 const TIMEOUT_MS = 10000;
+const INCARNATION = 'x-conclave-incarnation';
 
 /** gRPC status codes. */
 export const Code = {UNKNOWN: 2, DEADLINE: 4, NOT_FOUND: 5, DENIED: 7, EXHAUSTED: 8, OUT_OF_RANGE: 11, UNAVAILABLE: 14, UNAUTHENTICATED: 16};
@@ -79,13 +80,14 @@ export function listenForInput() {
 }
 
 /** @param {string} path @param {object | undefined} body @param {string} token @param {Options} options @returns {Promise<any>} */
-async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes}) {
+async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes, onIncarnation}) {
   const timeout = AbortSignal.timeout(timeoutMs);
   /** @type {Record<string, string>} */
   const headers = token ? {authorization: token} : {};
   const inputs = inputCount;
   if (inputs === reportedInputCount) headers['x-conclave-passive'] = '1';
   if (body) headers['content-type'] = 'application/json';
+  if (onIncarnation) headers[INCARNATION] = '?';
   let response, text;
   try {
     response = await fetch(path, {
@@ -101,6 +103,7 @@ async function send(path, body, token, {signal, timeoutMs = TIMEOUT_MS, maxBytes
   }
   if (token) reportedInputCount = Math.max(reportedInputCount, inputs);
   if (!response.ok) throw errorOf(response, text);
+  onIncarnation?.(response.headers.get(INCARNATION) ?? '');
   return JSON.parse(text);
 }
 

@@ -90,6 +90,13 @@ test('reports-a-gap', async (t) => {
   for (const key of ['/b', '/c']) await cluster.put(key, 'beyond the old revision');
   await press(page, 'Resume');
   await see(page, 'The watch continues after its revision 3.');
+
+  // It has delivered no event of this cluster, so it has none to look up.
+  await press(page, 'Pause');
+  await wipe();
+  for (const key of ['/d', '/e', '/f', '/g']) await cluster.put(key, 'beyond the old revision');
+  await press(page, 'Resume');
+  await see(page, 'The watch continues after its revision 5.');
 });
 
 test('resumes-after-a-put-that-its-revision-deletes', async (t) => {
