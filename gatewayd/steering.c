@@ -57,6 +57,7 @@ struct steering {
     struct loop_timer *timer; /* resumes them */
     enum member_state state;  /* at the last change */
     uint64_t http_refusal_ms;
+    uint64_t data_readers_until_ms;
     /* A JSON or v2 client is also back if it merely connects for each request. That says nothing
      * about the other members, so it stops no refusal for Go's client. */
     struct pause pause, http_pause;
@@ -173,6 +174,17 @@ static bool has_readers(const struct steering *s, const struct server_request *r
     return may_be_without_quorum(s) && http_req_port_is_needed(r->http);
 }
 
+static bool is_probe(const struct server_request *r)
+{
+    return r->method == NULL && strcmp(r->route, "/v2/keys") != 0;
+}
+
+/* A probe bears an occasional refusal, so it must not keep the clients of a name at this member. */
+static bool has_data_readers(const struct steering *s, const struct server_request *r)
+{
+    return has_readers(s, r) && loop_now_ms(s->gw->loop) < s->data_readers_until_ms;
+}
+
 static bool is_paused(const struct steering *s, const struct pause *p,
                       const struct server_request *r)
 {
@@ -181,7 +193,7 @@ static bool is_paused(const struct steering *s, const struct pause *p,
 
     if (p->count == 0)
         return false;
-    if (has_readers(s, r))
+    if (has_data_readers(s, r))
         pause_ms *= factors[MIN((size_t)p->count, ARRAY_LEN(factors)) - 1];
     return loop_now_ms(s->gw->loop) < p->start_ms + pause_ms;
 }
@@ -193,18 +205,19 @@ static void start_pause(struct steering *s, struct pause *p, const struct server
 }
 
 /* Records what it grants. A repeated JSON or v2 request cannot be recognized, so its host stands
- * for it. */
+ * for it, unless that has been away for long. */
 static bool grants_http_refusal(struct steering *s, const struct server_request *r)
 {
     struct call_sighting host = {.key = crc32c(0, r->client.data, r->client.len),
                                  .now_ms = loop_now_ms(s->gw->loop),
                                  .deadline_ms = CALL_IS_PATIENT};
+    struct call_refusals earlier = refused_calls_refusals(&s->refused, &host);
 
     if (is_paused(s, &s->pause, r))
         return false;
-    if (!has_readers(s, r))
+    if (!has_data_readers(s, r))
         return true;
-    if (refused_calls_refusals(&s->refused, &host).count != 0)
+    if (earlier.count != 0 && earlier.away_ms < PAUSE_MS)
         start_pause(s, &s->http_pause, r);
     if (!is_paused(s, &s->http_pause, r))
         host.refusal_ms = HTTP_REFUSAL_MS;
@@ -245,10 +258,10 @@ static bool has_tried_all(const struct steering *s, enum target target,
 }
 
 /* What readers bear for one call: enough to pass as many members as a quorum can spare. One that
- * still votes may send clients away too, so the second pause is followed by one refusal more. */
+ * still votes may send clients away too, so each pause but the first is followed by one more. */
 static unsigned int refusals_max(const struct steering *s)
 {
-    return (members_behind_name(s) - 1) / 2 + (s->pause.count == 2);
+    return (members_behind_name(s) - 1) / 2 + (s->pause.count >= 2);
 }
 
 /* Another member would have held its connection too. */
@@ -487,7 +500,7 @@ void steering_on_stuck_keep_alive(struct steering *s, struct server_request *r)
         return;
     if (target_of(s, r) == TARGET_SHARED_NAME && !is_paused(s, &s->pause, r))
         http_req_refuse_connections(r->http,
-                                    has_readers(s, r) ? REFUSAL_MS : KEEP_ALIVE_REFUSAL_MS);
+                                    has_data_readers(s, r) ? REFUSAL_MS : KEEP_ALIVE_REFUSAL_MS);
     http_req_dismiss_connection(r->http, (struct http_return){.hold_ms = HTTP_HOLD_MS});
 }
 
@@ -576,7 +589,7 @@ void steering_on_failure(struct steering *s, const struct server_request *r)
     if (target_of(s, r) == TARGET_SHARED_NAME &&
         now_ms >= s->http_refusal_ms + HTTP_REFUSAL_INTERVAL_MS && grants_http_refusal(s, r)) {
         s->http_refusal_ms = now_ms;
-        http_req_refuse_connections(req, has_readers(s, r) ? REFUSAL_MS : HTTP_REFUSAL_MS);
+        http_req_refuse_connections(req, has_data_readers(s, r) ? REFUSAL_MS : HTTP_REFUSAL_MS);
     }
     http_req_dismiss_connection(req, (struct http_return){.hold_ms = HTTP_HOLD_MS});
 }
@@ -669,8 +682,9 @@ void steering_on_finished(struct steering *s, const struct server_request *r)
 {
     /* A reader that came by a shared name gets to the next address. */
     if (UNLIKELY(may_be_without_quorum(s)) && is_served_read(r) &&
-        target_of(s, r) != TARGET_SHARED_NAME)
-        http_req_need_port(r->http, READER_MS);
+        target_of(s, r) != TARGET_SHARED_NAME && http_req_need_port(r->http, READER_MS) &&
+        !is_probe(r))
+        s->data_readers_until_ms = loop_now_ms(s->gw->loop) + READER_MS;
     /* A stream reports its error after a status of 200. */
     if (r->code == GRPC_UNAVAILABLE && http_req_status(r->http) == 200)
         steering_on_failure(s, r);

@@ -334,12 +334,14 @@ void http_req_refuse_connections_in_turn(struct http_req *req)
     start_timer(req->conn->server);
 }
 
-void http_req_need_port(struct http_req *req, uint64_t for_ms)
+bool http_req_need_port(struct http_req *req, uint64_t for_ms)
 {
     struct http_listener *l = listener_of(req->conn);
 
-    if (l != NULL && http_req_start_ms(req) <= req->conn->opened_ms + NEW_MS)
-        l->needed_until_ms = loop_now_ms(l->server->loop) + for_ms;
+    if (l == NULL || http_req_start_ms(req) > req->conn->opened_ms + NEW_MS)
+        return false;
+    l->needed_until_ms = loop_now_ms(l->server->loop) + for_ms;
+    return true;
 }
 
 bool http_req_port_is_needed(const struct http_req *req)

@@ -63,8 +63,9 @@ void http_req_refuse_connections(struct http_req *req, uint64_t for_ms);
 /* The same for clients that may come at any rate. The port then takes connections for a while, and
  * the response to this request waits for the next refusal. */
 void http_req_refuse_connections_in_turn(struct http_req *req);
-/* Notes for so long that a refusal would hit clients like this one, unless it keeps its connection. */
-void http_req_need_port(struct http_req *req, uint64_t for_ms);
+/* Notes for so long that a refusal would hit clients like this one, unless it keeps its connection.
+ * Returns whether it has. */
+bool http_req_need_port(struct http_req *req, uint64_t for_ms);
 bool http_req_port_is_needed(const struct http_req *req);
 
 #endif

@@ -54,11 +54,13 @@ def test_reads_are_served_after_a_v2_client_has_come_back() -> None:
     with OnePortCluster(3, ["--enable-v2", f"--advertise-client-urls=http://{AUTHORITY}"]) as cluster:
         member = cut_all(cluster.start())[0]
 
-        def write() -> int:
-            until("a read is served", lambda: member.http("/v2/keys/")[0] == 200)
+        def write(after: str = "/v2/keys/") -> int:
+            until(f"{after} is served", lambda: member.http(after)[0] == 200)
             with contextlib.closing(http.client.HTTPConnection(member.address, timeout=60)) as connection:
                 connection.request("POST", "/v2/keys/queue", "", {"Host": AUTHORITY, "User-Agent": "Go-http-client/1.1"})
                 return connection.getresponse().status
+        for probe in "/livez", "/health?serializable=true":
+            expect(f"the writes between probes of {probe}", [write(probe) for _ in range(3)], [307] * 3)
         expect("the status of the first write", write(), 307)
         until("a write fails instead", lambda: write() >= 500)
         expect("a refusal after that failure", refuses(member.host.ip, PORT), False)
