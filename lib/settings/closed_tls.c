@@ -55,7 +55,7 @@ static bool verifies(const struct etcd_settings *s, const struct side *side)
 
 /* ---- files ---- */
 
-enum content { CAS, CRL, KEY };
+enum content { CAS, SYSTEM_CAS, CRL, KEY };
 
 static char *file_obstacle(const struct etcd_settings *s, const char *name, const char *file,
                            enum content content)
@@ -65,8 +65,9 @@ static char *file_obstacle(const struct etcd_settings *s, const char *name, cons
     if (!is_set(file))
         return NULL;
     path = *file == '/' ? xstrdup(file) : xasprintf("%s/%s", s->dir, file);
-    why = content == CRL ? tls_etcd_cannot_read_crl(path)
-                         : tls_etcd_skips_block(path, content == CAS);
+    why = content == CRL          ? tls_etcd_cannot_read_crl(path)
+          : content == SYSTEM_CAS ? tls_etcd_skips_system_ca(path)
+                                  : tls_etcd_skips_block(path, content == CAS);
     return why != NULL ? xasprintf("%s: %s", name, why) : NULL;
 }
 
@@ -78,7 +79,8 @@ static char *system_cas_obstacle(const struct etcd_settings *s, const struct sid
                          "would trust the system's. Put those CAs into one file, name it in %s, "
                          "and restart etcd",
                          side->ca);
-    return s->loses_variables ? NULL : file_obstacle(s, "SSL_CERT_FILE", s->ssl_cert_file, CAS);
+    return s->loses_variables ? NULL
+                              : file_obstacle(s, "SSL_CERT_FILE", s->ssl_cert_file, SYSTEM_CAS);
 }
 
 static char *side_obstacle(const struct etcd_settings *s, const struct side *side)

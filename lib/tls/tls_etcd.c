@@ -46,6 +46,38 @@ char *tls_etcd_skips_block(const char *pem_file, bool is_bundle)
         number, pem_file);
 }
 
+/* A TRUSTED CERTIFICATE is a certificate with OpenSSL's trust settings after it. */
+static bool has_as_plain_certificate(struct bytes text, struct bytes der)
+{
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {.rest = text};
+
+    while (pem_next(&pem))
+        if (!pem.go_skips && bytes_eq(pem.type, BYTES_LIT("CERTIFICATE")) && pem.der.len != 0 &&
+            bytes_has_prefix(der, buf_bytes(&pem.der)))
+            return true;
+    return false;
+}
+
+char *tls_etcd_skips_system_ca(const char *pem_file)
+{
+    CLEANUP(buf_fini_secret) struct buf data = BUF_INIT;
+    CLEANUP(pem_reader_fini) struct pem_reader pem = {0};
+    CLEANUP(freep) char *error = NULL;
+
+    if (tls_read_file(pem_file, &data, &error) < 0)
+        return NULL;
+    pem.rest = buf_bytes(&data);
+    for (size_t intact = 1; pem_next(&pem); intact++)
+        if (pem_is_of_kind(pem.type, PEM_KIND_CERTIFICATE) &&
+            !bytes_eq(pem.type, BYTES_LIT("CERTIFICATE")) &&
+            !has_as_plain_certificate(buf_bytes(&data), buf_bytes(&pem.der)))
+            return xasprintf("etcd skips PEM block %zu of %s, because it does not begin with BEGIN "
+                             "CERTIFICATE, and Conclave would trust it. Delete that block, or "
+                             "convert it with openssl x509 if it should be trusted",
+                             intact + pem.skipped, pem_file);
+    return tls_etcd_skips_block(pem_file, true);
+}
+
 static bool is_one_der_crl(struct bytes data)
 {
     const unsigned char *at = data.data;

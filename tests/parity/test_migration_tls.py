@@ -137,7 +137,10 @@ def test_cas_from_variables_are_not_widened():
         expect(f"the remedy in {text}", (status, "name it in trusted-ca-file" in text), (1, True))
         switch(member)
         expect_in("SSL_CERT_FILE: etcd skips PEM block 1", start(member, own) or "it serves")
-        write(own.ca, case.trusted_pem())
+        for kind in "TRUSTED", "X509":
+            write(own.ca, case.trusted_pem() + Case("other").trusted_pem().replace("CERTIFICATE", f"{kind} CERTIFICATE"))
+            expect_in("SSL_CERT_FILE: etcd skips PEM block 2", start(member, own) or "it serves")
+        write(own.ca, case.trusted_pem().replace("CERTIFICATE", "TRUSTED CERTIFICATE") + case.trusted_pem())
         expect("the refusal with the remedy", start(member, own), None)
 
 
