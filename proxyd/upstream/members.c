@@ -178,9 +178,31 @@ static void follow_host(struct members *m, uint64_t cluster_id, struct incarnati
         pin_incarnation(m, incarnation, why);
 }
 
-/* A cluster of 0.3.0 gets its marks in an upgrade, and a new one with its first leader. */
+/* A URL that leads to a member of 0.3.0 may also lead to upgraded ones. */
+static bool serves_without_marks(const struct endpoint *e)
+{
+    return endpoint_is_usable(e) && e->checked >= FITNESS_LOW_ON_SPACE &&
+           !marks_are_known(&e->identity.incarnation.marks) &&
+           !(e->identity.incarnation.is_known && endpoint_is_shared(e));
+}
+
+static bool all_serve_without_marks(const struct members *m)
+{
+    FOR_EACH_ENDPOINT(e, m)
+        if (!e->is_loop && !serves_without_marks(e))
+            return false;
+    return is_led(m);
+}
+
+/* A cluster of 0.3.0 gets its marks in an upgrade, and a new one with its first leader. One that has
+ * returned to etcd gets others in its next migration. */
 static void learn_marks(struct members *m)
 {
+    if (marks_are_known(&m->pin.incarnation.marks) && all_serve_without_marks(m)) {
+        log_info("no member reports the cluster's marks any more; they are no longer pinned");
+        m->pin.incarnation.marks = (struct marks){0};
+        list_cache_set_incarnation(&m->cache, &m->pin);
+    }
     FOR_EACH_ENDPOINT(e, m)
         if (endpoint_is_usable(e) && pin_note_marks(&m->pin, &e->identity))
             list_cache_set_incarnation(&m->cache, &m->pin);

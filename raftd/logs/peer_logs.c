@@ -40,6 +40,7 @@ struct other {
     uint64_t id;
     uint64_t connection; /* the newest one on which the member made a claim */
     uint64_t needs;      /* the notes must be durable up to here before it counts */
+    uint64_t mark;       /* the first in its notes, even if they were not taken; or 0 */
     struct log_claim claim;
     enum log_verdict verdict; /* on that claim */
     bool is_overruled;        /* It is refused for what it says of this member. */
@@ -123,6 +124,15 @@ void peer_logs_on_members(struct peer_logs *l)
     own_log_on_members(l->own);
 }
 
+static struct other *find_other(const struct peer_logs *l, uint64_t id)
+{
+    for (size_t i = 0; i < l->count; i++) {
+        if (l->others[i].id == id)
+            return (struct other *)&l->others[i];
+    }
+    return NULL;
+}
+
 /* ---- marks ---- */
 
 static uint64_t leader_of(const struct peer_logs *l)
@@ -132,22 +142,35 @@ static uint64_t leader_of(const struct peer_logs *l)
     return raft != NULL ? raft_leader(raft) : 0;
 }
 
-static void add_mark(struct peer_logs *l, uint64_t log)
+static void add_mark(struct peer_logs *l, uint64_t mark)
 {
-    uint64_t mark = identity_log_digest(log);
-
     known_logs_hear(l->known, &(struct log_claim){.member = mark, .log = mark});
 }
 
 /* A leader knows the logs of a majority, and a follower that of its leader. So members that do this
  * without knowing of each other still have marks in common. */
+static void mark_known_logs(struct peer_logs *l)
+{
+    for (size_t i = 0, count = l->known->count; i < count; i++)
+        add_mark(l, identity_log_digest(l->known->list[i].log));
+    add_mark(l, identity_log_digest(own_log_claim(l->own).log));
+}
+
+/* A follower that has not heard its leader's claim cannot tell whether the cluster has marks. */
 void peer_logs_make_marks(struct peer_logs *l)
 {
-    if (l->known == NULL || leader_of(l) == 0 || known_logs_count_marks(l->known) != 0)
+    uint64_t id = leader_of(l);
+    const struct other *leader;
+
+    if (l->known == NULL || id == 0 || known_logs_count_marks(l->known) != 0)
         return;
-    for (size_t i = 0, count = l->known->count; i < count; i++)
-        add_mark(l, l->known->list[i].log);
-    add_mark(l, own_log_claim(l->own).log);
+    leader = find_other(l, id);
+    if (id != l->args.self->member_id && (leader == NULL || leader->claim.member == 0))
+        return;
+    if (leader != NULL && leader->mark != 0)
+        add_mark(l, leader->mark);
+    else
+        mark_known_logs(l);
     log_notes_save(l->notes);
 }
 
@@ -162,15 +185,6 @@ void peer_logs_get_marks(const struct peer_logs *l, uint64_t *ret, size_t count)
 }
 
 /* ---- telling ---- */
-
-static struct other *find_other(const struct peer_logs *l, uint64_t id)
-{
-    for (size_t i = 0; i < l->count; i++) {
-        if (l->others[i].id == id)
-            return (struct other *)&l->others[i];
-    }
-    return NULL;
-}
 
 /* Returns NULL for a member that is not dialled. */
 static struct other *get_other(struct peer_logs *l, uint64_t id)
@@ -387,6 +401,14 @@ static bool takes_marks(struct peer_logs *l, const struct log_claim *claims, siz
     return false;
 }
 
+static uint64_t first_mark(const struct log_claim *claims, size_t count)
+{
+    for (size_t i = 1; i < count; i++)
+        if (log_claim_is_mark(&claims[i]))
+            return claims[i].log;
+    return 0;
+}
+
 int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const struct peer_frame *f)
 {
     struct log_claim claims[KNOWN_LOGS_MAX];
@@ -414,6 +436,7 @@ int peer_logs_on_logs(struct peer_logs *l, const struct peer_header *h, const st
     }
     if (l->own == NULL || !take_claim(l, f, &claims[0]))
         return 0;
+    find_other(l, h->from)->mark = first_mark(claims, count);
     with_marks = takes_marks(l, claims, count);
     if (!takes_notes(l, claims, count))
         count = 1;

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import pathlib
+import shutil
 
 from tests.cluster.shared.proxy import ask
 from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
@@ -93,6 +94,53 @@ def test_marks_come_with_an_upgrade() -> None:
         old.target = cluster.target
         cluster.start()
         expect_refusal(proxy, old)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_second_migration_after_a_return_to_etcd() -> None:
+    with Cluster(1) as cluster:
+        member, = cluster.members
+        member.target = Target("etcd")
+        cluster.start()
+        inner = cluster.add_proxy(QUICK)
+        outer = cluster.add_proxy(QUICK, way=[f"--proxy-endpoints={inner.client_url}"])
+        pins = [pathlib.Path(proxy.data_dir, "proxy/cluster") for proxy in (inner, outer)]
+        write(member, "before")
+        member.stop()
+        shutil.copytree(member.data_dir, f"{cluster.dir}/of-etcd")
+        for turn, target in enumerate((cluster.target, Target("etcd"), cluster.target)):
+            wipe(member)
+            shutil.copytree(f"{cluster.dir}/of-etcd", member.data_dir)
+            member.target = target
+            member.start()
+            write(member, f"turn{turn}")
+            until(f"turn {turn}: both proxies serve", lambda t=turn: has(outer, f"turn{t}"), pause_s=0.2)
+            until(f"turn {turn}: both have marks only for Conclave",
+                  lambda t=target: all(('"Marks"' in pin.read_text(encoding="ascii")) != t.is_etcd for pin in pins))
+
+
+def marks(member: Member) -> set[str]:
+    with contextlib.closing(http.client.HTTPConnection(member.address, timeout=60)) as connection:
+        connection.request("GET", "/version", headers={"x-conclave-incarnation": "?"})
+        return set(connection.getresponse().headers["x-conclave-incarnation"].partition(";")[2].split(",")) - {"0"}
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_joining_members_add_no_marks() -> None:
+    """After a restore, a member ignores most notes until it has a leader."""
+    with Cluster(1) as cluster:
+        member, = cluster.start().members
+        save(member, f"{cluster.dir}/backup")
+        wipe(member)
+        restore(cluster, f"{cluster.dir}/backup")
+        cluster.start()
+        first = until("the restored member has marks", lambda: marks(member))
+        for _ in range(3):
+            joiner = cluster.add_member()
+            joiner.start()
+            joiner.wait_healthy()
+            expect(f"the marks of {joiner}", until(f"{joiner} has marks", lambda j=joiner: marks(j)), first)
+            cluster.move_leader(joiner)
 
 
 @options(not_on_etcd=NOT_ETCD)
