@@ -172,7 +172,7 @@ static void log_change(const struct raftd *r, enum member_state from, enum membe
                  f->disk_ms, f->quorum_disk_ms);
     else if (to == MEMBER_IN_DOUBT && f->awaits_comparison)
         log_warn("member state: in-doubt; serving only the member list until there is a quorum "
-                 "with which this migrated member can compare its contents");
+                 "with which this member can compare its contents");
     else if (to == MEMBER_IN_DOUBT)
         log_warn("member state: in-doubt; serving only the member list until there "
                  "is a quorum: before it crashed, this member may have served entries up to "

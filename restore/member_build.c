@@ -239,13 +239,13 @@ static int write_identity(struct build *b, const char *member_dir)
 
 static int complete(struct build *b, const char *member_dir)
 {
+    const char *mark = b->args->is_restore ? UNCOMPARED_RESTORE : UNCOMPARED_MIGRATION;
     int e = write_log(b);
 
     if (e == 0)
         e = write_identity(b, member_dir);
-    /* Restored members need no comparison, because their chain hashes begin with that of the file. */
-    if (e == 0 && !b->args->is_restore &&
-        (e = finding_write(member_dir, DATA_UNCOMPARED, UNCOMPARED_MIGRATION, true)) != 0)
+    if (e == 0 && (!b->args->is_restore || b->args->has_peers) &&
+        (e = finding_write(member_dir, DATA_UNCOMPARED, mark, true)) != 0)
         fail(b, e, member_dir);
     if (e == 0 && ((e = tree_sync(member_dir)) != 0 || (e = tree_sync(b->args->dir)) != 0))
         fail(b, e, b->args->dir);

@@ -290,8 +290,14 @@ static const char *request_comparison(const struct datadir *d)
     CLEANUP(freep) char *member = xasprintf("%s/" DATA_MEMBER, d->path);
     int r = 0;
 
-    if (compares == NULL && datadir_has(member, DATA_RAFTD_LOCK))
+    if (compares == NULL && datadir_has(member, DATA_RAFTD_LOCK)) {
+        CLEANUP(freep) char *mark = finding_read(member, DATA_UNCOMPARED);
+
+        /* The chain hashes no longer suffice once an earlier release has served the keyspace. */
+        if (mark != NULL && strcmp(mark, UNCOMPARED_RESTORE) == 0)
+            finding_remove(member, DATA_UNCOMPARED);
         r = finding_write(member, DATA_UNCOMPARED, "", true);
+    }
     if (r < 0)
         log_error("cannot write %s/" DATA_UNCOMPARED ": %s; this member will request the "
                   "comparison that follows an upgrade only at its next start",

@@ -9,5 +9,7 @@
 #define DATA_UNCOMPARED "uncompared"
 /* With this text, the member serves nothing until then. */
 #define UNCOMPARED_MIGRATION "migration\n"
+/* Likewise, but equal chain hashes suffice, because they begin with the hash of the restored file. */
+#define UNCOMPARED_RESTORE "restore\n"
 
 #endif

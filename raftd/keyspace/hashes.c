@@ -325,6 +325,14 @@ uint64_t hashes_confirmed_index(const struct hashes *h)
     return best;
 }
 
+bool hashes_chain_agrees(const struct hashes *h, uint64_t id)
+{
+    for (size_t i = 0; i < h->peer_hash_count; i++)
+        if (h->peer_hashes[i].id == id)
+            return h->peer_hashes[i].compared_index != 0 && !h->peer_hashes[i].differs;
+    return false;
+}
+
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id)
 {
     for (size_t i = 0; i < h->peer_hash_count; i++)

@@ -45,6 +45,8 @@ void hashes_reset(struct hashes *h);
 /* The index up to which more than half of the members, this one included, are known to have its
  * chain; 0: none. */
 uint64_t hashes_confirmed_index(const struct hashes *h);
+/* Whether a member's chain was equal to this member's when they were last compared. */
+bool hashes_chain_agrees(const struct hashes *h, uint64_t id);
 /* The first index at which a member's chain was seen to differ; 0: it does not differ. */
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 /* Whether this member's chain differs from most others. It then answers no reads. */

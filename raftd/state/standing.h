@@ -19,7 +19,7 @@ struct standing_facts {
     bool keyspace_is_stalled; /* stored is connected, but makes no progress. */
     bool keyspace_has_served; /* This stored process serves everything. */
     bool receives_snapshot;
-    bool awaits_comparison; /* No majority has confirmed the migrated keyspace yet. */
+    bool awaits_comparison; /* No majority has confirmed the migrated or restored keyspace yet. */
 
     bool is_named; /* The keyspace lists this member with the name that it published. */
     bool is_learner, is_removed;

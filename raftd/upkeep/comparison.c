@@ -27,6 +27,7 @@ struct comparison {
     struct comparison_args args;
     struct file_saver *file;
     bool is_due, is_awaited;
+    bool is_restored;        /* The awaited comparison is that of the chain hashes. */
     uint64_t void_index;     /* Hashes up to this entry may be older than a divergence. */
     uint64_t reported_index; /* of the last comparison without a majority */
     uint64_t paused_ms;      /* when the pause before the next proposal began */
@@ -49,9 +50,11 @@ struct comparison *comparison_new(const struct comparison_args *args)
     c->file = file_saver_new(args->self->loop, args->member_dir, DATA_UNCOMPARED,
                              !args->self->conf->unsafe_no_fsync);
     c->is_due = text != NULL;
-    c->is_awaited = text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0;
+    c->is_restored = text != NULL && strcmp(text, UNCOMPARED_RESTORE) == 0;
+    c->is_awaited = c->is_restored || (text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0);
     if (c->is_awaited)
-        log_info("this member was migrated, and serves once a majority has the same contents");
+        log_info("this member was %s, and serves once a majority has the same contents",
+                 c->is_restored ? "restored" : "migrated");
     return c;
 }
 
@@ -63,6 +66,14 @@ void comparison_free(struct comparison *c)
 }
 
 /* ---- counting ---- */
+
+static void add_member(struct tally *t, const struct raftd_member *m, bool is_same)
+{
+    t->members++;
+    t->voters += !m->is_learner;
+    t->same += is_same;
+    t->same_voters += is_same && !m->is_learner;
+}
 
 /* This member counts for its own hash even before it has one, since it may need no other. */
 static struct tally count(const struct comparison *c, struct proto_contents wanted)
@@ -79,13 +90,25 @@ static struct tally count(const struct comparison *c, struct proto_contents want
 
         if (m->removed)
             continue;
-        t.members++;
-        t.voters += !m->is_learner;
+        add_member(&t, m, is_same);
         t.up += is_up;
         t.reading += is_up && told.index != 0 && told.hash == 0;
         t.answered += is_up && told.index == wanted.index && told.hash != 0;
-        t.same += is_same;
-        t.same_voters += is_same && !m->is_learner;
+    }
+    return t;
+}
+
+static struct tally count_chains(const struct comparison *c)
+{
+    struct tally t = {0};
+
+    for (size_t i = 0; i < c->args.members->count; i++) {
+        const struct raftd_member *m = &c->args.members->list[i];
+        bool is_same =
+            m->id == c->args.self->member_id || hashes_chain_agrees(c->args.hashes, m->id);
+
+        if (!m->removed)
+            add_member(&t, m, is_same);
     }
     return t;
 }
@@ -135,7 +158,7 @@ static void finish(struct comparison *c, struct tally t)
 {
     if (t.members > 1)
         log_info("%zu of %zu members have the contents of this one", t.same, t.members);
-    c->is_due = c->is_awaited = false;
+    c->is_due = c->is_awaited = c->is_restored = false;
     finding_remove(c->args.member_dir, DATA_UNCOMPARED);
 }
 
@@ -177,6 +200,12 @@ void comparison_run(struct comparison *c, uint64_t start_index)
     bool has_hash;
     struct tally t;
 
+    if (c->is_restored) {
+        t = count_chains(c);
+        if (is_majority(c, t))
+            finish(c, t);
+        return;
+    }
     if (!c->is_awaited && reaches_earlier_release(c)) {
         if (!c->is_due)
             file_saver_write(c->file, BYTES_EMPTY);

@@ -7,6 +7,9 @@
  * - After an earlier release has run, here or on a connected member (stored/kv/kv_orphans.h). The member
  *   has served that keyspace before, so this runs in the background, once all members are upgraded.
  *
+ * Members that were restored together also serve nothing at first, since each may have got another
+ * file. They wait only for a majority with their chain hash.
+ *
  * A member that a majority contradicts repairs itself, and is then compared again.
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_COMPARISON_H

@@ -390,6 +390,20 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
         if upgrade == "no-majority":
             with cluster.client() as client:
                 until("writes are refused", lambda: "corrupt cluster" in (error_of(client.put, "any") or ""), 60, pause_s=0.5)
+            kept, replaced = cluster.members
+            cluster.stop()
+            kept.flags = ["--force-new-cluster"]
+            kept.start()
+            until("the member serves", lambda: kept.state_name() == "serving")
+            snapshots.ctl(kept, "alarm", "disarm")
+            cluster.members.remove(replaced)
+            cluster.others.append(replaced)
+            cluster.add_member().start()
+            cluster.wait_healthy()
+            with cluster.client() as client:
+                client.put("any")
+            expect("the key's versions after the recovery", versions(), [2, 2])
+            expect("comparisons that are due", glob.glob(f"{kept.data_dir}/member/uncompared"), [])
             return
         until("the members agree", lambda: versions() == [2] * 3, 60, despite=RpcError, pause_s=0.5)
         until("no comparison is due", lambda: not any(

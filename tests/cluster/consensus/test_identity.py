@@ -5,11 +5,12 @@ import re
 import shutil
 import subprocess
 
+from tests import lib
 from tests.cluster.shared.damage import conclavectl, digests, exits
 from tests.cluster.shared.identity import FORCE, forced_copy, holds, restart, write
 from tests.cluster.shared.membership import add_member, ctl, ids
 from tests.cluster.shared.snapshots import restore_args, run
-from tests.lib import Failure, options, until
+from tests.lib import Failure, RpcError, error_of, expect, options, pb, until
 from tests.lib.harness import Cluster, Member, Target
 from tests.lib.ports import free_port
 
@@ -142,6 +143,38 @@ def test_identity_restore_leaves_a_member_out(target):
             cluster.start()
         cluster.stop()
     return "ignored twice"
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_identity_restore_from_different_files(target):
+    """The files have equal revisions and counts, so the members are in one incarnation."""
+    def value(member, timeout):
+        with member.client(wait_for_ready=True) as client:
+            read = pb.RangeRequest(key=b"key", serializable=True)
+            return client.call("KV/Range", read, pb.RangeResponse, timeout=timeout).kvs[0].value
+
+    with lib.Cluster(3, QUICK, target=target) as cluster:
+        first, second, odd = cluster.members
+        for text, members in ("right", [first, second]), ("wrong", [odd]):
+            backup = os.path.join(cluster.dir, text)
+            with Cluster(target, 1, QUICK).start() as source:
+                ctl(source.members[0], "put", "key", text)
+                ctl(source.members[0], "snapshot", "save", backup)
+            for m in members:
+                run([conclavectl(m), "snapshot", "restore", *restore_args(m, backup)])
+        odd.start()
+        odd.wait_state("in-doubt")
+        first.start()
+        for m in odd, first:
+            logs(m, "has chain hash")
+            m.wait_state("joining")
+            expect("a read fails", error_of(value, m, 0.5) is not None)
+        second.start()
+        for m in odd, first, second:
+            expect(f"the first response of {m}", until("a response", lambda m=m: value(m, 5), 60, despite=RpcError), b"right")
+        expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
+        for m in cluster.members:
+            expect("the mark of the comparison", os.path.exists(f"{m.data_dir}/member/uncompared"), False)
 
 
 @options(not_on_etcd=NOT_ETCD)
