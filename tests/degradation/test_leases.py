@@ -145,21 +145,25 @@ def test_revocation_waits_for_a_slow_leader():
         expect("remaining TTLs", [ttl_of(member.client(), lease) for member in cluster.members], [-1] * 3)
 
 
+def revoke_behind_the_leader(leader, old, other):
+    lease = until("a grant", lambda: other.grant(600), despite=RpcError)
+    until("a keep-alive", lambda: old.keep_alive(lease), despite=RpcError)
+    pids = leader.pause(["raftd"])
+    until("the lease is revoked", lambda: revoke(other, lease) is None)
+    with contextlib.suppress(RpcError):
+        expect("the TTL from the old leader", old.keep_alive(lease, timeout=0.3), 0)
+    leader.resume(pids)
+    expect("the TTL once it follows", until("it responds", lambda: [old.keep_alive(lease)], despite=RpcError), [0])
+
+
 def test_deposed_leader_renews_no_revoked_lease():
     """The election is over before the last read index of the old leader has run out."""
     with Cluster(3, ["--heartbeat-interval", "20", "--election-timeout", "200"]) as cluster:
         clients = {member: member.client() for member in cluster.start().members}
         for _ in range(3):
             leader = cluster.wait_leader()
-            old, other = clients[leader], next(client for member, client in clients.items() if member is not leader)
-            lease = until("a grant", lambda: other.grant(600), despite=RpcError)
-            until("a keep-alive", lambda: old.keep_alive(lease), despite=RpcError)
-            pids = leader.pause(["raftd"])
-            until("the lease is revoked", lambda: revoke(other, lease) is None)
-            with contextlib.suppress(RpcError):
-                expect("the TTL from the old leader", old.keep_alive(lease, timeout=0.3), 0)
-            leader.resume(pids)
-            expect("the TTL once it follows", until("it responds", lambda: [old.keep_alive(lease)], despite=RpcError), [0])
+            other = next(client for member, client in clients.items() if member is not leader)
+            revoke_behind_the_leader(leader, clients[leader], other)
 
 
 def test_lease_does_not_expire_behind_a_slow_keep_alive():
