@@ -83,7 +83,7 @@ enum proto_type {
     PROTO_SPACE = 98,         /* id: 0; body: proto_space: on up, and as the quota comes nearer */
     PROTO_AUTH_CHANGED = 112, /* id: 0; body: proto_auth_state: on up, and after every change of
                                  auth: identities handed out before are to be asked for again.
-                                 Without a body: a logout, which concerns only those of tokens */
+                                 Without a body: tokens are revoked; id: which ones (README.md) */
     PROTO_SERVICE = 113,      /* id: 0; body: proto_u64: enum member_service, on up and on change */
     PROTO_LEASE_ENDED = 114,  /* id: 0; body: proto_lease_end: for the audit log */
     PROTO_OTHERS_WRITE = 182, /* id: 0; body empty: light clients of other members write */
