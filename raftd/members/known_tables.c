@@ -25,6 +25,7 @@ struct known_tables {
     struct file_saver *file;
     struct note notes[RAFT_MEMBERS_MAX];
     size_t count;
+    struct note newest_voter;
 };
 
 struct known_tables *known_tables_new(struct loop *loop, const char *member_dir)
@@ -93,6 +94,19 @@ static void raise_note(struct known_tables *k, const struct raftd_members *membe
 void known_tables_note(struct known_tables *k, const struct raftd_members *members, uint64_t id)
 {
     raise_note(k, members, (struct note){id, raftd_members_version(members)});
+}
+
+void known_tables_note_voter(struct known_tables *k, const struct raftd_members *members,
+                             uint64_t id)
+{
+    k->newest_voter = (struct note){id, raftd_members_version(members)};
+    raise_note(k, members, k->newest_voter);
+}
+
+uint64_t known_tables_newest_voter(const struct known_tables *k, uint64_t *ret_version)
+{
+    *ret_version = k->newest_voter.version;
+    return k->newest_voter.id;
 }
 
 /* The cluster's ID is derived from those of its founders, under etcd and after a restore too. */

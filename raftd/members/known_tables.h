@@ -22,6 +22,11 @@ void known_tables_free(struct known_tables *k);
 
 /* That member votes in no table before `members`. */
 void known_tables_note(struct known_tables *k, const struct raftd_members *members, uint64_t id);
+/* `members` is the first table in which that member votes. */
+void known_tables_note_voter(struct known_tables *k, const struct raftd_members *members,
+                             uint64_t id);
+/* Returns the last such member of this process, or 0, and the version of that table. */
+uint64_t known_tables_newest_voter(const struct known_tables *k, uint64_t *ret_version);
 /* If `members` lists just the founders of that cluster, notes the table that they all began with. */
 void known_tables_note_founders(struct known_tables *k, const struct raftd_members *members,
                                 uint64_t cluster_id);

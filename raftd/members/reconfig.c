@@ -3,6 +3,7 @@
 
 #include <inttypes.h>
 #include "lib/proto/outcome.h"
+#include "lib/util/macros.h"
 #include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/table.h"
@@ -118,6 +119,18 @@ static uint64_t count_gone(const struct reconfig_view *v, uint64_t leaving, uint
     return gone;
 }
 
+/* A removal does nothing to the tables from before the member voted. Later checks cannot tell that, and
+ * count it against them. Two voters with such tables could then be in each other's way. */
+static uint64_t first_affected_version(const struct reconfig_view *v, uint64_t leaving)
+{
+    const struct raftd_member *end = v->members->list + v->members->count;
+    size_t absent = 0;
+
+    for (const struct raftd_member *m = v->members->list; m != end; m++)
+        absent += m->id != leaving && is_absent_voter(v, m);
+    return leaving == v->newest_voter && absent == 1 ? v->newest_voter_version : 0;
+}
+
 /* A table with V voters and R removed ones has the version V + 2R, so those that are gone are a quorum
  * of it if their number less R is above V / 2. Between the versions of two absent voters, that number
  * stays the same. A lower version never makes a removal pass, so outdated notes are safe. */
@@ -131,12 +144,13 @@ uint64_t reconfig_find_fork_risk(const struct reconfig_view *v, uint64_t id)
     if (!v->strict || v->known_version == NULL || leaving == NULL || !is_voter(leaving))
         return 0;
     for (const struct raftd_member *m = v->members->list; m != end; m++) {
-        uint64_t version;
+        uint64_t version, affected;
 
         if (m == leaving || !is_absent_voter(v, m))
             continue;
         version = v->known_version(v->user, m->id);
-        is_risky |= 2 * count_gone(v, id, version) > version;
+        affected = MAX(version, first_affected_version(v, id));
+        is_risky |= 2 * count_gone(v, id, affected) > affected;
         if (oldest == 0 || version < v->known_version(v->user, oldest))
             oldest = m->id;
     }

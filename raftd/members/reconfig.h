@@ -35,6 +35,8 @@ struct reconfig_view {
     bool (*match)(void *user, uint64_t id, uint64_t *ret_index);
     /* The version of the newest table that a member is known to have. NULL: forks are allowed. */
     uint64_t (*known_version)(void *user, uint64_t id);
+    /* The member that last became a voter, and the version of that table. 0: unknown. */
+    uint64_t newest_voter, newest_voter_version;
     void *user;
 };
 

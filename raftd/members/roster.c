@@ -123,7 +123,7 @@ void roster_execute(struct roster *ro, uint64_t index, struct bytes data)
             change.id = c.member.id;
             log_info("%s %016" PRIx64 " at index %" PRIu64, change_text(c.op), c.member.id, index);
             if (c.op == PROTO_CONF_ADD_VOTER || c.op == PROTO_CONF_PROMOTE)
-                known_tables_note(ro->args.tables, &ro->members, c.member.id);
+                known_tables_note_voter(ro->args.tables, &ro->members, c.member.id);
             known_tables_note_founders(ro->args.tables, &ro->members, ro->args.self->cluster_id);
         } else {
             log_warn("membership change at index %" PRIu64 " has no effect: %s", index,

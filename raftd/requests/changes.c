@@ -151,6 +151,8 @@ static uint64_t known_version(void *user, uint64_t id)
 
 static struct reconfig_view view_of(struct changes *ch)
 {
+    uint64_t version, newest_voter = known_tables_newest_voter(ch->args.tables, &version);
+
     return (struct reconfig_view){
         .members = ch->args.members,
         .self = ch->args.self->member_id,
@@ -163,6 +165,8 @@ static struct reconfig_view view_of(struct changes *ch)
         .state = state_of,
         .match = match,
         .known_version = known_version,
+        .newest_voter = newest_voter,
+        .newest_voter_version = version,
         .user = ch,
     };
 }

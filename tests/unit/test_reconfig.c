@@ -20,6 +20,7 @@ struct world {
     /* Per member: 'k' repairs its keyspace, 'w' its WAL, 'c' catches up, 's' is slow, 'f' has a full disk, else serving. */
     const char *states;
     const char *versions; /* per member: the digit of its known table; NULL: forks are allowed */
+    uint64_t newest_voter, newest_voter_version;
 };
 
 static enum member_state state(void *user, uint64_t id)
@@ -87,6 +88,8 @@ static int check(const struct world *w, enum proto_conf_op op, uint64_t id, cons
                                  .state = state,
                                  .match = match,
                                  .known_version = w->versions != NULL ? known_version : NULL,
+                                 .newest_voter = w->newest_voter,
+                                 .newest_voter_version = w->newest_voter_version,
                                  .user = (void *)(uintptr_t)w};
     struct proto_conf_change change = {.op = op, .member = {.id = id, .peer_urls = bytes_str(url)}};
     int out;
@@ -230,6 +233,11 @@ Test(reconfig, table)
         {{"VVVXVV", "+++---", .versions = "777066"}, PROTO_CONF_REMOVE, 5, "", 0},
         {{"VVVXVV", "+++---", .versions = "777044"}, PROTO_CONF_REMOVE, 5, "", OUT_UNHEALTHY},
         {{"VVVXVV", "+++---", .versions = "777045"}, PROTO_CONF_REMOVE, 5, "", OUT_UNHEALTHY},
+        /* the newest voter was not in the absent one's table */
+        {{"VVVXVv", "+++---", .versions = "777057", 6, 7}, PROTO_CONF_REMOVE, 6, "", 0},
+        {{"VVVXVv", "+++---", .versions = "777057"}, PROTO_CONF_REMOVE, 6, "", OUT_UNHEALTHY},
+        {{"VVVXVV", "+++--+", .versions = "777057", 6, 7}, PROTO_CONF_REMOVE, 3, "", OUT_UNHEALTHY},
+        {{"VVXVV", "++--+", .versions = "66056", 5, 5}, PROTO_CONF_REMOVE, 5, "", OUT_UNHEALTHY},
         /* moving */
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://x:1", 0},
         {{"VVV", "+--", .match = 0}, PROTO_CONF_UPDATE, 2, "http://2:1", 0},
@@ -257,6 +265,7 @@ struct history {
     char members[HISTORY_MEMBERS + 1], connected[HISTORY_MEMBERS + 1]; /* as in struct world */
     int has[HISTORY_MEMBERS]; /* the version of each member's newest table */
     int version;
+    uint64_t newest_voter, newest_voter_version;
     unsigned int voters[2 * HISTORY_MEMBERS + 1]; /* of each version's table, as bits */
 };
 
@@ -305,7 +314,9 @@ static bool is_due_for_removal(const struct history *h, size_t absent)
 static void try_change(struct history *h, struct prng *random, bool forgets, size_t i)
 {
     char notes[HISTORY_MEMBERS];
-    const struct world w = {h->members, h->connected, .versions = notes};
+    const struct world w = {h->members, h->connected, .versions = notes,
+                            .newest_voter = h->newest_voter,
+                            .newest_voter_version = h->newest_voter_version};
     bool adds = h->members[i] == '\0';
 
     for (size_t k = 0; k < HISTORY_MEMBERS; k++)
@@ -318,6 +329,10 @@ static void try_change(struct history *h, struct prng *random, bool forgets, siz
     h->members[i] = adds ? 'V' : 'X';
     h->connected[i] = adds ? '+' : '-';
     commit_change(h);
+    if (adds) {
+        h->newest_voter = i + 1;
+        h->newest_voter_version = (uint64_t)h->version;
+    }
 }
 
 /* Outdated notes allow no fork, and with exact ones the absent members can be removed in turn. */

@@ -82,6 +82,17 @@ def test_two_dead_members_of_five_are_removed() -> None:
             cluster.remove_member(member)
 
 
+@options(not_on_etcd="etcd adds no member while one is absent")
+def test_addition_is_taken_back_beside_an_absent_member() -> None:
+    with Cluster(5) as cluster:
+        removed, absent = cluster.start().members[3:]
+        removed.stop()
+        absent.stop()
+        cluster.remove_member(removed)
+        cluster.remove_member(cluster.add_member())
+        cluster.remove_member(absent)
+
+
 @options(not_on_etcd=NOT_ETCD)
 def test_dead_founders_are_removed_without_notes() -> None:
     """As after an upgrade, or a migration from etcd, that they did not live to see."""
