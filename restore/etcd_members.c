@@ -11,6 +11,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/removal.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -361,7 +362,7 @@ int etcd_members_read(const struct etcd_members_args *args, struct store_members
     add_removed(args, ret);
     own = store_members_find(ret, args->log->member_id);
     if (own != NULL && own->removed) {
-        *ret_error = xstrdup("the member was removed from its cluster");
+        *ret_error = xstrdup(PROTO_REMOVAL_TAKEOVER_ERROR);
         return -EBADMSG;
     }
     if (own == NULL && etcd_members_of_backup(args->log, args->db) &&

@@ -1,4 +1,4 @@
-/* What the leader reads from a removal's entry before it is applied. */
+/* What programs tell each other about a removal, and what the leader reads from its entry. */
 #ifndef CONCLAVE_PROTO_REMOVAL_H
 #define CONCLAVE_PROTO_REMOVAL_H
 
@@ -8,6 +8,9 @@
  * trustd gives this as the query of MemberRemove at the admin socket. gatewayd passes it on as the
  * member's name in the configuration entry, which no release reads when it applies a removal. */
 #define PROTO_REMOVAL_IGNORES_ABSENT "ignore-absent"
+
+/* The error of conclave-restore for the data of a removed etcd. The supervisor's advice depends on it. */
+#define PROTO_REMOVAL_TAKEOVER_ERROR "the member was removed from its cluster"
 
 /* Returns the member that the payload of a configuration entry removes, or 0. */
 static inline uint64_t proto_removal_target(struct bytes payload)

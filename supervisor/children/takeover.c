@@ -16,6 +16,7 @@
 #include "lib/datadir/layout.h"
 #include "lib/etcd/closed_settings.h"
 #include "lib/log/log.h"
+#include "lib/proto/removal.h"
 #include "lib/settings/closed_tls.h"
 #include "lib/settings/misplaced.h"
 #include "lib/util/macros.h"
@@ -284,7 +285,13 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
     notify_manager("STATUS=taking over etcd's data in %s", data_dir);
     r = helper_run(&(struct helper_args){
         .argv = argv, .stdin_fd = -1, .out_fd = STDERR_FILENO, .on_line = take_line, .user = &why});
-    if (r != 0)
+    if (r != 0 && why != NULL && strcmp(why, PROTO_REMOVAL_TAKEOVER_ERROR) == 0)
+        *ret_why = xasprintf(
+            "%s holds data of etcd, which cannot be taken over: %s. Migrate the remaining members "
+            "without it. To use this host again, add it to the cluster as a new member, and start it "
+            "with empty data and WAL directories",
+            data_dir, why);
+    else if (r != 0)
         *ret_why = xasprintf(
             "%s holds data of etcd, which cannot be taken over: %s. To migrate by snapshot "
             "instead, run `etcdctl snapshot save FILE` while etcd runs, stop all members, and on each "

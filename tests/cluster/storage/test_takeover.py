@@ -340,6 +340,21 @@ def test_takeover_new_member(target):
 
 
 @options(not_on_etcd="it only opens its own")
+def test_takeover_removed_member(target):
+    with Cluster(Target("etcd"), 2, [*QUICK, "--strict-reconfig-check=false"]) as cluster:
+        cluster.start()
+        removed = cluster.wait_leader()  # A follower may exit before it learns that the entry is committed.
+        ctl(removed, "member", "remove", f"{removed.status().header.member_id:x}")
+        until("etcd exits", lambda: removed.proc.poll() is not None)
+        removed.proc = None
+        cluster.target = target
+        exits_with(removed, "was removed from its cluster. Migrate the remaining members without it")
+        if "conclave restore" in removed.log():
+            raise Failure("it advises a restore of a healthy cluster")
+    return "it is told to join anew"
+
+
+@options(not_on_etcd="it only opens its own")
 def test_takeover_received_snapshot(target):
     """etcd stopped after it logged a snapshot from the leader but before it applied it, or before it logged it."""
     with Cluster(Target("etcd"), 1, [*QUICK, "--snapshot-count", "3"]) as cluster:
