@@ -58,13 +58,26 @@ static bool is_undecided(const struct gatewayd *gw, const struct server_request 
     return !(conf->enable_grpc_gateway_explicit && conf->server.enable_grpc_gateway);
 }
 
+/* At a port for gRPC alone, the question is not routed as JSON. */
+static bool is_question_of_proxy(const struct server_request *r)
+{
+    return server_request_is_from_proxy(r) && server_request_verb_is(r, "GET") &&
+           (r->protocol == SERVER_JSON ||
+            bytes_eq(http_req_path(r->http), BYTES_LIT("/v3/kv/range")));
+}
+
 /* A proxy takes any other response to its GET for a permission to send JSON calls on as gRPC. */
 bool json_gate_admits_request(const struct gatewayd *gw, const struct server_request *r)
 {
-    if (r->protocol != SERVER_JSON || !is_undecided(gw, r) || !server_request_is_from_proxy(r) ||
-        !server_request_verb_is(r, "GET"))
+    bool is_closed = gw->is_migrated && !server_serves_json(r->server) && !r->is_console &&
+                     !server_request_is_admin(r);
+
+    if ((!is_closed && !is_undecided(gw, r)) || !is_question_of_proxy(r))
         return true;
-    server_respond_text(r->http, 503, BYTES_LIT("This member has no keyspace yet.\n"));
+    if (is_closed)
+        server_respond_text(r->http, 404, BYTES_LIT("404 page not found\n"));
+    else
+        server_respond_text(r->http, 503, BYTES_LIT("This member has no keyspace yet.\n"));
     return false;
 }
 

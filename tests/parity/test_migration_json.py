@@ -11,6 +11,7 @@ from tests.cluster.shared.console_client import Page
 from tests.cluster.shared.snapshots import ctl, restore
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, Target, expect, expect_in, options, released_build, until
+from tests.lib.ports import free_port
 
 QUICK = ["--heartbeat-interval=30", "--election-timeout=300"]
 CHECK = "--experimental-corrupt-check-time=1s"
@@ -149,6 +150,23 @@ def test_console_of_a_proxy_stays_closed(case):
                 restart(member, flag)
                 plain.wait_healthy()
                 expect(f"a proxy's console with {flag} at the member", console_of(plain), [True] * 4)
+
+
+@options(cases=["migrated", "new-cluster"], not_on_etcd="it only opens its own")
+def test_proxy_before_a_port_for_grpc(case):
+    split = f"--listen-client-http-urls=http://127.0.0.1:{free_port()}"
+    with Cluster(1, QUICK) if case == "new-cluster" else etcd() as cluster:
+        member = cluster.start().members[0]
+        for setting, expected in ("false", 404 if case == "migrated" else 200), ("true", 200):
+            member.stop()
+            cluster.target = member.target = Target.from_environment()
+            member.flags = [split, f"--enable-grpc-gateway={setting}", "--console=off"]
+            member.start()
+            proxy = cluster.add_proxy(way=["--proxy-endpoints", member.client_url])
+            with proxy.client() as client:
+                client.put("k", "over gRPC")
+            expect(f"JSON with enable-grpc-gateway={setting}", proxy.http("/v3/kv/range", RANGE)[0], expected)
+            proxy.stop()
 
 
 @options(not_on_etcd="it only opens its own")
