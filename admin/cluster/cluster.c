@@ -2,6 +2,7 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/proto/removal.h"
@@ -115,9 +116,15 @@ int cluster_remove_member(const struct admin_settings *s, uint64_t id, bool igno
 
     /* "Not found" follows an attempt that succeeded although its response was lost. */
     while (trust_call_member(admin_socket(s), path, request, CLUSTER_CALL_MS, NULL, &e) < 0 &&
-           e.code != TRUST_NOT_FOUND)
+           e.code != TRUST_NOT_FOUND) {
+        if (!ignores_absent && strstr(e.text, "unhealthy cluster") != NULL)
+            trust_fail(&e, e.code,
+                       "%s. If another member is absent, bring it back or remove it first. "
+                       "If you cannot, --ignore-absent accepts the risk of a second cluster",
+                       e.text);
         if (!cluster_retry(&w, "the removal", &e))
             return -1;
+    }
     return 0;
 }
 

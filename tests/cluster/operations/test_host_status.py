@@ -350,7 +350,7 @@ def test_ignore_absent_needs_no_managed_certificates(target):
         must(0, f"{first.name} is removed", *via.command("remove", "--yes", first.name))
 
         def is_refused():
-            must(1, "", *via.command("remove", "--yes", "--timeout=2s", second.name))
+            must(1, "--ignore-absent accepts the risk", *via.command("remove", "--yes", "--timeout=2s", second.name))
             return any("could then form a second cluster" in host.log() for host in cluster.members)
 
         until("the leader refuses the second removal", is_refused)
