@@ -290,7 +290,7 @@ static void log_foreign(const struct members *m, struct endpoint *e)
         log_warn(
             "refusing the member at %s: it has bootstrapped again, and lacks the data that this proxy has "
             "served. Stop it, and recover the cluster from a member that has the data or from a "
-            "backup. Do not start this one with force-new-cluster. If the cluster was emptied on purpose, %s",
+            "backup. Do not force this one to start. If the cluster was emptied on purpose, %s",
             e->url.text, advice);
         return;
     }
