@@ -312,6 +312,20 @@ static void make_states(struct raftd *r)
     });
 }
 
+static enum peer_comparison get_comparison(void *user)
+{
+    const struct raftd *r = user;
+
+    return comparison_progress(r->comparison);
+}
+
+static int on_snapshot_staged(void *user, enum peer_comparison senders, uint64_t index)
+{
+    struct raftd *r = user;
+
+    return comparison_on_copy(r->comparison, senders, index);
+}
+
 static void make_keyspace(struct raftd *r)
 {
     r->hashes = hashes_new(&(struct hashes_args){
@@ -333,6 +347,8 @@ static void make_keyspace(struct raftd *r)
         .peers = r->peers,
         .stored = r->stored,
         .transfers = &r->transfers,
+        .get_comparison = get_comparison,
+        .user = r,
     });
     r->snap_receiver = snap_receiver_new(&(struct snap_receiver_args){
         .self = &r->self,
@@ -343,6 +359,8 @@ static void make_keyspace(struct raftd *r)
         .transfers = &r->transfers,
         .revocations = &r->revocations,
         .members = roster_members(r->roster),
+        .on_staged = on_snapshot_staged,
+        .user = r,
     });
 }
 

@@ -11,5 +11,7 @@
 #define UNCOMPARED_MIGRATION "migration\n"
 /* Likewise, but equal chain hashes suffice, because they begin with the hash of the restored file. */
 #define UNCOMPARED_RESTORE "restore\n"
+/* Exists beside it once the keyspace is a copy of one that had yet to be compared. */
+#define DATA_COPIED "copied"
 
 #endif

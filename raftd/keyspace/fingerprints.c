@@ -3,7 +3,7 @@
 
 struct rank {
     uint64_t v2_index;        /* 0 unless the counts differ, which is the sign of a migration */
-    size_t same_digest, same; /* voters, this one included */
+    size_t same_digest, same; /* voters that are no copies, this one included */
     const struct fingerprint_report *report;
 };
 
@@ -18,8 +18,8 @@ static struct rank rank_of(const struct fingerprint_report *voters, size_t count
     struct rank rank = {.report = report};
 
     for (size_t i = 0; i < count; i++) {
-        rank.same_digest += voters[i].told.digest == report->told.digest;
-        rank.same += is_same(&voters[i].told, &report->told);
+        rank.same_digest += !voters[i].is_copy && voters[i].told.digest == report->told.digest;
+        rank.same += !voters[i].is_copy && is_same(&voters[i].told, &report->told);
         if (voters[i].told.granted != voters[0].told.granted)
             rank.v2_index = report->told.v2_index;
     }
@@ -44,7 +44,7 @@ bool fingerprints_judge(const struct fingerprint_report *voters, size_t count,
                         const struct fingerprint_report *own, struct fingerprint_verdict *ret)
 {
     struct rank own_rank = rank_of(voters, count, own), best = {0};
-    bool is_voter = false, is_last = true, counts_differ = false;
+    bool is_voter = false, is_last = true, counts_differ = false, all_same = true;
 
     for (size_t i = 0; i < count; i++) {
         struct rank rank = rank_of(voters, count, &voters[i]);
@@ -57,10 +57,12 @@ bool fingerprints_judge(const struct fingerprint_report *voters, size_t count,
         is_voter = is_voter || voters[i].member_id == own->member_id;
         is_last = is_last && !is_better(own_rank, rank);
         counts_differ = counts_differ || voters[i].told.granted != own->told.granted;
+        all_same = all_same && is_same(&voters[i].told, &own->told);
     }
     if (count == 0 || own->told.index == 0)
         return false;
-    *ret = (struct fingerprint_verdict){.counts_differ = counts_differ};
+    *ret = (struct fingerprint_verdict){.counts_differ = counts_differ,
+                                        .is_confirmed = all_same || own_rank.same * 2 > count};
     /* With equal counts the cause is unknown, and only a majority may overrule a member. */
     if (!is_same(&best.report->told, &own->told) && (counts_differ || best.same * 2 > count)) {
         ret->reference = best.report->member_id;

@@ -20,12 +20,14 @@
 
 struct fingerprint_report {
     uint64_t member_id;
+    bool is_copy; /* It adds nothing to the size of a group. */
     struct proto_fingerprint told;
 };
 
 struct fingerprint_verdict {
     uint64_t reference; /* the voter whose keyspace should replace the own one; 0: none */
     bool is_next;       /* Voters are repaired one at a time, and no other one comes first. */
+    bool is_confirmed;  /* by all voters, or by a majority without the copies */
     bool counts_differ;
 };
 

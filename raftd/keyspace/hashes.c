@@ -28,14 +28,15 @@ struct hashes {
     struct proto_fingerprint fingerprint;
     bool fingerprint_is_final;
     uint64_t reference; /* as of the last fingerprints that could be judged */
-    bool counts_agree;  /* likewise */
+    bool counts_agree, fingerprint_is_confirmed; /* likewise */
+    bool is_copy;
     struct {
         uint64_t index, hash;
     } hashes[HASH_RING];
     uint64_t hash_count; /* ever written to the ring */
     struct {
         uint64_t id, index, hash;
-        bool pending, differs;
+        bool pending, differs, is_copy;
         /* The newest index with equal hashes, or if `differs` the first with different ones. */
         uint64_t compared_index;
         struct proto_contents contents;
@@ -154,7 +155,7 @@ static struct proto_fingerprint fingerprint_of(const struct hashes *h, uint64_t 
 static bool judge_fingerprints(struct hashes *h)
 {
     struct fingerprint_report voters[RAFT_MEMBERS_MAX],
-        own = {h->args.self->member_id, h->fingerprint};
+        own = {h->args.self->member_id, h->is_copy, h->fingerprint};
     struct fingerprint_verdict verdict;
     size_t count = 0;
 
@@ -162,12 +163,14 @@ static bool judge_fingerprints(struct hashes *h)
         const struct raftd_member *m = &h->args.members->list[i];
 
         if (!m->removed && !m->is_learner)
-            voters[count++] = (struct fingerprint_report){m->id, fingerprint_of(h, m->id)};
+            voters[count++] = (struct fingerprint_report){m->id, hashes_is_copy(h, m->id),
+                                                          fingerprint_of(h, m->id)};
     }
     if (!fingerprints_judge(voters, count, &own, &verdict))
         return false;
     h->reference = verdict.reference;
     h->counts_agree = !verdict.counts_differ;
+    h->fingerprint_is_confirmed = verdict.is_confirmed;
     return verdict.is_next;
 }
 
@@ -192,9 +195,12 @@ static void tell_hashes(struct hashes *h)
         if (b == NULL)
             continue;
         m.contents_hash = h->contents.hash;
+        m.is_copy = h->is_copy;
         if (peers_lacks(h->args.peers, h->args.members->list[i].id,
-                        PEER_HEADER_KNOWS_RESERVED_LEASES))
+                        PEER_HEADER_KNOWS_RESERVED_LEASES)) {
             m.contents_hash &= earlier_contents_mask;
+            m.is_copy = false;
+        }
         m.fingerprint = peers_knows_repair(h->args.peers, h->args.members->list[i].id)
                             ? h->fingerprint
                             : (struct proto_fingerprint){0};
@@ -232,6 +238,12 @@ void hashes_note_fingerprint(struct hashes *h, const struct proto_fingerprint *m
     tell_hashes(h);
 }
 
+void hashes_note_copy(struct hashes *h, bool is_copy)
+{
+    h->is_copy = is_copy;
+    h->fingerprint_is_confirmed = false;
+}
+
 void hashes_announce(struct hashes *h)
 {
     tell_hashes(h);
@@ -258,6 +270,7 @@ void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
     h->peer_hashes[i].contents =
         (struct proto_contents){.index = m->contents_index, .hash = m->contents_hash};
     h->peer_hashes[i].fingerprint = m->fingerprint;
+    h->peer_hashes[i].is_copy = m->is_copy;
     h->peer_hashes[i].pending = true;
     compare_hashes(h);
     judge_fingerprints(h);
@@ -293,7 +306,7 @@ void hashes_reset(struct hashes *h)
     h->contents = (struct proto_contents){0};
     h->fingerprint = (struct proto_fingerprint){0};
     h->reference = 0;
-    h->diverged = h->counts_agree = false;
+    h->diverged = h->counts_agree = h->fingerprint_is_confirmed = false;
 }
 
 /* ---- results ---- */
@@ -325,11 +338,19 @@ uint64_t hashes_confirmed_index(const struct hashes *h)
     return best;
 }
 
-bool hashes_chain_agrees(const struct hashes *h, uint64_t id)
+bool hashes_is_copy(const struct hashes *h, uint64_t id)
 {
     for (size_t i = 0; i < h->peer_hash_count; i++)
         if (h->peer_hashes[i].id == id)
-            return h->peer_hashes[i].compared_index != 0 && !h->peer_hashes[i].differs;
+            return h->peer_hashes[i].is_copy;
+    return id == h->args.self->member_id && h->is_copy;
+}
+
+bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index)
+{
+    for (size_t i = 0; i < h->peer_hash_count; i++)
+        if (h->peer_hashes[i].id == id)
+            return h->peer_hashes[i].compared_index > after_index && !h->peer_hashes[i].differs;
     return false;
 }
 
@@ -376,6 +397,11 @@ struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id)
 bool hashes_counts_agree(const struct hashes *h)
 {
     return h->counts_agree;
+}
+
+bool hashes_fingerprint_is_confirmed(const struct hashes *h)
+{
+    return h->fingerprint_is_confirmed;
 }
 
 uint64_t hashes_reference(const struct hashes *h)

@@ -34,6 +34,8 @@ void hashes_note_chain(struct hashes *h, uint64_t index, uint64_t chain_hash);
 void hashes_note_contents(struct hashes *h, const struct proto_contents *m);
 /* Likewise its fingerprint; one with index 0 when stored is down. */
 void hashes_note_fingerprint(struct hashes *h, const struct proto_fingerprint *m);
+/* Takes whether this member's keyspace is a copy that proves nothing (upkeep/comparison.h). */
+void hashes_note_copy(struct hashes *h, bool is_copy);
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m);
 /* Sends the applied index and its hash to all members ahead of the next interval. */
 void hashes_announce(struct hashes *h);
@@ -45,8 +47,10 @@ void hashes_reset(struct hashes *h);
 /* The index up to which more than half of the members, this one included, are known to have its
  * chain; 0: none. */
 uint64_t hashes_confirmed_index(const struct hashes *h);
-/* Whether a member's chain was equal to this member's when they were last compared. */
-bool hashes_chain_agrees(const struct hashes *h, uint64_t id);
+/* Whether any member, this one included, has reported such a copy. */
+bool hashes_is_copy(const struct hashes *h, uint64_t id);
+/* Whether a member's chain was last compared after that index, and was equal to this member's. */
+bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index);
 /* The first index at which a member's chain was seen to differ; 0: it does not differ. */
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 /* Whether this member's chain differs from most others. It then answers no reads. */
@@ -58,6 +62,8 @@ size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);
 struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id);
 /* Whether the voters' fingerprints have been judged, and had the same count of grants. */
 bool hashes_counts_agree(const struct hashes *h);
+/* Whether all voters had this member's fingerprint then, or a majority without the copies. */
+bool hashes_fingerprint_is_confirmed(const struct hashes *h);
 /* The voter whose keyspace should replace this member's, by the fingerprints; 0: none. */
 uint64_t hashes_reference(const struct hashes *h);
 /* Whether the keyspace is to be discarded now. If so, no newer fingerprint is reported until stored

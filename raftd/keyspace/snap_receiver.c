@@ -48,8 +48,9 @@ struct snap_receiver {
     uint64_t from, term, index;   /* term 0: this member has asked for the keyspace */
     uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
     uint64_t begun_ms, progress_ms;
-    bool keeps_former; /* the keyspace that the staged one replaces */
-    struct buf meta;   /* proto_snap_meta */
+    enum peer_comparison comparison; /* of the sender's keyspace */
+    bool keeps_former;               /* the keyspace that the staged one replaces */
+    struct buf meta;                 /* proto_snap_meta */
     struct {
         uint64_t to; /* 0: none */
         enum peer_type type;
@@ -177,6 +178,7 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
     in->local_id = transfers_new_id(in->args.transfers);
     in->term = m.term;
     in->index = meta.index;
+    in->comparison = m.comparison;
     in->begun_ms = in->progress_ms = self_now_ms(in->args.self);
     transfers_begin(in->args.transfers, from, TRANSFER_RECEIVE);
     buf_clear(&in->meta);
@@ -275,6 +277,10 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         return 0;
     if (proto_outcome_decode(f->body, &outcome) != 0 || outcome.outcome != OUT_OK) {
         in_fail(in, OUT_CORRUPT, "it did not arrive whole");
+        return 0;
+    }
+    if (in->args.on_staged(in->args.user, in->comparison, in->index) != 0) {
+        in_fail(in, OUT_INTERNAL, "it cannot be marked as a copy");
         return 0;
     }
     if (proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||

@@ -10,6 +10,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
+#include "raftd/peer/peer_msg.h"
 
 struct consensus;
 struct feed;
@@ -32,6 +33,9 @@ struct snap_receiver_args {
     struct transfers *transfers;
     struct revocations *revocations;
     const struct raftd_members *members;
+    /* Called before a keyspace can be activated. A negative errno drops it. */
+    int (*on_staged)(void *user, enum peer_comparison senders, uint64_t index);
+    void *user;
 };
 
 struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args);

@@ -217,6 +217,9 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
     }
     m = (struct peer_snap_meta){
         .transfer_id = out->transfer_id, .term = out->term, .meta = f->body};
+    if (peers_is_up(s->args.peers, out->peer_id) &&
+        !peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES))
+        m.comparison = s->args.get_comparison(s->args.user);
     peer_snap_meta_encode(b, &m);
     peers_end(s->args.peers);
     return 0;

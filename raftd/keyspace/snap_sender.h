@@ -9,6 +9,7 @@
 
 #include <stdint.h>
 #include "lib/util/bytes.h"
+#include "raftd/peer/peer_msg.h"
 
 struct consensus;
 struct ipc_frame;
@@ -24,6 +25,8 @@ struct snap_sender_args {
     struct peers *peers;
     struct stored_link *stored;
     struct transfers *transfers;
+    enum peer_comparison (*get_comparison)(void *user); /* of this member's keyspace */
+    void *user;
 };
 
 struct snap_sender *snap_sender_new(const struct snap_sender_args *args);

@@ -237,6 +237,8 @@ void peer_snap_meta_encode(struct buf *b, const struct peer_snap_meta *m)
     wire_put_u64(b, m->transfer_id);
     wire_put_u64(b, m->term);
     wire_put_bytes(b, m->meta);
+    if (m->comparison != PEER_COMPARISON_DUE)
+        wire_put_u8(b, (uint8_t)m->comparison);
 }
 
 int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret)
@@ -246,6 +248,12 @@ int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret)
     ret->transfer_id = wire_get_u64(&r);
     ret->term = wire_get_u64(&r);
     ret->meta = wire_get_bytes(&r);
+    ret->comparison = PEER_COMPARISON_DUE;
+    if (r.pos < r.end) {
+        ret->comparison = (enum peer_comparison)wire_get_u8(&r);
+        if (ret->comparison == PEER_COMPARISON_DUE || ret->comparison > PEER_COMPARISON_DONE)
+            return -EBADMSG;
+    }
     return wire_reader_done(&r);
 }
 
@@ -287,13 +295,15 @@ void peer_hash_encode(struct buf *b, const struct peer_hash *m)
     wire_put_u64(b, m->chain_hash);
     wire_put_u64(b, m->contents_index);
     wire_put_u64(b, m->contents_hash);
-    if (m->fingerprint.index == 0)
+    if (m->fingerprint.index == 0 && !m->is_copy)
         return;
     wire_put_u64(b, m->fingerprint.index);
     wire_put_u64(b, m->fingerprint.chain_hash);
     wire_put_u64(b, m->fingerprint.granted);
     wire_put_u64(b, m->fingerprint.digest);
     wire_put_u64(b, m->fingerprint.v2_index);
+    if (m->is_copy)
+        wire_put_u8(b, 1);
 }
 
 int peer_hash_decode(struct bytes body, struct peer_hash *ret)
@@ -312,7 +322,8 @@ int peer_hash_decode(struct bytes body, struct peer_hash *ret)
         ret->fingerprint.digest = wire_get_u64(&r);
         ret->fingerprint.v2_index = wire_get_u64(&r);
     }
-    return wire_reader_done(&r);
+    ret->is_copy = r.pos < r.end;
+    return ret->is_copy && wire_get_u8(&r) != 1 ? -EBADMSG : wire_reader_done(&r);
 }
 
 void peer_forward_encode(struct buf *b, const struct peer_forward *m)

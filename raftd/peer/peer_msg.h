@@ -152,9 +152,19 @@ struct peer_members {
 void peer_members_encode(struct buf *b, const struct peer_members *m);
 int peer_members_decode(struct bytes body, struct peer_members *ret);
 
+/* How far the comparison of a keyspace has come (raftd/upkeep/comparison.h). */
+enum peer_comparison {
+    PEER_COMPARISON_DUE = 0, /* in the background, as for every keyspace of an earlier release */
+    PEER_COMPARISON_MIGRATED = 1, /* The member serves nothing before it. */
+    PEER_COMPARISON_RESTORED = 2, /* likewise */
+    PEER_COMPARISON_DONE = 3,
+};
+
 struct peer_snap_meta {
     uint64_t transfer_id, term; /* the leader's term; 0: the response to a PEER_FETCH */
     struct bytes meta;          /* proto_snap_meta */
+    /* Left out if it is 0, as it must be for a member without PEER_HEADER_KNOWS_RESERVED_LEASES. */
+    enum peer_comparison comparison;
 };
 void peer_snap_meta_encode(struct buf *b, const struct peer_snap_meta *m);
 int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret);
@@ -175,8 +185,10 @@ int peer_snap_end_decode(struct bytes body, struct peer_snap_end *ret);
 struct peer_hash {
     uint64_t index, chain_hash;             /* of the keyspace after executing index */
     uint64_t contents_index, contents_hash; /* as in proto_contents, the newest */
-    /* Left out if its index is 0, as it must be for a member without PEER_HEADER_KNOWS_REPAIR. */
+    /* Left out if its index is 0 and nothing follows, as for a member without PEER_HEADER_KNOWS_REPAIR. */
     struct proto_fingerprint fingerprint;
+    /* Left out if false, as it must be for a member without PEER_HEADER_KNOWS_RESERVED_LEASES. */
+    bool is_copy;
 };
 void peer_hash_encode(struct buf *b, const struct peer_hash *m);
 int peer_hash_decode(struct bytes body, struct peer_hash *ret);

@@ -1,6 +1,7 @@
 /*
  * A member judges only itself, and gives up its keyspace only if more than half of all members
- * agree on another. Without such a majority nobody can tell which is right, and nothing is replaced.
+ * agree on another, not counting copies (upkeep/comparison.h). Without such a majority nobody can
+ * tell which is right, and nothing is replaced.
  */
 #include "raftd/repair/divergence.h"
 
@@ -52,7 +53,8 @@ static bool chain_is_outvoted(const struct divergence *d)
     size_t count = hashes_list_different(d->args.hashes, ids), confirmed = 0;
 
     for (size_t i = 0; i < count; i++)
-        confirmed += condition_of(d->args.condition, ids[i]) == CONDITION_HEALTHY &&
+        confirmed += !hashes_is_copy(d->args.hashes, ids[i]) &&
+                     condition_of(d->args.condition, ids[i]) == CONDITION_HEALTHY &&
                      condition_confirmed_index(d->args.condition, ids[i]) >=
                          hashes_differs_since(d->args.hashes, ids[i]);
     return is_majority(d, confirmed);

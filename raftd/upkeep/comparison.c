@@ -1,13 +1,16 @@
 /* Proposes CONTENTS entries with a growing pause, and counts the members that report each hash. */
 #include "raftd/upkeep/comparison.h"
 
+#include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 #include "lib/datadir/member_files.h"
 #include "lib/datadir/uncompared.h"
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
+#include "lib/util/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/file_saver.h"
@@ -25,11 +28,14 @@ enum { BACKGROUND_PAUSE_MS = 5000, DOUBLINGS_MAX = 8 };
 
 struct comparison {
     struct comparison_args args;
+    char *path; /* of DATA_UNCOMPARED */
     struct file_saver *file;
     bool is_due, is_awaited;
     bool is_restored;        /* The awaited comparison is that of the chain hashes. */
     uint64_t void_index;     /* Hashes up to this entry may be older than a divergence. */
+    uint64_t replaced_index; /* Those up to this one may be of a keyspace that was replaced. */
     uint64_t reported_index; /* of the last comparison without a majority */
+    uint64_t agreed_ms;      /* since when a majority with the copies has agreed; 0: none has */
     uint64_t paused_ms;      /* when the pause before the next proposal began */
     unsigned int attempts;
 };
@@ -37,19 +43,24 @@ struct comparison {
 /* What the members have reported about one entry. */
 struct tally {
     size_t members, voters;
-    size_t up, reading, answered;
-    size_t same, same_voters; /* with the hash in question */
+    size_t up, reading, answered; /* Only members that are up count. */
+    size_t same, same_voters;     /* with the hash in question */
+    size_t copies, copy_voters;   /* among those */
+    size_t different;
 };
 
 struct comparison *comparison_new(const struct comparison_args *args)
 {
     struct comparison *c = xcalloc(1, sizeof(*c));
     CLEANUP(freep) char *text = finding_read(args->member_dir, DATA_UNCOMPARED);
+    CLEANUP(freep) char *copied = finding_read(args->member_dir, DATA_COPIED);
 
     c->args = *args;
+    c->path = xasprintf("%s/" DATA_UNCOMPARED, args->member_dir);
     c->file = file_saver_new(args->self->loop, args->member_dir, DATA_UNCOMPARED,
                              !args->self->conf->unsafe_no_fsync);
-    c->is_due = text != NULL;
+    hashes_note_copy(args->hashes, copied != NULL);
+    c->is_due = text != NULL || copied != NULL;
     c->is_restored = text != NULL && strcmp(text, UNCOMPARED_RESTORE) == 0;
     c->is_awaited = c->is_restored || (text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0);
     if (c->is_awaited)
@@ -60,19 +71,39 @@ struct comparison *comparison_new(const struct comparison_args *args)
 
 void comparison_free(struct comparison *c)
 {
-    if (c != NULL)
-        file_saver_free(c->file);
+    if (c == NULL)
+        return;
+    file_saver_free(c->file);
+    free(c->path);
     free(c);
 }
 
 /* ---- counting ---- */
 
-static void add_member(struct tally *t, const struct raftd_member *m, bool is_same)
+static bool is_up(const struct comparison *c, uint64_t id)
 {
+    return id == c->args.self->member_id || peers_is_up(c->args.peers, id);
+}
+
+static bool is_copy(const struct comparison *c)
+{
+    return hashes_is_copy(c->args.hashes, c->args.self->member_id);
+}
+
+static void add_member(const struct comparison *c, struct tally *t, const struct raftd_member *m,
+                       bool has_answered, bool is_same)
+{
+    bool is_same_copy = is_same && hashes_is_copy(c->args.hashes, m->id);
+
     t->members++;
     t->voters += !m->is_learner;
     t->same += is_same;
     t->same_voters += is_same && !m->is_learner;
+    t->copies += is_same_copy;
+    t->copy_voters += is_same_copy && !m->is_learner;
+    t->different += has_answered && !is_same;
+    t->up += is_up(c, m->id);
+    t->answered += has_answered && is_up(c, m->id);
 }
 
 /* This member counts for its own hash even before it has one, since it may need no other. */
@@ -84,16 +115,13 @@ static struct tally count(const struct comparison *c, struct proto_contents want
         const struct raftd_member *m = &c->args.members->list[i];
         struct proto_contents told = hashes_contents_of(c->args.hashes, m->id);
         bool is_self = m->id == c->args.self->member_id;
-        bool is_up = is_self || peers_is_up(c->args.peers, m->id);
         bool is_same =
             told.index == wanted.index && told.hash == wanted.hash && (is_self || told.hash != 0);
 
         if (m->removed)
             continue;
-        add_member(&t, m, is_same);
-        t.up += is_up;
-        t.reading += is_up && told.index != 0 && told.hash == 0;
-        t.answered += is_up && told.index == wanted.index && told.hash != 0;
+        add_member(c, &t, m, told.index == wanted.index && told.hash != 0, is_same);
+        t.reading += is_up(c, m->id) && told.index != 0 && told.hash == 0;
     }
     return t;
 }
@@ -104,11 +132,12 @@ static struct tally count_chains(const struct comparison *c)
 
     for (size_t i = 0; i < c->args.members->count; i++) {
         const struct raftd_member *m = &c->args.members->list[i];
-        bool is_same =
-            m->id == c->args.self->member_id || hashes_chain_agrees(c->args.hashes, m->id);
+        bool is_same = m->id == c->args.self->member_id ||
+                       hashes_chain_agrees(c->args.hashes, m->id, c->replaced_index);
 
         if (!m->removed)
-            add_member(&t, m, is_same);
+            add_member(c, &t, m, is_same || hashes_differs_since(c->args.hashes, m->id) != 0,
+                       is_same);
     }
     return t;
 }
@@ -120,6 +149,13 @@ static bool is_majority(const struct comparison *c, struct tally t)
            (c->is_due && t.same * 2 == t.members && t.same_voters * 2 > t.voters);
 }
 
+static struct tally without_copies(struct tally t)
+{
+    t.same -= t.copies;
+    t.same_voters -= t.copy_voters;
+    return t;
+}
+
 bool comparison_is_lost(const struct comparison *c)
 {
     struct proto_contents own = hashes_contents_of(c->args.hashes, c->args.self->member_id);
@@ -129,7 +165,7 @@ bool comparison_is_lost(const struct comparison *c)
             hashes_contents_of(c->args.hashes, c->args.members->list[i].id);
 
         if (told.index == own.index && told.hash != 0 && told.hash != own.hash &&
-            is_majority(c, count(c, told)))
+            is_majority(c, without_copies(count(c, told))))
             return true;
     }
     return false;
@@ -140,7 +176,43 @@ bool comparison_is_awaited(const struct comparison *c)
     return c->is_awaited;
 }
 
+enum peer_comparison comparison_progress(const struct comparison *c)
+{
+    if (c->is_awaited)
+        return c->is_restored ? PEER_COMPARISON_RESTORED : PEER_COMPARISON_MIGRATED;
+    return c->is_due ? PEER_COMPARISON_DUE : PEER_COMPARISON_DONE;
+}
+
 /* ---- acting ---- */
+
+/* A copy inherits its source's comparison, unless this member awaits one already. */
+int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint64_t index)
+{
+    bool is_restored = c->is_awaited ? c->is_restored : senders == PEER_COMPARISON_RESTORED;
+    bool is_awaited = c->is_awaited || senders != PEER_COMPARISON_DUE;
+    const char *text = !is_awaited ? "" : is_restored ? UNCOMPARED_RESTORE : UNCOMPARED_MIGRATION;
+    bool sync = !c->args.self->conf->unsafe_no_fsync;
+    int r;
+
+    c->replaced_index = index - 1;
+    if (senders == PEER_COMPARISON_DONE)
+        return 0;
+    r = finding_write(c->args.member_dir, DATA_COPIED, "", sync);
+    if (r == 0 && comparison_progress(c) != senders && !c->is_awaited)
+        r = atomic_file_write(c->path, bytes_str(text), 0600, sync);
+    if (r != 0) {
+        log_error("cannot write to %s: %s", c->args.member_dir, strerror(-r));
+        return r;
+    }
+    log_info("the received keyspace has yet to be compared, so it counts for no majority");
+    hashes_note_copy(c->args.hashes, true);
+    c->is_due = true;
+    c->is_awaited = is_awaited;
+    c->is_restored = is_restored;
+    c->attempts = 0;
+    c->agreed_ms = 0;
+    return 0;
+}
 
 static bool reaches_earlier_release(const struct comparison *c)
 {
@@ -153,22 +225,65 @@ static void postpone(struct comparison *c)
     c->attempts = 0;
 }
 
-/* If a crash of the host brings the file back, the members only compare again. */
+/* If a crash of the host brings the text back, the members only compare again. */
+static void begin_serving(struct comparison *c, struct tally t)
+{
+    log_info("%zu of %zu members have the contents of this one, %zu of them as copies; the "
+             "comparison continues in the background",
+             t.same, t.members, t.copies);
+    c->is_awaited = c->is_restored = false;
+    if (truncate(c->path, 0) != 0)
+        log_warn("cannot empty %s: %s", c->path, strerror(errno));
+    postpone(c);
+}
+
+/* Likewise if it brings the files back. */
 static void finish(struct comparison *c, struct tally t)
 {
     if (t.members > 1)
         log_info("%zu of %zu members have the contents of this one", t.same, t.members);
     c->is_due = c->is_awaited = c->is_restored = false;
+    hashes_note_copy(c->args.hashes, false);
+    finding_remove(c->args.member_dir, DATA_COPIED);
     finding_remove(c->args.member_dir, DATA_UNCOMPARED);
+}
+
+/* Whether only copies stand between this member and a majority, and nobody has contradicted it. Members
+ * that are up get an election timeout to begin reading, since they may never respond. */
+static bool is_undisputed(struct comparison *c, struct tally t)
+{
+    uint64_t now = self_now_ms(c->args.self);
+
+    if (!is_majority(c, t) || t.different > 0 || c->reported_index != 0) {
+        c->agreed_ms = 0;
+        return false;
+    }
+    if (c->agreed_ms == 0 || t.reading > 0)
+        c->agreed_ms = now;
+    return t.answered == t.up || now - c->agreed_ms >= c->args.self->conf->election_ms;
+}
+
+/* Returns whether the contents are confirmed. A copy remains one until its fingerprint is too, or it
+ * could decide between the fingerprints of others. */
+static bool conclude(struct comparison *c, struct tally t)
+{
+    bool is_confirmed = t.same == t.members || is_majority(c, without_copies(t));
+
+    if (is_confirmed &&
+        (!is_copy(c) || t.voters == 1 || hashes_fingerprint_is_confirmed(c->args.hashes)))
+        finish(c, t);
+    else if (c->is_awaited && (is_confirmed || is_undisputed(c, t)))
+        begin_serving(c, t);
+    return is_confirmed;
 }
 
 static void report_no_majority(struct comparison *c, struct tally t, uint64_t index)
 {
     c->reported_index = index;
     log_error("as of entry %" PRIu64 ", only %zu of %zu members have the contents of this one, and "
-              "no majority has others. %s start the member whose data is right with "
-              "force-new-cluster, and replace the others",
-              index, t.same, t.members,
+              "no majority has others; copies of an unconfirmed member do not count. %s start the "
+              "member whose data is right with force-new-cluster, and replace the others",
+              index, t.same - t.copies, t.members,
               t.up < t.members ? "Start the missing members, or" : "Stop all members,");
     if (!c->is_awaited)
         corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
@@ -200,10 +315,10 @@ void comparison_run(struct comparison *c, uint64_t start_index)
     bool has_hash;
     struct tally t;
 
+    if (c->replaced_index != 0 && feed_applied_index(c->args.feed) <= c->replaced_index)
+        return;
     if (c->is_restored) {
-        t = count_chains(c);
-        if (is_majority(c, t))
-            finish(c, t);
+        conclude(c, count_chains(c));
         return;
     }
     if (!c->is_awaited && reaches_earlier_release(c)) {
@@ -220,12 +335,11 @@ void comparison_run(struct comparison *c, uint64_t start_index)
         postpone(c);
         return;
     }
-    has_hash = own.hash != 0 && (c->is_awaited || own.index > MAX(c->void_index, start_index));
+    has_hash = own.hash != 0 && own.index > c->replaced_index &&
+               (c->is_awaited || own.index > MAX(c->void_index, start_index));
     t = count(c, own);
-    if ((has_hash || t.same == 1) && is_majority(c, t)) {
-        finish(c, t);
+    if ((has_hash || t.same == 1) && conclude(c, t))
         return;
-    }
     if (has_hash && own.index > c->reported_index && t.answered == t.up && t.answered > t.same &&
         (c->is_awaited || t.up == t.members) && !comparison_is_lost(c))
         report_no_majority(c, t, own.index);

@@ -11,12 +11,18 @@
  * file. They wait only for a majority with their chain hash.
  *
  * A member that a majority contradicts repairs itself, and is then compared again.
+ *
+ * A keyspace that was received from an unconfirmed member is a copy, and agrees with its source whether
+ * or not that is right. So copies count for no majority, and only the agreement of all members confirms
+ * one that lacks a majority. If the members that respond agree, and are a majority with the copies, they
+ * serve and leave the comparison to the background.
  */
 #ifndef CONCLAVE_RAFTD_UPKEEP_COMPARISON_H
 #define CONCLAVE_RAFTD_UPKEEP_COMPARISON_H
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "raftd/peer/peer_msg.h"
 
 struct comparison;
 struct corruption;
@@ -46,6 +52,10 @@ void comparison_free(struct comparison *c);
 
 /* To be called at each tick, and in each turn while it is awaited. `start_index` is the publisher's. */
 void comparison_run(struct comparison *c, uint64_t start_index);
+enum peer_comparison comparison_progress(const struct comparison *c);
+/* To be called before a received keyspace is activated. It blocks to mark a copy, and returns 0 or a
+ * negative errno. */
+int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint64_t index);
 /* Whether this member must not serve yet. */
 bool comparison_is_awaited(const struct comparison *c);
 /* Whether a majority has other contents than this member, in any comparison. */

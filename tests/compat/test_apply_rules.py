@@ -349,7 +349,7 @@ def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
                 until("the member has only etcd's key", lambda c=client: c.get("key")[0] and not c.get("txn")[0], 60, despite=RpcError)
 
 
-@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority"], **WITH_RELEASE)
+@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement"], **WITH_RELEASE)
 def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> None:
     """The lease has a second key, so the revisions and chain hashes are equal. A put even leaves no key without its lease."""
     lease = 0x1122334402
@@ -380,6 +380,19 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             revoke(client, lease)
             client.put(key, "again")
         expect("the key's versions under 0.3.0", versions(), [2] * (len(cluster.members) - 1) + [1])
+        if upgrade == "replacement":  # The new member copies one of two that differ, and must not decide between them.
+            dead = cluster.members[1]
+            dead.crash()
+            for member in cluster.members[0], cluster.members[2]:
+                member.stop()
+                member.target = cluster.target
+                member.start()
+            cluster.remove_member(dead)
+            cluster.add_member().start()
+            until("all find no majority", lambda: all("no majority has others" in m.log() for m in cluster.members), 60)
+            expect("the key's versions", versions()[:2], [2, 1])
+            expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+            return
         if upgrade == "rolling":
             for member in cluster.members:
                 restart_as(member, cluster.target)

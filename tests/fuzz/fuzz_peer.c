@@ -188,14 +188,15 @@ static void seed(struct fuzz_corpus *c)
     peer_members_encode(&b, &(struct peer_members){1, buf_bytes(&list)});
     end(c, &b, at);
     begin(&b, PEER_SNAP_META, &at);
-    peer_snap_meta_encode(&b, &(struct peer_snap_meta){1, 2, buf_bytes(&meta)});
+    peer_snap_meta_encode(&b,
+                          &(struct peer_snap_meta){1, 2, buf_bytes(&meta), PEER_COMPARISON_DONE});
     end(c, &b, at);
     begin(&b, PEER_SNAP_CHUNK, &at);
     wire_put_u64(&b, 1);
     proto_snap_chunk_encode(&b, &(struct proto_snap_chunk){0, true, BYTES_LIT("data")});
     end(c, &b, at);
     begin(&b, PEER_HASH, &at);
-    peer_hash_encode(&b, &(struct peer_hash){1, 2, 3, 4, {5, 6, 7, 8, 9}});
+    peer_hash_encode(&b, &(struct peer_hash){1, 2, 3, 4, {5, 6, 7, 8, 9}, true});
     end(c, &b, at);
     begin(&b, PEER_FORWARD_REPLY, &at);
     peer_forward_reply_encode(&b, &(struct peer_forward_reply){1, 2, BYTES_LIT("x")});

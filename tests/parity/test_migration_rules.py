@@ -473,6 +473,68 @@ def test_members_that_differ_serve_only_the_contents_of_a_majority(case):
         expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
 
 
+def is_marked(member):
+    return any(os.path.exists(f"{member.data_dir}/member/{name}") for name in ("uncompared", "copied"))
+
+
+@options(cases=["equal", "disputed", "disputed-later"], not_on_etcd="it only opens its own")
+def test_copy_of_a_migrated_member_is_no_second_vote(case):
+    """The lagging member gets the keyspace of the leader, whose log begins after the end of its own."""
+    def value(member, timeout=5):
+        with member.client(wait_for_ready=True) as client:
+            read = pb.RangeRequest(key=b"key", serializable=True)
+            return client.call("KV/Range", read, pb.RangeResponse, timeout=timeout).kvs[0].value
+
+    with Cluster(3, QUICK, target=Target("etcd")) as cluster:
+        source = cluster.start().leader()
+        other, lagging = cluster.followers()
+        with cluster.client(source) as client:
+            client.put("key", "right value")
+            until("the value is applied", lambda: value(lagging), despite=IndexError)
+            lagging.stop()
+            client.put("last")
+        with cluster.client(other) as client:
+            client.get("last")
+        for member in other, source:
+            member.stop()
+        expected = b"right value" if case == "equal" else b"wrong value"
+        db = pathlib.Path(source.data_dir, "member/snap/db")
+        db.write_bytes(db.read_bytes().replace(b"right value", expected))
+        for member in cluster.members:
+            member.target = Target.from_environment()
+        source.start()
+        if case == "disputed":
+            other.start()
+            source.wait_log("no majority has others")
+            lagging.start()
+        else:
+            lagging.start()
+            for _ in range(2):  # A restart forgets no copy.
+                for member in source, lagging:
+                    expect(f"the value at {member}", until("a response", lambda m=member: value(m), despite=RpcError), expected)
+                    member.stop()
+                    member.start()
+            other.start()
+        lagging.wait_log("the keyspace is now at index")
+        if case == "equal":
+            expect("the value at the last member", until("a response", lambda: value(other), despite=RpcError), expected)
+            until("all are confirmed", lambda: not any(map(is_marked, cluster.members)), 60)
+        else:
+            for member in cluster.members:
+                member.wait_log("no majority has others")
+            for member in cluster.members if case == "disputed" else [other]:
+                expect(f"a read at {member} fails", error_of(value, member, 0.5) is not None)
+        if case == "disputed-later":
+            with source.client() as client:
+                until("writes are refused", lambda: "corrupt cluster" in (error_of(client.put, "any") or ""))
+        expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+        if case == "disputed-later":
+            cluster.stop()
+            other.flags = ["--force-new-cluster"]
+            other.start()
+            expect("the value after the recovery", until("a response", lambda: value(other), despite=RpcError), b"right value")
+
+
 @options(cases=["voter", "learner"], not_on_etcd="it only opens its own")
 def test_migration_needs_no_absent_member(case):
     with Cluster(3 if case == "voter" else 1, QUICK, target=Target("etcd")) as cluster:
@@ -492,7 +554,8 @@ def test_migration_needs_no_absent_member(case):
             for member in group:
                 member.wait_state("learner" if member is absent and case == "learner" else "serving")
                 member.wait_log("members have the contents of this one")
-                expect("the mark of the comparison", os.path.exists(f"{member.data_dir}/member/uncompared"), False)
+        # A member that lagged has a copy, and then the comparison ends only once all have taken part.
+        until("all are confirmed", lambda: not any(map(is_marked, cluster.members)), 60)
 
 
 @options(cases=["before", "after"], not_on_etcd="it only opens its own")

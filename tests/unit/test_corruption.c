@@ -110,6 +110,25 @@ Test(corruption, divergence_ends_with_the_last_member_that_differs)
     hashes_free(h);
 }
 
+Test(corruption, copies_make_no_majority_of_fingerprints)
+{
+    struct fingerprint_report voters[] = {
+        {1, false, {INDEX, 'C', 5, 'a', 0}},
+        {2, false, {INDEX, 'C', 5, 'b', 0}},
+        {3, true, {INDEX, 'C', 5, 'a', 0}},
+    };
+    struct fingerprint_verdict v;
+
+    for (size_t i = 0; i < ARRAY_LEN(voters); i++) {
+        cr_assert(fingerprints_judge(voters, ARRAY_LEN(voters), &voters[i], &v));
+        cr_expect(v.reference == 0 && !v.is_confirmed, "voter %zu", i);
+    }
+    voters[1].told.digest = 'a';
+    voters[1].is_copy = true;
+    cr_assert(fingerprints_judge(voters, ARRAY_LEN(voters), &voters[2], &v));
+    cr_expect(v.is_confirmed);
+}
+
 /* A voter is a digest (a capital has a higher v2 index) and a count of grants, or "--" without a fingerprint of this entry. Its verdict is
  * the reference, followed by "!" if it is the next to be repaired. */
 static const struct {
@@ -134,13 +153,14 @@ Test(corruption, fingerprints_choose_one_reference)
 {
     for (size_t row = 0; row < ARRAY_LEN(fingerprint_rows); row++) {
         const char *text = fingerprint_rows[row].voters, *wanted = fingerprint_rows[row].verdicts;
-        struct fingerprint_report voters[5], learner = {9, {INDEX, 'C', 0, 'z', 0}};
+        struct fingerprint_report voters[5], learner = {9, false, {INDEX, 'C', 0, 'z', 0}};
         struct fingerprint_verdict v;
         size_t count = strlen(text) / 2;
 
         for (size_t i = 0; i < count; i++)
             voters[i] = (struct fingerprint_report){
                 i + 1,
+                false,
                 {text[2 * i] == '-' ? 0 : INDEX, 'C', (uint64_t)text[2 * i + 1],
                  (uint64_t)text[2 * i] | 0x20, text[2 * i] < 'a'}};
         for (size_t i = 0; i < count; i++) {

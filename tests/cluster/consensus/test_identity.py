@@ -145,9 +145,9 @@ def test_identity_restore_leaves_a_member_out(target):
     return "ignored twice"
 
 
-@options(not_on_etcd=NOT_ETCD)
-def test_identity_restore_from_different_files(target):
-    """The files have equal revisions and counts, so the members are in one incarnation."""
+@options(cases=["restored", "joined"], not_on_etcd=NOT_ETCD)
+def test_identity_restore_from_different_files(third, target):
+    """The files have equal revisions and counts, so the members are in one incarnation. A third member that joins has only a copy."""
     def value(member, timeout):
         with member.client(wait_for_ready=True) as client:
             read = pb.RangeRequest(key=b"key", serializable=True)
@@ -169,6 +169,16 @@ def test_identity_restore_from_different_files(target):
             logs(m, "has chain hash")
             m.wait_state("joining")
             expect("a read fails", error_of(value, m, 0.5) is not None)
+        if third == "joined":
+            shutil.rmtree(second.data_dir)
+            second.state = "existing"
+            second.start()
+            second.wait_log("the keyspace is now at index")
+            logs(second, "has chain hash")
+            for m in cluster.members:
+                expect(f"a read at {m} fails", error_of(value, m, 1) is not None)
+            expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+            return
         second.start()
         for m in odd, first, second:
             expect(f"the first response of {m}", until("a response", lambda m=m: value(m, 5), 60, despite=RpcError), b"right")
