@@ -28,6 +28,7 @@ struct fingerprint_verdict {
     uint64_t reference; /* the voter whose keyspace should replace the own one; 0: none */
     bool is_next;       /* Voters are repaired one at a time, and no other one comes first. */
     bool is_confirmed;  /* by all voters, or by a majority without the copies */
+    bool is_disputed;   /* Voters differ, and none can overrule another. */
     bool counts_differ;
 };
 

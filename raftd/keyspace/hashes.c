@@ -29,6 +29,7 @@ struct hashes {
     bool fingerprint_is_final;
     uint64_t reference; /* as of the last fingerprints that could be judged */
     bool counts_agree, fingerprint_is_confirmed; /* likewise */
+    uint64_t disputed_index;                     /* likewise */
     bool is_copy;
     struct {
         uint64_t index, hash;
@@ -171,6 +172,7 @@ static bool judge_fingerprints(struct hashes *h)
     h->reference = verdict.reference;
     h->counts_agree = !verdict.counts_differ;
     h->fingerprint_is_confirmed = verdict.is_confirmed;
+    h->disputed_index = verdict.is_disputed ? own.told.index : 0;
     return verdict.is_next;
 }
 
@@ -305,7 +307,7 @@ void hashes_reset(struct hashes *h)
     h->peer_hash_count = 0;
     h->contents = (struct proto_contents){0};
     h->fingerprint = (struct proto_fingerprint){0};
-    h->reference = 0;
+    h->reference = h->disputed_index = 0;
     h->diverged = h->counts_agree = h->fingerprint_is_confirmed = false;
 }
 
@@ -402,6 +404,11 @@ bool hashes_counts_agree(const struct hashes *h)
 bool hashes_fingerprint_is_confirmed(const struct hashes *h)
 {
     return h->fingerprint_is_confirmed;
+}
+
+uint64_t hashes_disputed_index(const struct hashes *h)
+{
+    return h->disputed_index;
 }
 
 uint64_t hashes_reference(const struct hashes *h)

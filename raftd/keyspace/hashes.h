@@ -64,6 +64,8 @@ struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id);
 bool hashes_counts_agree(const struct hashes *h);
 /* Whether all voters had this member's fingerprint then, or a majority without the copies. */
 bool hashes_fingerprint_is_confirmed(const struct hashes *h);
+/* The entry of those fingerprints if they differed and none could overrule another; else 0. */
+uint64_t hashes_disputed_index(const struct hashes *h);
 /* The voter whose keyspace should replace this member's, by the fingerprints; 0: none. */
 uint64_t hashes_reference(const struct hashes *h);
 /* Whether the keyspace is to be discarded now. If so, no newer fingerprint is reported until stored

@@ -38,6 +38,9 @@ struct comparison {
     uint64_t agreed_ms;      /* since when a majority with the copies has agreed; 0: none has */
     uint64_t paused_ms;      /* when the pause before the next proposal began */
     unsigned int attempts;
+    uint64_t dispute_ms;    /* since when the fingerprints have been disputed; 0: they are not */
+    uint64_t dispute_index; /* The dispute is reported if it lasts up to this entry. */
+    bool is_dispute_reported;
 };
 
 /* What the members have reported about one entry. */
@@ -289,6 +292,37 @@ static void report_no_majority(struct comparison *c, struct tally t, uint64_t in
         corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
 
+/* A member that has just been migrated may yet publish its client URLs, so the dispute has to last. The
+ * alarm needs a due comparison or corrupt-check-time, as it does for the contents. */
+static void report_dispute(struct comparison *c)
+{
+    uint64_t index = hashes_disputed_index(c->args.hashes), now = self_now_ms(c->args.self);
+    struct tally t;
+
+    if (index == 0 || c->is_awaited) {
+        c->dispute_ms = 0;
+        c->is_dispute_reported = false;
+        return;
+    }
+    t = count(c, (struct proto_contents){0});
+    if (c->dispute_ms == 0 || t.reading > 0)
+        c->dispute_ms = now;
+    if (now - c->dispute_ms < BACKGROUND_PAUSE_MS)
+        c->dispute_index = MAX(index, feed_applied_index(c->args.feed));
+    if (now - c->dispute_ms < BACKGROUND_PAUSE_MS || index < c->dispute_index ||
+        c->is_dispute_reported)
+        return;
+    c->is_dispute_reported = true;
+    log_error(
+        "as of entry %" PRIu64 ", the voters differ in their permissions, leases or other "
+        "metadata, and no majority agrees; copies of an unconfirmed member do not count. Stop "
+        "all members, start the member whose data is right with force-new-cluster, and "
+        "replace the others",
+        index);
+    if (c->is_due || c->args.self->conf->corrupt_check_ns != 0)
+        corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
+}
+
 /* Another entry would make the members that are reading start over. Any member proposes, because the
  * leader may need no comparison. */
 static void propose(struct comparison *c, struct tally t, bool has_hash)
@@ -317,6 +351,7 @@ void comparison_run(struct comparison *c, uint64_t start_index)
 
     if (c->replaced_index != 0 && feed_applied_index(c->args.feed) <= c->replaced_index)
         return;
+    report_dispute(c);
     if (c->is_restored) {
         conclude(c, count_chains(c));
         return;

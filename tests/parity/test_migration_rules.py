@@ -477,7 +477,7 @@ def is_marked(member):
     return any(os.path.exists(f"{member.data_dir}/member/{name}") for name in ("uncompared", "copied"))
 
 
-@options(cases=["equal", "disputed", "disputed-later"], not_on_etcd="it only opens its own")
+@options(cases=["equal", "disputed", "disputed-later", "permissions"], not_on_etcd="it only opens its own")
 def test_copy_of_a_migrated_member_is_no_second_vote(case):
     """The lagging member gets the keyspace of the leader, whose log begins after the end of its own."""
     def value(member, timeout=5):
@@ -489,6 +489,8 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
         source = cluster.start().leader()
         other, lagging = cluster.followers()
         with cluster.client(source) as client:
+            client.call("Auth/RoleAdd", msg((1, "reader")))
+            client.call("Auth/RoleGrantPermission", msg((1, "reader"), (2, msg((2, "right range")))))
             client.put("key", "right value")
             until("the value is applied", lambda: value(lagging), despite=IndexError)
             lagging.stop()
@@ -497,9 +499,11 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
             client.get("last")
         for member in other, source:
             member.stop()
-        expected = b"right value" if case == "equal" else b"wrong value"
+        expected = b"right value" if case in ("equal", "permissions") else b"wrong value"
         db = pathlib.Path(source.data_dir, "member/snap/db")
         db.write_bytes(db.read_bytes().replace(b"right value", expected))
+        if case == "permissions":
+            db.write_bytes(db.read_bytes().replace(b"right range", b"wrong range"))
         for member in cluster.members:
             member.target = Target.from_environment()
         source.start()
@@ -519,12 +523,14 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
         if case == "equal":
             expect("the value at the last member", until("a response", lambda: value(other), despite=RpcError), expected)
             until("all are confirmed", lambda: not any(map(is_marked, cluster.members)), 60)
+        elif case == "permissions":
+            until("all report it", lambda: all("differ in their permissions" in m.log() for m in cluster.members), 60)
         else:
             for member in cluster.members:
                 member.wait_log("no majority has others")
             for member in cluster.members if case == "disputed" else [other]:
                 expect(f"a read at {member} fails", error_of(value, member, 0.5) is not None)
-        if case == "disputed-later":
+        if case in ("disputed-later", "permissions"):
             with source.client() as client:
                 until("writes are refused", lambda: "corrupt cluster" in (error_of(client.put, "any") or ""))
         expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
