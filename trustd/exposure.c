@@ -14,10 +14,14 @@ struct exposure {
     int64_t lowest;
 };
 
+static int64_t count_excluded(const json_t *registry, const char *authority)
+{
+    return field_number(registry_get(registry, "authorities", authority), "excludes");
+}
+
 static bool note_authority(struct exposure *x, const char *id)
 {
-    x->lowest =
-        MIN(x->lowest, field_number(registry_get(x->registry, "authorities", id), "excludes"));
+    x->lowest = MIN(x->lowest, count_excluded(x->registry, id));
     return registry_is_exposed(x->registry, id);
 }
 
@@ -30,15 +34,16 @@ static void add_name(json_t *names, const json_t *host)
 /* A certificate of a dropped CA opens nothing, but its holder has that CA until it is given another. */
 static json_t *list_clients(struct exposure *x)
 {
-    json_auto_t *certificates = chain_client_certificates(x->registry), *renewed = json_object();
+    json_auto_t *certificates = chain_client_certificates(x->registry), *newest = json_object();
     json_t *names = json_array(), *one;
     size_t i;
 
     json_array_foreach(certificates, i, one) {
         const json_t *client = registry_get(x->registry, "hosts", field_text(one, "key"));
+        int64_t excluded = count_excluded(x->registry, field_text(one, "anchor"));
 
-        if (!registry_is_exposed(x->registry, field_text(one, "anchor")))
-            json_object_set(renewed, field_text(client, "name"), json_true());
+        if (excluded > field_number(newest, field_text(client, "name")))
+            json_object_set_new(newest, field_text(client, "name"), json_integer(excluded));
     }
     json_array_foreach(certificates, i, one) {
         const json_t *client = registry_get(x->registry, "hosts", field_text(one, "key"));
@@ -46,7 +51,8 @@ static json_t *list_clients(struct exposure *x)
 
         if (field_number(one, "expires") >= time(NULL) &&
             (registry_trusts(x->registry, anchor) ||
-             json_object_get(renewed, field_text(client, "name")) == NULL) &&
+             count_excluded(x->registry, anchor) ==
+                 field_number(newest, field_text(client, "name"))) &&
             note_authority(x, anchor))
             add_name(names, client);
     }

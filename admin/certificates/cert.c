@@ -30,6 +30,17 @@ static void client_files_fini(struct client_files *f)
     free(f->key);
 }
 
+/* Each of the three files takes at least a block. */
+static int check_space(const char *dir)
+{
+    static const uint8_t blocks[3 * 4096];
+    CLEANUP(freep) char *path = xasprintf("%s/.conclave-space", dir);
+    int r = atomic_file_write(path, (struct bytes){blocks, sizeof(blocks)}, 0600, true);
+
+    (void)unlink(path);
+    return r < 0 ? admin_fail_path(dir, r) : 0;
+}
+
 /* Before the cluster is asked, so that it records no certificate that nobody has. */
 static int prepare_files(const struct ctl_args *args, struct client_files *f)
 {
@@ -50,7 +61,7 @@ static int prepare_files(const struct ctl_args *args, struct client_files *f)
     }
     if ((r = tree_make_parents(f->ca, 0755)) < 0)
         return admin_fail_path(dir, r);
-    return access(dir, W_OK) < 0 ? admin_fail_path(dir, errno) : 0;
+    return check_space(dir);
 }
 
 static int write_text(const char *path, const char *text, mode_t mode)
@@ -144,8 +155,12 @@ static int issue(const struct ctl_args *args)
         return -1;
     if (write_text(files.ca, field_text(issued, "ca"), 0644) < 0 ||
         (key != NULL && write_text(files.key, key, 0600) < 0) ||
-        write_text(files.certificate, field_text(issued, "certificate"), 0644) < 0)
+        write_text(files.certificate, field_text(issued, "certificate"), 0644) < 0) {
+        admin_warn(
+            "the cluster has issued the certificate, and now takes %s to have the current CA, also in its report of a removal. Repeat this command with --force",
+            name);
         return -1;
+    }
     if (field_flag(issued, "with_earlier_ca"))
         admin_warn("clients depend on so many earlier CAs that ca.pem has one of them too. Issue "
                    "this certificate again once the rotation is finished; see --finish in conclave "

@@ -55,13 +55,14 @@ char *removal_advise(const json_t *removal)
     if (!json_is_object(removal))
         return NULL;
     buf_appendf(
-        &b, "A removed member can pose as the cluster to whoever still trusts it, so keep it off.");
+        &b,
+        "A removed member can pose as the cluster to whoever still trusts it, so keep it off, unless it has joined again with a new key.");
     if (has(removal, "unrevoked"))
         buf_appendf(&b, " Unless its host is leaving or joining again, revoke it now with conclave "
                         "remove.");
     if (has(removal, "hosts"))
         buf_appendf(&b, " A host confirms within seconds if it reaches a member; bring the others "
-                        "back, or take them out with conclave remove.");
+                        "back, or take them out with conclave remove and keep them off too.");
     if (has(removal, "clients"))
         buf_appendf(&b, " Give each client a new certificate and the new ca.pem with conclave cert "
                         "issue, or revoke it.");

@@ -16,6 +16,7 @@ import threading
 from functools import partial
 
 from tests.lib import expect, expect_in, options
+from tests.lib.network import enter_namespaces
 from tests.trust.estate import NEEDS, Estate, Host, insist, leads_to, needs_driver, refuses, until
 from tests.trust.scenes import BACKUP, clone, entry, expect_refusal, prepare, prepare_proxy, split_at, take_over
 from tests.trust.stand_ins import serve_readiness, serves
@@ -388,6 +389,34 @@ def test_remove_ends_with_the_rotation():
         expect("whether it is complete", result["complete"], result["incomplete_removal"] is None)
         expect("whether it is complete too early", result["complete"] and n1.authorities() > 1, False)
         until("it is complete", lambda: n1.ask("overview")["incomplete_removal"] is None)
+
+
+@needs_driver
+def test_only_a_saved_certificate_completes_a_removal_and_that_is_for_good():
+    enter_namespaces()
+    with Estate(lifetime_s=600) as e:
+        n1, _, _ = e.three()
+        e.client("kube")
+        prepare(n1)
+
+        def reported():
+            report = n1.ask("overview")["incomplete_removal"]
+            return report and (report["members"], report["clients"])
+
+        with member_responds(n1, {"/conclave/view": partial(view_of_all, e)}):
+            n1.conclave("remove", "n2", "--yes")
+            until("n3 has confirmed", lambda: not n1.ask("overview")["incomplete_removal"]["hosts"])
+            n1.conclave("ca", "rotate", "--finish", "--yes")
+            (n1.root / "full").mkdir()
+            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4k", "none", n1.root / "full"], check=True)
+            expect_in("No space left", n1.conclave("cert", "issue", "kube", "--out=full", status=1))
+            subprocess.run(["umount", n1.root / "full"], check=True)
+            expect("the report after the failure", reported(), (["n2"], ["kube"]))
+            n1.conclave("cert", "issue", "kube")
+            until("the removal is complete", lambda: reported() is None)
+        with member_responds(n1, {"/conclave/view": partial(view_of_all, e)}):
+            n1.conclave("remove", "n3", "--yes")
+        expect("the report of the next removal", reported(), (["n3"], ["kube"]))
 
 
 @options(needs=NEEDS, cases={"rescue": ("rescue", "--force"), "restore": ("restore", "backup.db")})
