@@ -532,6 +532,7 @@ static void make_repair(struct raftd *r)
         .self = &r->self,
         .members = roster_members(r->roster),
         .stored = r->stored,
+        .peers = r->peers,
         .hashes = r->hashes,
         .proposer = r->proposer,
         .comparison = r->comparison,

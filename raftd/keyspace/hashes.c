@@ -44,7 +44,7 @@ struct hashes {
         struct proto_fingerprint fingerprint;
     } peer_hashes[RAFT_MEMBERS_MAX];
     size_t peer_hash_count;
-    bool diverged;
+    bool diverged, is_tied;
     bool hash_agreed; /* with some member, since the start */
     uint64_t hash_tick, hash_mismatches;
 };
@@ -246,6 +246,11 @@ void hashes_note_copy(struct hashes *h, bool is_copy)
     h->fingerprint_is_confirmed = false;
 }
 
+void hashes_note_tie(struct hashes *h, bool is_tied)
+{
+    h->is_tied = is_tied;
+}
+
 void hashes_announce(struct hashes *h)
 {
     tell_hashes(h);
@@ -308,7 +313,7 @@ void hashes_reset(struct hashes *h)
     h->contents = (struct proto_contents){0};
     h->fingerprint = (struct proto_fingerprint){0};
     h->reference = h->disputed_index = 0;
-    h->diverged = h->counts_agree = h->fingerprint_is_confirmed = false;
+    h->diverged = h->is_tied = h->counts_agree = h->fingerprint_is_confirmed = false;
 }
 
 /* ---- results ---- */
@@ -367,6 +372,11 @@ uint64_t hashes_differs_since(const struct hashes *h, uint64_t id)
 bool hashes_diverged(const struct hashes *h)
 {
     return h->diverged;
+}
+
+bool hashes_forbid_reads(const struct hashes *h)
+{
+    return h->diverged || h->is_tied;
 }
 
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)

@@ -36,6 +36,8 @@ void hashes_note_contents(struct hashes *h, const struct proto_contents *m);
 void hashes_note_fingerprint(struct hashes *h, const struct proto_fingerprint *m);
 /* Takes whether this member's keyspace is a copy that proves nothing (upkeep/comparison.h). */
 void hashes_note_copy(struct hashes *h, bool is_copy);
+/* Takes whether chains differ for good without a majority (repair/divergence.h). */
+void hashes_note_tie(struct hashes *h, bool is_tied);
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m);
 /* Sends the applied index and its hash to all members ahead of the next interval. */
 void hashes_announce(struct hashes *h);
@@ -53,8 +55,10 @@ bool hashes_is_copy(const struct hashes *h, uint64_t id);
 bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index);
 /* The first index at which a member's chain was seen to differ; 0: it does not differ. */
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
-/* Whether this member's chain differs from most others. It then answers no reads. */
+/* Whether this member's chain differs from most others. */
 bool hashes_diverged(const struct hashes *h);
+/* Whether it does, or is tied with others. It then answers no linearizable reads. */
+bool hashes_forbid_reads(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);
 /* The newest contents hash of any member, this one included. It is all zero if there is none. If a

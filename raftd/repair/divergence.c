@@ -1,18 +1,22 @@
 /*
  * A member judges only itself, and gives up its keyspace only if more than half of all members
  * agree on another, not counting copies (upkeep/comparison.h). Without such a majority nobody can
- * tell which is right, and nothing is replaced.
+ * tell which is right, and nothing is replaced. The members whose chains differ then refuse
+ * linearizable reads and raise the CORRUPT alarm, until a majority decides.
  */
 #include "raftd/repair/divergence.h"
 
 #include <assert.h>
 #include <stdlib.h>
+#include "lib/log/log.h"
 #include "lib/proto/entry.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/table.h"
+#include "raftd/peer/peers.h"
 #include "raftd/repair/condition.h"
 #include "raftd/repair/history.h"
 #include "raftd/repair/refetch.h"
@@ -20,10 +24,17 @@
 #include "raftd/self.h"
 #include "raftd/upkeep/comparison.h"
 
+enum { TIE_MS = 5000 }; /* Members report every second, so a majority has shown itself by then. */
+enum alarm_action { ALARM_ACTIVATE = 1, ALARM_DEACTIVATE = 2 };
+
 struct divergence {
     struct divergence_args args;
-    struct buf disarm;     /* etcdserverpb.AlarmRequest, once it has been proposed */
-    uint64_t disarm_at_ms; /* of the next attempt */
+    struct buf request;       /* etcdserverpb.AlarmRequest, once it has been proposed */
+    enum alarm_action action; /* of that request */
+    uint64_t request_at_ms;   /* of the next attempt */
+    uint64_t tie_ms;          /* since when the chains have been tied; 0: they are not */
+    bool is_tie_reported;
+    bool must_raise, has_tie_alarm; /* The latter holds from the first proposal on. */
 };
 
 struct divergence *divergence_new(const struct divergence_args *args)
@@ -37,7 +48,7 @@ struct divergence *divergence_new(const struct divergence_args *args)
 void divergence_free(struct divergence *d)
 {
     if (d != NULL)
-        buf_fini(&d->disarm);
+        buf_fini(&d->request);
     free(d);
 }
 
@@ -60,6 +71,60 @@ static bool chain_is_outvoted(const struct divergence *d)
     return is_majority(d, confirmed);
 }
 
+/* Whether a member differs, and no majority without copies has had this member's chain since. */
+static bool chain_is_contested(const struct divergence *d, bool by_connected_member)
+{
+    const struct hashes *h = d->args.hashes;
+    uint64_t since = 0;
+    size_t same = !hashes_is_copy(h, d->args.self->member_id);
+
+    for (size_t i = 0; i < d->args.members->count; i++) {
+        uint64_t id = d->args.members->list[i].id;
+
+        if (!by_connected_member || peers_is_up(d->args.peers, id))
+            since = MAX(since, hashes_differs_since(h, id));
+    }
+    for (size_t i = 0; since != 0 && i < d->args.members->count; i++) {
+        const struct raftd_member *m = &d->args.members->list[i];
+
+        same +=
+            !m->removed && !hashes_is_copy(h, m->id) && hashes_chain_agrees(h, m->id, since - 1);
+    }
+    return since != 0 && !is_majority(d, same);
+}
+
+/* A member that awaits its comparison serves nothing anyway, and after a migration that is reported. */
+static void judge_tie(struct divergence *d)
+{
+    enum peer_comparison progress = comparison_progress(d->args.comparison);
+    uint64_t now = self_now_ms(d->args.self);
+
+    if (!chain_is_contested(d, !d->is_tie_reported) || progress == PEER_COMPARISON_MIGRATED ||
+        (!d->is_tie_reported && chain_is_outvoted(d))) {
+        d->tie_ms = 0;
+        d->is_tie_reported = d->must_raise = false;
+        hashes_note_tie(d->args.hashes, false);
+        return;
+    }
+    if (d->tie_ms == 0)
+        d->tie_ms = now;
+    if (d->is_tie_reported || now - d->tie_ms < TIE_MS)
+        return;
+    d->is_tie_reported = true;
+    if (progress == PEER_COMPARISON_RESTORED) {
+        log_error(
+            "the members were restored from different files, and no file has a majority. Start "
+            "any missing members, or stop all members and restore them from the same file");
+        return;
+    }
+    log_error("the keyspaces of the members differ, and no majority agrees: this member refuses "
+              "linearizable reads and raises the CORRUPT alarm. Start any missing members. If that "
+              "decides nothing, stop all members, start the member whose data is right with "
+              "force-new-cluster, disarm the alarm, and replace the others");
+    hashes_note_tie(d->args.hashes, true);
+    d->must_raise = d->has_tie_alarm = true;
+}
+
 /* A keyspace is given up for another one only while that leaves every other voter serving. */
 static bool fingerprint_is_outranked(const struct divergence *d)
 {
@@ -76,38 +141,49 @@ static bool fingerprint_is_outranked(const struct divergence *d)
 }
 
 /* A proposal can be lost, so it is repeated until it is committed. */
-static void propose_disarm(struct divergence *d)
+static void propose_alarm(struct divergence *d, enum alarm_action action)
 {
     uint64_t now = self_now_ms(d->args.self);
 
-    assert(!d->args.history->is_open); /* The alarm outlasts the repair. */
-    if (now < d->disarm_at_ms)
+    assert(action == ALARM_ACTIVATE ||
+           !d->args.history->is_open); /* The alarm outlasts the repair. */
+    if (now < d->request_at_ms)
         return;
-    buf_clear(&d->disarm);
-    pb_put_u64(&d->disarm, 1, 2); /* DEACTIVATE */
-    pb_put_u64(&d->disarm, 2, d->args.self->member_id);
-    pb_put_u64(&d->disarm, 3, 2); /* CORRUPT */
-    if (proposer_propose_own(d->args.proposer, PROTO_KIND_ALARM, buf_bytes(&d->disarm)) == 0)
-        d->disarm_at_ms = now + d->args.self->conf->election_ms;
+    d->action = action;
+    buf_clear(&d->request);
+    pb_put_u64(&d->request, 1, action);
+    pb_put_u64(&d->request, 2, d->args.self->member_id);
+    pb_put_u64(&d->request, 3, 2); /* CORRUPT */
+    if (proposer_propose_own(d->args.proposer, PROTO_KIND_ALARM, buf_bytes(&d->request)) == 0)
+        d->request_at_ms = now + d->args.self->conf->election_ms;
 }
 
 void divergence_on_committed(struct divergence *d, struct raft_entry *const *entries, size_t count)
 {
-    for (size_t i = 0; d->disarm.len != 0 && i < count; i++) {
+    for (size_t i = 0; d->request.len != 0 && i < count; i++) {
         struct proto_payload p;
 
         if (proto_payload_decode(raft_entry_bytes(entries[i]), &p) != 0 ||
-            p.kind != PROTO_KIND_ALARM || !bytes_eq(p.body, buf_bytes(&d->disarm)))
+            p.kind != PROTO_KIND_ALARM || !bytes_eq(p.body, buf_bytes(&d->request)))
             continue;
-        buf_clear(&d->disarm);
-        repair_history_disarmed(d->args.history, d->args.self->loop);
+        buf_clear(&d->request);
+        if (d->action == ALARM_ACTIVATE) {
+            d->must_raise = false;
+            continue;
+        }
+        d->has_tie_alarm = d->must_raise;
+        if (d->args.history->must_disarm)
+            repair_history_disarmed(d->args.history, d->args.self->loop);
     }
 }
 
 void divergence_tick(struct divergence *d)
 {
-    if (!stored_link_is_up(d->args.stored))
+    if (!stored_link_is_up(d->args.stored)) {
+        d->tie_ms = 0;
         return;
+    }
+    judge_tie(d);
     if (chain_is_outvoted(d))
         refetch_discard(d->args.refetch, "its chain hash differs from that of the majority");
     else if (comparison_is_lost(d->args.comparison))
@@ -116,6 +192,9 @@ void divergence_tick(struct divergence *d)
         refetch_discard(
             d->args.refetch,
             "its leases or other metadata differ from those of other members, as they can after a migration from etcd");
-    else if (d->args.history->must_disarm && hashes_confirmed_index(d->args.hashes) != 0)
-        propose_disarm(d);
+    else if (d->must_raise)
+        propose_alarm(d, ALARM_ACTIVATE);
+    else if ((d->args.history->must_disarm || (d->has_tie_alarm && !d->args.history->is_open)) &&
+             !d->is_tie_reported && hashes_confirmed_index(d->args.hashes) != 0)
+        propose_alarm(d, ALARM_DEACTIVATE);
 }

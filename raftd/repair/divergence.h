@@ -1,6 +1,6 @@
 /*
  * Starts the repair of a keyspace that a majority contradicts, and disarms this member's CORRUPT
- * alarm after any repair.
+ * alarm after any repair. It raises that alarm while chains differ and no majority decides.
  */
 #ifndef CONCLAVE_RAFTD_REPAIR_DIVERGENCE_H
 #define CONCLAVE_RAFTD_REPAIR_DIVERGENCE_H
@@ -11,6 +11,7 @@ struct comparison;
 struct condition;
 struct divergence;
 struct hashes;
+struct peers;
 struct proposer;
 struct raft_entry;
 struct raftd_members;
@@ -23,6 +24,7 @@ struct divergence_args {
     const struct raftd_self *self;
     const struct raftd_members *members;
     struct stored_link *stored;
+    struct peers *peers;
     struct hashes *hashes;
     struct proposer *proposer;
     const struct comparison *comparison;

@@ -54,7 +54,7 @@ static struct read_context context(const struct reads *q)
                                  .now_ms = self_now_ms(q->args.self),
                                  .timeout_ms = q->args.self->request_timeout_ms,
                                  .held = !roster_is_named(q->args.roster),
-                                 .refusal = hashes_diverged(q->args.hashes) ? OUT_CORRUPT : 0};
+                                 .refusal = hashes_forbid_reads(q->args.hashes) ? OUT_CORRUPT : 0};
 }
 
 static void arm_if_asked(struct reads *q)

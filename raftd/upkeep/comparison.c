@@ -50,6 +50,7 @@ struct tally {
     size_t same, same_voters;     /* with the hash in question */
     size_t copies, copy_voters;   /* among those */
     size_t different;
+    size_t missing; /* down, except for learners that have never started */
 };
 
 struct comparison *comparison_new(const struct comparison_args *args)
@@ -106,6 +107,7 @@ static void add_member(const struct comparison *c, struct tally *t, const struct
     t->copy_voters += is_same_copy && !m->is_learner;
     t->different += has_answered && !is_same;
     t->up += is_up(c, m->id);
+    t->missing += !is_up(c, m->id) && (!m->is_learner || (m->name != NULL && m->name[0] != '\0'));
     t->answered += has_answered && is_up(c, m->id);
 }
 
@@ -292,8 +294,7 @@ static void report_no_majority(struct comparison *c, struct tally t, uint64_t in
         corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
 
-/* A member that has just been migrated may yet publish its client URLs, so the dispute has to last. The
- * alarm needs a due comparison or corrupt-check-time, as it does for the contents. */
+/* A member that has just been migrated may yet publish its client URLs, so the dispute has to last. */
 static void report_dispute(struct comparison *c)
 {
     uint64_t index = hashes_disputed_index(c->args.hashes), now = self_now_ms(c->args.self);
@@ -319,8 +320,7 @@ static void report_dispute(struct comparison *c)
         "all members, start the member whose data is right with force-new-cluster, and "
         "replace the others",
         index);
-    if (c->is_due || c->args.self->conf->corrupt_check_ns != 0)
-        corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
+    corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
 
 /* Another entry would make the members that are reading start over. Any member proposes, because the
@@ -332,7 +332,7 @@ static void propose(struct comparison *c, struct tally t, bool has_hash)
     bool is_first = c->is_awaited && !has_hash && c->attempts == 0;
 
     /* After a migration by 0.1.0 a majority may be wrong, so the fingerprints decide first. */
-    if (!c->is_awaited && (t.up < t.members || !hashes_counts_agree(c->args.hashes)))
+    if (!c->is_awaited && (t.missing > 0 || !hashes_counts_agree(c->args.hashes)))
         postpone(c);
     if (t.reading > 0) {
         c->paused_ms = now;
@@ -376,7 +376,7 @@ void comparison_run(struct comparison *c, uint64_t start_index)
     if ((has_hash || t.same == 1) && conclude(c, t))
         return;
     if (has_hash && own.index > c->reported_index && t.answered == t.up && t.answered > t.same &&
-        (c->is_awaited || t.up == t.members) && !comparison_is_lost(c))
+        (c->is_awaited || t.missing == 0) && !comparison_is_lost(c))
         report_no_majority(c, t, own.index);
     propose(c, t, has_hash);
 }

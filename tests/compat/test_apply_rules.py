@@ -349,7 +349,7 @@ def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
                 until("the member has only etcd's key", lambda c=client: c.get("key")[0] and not c.get("txn")[0], 60, despite=RpcError)
 
 
-@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement"], **WITH_RELEASE)
+@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement", "tie", "unstarted-learner"], **WITH_RELEASE)
 def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> None:
     """The lease has a second key, so the revisions and chain hashes are equal. A put even leaves no key without its lease."""
     lease = 0x1122334402
@@ -393,7 +393,30 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             expect("the key's versions", versions()[:2], [2, 1])
             expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
             return
-        if upgrade == "rolling":
+        if upgrade == "tie":  # A txn makes the chains differ, while the member that could decide is absent.
+            right, absent, odd = cluster.members
+            for member in cluster.members:
+                member.stop()
+                member.target = cluster.target
+            for member in right, odd:
+                member.start()
+            with right.client(wait_for_ready=True) as client:
+                until("a read", lambda: client.get(key), 60, despite=RpcError)
+                client.call("KV/Txn", pb.TxnRequest(compare=[pb.Compare(key=key.encode(), version=2)],
+                                                    success=[pb.RequestOp(request_put=pb.PutRequest(key=b"won"))]))
+            for member in right, odd:
+                with member.client() as client:
+                    for request in client.put, client.get:
+                        until(f"{member} refuses", lambda r=request: "corrupt cluster" in (error_of(r, "any") or ""), 60, pause_s=0.5)
+                expect_in("Start any missing members", member.log())
+            absent.start()
+            with odd.client(wait_for_ready=True) as client:
+                until("writes are accepted again", lambda: error_of(client.put, "any") is None, 60, pause_s=0.5)
+        elif upgrade == "unstarted-learner":
+            cluster.add_member(learner=True)
+            cluster.others.append(cluster.members.pop())
+            restart_all_as(cluster.target)
+        elif upgrade == "rolling":
             for member in cluster.members:
                 restart_as(member, cluster.target)
         else:

@@ -167,6 +167,8 @@ def test_identity_restore_from_different_files(third, target):
         first.start()
         for m in odd, first:
             logs(m, "has chain hash")
+            if third == "restored":
+                logs(m, "restore them from the same file")
             m.wait_state("joining")
             expect("a read fails", error_of(value, m, 0.5) is not None)
         if third == "joined":
