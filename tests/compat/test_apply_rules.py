@@ -431,6 +431,7 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             kept.flags = ["--force-new-cluster"]
             kept.start()
             until("the member serves", lambda: kept.state_name() == "serving")
+            until("it needs no comparison", lambda: not os.path.exists(f"{kept.data_dir}/member/uncompared"))
             snapshots.ctl(kept, "alarm", "disarm")
             cluster.members.remove(replaced)
             cluster.others.append(replaced)
