@@ -326,6 +326,13 @@ static int on_snapshot_staged(void *user, enum peer_comparison senders, uint64_t
     return comparison_on_copy(r->comparison, senders, index);
 }
 
+static bool began_with_original(void *user)
+{
+    const struct raftd *r = user;
+
+    return comparison_began_with_original(r->comparison);
+}
+
 static void make_keyspace(struct raftd *r)
 {
     r->hashes = hashes_new(&(struct hashes_args){
@@ -360,6 +367,7 @@ static void make_keyspace(struct raftd *r)
         .revocations = &r->revocations,
         .members = roster_members(r->roster),
         .on_staged = on_snapshot_staged,
+        .began_with_original = began_with_original,
         .user = r,
     });
 }

@@ -328,10 +328,18 @@ static void activate(struct snap_receiver *in)
     static const char why_keep[] =
         "the voters have changed while this member was behind. If removed members have run with old "
         "data meanwhile, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
+    static const char why_keep_original[] =
+        "neither it nor the received one has been compared since the upgrade. If the members differed "
+        "before, it may be the right one (docs/repair.md). Otherwise delete it";
+    bool keeps_original = in->snapshots_received == 0 && in->comparison != PEER_COMPARISON_DONE &&
+                          !stored_link_is_repairing(in->args.stored) &&
+                          in->args.began_with_original(in->args.user);
 
     in->state = SNAP_IN_ACTIVATING;
     stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id,
-                     bytes_str(in->keeps_former ? why_keep : ""));
+                     bytes_str(in->keeps_former ? why_keep
+                               : keeps_original ? why_keep_original
+                                                : ""));
 }
 
 void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s)

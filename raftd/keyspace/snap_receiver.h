@@ -35,6 +35,8 @@ struct snap_receiver_args {
     const struct raftd_members *members;
     /* Called before a keyspace can be activated. A negative errno drops it. */
     int (*on_staged)(void *user, enum peer_comparison senders, uint64_t index);
+    /* Whether the keyspace at the start may be the only right one (upkeep/comparison.h). */
+    bool (*began_with_original)(void *user);
     void *user;
 };
 

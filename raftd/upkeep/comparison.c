@@ -31,6 +31,8 @@ struct comparison {
     char *path; /* of DATA_UNCOMPARED */
     struct file_saver *file;
     bool is_due, is_awaited;
+    bool
+        is_original; /* The keyspace at the start had served, and was neither confirmed nor a copy. */
     bool is_restored;        /* The awaited comparison is that of the chain hashes. */
     uint64_t void_index;     /* Hashes up to this entry may be older than a divergence. */
     uint64_t replaced_index; /* Those up to this one may be of a keyspace that was replaced. */
@@ -67,6 +69,7 @@ struct comparison *comparison_new(const struct comparison_args *args)
     c->is_due = text != NULL || copied != NULL;
     c->is_restored = text != NULL && strcmp(text, UNCOMPARED_RESTORE) == 0;
     c->is_awaited = c->is_restored || (text != NULL && strcmp(text, UNCOMPARED_MIGRATION) == 0);
+    c->is_original = text != NULL && copied == NULL && !c->is_awaited;
     if (c->is_awaited)
         log_info("this member was %s, and serves once a majority has the same contents",
                  c->is_restored ? "restored" : "migrated");
@@ -181,6 +184,11 @@ bool comparison_is_awaited(const struct comparison *c)
     return c->is_awaited;
 }
 
+bool comparison_began_with_original(const struct comparison *c)
+{
+    return c->is_original;
+}
+
 enum peer_comparison comparison_progress(const struct comparison *c)
 {
     if (c->is_awaited)
@@ -247,7 +255,7 @@ static void finish(struct comparison *c, struct tally t)
 {
     if (t.members > 1)
         log_info("%zu of %zu members have the contents of this one", t.same, t.members);
-    c->is_due = c->is_awaited = c->is_restored = false;
+    c->is_due = c->is_awaited = c->is_restored = c->is_original = false;
     hashes_note_copy(c->args.hashes, false);
     finding_remove(c->args.member_dir, DATA_COPIED);
     finding_remove(c->args.member_dir, DATA_UNCOMPARED);

@@ -56,6 +56,8 @@ enum peer_comparison comparison_progress(const struct comparison *c);
 /* To be called before a received keyspace is activated. It blocks to mark a copy, and returns 0 or a
  * negative errno. */
 int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint64_t index);
+/* Whether the keyspace at the start was this member's own, had served, and has not been confirmed. */
+bool comparison_began_with_original(const struct comparison *c);
 /* Whether this member must not serve yet. */
 bool comparison_is_awaited(const struct comparison *c);
 /* Whether a majority has other contents than this member, in any comparison. */

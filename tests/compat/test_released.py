@@ -302,6 +302,8 @@ def test_upgrade_from(commit, target):
         mixed.send_state(one, two)  # from new to old
         mixed.check()
         mixed.send_state(two, one)  # the same state back, to a member that is already new
+        kept = [name for name in os.listdir(f"{one.data_dir}/member") if name.startswith("db.kept-")]
+        expect("kept keyspaces: the uncompared original, and not its copy", len(kept), 1)
         if not mixed.has_v2:
             status, text = v2_put(one)  # the others would pass over it
             if status < 500 or "a release without API 2" not in text:
