@@ -540,6 +540,7 @@ static void make_repair(struct raftd *r)
         .self = &r->self,
         .members = roster_members(r->roster),
         .stored = r->stored,
+        .consensus = r->consensus,
         .peers = r->peers,
         .hashes = r->hashes,
         .proposer = r->proposer,

@@ -63,7 +63,7 @@ bool fingerprints_judge(const struct fingerprint_report *voters, size_t count,
         return false;
     *ret = (struct fingerprint_verdict){.counts_differ = counts_differ,
                                         .is_confirmed = all_same || own_rank.same * 2 > count};
-    ret->is_disputed = !all_same && !counts_differ && best.same * 2 <= count;
+    ret->is_disputed = is_voter && !all_same && !counts_differ && best.same * 2 <= count;
     /* With equal counts the cause is unknown, and only a majority may overrule a member. */
     if (!is_same(&best.report->told, &own->told) && (counts_differ || best.same * 2 > count)) {
         ret->reference = best.report->member_id;

@@ -1,8 +1,9 @@
 /*
  * A member judges only itself, and gives up its keyspace only if more than half of all members
  * agree on another, not counting copies (upkeep/comparison.h). Without such a majority nobody can
- * tell which is right, and nothing is replaced. The members whose chains differ then refuse
- * linearizable reads and raise the CORRUPT alarm, until a majority decides.
+ * tell which is right, and nothing is replaced. The voters whose chains differ then refuse
+ * linearizable reads, until a majority decides. Only the leader raises the CORRUPT alarm for that,
+ * because a follower may merely be cut off from the members that agree.
  */
 #include "raftd/repair/divergence.h"
 
@@ -13,6 +14,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
+#include "raftd/consensus/consensus.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/table.h"
@@ -24,7 +26,9 @@
 #include "raftd/self.h"
 #include "raftd/upkeep/comparison.h"
 
-enum { TIE_MS = 5000 }; /* Members report every second, so a majority has shown itself by then. */
+/* Members report every second, but under load only some reports name an index that another member has
+ * hashed too. A member that hangs never decides. */
+enum { TIE_MS = 5000, OPEN_CONTEST_MS = 60000 };
 enum alarm_action { ALARM_ACTIVATE = 1, ALARM_DEACTIVATE = 2 };
 
 struct divergence {
@@ -71,35 +75,56 @@ static bool chain_is_outvoted(const struct divergence *d)
     return is_majority(d, confirmed);
 }
 
-/* Whether a member differs, and no majority without copies has had this member's chain since. */
-static bool chain_is_contested(const struct divergence *d, bool by_connected_member)
+enum contest {
+    CONTEST_NONE,
+    CONTEST_OPEN, /* The connected voters may still prove to have a majority for one chain. */
+    CONTEST_TIED,
+};
+
+static bool is_voter(const struct raftd_member *m)
+{
+    return m != NULL && !m->removed && !m->is_learner;
+}
+
+/* There is a contest if a voter differs, and no majority of the voters has had this member's chain
+ * since. Copies do not count. Neither do learners, so that they cannot stop voters that agree. */
+static enum contest judge_contest(const struct divergence *d, bool by_connected_member)
 {
     const struct hashes *h = d->args.hashes;
-    uint64_t since = 0;
-    size_t same = !hashes_is_copy(h, d->args.self->member_id);
+    const struct raftd_members *members = d->args.members;
+    uint64_t self = d->args.self->member_id, since = 0;
+    size_t voters = 0, same = 0, different = 0, undecided = 0;
 
-    for (size_t i = 0; i < d->args.members->count; i++) {
-        uint64_t id = d->args.members->list[i].id;
-
-        if (!by_connected_member || peers_is_up(d->args.peers, id))
-            since = MAX(since, hashes_differs_since(h, id));
+    for (const struct raftd_member *m = members->list; m != members->list + members->count; m++)
+        if (is_voter(m) && (!by_connected_member || peers_is_up(d->args.peers, m->id)))
+            since = MAX(since, hashes_differs_since(h, m->id));
+    if (since == 0 || !is_voter(raftd_members_find(members, self)))
+        return CONTEST_NONE;
+    for (const struct raftd_member *m = members->list; m != members->list + members->count; m++) {
+        voters += is_voter(m);
+        if (!is_voter(m) || hashes_is_copy(h, m->id))
+            continue;
+        if (m->id == self || hashes_chain_agrees(h, m->id, since - 1))
+            same++;
+        else if (hashes_differs_since(h, m->id) != 0)
+            different++;
+        else
+            undecided += peers_is_up(d->args.peers, m->id);
     }
-    for (size_t i = 0; since != 0 && i < d->args.members->count; i++) {
-        const struct raftd_member *m = &d->args.members->list[i];
-
-        same +=
-            !m->removed && !hashes_is_copy(h, m->id) && hashes_chain_agrees(h, m->id, since - 1);
-    }
-    return since != 0 && !is_majority(d, same);
+    if (same * 2 > voters)
+        return CONTEST_NONE;
+    return (MAX(same, different) + undecided) * 2 > voters ? CONTEST_OPEN : CONTEST_TIED;
 }
 
 /* A member that awaits its comparison serves nothing anyway, and after a migration that is reported. */
 static void judge_tie(struct divergence *d)
 {
     enum peer_comparison progress = comparison_progress(d->args.comparison);
+    enum contest contest = judge_contest(d, !d->is_tie_reported);
+    bool is_patient = contest == CONTEST_OPEN && progress != PEER_COMPARISON_RESTORED;
     uint64_t now = self_now_ms(d->args.self);
 
-    if (!chain_is_contested(d, !d->is_tie_reported) || progress == PEER_COMPARISON_MIGRATED ||
+    if (contest == CONTEST_NONE || progress == PEER_COMPARISON_MIGRATED ||
         (!d->is_tie_reported && chain_is_outvoted(d))) {
         d->tie_ms = 0;
         d->is_tie_reported = d->must_raise = false;
@@ -108,7 +133,7 @@ static void judge_tie(struct divergence *d)
     }
     if (d->tie_ms == 0)
         d->tie_ms = now;
-    if (d->is_tie_reported || now - d->tie_ms < TIE_MS)
+    if (d->is_tie_reported || now - d->tie_ms < (is_patient ? OPEN_CONTEST_MS : TIE_MS))
         return;
     d->is_tie_reported = true;
     if (progress == PEER_COMPARISON_RESTORED) {
@@ -117,12 +142,13 @@ static void judge_tie(struct divergence *d)
             "any missing members, or stop all members and restore them from the same file");
         return;
     }
-    log_error("the keyspaces of the members differ, and no majority agrees: this member refuses "
-              "linearizable reads and raises the CORRUPT alarm. Start any missing members. If that "
-              "decides nothing, stop all members, start the member whose data is right with "
-              "force-new-cluster, disarm the alarm, and replace the others");
+    log_error(
+        "the keyspaces of the members differ, and no majority agrees: this member refuses "
+        "linearizable reads, and the leader raises the CORRUPT alarm if it sees the same. Start any missing members. If that "
+        "decides nothing, stop all members, start the member whose data is right with "
+        "force-new-cluster, disarm the alarm, and replace the others");
     hashes_note_tie(d->args.hashes, true);
-    d->must_raise = d->has_tie_alarm = true;
+    d->must_raise = true;
 }
 
 /* A keyspace is given up for another one only while that leaves every other voter serving. */
@@ -150,6 +176,7 @@ static void propose_alarm(struct divergence *d, enum alarm_action action)
     if (now < d->request_at_ms)
         return;
     d->action = action;
+    d->has_tie_alarm |= action == ALARM_ACTIVATE;
     buf_clear(&d->request);
     pb_put_u64(&d->request, 1, action);
     pb_put_u64(&d->request, 2, d->args.self->member_id);
@@ -192,7 +219,7 @@ void divergence_tick(struct divergence *d)
         refetch_discard(
             d->args.refetch,
             "its leases or other metadata differ from those of other members, as they can after a migration from etcd");
-    else if (d->must_raise)
+    else if (d->must_raise && consensus_is_leader(d->args.consensus))
         propose_alarm(d, ALARM_ACTIVATE);
     else if ((d->args.history->must_disarm || (d->has_tie_alarm && !d->args.history->is_open)) &&
              !d->is_tie_reported && hashes_confirmed_index(d->args.hashes) != 0)

@@ -9,6 +9,7 @@
 
 struct comparison;
 struct condition;
+struct consensus;
 struct divergence;
 struct hashes;
 struct peers;
@@ -24,6 +25,7 @@ struct divergence_args {
     const struct raftd_self *self;
     const struct raftd_members *members;
     struct stored_link *stored;
+    const struct consensus *consensus;
     struct peers *peers;
     struct hashes *hashes;
     struct proposer *proposer;

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from etcd3.etcdrpc import auth_pb2
 
 from tests.cluster.shared import snapshots
-from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, until, wire
+from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, throughout, until, wire
 from tests.lib.cluster import Member
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -347,6 +347,40 @@ def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
                 until("the txn is refused", lambda c=client: "compacted" in (
                     error_of(c.call, "KV/Txn", pb.TxnRequest(success=[put, read])) or ""), 60)
                 until("the member has only etcd's key", lambda c=client: c.get("key")[0] and not c.get("txn")[0], 60, despite=RpcError)
+
+
+@options(**WITH_RELEASE)
+def test_learner_that_differs_stops_no_voter() -> None:
+    lease = 0x1122334402
+    key = f"orphan{lease}"
+    with Cluster(1) as cluster:
+        start_with_orphans(cluster, [lease], released())
+        voter, learner = cluster.members[0], cluster.add_member(learner=True)
+        learner.target = released()
+        learner.start()
+
+        def learner_has(name: str) -> bool:
+            with learner.client() as client:
+                return bool(client.call("KV/Range", pb.RangeRequest(key=name.encode(), serializable=True), pb.RangeResponse).kvs)
+
+        with voter.client(wait_for_ready=True) as client:
+            until("the learner has the key", lambda: learner_has(key), 60, despite=RpcError)
+            grant(client, lease)
+            client.put("attached", "v", lease)
+            until("the learner has the grant", lambda: learner_has("attached"), 60, despite=RpcError)
+            learner.stop()
+            learner.start()
+            revoke(client, lease)
+            until("only the learner deletes the key", lambda: not learner_has(key), 60, despite=RpcError)
+        # The learner stays behind, so that no comparison of the contents is due.
+        voter.stop()
+        voter.target = cluster.target
+        voter.start()
+        with voter.client(wait_for_ready=True) as client:
+            until("a write", lambda: client.put("first"), 60, despite=RpcError)
+            client.call("KV/DeleteRange", pb.DeleteRangeRequest(key=key.encode()))
+            until("the voter sees the difference", lambda: "has chain hash" in voter.log(), 60)
+            throughout("it accepts writes", lambda: error_of(client.put, "any") is None, 7, 0.5)
 
 
 @options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement", "tie", "unstarted-learner"], **WITH_RELEASE)
