@@ -260,6 +260,10 @@ class Search:
             for client in list(self.clients):
                 self.take_out(client, lambda c=client: victim.ask("remove", name=c.name, client=True))
             insist(lambda: victim.ask("rotate", finish=True))
+        if with_old_logs:
+            # Their quorum needs --ignore-absent, and is the cluster to a host that has not heard. `remove` waits for that.
+            until("the other hosts know of the removals",
+                  lambda: all(self.revoked_keys <= set(host.read("revoked").split()) for host in self.others))
         self.ending.set()  # In that quorum, the other removed keys would change the members at random.
         self.trying.join()
         comeback.begin(with_old_logs)
