@@ -423,6 +423,7 @@ static void make_requests(struct raftd *r)
         .consensus = r->consensus,
         .gateways = r->gateways,
         .roster = r->roster,
+        .hashes = r->hashes,
         .proposer = r->proposer,
     });
     r->reads = reads_new(&(struct reads_args){

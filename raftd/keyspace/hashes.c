@@ -89,16 +89,21 @@ static bool is_different(const struct hashes *h, size_t i)
     return h->peer_hashes[i].differs && m != NULL && !m->removed;
 }
 
-/* A member has diverged if it differs from more than half of the others. Of two members both
+/* A member has diverged if it differs from more than half of the other voters. Of two, both
  * have, because neither can be shown to be right. */
 static void judge(struct hashes *h)
 {
-    size_t differing = 0,
-           others = raftd_members_count_others(h->args.members, h->args.self->member_id);
+    size_t differing = 0, others = 0;
     bool diverged;
 
-    for (size_t i = 0; i < h->peer_hash_count; i++)
-        differing += is_different(h, i);
+    for (size_t i = 0; i < h->args.members->count; i++) {
+        const struct raftd_member *m = &h->args.members->list[i];
+
+        if (m->removed || m->is_learner || m->id == h->args.self->member_id)
+            continue;
+        others++;
+        differing += hashes_differs_since(h, m->id) != 0;
+    }
     diverged = differing * 2 > others;
     if (diverged == h->diverged)
         return;

@@ -57,7 +57,7 @@ bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_ind
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 /* Whether this member's chain differs from most others. */
 bool hashes_diverged(const struct hashes *h);
-/* Whether it does, or is tied with others. It then answers no linearizable reads. */
+/* Whether it does, or is tied with others. It then refuses linearizable reads and writes. */
 bool hashes_forbid_reads(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);

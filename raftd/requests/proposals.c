@@ -23,6 +23,7 @@
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
+#include "raftd/keyspace/hashes.h"
 #include "raftd/links/gateways.h"
 #include "raftd/members/roster.h"
 #include "raftd/peer/peers.h"
@@ -181,6 +182,15 @@ static bool is_internal(enum proto_kind kind)
     }
 }
 
+/* The response to these comes from this member's keys. Logins, alarms and membership changes are the
+ * operator's means against a divergence. */
+static bool shows_keys(enum proto_kind kind)
+{
+    return kind == PROTO_KIND_PUT || kind == PROTO_KIND_DELETE_RANGE || kind == PROTO_KIND_TXN ||
+           kind == PROTO_KIND_LEASE_GRANT || kind == PROTO_KIND_LEASE_GRANT_RESERVED ||
+           kind == PROTO_KIND_LEASE_REVOKE || kind == PROTO_KIND_V2_WRITE;
+}
+
 /* Returns 0, or the outcome with which the proposal is refused. */
 static int admit(struct proposals *p, const struct gateway_call *call, struct bytes payload,
                  struct proto_payload *ret)
@@ -191,6 +201,8 @@ static int admit(struct proposals *p, const struct gateway_call *call, struct by
         return OUT_MALFORMED;
     if (proposer_is_too_large(p->args.proposer, ret->body))
         return OUT_REQUEST_TOO_LARGE;
+    if (hashes_forbid_reads(p->args.hashes) && shows_keys(ret->kind))
+        return OUT_CORRUPT;
     if (records_count(p->records) >= PENDING_MAX) {
         limit_hit(LIMIT_PENDING_PROPOSALS, PENDING_MAX, NULL);
         return OUT_TOO_MANY_REQUESTS;

@@ -16,6 +16,7 @@ struct consensus;
 struct gateway_call;
 struct gateways;
 struct peer_frame;
+struct hashes;
 struct proposals;
 struct proposer;
 struct proto_payload;
@@ -29,6 +30,7 @@ struct proposals_args {
     struct consensus *consensus;
     struct gateways *gateways;
     struct roster *roster;
+    const struct hashes *hashes;
     struct proposer *proposer;
     struct timeline *timeline;
 };

@@ -383,7 +383,8 @@ def test_learner_that_differs_stops_no_voter() -> None:
             throughout("it accepts writes", lambda: error_of(client.put, "any") is None, 7, 0.5)
 
 
-@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement", "tie", "unstarted-learner"], **WITH_RELEASE)
+@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement", "tie", "tie-disarmed", "unstarted-learner"],
+         **WITH_RELEASE)
 def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> None:
     """The lease has a second key, so the revisions and chain hashes are equal. A put even leaves no key without its lease."""
     lease = 0x1122334402
@@ -427,7 +428,7 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             expect("the key's versions", versions()[:2], [2, 1])
             expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
             return
-        if upgrade == "tie":  # A txn makes the chains differ, while the member that could decide is absent.
+        if upgrade.startswith("tie"):  # A txn makes the chains differ, while the member that could decide is absent.
             right, absent, odd = cluster.members
             for member in cluster.members:
                 member.stop()
@@ -443,6 +444,11 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
                     for request in client.put, client.get:
                         until(f"{member} refuses", lambda r=request: "corrupt cluster" in (error_of(r, "any") or ""), 60, pause_s=0.5)
                 expect_in("Start any missing members", member.log())
+            if upgrade == "tie-disarmed":  # Without the alarm, a txn would be answered from either member's keys.
+                with right.client() as client:
+                    for member in right, odd:
+                        client.call("Maintenance/Alarm", pb.AlarmRequest(action=2, memberID=member.id, alarm=2))
+                    expect_in("corrupt cluster", error_of(client.put, "any") or "")
             absent.start()
             with odd.client(wait_for_ready=True) as client:
                 until("writes are accepted again", lambda: error_of(client.put, "any") is None, 60, pause_s=0.5)
