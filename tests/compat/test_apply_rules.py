@@ -335,8 +335,12 @@ def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"key", revision=-1))
     with Cluster(3, target=Target("etcd")).start() as cluster:
         compact_at_zero(cluster)
-        old = cluster.members[2]
+        old, leader = cluster.members[2], cluster.wait_leader()
         for member in cluster.members:
+            with member.client() as client:
+                client.get("key")
+        # A leader that stops early hands over, which makes an entry. A member that lacks it becomes a copy, and outvotes nobody.
+        for member in sorted(cluster.members, key=lambda m: m is leader):
             member.stop()
             member.target = released() if member is old else Target.from_environment()
         for member in cluster.members:
