@@ -99,7 +99,8 @@ void certificates_retire_former_key(struct trustd *t, const char *id)
 
 int op_refresh(struct trustd *t, struct request *r)
 {
-    json_object_set_new(t->refreshes, r->caller, json_integer((json_int_t)clock_monotonic_ms()));
+    if (roll_call_note_refresh(t, r) < 0)
+        return -1;
     copies_note_refresh(t, r);
     certificates_retire_former_key(t, r->caller);
     /* After a long absence its copy would take the caller back to old members and authorities. */

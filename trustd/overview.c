@@ -2,18 +2,13 @@
 #include <time.h>
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
-#include "lib/util/clock.h"
 #include "lib/util/hosts.h"
 #include "trustd/trustd.h"
 
-static bool is_silent(const struct trustd *t, const char *id, const json_t *host, size_t members)
+static bool is_silent(const struct trustd *t, const char *id, const json_t *host)
 {
-    int64_t heard_ms = MAX(field_number(t->refreshes, id), (int64_t)t->started_ms);
-
-    if (registry_is_keeper(host))
-        return unreached_includes(t, field_text(host, "name"));
-    return registry_is_silent(t->registry, id, (int64_t)clock_monotonic_ms() - heard_ms, members,
-                              time(NULL));
+    return registry_is_keeper(host) ? unreached_includes(t, field_text(host, "name"))
+                                    : roll_call_is_silent(t, id);
 }
 
 static json_t *describe(const struct trustd *t, const char *id, const json_t *host,
@@ -61,7 +56,6 @@ int op_overview(struct trustd *t, struct request *r)
     const json_t *signer = registry_get(t->registry, "authorities", registry_signer(t->registry));
     json_t *hosts = json_array(), *clients = json_array(), *expired = json_array(), *host;
     json_t *silent = json_array();
-    size_t members = cluster_count_voters(t);
     json_auto_t *valid = longest_lived(t);
     const char *id;
 
@@ -69,7 +63,7 @@ int op_overview(struct trustd *t, struct request *r)
         bool is_client = field_is(host, "role", "client");
         const json_t *certificate = json_object_get(valid, id);
 
-        if (registry_is_live(host) && !is_client && is_silent(t, id, host, members))
+        if (registry_is_live(host) && !is_client && is_silent(t, id, host))
             json_array_append_new(silent, json_string(field_text(host, "name")));
         /* A client without a valid certificate may still have an open connection. */
         if (registry_is_live(host))

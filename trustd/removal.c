@@ -95,7 +95,8 @@ static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
 
     if (strcmp(id, t->self.key_id) == 0)
         return refuse_own(t, &r->error);
-    if (field_flag(r->in, "check_absent") && absences_check_removal(t, id, &r->error) < 0)
+    if (field_flag(r->in, "check_absent") && (absences_check_removal(t, id, &r->error) < 0 ||
+                                              roll_call_check_removal(t, id, &r->error) < 0))
         return -1;
     if (*field_text(host, "address") != '\0' && registry_is_live(host) &&
         cluster_remove(t, field_text(host, "name"), field_text(host, "address"), &was_member, r) <

@@ -125,6 +125,8 @@ int op_sync(struct trustd *t, struct request *r)
         split_take_notice(t, r);
         return 0;
     }
+    if (!field_is(r->in, "roll_call", ""))
+        roll_call_respond(t, r);
     r->needs_turn = json_object_get(r->in, "registry") != NULL && brings_news(t, r->in);
     return r->needs_turn ? 0 : respond(t, r);
 }

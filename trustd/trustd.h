@@ -20,6 +20,12 @@ enum {
     REQUEST_CALLER_BYTES = 192,
 };
 
+struct roll_call {
+    char departing[PKI_ID_BYTES]; /* the member whose removal waits for it */
+    int64_t began_ms, repeated_ms;
+    int64_t declines_until_ms; /* This host is that member, and sends hosts to the others. */
+};
+
 struct trustd {
     /* Constant. The process executes itself again when its host's identity changes. */
     const char *dir, *admin_socket;
@@ -38,6 +44,7 @@ struct trustd {
     json_t *introductions; /* key ID: the request with which a keeper has made itself known */
     json_t *sightings;     /* key ID: what copies.c knows of the machines that use it */
     json_t *refreshes;     /* key ID: when (ms) it last asked for a refresh */
+    struct roll_call roll_call;
     uint64_t started_ms;
     bool has_member;           /* the local member responded to the last request for its list */
     bool lacks_run_dir;        /* as last logged */
@@ -410,6 +417,16 @@ void renumber_finish(struct trustd *t);
 int op_announce(struct trustd *t, struct request *r);
 int op_locate(struct trustd *t, struct request *r);
 int op_renumber(struct trustd *t, struct request *r);
+
+/* ---- roll_call.c ---- */
+
+/* Fails if the caller of `refresh` is to ask another member. */
+MUST_CHECK int roll_call_note_refresh(struct trustd *t, struct request *r);
+void roll_call_respond(struct trustd *t, struct request *r); /* to a `sync` with `roll_call` */
+/* Whether a host that is no keeper seems to be off, without a roll call. */
+bool roll_call_is_silent(const struct trustd *t, const char *id);
+/* Fails until every application host and standby is in contact with a member other than `id`. Waits. */
+MUST_CHECK int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e);
 
 /* ---- exposure.c ---- */
 

@@ -32,6 +32,7 @@ struct join {
     struct managed m;
     struct trust_token token;
     const char *replace; /* NULL: none */
+    bool ignores_absent;
     uint64_t contact_ms;
     json_t *list;  /* The cluster's members; NULL: it does not accept this host's key. */
     bool has_data; /* of any member */
@@ -91,6 +92,9 @@ static int read_flags(struct join *j, const struct ctl_args *args)
     j->replace = ctl_args_given(args, "replace") ? ctl_args_string(args, "replace") : NULL;
     if (j->replace != NULL && !trust_is_name(j->replace))
         return admin_fail_usage("--replace needs the name of a host");
+    j->ignores_absent = ctl_args_bool(args, "ignore-absent");
+    if (j->ignores_absent && j->replace == NULL)
+        return admin_fail_usage("--ignore-absent needs --replace");
     j->contact_ms = ctl_args_given(args, "timeout") ? cluster_timeout_ms(args) : FIRST_CONTACT_MS;
     return 0;
 }
@@ -301,6 +305,7 @@ static int enroll(const struct join *j, const char *dir)
         .name = j->m.self.name,
         .address = trust_role_serves(j->token.role) ? j->m.self.address : NULL,
         .replace = j->has_current_data ? NULL : j->replace,
+        .ignores_absent = j->ignores_absent,
         .needs_secured = trust_role_serves(j->token.role),
     };
     struct cluster_wait w = cluster_wait_begin(j->contact_ms);
@@ -464,7 +469,8 @@ static int add_learner(const struct join *j)
     const struct managed *m = &j->m;
     /* A member that an earlier attempt has added must not be replaced again. */
     bool replace = j->replace != NULL && !j->has_current_data;
-    json_auto_t *request = json_pack("{sb}", "replace", replace);
+    json_auto_t *request =
+        json_pack("{sb sb}", "replace", replace, "check_absent", !j->ignores_absent);
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
     struct trust_error e;
 
@@ -590,6 +596,7 @@ static const struct ctl_flag flags[] = {
      .initial = "false",
      .usage = "join as a standby, which replaces a lost member"},
     MANAGED_FLAG_TEXT("replace", "take the place of the host with this name"),
+    MANAGED_FLAG_IGNORE_ABSENT,
     MANAGED_FLAG_TEXT("token-file", "read the token from this file"),
     MANAGED_FLAGS,
     ADMIN_FLAG_TIMEOUT("10m"),

@@ -134,10 +134,15 @@ static int leave_managed(const struct leave *l)
     struct trust_error e;
 
     while (trust_request_elsewhere(l->m.trust_dir, "leave", request, CLUSTER_CALL_MS, &e) < 0 &&
-           e.code != TRUST_REMOVED)
-        if (!cluster_retry(&w, "the cluster", &e))
-            return admin_fail(
-                "If members are down, bring them back first. Only if the cluster is gone for good, run `conclave leave --force`");
+           e.code != TRUST_REMOVED) {
+        if (cluster_retry(&w, "the cluster", &e))
+            continue;
+        /* Such a refusal has its own remedy. */
+        if (strstr(e.text, "--ignore-absent") != NULL)
+            return -1;
+        return admin_fail(
+            "If members are down, bring them back first. Only if the cluster is gone for good, run `conclave leave --force`");
+    }
     return 0;
 }
 
@@ -283,10 +288,7 @@ static const struct ctl_flag flags[] = {
      .initial = "false",
      .usage =
          "do not contact the cluster; for its last member, or a cluster that no longer exists"},
-    {.name = "ignore-absent",
-     .type = CTL_FLAG_BOOL,
-     .initial = "false",
-     .usage = "go ahead although removed members could form a quorum with an absent one"},
+    MANAGED_FLAG_IGNORE_ABSENT,
     ADMIN_FLAG_TIMEOUT("30s"),
     ADMIN_FLAG_YES,
     {0},

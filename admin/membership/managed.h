@@ -14,6 +14,11 @@
     {                                                                                              \
         .name = (flag), .type = CTL_FLAG_STRING, .initial = "", .usage = (text)                    \
     }
+#define MANAGED_FLAG_IGNORE_ABSENT                                                                 \
+    {                                                                                              \
+        .name = "ignore-absent", .type = CTL_FLAG_BOOL, .initial = "false",                        \
+        .usage = "remove a member although absent hosts would go on trusting it"                   \
+    }
 /* The flags that managed_plan reads. */
 #define MANAGED_FLAGS                                                                              \
     MANAGED_FLAG_TEXT("address", "the IP address or DNS name at which others reach this host"),    \

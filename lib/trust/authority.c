@@ -355,8 +355,9 @@ static bool is_due(const struct pki_facts *facts, int64_t lifetime_s, int64_t no
            now < facts->issued - PKI_BACKDATE_S / 2 || facts->expires - facts->issued != lifetime_s;
 }
 
-static int64_t refresh_ms(const json_t *registry, int64_t lifetime_s)
+int64_t registry_refresh_ms(const json_t *registry)
 {
+    int64_t lifetime_s = json_integer_value(registry_setting(registry, "lifetime"));
     int64_t steps = 1 + (int64_t)json_object_size(registry_table(registry, "hosts")) *
                             REFRESH_MS_PER_HOST / REFRESH_MS;
 
@@ -367,10 +368,7 @@ static int64_t refresh_ms(const json_t *registry, int64_t lifetime_s)
 bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,
                         int64_t now)
 {
-    int64_t period_ms =
-        refresh_ms(registry, json_integer_value(registry_setting(registry, "lifetime")));
-
-    return quiet_ms > SILENT_ROUNDS * (int64_t)members * period_ms ||
+    return quiet_ms > SILENT_ROUNDS * (int64_t)members * registry_refresh_ms(registry) ||
            field_number(registry_get(registry, "reports", id), "seen") + 2 * SEEN_STEP_S < now;
 }
 
@@ -390,15 +388,14 @@ static json_t *list_exposed(const json_t *registry)
     return json_object_size(ids) > 0 ? TAKE(ids) : NULL;
 }
 
-static json_t *describe_host(const json_t *registry, const char *id, int64_t lifetime_s)
+static json_t *describe_host(const json_t *registry, const char *id)
 {
     static const char *const shared[] = {"cluster", "domain", "client_port", "peer_port",
                                          "trust_port"};
     struct pki_subject s = subject_of(registry, id);
-    json_t *host =
-        json_pack("{ss ss ss sI so*}", "name", s.name, "role", trust_role_name(s.role), "address",
-                  s.address, "refresh_ms", (json_int_t)refresh_ms(registry, lifetime_s), "exposed",
-                  list_exposed(registry));
+    json_t *host = json_pack(
+        "{ss ss ss sI so*}", "name", s.name, "role", trust_role_name(s.role), "address", s.address,
+        "refresh_ms", (json_int_t)registry_refresh_ms(registry), "exposed", list_exposed(registry));
 
     for (size_t i = 0; i < ARRAY_LEN(shared); i++)
         json_object_set_new(host, shared[i], json_deep_copy(registry_setting(registry, shared[i])));
@@ -471,13 +468,13 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
         chain = registry_issue(registry, id, now, lifetime_s, e);
     if (chain == NULL || (!has_one && registry_report(registry, id, chain, now, e) < 0))
         return NULL;
-    return json_pack(
-        "{so so so so so ss ss so so sb}", "removal_ages", list_removal_ages(registry, now),
-        "admitted", list_admitted(registry, subject.role), "host",
-        describe_host(registry, id, lifetime_s), "host_keys",
-        list_host_keys(registry, subject.role), "lost", list_lost(registry), "certificate", chain,
-        "ca", authorities, "revoked", registry_revoked_keys(registry), "members",
-        json_deep_copy(members), "secured", json_is_true(registry_setting(registry, "secured")));
+    return json_pack("{so so so so so ss ss so so sb}", "removal_ages",
+                     list_removal_ages(registry, now), "admitted",
+                     list_admitted(registry, subject.role), "host", describe_host(registry, id),
+                     "host_keys", list_host_keys(registry, subject.role), "lost",
+                     list_lost(registry), "certificate", chain, "ca", authorities, "revoked",
+                     registry_revoked_keys(registry), "members", json_deep_copy(members), "secured",
+                     json_is_true(registry_setting(registry, "secured")));
 }
 
 int registry_certify_proxy(const json_t *registry, const char *id, const char *certificate,

@@ -37,6 +37,8 @@ int registry_report(json_t *registry, const char *id, const char *certificate, i
 int registry_report_client(json_t *registry, const char *id, const char *certificate,
                            const char *anchor, int64_t now, struct trust_error *e);
 
+/* The pause between two refreshes of a host that is no keeper. */
+int64_t registry_refresh_ms(const json_t *registry);
 /* Whether the host `id` seems to be off. It has not asked this member, one of `members`, for `quiet_ms`. */
 bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,
                         int64_t now);

@@ -198,11 +198,11 @@ static int enroll_at(const char *dir, const char *address, const char *key,
     CLEANUP(freep) char *authority = NULL;
     CLEANUP(freep) char *proxy_key = trust_proxy_public_key(key);
     json_auto_t *request =
-        json_pack("{ss ss ss ss ss* ss* ss ss sb}", "id", token->id, "secret", token->secret,
+        json_pack("{ss ss ss ss ss* ss* ss ss sb sb}", "id", token->id, "secret", token->secret,
                   "role", trust_role_name(token->role), "name", a->name, "address", a->address,
                   "replace", a->replace, "proxy_key", proxy_key, "former_key",
                   own != NULL && is_promoted(own, token) ? own->key_id : "", "needs_secured",
-                  a->needs_secured);
+                  a->needs_secured, "check_absent", !a->ignores_absent);
     json_auto_t *bundle = NULL;
 
     if (claims == NULL && trust_fetch_claims(&peer, token, &claims, e) < 0)

@@ -58,6 +58,7 @@ struct trust_enroll_args {
     const char *name;
     const char *address; /* NULL for a proxy */
     const char *replace; /* NULL, or the name of a host whose key is to be revoked */
+    bool ignores_absent; /* in the removal of that host */
     bool needs_secured;  /* A cluster that is still being secured is to refuse. */
 };
 

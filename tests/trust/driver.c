@@ -36,8 +36,10 @@ static int run(int argc, char **argv, json_t **ret, struct trust_error *e)
         return trust_token_parse(argv[3], &token, e) < 0
                    ? -1
                    : trust_enroll(dir,
-                                  &(struct trust_enroll_args){&token, argv[4], or_none(argv[5]),
-                                                              or_none(argv[6]), false},
+                                  &(struct trust_enroll_args){.token = &token,
+                                                              .name = argv[4],
+                                                              .address = or_none(argv[5]),
+                                                              .replace = or_none(argv[6])},
                                   e);
     if (argc == 5 && strcmp(argv[2], "request") == 0) {
         json_auto_t *request = json_loads(argv[4], 0, NULL);

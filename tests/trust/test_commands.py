@@ -338,7 +338,7 @@ def test_removal_names_who_still_trusts_the_member():
 
         with member_responds(n1, {"/conclave/view": partial(view_of_all, e)}):
             expect("the report before", incomplete_removal(n1), None)
-            said = n1.conclave("remove", "n2", "--yes", "--timeout=4s", status=None)
+            said = n1.conclave("remove", "n2", "--yes", "--ignore-absent", "--timeout=4s", status=None)
             names = re.search(r"may still trust that member: (.*?);", said)
             expect(f"whether {said!r} names the host that is off", bool(names) and "off" in names[1], True)
             expect("whether the other knows or is named", n2.key_id() in app.revoked() or "app" in names[1], True)
@@ -377,6 +377,25 @@ def test_remove_names_the_absent_before_it_asks():
             with e.lock:
                 e.remove_member(e.member_of(e.hosts[1]))
             until("the status reports the removal through the API", lambda: (incomplete_removal(n1) or {}).get("members") == ["n2"])
+
+
+@needs_driver
+def test_commands_refuse_a_removal_that_a_host_would_miss():
+    with Estate(lifetime_s=30) as e:
+        n1, n2, _ = e.three()
+        e.join("off", "proxy").stop()
+        prepare(n1)
+        prepare(n2)
+
+        def run(host, *words, status=0):
+            with member_responds(host, {"/conclave/view": lambda: {**view_of_all(e), "id": f"{int(e.member_of(host)):x}"}}):
+                return host.conclave(*words, "--yes", status=status)
+
+        expect_in("would go on trusting it: off.", run(n1, "remove", "n3", status=1))
+        said = run(n2, "leave", "--timeout=1s", status=1)
+        expect(f"the remedies in {said!r}", ("--ignore-absent: off" in said, "--force" in said), (True, False))
+        expect("the members", len(e.raft), 3)
+        expect_in("not complete yet", run(n1, "remove", "n3", "--ignore-absent", "--timeout=3s"))
 
 
 @needs_driver

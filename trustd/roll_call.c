@@ -1,0 +1,169 @@
+/*
+ * Refuses the removal of a member while an application host or standby would not hear of it.
+ *
+ * Such a host goes on trusting that member, and cannot tell its rescue from a rightful one. Hosts are
+ * never called, so a host is present once it has asked a member that stays. That takes seconds, during
+ * which the command repeats its request.
+ */
+#include <time.h>
+#include "lib/util/buf.h"
+#include "lib/util/clock.h"
+#include "trustd/exchange_internal.h"
+
+enum {
+    /* A host that asks less often is present if it has asked within its period before this wait ends. */
+    WAIT_MS = 5000,
+    LATENESS_MS = 7000, /* of a host that first tries members that are down */
+    ABANDONED_MS = 10000,
+    NAMES_SHOWN = 10,
+};
+
+static int64_t now_ms(void)
+{
+    return (int64_t)clock_monotonic_ms();
+}
+
+static bool is_called(const json_t *host)
+{
+    const char *role = registry_present_role(host);
+
+    return registry_is_live(host) && !registry_is_proxy_key(host) &&
+           (strcmp(role, "proxy") == 0 || strcmp(role, "standby") == 0);
+}
+
+int roll_call_note_refresh(struct trustd *t, struct request *r)
+{
+    if (now_ms() < t->roll_call.declines_until_ms &&
+        is_called(registry_get(t->registry, "hosts", r->caller)))
+        return trust_fail(&r->error, TRUST_BUSY, "%s is about to be removed", t->self.name);
+    json_object_set_new(t->refreshes, r->caller, json_integer(now_ms()));
+    return 0;
+}
+
+void roll_call_respond(struct trustd *t, struct request *r)
+{
+    json_t *quiet = json_object(), *at_ms;
+    const char *id;
+
+    if (field_is(r->in, "roll_call", t->self.key_id))
+        t->roll_call.declines_until_ms = now_ms() + ABANDONED_MS;
+    json_object_foreach(t->refreshes, id, at_ms)
+        json_object_set_new(quiet, id, json_integer(now_ms() - json_integer_value(at_ms)));
+    json_object_set_new(r->out, "quiet_ms", quiet);
+}
+
+/* Takes when each host last asked another voter. *ret_is_whole is false if one of release 0.3.0 has
+ * responded, which does not say. Waits. */
+static int collect(struct trustd *t, const char *departing, bool *ret_is_whole,
+                   struct trust_error *e)
+{
+    CLEANUP(exchange_fini) struct exchange x = {0};
+    int64_t asked_ms = now_ms();
+    char digest[PKI_ID_BYTES];
+    const char *id;
+    json_t *value;
+
+    registry_digest(t->registry, digest);
+    json_object_foreach(registry_table(t->registry, "hosts"), id, value) {
+        if (cluster_counts(t, id) && strcmp(id, t->self.key_id) != 0 &&
+            !unreached_includes(t, field_text(value, "name")))
+            exchange_add(&x, t, id, json_pack("{ss ss}", "digest", digest, "roll_call", departing));
+    }
+    if (exchange_run(&x, t, e) < 0)
+        return -1;
+    *ret_is_whole = true;
+    for (size_t i = 0; i < x.count; i++) {
+        json_t *quiet = json_object_get(x.visits[i].response, "quiet_ms");
+
+        if (!exchange_was_heard(t, &x.visits[i]))
+            continue;
+        *ret_is_whole &= quiet != NULL;
+        json_object_foreach(quiet, id, value) {
+            int64_t at_ms = asked_ms - MAX(json_integer_value(value), (json_int_t)0);
+
+            if (registry_get(t->registry, "hosts", id) != NULL &&
+                at_ms > field_number(t->refreshes, id))
+                json_object_set_new(t->refreshes, id, json_integer(at_ms));
+        }
+    }
+    return 0;
+}
+
+bool roll_call_is_silent(const struct trustd *t, const char *id)
+{
+    int64_t heard_ms = MAX(field_number(t->refreshes, id), (int64_t)t->started_ms);
+
+    return registry_is_silent(t->registry, id, now_ms() - heard_ms, cluster_count_voters(t),
+                              time(NULL));
+}
+
+/* Without all voters' word, only a long silence at this one shows that a host is absent. */
+static size_t list_missing(const struct trustd *t, int64_t since_ms, bool is_whole, struct buf *ret)
+{
+    size_t count = 0;
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (!is_called(host) || field_number(t->refreshes, id) >= MAX(since_ms, (int64_t)1) ||
+            (!is_whole && !roll_call_is_silent(t, id)))
+            continue;
+        if (count++ < NAMES_SHOWN)
+            buf_appendf(ret, "%s%s", ret->len > 0 ? ", " : "", field_text(host, "name"));
+    }
+    if (count > NAMES_SHOWN)
+        buf_appendf(ret, " and %zu more", count - NAMES_SHOWN);
+    return count;
+}
+
+static bool has_called_hosts(const struct trustd *t)
+{
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (is_called(host))
+            return true;
+    }
+    return false;
+}
+
+int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e)
+{
+    const json_t *host = registry_get(t->registry, "hosts", id);
+    int64_t period_ms = MAX(registry_refresh_ms(t->registry), (int64_t)WAIT_MS);
+    CLEANUP(buf_fini) struct buf missing = BUF_INIT;
+    struct roll_call *call = &t->roll_call;
+    int64_t since_ms, overdue_ms;
+    const char *name;
+    bool is_whole;
+
+    /* A member that is out already has all the power that a refusal could keep from it. */
+    if (!registry_is_keeper(host) || cluster_member_of(t, host) == NULL || !has_called_hosts(t))
+        return 0;
+    if (strcmp(call->departing, id) != 0 || now_ms() - call->repeated_ms > ABANDONED_MS) {
+        snprintf(call->departing, sizeof(call->departing), "%s", id);
+        call->began_ms = now_ms();
+    }
+    if (collect(t, id, &is_whole, e) < 0)
+        return -1;
+    call->repeated_ms = now_ms();
+    /* Raft may go on refusing the removal, so an answer counts for a limited time. */
+    overdue_ms = now_ms() - period_ms - LATENESS_MS;
+    since_ms = MAX(call->began_ms - (period_ms - WAIT_MS), overdue_ms);
+    if (list_missing(t, since_ms, is_whole, &missing) == 0)
+        return 0;
+    name = field_text(registry_get(t->registry, "hosts", id), "name");
+    if (call->began_ms > overdue_ms)
+        return trust_fail(
+            e, TRUST_BUSY,
+            "%s is removed only once these hosts have been in contact, unless you add "
+            "--ignore-absent: %.*s",
+            name, (int)missing.len, (const char *)missing.data);
+    *call->departing = '\0';
+    return trust_fail(e, TRUST_CONFLICT,
+                      "%s was not removed, because these hosts are absent and would go on trusting "
+                      "it: %.*s. Bring them back, or remove them first. To go ahead anyway, add "
+                      "--ignore-absent, and keep %s off until they are back",
+                      name, (int)missing.len, (const char *)missing.data, name);
+}
