@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.lib import expect, expect_in, options, released_build
+from tests.lib import expect, options, released_build
 from tests.trust.estate import NEEDS, Estate, Host, insist, needs_driver, refuses, until
 
 SHORT_LIFETIME_S = 30  # Hosts then ask every 1.5 s.
