@@ -21,6 +21,15 @@ enum { HASH_EVERY_TICKS = 10, HASH_RING = 4096 };
 /* Releases up to 0.3.0 have only these bits of a contents hash. The others cover the leases. */
 static const uint64_t earlier_contents_mask = (UINT64_C(1) << 33) - 1;
 
+struct peer_hashes {
+    uint64_t id, index, hash;
+    bool pending, differs, is_copy;
+    /* The newest index with equal hashes, or if `differs` the first with different ones. */
+    uint64_t compared_index;
+    struct proto_contents contents;
+    struct proto_fingerprint fingerprint;
+};
+
 struct hashes {
     struct hashes_args args;
     uint64_t applied_index, chain_hash; /* as stored last reported them */
@@ -35,14 +44,7 @@ struct hashes {
         uint64_t index, hash;
     } hashes[HASH_RING];
     uint64_t hash_count; /* ever written to the ring */
-    struct {
-        uint64_t id, index, hash;
-        bool pending, differs, is_copy;
-        /* The newest index with equal hashes, or if `differs` the first with different ones. */
-        uint64_t compared_index;
-        struct proto_contents contents;
-        struct proto_fingerprint fingerprint;
-    } peer_hashes[RAFT_MEMBERS_MAX];
+    struct peer_hashes peer_hashes[RAFT_MEMBERS_MAX];
     size_t peer_hash_count;
     bool diverged, is_tied;
     bool hash_agreed; /* with some member, since the start */
@@ -81,12 +83,21 @@ static bool find_hash(const struct hashes *h, uint64_t index, uint64_t *ret_hash
     return false;
 }
 
-/* A removed member's hash no longer counts. */
-static bool is_different(const struct hashes *h, size_t i)
+/* Returns NULL if that member has reported nothing. */
+static const struct peer_hashes *find_peer(const struct hashes *h, uint64_t id)
 {
-    const struct raftd_member *m = raftd_members_find(h->args.members, h->peer_hashes[i].id);
+    for (size_t i = 0; i < h->peer_hash_count; i++)
+        if (h->peer_hashes[i].id == id)
+            return &h->peer_hashes[i];
+    return NULL;
+}
 
-    return h->peer_hashes[i].differs && m != NULL && !m->removed;
+/* A removed member's hash no longer counts. */
+static bool is_different(const struct hashes *h, const struct peer_hashes *p)
+{
+    const struct raftd_member *m = raftd_members_find(h->args.members, p->id);
+
+    return p->differs && m != NULL && !m->removed;
 }
 
 /* A member has diverged if it differs from more than half of the other voters. Of two, both
@@ -149,12 +160,11 @@ static void compare_hashes(struct hashes *h)
 
 static struct proto_fingerprint fingerprint_of(const struct hashes *h, uint64_t id)
 {
+    const struct peer_hashes *p = find_peer(h, id);
+
     if (id == h->args.self->member_id)
         return h->fingerprint;
-    for (size_t i = 0; i < h->peer_hash_count; i++)
-        if (h->peer_hashes[i].id == id)
-            return h->peer_hashes[i].fingerprint;
-    return (struct proto_fingerprint){0};
+    return p != NULL ? p->fingerprint : (struct proto_fingerprint){0};
 }
 
 /* Returns whether this member is the next to be repaired. */
@@ -263,20 +273,13 @@ void hashes_announce(struct hashes *h)
 
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
 {
-    size_t i = 0;
+    const struct peer_hashes *p = find_peer(h, from);
+    size_t i = p != NULL ? (size_t)(p - h->peer_hashes) : h->peer_hash_count;
 
-    if (raftd_members_find(h->args.members, from) == NULL)
+    if (raftd_members_find(h->args.members, from) == NULL || i == ARRAY_LEN(h->peer_hashes))
         return;
-    while (i < h->peer_hash_count && h->peer_hashes[i].id != from)
-        i++;
-    if (i == ARRAY_LEN(h->peer_hashes))
-        return;
-    if (i == h->peer_hash_count) {
-        h->peer_hash_count++;
-        h->peer_hashes[i].id = from;
-        h->peer_hashes[i].differs = false;
-        h->peer_hashes[i].compared_index = 0;
-    }
+    if (p == NULL)
+        h->peer_hashes[h->peer_hash_count++] = (struct peer_hashes){.id = from};
     h->peer_hashes[i].index = m->index;
     h->peer_hashes[i].hash = m->chain_hash;
     h->peer_hashes[i].contents =
@@ -303,12 +306,10 @@ void hashes_tick(struct hashes *h)
 
 void hashes_forget(struct hashes *h, uint64_t id)
 {
-    for (size_t i = 0; i < h->peer_hash_count; i++) {
-        if (h->peer_hashes[i].id == id) {
-            h->peer_hashes[i] = h->peer_hashes[--h->peer_hash_count];
-            return;
-        }
-    }
+    const struct peer_hashes *p = find_peer(h, id);
+
+    if (p != NULL)
+        h->peer_hashes[p - h->peer_hashes] = h->peer_hashes[--h->peer_hash_count];
 }
 
 void hashes_reset(struct hashes *h)
@@ -352,26 +353,23 @@ uint64_t hashes_confirmed_index(const struct hashes *h)
 
 bool hashes_is_copy(const struct hashes *h, uint64_t id)
 {
-    for (size_t i = 0; i < h->peer_hash_count; i++)
-        if (h->peer_hashes[i].id == id)
-            return h->peer_hashes[i].is_copy;
-    return id == h->args.self->member_id && h->is_copy;
+    const struct peer_hashes *p = find_peer(h, id);
+
+    return p != NULL ? p->is_copy : id == h->args.self->member_id && h->is_copy;
 }
 
 bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index)
 {
-    for (size_t i = 0; i < h->peer_hash_count; i++)
-        if (h->peer_hashes[i].id == id)
-            return h->peer_hashes[i].compared_index > after_index && !h->peer_hashes[i].differs;
-    return false;
+    const struct peer_hashes *p = find_peer(h, id);
+
+    return p != NULL && p->compared_index > after_index && !p->differs;
 }
 
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id)
 {
-    for (size_t i = 0; i < h->peer_hash_count; i++)
-        if (h->peer_hashes[i].id == id && is_different(h, i))
-            return h->peer_hashes[i].compared_index;
-    return 0;
+    const struct peer_hashes *p = find_peer(h, id);
+
+    return p != NULL && is_different(h, p) ? p->compared_index : 0;
 }
 
 bool hashes_diverged(const struct hashes *h)
@@ -389,19 +387,19 @@ size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)
     size_t count = 0;
 
     for (size_t i = 0; i < h->peer_hash_count; i++)
-        if (is_different(h, i))
+        if (is_different(h, &h->peer_hashes[i]))
             ret_ids[count++] = h->peer_hashes[i].id;
     return count;
 }
 
 struct proto_contents hashes_contents_of(const struct hashes *h, uint64_t id)
 {
+    const struct peer_hashes *p = find_peer(h, id);
     struct proto_contents told =
         id == h->args.self->member_id ? h->contents : (struct proto_contents){0};
 
-    for (size_t i = 0; i < h->peer_hash_count; i++)
-        if (h->peer_hashes[i].id == id)
-            told = h->peer_hashes[i].contents;
+    if (p != NULL)
+        told = p->contents;
     for (size_t i = 0; i < h->peer_hash_count; i++) {
         struct proto_contents other = h->peer_hashes[i].contents;
 

@@ -67,24 +67,18 @@ static const struct note *find(const struct known_tables *k, uint64_t id)
     return NULL;
 }
 
-static bool is_removed(const struct raftd_members *members, uint64_t id)
-{
-    const struct raftd_member *m = raftd_members_find(members, id);
-
-    return m != NULL && m->removed;
-}
-
 /* While the log is replayed, the table lacks members whose notes are still needed. */
 static void raise_note(struct known_tables *k, const struct raftd_members *members,
                        struct note fresh)
 {
     const struct note *old = find(k, fresh.id);
 
-    if (raftd_members_find(members, fresh.id) == NULL || is_removed(members, fresh.id) ||
+    if (raftd_members_find(members, fresh.id) == NULL ||
+        raftd_members_is_removed(members, fresh.id) ||
         (old != NULL && old->version >= fresh.version))
         return;
     for (size_t i = k->count; i > 0; i--)
-        if (k->notes[i - 1].id == fresh.id || is_removed(members, k->notes[i - 1].id))
+        if (k->notes[i - 1].id == fresh.id || raftd_members_is_removed(members, k->notes[i - 1].id))
             k->notes[i - 1] = k->notes[--k->count];
     if (k->count < ARRAY_LEN(k->notes))
         k->notes[k->count++] = fresh;

@@ -47,19 +47,13 @@ void notices_free(struct notices *n)
     free(n);
 }
 
-static bool is_removed(const struct notices *n, uint64_t id)
-{
-    const struct raftd_member *m = raftd_members_find(roster_members(n->args.roster), id);
-
-    return m != NULL && m->removed;
-}
-
 void notices_hear(struct notices *n, uint64_t from, struct bytes list)
 {
     const struct raftd_self *self = n->args.self;
     struct sender *row = n->senders;
 
-    if (is_removed(n, from) || raftd_members_load(&n->table, list) != 0)
+    if (raftd_members_is_removed(roster_members(n->args.roster), from) ||
+        raftd_members_load(&n->table, list) != 0)
         return;
     n->from = from;
     if (!notices_have_sender(n, from))
@@ -124,7 +118,8 @@ bool notices_are_confirmed(const struct notices *n)
         return true;
     raftd_members_conf(members, &conf);
     for (const struct sender *s = n->senders; s != n->senders + PEERS_MAX; s++)
-        count += notices_have_sender(n, s->id) && s->id != leaving && !is_removed(n, s->id) &&
+        count += notices_have_sender(n, s->id) && s->id != leaving &&
+                 !raftd_members_is_removed(roster_members(n->args.roster), s->id) &&
                  responds_as_voter(n, &conf, s->id);
     return count != 0 && count + 1 > conf.voter_count / 2;
 }

@@ -66,17 +66,10 @@ static bool is_leaving(const struct revocations *v, uint64_t id)
     return id == v->proposed || has_committed_removal(v, id);
 }
 
-static bool is_removed(const struct revocations *v, uint64_t id)
-{
-    const struct raftd_member *m = raftd_members_find(v->members, id);
-
-    return m != NULL && m->removed;
-}
-
 /* A leader has every committed removal in its log. */
 static bool is_believed(const struct revocations *v, uint64_t id)
 {
-    if (id == 0 || is_removed(v, id))
+    if (id == 0 || raftd_members_is_removed(v->members, id))
         return false;
     return v->leads ? raftd_members_find(v->members, id) != NULL && !is_leaving(v, id)
                     : id == v->leader;
@@ -243,7 +236,8 @@ int revocations_hear(struct revocations *v, uint64_t from, struct bytes keys)
     struct key_sender *s = find_sender(v, from);
     size_t bytes = keys.len;
 
-    if (*v->self->conf->tls.trust_dir == '\0' || is_removed(v, from) || keys.len == 0)
+    if (*v->self->conf->tls.trust_dir == '\0' || raftd_members_is_removed(v->members, from) ||
+        keys.len == 0)
         return 0;
     if (!tls_keys_are_ids(keys))
         return -EBADMSG;
@@ -267,7 +261,7 @@ static void release(struct revocations *v)
     for (size_t i = v->held_count; i > 0; i--) {
         struct held_key *h = &v->held[i - 1];
 
-        if (!is_removed(v, h->from) &&
+        if (!raftd_members_is_removed(v->members, h->from) &&
             (!is_believed(v, h->from) || must_wait(v, h->name, h->from == v->leader) ||
              put_in_force(v, h->from, bytes_of(h->key, sizeof(h->key))) < 0))
             continue;
@@ -311,7 +305,7 @@ static int purge(struct revocations *v)
 
 void revocations_note_removal(struct revocations *v, uint64_t id)
 {
-    if (is_removed(v, id) || has_committed_removal(v, id))
+    if (raftd_members_is_removed(v->members, id) || has_committed_removal(v, id))
         return;
     v->leaving = xreallocarray(v->leaving, v->leaving_count + 1, sizeof(*v->leaving));
     v->leaving[v->leaving_count++] = id;
@@ -373,7 +367,7 @@ int revocations_review(struct revocations *v, struct raft *raft)
     for (size_t i = 0; i < v->sender_count && e == 0; i++) {
         struct key_sender *s = &v->senders[i];
 
-        if (is_removed(v, s->id))
+        if (raftd_members_is_removed(v->members, s->id))
             buf_clear(&s->keys);
         if (s->is_due && is_believed(v, s->id))
             e = take(v, s);

@@ -220,6 +220,13 @@ int raftd_members_apply(struct raftd_members *m, const struct proto_conf_change 
     return 0;
 }
 
+bool raftd_members_is_removed(const struct raftd_members *m, uint64_t id)
+{
+    const struct raftd_member *found = raftd_members_find(m, id);
+
+    return found != NULL && found->removed;
+}
+
 bool raftd_members_is_sole_voter(const struct raftd_members *m, uint64_t id)
 {
     size_t others = 0;

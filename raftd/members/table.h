@@ -35,6 +35,7 @@ int raftd_members_load(struct raftd_members *m, struct bytes list);
 int raftd_members_update(struct raftd_members *m, struct bytes list);
 void raftd_members_encode(const struct raftd_members *m, struct buf *b);
 struct raftd_member *raftd_members_find(const struct raftd_members *m, uint64_t id);
+bool raftd_members_is_removed(const struct raftd_members *m, uint64_t id); /* false if unknown */
 /* 0 when the change was made; else OUT_MEMBER_EXIST, OUT_PEER_URL_EXIST, OUT_MEMBER_NOT_FOUND,
  * OUT_MEMBER_NOT_LEARNER, OUT_MEMBER_BAD_URLS, OUT_MEMBER_NOT_ENOUGH_STARTED (the last voter),
  * OUT_TOO_MANY_LEARNERS (the table is full). */

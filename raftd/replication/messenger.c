@@ -70,13 +70,6 @@ static void count_append(struct messenger *ms, const struct raft_msg *m, size_t 
 }
 
 /* The notes on its log are gone, so nothing else shows that a removed founder has bootstrapped again. */
-static bool is_removed(const struct messenger *ms, uint64_t id)
-{
-    const struct raftd_member *m = raftd_members_find(roster_members(ms->args.roster), id);
-
-    return m != NULL && m->removed;
-}
-
 int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
                        const struct peer_frame *f)
 {
@@ -92,7 +85,8 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
     if (peer_raft_msg_decode(f->body, h, &m) != 0)
         return -EBADMSG;
     if ((m.type == RAFT_MSG_APPEND || m.type == RAFT_MSG_HEARTBEAT) &&
-        raft_leader(raft) != h->from && is_removed(ms, h->from)) {
+        raft_leader(raft) != h->from &&
+        raftd_members_is_removed(roster_members(ms->args.roster), h->from)) {
         raft_msg_fini(&m);
         return 0;
     }
