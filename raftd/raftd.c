@@ -25,6 +25,7 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/identity/identity.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/snap_receiver.h"
@@ -312,11 +313,15 @@ static void make_states(struct raftd *r)
     });
 }
 
+/* A copy of a keyspace that differs from others must not settle that difference. */
 static enum peer_comparison get_comparison(void *user)
 {
     const struct raftd *r = user;
+    enum peer_comparison progress = comparison_progress(r->comparison);
 
-    return comparison_progress(r->comparison);
+    return progress == PEER_COMPARISON_DONE && differences_exist(r->differences)
+               ? PEER_COMPARISON_DUE
+               : progress;
 }
 
 static int on_snapshot_staged(void *user, enum peer_comparison senders, uint64_t index)
@@ -335,7 +340,9 @@ static bool began_with_original(void *user)
 
 static void make_keyspace(struct raftd *r)
 {
+    r->differences = differences_new(disk_member_dir(r->disk), !r->self.conf->unsafe_no_fsync);
     r->hashes = hashes_new(&(struct hashes_args){
+        .differences = r->differences,
         .self = &r->self,
         .peers = r->peers,
         .members = roster_members(r->roster),
@@ -544,6 +551,7 @@ static void make_repair(struct raftd *r)
         .consensus = r->consensus,
         .peers = r->peers,
         .hashes = r->hashes,
+        .differences = r->differences,
         .proposer = r->proposer,
         .comparison = r->comparison,
         .history = &r->history,
@@ -570,6 +578,7 @@ static void make_upkeep(struct raftd *r)
         .stored = r->stored,
         .feed = r->feed,
         .hashes = r->hashes,
+        .differences = r->differences,
         .proposer = r->proposer,
         .corruption = r->corruption,
     });
@@ -715,6 +724,7 @@ static void free_objects(struct raftd *r)
     snap_sender_free(r->snap_sender);
     feed_free(r->feed);
     hashes_free(r->hashes);
+    differences_free(r->differences);
     states_free(r->states);
     birth_free(r->birth);
     peer_logs_free(r->logs);

@@ -58,6 +58,7 @@ struct raftd {
     struct states *states;
 
     /* keyspace/ */
+    struct differences *differences;
     struct hashes *hashes;
     struct feed *feed;
     struct transfers transfers;

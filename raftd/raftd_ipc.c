@@ -23,6 +23,7 @@
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/identity/identity.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/snap_receiver.h"
@@ -93,8 +94,10 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
         contacts_sync(r->contacts); /* The other members are to log the refusal too. */
         return false;
     }
-    if (identity_is_forcing(disk_identity(r->disk)))
+    if (identity_is_forcing(disk_identity(r->disk))) {
         force_new_cluster(&r->self, r->disk, hello);
+        differences_settle_all(r->differences, UINT64_MAX);
+    }
     raftd_members_conf(roster_members(r->roster), &conf);
     raftd_state_open(r);
     remove_void_predecessors(r);
@@ -143,6 +146,9 @@ static void stored_on_hello(void *user, const struct proto_hello *hello)
         daemon_fatal(r->self.daemon, "the keyspace does not match the log: %s", strerror(-e));
     stored_link_accept(r->stored);
     raftd_state_on_hello(r, hello);
+    /* A repair ends the differences of the former keyspace, unless its source was in doubt too. */
+    if (r->history.is_open && !hashes_is_copy(r->hashes, r->self.member_id))
+        differences_settle_all(r->differences, UINT64_MAX);
     refetch_end(r->refetch, hello);
     role_reset(r->role);
     contacts_sync(r->contacts);

@@ -55,6 +55,7 @@ const struct datadir_entry datadir_entries[] = {
     {IN_MEMBER(DATA_REPAIRS), .writer = "raftd"},
     {IN_MEMBER(DATA_UNCOMPARED), .writer = "supervisor, restore, raftd"},
     {IN_MEMBER(DATA_COPIED), .writer = "raftd"},
+    {IN_MEMBER(DATA_DIFFERS), .writer = "raftd"},
     {IN_MEMBER(DATA_TIMES), .writer = "stored"},
     {IN_MEMBER(DATA_DB), .writer = "stored"},
     {IN_DB(DATA_SYNCED), .writer = "stored"},

@@ -13,5 +13,7 @@
 #define UNCOMPARED_RESTORE "restore\n"
 /* Exists beside it once the keyspace is a copy of one that had yet to be compared. */
 #define DATA_COPIED "copied"
+/* Exists while a comparison has left the keyspace in dispute (raftd/keyspace/differences.h). */
+#define DATA_DIFFERS "differs"
 
 #endif

@@ -12,6 +12,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/fingerprints.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -46,7 +47,7 @@ struct hashes {
     uint64_t hash_count; /* ever written to the ring */
     struct peer_hashes peer_hashes[RAFT_MEMBERS_MAX];
     size_t peer_hash_count;
-    bool diverged, is_tied;
+    bool diverged;
     bool hash_agreed; /* with some member, since the start */
     uint64_t hash_tick, hash_mismatches;
 };
@@ -105,6 +106,7 @@ static bool is_different(const struct hashes *h, const struct peer_hashes *p)
 static void judge(struct hashes *h)
 {
     size_t differing = 0, others = 0;
+    uint64_t since = 0;
     bool diverged;
 
     for (size_t i = 0; i < h->args.members->count; i++) {
@@ -114,8 +116,11 @@ static void judge(struct hashes *h)
             continue;
         others++;
         differing += hashes_differs_since(h, m->id) != 0;
+        since = MAX(since, hashes_differs_since(h, m->id));
     }
     diverged = differing * 2 > others;
+    if (diverged)
+        differences_note(h->args.differences, DIFFERENCE_CHAIN, since);
     if (diverged == h->diverged)
         return;
     h->diverged = diverged;
@@ -129,6 +134,28 @@ static void judge(struct hashes *h)
                      "checkInitialHashKV failed: found data inconsistency with peers");
     log_error("this member's keyspace differs from %zu of %zu others: it serves no reads",
               differing, others);
+}
+
+/* Copies make no majority, but the agreement of all voters leaves nothing to decide. */
+static void settle_chain(struct hashes *h)
+{
+    uint64_t since = differences_index(h->args.differences, DIFFERENCE_CHAIN);
+    size_t voters = 0, same = 0, originals = 0;
+
+    if (since == 0)
+        return;
+    for (size_t i = 0; i < h->args.members->count; i++) {
+        const struct raftd_member *m = &h->args.members->list[i];
+        bool is_same = m->id == h->args.self->member_id || hashes_chain_agrees(h, m->id, since - 1);
+
+        if (m->removed || m->is_learner)
+            continue;
+        voters++;
+        same += is_same;
+        originals += is_same && !hashes_is_copy(h, m->id);
+    }
+    if (same == voters || originals * 2 > voters)
+        differences_settle(h->args.differences, DIFFERENCE_CHAIN, h->applied_index);
 }
 
 static void compare_hashes(struct hashes *h)
@@ -156,6 +183,7 @@ static void compare_hashes(struct hashes *h)
                       h->peer_hashes[i].index, hash, h->peer_hashes[i].id, h->peer_hashes[i].hash);
         judge(h);
     }
+    settle_chain(h);
 }
 
 static struct proto_fingerprint fingerprint_of(const struct hashes *h, uint64_t id)
@@ -261,11 +289,6 @@ void hashes_note_copy(struct hashes *h, bool is_copy)
     h->fingerprint_is_confirmed = false;
 }
 
-void hashes_note_tie(struct hashes *h, bool is_tied)
-{
-    h->is_tied = is_tied;
-}
-
 void hashes_announce(struct hashes *h)
 {
     tell_hashes(h);
@@ -298,8 +321,12 @@ void hashes_tick(struct hashes *h)
     /* The members that differed may have been removed, or have given up their keyspaces. */
     if (h->diverged && hashes_list_different(h, different) == 0)
         judge(h);
+    /* The index keeps a table from counting that is older than the difference, as during a replay. */
+    if (raftd_members_is_sole_voter(h->args.members, h->args.self->member_id))
+        differences_settle_all(h->args.differences, h->applied_index);
     if (++h->hash_tick % HASH_EVERY_TICKS != 0)
         return;
+    differences_retry(h->args.differences);
     compare_hashes(h);
     tell_hashes(h);
 }
@@ -319,7 +346,7 @@ void hashes_reset(struct hashes *h)
     h->contents = (struct proto_contents){0};
     h->fingerprint = (struct proto_fingerprint){0};
     h->reference = h->disputed_index = 0;
-    h->diverged = h->is_tied = h->counts_agree = h->fingerprint_is_confirmed = false;
+    h->diverged = h->counts_agree = h->fingerprint_is_confirmed = false;
 }
 
 /* ---- results ---- */
@@ -379,7 +406,7 @@ bool hashes_diverged(const struct hashes *h)
 
 bool hashes_forbid_reads(const struct hashes *h)
 {
-    return h->diverged || h->is_tied;
+    return h->diverged || differences_exist(h->args.differences);
 }
 
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)

@@ -12,6 +12,7 @@
 #include <stdint.h>
 #include "lib/proto/raftd_stored.h"
 
+struct differences;
 struct hashes;
 struct peer_hash;
 struct peers;
@@ -23,6 +24,7 @@ struct hashes_args {
     const struct raftd_self *self;
     struct peers *peers;
     const struct raftd_members *members;
+    struct differences *differences;
 };
 
 struct hashes *hashes_new(const struct hashes_args *args);
@@ -36,8 +38,6 @@ void hashes_note_contents(struct hashes *h, const struct proto_contents *m);
 void hashes_note_fingerprint(struct hashes *h, const struct proto_fingerprint *m);
 /* Takes whether this member's keyspace is a copy that proves nothing (upkeep/comparison.h). */
 void hashes_note_copy(struct hashes *h, bool is_copy);
-/* Takes whether chains differ for good without a majority (repair/divergence.h). */
-void hashes_note_tie(struct hashes *h, bool is_tied);
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m);
 /* Sends the applied index and its hash to all members ahead of the next interval. */
 void hashes_announce(struct hashes *h);
@@ -57,7 +57,8 @@ bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_ind
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 /* Whether this member's chain differs from most others. */
 bool hashes_diverged(const struct hashes *h);
-/* Whether it does, or is tied with others. It then refuses linearizable reads and writes. */
+/* Whether it does, or a difference is not settled yet (differences.h). It then refuses linearizable
+ * reads and writes. */
 bool hashes_forbid_reads(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids);

@@ -15,6 +15,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "raftd/consensus/consensus.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/table.h"
@@ -88,7 +89,8 @@ static bool is_voter(const struct raftd_member *m)
 
 /* There is a contest if a voter differs, and no majority of the voters has had this member's chain
  * since. Copies do not count. Neither do learners, so that they cannot stop voters that agree. */
-static enum contest judge_contest(const struct divergence *d, bool by_connected_member)
+static enum contest judge_contest(const struct divergence *d, bool by_connected_member,
+                                  uint64_t *ret_since)
 {
     const struct hashes *h = d->args.hashes;
     const struct raftd_members *members = d->args.members;
@@ -98,6 +100,7 @@ static enum contest judge_contest(const struct divergence *d, bool by_connected_
     for (const struct raftd_member *m = members->list; m != members->list + members->count; m++)
         if (is_voter(m) && (!by_connected_member || peers_is_up(d->args.peers, m->id)))
             since = MAX(since, hashes_differs_since(h, m->id));
+    *ret_since = since;
     if (since == 0 || !is_voter(raftd_members_find(members, self)))
         return CONTEST_NONE;
     for (const struct raftd_member *m = members->list; m != members->list + members->count; m++) {
@@ -120,20 +123,22 @@ static enum contest judge_contest(const struct divergence *d, bool by_connected_
 static void judge_tie(struct divergence *d)
 {
     enum peer_comparison progress = comparison_progress(d->args.comparison);
-    enum contest contest = judge_contest(d, !d->is_tie_reported);
+    uint64_t now = self_now_ms(d->args.self), since;
+    enum contest contest = judge_contest(d, !d->is_tie_reported, &since);
     bool is_patient = contest == CONTEST_OPEN && progress != PEER_COMPARISON_RESTORED;
-    uint64_t now = self_now_ms(d->args.self);
 
     if (contest == CONTEST_NONE || progress == PEER_COMPARISON_MIGRATED ||
         (!d->is_tie_reported && chain_is_outvoted(d))) {
         d->tie_ms = 0;
         d->is_tie_reported = d->must_raise = false;
-        hashes_note_tie(d->args.hashes, false);
         return;
     }
     if (d->tie_ms == 0)
         d->tie_ms = now;
-    if (d->is_tie_reported || now - d->tie_ms < (is_patient ? OPEN_CONTEST_MS : TIE_MS))
+    if (!d->is_tie_reported && now - d->tie_ms < (is_patient ? OPEN_CONTEST_MS : TIE_MS))
+        return;
+    differences_note(d->args.differences, DIFFERENCE_CHAIN, since);
+    if (d->is_tie_reported)
         return;
     d->is_tie_reported = true;
     if (progress == PEER_COMPARISON_RESTORED) {
@@ -147,7 +152,6 @@ static void judge_tie(struct divergence *d)
         "linearizable reads, and the leader raises the CORRUPT alarm if it sees the same. Start any missing members. If that "
         "decides nothing, stop all members, start the member whose data is right with "
         "force-new-cluster, disarm the alarm, and replace the others");
-    hashes_note_tie(d->args.hashes, true);
     d->must_raise = true;
 }
 

@@ -10,6 +10,7 @@
 struct comparison;
 struct condition;
 struct consensus;
+struct differences;
 struct divergence;
 struct hashes;
 struct peers;
@@ -28,6 +29,7 @@ struct divergence_args {
     const struct consensus *consensus;
     struct peers *peers;
     struct hashes *hashes;
+    struct differences *differences;
     struct proposer *proposer;
     const struct comparison *comparison;
     struct repair_history *history;

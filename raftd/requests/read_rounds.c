@@ -136,10 +136,7 @@ void read_rounds_flush(struct read_rounds *q, const struct read_context *c)
     round->count = q->gathered;
     round->requests = xmemdup(q->gathering, q->gathered * sizeof(*q->gathering));
     q->gathered = 0;
-    if (c->refusal != 0)
-        respond(q, c, round, c->refusal, 0);
-    else
-        ask(q, c, round);
+    ask(q, c, round);
 }
 
 void read_rounds_on_state(struct read_rounds *q, const struct read_context *c,

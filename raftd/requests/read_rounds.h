@@ -23,8 +23,7 @@ struct read_rounds_args {
 struct read_context {
     struct raft *raft;
     uint64_t now_ms, timeout_ms;
-    bool held;   /* Requests wait, except the one of read_rounds_start_index. */
-    int refusal; /* New requests fail with this outcome, unless it is 0. */
+    bool held; /* Requests wait, except the one of read_rounds_start_index. */
 };
 
 struct read_rounds *read_rounds_new(const struct read_rounds_args *args);

@@ -24,10 +24,14 @@ static void respond(void *user, uint64_t barrier_id, const struct proto_barrier_
 {
     struct reads *q = user;
     struct buf *b = stored_link_begin(q->args.stored, PROTO_BARRIER_INDEX, barrier_id);
+    struct proto_barrier_index told = *m;
 
     if (b == NULL)
         return;
-    proto_barrier_index_encode(b, m);
+    /* The index stays valid, because stored still serves the reads that an operator needs. */
+    if (m->outcome == OUT_OK && hashes_forbid_reads(q->args.hashes))
+        told.outcome = OUT_CORRUPT;
+    proto_barrier_index_encode(b, &told);
     stored_link_end(q->args.stored);
 }
 
@@ -53,8 +57,7 @@ static struct read_context context(const struct reads *q)
     return (struct read_context){.raft = consensus_raft(q->args.consensus),
                                  .now_ms = self_now_ms(q->args.self),
                                  .timeout_ms = q->args.self->request_timeout_ms,
-                                 .held = !roster_is_named(q->args.roster),
-                                 .refusal = hashes_forbid_reads(q->args.hashes) ? OUT_CORRUPT : 0};
+                                 .held = !roster_is_named(q->args.roster)};
 }
 
 static void arm_if_asked(struct reads *q)

@@ -102,7 +102,7 @@ bool role_may_grant(const struct role *ro)
     return stored_link_is_up(ro->args.stored) && consensus_is_leader(ro->args.consensus) &&
            status->sole_voter && status->pending_conf_index <= status->conf_index &&
            raft_log_term(raft, status->commit_index, &term) == 0 && term == raft_get_term(raft) &&
-           !hashes_diverged(ro->args.hashes) && roster_is_named(ro->args.roster);
+           !hashes_forbid_reads(ro->args.hashes) && roster_is_named(ro->args.roster);
 }
 
 static void send_role(struct role *ro, struct proto_raft_status *status)

@@ -14,6 +14,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/file_saver.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
@@ -37,6 +38,8 @@ struct comparison {
     uint64_t void_index;     /* Hashes up to this entry may be older than a divergence. */
     uint64_t replaced_index; /* Those up to this one may be of a keyspace that was replaced. */
     uint64_t reported_index; /* of the last comparison without a majority */
+    uint64_t backed_index;   /* of the last one in which this member had a majority */
+    size_t up_count;         /* of the members that were up when a proposal was last considered */
     uint64_t agreed_ms;      /* since when a majority with the copies has agreed; 0: none has */
     uint64_t paused_ms;      /* when the pause before the next proposal began */
     unsigned int attempts;
@@ -51,7 +54,7 @@ struct tally {
     size_t up, reading, answered; /* Only members that are up count. */
     size_t same, same_voters;     /* with the hash in question */
     size_t copies, copy_voters;   /* among those */
-    size_t different;
+    size_t different, different_voters;
     size_t missing; /* down, except for learners that have never started */
 };
 
@@ -109,6 +112,7 @@ static void add_member(const struct comparison *c, struct tally *t, const struct
     t->copies += is_same_copy;
     t->copy_voters += is_same_copy && !m->is_learner;
     t->different += has_answered && !is_same;
+    t->different_voters += has_answered && !is_same && !m->is_learner;
     t->up += is_up(c, m->id);
     t->missing += !is_up(c, m->id) && (!m->is_learner || (m->name != NULL && m->name[0] != '\0'));
     t->answered += has_answered && is_up(c, m->id);
@@ -162,6 +166,11 @@ static struct tally without_copies(struct tally t)
     t.same -= t.copies;
     t.same_voters -= t.copy_voters;
     return t;
+}
+
+static bool is_confirmed_by(const struct comparison *c, struct tally t)
+{
+    return t.same == t.members || is_majority(c, without_copies(t));
 }
 
 bool comparison_is_lost(const struct comparison *c)
@@ -280,7 +289,7 @@ static bool is_undisputed(struct comparison *c, struct tally t)
  * could decide between the fingerprints of others. */
 static bool conclude(struct comparison *c, struct tally t)
 {
-    bool is_confirmed = t.same == t.members || is_majority(c, without_copies(t));
+    bool is_confirmed = is_confirmed_by(c, t);
 
     if (is_confirmed &&
         (!is_copy(c) || t.voters == 1 || hashes_fingerprint_is_confirmed(c->args.hashes)))
@@ -331,6 +340,30 @@ static void report_dispute(struct comparison *c)
     corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
 
+static bool is_unsettled(const struct comparison *c)
+{
+    return differences_index(c->args.differences, DIFFERENCE_CONTENTS) != 0;
+}
+
+/* Learners cannot stop voters that agree. Nor does another member's comparison stop a confirmed one,
+ * unless the operator has asked for checks: it is that member which then does not serve. */
+static void judge_difference(struct comparison *c, struct proto_contents own)
+{
+    struct tally t;
+
+    if (own.hash == 0 || own.index <= MAX(c->replaced_index, c->backed_index))
+        return;
+    t = count(c, own);
+    if (is_confirmed_by(c, t) || t.same_voters == t.voters ||
+        without_copies(t).same_voters * 2 > t.voters) {
+        c->backed_index = own.index;
+        differences_settle(c->args.differences, DIFFERENCE_CONTENTS, own.index);
+    } else if ((c->is_due || c->args.self->conf->corrupt_check_ns != 0) && !is_unsettled(c) &&
+               t.different_voters > 0 && t.answered == t.up && !comparison_is_lost(c)) {
+        differences_note(c->args.differences, DIFFERENCE_CONTENTS, own.index);
+    }
+}
+
 /* Another entry would make the members that are reading start over. Any member proposes, because the
  * leader may need no comparison. */
 static void propose(struct comparison *c, struct tally t, bool has_hash)
@@ -339,9 +372,12 @@ static void propose(struct comparison *c, struct tally t, bool has_hash)
     uint64_t pause_ms = c->is_awaited ? c->args.self->conf->election_ms : BACKGROUND_PAUSE_MS;
     bool is_first = c->is_awaited && !has_hash && c->attempts == 0;
 
-    /* After a migration by 0.1.0 a majority may be wrong, so the fingerprints decide first. */
-    if (!c->is_awaited && (t.missing > 0 || !hashes_counts_agree(c->args.hashes)))
+    /* After a migration by 0.1.0 a majority may be wrong, so the fingerprints decide first. A difference
+     * waits for nobody, and any member that comes may decide it, so the pauses then begin anew. */
+    if (!c->is_awaited && (is_unsettled(c) ? t.up != c->up_count
+                                           : t.missing > 0 || !hashes_counts_agree(c->args.hashes)))
         postpone(c);
+    c->up_count = t.up;
     if (t.reading > 0) {
         c->paused_ms = now;
     } else if ((is_first || now - c->paused_ms >= pause_ms << c->attempts) &&
@@ -349,6 +385,14 @@ static void propose(struct comparison *c, struct tally t, bool has_hash)
         c->paused_ms = now;
         c->attempts = MIN(c->attempts + 1, (unsigned int)DOUBLINGS_MAX);
     }
+}
+
+static void propose_if_unsettled(struct comparison *c, struct proto_contents own)
+{
+    if (is_unsettled(c) && !c->is_awaited && stored_link_is_up(c->args.stored))
+        propose(c, count(c, own), true);
+    else
+        postpone(c);
 }
 
 void comparison_run(struct comparison *c, uint64_t start_index)
@@ -360,6 +404,7 @@ void comparison_run(struct comparison *c, uint64_t start_index)
     if (c->replaced_index != 0 && feed_applied_index(c->args.feed) <= c->replaced_index)
         return;
     report_dispute(c);
+    judge_difference(c, own);
     if (c->is_restored) {
         conclude(c, count_chains(c));
         return;
@@ -369,13 +414,13 @@ void comparison_run(struct comparison *c, uint64_t start_index)
             file_saver_write(c->file, BYTES_EMPTY);
         c->is_due = true;
         c->void_index = MAX(own.index, feed_applied_index(c->args.feed));
-        postpone(c);
+        propose_if_unsettled(c, own);
         return;
     }
     /* The member table is current only once the member has caught up. */
     if (!c->is_due || !stored_link_is_up(c->args.stored) || start_index == 0 ||
         feed_applied_index(c->args.feed) < start_index) {
-        postpone(c);
+        propose_if_unsettled(c, own);
         return;
     }
     has_hash = own.hash != 0 && own.index > c->replaced_index &&

@@ -10,7 +10,9 @@
  * Members that were restored together also serve nothing at first, since each may have got another
  * file. They wait only for a majority with their chain hash.
  *
- * A member that a majority contradicts repairs itself, and is then compared again.
+ * A member that a majority contradicts repairs itself, and is then compared again. One that differs
+ * from a voter while no majority decides, here or in the leader's periodic check, notes that
+ * (keyspace/differences.h), and has the members compare until a majority has its contents.
  *
  * A keyspace that was received from an unconfirmed member is a copy, and agrees with its source whether
  * or not that is right. So copies count for no majority, and only the agreement of all members confirms
@@ -26,6 +28,7 @@
 
 struct comparison;
 struct corruption;
+struct differences;
 struct feed;
 struct hashes;
 struct peers;
@@ -42,6 +45,7 @@ struct comparison_args {
     struct stored_link *stored;
     struct feed *feed;
     struct hashes *hashes;
+    struct differences *differences;
     struct proposer *proposer;
     struct corruption *corruption;
 };

@@ -285,6 +285,32 @@ static void on_barrier_retry(void *user)
     stored_turn_request(reads->args.turn);
 }
 
+/* A member whose keyspace differs still serves these. Without them nobody could log in, list and
+ * disarm the alarms, or remove a member. */
+static bool is_for_recovery(enum proto_read_kind kind)
+{
+    return kind == PROTO_READ_ALARMS || kind == PROTO_READ_MEMBERS ||
+           kind == PROTO_READ_MEMBER_TABLE || kind == PROTO_READ_AUTH_LOGIN ||
+           kind == PROTO_READ_AUTH_IDENTITY || kind == PROTO_READ_AUTH_NEED;
+}
+
+static void refuse(struct stored_read *read, int outcome)
+{
+    stored_gateway_send_result(read->lane->gw, read->id, outcome, BYTES_EMPTY);
+    note_waiting(read);
+    stored_read_free(read);
+}
+
+static void refuse_as_corrupt(struct stored_barrier *b)
+{
+    LIST_FOREACH_SAFE(it, tmp, &b->reads) {
+        struct stored_read *read = LIST_ENTRY(it, struct stored_read, node);
+
+        if (!is_for_recovery(read->kind))
+            refuse(read, OUT_CORRUPT);
+    }
+}
+
 void stored_reads_barrier_index(struct stored_reads *reads, uint64_t id,
                                 const struct proto_barrier_index *m)
 {
@@ -293,7 +319,9 @@ void stored_reads_barrier_index(struct stored_reads *reads, uint64_t id,
 
         if (b->id != id || b->known || id == 0)
             continue;
-        if (m->outcome == OUT_OK) {
+        if (m->outcome == OUT_CORRUPT)
+            refuse_as_corrupt(b);
+        if (m->outcome == OUT_OK || m->outcome == OUT_CORRUPT) {
             b->known = true;
             b->index = m->index;
             stored_turn_request(reads->args.turn);
@@ -302,15 +330,9 @@ void stored_reads_barrier_index(struct stored_reads *reads, uint64_t id,
             barrier_ask_again(reads, b);
             loop_timer_start(reads->barrier_timer, BARRIER_RETRY_MS, 0);
         } else {
-            while (!list_empty(&b->reads)) {
-                struct stored_read *read = LIST_ENTRY(b->reads.next, struct stored_read, node);
-
-                stored_gateway_send_result(read->lane->gw, read->id,
-                                           m->outcome < OUT_COUNT ? m->outcome : OUT_INTERNAL,
-                                           BYTES_EMPTY);
-                note_waiting(read);
-                stored_read_free(read);
-            }
+            while (!list_empty(&b->reads))
+                refuse(LIST_ENTRY(b->reads.next, struct stored_read, node),
+                       m->outcome < OUT_COUNT ? m->outcome : OUT_INTERNAL);
             barrier_free(b);
             stored_turn_request(reads->args.turn); /* The next barrier has waited for this one. */
         }

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from etcd3.etcdrpc import auth_pb2
 
 from tests.cluster.shared import snapshots
+from tests.cluster.shared.divergence import refuses_reads
 from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, throughout, until, wire
 from tests.lib.cluster import Member
 from tests.lib.wire.protobuf import fields_of, msg
@@ -394,11 +395,12 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
     lease = 0x1122334402
     key = f"orphan{lease}"
 
-    def versions() -> list[int]:
+    def versions(serializable: bool = False) -> list[int]:
         found = []
         for member in cluster.members:
             with member.client(wait_for_ready=True) as client:
-                found.append(sum(kv.version for kv in client.range(key).kvs))
+                read = pb.RangeRequest(key=key.encode(), serializable=serializable)
+                found.append(sum(kv.version for kv in client.call("KV/Range", read, pb.RangeResponse).kvs))
         return found
 
     def restart_all_as(target: Target) -> None:
@@ -429,7 +431,8 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             cluster.remove_member(dead)
             cluster.add_member().start()
             until("all find no majority", lambda: all("no majority has others" in m.log() for m in cluster.members), 60)
-            expect("the key's versions", versions()[:2], [2, 1])
+            expect("the key's versions", versions(serializable=True)[:2], [2, 1])
+            expect("the members that serve reads", [m for m in cluster.members if not refuses_reads(m)], [])
             expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
             return
         if upgrade.startswith("tie"):  # A txn makes the chains differ, while the member that could decide is absent.
@@ -453,6 +456,11 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
                     for member in right, odd:
                         client.call("Maintenance/Alarm", pb.AlarmRequest(action=2, memberID=member.id, alarm=2))
                     expect_in("corrupt cluster", error_of(client.put, "any") or "")
+            else:
+                for member in odd, right:
+                    member.crash()
+                    member.start()
+                    expect(f"{member} refuses its first read after a restart", refuses_reads(member))
             absent.start()
             with odd.client(wait_for_ready=True) as client:
                 until("writes are accepted again", lambda: error_of(client.put, "any") is None, 60, pause_s=0.5)
@@ -471,11 +479,13 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             with cluster.client() as client:
                 until("writes are refused", lambda: "corrupt cluster" in (error_of(client.put, "any") or ""), 60, pause_s=0.5)
             kept, replaced = cluster.members
+            until("both refuse reads", lambda: refuses_reads(kept) and refuses_reads(replaced), 60, pause_s=0.5)
             cluster.stop()
             kept.flags = ["--force-new-cluster"]
             kept.start()
             until("the member serves", lambda: kept.state_name() == "serving")
             until("it needs no comparison", lambda: not os.path.exists(f"{kept.data_dir}/member/uncompared"))
+            expect("it refuses reads", refuses_reads(kept), False)
             snapshots.ctl(kept, "alarm", "disarm")
             cluster.members.remove(replaced)
             cluster.others.append(replaced)

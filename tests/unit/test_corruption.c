@@ -1,8 +1,12 @@
 /* Who holds something else than the others: the rules of upkeep/contents.h and keyspace/hashes.h. */
 #include <criterion/criterion.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
 
 #include "lib/util/macros.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/fingerprints.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/members/table.h"
@@ -95,7 +99,10 @@ Test(corruption, divergence_ends_with_the_last_member_that_differs)
     const struct raftd_members members = {list, ARRAY_LEN(list)};
     const struct raftd_conf conf = {0};
     const struct raftd_self self = {.conf = &conf, .member_id = 1};
-    struct hashes *h = hashes_new(&(struct hashes_args){.self = &self, .members = &members});
+    char dir[] = "/tmp/conclave-differences-XXXXXX";
+    struct differences *d = differences_new(mkdtemp(dir), false);
+    struct hashes *h =
+        hashes_new(&(struct hashes_args){.self = &self, .members = &members, .differences = d});
 
     hashes_note_chain(h, INDEX, 'A');
     hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'B'});
@@ -107,7 +114,47 @@ Test(corruption, divergence_ends_with_the_last_member_that_differs)
     list[2].removed = true;
     hashes_tick(h);
     cr_assert_not(hashes_diverged(h));
+    cr_assert(hashes_forbid_reads(h), "no majority has agreed");
+    list[1].removed = true;
+    hashes_tick(h);
+    cr_assert_not(hashes_forbid_reads(h));
     hashes_free(h);
+    differences_free(d);
+    cr_assert_eq(rmdir(dir), 0);
+}
+
+Test(corruption, a_difference_outlasts_a_failed_write_and_a_restart)
+{
+    struct raftd_member list[] = {{.id = 1}, {.id = 2}, {.id = 3}, {.id = 4, .is_learner = true}};
+    const struct raftd_members members = {list, ARRAY_LEN(list)};
+    const struct raftd_conf conf = {0};
+    const struct raftd_self self = {.conf = &conf, .member_id = 1};
+    char dir[] = "/tmp/conclave-differences-XXXXXX";
+    struct differences *d = differences_new(mkdtemp(dir), false);
+    struct hashes *h;
+
+    cr_assert_eq(rmdir(dir), 0);
+    differences_note(d, DIFFERENCE_CHAIN, INDEX);
+    cr_assert(differences_exist(d));
+    cr_assert_eq(mkdir(dir, 0700), 0);
+    differences_retry(d);
+    differences_free(d);
+
+    d = differences_new(dir, false);
+    h = hashes_new(&(struct hashes_args){.self = &self, .members = &members, .differences = d});
+    hashes_note_chain(h, INDEX - 1, 'A');
+    hashes_note_chain(h, INDEX, 'B');
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX - 1, .chain_hash = 'A'});
+    cr_assert(hashes_forbid_reads(h), "an earlier agreement proves nothing");
+    hashes_on_peer(h, 4, &(struct peer_hash){.index = INDEX, .chain_hash = 'B'});
+    cr_assert(hashes_forbid_reads(h), "nor does a learner");
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'B', .is_copy = true});
+    cr_assert(hashes_forbid_reads(h), "nor a copy");
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'B', .is_copy = true});
+    cr_assert_not(hashes_forbid_reads(h), "all voters agree");
+    hashes_free(h);
+    differences_free(d);
+    cr_assert_eq(rmdir(dir), 0);
 }
 
 Test(corruption, copies_make_no_majority_of_fingerprints)

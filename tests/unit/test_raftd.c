@@ -792,13 +792,13 @@ Test(raftd, three_different_keyspaces_are_all_kept)
 {
     struct cluster *c = cluster_new(3, "corrupt-check-time=300ms\n");
 
-    for (int i = 0; i < 3; i++)
-        c->nodes[i].contents = (uint64_t)i;
     start_all(c);
     put_many(&c->nodes[0], 10);
-    for (int i = 0; i < 3; i++)
+    for (int i = 0; i < 3;
+         i++) { /* The entries of the checks show both; writes are then refused. */
+        c->nodes[i].contents = (uint64_t)i;
         c->nodes[i].state.hash ^= (uint64_t)i;
-    put_many(&c->nodes[0], 1);
+    }
     WAIT(c, c->alarm_count > 40); /* a few per check, so many exchanges of hashes */
     for (int i = 0; i < 3; i++)
         cr_expect_eq(c->nodes[i].discards, 0);

@@ -10,11 +10,13 @@ import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
+from tests import lib
 from tests.cluster.shared.damage import KEYS, damage, flip, put_keys
+from tests.cluster.shared.divergence import refuses_reads
 from tests.cluster.shared.membership import add_member, ctl, ids
 from tests.cluster.shared.v2 import Keys
 from tests.cluster.shared.workload import finish
-from tests.lib import Failure, Skip, options, until
+from tests.lib import Failure, Skip, expect, options, until
 from tests.lib.harness import Client, Cluster
 from tests.lib.load import Load
 
@@ -119,6 +121,40 @@ def test_corruption_undecided(target):
             raise Failure(f"{said}\n{victim.log()[-1500:]}")
         cluster.stop()
         return "two alarms and no repair"
+
+
+@options(cases=["majority", "removal"], not_on_etcd="about LevelDB")
+def test_undecided_contents_are_not_served(remedy: str) -> None:
+    """The chains stay equal, and after the restart no periodic check would find the difference again."""
+    with lib.Cluster(3 if remedy == "majority" else 2, FLAGS).start() as cluster:
+        right, odd, *absent = cluster.members
+        Keys(odd).do("PUT", "/key", {"value": "the right value"})
+        if remedy == "removal":  # The operator then has to log in at a member that refuses reads.
+            cluster.enable_auth()
+        for member in *absent, odd:
+            member.stop()
+        change_on_disk(odd, b"the right value", b"the wrong value")
+        odd.start()
+        until("both refuse reads", lambda: refuses_reads(right) and refuses_reads(odd), 60, pause_s=0.5)
+        for member in cluster.members:
+            member.flags = ["--experimental-corrupt-check-time", "0s"]
+        for member in right, odd:
+            member.crash()
+            member.start()
+            expect(f"{member} refuses its first read after a restart", refuses_reads(member))
+        if remedy == "majority":
+            absent[0].start()
+            until("the repair", lambda: "repair 1 of this member is complete" in odd.log(), 60)
+        else:
+            cluster.remove_member(odd)
+        for member in cluster.members:
+            until(f"{member} serves", lambda m=member: not refuses_reads(m), 60, pause_s=0.5)
+            expect("its value", Keys(member).do("GET", "/key")[1]["node"]["value"], "the right value")
+            expect("its mark", os.path.exists(f"{member.data_dir}/member/differs"), False)
+        with right.client() as client:
+            for alarm in client.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse).alarms:
+                client.call("Maintenance/Alarm", pb.AlarmRequest(action=2, memberID=alarm.memberID, alarm=alarm.alarm))
+            client.put("any")
 
 
 def test_corruption_found_v2(target):

@@ -1,0 +1,133 @@
+/* Reads and writes member/differs: a version, the index of each kind of difference, and a CRC-32C. */
+#include "raftd/keyspace/differences.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+#include "lib/datadir/uncompared.h"
+#include "lib/log/log.h"
+#include "lib/util/atomic_file.h"
+#include "lib/util/buf.h"
+#include "lib/util/crc32c.h"
+#include "lib/util/macros.h"
+#include "lib/util/small_file.h"
+#include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
+
+enum { FILE_VERSION = 1 };
+
+struct differences {
+    char *path;
+    bool sync, has_failed;
+    uint64_t indexes[DIFFERENCE_KINDS];
+};
+
+static int decode(struct differences *d, struct bytes in)
+{
+    struct wire_reader r = wire_reader(in);
+    uint32_t version = wire_get_u32(&r), crc;
+
+    for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
+        d->indexes[i] = wire_get_u64(&r);
+    crc = wire_get_u32(&r);
+    if (wire_reader_done(&r) != 0 || version != FILE_VERSION ||
+        crc != crc32c(0, in.data, in.len - sizeof(crc)))
+        return -EBADMSG;
+    return 0;
+}
+
+static void save(struct differences *d)
+{
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    int e;
+
+    wire_put_u32(&b, FILE_VERSION);
+    for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
+        wire_put_u64(&b, d->indexes[i]);
+    wire_put_u32(&b, crc32c(0, b.data, b.len));
+    if (differences_exist(d))
+        e = atomic_file_write(d->path, buf_bytes(&b), 0600, d->sync);
+    else /* If a crash of the host brings the file back, the members only compare again. */
+        e = unlink(d->path) == 0 || errno == ENOENT ? 0 : -errno;
+    if (e != 0 && !d->has_failed)
+        log_error("cannot update %s, and will try again: %s", d->path, strerror(-e));
+    d->has_failed = e != 0;
+}
+
+static void log_refusal(void)
+{
+    log_error(
+        "this member has found that its keyspace differs from another's, and refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, remove the members whose data is wrong, and disarm the CORRUPT alarm");
+}
+
+struct differences *differences_new(const char *member_dir, bool sync)
+{
+    struct differences *d = xmalloc(sizeof(*d));
+    CLEANUP(buf_fini) struct buf b = BUF_INIT;
+    int e;
+
+    *d = (struct differences){.path = xasprintf("%s/" DATA_DIFFERS, member_dir), .sync = sync};
+    e = small_file_read(d->path, &b);
+    if (e == 0)
+        e = decode(d, buf_bytes(&b));
+    if (e != 0 && e != -ENOENT) {
+        log_warn("all hashes are compared again, because %s cannot be read: %s", d->path,
+                 e == -EBADMSG ? "it is corrupt" : strerror(-e));
+        d->indexes[DIFFERENCE_CHAIN] = d->indexes[DIFFERENCE_CONTENTS] = 1;
+    }
+    if (differences_exist(d))
+        log_refusal();
+    return d;
+}
+
+void differences_free(struct differences *d)
+{
+    if (d != NULL)
+        free(d->path);
+    free(d);
+}
+
+void differences_note(struct differences *d, enum difference_kind kind, uint64_t index)
+{
+    bool is_first = !differences_exist(d);
+
+    if (index <= d->indexes[kind])
+        return;
+    d->indexes[kind] = index;
+    save(d);
+    if (is_first)
+        log_refusal();
+}
+
+void differences_settle(struct differences *d, enum difference_kind kind, uint64_t index)
+{
+    if (d->indexes[kind] == 0 || index < d->indexes[kind])
+        return;
+    d->indexes[kind] = 0;
+    save(d);
+    if (!differences_exist(d))
+        log_info("the difference between the keyspaces is settled for this member");
+}
+
+void differences_settle_all(struct differences *d, uint64_t index)
+{
+    differences_settle(d, DIFFERENCE_CHAIN, index);
+    differences_settle(d, DIFFERENCE_CONTENTS, index);
+}
+
+void differences_retry(struct differences *d)
+{
+    if (d->has_failed)
+        save(d);
+}
+
+uint64_t differences_index(const struct differences *d, enum difference_kind kind)
+{
+    return d->indexes[kind];
+}
+
+bool differences_exist(const struct differences *d)
+{
+    return d->indexes[DIFFERENCE_CHAIN] != 0 || d->indexes[DIFFERENCE_CONTENTS] != 0;
+}
