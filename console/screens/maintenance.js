@@ -18,7 +18,7 @@ const LONG = {timeoutMs: 10 * 60 * 1000};
 /** @type {Record<string, string>} */
 const ALARM_ADVICE = {
   NOSPACE: 'Only reads and deletions work. Delete keys and compact the history first, or the alarm returns.',
-  CORRUPT: 'Members hold different data. Compare their hashes below, and replace the one that differs first.',
+  CORRUPT: 'Members hold different data. The one named here may be the right one. Start any missing members, and a majority repairs those that differ. Without a majority, see "Divergence" in docs/repair.md.',
 };
 
 /**

@@ -240,7 +240,7 @@ static void count_settings(struct checkup *d)
 const struct check checks_of_members[] = {
     {"alarms", check_alarms,
      OF_METRICS =
-         "NOSPACE: delete keys that you can spare, and run `conclavectl compaction --physical REVISION` with the current one. CORRUPT: replace the member. Then run `conclavectl alarm disarm`. Give both the flags of this command."},
+         "NOSPACE: delete keys that you can spare, and run `conclavectl compaction --physical REVISION` with the current one. CORRUPT: the member that it names may be the right one, so replace none yet. Start any missing members, and a majority repairs those that differ; without one, see \"Divergence\" in docs/repair.md. Then run `conclavectl alarm disarm`. Give both the flags of this command."},
     {"v2-access", check_v2_access,
      OF_METRICS = "Enable v2 auth and revoke the role guest, or set enable-v2: false."},
     {"repairs", check_repairs,
