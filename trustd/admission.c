@@ -248,6 +248,9 @@ int op_join(struct trustd *t, struct request *r)
         (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
         tokens_check(t, r) < 0 || check_secured(t, r) < 0 || check_others(t, r) < 0)
         return -1;
+    /* A refused request must not be noted as a replacer, whose token outlasts a removal. */
+    if (replaces && removal_check(t, field_text(r->in, "replace"), r->caller, r) < 0)
+        return -1;
     /* The token may be revoked during each of these waits. */
     if (token_uses_claim(t, r, claim) < 0 || tokens_check(t, r) < 0 || replace_other(t, r) < 0 ||
         tokens_check(t, r) < 0 || admit(t, r, claim) < 0) {

@@ -103,6 +103,7 @@ int main(int argc, char **argv)
         return EXIT_FAILURE;
     t.strays = json_object();
     t.refreshes = json_object();
+    t.roll_calls = json_object();
     t.started_ms = clock_monotonic_ms();
     t.outside = json_object();
     t.relayed = json_object();

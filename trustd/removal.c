@@ -88,15 +88,36 @@ static int await_exit(struct trustd *t, const char *address, struct trust_error 
     return trustd_resume(t, e);
 }
 
+/* Waits. */
+static int check_departure(struct trustd *t, const char *id, struct request *r)
+{
+    if (strcmp(id, t->self.key_id) == 0)
+        return refuse_own(t, &r->error);
+    if (field_flag(r->in, "check_absent") && (absences_check_removal(t, id, &r->error) < 0 ||
+                                              roll_call_check_removal(t, id, &r->error) < 0))
+        return -1;
+    return 0;
+}
+
+int removal_check(struct trustd *t, const char *name, const char *spared, struct request *r)
+{
+    char keeper[PKI_ID_BYTES] = "";
+    const char *id;
+    json_t *host;
+
+    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+        if (is_named(host, name, false) && registry_is_keeper(host) && strcmp(id, spared) != 0)
+            snprintf(keeper, sizeof(keeper), "%s", id);
+    }
+    return *keeper != '\0' ? check_departure(t, keeper, r) : 0;
+}
+
 static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
 {
     json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", id));
     bool was_member = false;
 
-    if (strcmp(id, t->self.key_id) == 0)
-        return refuse_own(t, &r->error);
-    if (field_flag(r->in, "check_absent") && (absences_check_removal(t, id, &r->error) < 0 ||
-                                              roll_call_check_removal(t, id, &r->error) < 0))
+    if (check_departure(t, id, r) < 0)
         return -1;
     if (*field_text(host, "address") != '\0' && registry_is_live(host) &&
         cluster_remove(t, field_text(host, "name"), field_text(host, "address"), &was_member, r) <
@@ -224,7 +245,9 @@ int op_leave(struct trustd *t, struct request *r)
 {
     bool is_keeper = had_authority(registry_get(t->registry, "hosts", r->caller));
 
-    if (copies_refuse_shared(t, r) < 0)
+    /* A refused request must not leave the note below, which would delay a later revocation. */
+    if (copies_refuse_shared(t, r) < 0 ||
+        (field_flag(r->in, "keep_proxy") && check_departure(t, r->caller, r) < 0))
         return -1;
     /* Without the note, another member could take a learner for removed, and revoke its token. */
     if (((field_flag(r->in, "keep_proxy") || !is_keeper) && seats_keep_key(t, r, false) < 0) ||

@@ -14,7 +14,9 @@ enum {
     /* A host that asks less often is present if it has asked within its period before this wait ends. */
     WAIT_MS = 5000,
     LATENESS_MS = 7000, /* of a host that first tries members that are down */
-    ABANDONED_MS = 10000,
+    DECLINE_MS = 10000,
+    /* A command asks all members in turn, and waits for those that are down, before it returns here. */
+    ABANDONED_MS = 60000,
     NAMES_SHOWN = 10,
 };
 
@@ -33,7 +35,7 @@ static bool is_called(const json_t *host)
 
 int roll_call_note_refresh(struct trustd *t, struct request *r)
 {
-    if (now_ms() < t->roll_call.declines_until_ms &&
+    if (now_ms() < t->declines_until_ms &&
         is_called(registry_get(t->registry, "hosts", r->caller)))
         return trust_fail(&r->error, TRUST_BUSY, "%s is about to be removed", t->self.name);
     json_object_set_new(t->refreshes, r->caller, json_integer(now_ms()));
@@ -46,7 +48,7 @@ void roll_call_respond(struct trustd *t, struct request *r)
     const char *id;
 
     if (field_is(r->in, "roll_call", t->self.key_id))
-        t->roll_call.declines_until_ms = now_ms() + ABANDONED_MS;
+        t->declines_until_ms = now_ms() + DECLINE_MS;
     json_object_foreach(t->refreshes, id, at_ms)
         json_object_set_new(quiet, id, json_integer(now_ms() - json_integer_value(at_ms)));
     json_object_set_new(r->out, "quiet_ms", quiet);
@@ -128,12 +130,29 @@ static bool has_called_hosts(const struct trustd *t)
     return false;
 }
 
+/* Returns a new reference. A member that responds serves hosts again during a long pause between two
+ * requests, so they need new time to ask another. */
+static json_t *continue_call(struct trustd *t, const char *id, const json_t *host)
+{
+    json_t *call = json_object_get(t->roll_calls, id);
+    int64_t now = now_ms(), pause_ms = now - field_number(call, "repeated");
+
+    if (call == NULL || pause_ms > ABANDONED_MS) {
+        call = json_pack("{sI sI}", "began", (json_int_t)now, "waits_since", (json_int_t)now);
+        json_object_set_new(t->roll_calls, id, call);
+    } else if (pause_ms > DECLINE_MS && !unreached_includes(t, field_text(host, "name"))) {
+        json_object_set_new(call, "waits_since", json_integer(now));
+    }
+    json_object_set_new(call, "repeated", json_integer(now));
+    return json_incref(call);
+}
+
 int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e)
 {
     const json_t *host = registry_get(t->registry, "hosts", id);
     int64_t period_ms = MAX(registry_refresh_ms(t->registry), (int64_t)WAIT_MS);
     CLEANUP(buf_fini) struct buf missing = BUF_INIT;
-    struct roll_call *call = &t->roll_call;
+    json_auto_t *call = NULL;
     int64_t since_ms, overdue_ms;
     const char *name;
     bool is_whole;
@@ -141,26 +160,22 @@ int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error
     /* A member that is out already has all the power that a refusal could keep from it. */
     if (!registry_is_keeper(host) || cluster_member_of(t, host) == NULL || !has_called_hosts(t))
         return 0;
-    if (strcmp(call->departing, id) != 0 || now_ms() - call->repeated_ms > ABANDONED_MS) {
-        snprintf(call->departing, sizeof(call->departing), "%s", id);
-        call->began_ms = now_ms();
-    }
+    call = continue_call(t, id, host);
     if (collect(t, id, &is_whole, e) < 0)
         return -1;
-    call->repeated_ms = now_ms();
     /* Raft may go on refusing the removal, so an answer counts for a limited time. */
     overdue_ms = now_ms() - period_ms - LATENESS_MS;
-    since_ms = MAX(call->began_ms - (period_ms - WAIT_MS), overdue_ms);
+    since_ms = MAX(field_number(call, "began") - (period_ms - WAIT_MS), overdue_ms);
     if (list_missing(t, since_ms, is_whole, &missing) == 0)
         return 0;
     name = field_text(registry_get(t->registry, "hosts", id), "name");
-    if (call->began_ms > overdue_ms)
+    if (field_number(call, "waits_since") > overdue_ms)
         return trust_fail(
             e, TRUST_BUSY,
             "%s is removed only once these hosts have been in contact, unless you add "
             "--ignore-absent: %.*s",
             name, (int)missing.len, (const char *)missing.data);
-    *call->departing = '\0';
+    json_object_del(t->roll_calls, id);
     return trust_fail(e, TRUST_CONFLICT,
                       "%s was not removed, because these hosts are absent and would go on trusting "
                       "it: %.*s. Bring them back, or remove them first. To go ahead anyway, add "

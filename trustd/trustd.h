@@ -20,12 +20,6 @@ enum {
     REQUEST_CALLER_BYTES = 192,
 };
 
-struct roll_call {
-    char departing[PKI_ID_BYTES]; /* the member whose removal waits for it */
-    int64_t began_ms, repeated_ms;
-    int64_t declines_until_ms; /* This host is that member, and sends hosts to the others. */
-};
-
 struct trustd {
     /* Constant. The process executes itself again when its host's identity changes. */
     const char *dir, *admin_socket;
@@ -44,7 +38,8 @@ struct trustd {
     json_t *introductions; /* key ID: the request with which a keeper has made itself known */
     json_t *sightings;     /* key ID: what copies.c knows of the machines that use it */
     json_t *refreshes;     /* key ID: when (ms) it last asked for a refresh */
-    struct roll_call roll_call;
+    json_t *roll_calls;    /* key ID of a departing member: the times (ms) of roll_call.c */
+    int64_t declines_until_ms; /* This host is such a member, and sends hosts to the others. */
     uint64_t started_ms;
     bool has_member;           /* the local member responded to the last request for its list */
     bool lacks_run_dir;        /* as last logged */
@@ -354,6 +349,9 @@ int op_promote(struct trustd *t, struct request *r);
 
 /* ---- removal.c ---- */
 
+/* Fails if the removal of the hosts with this name would be refused before Raft is asked. Waits. */
+MUST_CHECK int removal_check(struct trustd *t, const char *name, const char *spared,
+                             struct request *r);
 /* Revokes the hosts or client certificates with this name, except for `spared`. Waits. */
 int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
                     struct request *r);

@@ -1,9 +1,12 @@
 """A member is not removed while an application host or standby would go on trusting it, unless the operator overrides that."""
 
+import contextlib
+import signal
+from functools import partial
 from pathlib import Path
 
 from tests.lib import expect, options, released_build
-from tests.trust.estate import NEEDS, Estate, Host, insist, needs_driver, refuses, until
+from tests.trust.estate import NEEDS, Estate, Host, NotYet, insist, needs_driver, refuses, until
 
 SHORT_LIFETIME_S = 30  # Hosts then ask every 1.5 s.
 
@@ -16,12 +19,12 @@ def remove(e, member):
     return lambda: insist(lambda: e.first.ask("remove", name=member.name, check_absent=True))
 
 
-def leave(e, member):
-    return lambda: insist(lambda: member.call(e.first, "leave", check_absent=True))
+def leave(e, member, keep_proxy=False):
+    return lambda: insist(lambda: member.call(e.first, "leave", keep_proxy=keep_proxy, check_absent=True))
 
 
-def replace(e, member):
-    host, token = Host(e, "successor"), e.token()
+def replace(e, member, **limits):
+    host, token = Host(e, "successor"), e.token(**limits)
     return lambda: insist(lambda: host.enroll(token, member.name))
 
 
@@ -40,6 +43,44 @@ def test_removal_waits_for_a_host_that_has_just_gone_off(route):
         attempt()
         expect("the members", members(e), ["n1", "n2"])
         until("the host knows", lambda: key in app.revoked())
+
+
+@options(needs=NEEDS, cases={"keep-proxy": partial(leave, keep_proxy=True), "replace": partial(replace, uses=1)})
+def test_refused_removal_grants_nothing(route):
+    with Estate(lifetime_s=SHORT_LIFETIME_S) as e:
+        n1, _, n3 = e.three()
+        e.join("app", "proxy").stop()
+        refuses("conflict", "would go on trusting it: app.", route(e, n3))
+        registry = n1.registry()
+        expect("replacers and claims", [name for name in ("replacers", "claims") if registry.get(name)], [])
+        expect("whether the member may keep its key", "keeps_key_until" in registry["seats"][n3.key_id()], False)
+
+
+@needs_driver
+def test_roll_call_ends_beside_another():
+    with Estate(lifetime_s=SHORT_LIFETIME_S) as e:
+        n1, n2, n3 = e.three()
+        e.join("app", "proxy").stop()
+
+        def ask_for_both():
+            with contextlib.suppress(NotYet):
+                n1.ask("remove", name=n2.name, check_absent=True)
+            n1.ask("remove", name=n3.name, check_absent=True)
+
+        refuses("conflict", "would go on trusting it: app.", lambda: insist(ask_for_both))
+
+
+@needs_driver
+def test_hung_member_is_replaced():
+    """Each request waits for that member, so the host returns to the first one only after more than ten seconds."""
+    with Estate() as e:
+        e.three()
+        _, n5 = e.join("n4"), e.join("n5")
+        e.join("app", "proxy")
+        attempt = replace(e, n5)
+        n5.process.send_signal(signal.SIGSTOP)
+        attempt()
+        expect("the members", members(e), ["n1", "n2", "n3", "n4"])
 
 
 @needs_driver
