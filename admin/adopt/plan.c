@@ -511,6 +511,8 @@ static struct etcd_settings etcd_settings_of(const struct planner *p)
     return (struct etcd_settings){.text = setting_of,
                                   .user = p,
                                   .dir = p->unit.dir,
+                                  .data_dir = p->adoption->old_data_dir,
+                                  .version = p->adoption->etcd_version,
                                   .ssl_cert_file = variable_of(&p->unit, "SSL_CERT_FILE="),
                                   .ssl_cert_dir = variable_of(&p->unit, "SSL_CERT_DIR="),
                                   .loses_variables = true};
@@ -521,8 +523,6 @@ static int check_nothing_opens(const struct planner *p)
     const char *file = config_file_of(&p->unit);
     CLEANUP(freep) char *path = *file != '\0' ? absolute(p, file) : NULL;
     CLEANUP(freep) char *misplaced = path != NULL ? settings_misplaced_key(path) : NULL;
-    const struct etcd_settings etcd = etcd_settings_of(p);
-    CLEANUP(freep) char *of_tls = closed_tls_obstacle(&etcd);
     const char *obstacle = closed_settings_obstacle((struct closed_settings){
         .auth_token = setting(p, "auth-token"),
         .v2v3_prefix = setting(p, "experimental-enable-v2v3"),
@@ -533,10 +533,19 @@ static int check_nothing_opens(const struct planner *p)
                                     *setting(p, "host-whitelist") == '\0'});
 
     if (obstacle == NULL)
-        obstacle = misplaced != NULL ? misplaced : of_tls;
+        obstacle = misplaced;
     if (obstacle == NULL || p->unit.runs_conclave)
         return 0;
     return admin_fail("cannot adopt %s: %s", p->unit.name, obstacle);
+}
+
+/* It needs etcd's version. */
+static int check_no_file_opens(const struct planner *p)
+{
+    const struct etcd_settings etcd = etcd_settings_of(p);
+    CLEANUP(freep) char *obstacle = p->unit.runs_conclave ? NULL : closed_tls_obstacle(&etcd);
+
+    return obstacle == NULL ? 0 : admin_fail("cannot adopt %s: %s", p->unit.name, obstacle);
 }
 
 static int write_config(struct planner *p)
@@ -727,6 +736,8 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
         carry_open_member_list(ret, version);
         ret->is_live = ret->was_running && can_convert_live(version);
     }
+    if (check_no_file_opens(&p) < 0)
+        return -1;
     keep_json_closed(&p, ret->etcd_version);
     warn_of_dependents(ret->unit);
     return ret->is_converted ? 0 : check_not_undone_alone(ret);

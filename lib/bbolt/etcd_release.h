@@ -7,5 +7,7 @@
 struct bbolt;
 
 bool etcd_db_is_3_5_or_later(const struct bbolt *db);
+/* False until all members of its cluster have been upgraded. */
+bool etcd_db_is_3_6_or_later(const struct bbolt *db);
 
 #endif

@@ -3,7 +3,10 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include "lib/bbolt/etcd_release.h"
+#include "lib/bbolt/snapshot_file.h"
 #include "lib/conf/conf.h"
+#include "lib/datadir/layout.h"
 #include "lib/tls/tls_etcd.h"
 #include "lib/util/macros.h"
 #include "lib/util/network.h"
@@ -55,7 +58,19 @@ static bool verifies(const struct etcd_settings *s, const struct side *side)
 
 /* ---- files ---- */
 
-enum content { CAS, SYSTEM_CAS, CRL, KEY };
+enum content { CAS, CRL, KEY };
+
+static bool is_3_6_or_later(const struct etcd_settings *s)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_ETCD_DB, s->data_dir), *error = NULL;
+    struct snapshot_file file = {0};
+    bool is_later =
+        strverscmp(s->version, "3.6") >= 0 ||
+        (snapshot_file_open(path, &file, &error) == 0 && etcd_db_is_3_6_or_later(&file.db));
+
+    snapshot_file_close(&file);
+    return is_later;
+}
 
 static char *file_obstacle(const struct etcd_settings *s, const char *name, const char *file,
                            enum content content)
@@ -65,22 +80,33 @@ static char *file_obstacle(const struct etcd_settings *s, const char *name, cons
     if (!is_set(file))
         return NULL;
     path = *file == '/' ? xstrdup(file) : xasprintf("%s/%s", s->dir, file);
-    why = content == CRL          ? tls_etcd_cannot_read_crl(path)
-          : content == SYSTEM_CAS ? tls_etcd_skips_system_ca(path)
-                                  : tls_etcd_skips_block(path, content == CAS);
+    why = content == CRL ? tls_etcd_cannot_read_crl(path, is_3_6_or_later(s))
+                         : tls_etcd_skips_block(path, content == CAS);
     return why != NULL ? xasprintf("%s: %s", name, why) : NULL;
 }
 
-/* Go leaves out the system's own CAs only if both variables are set. */
+/* The system's directory has all CAs of the system's file, so only SSL_CERT_DIR can leave some out. */
+static bool narrows_system_cas(const struct etcd_settings *s)
+{
+    return is_set(s->ssl_cert_dir) &&
+           (is_set(s->ssl_cert_file) || strcmp(s->ssl_cert_dir, "/etc/ssl/certs") != 0);
+}
+
 static char *system_cas_obstacle(const struct etcd_settings *s, const struct side *side)
 {
-    if (s->loses_variables && is_set(s->ssl_cert_file) && is_set(s->ssl_cert_dir))
-        return xasprintf("etcd trusts only the CAs of SSL_CERT_FILE and SSL_CERT_DIR, and Conclave "
-                         "would trust the system's. Put those CAs into one file, name it in %s, "
-                         "and restart etcd",
-                         side->ca);
-    return s->loses_variables ? NULL
-                              : file_obstacle(s, "SSL_CERT_FILE", s->ssl_cert_file, SYSTEM_CAS);
+    const char *file = !s->loses_variables && is_set(s->ssl_cert_file) ? s->ssl_cert_file : NULL;
+    const char *dirs = !s->loses_variables && is_set(s->ssl_cert_dir) ? s->ssl_cert_dir : NULL;
+    CLEANUP(freep) char *why = NULL;
+
+    if (s->loses_variables && narrows_system_cas(s))
+        return xasprintf("etcd takes its CAs from %sSSL_CERT_DIR, and Conclave would trust the "
+                         "system's. Put those CAs into one file, name it in %s, and restart etcd",
+                         is_set(s->ssl_cert_file) ? "SSL_CERT_FILE and " : "", side->ca);
+    if ((why = tls_etcd_skips_system_ca(file)) != NULL)
+        return xasprintf("%s: %s", file != NULL ? "SSL_CERT_FILE" : "the system's CAs", why);
+    if ((why = tls_etcd_skips_hashed_ca(dirs)) != NULL)
+        return xasprintf("%s: %s", dirs != NULL ? "SSL_CERT_DIR" : "the system's CAs", why);
+    return NULL;
 }
 
 static char *side_obstacle(const struct etcd_settings *s, const struct side *side)

@@ -10,6 +10,7 @@ struct etcd_settings {
     const char *(*text)(const void *user, const char *name);
     const void *user;
     const char *dir;                          /* of relative paths */
+    const char *data_dir, *version;           /* etcd's; the version may be "" */
     const char *ssl_cert_file, *ssl_cert_dir; /* etcd's variables; NULL: not set */
     bool loses_variables;                     /* Conclave will run without them. */
 };

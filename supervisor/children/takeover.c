@@ -235,10 +235,17 @@ static const char *text_of(const void *settings, const char *name)
     return settings_text(settings, name);
 }
 
-static char *tls_obstacle(const struct settings *s)
+static char *tls_obstacle(const char *data_dir, const struct settings *s)
 {
     const struct etcd_settings etcd = {
-        .text = text_of, .user = s, .dir = ".", .ssl_cert_file = getenv("SSL_CERT_FILE")};
+        .text = text_of,
+        .user = s,
+        .dir = ".",
+        .data_dir = data_dir,
+        .version = settings_text(s, "migrate-from-version"),
+        .ssl_cert_file = getenv("SSL_CERT_FILE"),
+        .ssl_cert_dir = getenv("SSL_CERT_DIR"),
+    };
 
     if (closed_tls_relies_on_scraper_check(&etcd) && !settings_is_given(s, METRICS_SAN_SETTING))
         return xstrdup("at listen-metrics-urls, etcd refuses a certificate that does not name the "
@@ -270,7 +277,7 @@ int takeover_run(const char *data_dir, const struct settings *s, const char *lib
                                 NULL};
     CLEANUP(freep) char *why = NULL;
     CLEANUP(freep) char *overrides = override_obstacle(data_dir, s);
-    CLEANUP(freep) char *of_tls = tls_obstacle(s);
+    CLEANUP(freep) char *of_tls = tls_obstacle(data_dir, s);
     const char *obstacle = overrides != NULL ? overrides : settings_obstacle(s);
     int r;
 

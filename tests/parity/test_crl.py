@@ -11,12 +11,12 @@ from tests.parity.chains import Case, der, distinguished, integer, seq, signer
 from tests.parity.handshakes import Files, admits, check_config, with_tls
 
 
-def crl(*serials, ca=None, forger=None):
+def crl(*serials, ca=None, forger=None, version=2):
     """In DER, and outdated. By default it is of the root of Case("own")."""
     ca = ca or Case("own").line[1]
     (algorithm, sign), date = signer((forger or ca).key, "sha256"), der(0x17, b"200101000000Z")
     entries = seq(*(seq(integer(serial), date) for serial in serials)) if serials else b""
-    body = seq(integer(1), algorithm, distinguished(ca.name), date, entries)
+    body = seq(integer(1) if version == 2 else b"", algorithm, distinguished(ca.name), date, entries)
     return seq(body, algorithm, der(3, b"\0", sign(body)))
 
 

@@ -2,8 +2,10 @@
 
 import contextlib
 import pathlib
+import re
 import socket
 import ssl
+import subprocess
 
 from cryptography.hazmat.primitives import serialization
 
@@ -141,6 +143,67 @@ def test_cas_from_variables_are_not_widened():
             write(own.ca, case.trusted_pem() + Case("other").trusted_pem().replace("CERTIFICATE", f"{kind} CERTIFICATE"))
             expect_in("SSL_CERT_FILE: etcd skips PEM block 2", start(member, own) or "it serves")
         write(own.ca, case.trusted_pem().replace("CERTIFICATE", "TRUSTED CERTIFICATE") + case.trusted_pem())
+        expect("the refusal with the remedy", start(member, own), None)
+
+
+@options(not_on_etcd="it only opens its own")
+def test_cas_from_a_directory_are_not_widened():
+    with etcd() as cluster:
+        member, case, other = cluster.members[0], named("own", HERE), Case("other")
+        own, stranger, directory = Files(cluster.dir, case), Files(cluster.dir, other), pathlib.Path(cluster.dir, "cas")
+        directory.mkdir()
+
+        def hashed(ca):
+            name = subprocess.run(["openssl", "x509", "-noout", "-hash"], input=ca, text=True, capture_output=True, check=True)
+            return directory / f"{name.stdout.strip()}.0"
+
+        ca = other.trusted_pem()
+        path, skipped = hashed(ca), [BOM + ca, ca.replace("CERTIFICATE", "TRUSTED CERTIFICATE"), ssl.PEM_cert_to_DER_cert(ca)]
+        write(hashed(case.trusted_pem()), case.trusted_pem())
+        write(directory / "other.pem", skipped[0])  # Neither of them trusts a file of this name.
+        member.flags = [flag for flag in own.flags() if "trusted" not in flag]
+        member.environment = {"SSL_CERT_FILE": "", "SSL_CERT_DIR": f"{cluster.dir}/none:{directory}"}
+        for content in skipped:
+            member.stop()
+            write(path, content)
+            expect("etcd's failure", start(member, own), None)
+            expect("etcd trusts that CA", admits(member.client_port, stranger), False)
+        status, text = plan(member)
+        expect(f"the remedy in {text}", (status, "name it in trusted-ca-file" in text), (1, True))
+        switch(member)
+        for content in skipped:
+            write(path, content)
+            refusal = start(member, own) or "it serves"
+            expect(f"the cause in {refusal}", "SSL_CERT_DIR: etcd skips" in refusal and str(path) in refusal)
+        path.unlink()
+        expect("the refusal with the remedy", start(member, own), None)
+        expect("the skipped CA is trusted", admits(member.client_port, stranger), False)
+
+
+@options(cases=["by-its-data", "by-setting"], not_on_etcd="it only opens its own")
+def test_crls_that_etcd_3_6_cannot_read_are_refused(case):
+    """An older etcd stands in for it."""
+    with etcd() as cluster:
+        member, path = cluster.members[0], f"{cluster.dir}/crl"
+        own, db = Files(cluster.dir, named("own", HERE)), pathlib.Path(member.data_dir, "member/snap/db")
+        cause = f"etcd cannot read {path}, and then refuses every certificate, which Conclave would not. Save it as a CRL of version 2 in DER"
+        write(path, pem(crl()))
+        member.flags = [*own.flags(), f"--client-crl-file={path}"]
+        expect("etcd's failure", start(member, own), None)
+        versions = until("the cluster's version is stored", lambda: list(re.finditer(rb"clusterVersion3\.[45]", db.read_bytes())))
+        if case == "by-its-data":
+            with db.open("r+b") as file:
+                for version in versions:
+                    file.seek(version.end() - 1)
+                    file.write(b"6")
+            status, text = plan(member)
+            expect(f"the cause in {text}", (status, cause in text), (1, True))
+        switch(member)
+        member.flags += ["--migrate-from-version=3.7.1"] * (case == "by-setting")
+        for content in pem(crl()), crl(version=1):
+            write(path, content)
+            expect_in(cause, start(member, own) or "it serves")
+        write(path, crl())
         expect("the refusal with the remedy", start(member, own), None)
 
 
