@@ -7,6 +7,7 @@
 #include "lib/http/http_path.h"
 #include "lib/json/json_error.h"
 #include "lib/server/call.h"
+#include "lib/server/json_switch.h"
 #include "lib/server/passive.h"
 #include "lib/server/slow_line.h"
 #include "proxyd/endpoints_route.h"
@@ -115,6 +116,10 @@ static void serve(struct proxy_call *call)
 {
     const struct local_service *service = services[call->base.method->index];
 
+    if (server_relays_json_question(call->base.request)) {
+        server_call_end(&call->base, GRPC_UNIMPLEMENTED, "Method Not Allowed"); /* as a member */
+        return;
+    }
     call->base.request->is_forwarded = true;
     if (service == NULL && has_namespace(call->p))
         service = namespace_services[call->base.method->index];

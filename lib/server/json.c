@@ -9,6 +9,7 @@
 #include "lib/json/json_error.h"
 #include "lib/server/fronts.h"
 #include "lib/server/json_call.h"
+#include "lib/server/json_switch.h"
 #include "lib/server/patroni.h"
 #include "lib/util/xmalloc.h"
 
@@ -115,7 +116,7 @@ static enum http_body_mode on_headers(void *backend, struct server_request *r,
     *body_bytes_max = json_call_bytes_max(r);
     if (r->method == NULL) {
         refuse(r, GRPC_NOT_FOUND, "Not Found");
-    } else if (!server_request_verb_is(r, "POST")) {
+    } else if (!server_request_verb_is(r, "POST") && !server_relays_json_question(r)) {
         refuse(r, GRPC_UNIMPLEMENTED, "Method Not Allowed");
     } else if (r->method->type == GRPC_BIDI_STREAM) {
         json_call_run(open_call(r));

@@ -22,3 +22,10 @@ const char *server_console_mode(const struct server *s)
 {
     return s->is_console_closed ? "off" : s->conf->console;
 }
+
+bool server_relays_json_question(const struct server_request *r)
+{
+    return r->protocol == SERVER_JSON && r->method == &etcd_method_range &&
+           server_request_verb_is(r, "GET") && server_request_is_from_proxy(r) &&
+           r->server->ops->describe(r->server->backend).is_proxy;
+}

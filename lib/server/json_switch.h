@@ -8,11 +8,15 @@
 #define SERVER_CONSOLE_EXPLICIT "explicit"
 
 struct server;
+struct server_request;
 
 void server_close_json(struct server *s);
 void server_close_console(struct server *s);
 /* The settings enable-grpc-gateway and console, as they are in force. */
 bool server_serves_json(const struct server *s);
 const char *server_console_mode(const struct server *s);
+/* Whether this is a proxy, and another one asks it whether JSON is served (proxyd/upstream/json_check.h).
+ * Only the members know, so the request becomes a call, which the backend must not run. */
+bool server_relays_json_question(const struct server_request *r);
 
 #endif

@@ -1,10 +1,11 @@
 /*
  * See json_check.h. Both questions work with every release and with etcd, and need no login. A GET
  * of a JSON path has the status 404 only if the gateway is off. For an origin, the proxy sends the
- * preflight request that a browser would.
+ * preflight request that a browser would. A proxy that gets the first question asks it in turn.
  */
 #include "proxyd/upstream/json_check.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
 
@@ -16,7 +17,7 @@
 #include "proxyd/status.h"
 #include "proxyd/upstream/members.h"
 
-enum { PAUSE_MS = 50, RETRY_MS_MAX = 5000, ALLOWED_MS = 5000 };
+enum { PAUSE_MS = 50, RETRY_MS_MAX = 5000, ALLOWED_MS = 5000, IDS_BYTES_MAX = 512 };
 
 struct json_check {
     struct proxyd *p;
@@ -97,11 +98,26 @@ static void on_closed(void *user, struct http_call *upstream, int error)
         take_gateway_response(c, upstream);
 }
 
+/* With the IDs of the proxies before this one, a question that goes in a circle ends. Any client can
+ * send that field, and a question that is refused as malformed would pass for a permission. */
+static char *ids_of(const struct json_check *c)
+{
+    struct bytes via = http_req_header(c->call->request->http, SERVER_PROXY_FIELD);
+    char ids[IDS_BYTES_MAX];
+    int len = 0;
+
+    for (size_t i = 0; via.len <= sizeof(ids) && i < via.len; i++)
+        if (isxdigit(via.data[i]) || via.data[i] == ',')
+            ids[len++] = (char)via.data[i];
+    return len == 0 ? xstrdup(c->p->id) : xasprintf("%.*s,%s", len, ids, c->p->id);
+}
+
 static void send_question(struct json_check *c, struct endpoint *at)
 {
     static const struct http_call_handler handler = {.on_closed = on_closed};
+    CLEANUP(freep) char *ids = ids_of(c);
     const struct http_header fields[] = {
-        {BYTES_LIT(SERVER_PROXY_FIELD), bytes_str(c->p->id)},
+        {BYTES_LIT(SERVER_PROXY_FIELD), bytes_str(ids)},
         {BYTES_LIT("origin"), http_req_header(c->call->request->http, "origin")},
     };
 

@@ -162,11 +162,15 @@ def test_proxy_before_a_port_for_grpc(case):
             cluster.target = member.target = Target.from_environment()
             member.flags = [split, f"--enable-grpc-gateway={setting}", "--console=off"]
             member.start()
-            proxy = cluster.add_proxy(way=["--proxy-endpoints", member.client_url])
-            with proxy.client() as client:
-                client.put("k", "over gRPC")
-            expect(f"JSON with enable-grpc-gateway={setting}", proxy.http("/v3/kv/range", RANGE)[0], expected)
-            proxy.stop()
+            inner = cluster.add_proxy(way=["--proxy-endpoints", member.client_url])
+            outer = cluster.add_proxy(way=["--proxy-endpoints", inner.client_url])
+            for proxy in outer, inner:
+                with proxy.client() as client:
+                    client.put("k", "over gRPC")
+                expect(f"JSON at {proxy} with enable-grpc-gateway={setting}", proxy.http("/v3/kv/range", RANGE)[0], expected)
+                expect("the status of a GET that claims to be a proxy's", proxy.http("/v3/kv/range", headers={"x-conclave-proxy": "a"})[0],
+                       501 if expected == 200 else 404)
+                proxy.stop()
 
 
 @options(not_on_etcd="it only opens its own")
