@@ -12,7 +12,6 @@ from tests.load import large
 
 FLOOD, VALUE = 300, b"v" * 70_000  # The value is too large for the reserve.
 DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED = 4, 8
-UNKNOWN = 2
 SCAN = wire.msg((1, "a"), (2, "b"))
 SCANNING_TXN = wire.msg((2, [wire.msg((1, SCAN)), wire.msg((2, wire.msg((1, "c"))))]))
 COMPARING_TXN = wire.msg((1, wire.msg((3, "a"), (64, "b"))), (2, wire.msg((2, wire.msg((1, "c"))))))
@@ -214,40 +213,44 @@ def test_a_member_tells_the_clients_of_a_busy_proxy_apart():
 
 
 def test_only_the_longest_queue_is_refused():
-    """Compressed requests take more memory than flow control has admitted."""
-    count, value = 12, bytes(30 << 20)
-    with Cluster(1, ["--max-request-bytes", str(32 << 20)], disks=True) as cluster:
+    """Compressed requests take more memory than flow control has admitted. These are txns that compare a range, because
+    after a canceled one they wait for the disk, while a stall of a few seconds lets other requests through."""
+    count, room, value = 12, 8, bytes(30 << 20)
+    patient = "--election-timeout=30000"  # The request timeout follows it, and would end that wait.
+    with Cluster(1, ["--max-request-bytes", str(32 << 20), patient], disks=True) as cluster:
         cluster.start()
         member = cluster.members[0]
         padded = zlib.compressobj(1, wbits=31)
-        padding = padded.compress(wire.msg((15, value)))
+        padding = padded.compress(wire.msg((15, value), (1, wire.msg((3, "a"), (64, "b")))))
         with wire.Http2(member.endpoint()) as flooder, wire.Http2(member.endpoint()) as light:
             def start(connection, key):
-                stream = connection.open(wire.PUT, {"grpc-encoding": "gzip"})
+                stream = connection.open(wire.TXN, {"grpc-encoding": "gzip"})
                 rest = padded.copy()
-                message = padding + rest.compress(wire.msg((1, key))) + rest.flush()
+                message = padding + rest.compress(wire.msg((2, wire.msg((2, wire.msg((1, key))))))) + rest.flush()
                 connection.write(stream, wire.framed(message, 1), end=True)
                 return stream
 
+            def refusals(wanted):
+                flooder.wait(lambda: sum(each.ended for each in flood) >= wanted)
+                return [(each.code, each.text) for each in flood if each.ended]
+
+            refusal = (RESOURCE_EXHAUSTED, "etcdserver: too many requests")
             member.disk.hang()
-            flood = [start(flooder, f"k/{number:02}") for number in range(count)]
-            flooder.finish(flood[-1])
-            other = start(light, "k/light")
-            light.ping()
+            first = flooder.start(wire.TXN, COMPARING_TXN, end=True)
             flooder.ping()
-            refused = {f"k/{number:02}" for number, each in enumerate(flood) if each.ended}
-            codes = {RESOURCE_EXHAUSTED}
-            if any(each.code == UNKNOWN for each in flood):
-                # After 3 s without progress the queue is let through, and meets the limit behind it.
-                until("the log names that other limit", lambda: "limit inflight-bytes" in member.log())
-                codes.add(UNKNOWN)
-            expect("the refusals", {(each.code, each.text) for each in flood if each.ended},
-                   {(code, "etcdserver: too many requests") for code in codes})
+            flooder.cancel(first)
+            flooder.ping()
+            flood = [start(flooder, f"k/{number:02}") for number in range(count)]
+            expect("the refusals", refusals(count - room), [refusal] * (count - room))
+            other = start(light, "k/light")
+            expect("the refusals with the light client", refusals(count - room + 1), [refusal] * (count - room + 1))
+            expect("the requests that wait", waiting(member, "comparing-write"), room)
             for each in flood:
                 flooder.cancel(each)
+            flooder.ping()
             member.disk.heal()
-            expect("the light client's put", light.finish(other).code, 0)
-        expect("refused puts that were applied", refused & set(revisions(member, "k/")), set())
+            expect("the light client's txn", light.finish(other).code, 0)
+        expect("what was applied", set(revisions(member, "k/")), {"k/light"})
         member.wait_log("waiting-bytes")
 
 
