@@ -5,9 +5,9 @@
 #include "gatewayd/backend/backend.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/token.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 
@@ -134,10 +134,9 @@ void token_gate_forget(struct token_doubt *d)
 
 static uint32_t crc_of_digest(struct bytes token)
 {
-    const uint8_t *dot = memchr(token.data, '.', token.len);
     uint8_t digest[SHA256_BYTES];
 
-    sha256_of(bytes_of(token.data, (size_t)(dot - token.data)), digest);
+    proto_token_digest(token, digest);
     return crc32c(0, digest, sizeof(digest));
 }
 

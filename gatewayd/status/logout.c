@@ -10,8 +10,8 @@
 #include "lib/json/json_error.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
+#include "lib/proto/token.h"
 #include "lib/server/request.h"
-#include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 
 enum { DELAY_MS = TOKEN_GATE_MS + 50 }; /* Clocks differ a little in their rate. */
@@ -76,7 +76,6 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
 {
     struct logout *l = CONTAINER_OF(w, struct logout, base.waiter);
     struct bytes token = token_of(l->base.req);
-    const uint8_t *dot = memchr(token.data, '.', token.len);
 
     if (stamp != NULL)
         probe_set_caller(&l->base, stamp);
@@ -90,7 +89,7 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
                                  "valid until it expires, or until users or roles change.\"}\n"));
         return;
     }
-    sha256_of(bytes_of(token.data, (size_t)(dot - token.data)), l->entry + sizeof(uint64_t));
+    proto_token_digest(token, l->entry + sizeof(uint64_t));
     l->base.backend.done = on_applied;
     l->base.backend.body = bytes_of(l->entry, sizeof(l->entry));
     backend_propose(l->base.gw->backend, &l->base.backend, PROTO_KIND_AUTH_TOKEN);

@@ -6,7 +6,7 @@
 #include <string.h>
 #include "gatewayd/backend/probe.h"
 #include "gatewayd/gatewayd.h"
-#include "lib/server/request.h"
+#include "lib/server/client.h"
 #include "lib/tls/tls_address.h"
 #include "lib/util/xmalloc.h"
 
@@ -46,9 +46,8 @@ static void on_lookup(void *user, const struct peer_lookup *answer)
 
 static bool address_of(const struct http_req *req, struct sockaddr_storage *ret)
 {
-    const char *peer = http_req_peer(req);
-    bool is_v6 = *peer == '[';
-    CLEANUP(freep) char *host = xstrndup(peer + is_v6, strcspn(peer + is_v6, is_v6 ? "]" : ":"));
+    struct bytes peer = server_host_of(bytes_str(http_req_peer(req)));
+    CLEANUP(freep) char *host = xstrndup((const char *)peer.data, peer.len);
 
     return peer_address_parse(host, ret);
 }

@@ -78,8 +78,7 @@ uint64_t server_key_tag(const struct http_req *req)
 
 /* ---- X-Forwarded-For ---- */
 
-/* Removes the port of "10.0.0.7:1234" or "[::1]:1234", and the brackets. */
-static struct bytes host_of(struct bytes text)
+struct bytes server_host_of(struct bytes text)
 {
     const uint8_t *end;
 
@@ -126,14 +125,14 @@ static bool previous_hop(struct hops *h, struct bytes *ret)
         start++;
     while (start < end && is_blank(end[-1]))
         end--;
-    *ret = host_of(bytes_of(start, (size_t)(end - start)));
+    *ret = server_host_of(bytes_of(start, (size_t)(end - start)));
     return true;
 }
 
 void server_request_find_client(struct server_request *r)
 {
     const struct trusted_proxies *trusted = r->server->trusted_proxies;
-    struct bytes peer = host_of(bytes_str(http_req_peer(r->http))), hop;
+    struct bytes peer = server_host_of(bytes_str(http_req_peer(r->http))), hop;
     struct hops hops = {.req = r->http, .fields_left = http_req_header_count(r->http)};
     struct network address;
     bool is_trusted = has_proxy_certificate(trusted, r->http), is_local = true;

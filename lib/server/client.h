@@ -25,6 +25,9 @@ static inline struct bytes server_request_client(const struct server_request *r)
     return r->client;
 }
 
+/* Removes the port of "10.0.0.7:1234" or "[::1]:1234", and the brackets. */
+struct bytes server_host_of(struct bytes text);
+
 /* A hash of the client's connection, also if that ends at a proxy. */
 uint32_t server_request_connection_hash(const struct server_request *r);
 

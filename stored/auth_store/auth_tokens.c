@@ -4,6 +4,7 @@
 #include <openssl/crypto.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/proto/token.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -62,12 +63,9 @@ bool auth_token_index(struct bytes text, uint64_t *ret_index)
 
 bool auth_token_id_of(struct bytes text, struct auth_token_id *ret)
 {
-    const uint8_t *dot;
-
     if (!auth_token_index(text, &ret->index))
         return false;
-    dot = memchr(text.data, '.', text.len);
-    sha256_of(bytes_of(text.data, (size_t)(dot - text.data)), ret->digest);
+    proto_token_digest(text, ret->digest);
     return true;
 }
 
