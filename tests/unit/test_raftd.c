@@ -794,8 +794,11 @@ Test(raftd, three_different_keyspaces_are_all_kept)
 
     start_all(c);
     put_many(&c->nodes[0], 10);
-    for (int i = 0; i < 3;
-         i++) { /* The entries of the checks show both; writes are then refused. */
+    /* A member that changed at an earlier entry than the others would rightly be outvoted. */
+    WAIT(c, c->nodes[0].state.applied == c->nodes[1].state.applied &&
+                c->nodes[0].state.applied == c->nodes[2].state.applied);
+    /* The entries of the checks show both; writes are then refused. */
+    for (int i = 0; i < 3; i++) {
         c->nodes[i].contents = (uint64_t)i;
         c->nodes[i].state.hash ^= (uint64_t)i;
     }
