@@ -361,6 +361,7 @@ static void make_keyspace(struct raftd *r)
         .peers = r->peers,
         .stored = r->stored,
         .transfers = &r->transfers,
+        .differences = r->differences,
         .get_comparison = get_comparison,
         .user = r,
     });
@@ -373,6 +374,7 @@ static void make_keyspace(struct raftd *r)
         .transfers = &r->transfers,
         .revocations = &r->revocations,
         .members = roster_members(r->roster),
+        .differences = r->differences,
         .on_staged = on_snapshot_staged,
         .began_with_original = began_with_original,
         .user = r,

@@ -50,6 +50,9 @@ static void save(struct differences *d)
         e = atomic_file_write(d->path, buf_bytes(&b), 0600, d->sync);
     else /* If a crash of the host brings the file back, the members only compare again. */
         e = unlink(d->path) == 0 || errno == ENOENT ? 0 : -errno;
+    /* A full disk still takes an empty file, which the next start reads as every kind. */
+    if (e != 0 && differences_exist(d))
+        (void)atomic_file_write(d->path, BYTES_EMPTY, 0600, d->sync && !d->has_failed);
     if (e != 0 && !d->has_failed)
         log_error("cannot update %s, and will try again: %s", d->path, strerror(-e));
     d->has_failed = e != 0;
@@ -58,7 +61,7 @@ static void save(struct differences *d)
 static void log_refusal(void)
 {
     log_error(
-        "this member has found that its keyspace differs from another's, and refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, remove the members whose data is wrong, and disarm the CORRUPT alarm");
+        "this member's keyspace was found to differ from another's, so it refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, remove the members whose data is wrong, and disarm the CORRUPT alarm");
 }
 
 struct differences *differences_new(const char *member_dir, bool sync)
@@ -73,8 +76,9 @@ struct differences *differences_new(const char *member_dir, bool sync)
         e = decode(d, buf_bytes(&b));
     if (e != 0 && e != -ENOENT) {
         log_warn("all hashes are compared again, because %s cannot be read: %s", d->path,
-                 e == -EBADMSG ? "it is corrupt" : strerror(-e));
-        d->indexes[DIFFERENCE_CHAIN] = d->indexes[DIFFERENCE_CONTENTS] = 1;
+                 e == -EBADMSG ? "it is empty or corrupt" : strerror(-e));
+        for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
+            d->indexes[i] = 1;
     }
     if (differences_exist(d))
         log_refusal();
@@ -100,6 +104,13 @@ void differences_note(struct differences *d, enum difference_kind kind, uint64_t
         log_refusal();
 }
 
+void differences_note_all(struct differences *d, unsigned int kinds, uint64_t index)
+{
+    for (enum difference_kind kind = 0; kind < DIFFERENCE_KINDS; kind++)
+        if ((kinds & 1U << kind) != 0)
+            differences_note(d, kind, index);
+}
+
 void differences_settle(struct differences *d, enum difference_kind kind, uint64_t index)
 {
     if (d->indexes[kind] == 0 || index < d->indexes[kind])
@@ -112,8 +123,8 @@ void differences_settle(struct differences *d, enum difference_kind kind, uint64
 
 void differences_settle_all(struct differences *d, uint64_t index)
 {
-    differences_settle(d, DIFFERENCE_CHAIN, index);
-    differences_settle(d, DIFFERENCE_CONTENTS, index);
+    for (enum difference_kind kind = 0; kind < DIFFERENCE_KINDS; kind++)
+        differences_settle(d, kind, index);
 }
 
 void differences_retry(struct differences *d)
@@ -127,7 +138,16 @@ uint64_t differences_index(const struct differences *d, enum difference_kind kin
     return d->indexes[kind];
 }
 
+unsigned int differences_kinds(const struct differences *d)
+{
+    unsigned int kinds = 0;
+
+    for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
+        kinds |= d->indexes[i] != 0 ? 1U << i : 0;
+    return kinds;
+}
+
 bool differences_exist(const struct differences *d)
 {
-    return d->indexes[DIFFERENCE_CHAIN] != 0 || d->indexes[DIFFERENCE_CONTENTS] != 0;
+    return differences_kinds(d) != 0;
 }

@@ -1,7 +1,8 @@
 /*
  * Remembers that this member's keyspace was found to differ from others without a majority on its side.
  * The member refuses linearizable reads and writes meanwhile. member/differs carries that over a
- * restart, after which the member that differs may be down, or not compared for a while.
+ * restart, after which the member that differs may be down, or not compared for a while. A member
+ * that receives this keyspace takes over its differences.
  *
  * A difference is settled by hashes of its own kind, from its index on, since the members may well
  * have agreed before (hashes.c, upkeep/comparison.c). It also ends with a repair, or when the member
@@ -16,7 +17,13 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-enum difference_kind { DIFFERENCE_CHAIN, DIFFERENCE_CONTENTS, DIFFERENCE_KINDS };
+/* These numbers are in the file, and in PEER_SNAP_META. */
+enum difference_kind {
+    DIFFERENCE_CHAIN,
+    DIFFERENCE_CONTENTS,
+    DIFFERENCE_FINGERPRINT,
+    DIFFERENCE_KINDS
+};
 
 struct differences;
 
@@ -25,14 +32,17 @@ void differences_free(struct differences *d);
 
 /* Keeps the highest index of each kind. */
 void differences_note(struct differences *d, enum difference_kind kind, uint64_t index);
+/* Likewise for each kind in `kinds`, as differences_kinds returns them. */
+void differences_note_all(struct differences *d, unsigned int kinds, uint64_t index);
 /* Ends the difference of that kind, unless it was found after `index`. */
 void differences_settle(struct differences *d, enum difference_kind kind, uint64_t index);
-/* Likewise for both kinds. */
+/* Likewise for every kind. */
 void differences_settle_all(struct differences *d, uint64_t index);
 /* Repeats the last write if it has failed. */
 void differences_retry(struct differences *d);
 
 uint64_t differences_index(const struct differences *d, enum difference_kind kind); /* 0: none */
+unsigned int differences_kinds(const struct differences *d); /* 1 << kind, for each that exists */
 bool differences_exist(const struct differences *d);
 
 #endif

@@ -216,6 +216,8 @@ static bool judge_fingerprints(struct hashes *h)
     h->counts_agree = !verdict.counts_differ;
     h->fingerprint_is_confirmed = verdict.is_confirmed;
     h->disputed_index = verdict.is_disputed ? own.told.index : 0;
+    if (verdict.is_confirmed)
+        differences_settle(h->args.differences, DIFFERENCE_FINGERPRINT, own.told.index);
     return verdict.is_next;
 }
 

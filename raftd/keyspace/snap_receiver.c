@@ -28,6 +28,7 @@
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/links/stored_link.h"
@@ -49,6 +50,7 @@ struct snap_receiver {
     uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
     uint64_t begun_ms, progress_ms;
     enum peer_comparison comparison; /* of the sender's keyspace */
+    unsigned int differences;        /* likewise */
     bool keeps_former;               /* the keyspace that the staged one replaces */
     struct buf meta;                 /* proto_snap_meta */
     struct {
@@ -179,6 +181,7 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
     in->term = m.term;
     in->index = meta.index;
     in->comparison = m.comparison;
+    in->differences = m.differences;
     in->begun_ms = in->progress_ms = self_now_ms(in->args.self);
     transfers_begin(in->args.transfers, from, TRANSFER_RECEIVE);
     buf_clear(&in->meta);
@@ -288,6 +291,7 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         in_fail(in, OUT_MALFORMED, "malformed meta data");
         return 0;
     }
+    differences_note_all(in->args.differences, in->differences, in->index);
     in->state = SNAP_IN_STAGED;
     snapshot = (struct raft_snapshot){.index = meta.index, .term = meta.term};
     raftd_members_conf(&members, &snapshot.conf);

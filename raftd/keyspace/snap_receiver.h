@@ -13,6 +13,7 @@
 #include "raftd/peer/peer_msg.h"
 
 struct consensus;
+struct differences;
 struct feed;
 struct ipc_frame;
 struct peers;
@@ -31,6 +32,7 @@ struct snap_receiver_args {
     struct stored_link *stored;
     struct feed *feed;
     struct transfers *transfers;
+    struct differences *differences;
     struct revocations *revocations;
     const struct raftd_members *members;
     /* Called before a keyspace can be activated. A negative errno drops it. */

@@ -19,6 +19,7 @@
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
+#include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/peer/peers.h"
@@ -218,8 +219,10 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
     m = (struct peer_snap_meta){
         .transfer_id = out->transfer_id, .term = out->term, .meta = f->body};
     if (peers_is_up(s->args.peers, out->peer_id) &&
-        !peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES))
+        !peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES)) {
         m.comparison = s->args.get_comparison(s->args.user);
+        m.differences = differences_kinds(s->args.differences);
+    }
     peer_snap_meta_encode(b, &m);
     peers_end(s->args.peers);
     return 0;

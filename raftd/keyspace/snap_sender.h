@@ -12,6 +12,7 @@
 #include "raftd/peer/peer_msg.h"
 
 struct consensus;
+struct differences;
 struct ipc_frame;
 struct peers;
 struct raftd_self;
@@ -25,6 +26,7 @@ struct snap_sender_args {
     struct peers *peers;
     struct stored_link *stored;
     struct transfers *transfers;
+    const struct differences *differences;
     enum peer_comparison (*get_comparison)(void *user); /* of this member's keyspace */
     void *user;
 };

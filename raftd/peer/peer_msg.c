@@ -237,23 +237,22 @@ void peer_snap_meta_encode(struct buf *b, const struct peer_snap_meta *m)
     wire_put_u64(b, m->transfer_id);
     wire_put_u64(b, m->term);
     wire_put_bytes(b, m->meta);
-    if (m->comparison != PEER_COMPARISON_DUE)
-        wire_put_u8(b, (uint8_t)m->comparison);
+    if (m->comparison != PEER_COMPARISON_DUE || m->differences != 0)
+        wire_put_u8(b, (uint8_t)(m->differences << 2 | m->comparison));
 }
 
 int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret)
 {
     struct wire_reader r = wire_reader(body);
+    unsigned int state = 0;
 
     ret->transfer_id = wire_get_u64(&r);
     ret->term = wire_get_u64(&r);
     ret->meta = wire_get_bytes(&r);
-    ret->comparison = PEER_COMPARISON_DUE;
-    if (r.pos < r.end) {
-        ret->comparison = (enum peer_comparison)wire_get_u8(&r);
-        if (ret->comparison == PEER_COMPARISON_DUE || ret->comparison > PEER_COMPARISON_DONE)
-            return -EBADMSG;
-    }
+    if (r.pos < r.end && (state = wire_get_u8(&r)) == 0)
+        return -EBADMSG;
+    ret->comparison = (enum peer_comparison)(state & 3);
+    ret->differences = state >> 2;
     return wire_reader_done(&r);
 }
 

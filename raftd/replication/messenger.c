@@ -69,7 +69,6 @@ static void count_append(struct messenger *ms, const struct raft_msg *m, size_t 
         appends_acknowledged(&ms->appends, m->from, m->log_index, loop_clock_ns());
 }
 
-/* The notes on its log are gone, so nothing else shows that a removed founder has bootstrapped again. */
 int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
                        const struct peer_frame *f)
 {
@@ -84,6 +83,8 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
         return 0;
     if (peer_raft_msg_decode(f->body, h, &m) != 0)
         return -EBADMSG;
+    /* The notes on its log are gone, so nothing else shows that a removed founder has bootstrapped
+     * again. */
     if ((m.type == RAFT_MSG_APPEND || m.type == RAFT_MSG_HEARTBEAT) &&
         raft_leader(raft) != h->from &&
         raftd_members_is_removed(roster_members(ms->args.roster), h->from)) {

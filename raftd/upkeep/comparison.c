@@ -331,6 +331,7 @@ static void report_dispute(struct comparison *c)
         c->is_dispute_reported)
         return;
     c->is_dispute_reported = true;
+    differences_note(c->args.differences, DIFFERENCE_FINGERPRINT, index);
     log_error(
         "as of entry %" PRIu64 ", the voters differ in their permissions, leases or other "
         "metadata, and no majority agrees; copies of an unconfirmed member do not count. Stop "

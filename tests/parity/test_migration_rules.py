@@ -7,6 +7,7 @@ import shutil
 
 from tests.cluster.shared import logins
 from tests.cluster.shared.adoption import adopt
+from tests.cluster.shared.divergence import refuses_reads
 from tests.cluster.shared.snapshots import ctl, file_with_orphans, restore
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, until
@@ -525,6 +526,9 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
             until("all are confirmed", lambda: not any(map(is_marked, cluster.members)), 60)
         elif case == "permissions":
             until("all report it", lambda: all("differ in their permissions" in m.log() for m in cluster.members), 60)
+            source.crash()
+            source.start()
+            expect("the members that serve reads", [m for m in cluster.members if not refuses_reads(m)], [])
         else:
             for member in cluster.members:
                 member.wait_log("no majority has others")
@@ -539,6 +543,9 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
             other.flags = ["--force-new-cluster"]
             other.start()
             expect("the value after the recovery", until("a response", lambda: value(other), despite=RpcError), b"right value")
+        if case == "permissions":  # The voters that remain agree.
+            cluster.remove_member(other)
+            until("reads are served again", lambda: not refuses_reads(source) and not refuses_reads(lagging), 60, pause_s=0.5)
 
 
 @options(cases=["voter", "learner"], not_on_etcd="it only opens its own")

@@ -1,7 +1,9 @@
 /* Who holds something else than the others: the rules of upkeep/contents.h and keyspace/hashes.h. */
 #include <criterion/criterion.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -153,6 +155,26 @@ Test(corruption, a_difference_outlasts_a_failed_write_and_a_restart)
     hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'B', .is_copy = true});
     cr_assert_not(hashes_forbid_reads(h), "all voters agree");
     hashes_free(h);
+    differences_free(d);
+    cr_assert_eq(rmdir(dir), 0);
+}
+
+Test(corruption, a_difference_outlasts_a_restart_on_a_full_disk)
+{
+    char dir[] = "/tmp/conclave-differences-XXXXXX";
+    struct differences *d = differences_new(mkdtemp(dir), false);
+    struct rlimit usual;
+
+    signal(SIGXFSZ, SIG_IGN);
+    cr_assert_eq(getrlimit(RLIMIT_FSIZE, &usual), 0);
+    cr_assert_eq(setrlimit(RLIMIT_FSIZE, &(struct rlimit){0, usual.rlim_max}), 0);
+    differences_note(d, DIFFERENCE_FINGERPRINT, INDEX);
+    cr_assert_eq(setrlimit(RLIMIT_FSIZE, &usual), 0);
+    differences_free(d);
+
+    d = differences_new(dir, false);
+    cr_assert_neq(differences_index(d, DIFFERENCE_FINGERPRINT), 0);
+    differences_settle_all(d, INDEX);
     differences_free(d);
     cr_assert_eq(rmdir(dir), 0);
 }

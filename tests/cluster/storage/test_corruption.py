@@ -157,6 +157,30 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
             client.put("any")
 
 
+@options(not_on_etcd="about LevelDB")
+def test_copy_of_undecided_contents_is_not_served() -> None:
+    """The member that differs is down, so the one with the copy cannot find the difference itself."""
+    with lib.Cluster(3, [*FLAGS, "--snapshot-count=10", "--snapshot-catchup-entries=5"]).start() as cluster:
+        source, odd, lagging = cluster.members
+        lagging.stop()
+        with source.client(wait_for_ready=True) as client:
+            until("a write", lambda: client.put("first"), 60, despite=lib.RpcError)
+            for _ in range(50):
+                client.put("filler")
+        Keys(odd).do("PUT", "/key", {"value": "the right value"})
+        odd.stop()
+        change_on_disk(odd, b"the right value", b"the wrong value")
+        odd.start()
+        until("both refuse reads", lambda: refuses_reads(source) and refuses_reads(odd), 60, pause_s=0.5)
+        until("the log is compacted", lambda: any(int(n) > 30 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
+        odd.stop()
+        lagging.start()
+        lagging.wait_log("the keyspace is now at index")
+        expect("the copy refuses its first read", refuses_reads(lagging))
+        cluster.remove_member(odd)
+        until("both serve", lambda: not refuses_reads(source) and not refuses_reads(lagging), 60, pause_s=0.5)
+
+
 def test_corruption_found_v2(target):
     def write(member):
         Keys(member).do("PUT", "/dir/key", {"value": "the right value"})
