@@ -10,6 +10,7 @@
 #include "lib/tls/tls_etcd.h"
 #include "lib/util/macros.h"
 #include "lib/util/network.h"
+#include "lib/util/same_file.h"
 #include "lib/util/text.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
@@ -85,11 +86,17 @@ static char *file_obstacle(const struct etcd_settings *s, const char *name, cons
     return why != NULL ? xasprintf("%s: %s", name, why) : NULL;
 }
 
+static bool is_other_than(const char *variable, const char *path)
+{
+    return is_set(variable) && strcmp(variable, path) != 0 && !paths_are_same_file(variable, path);
+}
+
 /* The system's directory has all CAs of the system's file, so only SSL_CERT_DIR can leave some out. */
 static bool narrows_system_cas(const struct etcd_settings *s)
 {
     return is_set(s->ssl_cert_dir) &&
-           (is_set(s->ssl_cert_file) || strcmp(s->ssl_cert_dir, "/etc/ssl/certs") != 0);
+           (is_other_than(s->ssl_cert_dir, "/etc/ssl/certs") ||
+            is_other_than(s->ssl_cert_file, "/etc/ssl/certs/ca-certificates.crt"));
 }
 
 static char *system_cas_obstacle(const struct etcd_settings *s, const struct side *side)

@@ -147,6 +147,20 @@ def test_cas_from_variables_are_not_widened():
 
 
 @options(not_on_etcd="it only opens its own")
+def test_variables_that_name_the_systems_cas_are_adopted():
+    with etcd() as cluster:
+        member, own = cluster.members[0], Files(cluster.dir, named("own", HERE))
+        member.flags = [flag for flag in own.flags() if "peer-trusted" not in flag]
+        bundle = "/etc/ssl/certs/ca-certificates.crt"
+        for file, directory, expected in ("", "", 0), (bundle, "/etc/ssl/certs", 0), ("", "/etc/ssl/certs/", 0), (bundle, cluster.dir, 1):
+            member.stop()
+            member.environment = {"SSL_CERT_FILE": file, "SSL_CERT_DIR": directory}
+            expect("etcd's failure", start(member, own), None)
+            status, text = plan(member)
+            expect(f"the status with {member.environment} in {text}", status, expected)
+
+
+@options(not_on_etcd="it only opens its own")
 def test_cas_from_a_directory_are_not_widened():
     with etcd() as cluster:
         member, case, other = cluster.members[0], named("own", HERE), Case("other")
