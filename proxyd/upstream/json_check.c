@@ -81,6 +81,12 @@ static bool is_grpc_only(const struct http_call *upstream)
     return reset == HTTP_RESET_PROTOCOL_ERROR || reset == HTTP_RESET_INTERNAL_ERROR;
 }
 
+/* A proxy queues the question like a call, and may refuse it under load. That is no permission. */
+static bool is_undecided(int status)
+{
+    return status == 429 || status >= 502;
+}
+
 static void on_closed(void *user, struct http_call *upstream, int error)
 {
     struct json_check *c = user;
@@ -90,7 +96,7 @@ static void on_closed(void *user, struct http_call *upstream, int error)
     c->upstream = NULL;
     if (c->call->ended)
         return;
-    if ((error != 0 && !is_grpc_only(upstream)) || http_call_status(upstream) >= 502)
+    if ((error != 0 && !is_grpc_only(upstream)) || is_undecided(http_call_status(upstream)))
         loop_timer_start(c->timer, PAUSE_MS, 0);
     else if (c->asks_origin)
         take_origin_response(c, upstream);
