@@ -35,8 +35,7 @@ static bool is_called(const json_t *host)
 
 int roll_call_note_refresh(struct trustd *t, struct request *r)
 {
-    if (now_ms() < t->declines_until_ms &&
-        is_called(registry_get(t->registry, "hosts", r->caller)))
+    if (now_ms() < t->declines_until_ms && is_called(registry_get(t->registry, "hosts", r->caller)))
         return trust_fail(&r->error, TRUST_BUSY, "%s is about to be removed", t->self.name);
     json_object_set_new(t->refreshes, r->caller, json_integer(now_ms()));
     return 0;
@@ -178,7 +177,7 @@ int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error
     json_object_del(t->roll_calls, id);
     return trust_fail(e, TRUST_CONFLICT,
                       "%s was not removed, because these hosts are absent and would go on trusting "
-                      "it: %.*s. Bring them back, or remove them first. To go ahead anyway, add "
-                      "--ignore-absent, and keep %s off until they are back",
+                      "it: %.*s. Bring them back, or remove those that will never run again. To go "
+                      "ahead anyway, add --ignore-absent, and keep %s off until they are back",
                       name, (int)missing.len, (const char *)missing.data, name);
 }

@@ -368,6 +368,11 @@ int64_t registry_refresh_ms(const json_t *registry)
 bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,
                         int64_t now)
 {
+    int64_t age_s = now - field_number(registry_get(registry, "hosts", id), "created");
+
+    /* A clock that was ahead at the join must not hide an absence. */
+    if (age_s >= 0 && age_s < quiet_ms / 1000)
+        quiet_ms = age_s * 1000;
     return quiet_ms > SILENT_ROUNDS * (int64_t)members * registry_refresh_ms(registry) ||
            field_number(registry_get(registry, "reports", id), "seen") + 2 * SEEN_STEP_S < now;
 }

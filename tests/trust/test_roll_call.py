@@ -84,6 +84,18 @@ def test_hung_member_is_replaced():
 
 
 @needs_driver
+def test_host_that_has_just_joined_does_not_seem_absent():
+    with Estate() as e:
+        e.first.stop()
+        e.first.set_clock(0)
+        e.first.start()
+        e.first.set_clock(100)
+        host, token = Host(e, "app"), e.token("proxy")
+        insist(lambda: host.enroll(token))
+        expect("the silent hosts", e.first.ask("overview")["silent"], [])
+
+
+@needs_driver
 def test_host_that_reaches_only_the_departing_member_is_absent():
     with Estate(lifetime_s=SHORT_LIFETIME_S) as e:
         n1, n2, n3 = e.three()
