@@ -21,7 +21,7 @@ static const char *advise_on_quorum(const struct checkup *d)
     if (cause > CAUSE_SILENT)
         return cause_advice(cause);
     if (d->visit != NULL && d->host == NULL)
-        return "Check --endpoints, and start a majority of the members.";
+        return "Check --endpoints, and start a majority of the members. If they run, their logs say why they do not serve.";
     if (cause > CAUSE_UNREACHABLE)
         return START
             "A host is up whose member does not serve; see `systemctl status conclave` there, and check that its disk is not full.";
@@ -231,7 +231,8 @@ const struct check checks_of_cluster[] = {
          "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md)."},
     {"members", check_member, .run = count_members},
     {"redundancy", .run = check_redundancy,
-     .advice = "Bring the missing members back, or replace them (docs/operations.md)."},
+     .advice =
+         "Bring the missing members back, or replace them (docs/operations.md). Under a CORRUPT alarm, replace none yet: a missing one may have the right data."},
     {"learners", check_learner, count_learners,
      .advice =
          "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md)."},

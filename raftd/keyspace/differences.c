@@ -61,7 +61,7 @@ static void save(struct differences *d)
 static void log_refusal(void)
 {
     log_error(
-        "this member's keyspace was found to differ from another's, so it refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, remove the members whose data is wrong, and disarm the CORRUPT alarm");
+        "this member's keyspace was found to differ from another's, so it refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, stop all members, start the member whose data is right with force-new-cluster, disarm the alarm, and replace the others");
 }
 
 struct differences *differences_new(const char *member_dir, bool sync)

@@ -182,13 +182,15 @@ static bool is_internal(enum proto_kind kind)
     }
 }
 
-/* The response to these comes from this member's keys. Logins, alarms and membership changes are the
- * operator's means against a divergence. */
-static bool shows_keys(enum proto_kind kind)
+/* The response to these comes from this member's keys, and a compaction discards the history that may
+ * show which member is right. Logins, alarms and membership changes are the operator's means against a
+ * divergence. */
+static bool needs_right_keys(enum proto_kind kind)
 {
     return kind == PROTO_KIND_PUT || kind == PROTO_KIND_DELETE_RANGE || kind == PROTO_KIND_TXN ||
            kind == PROTO_KIND_LEASE_GRANT || kind == PROTO_KIND_LEASE_GRANT_RESERVED ||
-           kind == PROTO_KIND_LEASE_REVOKE || kind == PROTO_KIND_V2_WRITE;
+           kind == PROTO_KIND_LEASE_REVOKE || kind == PROTO_KIND_V2_WRITE ||
+           kind == PROTO_KIND_COMPACT;
 }
 
 /* Returns 0, or the outcome with which the proposal is refused. */
@@ -201,7 +203,7 @@ static int admit(struct proposals *p, const struct gateway_call *call, struct by
         return OUT_MALFORMED;
     if (proposer_is_too_large(p->args.proposer, ret->body))
         return OUT_REQUEST_TOO_LARGE;
-    if (hashes_forbid_reads(p->args.hashes) && shows_keys(ret->kind))
+    if (hashes_forbid_reads(p->args.hashes) && needs_right_keys(ret->kind))
         return OUT_CORRUPT;
     if (records_count(p->records) >= PENDING_MAX) {
         limit_hit(LIMIT_PENDING_PROPOSALS, PENDING_MAX, NULL);

@@ -123,6 +123,11 @@ def test_corruption_undecided(target):
         return "two alarms and no repair"
 
 
+def disarm_all(client) -> None:
+    for alarm in client.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse).alarms:
+        client.call("Maintenance/Alarm", pb.AlarmRequest(action=2, memberID=alarm.memberID, alarm=alarm.alarm))
+
+
 @options(cases=["majority", "removal"], not_on_etcd="about LevelDB")
 def test_undecided_contents_are_not_served(remedy: str) -> None:
     """The chains stay equal, and after the restart no periodic check would find the difference again."""
@@ -142,6 +147,10 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
             member.crash()
             member.start()
             expect(f"{member} refuses its first read after a restart", refuses_reads(member))
+        with right.client() as client:
+            disarm_all(client)
+            error = lib.error_of(client.call, "KV/Compact", pb.CompactionRequest(revision=1), pb.CompactionResponse)
+            lib.expect_in("corrupt cluster", error or "a compaction of the disputed history")
         if remedy == "majority":
             absent[0].start()
             until("the repair", lambda: "repair 1 of this member is complete" in odd.log(), 60)
@@ -152,8 +161,7 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
             expect("its value", Keys(member).do("GET", "/key")[1]["node"]["value"], "the right value")
             expect("its mark", os.path.exists(f"{member.data_dir}/member/differs"), False)
         with right.client() as client:
-            for alarm in client.call("Maintenance/Alarm", pb.AlarmRequest(), pb.AlarmResponse).alarms:
-                client.call("Maintenance/Alarm", pb.AlarmRequest(action=2, memberID=alarm.memberID, alarm=alarm.alarm))
+            disarm_all(client)
             client.put("any")
 
 
