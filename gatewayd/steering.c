@@ -465,12 +465,12 @@ static void resume_parked(void *user)
     }
 }
 
-/* A hung or cut-off member is not about to recover, so a call there gets its usual error. A stream
+/* A hung, cut-off or differing member is not about to recover, so a call there gets its usual error. A stream
  * waits by itself. */
 static bool waits_for_service(const struct steering *s, const struct grpc_call *call)
 {
     return !is_in_service(s) && state_of(s) != MEMBER_HUNG && state_of(s) != MEMBER_CUT_OFF &&
-           call->base.method->type != GRPC_BIDI_STREAM;
+           state_of(s) != MEMBER_DIFFERING && call->base.method->type != GRPC_BIDI_STREAM;
 }
 
 /* conclavectl repeats a read after the request timeout, but cannot repeat a write. A member that has
@@ -512,7 +512,8 @@ static bool is_bound_to_fail(const struct steering *s, const struct server_reque
     enum member_state state = state_of(s);
 
     return member_is_under_repair(state) ||
-           ((state == MEMBER_FAILED || state == MEMBER_HUNG || state == MEMBER_CUT_OFF) &&
+           ((state == MEMBER_FAILED || state == MEMBER_HUNG || state == MEMBER_CUT_OFF ||
+             state == MEMBER_DIFFERING) &&
             !server_request_verb_is(r, "GET") && !server_request_verb_is(r, "HEAD"));
 }
 

@@ -11,6 +11,7 @@
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/snap_receiver.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/notices.h"
@@ -148,6 +149,7 @@ static void gather(struct raftd *r)
     f->keyspace_is_stalled = f->has_keyspace && stall_is_fault(r->stall);
     f->receives_snapshot = snap_receiver_source(r->snap_receiver) != 0;
     f->awaits_comparison = comparison_is_awaited(r->comparison);
+    f->keyspace_differs = hashes_forbid_reads(r->hashes);
     f->is_named = roster_is_named(r->roster);
     f->is_learner = status->is_learner;
     f->is_removed = roster_is_removed(r->roster);

@@ -33,6 +33,8 @@ static const struct member_rules table[MEMBER_STATE_COUNT] = {
     ROW(HUNG,               "hung",               N,  ALL,         N,      N,  AS_VOTE, LAST,       N),
     ROW(NO_QUORUM,          "no-quorum",          Y,  ALL,         Y,      N,  FULLY,   IF_ELECTED, N),
     ROW(CUT_OFF,            "cut-off",            N,  ALL,         N,      N,  FULLY,   IF_ELECTED, N),
+    ROW(DISPUTED,           "disputed",           Y,  ALL,         Y,      N,  FULLY,   IF_ELECTED, N),
+    ROW(DIFFERING,          "differing",          N,  ALL,         N,      N,  FULLY,   IF_ELECTED, N),
     ROW(FAILED,             "failed",             N,  ALL,         N,      N,  NOT,     NEVER,      N),
     ROW(REPAIRING_KEYSPACE, "repairing-keyspace", N,  NOTHING,     N,      N,  AS_VOTE, LAST,       N),
     ROW(REPAIRING_WAL,      "repairing-wal",      N,  NOTHING,     N,      N,  NOT,     NEVER,      N),

@@ -30,6 +30,8 @@ enum member_state {
     MEMBER_DISK_FULL = 16,
     MEMBER_CUT_OFF = 17,
     MEMBER_FAILED = 18,
+    MEMBER_DIFFERING = 19,
+    MEMBER_DISPUTED = 20,
     MEMBER_STATE_COUNT
 };
 

@@ -82,6 +82,8 @@ static const char *absence_of(const struct checkup *d, const struct survey_membe
         return failed->contact.why;
     if (fact(m->facts, M_HAS_LEADER) == 0)
         return "it has no leader";
+    if (m->state == STATE_DIFFERS)
+        return "its keyspace differs from another member's (docs/repair.md)";
     return d->visit == NULL && !m->is_available ? survey_state_name(m->state) : m->rpc_error;
 }
 

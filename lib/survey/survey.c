@@ -46,6 +46,7 @@ const char *survey_state_name(enum survey_state state)
         [STATE_CATCHING_UP] = "catching up",
         [STATE_STALLED] = "stalled",
         [STATE_UNDER_REPAIR] = "under repair",
+        [STATE_DIFFERS] = "differs",
         [STATE_DOWN] = "down",
         [STATE_NOT_STARTED] = "not started",
         [STATE_FOREIGN] = "foreign",
@@ -145,6 +146,8 @@ static enum survey_state state_of(const struct subject *subject, const struct su
     if (facts_have_state(f, "joining") || facts_have_state(f, "replaying") ||
         facts_have_state(f, "catching-up") || facts_have_state(f, "lagging"))
         return STATE_CATCHING_UP;
+    if (facts_have_state(f, "differing") || facts_have_state(f, "disputed"))
+        return STATE_DIFFERS;
     if (facts_have_state(f, "cut-off"))
         return STATE_CUT_OFF;
     return subject->leader != NULL && !is_connected(subject, m) ? STATE_CUT_OFF : STATE_UP;
@@ -189,7 +192,9 @@ static void add_member(struct survey *s, const struct subject *subject, const st
                       ? listed->peer_urls.items[0]
                       : pool_printf(&s->pool, "%" PRIx64, m->id);
     m->state = state_of(subject, m);
-    m->is_available = m->state == STATE_UP || m->state == STATE_CONNECTED;
+    /* Members that all differ have a quorum, and advice for a lost one could keep the wrong data. */
+    m->is_available = m->state == STATE_UP || m->state == STATE_CONNECTED ||
+                      (m->state == STATE_DIFFERS && facts_have_state(m->facts, "disputed"));
     m->is_leader =
         m->id != 0 && m->id == (subject->leader != NULL ? subject->leader->id : s->list.leader);
     m->lag = lag_of(subject, m);

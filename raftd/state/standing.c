@@ -90,6 +90,8 @@ static enum member_state state_once_served(const struct standing *s, const struc
         return MEMBER_STALLED;
     if (!f->has_quorum)
         return MEMBER_NO_QUORUM;
+    if (f->keyspace_differs)
+        return f->other_is_healthy ? MEMBER_DIFFERING : MEMBER_DISPUTED;
     if (f->disk_is_full)
         return MEMBER_DISK_FULL;
     if (f->is_learner)

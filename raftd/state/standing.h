@@ -20,6 +20,7 @@ struct standing_facts {
     bool keyspace_has_served; /* This stored process serves everything. */
     bool receives_snapshot;
     bool awaits_comparison; /* No majority has confirmed the migrated or restored keyspace yet. */
+    bool keyspace_differs;  /* from another member's, so that it refuses linearizable requests */
 
     bool is_named; /* The keyspace lists this member with the name that it published. */
     bool is_learner, is_removed;

@@ -302,11 +302,12 @@ static bool conclude(struct comparison *c, struct tally t)
 static void report_no_majority(struct comparison *c, struct tally t, uint64_t index)
 {
     c->reported_index = index;
-    log_error("as of entry %" PRIu64 ", only %zu of %zu members have the contents of this one, and "
-              "no majority has others; copies of an unconfirmed member do not count. %s start the "
-              "member whose data is right with force-new-cluster, and replace the others",
-              index, t.same - t.copies, t.members,
-              t.up < t.members ? "Start the missing members, or" : "Stop all members,");
+    log_error(
+        "as of entry %" PRIu64 ", only %zu of %zu members have the contents of this one, and "
+        "no majority has others; copies of an unconfirmed member do not count. %s start the "
+        "member whose data is right with force-new-cluster, disarm any CORRUPT alarm, and replace the others",
+        index, t.same - t.copies, t.members,
+        t.up < t.members ? "Start the missing members, or" : "Stop all members,");
     if (!c->is_awaited)
         corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
@@ -335,8 +336,8 @@ static void report_dispute(struct comparison *c)
     log_error(
         "as of entry %" PRIu64 ", the voters differ in their permissions, leases or other "
         "metadata, and no majority agrees; copies of an unconfirmed member do not count. Stop "
-        "all members, start the member whose data is right with force-new-cluster, and "
-        "replace the others",
+        "all members, start the member whose data is right with force-new-cluster, disarm "
+        "the alarm, and replace the others",
         index);
     corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }

@@ -186,6 +186,19 @@ Test(member_state, a_member_is_cut_off_only_if_the_others_may_have_a_quorum)
     }
 }
 
+Test(member_state, a_member_that_differs_sends_its_clients_to_a_healthy_one)
+{
+    struct member m = serving();
+
+    m.f.keyspace_differs = true;
+    m.f.other_is_healthy = false;
+    cr_expect_eq(after(&m, 0), MEMBER_DISPUTED);
+    m.f.other_is_healthy = true;
+    cr_expect_eq(after(&m, 0), MEMBER_DIFFERING);
+    m.f.keyspace_differs = false;
+    cr_expect_eq(after(&m, 0), MEMBER_SERVING);
+}
+
 Test(member_state, a_backlog_after_an_absence_counts_at_once)
 {
     struct member m = serving();

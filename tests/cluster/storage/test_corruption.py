@@ -13,6 +13,7 @@ from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 from tests import lib
 from tests.cluster.shared.damage import KEYS, damage, flip, put_keys
 from tests.cluster.shared.divergence import refuses_reads
+from tests.cluster.shared.logins import ctl as conclavectl
 from tests.cluster.shared.membership import add_member, ctl, ids
 from tests.cluster.shared.v2 import Keys
 from tests.cluster.shared.workload import finish
@@ -147,6 +148,7 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
             member.crash()
             member.start()
             expect(f"{member} refuses its first read after a restart", refuses_reads(member))
+        odd.wait_state("disputed")
         with right.client() as client:
             disarm_all(client)
             error = lib.error_of(client.call, "KV/Compact", pb.CompactionRequest(revision=1), pb.CompactionResponse)
@@ -163,6 +165,30 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
         with right.client() as client:
             disarm_all(client)
             client.put("any")
+
+
+@options(network=True, not_on_etcd="about LevelDB")
+def test_member_that_differs_from_a_healthy_one_gets_no_clients() -> None:
+    """It reaches only one of the two others, so it sees no majority that would repair it."""
+    with lib.Cluster(3, FLAGS).start() as cluster:
+        leader, odd, unreachable = cluster.members
+        cluster.move_leader(leader)
+        proxy = cluster.add_proxy()
+        Keys(odd).do("PUT", "/key", {"value": "the right value"})
+        odd.stop()
+        change_on_disk(odd, b"the right value", b"the wrong value")
+        cluster.links.cut(odd, unreachable)
+        odd.start()
+        until("it differs", lambda: odd.state_name() == "differing", 60)
+        until("the proxy has left it", lambda: odd.client_url not in proxy.http("/v2/config/local/proxy")[1])
+        with proxy.client() as client:
+            for _ in range(12):
+                client.get("any")
+        expect("whether a client with only that member is refused", refuses_reads(odd), True)
+        lib.expect_in("its keyspace differs", conclavectl(leader, "doctor", "--sample=0")[1])
+        cluster.links.reconnect()
+        until("the repair", lambda: "repair 1 of this member is complete" in odd.log(), 60)
+        odd.wait_state("serving")
 
 
 @options(not_on_etcd="about LevelDB")
