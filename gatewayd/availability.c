@@ -205,6 +205,7 @@ static bool is_about_this_member(const struct etcd_method *m)
 static bool may_be_served(const struct availability *a, const struct server_request *r,
                           const struct bytes *message)
 {
+    enum member_state state = backend_status(a->gw->backend)->member_state;
     bool is_in_doubt = rules(a)->service == MEMBER_SERVES_RECOVERY;
 
     if (r->method == &etcd_method_member_list)
@@ -217,9 +218,10 @@ static bool may_be_served(const struct availability *a, const struct server_requ
         return false;
     if (r->method == &etcd_method_range || r->method == &etcd_method_range_stream)
         return message == NULL || pb_find_u64(*message, PB_RANGE_REQUEST__SERIALIZABLE) != 0;
-    /* Its keyspace may be the last one. That of a member that merely lags makes a bad backup. */
+    /* Its keyspace may be the last one, or the right one. That of a member that merely lags makes a
+     * bad backup. */
     return is_about_this_member(r->method) &&
-           (is_cut_off(a) || backend_status(a->gw->backend)->member_state == MEMBER_FAILED);
+           (is_cut_off(a) || state == MEMBER_FAILED || state == MEMBER_DIFFERING);
 }
 
 bool availability_declines(const struct availability *a, const struct server_request *r,

@@ -192,9 +192,9 @@ static void add_member(struct survey *s, const struct subject *subject, const st
                       ? listed->peer_urls.items[0]
                       : pool_printf(&s->pool, "%" PRIx64, m->id);
     m->state = state_of(subject, m);
-    /* Members that all differ have a quorum, and advice for a lost one could keep the wrong data. */
-    m->is_available = m->state == STATE_UP || m->state == STATE_CONNECTED ||
-                      (m->state == STATE_DIFFERS && facts_have_state(m->facts, "disputed"));
+    /* A member that differs still votes, and advice for a lost quorum could keep the wrong data. */
+    m->is_available =
+        m->state == STATE_UP || m->state == STATE_CONNECTED || m->state == STATE_DIFFERS;
     m->is_leader =
         m->id != 0 && m->id == (subject->leader != NULL ? subject->leader->id : s->list.leader);
     m->lag = lag_of(subject, m);

@@ -185,7 +185,11 @@ def test_member_that_differs_from_a_healthy_one_gets_no_clients() -> None:
             for _ in range(12):
                 client.get("any")
         expect("whether a client with only that member is refused", refuses_reads(odd), True)
-        lib.expect_in("its keyspace differs", conclavectl(leader, "doctor", "--sample=0")[1])
+        ctl(odd, "endpoint", "hashkv")
+        ctl(odd, "snapshot", "save", f"{cluster.dir}/odd.db")
+        findings = conclavectl(leader, "doctor", "--sample=0")[1]
+        lib.expect_in("its keyspace differs", findings)
+        lib.expect_in("voters: 3 of 3 available", findings)
         cluster.links.reconnect()
         until("the repair", lambda: "repair 1 of this member is complete" in odd.log(), 60)
         odd.wait_state("serving")
