@@ -388,8 +388,8 @@ def test_learner_that_differs_stops_no_voter() -> None:
             throughout("it accepts writes", lambda: error_of(client.put, "any") is None, 7, 0.5)
 
 
-@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement", "tie", "tie-disarmed", "unstarted-learner"],
-         **WITH_RELEASE)
+@options(cases=["rolling", "all-at-once", "after-a-downgrade", "no-majority", "replacement", "tie", "tie-disarmed", "tie-restarted",
+                "unstarted-learner"], **WITH_RELEASE)
 def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> None:
     """The lease has a second key, so the revisions and chain hashes are equal. A put even leaves no key without its lease."""
     lease = 0x1122334402
@@ -456,12 +456,17 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
                     for member in right, odd:
                         client.call("Maintenance/Alarm", pb.AlarmRequest(action=2, memberID=member.id, alarm=2))
                     expect_in("corrupt cluster", error_of(client.put, "any") or "")
-            else:
+            elif upgrade == "tie-restarted":
                 for member in odd, right:
                     member.crash()
                     member.start()
                     expect(f"{member} refuses its first read after a restart", refuses_reads(member))
             absent.start()
+            if upgrade == "tie-restarted":  # If it led before its restart, its alarm is left to the operator.
+                until("the right member serves", lambda: not refuses_reads(right), 60, pause_s=0.5)
+                with right.client() as client:
+                    disarm = pb.AlarmRequest(action=2, memberID=right.id, alarm=2)
+                    until("its alarm is disarmed", lambda: error_of(client.call, "Maintenance/Alarm", disarm) is None, 60)
             with odd.client(wait_for_ready=True) as client:
                 until("writes are accepted again", lambda: error_of(client.put, "any") is None, 60, pause_s=0.5)
         elif upgrade == "unstarted-learner":
