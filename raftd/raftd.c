@@ -398,6 +398,7 @@ static void make_proposer(struct raftd *r)
         .user = r,
     });
     r->changes = changes_new(&(struct changes_args){
+        .hashes = r->hashes,
         .self = &r->self,
         .tables = r->tables,
         .consensus = r->consensus,

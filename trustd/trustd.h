@@ -29,16 +29,16 @@ struct trustd {
     char *key;
 
     pthread_mutex_t lock;
-    json_t *registry;      /* NULL: this host is no keeper */
-    json_t *borrowed;      /* CAs for its own files, see exchange.c; NULL: none */
-    json_t *cluster;       /* the last response to `members`; NULL: there has been none */
-    json_t *strays;        /* key ID: since when (ms) it shows a certificate of an unknown CA */
-    json_t *outside;       /* key ID: true for a keeper that did not vote in a confirmed list */
-    json_t *relayed;       /* key ID: true if the member has its revocation only from Raft */
-    json_t *introductions; /* key ID: the request with which a keeper has made itself known */
-    json_t *sightings;     /* key ID: what copies.c knows of the machines that use it */
-    json_t *refreshes;     /* key ID: when (ms) it last asked for a refresh */
-    json_t *roll_calls;    /* key ID of a departing member: the times (ms) of roll_call.c */
+    json_t *registry;          /* NULL: this host is no keeper */
+    json_t *borrowed;          /* CAs for its own files, see exchange.c; NULL: none */
+    json_t *cluster;           /* the last response to `members`; NULL: there has been none */
+    json_t *strays;            /* key ID: since when (ms) it shows a certificate of an unknown CA */
+    json_t *outside;           /* key ID: true for a keeper that did not vote in a confirmed list */
+    json_t *relayed;           /* key ID: true if the member has its revocation only from Raft */
+    json_t *introductions;     /* key ID: the request with which a keeper has made itself known */
+    json_t *sightings;         /* key ID: what copies.c knows of the machines that use it */
+    json_t *refreshes;         /* key ID: when (ms) it last asked for a refresh */
+    json_t *roll_calls;        /* key ID of a departing member: the times (ms) of roll_call.c */
     int64_t declines_until_ms; /* This host is such a member, and sends hosts to the others. */
     uint64_t started_ms;
     bool has_member;           /* the local member responded to the last request for its list */

@@ -89,8 +89,7 @@ static bool is_voter(const struct raftd_member *m)
 
 /* There is a contest if a voter differs, and no majority of the voters has had this member's chain
  * since. Copies do not count. Neither do learners, so that they cannot stop voters that agree. */
-static enum contest judge_contest(const struct divergence *d, bool by_connected_member,
-                                  uint64_t *ret_since)
+static enum contest judge_contest(const struct divergence *d, uint64_t *ret_since)
 {
     const struct hashes *h = d->args.hashes;
     const struct raftd_members *members = d->args.members;
@@ -98,7 +97,7 @@ static enum contest judge_contest(const struct divergence *d, bool by_connected_
     size_t voters = 0, same = 0, different = 0, undecided = 0;
 
     for (const struct raftd_member *m = members->list; m != members->list + members->count; m++)
-        if (is_voter(m) && (!by_connected_member || peers_is_up(d->args.peers, m->id)))
+        if (is_voter(m))
             since = MAX(since, hashes_differs_since(h, m->id));
     *ret_since = since;
     if (since == 0 || !is_voter(raftd_members_find(members, self)))
@@ -124,9 +123,10 @@ static void judge_tie(struct divergence *d)
 {
     enum peer_comparison progress = comparison_progress(d->args.comparison);
     uint64_t now = self_now_ms(d->args.self), since;
-    enum contest contest = judge_contest(d, !d->is_tie_reported, &since);
+    enum contest contest = judge_contest(d, &since);
     bool is_patient = contest == CONTEST_OPEN && progress != PEER_COMPARISON_RESTORED;
 
+    comparison_note_contest(d->args.comparison, contest != CONTEST_NONE);
     if (contest == CONTEST_NONE || progress == PEER_COMPARISON_MIGRATED ||
         (!d->is_tie_reported && chain_is_outvoted(d))) {
         d->tie_ms = 0;
@@ -149,7 +149,7 @@ static void judge_tie(struct divergence *d)
     }
     log_error(
         "the keyspaces of the members differ, and no majority agrees: this member refuses "
-        "linearizable reads, and the leader raises the CORRUPT alarm if it sees the same. Start any missing members. If that "
+        "linearizable reads, and the leader raises the CORRUPT alarm if it sees the same. Start any missing members, and check that all reach each other. If that "
         "decides nothing, stop all members, start the member whose data is right with "
         "force-new-cluster, disarm the alarm, and replace the others");
     d->must_raise = true;

@@ -15,6 +15,7 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/logs/peer_logs.h"
+#include "raftd/keyspace/hashes.h"
 #include "raftd/members/known_tables.h"
 #include "raftd/members/reconfig.h"
 #include "raftd/members/table.h"
@@ -235,6 +236,10 @@ static int check_change(struct changes *ch, const struct proto_conf_change *c)
     if (p->entry.term != 0)
         view.leader_match = MIN(view.leader_match, p->entry.index - 1);
     out = reconfig_check(&view, c);
+    /* A learner that differs may not know it, and would serve wrong results as a voter. */
+    if (out == 0 && c->op == PROTO_CONF_PROMOTE &&
+        hashes_differs_since(ch->args.hashes, c->member.id) != 0)
+        out = OUT_LEARNER_NOT_READY;
     if (out != 0) {
         explain_refusal(ch, view, c);
         *p = (struct proof){0};

@@ -11,6 +11,7 @@
 
 struct changes;
 struct consensus;
+struct hashes;
 struct known_tables;
 struct peer_logs;
 struct peers;
@@ -28,6 +29,7 @@ struct changes_args {
     struct known_tables *tables;
     struct peer_logs *logs;
     const struct states *states;
+    const struct hashes *hashes;
     struct role *role;
 };
 

@@ -150,7 +150,7 @@ enum member_state standing_update(struct standing *s, const struct standing_fact
     follow_leader(s, f);
     s->state = decide(s, f);
     s->leads = member_rules(s->state)->leads;
-    if (!f->has_keyspace || f->keyspace_is_stalled || f->disk_is_full)
+    if (!f->has_keyspace || f->keyspace_is_stalled || f->disk_is_full || f->keyspace_differs)
         s->leads = MIN(s->leads, MEMBER_LEADS_LAST);
     s->has_served = s->has_served || member_serves_all(s->state);
     s->updated_ms = f->now_ms;

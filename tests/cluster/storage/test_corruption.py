@@ -20,6 +20,7 @@ from tests.cluster.shared.workload import finish
 from tests.lib import Failure, Skip, expect, options, until
 from tests.lib.harness import Client, Cluster
 from tests.lib.load import Load
+from tests.lib.wire.protobuf import msg
 
 CHECKED = re.compile(r"compared what (\d) of \d members hold as of entry \d+: (\d) differ")
 FLAGS = ["--experimental-corrupt-check-time", "1s"]
@@ -217,6 +218,62 @@ def test_copy_of_undecided_contents_is_not_served() -> None:
         expect("the copy refuses its first read", refuses_reads(lagging))
         cluster.remove_member(odd)
         until("both serve", lambda: not refuses_reads(source) and not refuses_reads(lagging), 60, pause_s=0.5)
+
+
+def make_chains_differ(right, odd) -> None:
+    """Returns once both have seen the difference, which nothing compares before."""
+    role = msg((1, "the right role"))  # No digest covers it.
+    with right.client(wait_for_ready=True) as client, odd.client(wait_for_ready=True) as other:
+        until("a write", lambda: client.put("before"), 60, despite=lib.RpcError)
+        client.call("Auth/RoleAdd", role)
+        client.put("after")
+        until("it has the role", lambda: other.call("KV/Range", pb.RangeRequest(key=b"after", serializable=True), pb.RangeResponse).kvs)
+        odd.stop()
+        change_on_disk(odd, b"the right role", b"the wrong role")
+        odd.start()
+        odd.wait_state("serving", "learner")
+        client.call("Auth/RoleDelete", role)
+    until("both see the difference", lambda: all("has chain hash" in member.log() for member in (right, odd)))
+
+
+@options(not_on_etcd="about LevelDB")
+def test_copy_does_not_decide_a_difference_that_was_just_found() -> None:
+    """The other member stops before either of the two refuses requests."""
+    with lib.Cluster(3, ["--snapshot-count=10", "--snapshot-catchup-entries=5"]).start() as cluster:
+        source, other, lagging = cluster.members
+        lagging.stop()
+        with source.client(wait_for_ready=True) as client:
+            until("a write", lambda: client.put("first"), 60, despite=lib.RpcError)
+            for _ in range(50):
+                client.put("filler")
+        until("the log is compacted", lambda: any(int(n) > 30 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
+        make_chains_differ(source, other)
+        other.crash()
+        until("the source would remember that after a restart", lambda: os.path.exists(f"{source.data_dir}/member/uncompared"))
+        lagging.start()
+        lagging.wait_log("the keyspace is now at index")
+        expect("whether it is marked as a copy", os.path.exists(f"{lagging.data_dir}/member/copied"), True)
+        until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
+        other.start()
+        until("all refuse", lambda: all(refuses_reads(member) for member in cluster.members), 90, pause_s=0.5)
+        expect("the repaired members", [member for member in cluster.members if "repairing the keyspace" in member.log()], [])
+
+
+@options(network=True, not_on_etcd="about LevelDB")
+def test_learner_that_differs_is_not_promoted() -> None:
+    """It reaches only the leader, so it cannot tell that it is the one that is wrong."""
+    with lib.Cluster(3).start() as cluster:
+        leader, *followers = cluster.members
+        cluster.move_leader(leader)
+        learner = cluster.add_member(learner=True)
+        cluster.links.cut(learner, followers)
+        learner.start()
+        make_chains_differ(leader, learner)
+        with leader.client() as client:
+            lib.throughout("the promotion is refused", lambda: lib.error_of(client.call, "Cluster/MemberPromote", msg((1, learner.id))), 7, 0.5)
+        cluster.links.reconnect()
+        until("the repair", lambda: "repair 1 of this member is complete" in learner.log(), 60)
+        cluster.promote(learner)
 
 
 def test_corruption_found_v2(target):
