@@ -6,6 +6,7 @@
  */
 #include "raftd/raftd.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -319,7 +320,7 @@ static enum peer_comparison get_comparison(void *user)
     const struct raftd *r = user;
     enum peer_comparison progress = comparison_progress(r->comparison);
 
-    return progress == PEER_COMPARISON_DONE && differences_exist(r->differences)
+    return progress == PEER_COMPARISON_DONE && differences_kinds(r->differences) != 0
                ? PEER_COMPARISON_DUE
                : progress;
 }
@@ -328,6 +329,10 @@ static int on_snapshot_staged(void *user, enum peer_comparison senders, uint64_t
 {
     struct raftd *r = user;
 
+    /* This keyspace may be the right one, and the members would all agree without it. */
+    if (senders != PEER_COMPARISON_DONE && differences_kinds(r->differences) != 0 &&
+        !hashes_is_copy(r->hashes, r->self.member_id) && !stored_link_is_repairing(r->stored))
+        return -EPERM;
     return comparison_on_copy(r->comparison, senders, index);
 }
 

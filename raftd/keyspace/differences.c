@@ -21,7 +21,14 @@ struct differences {
     char *path;
     bool sync, has_failed;
     uint64_t indexes[DIFFERENCE_KINDS];
+    uint64_t suspected_index;
 };
+
+/* What a later process, or a copy, is to know. */
+static uint64_t lasting_index(const struct differences *d, size_t kind)
+{
+    return MAX(d->indexes[kind], kind == DIFFERENCE_CHAIN ? d->suspected_index : 0);
+}
 
 static int decode(struct differences *d, struct bytes in)
 {
@@ -44,14 +51,14 @@ static void save(struct differences *d)
 
     wire_put_u32(&b, FILE_VERSION);
     for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
-        wire_put_u64(&b, d->indexes[i]);
+        wire_put_u64(&b, lasting_index(d, i));
     wire_put_u32(&b, crc32c(0, b.data, b.len));
-    if (differences_exist(d))
+    if (differences_kinds(d) != 0)
         e = atomic_file_write(d->path, buf_bytes(&b), 0600, d->sync);
     else /* If a crash of the host brings the file back, the members only compare again. */
         e = unlink(d->path) == 0 || errno == ENOENT ? 0 : -errno;
     /* A full disk still takes an empty file, which the next start reads as every kind. */
-    if (e != 0 && differences_exist(d))
+    if (e != 0 && differences_kinds(d) != 0)
         (void)atomic_file_write(d->path, BYTES_EMPTY, 0600, d->sync && !d->has_failed);
     if (e != 0 && !d->has_failed)
         log_error("cannot update %s, and will try again: %s", d->path, strerror(-e));
@@ -104,6 +111,14 @@ void differences_note(struct differences *d, enum difference_kind kind, uint64_t
         log_refusal();
 }
 
+void differences_suspect(struct differences *d, uint64_t index)
+{
+    if (index == d->suspected_index)
+        return;
+    d->suspected_index = index;
+    save(d);
+}
+
 void differences_note_all(struct differences *d, unsigned int kinds, uint64_t index)
 {
     for (enum difference_kind kind = 0; kind < DIFFERENCE_KINDS; kind++)
@@ -143,11 +158,14 @@ unsigned int differences_kinds(const struct differences *d)
     unsigned int kinds = 0;
 
     for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
-        kinds |= d->indexes[i] != 0 ? 1U << i : 0;
+        kinds |= lasting_index(d, i) != 0 ? 1U << i : 0;
     return kinds;
 }
 
 bool differences_exist(const struct differences *d)
 {
-    return differences_kinds(d) != 0;
+    for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
+        if (d->indexes[i] != 0)
+            return true;
+    return false;
 }

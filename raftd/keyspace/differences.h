@@ -32,7 +32,10 @@ void differences_free(struct differences *d);
 
 /* Keeps the highest index of each kind. */
 void differences_note(struct differences *d, enum difference_kind kind, uint64_t index);
-/* Likewise for each kind in `kinds`, as differences_kinds returns them. */
+/* A difference of the chains that a majority may yet decide; 0: none. This process goes on serving,
+ * but a later one and a copy take it for a difference, since they may not see the other member. */
+void differences_suspect(struct differences *d, uint64_t index);
+/* As differences_note, for each kind in `kinds`, as differences_kinds returns them. */
 void differences_note_all(struct differences *d, unsigned int kinds, uint64_t index);
 /* Ends the difference of that kind, unless it was found after `index`. */
 void differences_settle(struct differences *d, enum difference_kind kind, uint64_t index);
@@ -42,7 +45,8 @@ void differences_settle_all(struct differences *d, uint64_t index);
 void differences_retry(struct differences *d);
 
 uint64_t differences_index(const struct differences *d, enum difference_kind kind); /* 0: none */
-unsigned int differences_kinds(const struct differences *d); /* 1 << kind, for each that exists */
+/* 1 << kind, for each that exists or is suspected. */
+unsigned int differences_kinds(const struct differences *d);
 bool differences_exist(const struct differences *d);
 
 #endif

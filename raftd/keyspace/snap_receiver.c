@@ -275,6 +275,7 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
                            .to = in->args.self->member_id,
                            .term = in->term,
                            .snapshot = &snapshot};
+    int e;
 
     if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
         return 0;
@@ -282,8 +283,11 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         in_fail(in, OUT_CORRUPT, "it did not arrive whole");
         return 0;
     }
-    if (in->args.on_staged(in->args.user, in->comparison, in->index) != 0) {
-        in_fail(in, OUT_INTERNAL, "it cannot be marked as a copy");
+    if ((e = in->args.on_staged(in->args.user, in->comparison, in->index)) != 0) {
+        in_fail(in, OUT_INTERNAL,
+                e == -EPERM
+                    ? "this member's keyspace differs, and no majority has confirmed the sender's"
+                    : "it cannot be marked as a copy");
         return 0;
     }
     if (proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||

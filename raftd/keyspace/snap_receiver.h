@@ -35,7 +35,8 @@ struct snap_receiver_args {
     struct differences *differences;
     struct revocations *revocations;
     const struct raftd_members *members;
-    /* Called before a keyspace can be activated. A negative errno drops it. */
+    /* Called before a keyspace can be activated. A negative errno drops it; -EPERM says that the
+     * present one has to stay. */
     int (*on_staged)(void *user, enum peer_comparison senders, uint64_t index);
     /* Whether the keyspace at the start may be the only right one (upkeep/comparison.h). */
     bool (*began_with_original)(void *user);

@@ -126,7 +126,7 @@ static void judge_tie(struct divergence *d)
     enum contest contest = judge_contest(d, &since);
     bool is_patient = contest == CONTEST_OPEN && progress != PEER_COMPARISON_RESTORED;
 
-    comparison_note_contest(d->args.comparison, contest != CONTEST_NONE);
+    differences_suspect(d->args.differences, contest != CONTEST_NONE ? since : 0);
     if (contest == CONTEST_NONE || progress == PEER_COMPARISON_MIGRATED ||
         (!d->is_tie_reported && chain_is_outvoted(d))) {
         d->tie_ms = 0;

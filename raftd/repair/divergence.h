@@ -31,7 +31,7 @@ struct divergence_args {
     struct hashes *hashes;
     struct differences *differences;
     struct proposer *proposer;
-    struct comparison *comparison;
+    const struct comparison *comparison;
     struct repair_history *history;
     struct condition *condition;
     struct refetch *refetch;

@@ -31,7 +31,7 @@ struct comparison {
     struct comparison_args args;
     char *path; /* of DATA_UNCOMPARED */
     struct file_saver *file;
-    bool is_due, is_awaited, is_contested;
+    bool is_due, is_awaited;
     bool
         is_original; /* The keyspace at the start had served, and was neither confirmed nor a copy. */
     bool is_restored;        /* The awaited comparison is that of the chain hashes. */
@@ -202,29 +202,10 @@ enum peer_comparison comparison_progress(const struct comparison *c)
 {
     if (c->is_awaited)
         return c->is_restored ? PEER_COMPARISON_RESTORED : PEER_COMPARISON_MIGRATED;
-    return c->is_due || c->is_contested ? PEER_COMPARISON_DUE : PEER_COMPARISON_DONE;
+    return c->is_due ? PEER_COMPARISON_DUE : PEER_COMPARISON_DONE;
 }
 
 /* ---- acting ---- */
-
-/* A restart forgets the contest, so the file then makes the comparison due. */
-void comparison_note_contest(struct comparison *c, bool is_contested)
-{
-    int r = 0;
-
-    if (is_contested == c->is_contested)
-        return;
-    c->is_contested = is_contested;
-    if (c->is_due)
-        return;
-    if (is_contested)
-        r = finding_write(c->args.member_dir, DATA_UNCOMPARED, "",
-                          !c->args.self->conf->unsafe_no_fsync);
-    else
-        finding_remove(c->args.member_dir, DATA_UNCOMPARED);
-    if (r != 0)
-        log_error("cannot write %s: %s", c->path, strerror(-r));
-}
 
 /* A copy inherits its source's comparison, unless this member awaits one already. */
 int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint64_t index)
@@ -286,8 +267,7 @@ static void finish(struct comparison *c, struct tally t)
     c->is_due = c->is_awaited = c->is_restored = c->is_original = false;
     hashes_note_copy(c->args.hashes, false);
     finding_remove(c->args.member_dir, DATA_COPIED);
-    if (!c->is_contested)
-        finding_remove(c->args.member_dir, DATA_UNCOMPARED);
+    finding_remove(c->args.member_dir, DATA_UNCOMPARED);
 }
 
 /* Whether only copies stand between this member and a majority, and nobody has contradicted it. Members

@@ -57,9 +57,6 @@ void comparison_free(struct comparison *c);
 /* To be called at each tick, and in each turn while it is awaited. `start_index` is the publisher's. */
 void comparison_run(struct comparison *c, uint64_t start_index);
 enum peer_comparison comparison_progress(const struct comparison *c);
-/* Takes whether a voter's chain differs and no majority has had this member's since. The keyspace is
- * unconfirmed meanwhile, so that a copy of it cannot decide the contest. Blocks at a change. */
-void comparison_note_contest(struct comparison *c, bool is_contested);
 /* To be called before a received keyspace is activated. It blocks to mark a copy, and returns 0 or a
  * negative errno. */
 int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint64_t index);

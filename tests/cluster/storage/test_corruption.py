@@ -248,14 +248,21 @@ def test_copy_does_not_decide_a_difference_that_was_just_found() -> None:
                 client.put("filler")
         until("the log is compacted", lambda: any(int(n) > 30 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
         make_chains_differ(source, other)
+        until("both would remember that after a restart", lambda: all(os.path.exists(f"{m.data_dir}/member/differs") for m in (source, other)))
         other.crash()
-        until("the source would remember that after a restart", lambda: os.path.exists(f"{source.data_dir}/member/uncompared"))
         lagging.start()
         lagging.wait_log("the keyspace is now at index")
         expect("whether it is marked as a copy", os.path.exists(f"{lagging.data_dir}/member/copied"), True)
+        expect("the copy refuses its first read", refuses_reads(lagging))
         until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
+        with source.client() as client:  # The other member then needs a snapshot.
+            for n in range(50):
+                client.call("Auth/RoleAdd", msg((1, f"filler{n}")))
+        until("the log is compacted again", lambda: any(int(n) > 85 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
         other.start()
-        until("all refuse", lambda: all(refuses_reads(member) for member in cluster.members), 90, pause_s=0.5)
+        other.wait_log("no majority has confirmed the sender's")
+        expect("whether it has taken the snapshot", "the keyspace is now at index" in other.log(), False)
+        expect("the members that serve", [member for member in (source, lagging) if not refuses_reads(member)], [])
         expect("the repaired members", [member for member in cluster.members if "repairing the keyspace" in member.log()], [])
 
 
