@@ -6,7 +6,6 @@
  */
 #include "raftd/raftd.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -329,10 +328,6 @@ static int on_snapshot_staged(void *user, enum peer_comparison senders, uint64_t
 {
     struct raftd *r = user;
 
-    /* This keyspace may be the right one, and the members would all agree without it. */
-    if (senders != PEER_COMPARISON_DONE && differences_kinds(r->differences) != 0 &&
-        !hashes_is_copy(r->hashes, r->self.member_id) && !stored_link_is_repairing(r->stored))
-        return -EPERM;
     return comparison_on_copy(r->comparison, senders, index);
 }
 
@@ -380,6 +375,7 @@ static void make_keyspace(struct raftd *r)
         .revocations = &r->revocations,
         .members = roster_members(r->roster),
         .differences = r->differences,
+        .hashes = r->hashes,
         .on_staged = on_snapshot_staged,
         .began_with_original = began_with_original,
         .user = r,

@@ -30,6 +30,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/revocations.h"
@@ -39,6 +40,7 @@
 
 struct snap_receiver {
     struct snap_receiver_args args;
+    bool has_kept_disputed; /* The last offer was refused for that, which is logged once. */
     enum {
         SNAP_IN_NONE,
         SNAP_IN_RECEIVING,
@@ -159,6 +161,20 @@ static bool is_wanted(const struct snap_receiver *in, uint64_t term, uint64_t in
            index > consensus_status(in->args.consensus)->commit_index;
 }
 
+/* In a dispute this keyspace may be the right one, and the members would all agree without it. */
+static bool keeps_disputed(struct snap_receiver *in, const struct peer_snap_meta *m)
+{
+    bool keeps = m->differences != 0 && differences_kinds(in->args.differences) != 0 &&
+                 !hashes_is_copy(in->args.hashes, in->args.self->member_id) &&
+                 !stored_link_is_repairing(in->args.stored);
+
+    if (keeps && !in->has_kept_disputed)
+        log_warn(
+            "this member stays behind and takes no snapshot, because its keyspace differs, and no majority has confirmed the sender's");
+    in->has_kept_disputed = keeps;
+    return keeps;
+}
+
 int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes body)
 {
     struct proto_snap_meta meta;
@@ -167,7 +183,7 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
 
     if (peer_snap_meta_decode(body, &m) != 0 || !meta_valid(in, m.meta, &meta))
         return -EBADMSG;
-    if (!is_wanted(in, m.term, meta.index)) {
+    if (!is_wanted(in, m.term, meta.index) || keeps_disputed(in, &m)) {
         tell_end(in, from, m.transfer_id, 0, OUT_TOO_MANY_REQUESTS);
         return 0;
     }
@@ -275,7 +291,6 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
                            .to = in->args.self->member_id,
                            .term = in->term,
                            .snapshot = &snapshot};
-    int e;
 
     if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
         return 0;
@@ -283,11 +298,8 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         in_fail(in, OUT_CORRUPT, "it did not arrive whole");
         return 0;
     }
-    if ((e = in->args.on_staged(in->args.user, in->comparison, in->index)) != 0) {
-        in_fail(in, OUT_INTERNAL,
-                e == -EPERM
-                    ? "this member's keyspace differs, and no majority has confirmed the sender's"
-                    : "it cannot be marked as a copy");
+    if (in->args.on_staged(in->args.user, in->comparison, in->index) != 0) {
+        in_fail(in, OUT_INTERNAL, "it cannot be marked as a copy");
         return 0;
     }
     if (proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||

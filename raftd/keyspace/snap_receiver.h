@@ -15,6 +15,7 @@
 struct consensus;
 struct differences;
 struct feed;
+struct hashes;
 struct ipc_frame;
 struct peers;
 struct raft_snapshot;
@@ -33,10 +34,10 @@ struct snap_receiver_args {
     struct feed *feed;
     struct transfers *transfers;
     struct differences *differences;
+    const struct hashes *hashes;
     struct revocations *revocations;
     const struct raftd_members *members;
-    /* Called before a keyspace can be activated. A negative errno drops it; -EPERM says that the
-     * present one has to stay. */
+    /* Called before a keyspace can be activated. A negative errno drops it. */
     int (*on_staged)(void *user, enum peer_comparison senders, uint64_t index);
     /* Whether the keyspace at the start may be the only right one (upkeep/comparison.h). */
     bool (*began_with_original)(void *user);
