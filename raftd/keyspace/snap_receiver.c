@@ -161,16 +161,17 @@ static bool is_wanted(const struct snap_receiver *in, uint64_t term, uint64_t in
            index > consensus_status(in->args.consensus)->commit_index;
 }
 
-/* In a dispute this keyspace may be the right one, and the members would all agree without it. */
+/* Whether or not it knows of the dispute, this member may be the sender's opponent, and all members
+ * would agree once it is a copy. So only a new member or a copy takes a disputed keyspace. */
 static bool keeps_disputed(struct snap_receiver *in, const struct peer_snap_meta *m)
 {
-    bool keeps = m->differences != 0 && differences_kinds(in->args.differences) != 0 &&
-                 !hashes_is_copy(in->args.hashes, in->args.self->member_id) &&
-                 !stored_link_is_repairing(in->args.stored);
+    bool keeps =
+        m->differences != 0 && !hashes_is_copy(in->args.hashes, in->args.self->member_id) &&
+        (stored_link_is_repairing(in->args.stored) || feed_applied_index(in->args.feed) != 0);
 
     if (keeps && !in->has_kept_disputed)
         log_warn(
-            "this member stays behind and takes no snapshot, because its keyspace differs, and no majority has confirmed the sender's");
+            "this member stays behind and takes no snapshot, because the sender's keyspace differs from another member's, and no majority has confirmed the sender's");
     in->has_kept_disputed = keeps;
     return keeps;
 }

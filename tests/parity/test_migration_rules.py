@@ -520,7 +520,7 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
                     member.stop()
                     member.start()
             other.start()
-        lagging.wait_log("the keyspace is now at index")
+        lagging.wait_log("takes no snapshot" if case == "disputed" else "the keyspace is now at index")
         if case == "equal":
             expect("the value at the last member", until("a response", lambda: value(other), despite=RpcError), expected)
             until("all are confirmed", lambda: not any(map(is_marked, cluster.members)), 60)
@@ -530,7 +530,7 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
             source.start()
             expect("the members that serve reads", [m for m in cluster.members if not refuses_reads(m)], [])
         else:
-            for member in cluster.members:
+            for member in [source, other] if case == "disputed" else cluster.members:
                 member.wait_log("no majority has others")
             for member in cluster.members if case == "disputed" else [other]:
                 expect(f"a read at {member} fails", error_of(value, member, 0.5) is not None)

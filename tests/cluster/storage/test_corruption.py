@@ -197,8 +197,8 @@ def test_member_that_differs_from_a_healthy_one_gets_no_clients() -> None:
 
 
 @options(not_on_etcd="about LevelDB")
-def test_copy_of_undecided_contents_is_not_served() -> None:
-    """The member that differs is down, so the one with the copy cannot find the difference itself."""
+def test_undecided_contents_replace_no_keyspace() -> None:
+    """The member that differs is down, so the one that lags cannot find the difference itself."""
     with lib.Cluster(3, [*FLAGS, "--snapshot-count=10", "--snapshot-catchup-entries=5"]).start() as cluster:
         source, odd, lagging = cluster.members
         lagging.stop()
@@ -214,10 +214,9 @@ def test_copy_of_undecided_contents_is_not_served() -> None:
         until("the log is compacted", lambda: any(int(n) > 30 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
         odd.stop()
         lagging.start()
-        lagging.wait_log("the keyspace is now at index")
-        expect("the copy refuses its first read", refuses_reads(lagging))
-        cluster.remove_member(odd)
-        until("both serve", lambda: not refuses_reads(source) and not refuses_reads(lagging), 60, pause_s=0.5)
+        lagging.wait_log("takes no snapshot")
+        expect("whether it has a copy", "the keyspace is now at index" in lagging.log(), False)
+        expect("the source refuses", refuses_reads(source))
 
 
 def make_chains_differ(right, odd) -> None:
@@ -251,19 +250,13 @@ def test_copy_does_not_decide_a_difference_that_was_just_found() -> None:
         until("both would remember that after a restart", lambda: all(os.path.exists(f"{m.data_dir}/member/differs") for m in (source, other)))
         other.crash()
         lagging.start()
-        lagging.wait_log("the keyspace is now at index")
-        expect("whether it is marked as a copy", os.path.exists(f"{lagging.data_dir}/member/copied"), True)
-        expect("the copy refuses its first read", refuses_reads(lagging))
+        lagging.wait_log("takes no snapshot")
         until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
-        with source.client() as client:  # The other member then needs a snapshot.
-            for n in range(50):
-                client.call("Auth/RoleAdd", msg((1, f"filler{n}")))
-        until("the log is compacted again", lambda: any(int(n) > 85 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
+        other.lose_wal()
         other.start()
-        other.wait_log("no majority has confirmed the sender's")
-        expect("whether it has taken the snapshot", "the keyspace is now at index" in other.log(), False)
-        expect("the members that serve", [member for member in (source, lagging) if not refuses_reads(member)], [])
-        expect("the repaired members", [member for member in cluster.members if "repairing the keyspace" in member.log()], [])
+        other.wait_log("waiting for")
+        lib.throughout("nobody copies the source", lambda: not any("the keyspace is now at index" in m.log() for m in (other, lagging)), 5, 0.5)
+        expect("the source's mark", os.path.exists(f"{source.data_dir}/member/differs"), True)
 
 
 @options(network=True, not_on_etcd="about LevelDB")
