@@ -387,6 +387,13 @@ bool hashes_is_copy(const struct hashes *h, uint64_t id)
     return p != NULL ? p->is_copy : id == h->args.self->member_id && h->is_copy;
 }
 
+bool hashes_has_reached(const struct hashes *h, uint64_t id, uint64_t index)
+{
+    const struct peer_hashes *p = find_peer(h, id);
+
+    return p != NULL && p->index >= index;
+}
+
 bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index)
 {
     const struct peer_hashes *p = find_peer(h, id);

@@ -53,6 +53,8 @@ uint64_t hashes_confirmed_index(const struct hashes *h);
 bool hashes_is_copy(const struct hashes *h, uint64_t id);
 /* Whether a member's chain was last compared after that index, and was equal to this member's. */
 bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index);
+/* Whether a member has reported a chain at or after that index. */
+bool hashes_has_reached(const struct hashes *h, uint64_t id, uint64_t index);
 /* The first index at which a member's chain was seen to differ; 0: it does not differ. */
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 /* Whether this member's chain differs from most others. */

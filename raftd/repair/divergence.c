@@ -111,7 +111,7 @@ static enum contest judge_contest(const struct divergence *d, uint64_t *ret_sinc
         else if (hashes_differs_since(h, m->id) != 0)
             different++;
         else
-            undecided += peers_is_up(d->args.peers, m->id);
+            undecided += peers_is_up(d->args.peers, m->id) && hashes_has_reached(h, m->id, since);
     }
     if (same * 2 > voters)
         return CONTEST_NONE;
