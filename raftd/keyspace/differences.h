@@ -6,8 +6,8 @@
  *
  * A difference is settled by hashes of its own kind, from its index on, since the members may well
  * have agreed before (hashes.c, upkeep/comparison.c). It also ends with a repair, or when the member
- * becomes the only voter. It has no part in the member's condition, votes or hashes, so it cannot
- * hold up the comparisons and repairs that end it.
+ * becomes the only voter. It has no part in the member's condition, votes or hashes. But members
+ * with a keyspace of their own, or under repair, refuse this one meanwhile (snap_receiver.c).
  *
  * Writes block. They happen only when a difference is found or ends.
  */
