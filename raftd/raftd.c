@@ -313,15 +313,11 @@ static void make_states(struct raftd *r)
     });
 }
 
-/* A copy of a keyspace that differs from others must not settle that difference. */
 static enum peer_comparison get_comparison(void *user)
 {
     const struct raftd *r = user;
-    enum peer_comparison progress = comparison_progress(r->comparison);
 
-    return progress == PEER_COMPARISON_DONE && differences_kinds(r->differences) != 0
-               ? PEER_COMPARISON_DUE
-               : progress;
+    return comparison_progress(r->comparison);
 }
 
 static int on_snapshot_staged(void *user, enum peer_comparison senders, uint64_t index)
@@ -553,7 +549,6 @@ static void make_repair(struct raftd *r)
         .members = roster_members(r->roster),
         .stored = r->stored,
         .consensus = r->consensus,
-        .peers = r->peers,
         .hashes = r->hashes,
         .differences = r->differences,
         .proposer = r->proposer,

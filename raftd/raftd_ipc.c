@@ -146,8 +146,7 @@ static void stored_on_hello(void *user, const struct proto_hello *hello)
         daemon_fatal(r->self.daemon, "the keyspace does not match the log: %s", strerror(-e));
     stored_link_accept(r->stored);
     raftd_state_on_hello(r, hello);
-    /* A repair ends the differences of the former keyspace, unless its source was in doubt too. */
-    if (r->history.is_open && !hashes_is_copy(r->hashes, r->self.member_id))
+    if (r->history.is_open) /* The differences were those of the former keyspace. */
         differences_settle_all(r->differences, UINT64_MAX);
     refetch_end(r->refetch, hello);
     role_reset(r->role);

@@ -53,15 +53,6 @@ void raftd_flush_proposals(struct raftd *r)
     proposals_flush(r->proposals);
 }
 
-/* A copy of a diverged keyspace could make a majority for it. */
-static void send_snapshot(struct raftd *r, uint64_t peer_id)
-{
-    if (hashes_diverged(r->hashes))
-        raft_report_snapshot(consensus_raft(r->consensus), peer_id, 0);
-    else
-        snap_sender_add(r->snap_sender, peer_id);
-}
-
 /* Carries out the parts of a ready that need not wait for its write. */
 static void act_on(struct raftd *r, const struct raft_ready *rd)
 {
@@ -71,7 +62,7 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
     for (size_t i = 0; i < rd->message_now_count; i++)
         messenger_send(r->messenger, &rd->messages_now[i]);
     for (size_t i = 0; i < rd->snapshot_peer_count; i++)
-        send_snapshot(r, rd->snapshot_peers[i]);
+        snap_sender_add(r->snap_sender, rd->snapshot_peers[i]);
     for (size_t i = 0; i < rd->committed_count; i++)
         revocations_note_entry(&r->revocations, rd->committed[i]);
     feed_deliver(r->feed, rd->committed, rd->committed_count, &observer);

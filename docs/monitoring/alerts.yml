@@ -129,7 +129,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} keeps a copy of a former keyspace"
-      description: Delete member/db.kept-* in its data directory, unless removed members have run with old data or the members differed before an upgrade.
+      description: Delete member/db.kept-* in its data directory, unless removed members have run with old data or the members have differed.
   - alert: ConclaveFileLimit
     expr: process_open_fds{job=~"conclave.*"} / process_max_fds{job=~"conclave.*"} > 0.8
     for: 5m

@@ -11,7 +11,7 @@
 #define UNCOMPARED_MIGRATION "migration\n"
 /* Likewise, but equal chain hashes suffice, because they begin with the hash of the restored file. */
 #define UNCOMPARED_RESTORE "restore\n"
-/* Exists beside it once the keyspace is a copy of one that had yet to be compared. */
+/* Likewise asks for a comparison, of a keyspace that was received from another member. */
 #define DATA_COPIED "copied"
 /* Exists while a comparison has left the keyspace in dispute (raftd/keyspace/differences.h). */
 #define DATA_DIFFERS "differs"

@@ -1,6 +1,7 @@
 /* Reads and writes member/differs: a version, the index of each kind of difference, and a CRC-32C. */
 #include "raftd/keyspace/differences.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
@@ -21,14 +22,8 @@ struct differences {
     char *path;
     bool sync, has_failed;
     uint64_t indexes[DIFFERENCE_KINDS];
-    uint64_t suspected_index;
+    unsigned int refused_kinds; /* 1 << kind, for each that makes the member refuse requests */
 };
-
-/* What a later process, or a copy, is to know. */
-static uint64_t lasting_index(const struct differences *d, size_t kind)
-{
-    return MAX(d->indexes[kind], kind == DIFFERENCE_CHAIN ? d->suspected_index : 0);
-}
 
 static int decode(struct differences *d, struct bytes in)
 {
@@ -51,24 +46,18 @@ static void save(struct differences *d)
 
     wire_put_u32(&b, FILE_VERSION);
     for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
-        wire_put_u64(&b, lasting_index(d, i));
+        wire_put_u64(&b, d->indexes[i]);
     wire_put_u32(&b, crc32c(0, b.data, b.len));
-    if (differences_kinds(d) != 0)
+    if (differences_exist(d))
         e = atomic_file_write(d->path, buf_bytes(&b), 0600, d->sync);
     else /* If a crash of the host brings the file back, the members only compare again. */
         e = unlink(d->path) == 0 || errno == ENOENT ? 0 : -errno;
     /* A full disk still takes an empty file, which the next start reads as every kind. */
-    if (e != 0 && differences_kinds(d) != 0)
+    if (e != 0 && differences_exist(d))
         (void)atomic_file_write(d->path, BYTES_EMPTY, 0600, d->sync && !d->has_failed);
     if (e != 0 && !d->has_failed)
         log_error("cannot update %s, and will try again: %s", d->path, strerror(-e));
     d->has_failed = e != 0;
-}
-
-static void log_refusal(void)
-{
-    log_error(
-        "this member's keyspace was found to differ from another's, so it refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, stop all members, start the member whose data is right with force-new-cluster, disarm the alarm, and replace the others");
 }
 
 struct differences *differences_new(const char *member_dir, bool sync)
@@ -87,8 +76,9 @@ struct differences *differences_new(const char *member_dir, bool sync)
         for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
             d->indexes[i] = 1;
     }
-    if (differences_exist(d))
-        log_refusal();
+    for (enum difference_kind kind = 0; kind < DIFFERENCE_KINDS; kind++)
+        if (d->indexes[kind] != 0)
+            differences_refuse(d, kind);
     return d;
 }
 
@@ -101,29 +91,19 @@ void differences_free(struct differences *d)
 
 void differences_note(struct differences *d, enum difference_kind kind, uint64_t index)
 {
-    bool is_first = !differences_exist(d);
-
     if (index <= d->indexes[kind])
         return;
     d->indexes[kind] = index;
     save(d);
-    if (is_first)
-        log_refusal();
 }
 
-void differences_suspect(struct differences *d, uint64_t index)
+void differences_refuse(struct differences *d, enum difference_kind kind)
 {
-    if (index == d->suspected_index)
-        return;
-    d->suspected_index = index;
-    save(d);
-}
-
-void differences_note_all(struct differences *d, unsigned int kinds, uint64_t index)
-{
-    for (enum difference_kind kind = 0; kind < DIFFERENCE_KINDS; kind++)
-        if ((kinds & 1U << kind) != 0)
-            differences_note(d, kind, index);
+    assert(d->indexes[kind] != 0);
+    if (d->refused_kinds == 0)
+        log_error(
+            "this member's keyspace was found to differ from another's, so it refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, stop all members, start the member whose data is right with force-new-cluster, disarm the alarm, and replace the others");
+    d->refused_kinds |= 1U << kind;
 }
 
 void differences_settle(struct differences *d, enum difference_kind kind, uint64_t index)
@@ -132,8 +112,9 @@ void differences_settle(struct differences *d, enum difference_kind kind, uint64
         return;
     d->indexes[kind] = 0;
     save(d);
-    if (!differences_exist(d))
+    if (d->refused_kinds == 1U << kind)
         log_info("the difference between the keyspaces is settled for this member");
+    d->refused_kinds &= ~(1U << kind);
 }
 
 void differences_settle_all(struct differences *d, uint64_t index)
@@ -153,13 +134,9 @@ uint64_t differences_index(const struct differences *d, enum difference_kind kin
     return d->indexes[kind];
 }
 
-unsigned int differences_kinds(const struct differences *d)
+bool differences_forbid_reads(const struct differences *d)
 {
-    unsigned int kinds = 0;
-
-    for (size_t i = 0; i < DIFFERENCE_KINDS; i++)
-        kinds |= lasting_index(d, i) != 0 ? 1U << i : 0;
-    return kinds;
+    return d->refused_kinds != 0;
 }
 
 bool differences_exist(const struct differences *d)

@@ -4,6 +4,7 @@
  */
 #include "raftd/keyspace/hashes.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/daemon/daemon.h"
@@ -112,15 +113,17 @@ static void judge(struct hashes *h)
     for (size_t i = 0; i < h->args.members->count; i++) {
         const struct raftd_member *m = &h->args.members->list[i];
 
-        if (m->removed || m->is_learner || m->id == h->args.self->member_id)
+        if (!raftd_member_is_voter(m) || m->id == h->args.self->member_id)
             continue;
         others++;
         differing += hashes_differs_since(h, m->id) != 0;
         since = MAX(since, hashes_differs_since(h, m->id));
     }
     diverged = differing * 2 > others;
-    if (diverged)
+    if (diverged) {
         differences_note(h->args.differences, DIFFERENCE_CHAIN, since);
+        differences_refuse(h->args.differences, DIFFERENCE_CHAIN);
+    }
     if (diverged == h->diverged)
         return;
     h->diverged = diverged;
@@ -136,26 +139,58 @@ static void judge(struct hashes *h)
               differing, others);
 }
 
-/* Copies make no majority, but the agreement of all voters leaves nothing to decide. */
-static void settle_chain(struct hashes *h)
-{
-    uint64_t since = differences_index(h->args.differences, DIFFERENCE_CHAIN);
-    size_t voters = 0, same = 0, originals = 0;
+/* Copies are in none of the groups. */
+struct votes {
+    size_t voters, same, different, same_copies;
+    uint64_t undecided[RAFT_MEMBERS_MAX]; /* These have come that far, but were not compared yet. */
+    size_t undecided_count;
+};
 
-    if (since == 0)
-        return;
+/* Chains that differ once differ for ever, so an agreement from before `since` proves nothing. */
+static struct votes count_votes(const struct hashes *h, uint64_t since)
+{
+    struct votes v = {0};
+
+    assert(since != 0);
     for (size_t i = 0; i < h->args.members->count; i++) {
         const struct raftd_member *m = &h->args.members->list[i];
+        const struct peer_hashes *p = find_peer(h, m->id);
         bool is_same = m->id == h->args.self->member_id || hashes_chain_agrees(h, m->id, since - 1);
 
-        if (m->removed || m->is_learner)
+        if (!raftd_member_is_voter(m))
             continue;
-        voters++;
-        same += is_same;
-        originals += is_same && !hashes_is_copy(h, m->id);
+        v.voters++;
+        if (hashes_is_copy(h, m->id))
+            v.same_copies += is_same;
+        else if (is_same)
+            v.same++;
+        else if (p != NULL && p->differs)
+            v.different++;
+        else if (p != NULL && p->index >= since)
+            v.undecided[v.undecided_count++] = m->id;
     }
-    if (same == voters || originals * 2 > voters)
+    return v;
+}
+
+/* Notes that this voter differs from another one, or settles that. Learners have no part, so that they
+ * cannot stop voters that agree. The agreement of all voters leaves nothing to decide, even with copies. */
+static void judge_votes(struct hashes *h)
+{
+    const struct raftd_members *members = h->args.members;
+    uint64_t since = differences_index(h->args.differences, DIFFERENCE_CHAIN);
+    bool is_voter = raftd_member_is_voter(raftd_members_find(members, h->args.self->member_id));
+    struct votes v;
+
+    for (size_t i = 0; is_voter && i < members->count; i++)
+        if (raftd_member_is_voter(&members->list[i]))
+            since = MAX(since, hashes_differs_since(h, members->list[i].id));
+    if (since == 0)
+        return;
+    v = count_votes(h, since);
+    if (v.same * 2 > v.voters || v.same + v.same_copies == v.voters)
         differences_settle(h->args.differences, DIFFERENCE_CHAIN, h->applied_index);
+    else
+        differences_note(h->args.differences, DIFFERENCE_CHAIN, since);
 }
 
 static void compare_hashes(struct hashes *h)
@@ -183,7 +218,7 @@ static void compare_hashes(struct hashes *h)
                       h->peer_hashes[i].index, hash, h->peer_hashes[i].id, h->peer_hashes[i].hash);
         judge(h);
     }
-    settle_chain(h);
+    judge_votes(h);
 }
 
 static struct proto_fingerprint fingerprint_of(const struct hashes *h, uint64_t id)
@@ -206,7 +241,7 @@ static bool judge_fingerprints(struct hashes *h)
     for (size_t i = 0; i < h->args.members->count && count < ARRAY_LEN(voters); i++) {
         const struct raftd_member *m = &h->args.members->list[i];
 
-        if (!m->removed && !m->is_learner)
+        if (raftd_member_is_voter(m))
             voters[count++] = (struct fingerprint_report){m->id, hashes_is_copy(h, m->id),
                                                           fingerprint_of(h, m->id)};
     }
@@ -387,11 +422,15 @@ bool hashes_is_copy(const struct hashes *h, uint64_t id)
     return p != NULL ? p->is_copy : id == h->args.self->member_id && h->is_copy;
 }
 
-bool hashes_has_reached(const struct hashes *h, uint64_t id, uint64_t index)
+bool hashes_may_find_majority(const struct hashes *h)
 {
-    const struct peer_hashes *p = find_peer(h, id);
+    uint64_t since = differences_index(h->args.differences, DIFFERENCE_CHAIN);
+    struct votes v = count_votes(h, since);
+    size_t undecided = 0;
 
-    return p != NULL && p->index >= index;
+    for (size_t i = 0; i < v.undecided_count; i++)
+        undecided += peers_is_up(h->args.peers, v.undecided[i]);
+    return (MAX(v.same, v.different) + undecided) * 2 > v.voters;
 }
 
 bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index)
@@ -415,7 +454,7 @@ bool hashes_diverged(const struct hashes *h)
 
 bool hashes_forbid_reads(const struct hashes *h)
 {
-    return h->diverged || differences_exist(h->args.differences);
+    return h->diverged || differences_forbid_reads(h->args.differences);
 }
 
 size_t hashes_list_different(const struct hashes *h, uint64_t *ret_ids)

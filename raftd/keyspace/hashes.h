@@ -53,13 +53,14 @@ uint64_t hashes_confirmed_index(const struct hashes *h);
 bool hashes_is_copy(const struct hashes *h, uint64_t id);
 /* Whether a member's chain was last compared after that index, and was equal to this member's. */
 bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index);
-/* Whether a member has reported a chain at or after that index. */
-bool hashes_has_reached(const struct hashes *h, uint64_t id, uint64_t index);
+/* Whether the connected voters may yet prove to have a majority for one chain. A difference of the
+ * chains must exist (differences.h). */
+bool hashes_may_find_majority(const struct hashes *h);
 /* The first index at which a member's chain was seen to differ; 0: it does not differ. */
 uint64_t hashes_differs_since(const struct hashes *h, uint64_t id);
 /* Whether this member's chain differs from most others. */
 bool hashes_diverged(const struct hashes *h);
-/* Whether it does, or a difference is not settled yet (differences.h). It then refuses linearizable
+/* Whether it does, or no majority has settled a difference in time (differences.h). It then refuses linearizable
  * reads and writes. */
 bool hashes_forbid_reads(const struct hashes *h);
 /* Lists the members whose chain differs from this member's, at most RAFT_MEMBERS_MAX. */

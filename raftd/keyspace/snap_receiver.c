@@ -40,7 +40,6 @@
 
 struct snap_receiver {
     struct snap_receiver_args args;
-    bool has_kept_disputed; /* The last offer was refused for that, which is logged once. */
     enum {
         SNAP_IN_NONE,
         SNAP_IN_RECEIVING,
@@ -52,8 +51,7 @@ struct snap_receiver {
     uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
     uint64_t begun_ms, progress_ms;
     enum peer_comparison comparison; /* of the sender's keyspace */
-    unsigned int differences;        /* likewise */
-    bool keeps_former;               /* the keyspace that the staged one replaces */
+    bool may_have_forked;            /* from the sender's history */
     struct buf meta;                 /* proto_snap_meta */
     struct {
         uint64_t to; /* 0: none */
@@ -161,21 +159,6 @@ static bool is_wanted(const struct snap_receiver *in, uint64_t term, uint64_t in
            index > consensus_status(in->args.consensus)->commit_index;
 }
 
-/* Whether or not it knows of the dispute, this member may be the sender's opponent, and all members
- * would agree once it is a copy. So only a new member or a copy takes a disputed keyspace. */
-static bool keeps_disputed(struct snap_receiver *in, const struct peer_snap_meta *m)
-{
-    bool keeps =
-        m->differences != 0 && !hashes_is_copy(in->args.hashes, in->args.self->member_id) &&
-        (stored_link_is_repairing(in->args.stored) || feed_applied_index(in->args.feed) != 0);
-
-    if (keeps && !in->has_kept_disputed)
-        log_warn(
-            "this member stays behind and takes no snapshot, because the sender's keyspace differs from another member's, and no majority has confirmed the sender's");
-    in->has_kept_disputed = keeps;
-    return keeps;
-}
-
 int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes body)
 {
     struct proto_snap_meta meta;
@@ -184,7 +167,7 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
 
     if (peer_snap_meta_decode(body, &m) != 0 || !meta_valid(in, m.meta, &meta))
         return -EBADMSG;
-    if (!is_wanted(in, m.term, meta.index) || keeps_disputed(in, &m)) {
+    if (!is_wanted(in, m.term, meta.index)) {
         tell_end(in, from, m.transfer_id, 0, OUT_TOO_MANY_REQUESTS);
         return 0;
     }
@@ -198,7 +181,6 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
     in->term = m.term;
     in->index = meta.index;
     in->comparison = m.comparison;
-    in->differences = m.differences;
     in->begun_ms = in->progress_ms = self_now_ms(in->args.self);
     transfers_begin(in->args.transfers, from, TRANSFER_RECEIVE);
     buf_clear(&in->meta);
@@ -308,11 +290,10 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         in_fail(in, OUT_MALFORMED, "malformed meta data");
         return 0;
     }
-    differences_note_all(in->args.differences, in->differences, in->index);
     in->state = SNAP_IN_STAGED;
     snapshot = (struct raft_snapshot){.index = meta.index, .term = meta.term};
     raftd_members_conf(&members, &snapshot.conf);
-    in->keeps_former = may_have_forked(in, &members, &snapshot.conf);
+    in->may_have_forked = may_have_forked(in, &members, &snapshot.conf);
     for (size_t i = 0; i < members.count; i++)
         if (members.list[i].removed)
             revocations_note_removal(in->args.revocations, members.list[i].id);
@@ -339,28 +320,36 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
              meta.index, in->from);
     in->snapshots_received++;
     tell_end(in, in->from, in->remote_id, meta.index, OUT_OK);
+    hashes_reset(in->args.hashes);
+    differences_settle_all(in->args.differences, UINT64_MAX);
     feed_on_snapshot(in->args.feed, &meta);
     in_clear(in, true); /* `meta` points into the buffer that this clears. */
     return true;
 }
 
+/* Returns "" if the former keyspace may be deleted. A repair keeps it anyway. */
+static const char *why_keep_former(const struct snap_receiver *in)
+{
+    if (in->may_have_forked)
+        return "the voters have changed while this member was behind. If removed members have run with old "
+               "data meanwhile, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
+    if (stored_link_is_repairing(in->args.stored))
+        return "";
+    if (differences_exist(in->args.differences))
+        return "it was found to differ from another member's, and no majority had decided. It may be the "
+               "right one (docs/repair.md). Otherwise delete it";
+    if (in->snapshots_received == 0 && in->comparison != PEER_COMPARISON_DONE &&
+        in->args.began_with_original(in->args.user))
+        return "neither it nor the received one has been compared since the upgrade. If the members differed "
+               "before, it may be the right one (docs/repair.md). Otherwise delete it";
+    return "";
+}
+
 static void activate(struct snap_receiver *in)
 {
-    static const char why_keep[] =
-        "the voters have changed while this member was behind. If removed members have run with old "
-        "data meanwhile, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
-    static const char why_keep_original[] =
-        "neither it nor the received one has been compared since the upgrade. If the members differed "
-        "before, it may be the right one (docs/repair.md). Otherwise delete it";
-    bool keeps_original = in->snapshots_received == 0 && in->comparison != PEER_COMPARISON_DONE &&
-                          !stored_link_is_repairing(in->args.stored) &&
-                          in->args.began_with_original(in->args.user);
-
     in->state = SNAP_IN_ACTIVATING;
     stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id,
-                     bytes_str(in->keeps_former ? why_keep
-                               : keeps_original ? why_keep_original
-                                                : ""));
+                     bytes_str(why_keep_former(in)));
 }
 
 void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s)

@@ -34,7 +34,7 @@ struct snap_receiver_args {
     struct feed *feed;
     struct transfers *transfers;
     struct differences *differences;
-    const struct hashes *hashes;
+    struct hashes *hashes;
     struct revocations *revocations;
     const struct raftd_members *members;
     /* Called before a keyspace can be activated. A negative errno drops it. */

@@ -39,6 +39,7 @@ struct snap_sender {
     struct list queue;    /* only the first transfer can be started */
     struct list received; /* finished transfers whose follower has not caught up yet */
     uint64_t paused_until_ms;
+    bool is_withholding; /* which is logged once */
     uint64_t snapshots_sent;
 };
 
@@ -79,12 +80,27 @@ static struct outgoing *out_by_id(struct snap_sender *s, uint64_t transfer_id)
     return out != NULL && out->started && out->transfer_id == transfer_id ? out : NULL;
 }
 
+/* Whether or not it knows of the difference, the receiver may be the member that is right, and all
+ * members would agree once it is a copy. */
+static bool withholds(struct snap_sender *s, const struct outgoing *out)
+{
+    bool differs = differences_exist(s->args.differences);
+
+    if (differs && !s->is_withholding)
+        log_warn(
+            "member %016" PRIx64
+            " has to wait for its snapshot, because this member's keyspace differs from another's, and no majority has confirmed it",
+            out->peer_id);
+    s->is_withholding = differs;
+    return differs;
+}
+
 static void out_start(struct snap_sender *s)
 {
     struct outgoing *out = out_first(s);
 
     if (out == NULL || out->started || !stored_link_is_up(s->args.stored) ||
-        self_now_ms(s->args.self) < s->paused_until_ms)
+        self_now_ms(s->args.self) < s->paused_until_ms || withholds(s, out))
         return;
     out->transfer_id = transfers_new_id(s->args.transfers);
     if (!stored_link_send(s->args.stored, PROTO_SNAP_SEND, out->transfer_id, BYTES_EMPTY))
@@ -211,18 +227,18 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
         return -EBADMSG;
     }
     out->index = meta.index;
-    b = peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_META);
+    /* Only the main connection tells which fields the receiver knows. */
+    b = peers_is_up(s->args.peers, out->peer_id)
+            ? peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_META)
+            : NULL;
     if (b == NULL) {
         out_abort(s, out, "not connected");
         return 0;
     }
     m = (struct peer_snap_meta){
         .transfer_id = out->transfer_id, .term = out->term, .meta = f->body};
-    if (peers_is_up(s->args.peers, out->peer_id) &&
-        !peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES)) {
+    if (!peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES))
         m.comparison = s->args.get_comparison(s->args.user);
-        m.differences = differences_kinds(s->args.differences);
-    }
     peer_snap_meta_encode(b, &m);
     peers_end(s->args.peers);
     return 0;
@@ -235,6 +251,10 @@ void snap_sender_on_chunk(struct snap_sender *s, const struct ipc_frame *f)
 
     if (out == NULL)
         return;
+    if (withholds(s, out)) {
+        out_abort(s, out, "the keyspaces were found to differ");
+        return;
+    }
     b = peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_CHUNK);
     if (b == NULL) {
         out_abort(s, out, "the connection broke");

@@ -1,6 +1,6 @@
 /*
  * Relays the leader's keyspace from its stored to a follower that the log no longer reaches. One
- * transfer runs at a time, and the others wait.
+ * transfer runs at a time, and the others wait. All wait while the keyspace has a difference (differences.h).
  *
  * Functions with an int result return 0, or -EBADMSG if the frame is malformed.
  */

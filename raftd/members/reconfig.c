@@ -8,11 +8,6 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/members/table.h"
 
-static bool is_voter(const struct raftd_member *m)
-{
-    return !m->removed && !m->is_learner;
-}
-
 /* A member has started if it has published its name. A running member counts too, because its
  * name reaches this table a moment after it begins to serve clients. */
 static bool is_started(const struct reconfig_view *v, const struct raftd_member *m)
@@ -30,7 +25,7 @@ static struct count count_voters(const struct reconfig_view *v, uint64_t except)
     struct count n = {0};
 
     for (size_t i = 0; i < m->count; i++) {
-        if (!is_voter(&m->list[i]) || m->list[i].id == except)
+        if (!raftd_member_is_voter(&m->list[i]) || m->list[i].id == except)
             continue;
         n.voters++;
         n.started += is_started(v, &m->list[i]);
@@ -61,7 +56,7 @@ static size_t count_able(const struct reconfig_view *v, uint64_t except, enum me
     for (size_t i = 0; i < v->members->count; i++) {
         const struct raftd_member *m = &v->members->list[i];
 
-        able += is_voter(m) && m->id != except && counts_of(v, m->id) >= least &&
+        able += raftd_member_is_voter(m) && m->id != except && counts_of(v, m->id) >= least &&
                 (!steady || m->id == v->self || v->connected(v->user, m->id));
     }
     return able;
@@ -104,7 +99,7 @@ static int may_remove(const struct reconfig_view *v, uint64_t id)
 
 static bool is_absent_voter(const struct reconfig_view *v, const struct raftd_member *m)
 {
-    return is_voter(m) && m->id != v->self && counts_of(v, m->id) == MEMBER_COUNTS_NOT;
+    return raftd_member_is_voter(m) && m->id != v->self && counts_of(v, m->id) == MEMBER_COUNTS_NOT;
 }
 
 /* The voters that could return without anything later than the table of that version. */
@@ -141,7 +136,8 @@ uint64_t reconfig_find_fork_risk(const struct reconfig_view *v, uint64_t id)
     uint64_t oldest = 0;
     bool is_risky = false;
 
-    if (!v->strict || v->known_version == NULL || leaving == NULL || !is_voter(leaving))
+    if (!v->strict || v->known_version == NULL || leaving == NULL ||
+        !raftd_member_is_voter(leaving))
         return 0;
     for (const struct raftd_member *m = v->members->list; m != end; m++) {
         uint64_t version, affected;
@@ -178,7 +174,7 @@ static bool removes_last_keyspace(const struct reconfig_view *v, uint64_t id)
     for (size_t i = 0; i < v->members->count; i++) {
         const struct raftd_member *m = &v->members->list[i];
 
-        if (!is_voter(m) || m->id == id)
+        if (!raftd_member_is_voter(m) || m->id == id)
             continue;
         if (!member_is_under_repair(v->state(v->user, m->id)) || SIM_BUG(REPAIRING_COUNTS))
             return false;

@@ -41,11 +41,6 @@ static const struct raftd_member *predecessor_of(const struct raftd_members *mem
     return NULL;
 }
 
-static bool is_voter(const struct raftd_member *m)
-{
-    return !m->removed && !m->is_learner;
-}
-
 static bool is_there(const struct replacement_view *v, uint64_t id)
 {
     return v->health(v->user, id).away_ms == 0;
@@ -66,8 +61,8 @@ static bool may_change(const struct replacement_view *v)
     for (size_t i = 0; i < v->members->count; i++) {
         const struct raftd_member *m = &v->members->list[i];
 
-        voters += is_voter(m);
-        there += is_voter(m) && is_there(v, m->id);
+        voters += raftd_member_is_voter(m);
+        there += raftd_member_is_voter(m) && is_there(v, m->id);
     }
     return voters > 1 && there > voters / 2;
 }
@@ -131,7 +126,8 @@ struct replacement_step replacement_next(const struct replacement_view *v)
         const struct raftd_member *m = &members->list[i];
 
         /* An operator who promotes the successor by hand also decides about the lost member. */
-        if (!is_voter(m) || !is_lost(v, m) || replacement_has_successor(members, m->id))
+        if (!raftd_member_is_voter(m) || !is_lost(v, m) ||
+            replacement_has_successor(members, m->id))
             continue;
         /* The search continues, because the member that is in the way can be replaced first. */
         if (risks_fork(v, m->id))

@@ -26,6 +26,11 @@ struct raftd_members {
     size_t count;
 };
 
+static inline bool raftd_member_is_voter(const struct raftd_member *m)
+{
+    return m != NULL && !m->removed && !m->is_learner;
+}
+
 void raftd_members_fini(struct raftd_members *m);
 /* Appends the list in the form that etcd gives to proxies at the peer port. */
 void raftd_members_json(const struct raftd_members *m, struct buf *out);

@@ -237,8 +237,8 @@ void peer_snap_meta_encode(struct buf *b, const struct peer_snap_meta *m)
     wire_put_u64(b, m->transfer_id);
     wire_put_u64(b, m->term);
     wire_put_bytes(b, m->meta);
-    if (m->comparison != PEER_COMPARISON_DUE || m->differences != 0)
-        wire_put_u8(b, (uint8_t)(m->differences << 2 | m->comparison));
+    if (m->comparison != PEER_COMPARISON_DUE)
+        wire_put_u8(b, (uint8_t)m->comparison);
 }
 
 int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret)
@@ -249,10 +249,9 @@ int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret)
     ret->transfer_id = wire_get_u64(&r);
     ret->term = wire_get_u64(&r);
     ret->meta = wire_get_bytes(&r);
-    if (r.pos < r.end && (state = wire_get_u8(&r)) == 0)
+    if (r.pos < r.end && ((state = wire_get_u8(&r)) == 0 || state > PEER_COMPARISON_DONE))
         return -EBADMSG;
-    ret->comparison = (enum peer_comparison)(state & 3);
-    ret->differences = state >> 2;
+    ret->comparison = (enum peer_comparison)state;
     return wire_reader_done(&r);
 }
 

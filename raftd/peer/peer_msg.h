@@ -163,10 +163,8 @@ enum peer_comparison {
 struct peer_snap_meta {
     uint64_t transfer_id, term; /* the leader's term; 0: the response to a PEER_FETCH */
     struct bytes meta;          /* proto_snap_meta */
-    /* These share a byte. It is left out if it is 0, as it must be for a member without
-     * PEER_HEADER_KNOWS_RESERVED_LEASES. */
-    enum peer_comparison comparison; /* the lowest two bits */
-    unsigned int differences;        /* the kinds of raftd/keyspace/differences.h */
+    /* Left out if 0, as it must be for a member without PEER_HEADER_KNOWS_RESERVED_LEASES. */
+    enum peer_comparison comparison;
 };
 void peer_snap_meta_encode(struct buf *b, const struct peer_snap_meta *m);
 int peer_snap_meta_decode(struct bytes body, struct peer_snap_meta *ret);

@@ -19,7 +19,6 @@
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/table.h"
-#include "raftd/peer/peers.h"
 #include "raftd/repair/condition.h"
 #include "raftd/repair/history.h"
 #include "raftd/repair/refetch.h"
@@ -76,58 +75,16 @@ static bool chain_is_outvoted(const struct divergence *d)
     return is_majority(d, confirmed);
 }
 
-enum contest {
-    CONTEST_NONE,
-    CONTEST_OPEN, /* The connected voters may still prove to have a majority for one chain. */
-    CONTEST_TIED,
-};
-
-static bool is_voter(const struct raftd_member *m)
-{
-    return m != NULL && !m->removed && !m->is_learner;
-}
-
-/* There is a contest if a voter differs, and no majority of the voters has had this member's chain
- * since. Copies do not count. Neither do learners, so that they cannot stop voters that agree. */
-static enum contest judge_contest(const struct divergence *d, uint64_t *ret_since)
-{
-    const struct hashes *h = d->args.hashes;
-    const struct raftd_members *members = d->args.members;
-    uint64_t self = d->args.self->member_id, since = 0;
-    size_t voters = 0, same = 0, different = 0, undecided = 0;
-
-    for (const struct raftd_member *m = members->list; m != members->list + members->count; m++)
-        if (is_voter(m))
-            since = MAX(since, hashes_differs_since(h, m->id));
-    *ret_since = since;
-    if (since == 0 || !is_voter(raftd_members_find(members, self)))
-        return CONTEST_NONE;
-    for (const struct raftd_member *m = members->list; m != members->list + members->count; m++) {
-        voters += is_voter(m);
-        if (!is_voter(m) || hashes_is_copy(h, m->id))
-            continue;
-        if (m->id == self || hashes_chain_agrees(h, m->id, since - 1))
-            same++;
-        else if (hashes_differs_since(h, m->id) != 0)
-            different++;
-        else
-            undecided += peers_is_up(d->args.peers, m->id) && hashes_has_reached(h, m->id, since);
-    }
-    if (same * 2 > voters)
-        return CONTEST_NONE;
-    return (MAX(same, different) + undecided) * 2 > voters ? CONTEST_OPEN : CONTEST_TIED;
-}
-
 /* A member that awaits its comparison serves nothing anyway, and after a migration that is reported. */
 static void judge_tie(struct divergence *d)
 {
+    const struct raftd_member *self = raftd_members_find(d->args.members, d->args.self->member_id);
     enum peer_comparison progress = comparison_progress(d->args.comparison);
-    uint64_t now = self_now_ms(d->args.self), since;
-    enum contest contest = judge_contest(d, &since);
-    bool is_patient = contest == CONTEST_OPEN && progress != PEER_COMPARISON_RESTORED;
+    uint64_t now = self_now_ms(d->args.self);
+    bool is_patient;
 
-    differences_suspect(d->args.differences, contest != CONTEST_NONE ? since : 0);
-    if (contest == CONTEST_NONE || progress == PEER_COMPARISON_MIGRATED ||
+    if (differences_index(d->args.differences, DIFFERENCE_CHAIN) == 0 ||
+        !raftd_member_is_voter(self) || progress == PEER_COMPARISON_MIGRATED ||
         (!d->is_tie_reported && chain_is_outvoted(d))) {
         d->tie_ms = 0;
         d->is_tie_reported = d->must_raise = false;
@@ -135,9 +92,10 @@ static void judge_tie(struct divergence *d)
     }
     if (d->tie_ms == 0)
         d->tie_ms = now;
+    is_patient = progress != PEER_COMPARISON_RESTORED && hashes_may_find_majority(d->args.hashes);
     if (!d->is_tie_reported && now - d->tie_ms < (is_patient ? OPEN_CONTEST_MS : TIE_MS))
         return;
-    differences_note(d->args.differences, DIFFERENCE_CHAIN, since);
+    differences_refuse(d->args.differences, DIFFERENCE_CHAIN);
     if (d->is_tie_reported)
         return;
     d->is_tie_reported = true;
@@ -163,8 +121,7 @@ static bool fingerprint_is_outranked(const struct divergence *d)
     for (size_t i = 0; i < d->args.members->count; i++) {
         const struct raftd_member *m = &d->args.members->list[i];
 
-        if (!m->removed && !m->is_learner &&
-            condition_of(d->args.condition, m->id) != CONDITION_HEALTHY)
+        if (raftd_member_is_voter(m) && condition_of(d->args.condition, m->id) != CONDITION_HEALTHY)
             return false;
     }
     return hashes_yield_to_reference(d->args.hashes);

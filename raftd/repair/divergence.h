@@ -13,7 +13,6 @@ struct consensus;
 struct differences;
 struct divergence;
 struct hashes;
-struct peers;
 struct proposer;
 struct raft_entry;
 struct raftd_members;
@@ -27,7 +26,6 @@ struct divergence_args {
     const struct raftd_members *members;
     struct stored_link *stored;
     const struct consensus *consensus;
-    struct peers *peers;
     struct hashes *hashes;
     struct differences *differences;
     struct proposer *proposer;

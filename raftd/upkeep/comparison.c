@@ -43,6 +43,7 @@ struct comparison {
     uint64_t agreed_ms;      /* since when a majority with the copies has agreed; 0: none has */
     uint64_t paused_ms;      /* when the pause before the next proposal began */
     unsigned int attempts;
+    uint64_t unsettled_ms;  /* since when the contents have had a difference; 0: they have none */
     uint64_t dispute_ms;    /* since when the fingerprints have been disputed; 0: they are not */
     uint64_t dispute_index; /* The dispute is reported if it lasts up to this entry. */
     bool is_dispute_reported;
@@ -207,20 +208,18 @@ enum peer_comparison comparison_progress(const struct comparison *c)
 
 /* ---- acting ---- */
 
-/* A copy inherits its source's comparison, unless this member awaits one already. */
+/* A copy serves only when its source would, and when this member would have. */
 int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint64_t index)
 {
     bool is_restored = c->is_awaited ? c->is_restored : senders == PEER_COMPARISON_RESTORED;
-    bool is_awaited = c->is_awaited || senders != PEER_COMPARISON_DUE;
-    const char *text = !is_awaited ? "" : is_restored ? UNCOMPARED_RESTORE : UNCOMPARED_MIGRATION;
+    bool is_awaited = c->is_awaited || is_restored || senders == PEER_COMPARISON_MIGRATED;
+    const char *text = is_restored ? UNCOMPARED_RESTORE : UNCOMPARED_MIGRATION;
     bool sync = !c->args.self->conf->unsafe_no_fsync;
     int r;
 
     c->replaced_index = index - 1;
-    if (senders == PEER_COMPARISON_DONE)
-        return 0;
     r = finding_write(c->args.member_dir, DATA_COPIED, "", sync);
-    if (r == 0 && comparison_progress(c) != senders && !c->is_awaited)
+    if (r == 0 && is_awaited && !c->is_awaited)
         r = atomic_file_write(c->path, bytes_str(text), 0600, sync);
     if (r != 0) {
         log_error("cannot write to %s: %s", c->args.member_dir, strerror(-r));
@@ -304,7 +303,7 @@ static void report_no_majority(struct comparison *c, struct tally t, uint64_t in
     c->reported_index = index;
     log_error(
         "as of entry %" PRIu64 ", only %zu of %zu members have the contents of this one, and "
-        "no majority has others; copies of an unconfirmed member do not count. %s start the "
+        "no majority has others; unconfirmed copies do not count. %s start the "
         "member whose data is right with force-new-cluster, disarm any CORRUPT alarm, and replace the others",
         index, t.same - t.copies, t.members,
         t.up < t.members ? "Start the missing members, or" : "Stop all members,");
@@ -333,12 +332,12 @@ static void report_dispute(struct comparison *c)
         return;
     c->is_dispute_reported = true;
     differences_note(c->args.differences, DIFFERENCE_FINGERPRINT, index);
-    log_error(
-        "as of entry %" PRIu64 ", the voters differ in their permissions, leases or other "
-        "metadata, and no majority agrees; copies of an unconfirmed member do not count. Stop "
-        "all members, start the member whose data is right with force-new-cluster, disarm "
-        "the alarm, and replace the others",
-        index);
+    differences_refuse(c->args.differences, DIFFERENCE_FINGERPRINT);
+    log_error("as of entry %" PRIu64 ", the voters differ in their permissions, leases or other "
+              "metadata, and no majority agrees; unconfirmed copies do not count. Stop "
+              "all members, start the member whose data is right with force-new-cluster, disarm "
+              "the alarm, and replace the others",
+              index);
     corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
 
@@ -347,12 +346,16 @@ static bool is_unsettled(const struct comparison *c)
     return differences_index(c->args.differences, DIFFERENCE_CONTENTS) != 0;
 }
 
-/* Learners cannot stop voters that agree. Nor does another member's comparison stop a confirmed one,
- * unless the operator has asked for checks: it is that member which then does not serve. */
+/* Learners cannot stop voters that agree. Nor does another member's comparison stop a confirmed one while
+ * an absent voter may decide, unless the operator has asked for checks: it is that member which then
+ * does not serve. A member that is connected may be under repair, and is not awaited for long. */
 static void judge_difference(struct comparison *c, struct proto_contents own)
 {
+    uint64_t now = self_now_ms(c->args.self);
     struct tally t;
 
+    if (!is_unsettled(c))
+        c->unsettled_ms = 0;
     if (own.hash == 0 || own.index <= MAX(c->replaced_index, c->backed_index))
         return;
     t = count(c, own);
@@ -360,10 +363,18 @@ static void judge_difference(struct comparison *c, struct proto_contents own)
         without_copies(t).same_voters * 2 > t.voters) {
         c->backed_index = own.index;
         differences_settle(c->args.differences, DIFFERENCE_CONTENTS, own.index);
-    } else if ((c->is_due || c->args.self->conf->corrupt_check_ns != 0) && !is_unsettled(c) &&
-               t.different_voters > 0 && t.answered == t.up && !comparison_is_lost(c)) {
-        differences_note(c->args.differences, DIFFERENCE_CONTENTS, own.index);
+        return;
     }
+    if (t.different_voters > 0 && !is_unsettled(c) &&
+        (c->is_due || c->args.self->conf->corrupt_check_ns != 0 ||
+         t.same_voters + t.different_voters == t.voters))
+        differences_note(c->args.differences, DIFFERENCE_CONTENTS, own.index);
+    if (!is_unsettled(c) || comparison_is_lost(c))
+        return;
+    if (c->unsettled_ms == 0)
+        c->unsettled_ms = now;
+    if (t.answered == t.up || (t.reading == 0 && now - c->unsettled_ms >= BACKGROUND_PAUSE_MS))
+        differences_refuse(c->args.differences, DIFFERENCE_CONTENTS);
 }
 
 /* Another entry would make the members that are reading start over. Any member proposes, because the

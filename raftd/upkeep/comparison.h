@@ -1,11 +1,12 @@
 /*
- * Has the members compare their contents until a majority confirms this member's, in the two cases
+ * Has the members compare their contents until a majority confirms this member's, in the cases
  * where keyspaces can differ although their chain hashes are equal (lib/datadir/uncompared.h):
  *
  * - After a migration. Each member has converted its own database and replays another part of etcd's
  *   log, and etcd's members may have differed already. The member serves nothing meanwhile.
  * - After an earlier release has run, here or on a connected member (stored/kv/kv_orphans.h). The member
  *   has served that keyspace before, so this runs in the background, once all members are upgraded.
+ * - After the keyspace was received from another member. This runs in the background too.
  *
  * Members that were restored together also serve nothing at first, since each may have got another
  * file. They wait only for a majority with their chain hash.
@@ -14,7 +15,7 @@
  * from a voter while no majority decides, here or in the leader's periodic check, notes that
  * (keyspace/differences.h), and has the members compare until a majority has its contents.
  *
- * A keyspace that was received from an unconfirmed member is a copy, and agrees with its source whether
+ * A received keyspace is a copy until it is confirmed, and agrees with its source whether
  * or not that is right. So copies count for no majority, and only the agreement of all members confirms
  * one that lacks a majority. If the members that respond agree, and are a majority with the copies, they
  * serve and leave the comparison to the background.
@@ -57,7 +58,7 @@ void comparison_free(struct comparison *c);
 /* To be called at each tick, and in each turn while it is awaited. `start_index` is the publisher's. */
 void comparison_run(struct comparison *c, uint64_t start_index);
 enum peer_comparison comparison_progress(const struct comparison *c);
-/* To be called before a received keyspace is activated. It blocks to mark a copy, and returns 0 or a
+/* To be called before a received keyspace is activated. It blocks to mark the copy, and returns 0 or a
  * negative errno. */
 int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint64_t index);
 /* Whether the keyspace at the start was this member's own, had served, and has not been confirmed. */

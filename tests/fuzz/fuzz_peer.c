@@ -189,7 +189,7 @@ static void seed(struct fuzz_corpus *c)
     end(c, &b, at);
     begin(&b, PEER_SNAP_META, &at);
     peer_snap_meta_encode(&b,
-                          &(struct peer_snap_meta){1, 2, buf_bytes(&meta), PEER_COMPARISON_DUE, 1});
+                          &(struct peer_snap_meta){1, 2, buf_bytes(&meta), PEER_COMPARISON_DONE});
     end(c, &b, at);
     begin(&b, PEER_SNAP_CHUNK, &at);
     wire_put_u64(&b, 1);

@@ -520,7 +520,10 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
                     member.stop()
                     member.start()
             other.start()
-        lagging.wait_log("takes no snapshot" if case == "disputed" else "the keyspace is now at index")
+        if case == "disputed":
+            until("the snapshot is withheld", lambda: "has to wait for its snapshot" in source.log() + other.log())
+        else:
+            lagging.wait_log("the keyspace is now at index")
         if case == "equal":
             expect("the value at the last member", until("a response", lambda: value(other), despite=RpcError), expected)
             until("all are confirmed", lambda: not any(map(is_marked, cluster.members)), 60)

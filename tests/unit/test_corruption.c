@@ -125,6 +125,30 @@ Test(corruption, divergence_ends_with_the_last_member_that_differs)
     cr_assert_eq(rmdir(dir), 0);
 }
 
+Test(corruption, a_difference_outlasts_the_other_keyspace)
+{
+    struct raftd_member list[] = {{.id = 1}, {.id = 2}, {.id = 3}};
+    const struct raftd_members members = {list, ARRAY_LEN(list)};
+    const struct raftd_conf conf = {0};
+    const struct raftd_self self = {.conf = &conf, .member_id = 1};
+    char dir[] = "/tmp/conclave-differences-XXXXXX";
+    struct differences *d = differences_new(mkdtemp(dir), false);
+    struct hashes *h =
+        hashes_new(&(struct hashes_args){.self = &self, .members = &members, .differences = d});
+
+    hashes_note_chain(h, INDEX, 'A');
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'B'});
+    cr_assert(differences_exist(d), "from the first sight");
+    hashes_forget(h, 2);
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'A', .is_copy = true});
+    cr_assert(differences_exist(d));
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'A'});
+    cr_assert_not(differences_exist(d));
+    hashes_free(h);
+    differences_free(d);
+    cr_assert_eq(rmdir(dir), 0);
+}
+
 Test(corruption, a_difference_outlasts_a_failed_write_and_a_restart)
 {
     struct raftd_member list[] = {{.id = 1}, {.id = 2}, {.id = 3}, {.id = 4, .is_learner = true}};
@@ -137,7 +161,7 @@ Test(corruption, a_difference_outlasts_a_failed_write_and_a_restart)
 
     cr_assert_eq(rmdir(dir), 0);
     differences_note(d, DIFFERENCE_CHAIN, INDEX);
-    cr_assert(differences_exist(d));
+    cr_assert_not(differences_forbid_reads(d), "a majority may yet decide");
     cr_assert_eq(mkdir(dir, 0700), 0);
     differences_retry(d);
     differences_free(d);

@@ -147,7 +147,7 @@ def test_identity_restore_leaves_a_member_out(target):
 
 @options(cases=["restored", "joined"], not_on_etcd=NOT_ETCD)
 def test_identity_restore_from_different_files(third, target):
-    """The files have equal revisions and counts, so the members are in one incarnation. A third member that joins has only a copy."""
+    """The files have equal revisions and counts, so the members are in one incarnation. A third member that joins gets no copy."""
     def value(member, timeout):
         with member.client(wait_for_ready=True) as client:
             read = pb.RangeRequest(key=b"key", serializable=True)
@@ -175,8 +175,7 @@ def test_identity_restore_from_different_files(third, target):
             shutil.rmtree(second.data_dir)
             second.state = "existing"
             second.start()
-            second.wait_log("the keyspace is now at index")
-            logs(second, "has chain hash")
+            until("the snapshot is withheld", lambda: "has to wait for its snapshot" in odd.log() + first.log())
             for m in cluster.members:
                 expect(f"a read at {m} fails", error_of(value, m, 1) is not None)
             expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
@@ -185,8 +184,7 @@ def test_identity_restore_from_different_files(third, target):
         for m in odd, first, second:
             expect(f"the first response of {m}", until("a response", lambda m=m: value(m, 5), 60, despite=RpcError), b"right")
         expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
-        for m in cluster.members:
-            expect("the mark of the comparison", os.path.exists(f"{m.data_dir}/member/uncompared"), False)
+        until("all are confirmed", lambda: not any(os.path.exists(f"{m.data_dir}/member/uncompared") for m in cluster.members), 60)
 
 
 @options(not_on_etcd=NOT_ETCD)

@@ -12,7 +12,7 @@ from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
 from tests import lib
 from tests.cluster.shared.damage import KEYS, damage, flip, put_keys
-from tests.cluster.shared.divergence import refuses_reads
+from tests.cluster.shared.divergence import change_on_disk, make_chains_differ, refuses_reads
 from tests.cluster.shared.logins import ctl as conclavectl
 from tests.cluster.shared.membership import add_member, ctl, ids
 from tests.cluster.shared.v2 import Keys
@@ -24,43 +24,6 @@ from tests.lib.wire.protobuf import msg
 
 CHECKED = re.compile(r"compared what (\d) of \d members hold as of entry \d+: (\d) differ")
 FLAGS = ["--experimental-corrupt-check-time", "1s"]
-
-# ---- LevelDB's log: blocks of 32 KiB with chunks {masked CRC-32C, length, type, bytes} ----
-
-BLOCK, HEAD = 32768, 7
-
-
-def masked_crc32c(data):
-    crc = 0xffffffff
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82f63b78 if crc & 1 else 0)
-    crc ^= 0xffffffff
-    return ((crc >> 15 | crc << 17) + 0xa282ead8) & 0xffffffff
-
-
-def change_on_disk(member, old, new):
-    """Of a member that is stopped: other bytes of the same length, and the checksum that fits."""
-    changed = 0
-    for path in glob.glob(os.path.join(member.data_dir, "member", "db", "*.log")):
-        with open(path, "r+b") as f:
-            data = f.read()
-            at = 0
-            while at + HEAD <= len(data):
-                if BLOCK - at % BLOCK < HEAD:
-                    at += BLOCK - at % BLOCK
-                    continue
-                end = at + HEAD + int.from_bytes(data[at + 4:at + 6], "little")
-                chunk = data[at + 6:end]
-                if old in chunk:
-                    chunk = chunk.replace(old, new)
-                    f.seek(at)
-                    f.write(masked_crc32c(chunk).to_bytes(4, "little") + data[at + 4:at + 6] + chunk)
-                    changed += 1
-                at = end
-    if changed == 0:
-        raise Failure(f"{old} is nowhere in {member.name}'s LevelDB")
 
 
 def comparisons(cluster):
@@ -194,69 +157,6 @@ def test_member_that_differs_from_a_healthy_one_gets_no_clients() -> None:
         cluster.links.reconnect()
         until("the repair", lambda: "repair 1 of this member is complete" in odd.log(), 60)
         odd.wait_state("serving")
-
-
-@options(not_on_etcd="about LevelDB")
-def test_undecided_contents_replace_no_keyspace() -> None:
-    """The member that differs is down, so the one that lags cannot find the difference itself."""
-    with lib.Cluster(3, [*FLAGS, "--snapshot-count=10", "--snapshot-catchup-entries=5"]).start() as cluster:
-        source, odd, lagging = cluster.members
-        lagging.stop()
-        with source.client(wait_for_ready=True) as client:
-            until("a write", lambda: client.put("first"), 60, despite=lib.RpcError)
-            for _ in range(50):
-                client.put("filler")
-        Keys(odd).do("PUT", "/key", {"value": "the right value"})
-        odd.stop()
-        change_on_disk(odd, b"the right value", b"the wrong value")
-        odd.start()
-        until("both refuse reads", lambda: refuses_reads(source) and refuses_reads(odd), 60, pause_s=0.5)
-        until("the log is compacted", lambda: any(int(n) > 30 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
-        odd.stop()
-        lagging.start()
-        lagging.wait_log("takes no snapshot")
-        expect("whether it has a copy", "the keyspace is now at index" in lagging.log(), False)
-        expect("the source refuses", refuses_reads(source))
-
-
-def make_chains_differ(right, odd) -> None:
-    """Returns once both have seen the difference, which nothing compares before."""
-    role = msg((1, "the right role"))  # No digest covers it.
-    with right.client(wait_for_ready=True) as client, odd.client(wait_for_ready=True) as other:
-        until("a write", lambda: client.put("before"), 60, despite=lib.RpcError)
-        client.call("Auth/RoleAdd", role)
-        client.put("after")
-        until("it has the role", lambda: other.call("KV/Range", pb.RangeRequest(key=b"after", serializable=True), pb.RangeResponse).kvs)
-        odd.stop()
-        change_on_disk(odd, b"the right role", b"the wrong role")
-        odd.start()
-        odd.wait_state("serving", "learner")
-        client.call("Auth/RoleDelete", role)
-    until("both see the difference", lambda: all("has chain hash" in member.log() for member in (right, odd)))
-
-
-@options(not_on_etcd="about LevelDB")
-def test_copy_does_not_decide_a_difference_that_was_just_found() -> None:
-    """The other member stops before either of the two refuses requests."""
-    with lib.Cluster(3, ["--snapshot-count=10", "--snapshot-catchup-entries=5"]).start() as cluster:
-        source, other, lagging = cluster.members
-        lagging.stop()
-        with source.client(wait_for_ready=True) as client:
-            until("a write", lambda: client.put("first"), 60, despite=lib.RpcError)
-            for _ in range(50):
-                client.put("filler")
-        until("the log is compacted", lambda: any(int(n) > 30 for n in re.findall(r"the log begins at (\d+)", source.log())), 60)
-        make_chains_differ(source, other)
-        until("both would remember that after a restart", lambda: all(os.path.exists(f"{m.data_dir}/member/differs") for m in (source, other)))
-        other.crash()
-        lagging.start()
-        lagging.wait_log("takes no snapshot")
-        until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
-        other.lose_wal()
-        other.start()
-        other.wait_log("waiting for")
-        lib.throughout("nobody copies the source", lambda: not any("the keyspace is now at index" in m.log() for m in (other, lagging)), 5, 0.5)
-        expect("the source's mark", os.path.exists(f"{source.data_dir}/member/differs"), True)
 
 
 @options(network=True, not_on_etcd="about LevelDB")

@@ -1,0 +1,145 @@
+"""A keyspace that a member has received decides no difference, and replaces none that may be right."""
+
+import glob
+import os
+import re
+
+from tests import lib
+from tests.cluster.shared.divergence import change_on_disk, make_chains_differ, refuses_reads
+from tests.cluster.shared.membership import ctl
+from tests.cluster.shared.v2 import Keys
+from tests.lib import expect, options, until
+from tests.lib.wire.protobuf import msg
+
+SHORT_LOG = ["--snapshot-count=60", "--snapshot-catchup-entries=50"]
+COPIED = "the keyspace is now at index"
+
+
+def has_mark(member, name):
+    return os.path.exists(f"{member.data_dir}/member/{name}")
+
+
+def leave_behind(lagging, *others):
+    """Stops it, and writes until it needs a snapshot, whichever of the others leads."""
+    def log_start(member):
+        return max(map(int, re.findall(r"the log begins at (\d+)", member.log())), default=0)
+
+    if lagging.is_running:
+        lagging.stop()
+    with others[0].client(wait_for_ready=True) as client:
+        def write():
+            for _ in range(20):
+                client.put("filler")
+            return all(log_start(member) > 60 for member in others)
+
+        until("the logs are compacted", write, 60, despite=lib.RpcError)
+
+
+def wait_withheld(*senders):
+    until("the snapshot is withheld", lambda: any("has to wait for its snapshot" in m.log() for m in senders), 60)
+
+
+def expect_no_repair(cluster):
+    expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+
+
+@options(not_on_etcd="about comparisons of ours")
+def test_copy_is_confirmed_once_all_members_run() -> None:
+    with lib.Cluster(3, SHORT_LOG).start() as cluster:
+        source, absent, lagging = cluster.members
+        leave_behind(lagging, source, absent)
+        absent.stop()
+        lagging.start()
+        lagging.wait_log(COPIED)
+        expect("the copy refuses reads", refuses_reads(lagging), False)
+        expect("its mark", has_mark(lagging, "copied"), True)
+        absent.start()
+        until("it is confirmed", lambda: not has_mark(lagging, "copied"), 60)
+        expect("the alarms", ctl(source, "alarm", "list"), "")
+        expect_no_repair(cluster)
+
+
+@options(cases=["contents", "chain"], not_on_etcd="about LevelDB")
+def test_copy_from_before_the_first_sight_is_no_vote(kind: str) -> None:
+    """The member that is right is down while the wrong one is copied."""
+    role = msg((1, "the right role"))
+    with lib.Cluster(3, SHORT_LOG).start() as cluster:
+        source, right, lagging = cluster.members
+        with source.client() as client:
+            client.call("Auth/RoleAdd", role)
+        Keys(source).do("PUT", "/key", {"value": "the right value"})
+        for member in lagging, source:
+            member.stop()
+        if kind == "chain":
+            change_on_disk(source, b"the right role", b"the wrong role")
+        else:
+            change_on_disk(source, b"the right value", b"the wrong value")
+        source.start()
+        leave_behind(lagging, source, right)
+        right.stop()
+        lagging.start()
+        lagging.wait_log(COPIED)
+        expect("the source refuses reads", refuses_reads(source), False)
+        with source.client() as client:
+            lib.error_of(client.call, "Auth/RoleDelete", role)
+        right.start()
+        for member in cluster.members:
+            until(f"{member} refuses reads", lambda m=member: refuses_reads(m), 60, pause_s=0.5)
+        until("the alarm", lambda: "CORRUPT" in ctl(source, "alarm", "list"), 60)
+        expect_no_repair(cluster)
+        expect("the value of the right member", Keys(right).do("GET", "/key")[1]["node"]["value"], "the right value")
+
+
+@options(not_on_etcd="about LevelDB")
+def test_undecided_contents_replace_no_keyspace() -> None:
+    """The member that differs is down, so the one that lags cannot find the difference itself."""
+    with lib.Cluster(3, ["--experimental-corrupt-check-time=1s", *SHORT_LOG]).start() as cluster:
+        source, odd, lagging = cluster.members
+        leave_behind(lagging, source, odd)
+        Keys(odd).do("PUT", "/key", {"value": "the right value"})
+        odd.stop()
+        change_on_disk(odd, b"the right value", b"the wrong value")
+        odd.start()
+        until("both refuse reads", lambda: refuses_reads(source) and refuses_reads(odd), 60, pause_s=0.5)
+        odd.stop()
+        lagging.start()
+        wait_withheld(source)
+        expect("whether it has a copy", COPIED in lagging.log(), False)
+        expect("the source refuses", refuses_reads(source))
+
+
+@options(not_on_etcd="about LevelDB")
+def test_difference_outlasts_the_keyspace_of_the_other_member() -> None:
+    """That member loses its WAL before either of the two refuses requests."""
+    with lib.Cluster(3, SHORT_LOG).start() as cluster:
+        source, other, lagging = cluster.members
+        leave_behind(lagging, source, other)
+        make_chains_differ(source, other)
+        until("both would remember that after a restart", lambda: all(has_mark(m, "differs") for m in (source, other)))
+        other.crash()
+        other.lose_wal()
+        other.start()
+        lagging.start()
+        wait_withheld(source)
+        until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
+        lib.throughout("nobody copies the source", lambda: COPIED not in other.log() + lagging.log(), 5, 0.5)
+        expect("the source's mark", has_mark(source, "differs"), True)
+
+
+@options(not_on_etcd="about LevelDB")
+def test_snapshot_keeps_a_keyspace_that_differed() -> None:
+    """Its member is too far behind to learn that a majority has decided against it."""
+    with lib.Cluster(3, SHORT_LOG).start() as cluster:
+        source, odd, third = cluster.members
+        third.stop()
+        make_chains_differ(source, odd)
+        until("it would remember that", lambda: has_mark(odd, "differs"))
+        odd.crash()
+        third.start()
+        until("the others serve", lambda: not has_mark(source, "differs") and not refuses_reads(source), 60, pause_s=0.5)
+        leave_behind(odd, source, third)
+        odd.start()
+        odd.wait_log(COPIED)
+        expect("the kept keyspaces", len(glob.glob(f"{odd.data_dir}/member/db.kept-*")), 1)
+        until("it serves", lambda: not refuses_reads(odd), 60, pause_s=0.5)
+        expect("its mark", has_mark(odd, "differs"), False)
