@@ -213,6 +213,7 @@ static void make_upkeep(struct stored *s)
         .turn = s->turn,
         .state = s->state,
         .raftd = s->raftd,
+        .space = s->space,
     });
 }
 

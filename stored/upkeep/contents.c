@@ -29,6 +29,7 @@
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"
+#include "stored/upkeep/space.h"
 #include "stored/v2/v2_state.h"
 #include "stored/v2/v2_store.h"
 
@@ -37,12 +38,14 @@ enum {
     PAUSE_MS = 4, /* The hash takes about a fifth of a processor, or of our smaller share. */
     RECORDS_PER_STEP = 50,
     TREE_BYTES_PER_STEP = 16 << 10,
+    SHORT_OF_SPACE_PERCENT = 80,
 };
 
 struct stored_contents {
     struct stored_contents_args args;
-    struct kv_hash *hash; /* NULL: idle */
-    uint64_t index;       /* of the entry that asked */
+    struct kv_hash *hash;     /* NULL: idle */
+    uint64_t index;           /* of the entry that asked */
+    int64_t compact_revision; /* as of that entry; no later compaction frees anything meanwhile */
     struct v2_state tree;
     bool tree_is_read;
     uint32_t tree_crc;
@@ -101,6 +104,19 @@ static uint32_t add_response(uint32_t crc, struct bytes response)
     return crc32c(crc, b.data, b.len);
 }
 
+static bool holds_needed_space(const struct stored_contents *contents)
+{
+    struct quota_usage usage;
+    struct kv_state state;
+
+    kv_get_state(stored_state_kv(contents->args.state), &state);
+    if (state.compact_revision == contents->compact_revision)
+        return false;
+    usage = stored_space_usage(contents->args.space);
+    return quota_exceeds_percent(&usage, SHORT_OF_SPACE_PERCENT) ||
+           stored_space_awaited_bytes(contents->args.space) != 0;
+}
+
 static void work_slice(void *user)
 {
     struct stored_contents *contents = user;
@@ -108,6 +124,13 @@ static void work_slice(void *user)
     uint64_t deadline = loop_clock_ns() + SLICE_NS;
     int r;
 
+    if (holds_needed_space(contents)) {
+        log_info(
+            "the comparison of the contents is postponed, so that a compaction can free space");
+        stored_contents_give_up(contents);
+        stored_turn_request(contents->args.turn);
+        return;
+    }
     if (!contents->tree_is_read && !read_tree(contents, deadline))
         return;
     do
@@ -160,12 +183,15 @@ void stored_contents_begin(struct stored_contents *contents, uint64_t index)
     static const struct kv_header nobody = {0};
     uint64_t pause_ms = PAUSE_MS * 1000 / MIN(processors_usable(), 1000U);
     struct kv_stats stats;
+    struct kv_state state;
     int r;
 
     end(contents);
     r = kv_hash_new(stored_state_kv(contents->args.state), 0, &nobody, &contents->hash);
     assert(r == OUT_OK); /* the present is never compacted away */
     contents->index = index;
+    kv_get_state(stored_state_kv(contents->args.state), &state);
+    contents->compact_revision = state.compact_revision;
     kv_get_stats(stored_state_kv(contents->args.state), &stats);
     contents->lease_count = stats.lease_count;
     begin_tree(contents);
