@@ -26,6 +26,7 @@ static const uint64_t earlier_contents_mask = (UINT64_C(1) << 33) - 1;
 struct peer_hashes {
     uint64_t id, index, hash;
     bool pending, differs, is_copy;
+    bool is_outvoted; /* That verdict stands even if the majority's members become copies later. */
     /* The newest index with equal hashes, or if `differs` the first with different ones. */
     uint64_t compared_index;
     struct proto_contents contents;
@@ -182,15 +183,18 @@ static void judge_votes(struct hashes *h)
     struct votes v;
 
     for (size_t i = 0; is_voter && i < members->count; i++)
-        if (raftd_member_is_voter(&members->list[i]))
+        if (raftd_member_is_voter(&members->list[i]) && !hashes_is_outvoted(h, members->list[i].id))
             since = MAX(since, hashes_differs_since(h, members->list[i].id));
     if (since == 0)
         return;
     v = count_votes(h, since);
-    if (v.same * 2 > v.voters || v.same + v.same_copies == v.voters)
-        differences_settle(h->args.differences, DIFFERENCE_CHAIN, h->applied_index);
-    else
+    if (v.same * 2 <= v.voters && v.same + v.same_copies != v.voters) {
         differences_note(h->args.differences, DIFFERENCE_CHAIN, since);
+        return;
+    }
+    differences_settle(h->args.differences, DIFFERENCE_CHAIN, h->applied_index);
+    for (struct peer_hashes *p = h->peer_hashes; p != h->peer_hashes + h->peer_hash_count; p++)
+        p->is_outvoted |= p->differs && p->compared_index <= since;
 }
 
 static void compare_hashes(struct hashes *h)
@@ -211,6 +215,7 @@ static void compare_hashes(struct hashes *h)
         if (differs == h->peer_hashes[i].differs)
             continue;
         h->peer_hashes[i].differs = differs;
+        h->peer_hashes[i].is_outvoted = false;
         h->hash_mismatches += differs;
         if (differs)
             log_error("the keyspace at index %" PRIu64 " has chain hash %016" PRIx64
@@ -420,6 +425,22 @@ bool hashes_is_copy(const struct hashes *h, uint64_t id)
     const struct peer_hashes *p = find_peer(h, id);
 
     return p != NULL ? p->is_copy : id == h->args.self->member_id && h->is_copy;
+}
+
+bool hashes_is_outvoted(const struct hashes *h, uint64_t id)
+{
+    const struct peer_hashes *p = find_peer(h, id);
+
+    return p != NULL && p->is_outvoted;
+}
+
+bool hashes_may_be_source(const struct hashes *h, uint64_t id)
+{
+    const struct peer_hashes *p = find_peer(h, id);
+
+    return !differences_exist(h->args.differences) ||
+           (p != NULL && !p->is_copy &&
+            raftd_member_is_voter(raftd_members_find(h->args.members, id)));
 }
 
 bool hashes_may_find_majority(const struct hashes *h)

@@ -53,6 +53,11 @@ uint64_t hashes_confirmed_index(const struct hashes *h);
 bool hashes_is_copy(const struct hashes *h, uint64_t id);
 /* Whether a member's chain was last compared after that index, and was equal to this member's. */
 bool hashes_chain_agrees(const struct hashes *h, uint64_t id, uint64_t after_index);
+/* Whether a member's chain differs, and a majority has had this member's since. */
+bool hashes_is_outvoted(const struct hashes *h, uint64_t id);
+/* Whether a member's keyspace may replace this one. If this one has a difference, it must be one with a
+ * vote: a learner or a copy may have the opponent's data, and know nothing of the difference. */
+bool hashes_may_be_source(const struct hashes *h, uint64_t id);
 /* Whether the connected voters may yet prove to have a majority for one chain. A difference of the
  * chains must exist (differences.h). */
 bool hashes_may_find_majority(const struct hashes *h);

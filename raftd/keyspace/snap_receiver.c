@@ -40,6 +40,7 @@
 
 struct snap_receiver {
     struct snap_receiver_args args;
+    bool has_refused_source; /* at the last offer, which is logged once */
     enum {
         SNAP_IN_NONE,
         SNAP_IN_RECEIVING,
@@ -159,6 +160,21 @@ static bool is_wanted(const struct snap_receiver *in, uint64_t term, uint64_t in
            index > consensus_status(in->args.consensus)->commit_index;
 }
 
+/* A confirmed leader is a voter and no copy, even if this member is too far behind to know it. */
+static bool accepts_source(struct snap_receiver *in, uint64_t from, const struct peer_snap_meta *m)
+{
+    bool accepts = (m->term != 0 && m->comparison == PEER_COMPARISON_DONE) ||
+                   hashes_may_be_source(in->args.hashes, from);
+
+    if (!accepts && !in->has_refused_source)
+        log_warn(
+            "this member takes no snapshot from member %016" PRIx64
+            ", because its own keyspace is in dispute, and that one may be an unconfirmed copy. If the other members serve, make another one the leader, or replace this member",
+            from);
+    in->has_refused_source = !accepts;
+    return accepts;
+}
+
 int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes body)
 {
     struct proto_snap_meta meta;
@@ -167,7 +183,7 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
 
     if (peer_snap_meta_decode(body, &m) != 0 || !meta_valid(in, m.meta, &meta))
         return -EBADMSG;
-    if (!is_wanted(in, m.term, meta.index)) {
+    if (!is_wanted(in, m.term, meta.index) || !accepts_source(in, from, &m)) {
         tell_end(in, from, m.transfer_id, 0, OUT_TOO_MANY_REQUESTS);
         return 0;
     }

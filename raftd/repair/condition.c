@@ -59,8 +59,9 @@ static enum condition_state own_state(const struct condition *c)
     if (!stored_link_is_up(c->args.stored) || hashes_diverged(c->args.hashes))
         return CONDITION_UNKNOWN;
     for (size_t i = 0; i < count; i++)
-        if (hashes_differs_since(c->args.hashes, different[i]) >
-            hashes_confirmed_index(c->args.hashes))
+        if (!hashes_is_outvoted(c->args.hashes, different[i]) &&
+            hashes_differs_since(c->args.hashes, different[i]) >
+                hashes_confirmed_index(c->args.hashes))
             return CONDITION_UNKNOWN;
     return CONDITION_HEALTHY;
 }

@@ -153,7 +153,8 @@ static uint64_t choose_source(struct refetch *f)
 
         if (m->removed)
             continue;
-        if (condition_of(f->args.condition, m->id) == CONDITION_HEALTHY)
+        if (condition_of(f->args.condition, m->id) == CONDITION_HEALTHY &&
+            hashes_may_be_source(f->args.hashes, m->id))
             healthy[count++] = m->id;
         outdated += peers_is_up(f->args.peers, m->id) && !peers_knows_repair(f->args.peers, m->id);
     }

@@ -56,7 +56,7 @@ struct tally {
     size_t same, same_voters;     /* with the hash in question */
     size_t copies, copy_voters;   /* among those */
     size_t different, different_voters;
-    size_t missing; /* down, except for learners that have never started */
+    size_t missing, unstarted; /* Both are down. The latter are learners that have never started. */
 };
 
 struct comparison *comparison_new(const struct comparison_args *args)
@@ -105,6 +105,7 @@ static void add_member(const struct comparison *c, struct tally *t, const struct
                        bool has_answered, bool is_same)
 {
     bool is_same_copy = is_same && hashes_is_copy(c->args.hashes, m->id);
+    bool is_unstarted = m->is_learner && !has_answered && (m->name == NULL || m->name[0] == '\0');
 
     t->members++;
     t->voters += !m->is_learner;
@@ -115,7 +116,8 @@ static void add_member(const struct comparison *c, struct tally *t, const struct
     t->different += has_answered && !is_same;
     t->different_voters += has_answered && !is_same && !m->is_learner;
     t->up += is_up(c, m->id);
-    t->missing += !is_up(c, m->id) && (!m->is_learner || (m->name != NULL && m->name[0] != '\0'));
+    t->missing += !is_up(c, m->id) && !is_unstarted;
+    t->unstarted += !is_up(c, m->id) && is_unstarted;
     t->answered += has_answered && is_up(c, m->id);
 }
 
@@ -171,7 +173,7 @@ static struct tally without_copies(struct tally t)
 
 static bool is_confirmed_by(const struct comparison *c, struct tally t)
 {
-    return t.same == t.members || is_majority(c, without_copies(t));
+    return t.same + t.unstarted == t.members || is_majority(c, without_copies(t));
 }
 
 bool comparison_is_lost(const struct comparison *c)
@@ -231,7 +233,7 @@ int comparison_on_copy(struct comparison *c, enum peer_comparison senders, uint6
     c->is_awaited = is_awaited;
     c->is_restored = is_restored;
     c->attempts = 0;
-    c->agreed_ms = 0;
+    c->agreed_ms = c->reported_index = 0;
     return 0;
 }
 
@@ -307,7 +309,8 @@ static void report_no_majority(struct comparison *c, struct tally t, uint64_t in
         "member whose data is right with force-new-cluster, disarm any CORRUPT alarm, and replace the others",
         index, t.same - t.copies, t.members,
         t.up < t.members ? "Start the missing members, or" : "Stop all members,");
-    if (!c->is_awaited)
+    if (!c->is_awaited && t.different_voters > 0 &&
+        raftd_member_is_voter(raftd_members_find(c->args.members, c->args.self->member_id)))
         corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
 

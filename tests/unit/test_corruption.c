@@ -142,8 +142,13 @@ Test(corruption, a_difference_outlasts_the_other_keyspace)
     hashes_forget(h, 2);
     hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'A', .is_copy = true});
     cr_assert(differences_exist(d));
+    cr_assert_not(hashes_may_be_source(h, 3), "a copy");
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'B'});
+    cr_assert(hashes_may_be_source(h, 2), "a voter withholds its keyspace itself");
     hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'A'});
     cr_assert_not(differences_exist(d));
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'A', .is_copy = true});
+    cr_assert_not(differences_exist(d), "a later snapshot reopens nothing");
     hashes_free(h);
     differences_free(d);
     cr_assert_eq(rmdir(dir), 0);

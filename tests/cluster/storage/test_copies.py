@@ -143,3 +143,57 @@ def test_snapshot_keeps_a_keyspace_that_differed() -> None:
         expect("the kept keyspaces", len(glob.glob(f"{odd.data_dir}/member/db.kept-*")), 1)
         until("it serves", lambda: not refuses_reads(odd), 60, pause_s=0.5)
         expect("its mark", has_mark(odd, "differs"), False)
+
+
+@options(not_on_etcd="about LevelDB")
+def test_copy_that_missed_the_difference_repairs_no_member_in_dispute() -> None:
+    with lib.Cluster(3, SHORT_LOG).start() as cluster:
+        source, other, copy = cluster.members
+        leave_behind(copy, source, other)
+        other.stop()
+        copy.start()
+        copy.wait_log(COPIED)
+        copy.stop()
+        other.start()
+        make_chains_differ(source, other)
+        until("both would remember that", lambda: all(has_mark(m, "differs") for m in (source, other)))
+        other.crash()
+        other.lose_wal()
+        copy.start()
+        other.start()
+        other.wait_log("waiting for")
+        until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
+        lib.throughout("the member is not repaired", lambda: "receiving the keyspace" not in other.log(), 8, 0.5)
+        expect("the source's mark", has_mark(source, "differs"), True)
+
+
+@options(not_on_etcd="about comparisons of ours")
+def test_learner_that_never_started_leaves_no_copy_unconfirmed() -> None:
+    with lib.Cluster(2, SHORT_LOG).start() as cluster:
+        source, copy = cluster.members
+        cluster.add_member(learner=True)
+        with source.client() as client:
+            client.put("key")
+        copy.stop()
+        os.truncate(f"{copy.data_dir}/member/db/CURRENT", 3)
+        copy.start()
+        copy.wait_log("repair 1 of this member is complete")
+        until("it is confirmed", lambda: not has_mark(copy, "copied"), 60)
+
+
+@options(not_on_etcd="about comparisons of ours")
+def test_comparison_gives_way_to_a_compaction_near_the_quota() -> None:
+    with lib.Cluster(2, ["--experimental-corrupt-check-time=100ms", f"--quota-backend-bytes={32 << 20}"]).start() as cluster:
+        leader = cluster.leader()
+        with leader.client() as client:
+            for i in range(280):
+                client.put(f"live/{i}", bytes(100000))
+
+            def compact():
+                client.call("KV/Compact", msg((1, client.put("tick").header.revision)))
+                return "so that a compaction can free space" in leader.log()
+
+            until("a hash is given up", compact, 60)
+        compared = leader.log().count("compared what 2 of 2")
+        until("a later one is complete", lambda: leader.log().count("compared what 2 of 2") > compared, 60)
+        expect("the alarms", ctl(leader, "alarm", "list"), "")
