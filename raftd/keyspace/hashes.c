@@ -195,6 +195,8 @@ static void judge_votes(struct hashes *h)
     differences_settle(h->args.differences, DIFFERENCE_CHAIN, h->applied_index);
     for (struct peer_hashes *p = h->peer_hashes; p != h->peer_hashes + h->peer_hash_count; p++)
         p->is_outvoted |= p->differs && p->compared_index <= since;
+    if (h->diverged) /* The voters have changed. */
+        judge(h);
 }
 
 static void compare_hashes(struct hashes *h)

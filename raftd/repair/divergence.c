@@ -56,9 +56,15 @@ void divergence_free(struct divergence *d)
     free(d);
 }
 
+/* A learner that is a copy has no vote, and must not stand in the way of the voters. */
 static bool is_majority(const struct divergence *d, size_t count)
 {
-    return count * 2 > raftd_members_count_others(d->args.members, d->args.self->member_id) + 1;
+    const struct raftd_members *members = d->args.members;
+    size_t total = 0;
+
+    for (const struct raftd_member *m = members->list; m != members->list + members->count; m++)
+        total += !m->removed && !(m->is_learner && hashes_is_copy(d->args.hashes, m->id));
+    return count * 2 > total;
 }
 
 /* Chains that differ once differ for ever, so an agreement from before that index proves nothing. */

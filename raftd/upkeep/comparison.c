@@ -56,6 +56,7 @@ struct tally {
     size_t same, same_voters;     /* with the hash in question */
     size_t copies, copy_voters;   /* among those */
     size_t different, different_voters;
+    size_t learner_copies;     /* with any hash */
     size_t missing, unstarted; /* Both are down. The latter are learners that have never started. */
 };
 
@@ -113,6 +114,7 @@ static void add_member(const struct comparison *c, struct tally *t, const struct
     t->same_voters += is_same && !m->is_learner;
     t->copies += is_same_copy;
     t->copy_voters += is_same_copy && !m->is_learner;
+    t->learner_copies += m->is_learner && hashes_is_copy(c->args.hashes, m->id);
     t->different += has_answered && !is_same;
     t->different_voters += has_answered && !is_same && !m->is_learner;
     t->up += is_up(c, m->id);
@@ -166,6 +168,7 @@ static bool is_majority(const struct comparison *c, struct tally t)
 
 static struct tally without_copies(struct tally t)
 {
+    t.members -= t.learner_copies;
     t.same -= t.copies;
     t.same_voters -= t.copy_voters;
     return t;
@@ -287,13 +290,13 @@ static bool is_undisputed(struct comparison *c, struct tally t)
 }
 
 /* Returns whether the contents are confirmed. A copy remains one until its fingerprint is too, or it
- * could decide between the fingerprints of others. */
+ * could decide between the fingerprints of others. Chain hashes confirm no copy. */
 static bool conclude(struct comparison *c, struct tally t)
 {
     bool is_confirmed = is_confirmed_by(c, t);
 
-    if (is_confirmed &&
-        (!is_copy(c) || t.voters == 1 || hashes_fingerprint_is_confirmed(c->args.hashes)))
+    if (is_confirmed && (!is_copy(c) || t.voters == 1 ||
+                         (!c->is_restored && hashes_fingerprint_is_confirmed(c->args.hashes))))
         finish(c, t);
     else if (c->is_awaited && (is_confirmed || is_undisputed(c, t)))
         begin_serving(c, t);

@@ -197,3 +197,24 @@ def test_comparison_gives_way_to_a_compaction_near_the_quota() -> None:
         compared = leader.log().count("compared what 2 of 2")
         until("a later one is complete", lambda: leader.log().count("compared what 2 of 2") > compared, 60)
         expect("the alarms", ctl(leader, "alarm", "list"), "")
+
+
+@options(not_on_etcd="about LevelDB")
+def test_learner_that_is_a_copy_delays_no_repair() -> None:
+    """It cannot be confirmed while a voter differs, and two of four members are no majority."""
+    role = msg((1, "the right role"))
+    with lib.Cluster(3, SHORT_LOG).start() as cluster:
+        source, second, odd = cluster.members
+        learner = cluster.add_member(learner=True)
+        with source.client() as client:
+            client.call("Auth/RoleAdd", role)
+        leave_behind(learner, source, second, odd)
+        odd.stop()
+        change_on_disk(odd, b"the right role", b"the wrong role")
+        learner.start()
+        learner.wait_log(COPIED)
+        with source.client(wait_for_ready=True) as client:
+            client.call("Auth/RoleDelete", role)
+        odd.start()
+        odd.wait_log("repair 1 of this member is complete")
+        until("all are confirmed", lambda: not any(has_mark(m, "copied") for m in cluster.members), 60)

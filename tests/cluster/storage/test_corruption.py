@@ -176,6 +176,22 @@ def test_learner_that_differs_is_not_promoted() -> None:
         cluster.promote(learner)
 
 
+@options(not_on_etcd="about LevelDB")
+def test_promoted_learner_ends_a_dispute() -> None:
+    with lib.Cluster(2).start() as cluster:
+        right, odd = cluster.members
+        learner = cluster.add_member(learner=True)
+        learner.start()
+        learner.wait_state("learner")
+        make_chains_differ(right, odd)
+        until("both refuse reads", lambda: refuses_reads(right) and refuses_reads(odd), 60, pause_s=0.5)
+        cluster.move_leader(right)
+        cluster.promote(learner)
+        odd.wait_log("repair 1 of this member is complete")
+        for member in cluster.members:
+            until(f"{member} serves", lambda m=member: not refuses_reads(m), 60, pause_s=0.5)
+
+
 def test_corruption_found_v2(target):
     def write(member):
         Keys(member).do("PUT", "/dir/key", {"value": "the right value"})
