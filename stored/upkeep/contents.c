@@ -125,10 +125,7 @@ static void work_slice(void *user)
     int r;
 
     if (holds_needed_space(contents)) {
-        log_info(
-            "the comparison of the contents is postponed, so that a compaction can free space");
-        stored_contents_give_up(contents);
-        stored_turn_request(contents->args.turn);
+        stored_contents_give_way(contents);
         return;
     }
     if (!contents->tree_is_read && !read_tree(contents, deadline))
@@ -205,6 +202,15 @@ void stored_contents_give_up(struct stored_contents *contents)
         return;
     end(contents);
     tell(contents, 0, 0);
+}
+
+void stored_contents_give_way(struct stored_contents *contents)
+{
+    if (contents->hash == NULL)
+        return;
+    log_info("the comparison of the contents is postponed, so that a compaction can free space");
+    stored_contents_give_up(contents);
+    stored_turn_request(contents->args.turn);
 }
 
 bool stored_contents_is_running(const struct stored_contents *contents)

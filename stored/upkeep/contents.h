@@ -2,7 +2,7 @@
  * Hashes the whole keyspace for raftd, which compares the members to find corruption. A CONTENTS
  * entry asks for the hash, so all members read the same state, however far each has come and
  * however much compacted history it has removed. The hash keeps later compactions from freeing
- * space, so it is given up if the quota needs that space. raftd then asks again.
+ * space, so it is given up if the quota or a client needs that space. raftd then asks again.
  */
 #ifndef CONCLAVE_STORED_UPKEEP_CONTENTS_H
 #define CONCLAVE_STORED_UPKEEP_CONTENTS_H
@@ -35,6 +35,8 @@ void stored_contents_begin(struct stored_contents *contents, uint64_t index);
 void stored_contents_work(struct stored_contents *contents);
 /* Call this before the state closes. */
 void stored_contents_give_up(struct stored_contents *contents);
+/* Gives up a hash for the sake of a compaction, and logs that. */
+void stored_contents_give_way(struct stored_contents *contents);
 
 bool stored_contents_is_running(const struct stored_contents *contents);
 
