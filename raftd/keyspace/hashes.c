@@ -195,8 +195,6 @@ static void judge_votes(struct hashes *h)
     differences_settle(h->args.differences, DIFFERENCE_CHAIN, h->applied_index);
     for (struct peer_hashes *p = h->peer_hashes; p != h->peer_hashes + h->peer_hash_count; p++)
         p->is_outvoted |= p->differs && p->compared_index <= since;
-    if (h->diverged) /* The voters have changed. */
-        judge(h);
 }
 
 static void compare_hashes(struct hashes *h)
@@ -362,12 +360,13 @@ void hashes_tick(struct hashes *h)
 {
     uint64_t different[RAFT_MEMBERS_MAX];
 
-    /* The members that differed may have been removed, or have given up their keyspaces. */
-    if (h->diverged && hashes_list_different(h, different) == 0)
-        judge(h);
     /* The index keeps a table from counting that is older than the difference, as during a replay. */
     if (raftd_members_is_sole_voter(h->args.members, h->args.self->member_id))
         differences_settle_all(h->args.differences, h->applied_index);
+    /* The voters may have changed, or those that differed may have given up their keyspaces. */
+    if (h->diverged && (differences_index(h->args.differences, DIFFERENCE_CHAIN) == 0 ||
+                        hashes_list_different(h, different) == 0))
+        judge(h);
     if (++h->hash_tick % HASH_EVERY_TICKS != 0)
         return;
     differences_retry(h->args.differences);
@@ -395,28 +394,23 @@ void hashes_reset(struct hashes *h)
 
 /* ---- results ---- */
 
-static size_t count_agreeing(const struct hashes *h, uint64_t index)
+static bool is_confirmed_at(const struct hashes *h, uint64_t index)
 {
-    size_t count = 1;
+    struct votes v = count_votes(h, index);
 
-    for (size_t i = 0; i < h->peer_hash_count; i++) {
-        const struct raftd_member *m = raftd_members_find(h->args.members, h->peer_hashes[i].id);
-
-        count += m != NULL && !m->removed && !h->peer_hashes[i].differs &&
-                 h->peer_hashes[i].compared_index >= index;
-    }
-    return count;
+    return (v.same + v.same_copies) * 2 > v.voters;
 }
 
 uint64_t hashes_confirmed_index(const struct hashes *h)
 {
-    size_t members = raftd_members_count_others(h->args.members, h->args.self->member_id) + 1;
     uint64_t best = 0;
 
+    if (h->applied_index != 0 && is_confirmed_at(h, h->applied_index))
+        return h->applied_index;
     for (size_t i = 0; i < h->peer_hash_count; i++) {
         uint64_t index = h->peer_hashes[i].compared_index;
 
-        if (index > best && count_agreeing(h, index) * 2 > members)
+        if (index > best && is_confirmed_at(h, index))
             best = index;
     }
     return best;

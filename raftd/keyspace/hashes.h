@@ -46,8 +46,7 @@ void hashes_tick(struct hashes *h);
 void hashes_forget(struct hashes *h, uint64_t id);
 void hashes_reset(struct hashes *h);
 
-/* The index up to which more than half of the members, this one included, are known to have its
- * chain; 0: none. */
+/* The index up to which more than half of the voters are known to have this member's chain; 0: none. */
 uint64_t hashes_confirmed_index(const struct hashes *h);
 /* Whether any member, this one included, has reported such a copy. */
 bool hashes_is_copy(const struct hashes *h, uint64_t id);

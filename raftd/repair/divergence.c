@@ -1,6 +1,6 @@
 /*
- * A member judges only itself, and gives up its keyspace only if more than half of all members
- * agree on another, not counting copies (upkeep/comparison.h). Without such a majority nobody can
+ * A member judges only itself, and gives up its keyspace only if a majority
+ * agrees on another, not counting copies (upkeep/comparison.h). Without such a majority nobody can
  * tell which is right, and nothing is replaced. The voters whose chains differ then refuse
  * linearizable reads, until a majority decides. Only the leader raises the CORRUPT alarm for that,
  * because a follower may merely be cut off from the members that agree.
@@ -56,29 +56,23 @@ void divergence_free(struct divergence *d)
     free(d);
 }
 
-/* A learner that is a copy has no vote, and must not stand in the way of the voters. */
-static bool is_majority(const struct divergence *d, size_t count)
-{
-    const struct raftd_members *members = d->args.members;
-    size_t total = 0;
-
-    for (const struct raftd_member *m = members->list; m != members->list + members->count; m++)
-        total += !m->removed && !(m->is_learner && hashes_is_copy(d->args.hashes, m->id));
-    return count * 2 > total;
-}
-
 /* Chains that differ once differ for ever, so an agreement from before that index proves nothing. */
 static bool chain_is_outvoted(const struct divergence *d)
 {
-    uint64_t ids[RAFT_MEMBERS_MAX];
-    size_t count = hashes_list_different(d->args.hashes, ids), confirmed = 0;
+    const struct raftd_members *members = d->args.members;
+    size_t voters = 0, against = 0;
 
-    for (size_t i = 0; i < count; i++)
-        confirmed += !hashes_is_copy(d->args.hashes, ids[i]) &&
-                     condition_of(d->args.condition, ids[i]) == CONDITION_HEALTHY &&
-                     condition_confirmed_index(d->args.condition, ids[i]) >=
-                         hashes_differs_since(d->args.hashes, ids[i]);
-    return is_majority(d, confirmed);
+    for (const struct raftd_member *m = members->list; m != members->list + members->count; m++) {
+        uint64_t since = hashes_differs_since(d->args.hashes, m->id);
+
+        if (!raftd_member_is_voter(m))
+            continue;
+        voters++;
+        against += since != 0 && !hashes_is_copy(d->args.hashes, m->id) &&
+                   condition_of(d->args.condition, m->id) == CONDITION_HEALTHY &&
+                   condition_confirmed_index(d->args.condition, m->id) >= since;
+    }
+    return against * 2 > voters;
 }
 
 /* A member that awaits its comparison serves nothing anyway, and after a migration that is reported. */

@@ -125,6 +125,31 @@ Test(corruption, divergence_ends_with_the_last_member_that_differs)
     cr_assert_eq(rmdir(dir), 0);
 }
 
+Test(corruption, the_only_voter_has_not_diverged_from_a_learner)
+{
+    struct raftd_member list[] = {{.id = 1}, {.id = 2}, {.id = 3, .is_learner = true}};
+    const struct raftd_members members = {list, ARRAY_LEN(list)};
+    const struct raftd_conf conf = {0};
+    const struct raftd_self self = {.conf = &conf, .member_id = 1};
+    char dir[] = "/tmp/conclave-differences-XXXXXX";
+    struct differences *d = differences_new(mkdtemp(dir), false);
+    struct hashes *h =
+        hashes_new(&(struct hashes_args){.self = &self, .members = &members, .differences = d});
+
+    hashes_note_chain(h, INDEX, 'A');
+    hashes_on_peer(h, 2, &(struct peer_hash){.index = INDEX, .chain_hash = 'B'});
+    hashes_on_peer(h, 3, &(struct peer_hash){.index = INDEX, .chain_hash = 'B'});
+    cr_assert(hashes_forbid_reads(h));
+    cr_assert_eq(hashes_confirmed_index(h), 0);
+    list[1].removed = true;
+    hashes_tick(h);
+    cr_assert_not(hashes_forbid_reads(h));
+    cr_assert_eq(hashes_confirmed_index(h), INDEX, "learners have no vote");
+    hashes_free(h);
+    differences_free(d);
+    cr_assert_eq(rmdir(dir), 0);
+}
+
 Test(corruption, a_difference_outlasts_the_other_keyspace)
 {
     struct raftd_member list[] = {{.id = 1}, {.id = 2}, {.id = 3}};

@@ -181,16 +181,18 @@ def test_learner_that_never_started_leaves_no_copy_unconfirmed() -> None:
         until("it is confirmed", lambda: not has_mark(copy, "copied"), 60)
 
 
-@options(not_on_etcd="about comparisons of ours")
-def test_comparison_gives_way_to_a_compaction_near_the_quota() -> None:
-    with lib.Cluster(2, ["--experimental-corrupt-check-time=100ms", f"--quota-backend-bytes={32 << 20}"]).start() as cluster:
+@options(cases=["near-the-quota", "physical"], not_on_etcd="about comparisons of ours")
+def test_comparison_gives_way_to_a_compaction(case: str) -> None:
+    is_physical = case == "physical"
+    quota = (256 if is_physical else 32) << 20
+    with lib.Cluster(2, ["--experimental-corrupt-check-time=100ms", f"--quota-backend-bytes={quota}"]).start() as cluster:
         leader = cluster.leader()
         with leader.client() as client:
             for i in range(280):
                 client.put(f"live/{i}", bytes(100000))
 
             def compact():
-                client.call("KV/Compact", msg((1, client.put("tick").header.revision)))
+                client.call("KV/Compact", msg((1, client.put("tick").header.revision), (2, int(is_physical))))
                 return "so that a compaction can free space" in leader.log()
 
             until("a hash is given up", compact, 60)
