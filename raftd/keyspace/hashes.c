@@ -95,12 +95,17 @@ static const struct peer_hashes *find_peer(const struct hashes *h, uint64_t id)
     return NULL;
 }
 
+static bool is_member(const struct hashes *h, uint64_t id)
+{
+    const struct raftd_member *m = raftd_members_find(h->args.members, id);
+
+    return m != NULL && !m->removed;
+}
+
 /* A removed member's hash no longer counts. */
 static bool is_different(const struct hashes *h, const struct peer_hashes *p)
 {
-    const struct raftd_member *m = raftd_members_find(h->args.members, p->id);
-
-    return p->differs && m != NULL && !m->removed;
+    return p->differs && is_member(h, p->id);
 }
 
 /* A member has diverged if it differs from more than half of the other voters. Of two, both
@@ -336,15 +341,28 @@ void hashes_announce(struct hashes *h)
     tell_hashes(h);
 }
 
+/* Returns the position of a member's row, which it adds if necessary. Former members make room for it. */
+static size_t place_of(struct hashes *h, uint64_t id)
+{
+    const struct peer_hashes *p = find_peer(h, id);
+
+    if (p != NULL)
+        return (size_t)(p - h->peer_hashes);
+    for (size_t i = h->peer_hash_count; i > 0; i--)
+        if (!is_member(h, h->peer_hashes[i - 1].id))
+            h->peer_hashes[i - 1] = h->peer_hashes[--h->peer_hash_count];
+    assert(h->peer_hash_count < ARRAY_LEN(h->peer_hashes));
+    h->peer_hashes[h->peer_hash_count] = (struct peer_hashes){.id = id};
+    return h->peer_hash_count++;
+}
+
 void hashes_on_peer(struct hashes *h, uint64_t from, const struct peer_hash *m)
 {
-    const struct peer_hashes *p = find_peer(h, from);
-    size_t i = p != NULL ? (size_t)(p - h->peer_hashes) : h->peer_hash_count;
+    size_t i;
 
-    if (raftd_members_find(h->args.members, from) == NULL || i == ARRAY_LEN(h->peer_hashes))
+    if (!is_member(h, from))
         return;
-    if (p == NULL)
-        h->peer_hashes[h->peer_hash_count++] = (struct peer_hashes){.id = from};
+    i = place_of(h, from);
     h->peer_hashes[i].index = m->index;
     h->peer_hashes[i].hash = m->chain_hash;
     h->peer_hashes[i].contents =

@@ -13,18 +13,23 @@ static void count(struct append_flow *f, size_t bytes, uint64_t now_ns)
     f->total++;
 }
 
-/* Returns NULL if the table is full. */
+/* Former members fill the table in time. A new one then gets the row that was used longest ago. */
 static struct append_follower *follower_of(struct appends *a, uint64_t member_id)
 {
-    size_t i = 0;
+    struct append_follower *f = a->followers, *oldest = f, *end = f + a->follower_count;
 
-    while (i < a->follower_count && a->followers[i].member_id != member_id)
-        i++;
-    if (i == ARRAY_LEN(a->followers))
-        return NULL;
-    if (i == a->follower_count)
-        a->followers[a->follower_count++] = (struct append_follower){.member_id = member_id};
-    return &a->followers[i];
+    for (; f != end && f->member_id != member_id; f++)
+        if (f->last_use < oldest->last_use)
+            oldest = f;
+    if (f == end) {
+        if (a->follower_count == ARRAY_LEN(a->followers))
+            f = oldest;
+        else
+            a->follower_count++;
+        *f = (struct append_follower){.member_id = member_id};
+    }
+    f->last_use = ++a->use_count;
+    return f;
 }
 
 void appends_sent(struct appends *a, uint64_t to, uint64_t last_index, size_t bytes,
@@ -33,7 +38,7 @@ void appends_sent(struct appends *a, uint64_t to, uint64_t last_index, size_t by
     struct append_follower *f = follower_of(a, to);
 
     count(&a->sent, bytes, now_ns);
-    if (f == NULL || f->awaited_index != 0)
+    if (f->awaited_index != 0)
         return;
     f->awaited_index = last_index;
     f->sent_ns = now_ns;
@@ -43,8 +48,6 @@ void appends_failed(struct appends *a, uint64_t to)
 {
     struct append_follower *f = follower_of(a, to);
 
-    if (f == NULL)
-        return;
     f->failed++;
     f->awaited_index = 0;
 }
@@ -54,8 +57,6 @@ void appends_acknowledged(struct appends *a, uint64_t from, uint64_t index, uint
     struct append_follower *f = follower_of(a, from);
     uint64_t took_ns;
 
-    if (f == NULL)
-        return;
     f->succeeded++;
     if (f->awaited_index == 0 || index < f->awaited_index)
         return;

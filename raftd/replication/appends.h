@@ -22,6 +22,7 @@ struct append_flow {
 
 struct append_follower {
     uint64_t member_id;
+    uint64_t last_use; /* the use_count at that time */
     uint64_t succeeded, failed;
     uint64_t timed, current_ns, minimum_ns, maximum_ns;
     double sum_ns, square_sum;
@@ -30,8 +31,9 @@ struct append_follower {
 
 struct appends {
     struct append_flow received, sent;
-    struct append_follower followers[RAFT_MEMBERS_MAX]; /* further members are not counted */
+    struct append_follower followers[RAFT_MEMBERS_MAX];
     size_t follower_count;
+    uint64_t use_count;
 };
 
 /* last_index is that of the append's last entry or, in an empty append, of the entry before it.

@@ -64,7 +64,10 @@ Test(appends, more_followers_than_there_can_be)
         appends_sent(&a, id, 1, 1, 1);
         appends_acknowledged(&a, id, 1, 2);
         appends_failed(&a, id);
+        appends_acknowledged(&a, 1, 1, 2);
     }
     cr_expect_eq(figures(&a, RAFT_MEMBERS_MAX).timed, 1u);
-    cr_expect_eq(figures(&a, RAFT_MEMBERS_MAX + 1).timed, 0u);
+    cr_expect_eq(figures(&a, RAFT_MEMBERS_MAX + 1).timed, 1u);
+    cr_expect_eq(figures(&a, 1).timed, 1u, "it is still a member");
+    cr_expect_eq(figures(&a, 2).timed, 0u, "it has made room");
 }

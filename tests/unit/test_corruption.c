@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "lib/util/macros.h"
+#include "raftd/core/raft.h"
 #include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/fingerprints.h"
 #include "raftd/keyspace/hashes.h"
@@ -145,6 +146,30 @@ Test(corruption, the_only_voter_has_not_diverged_from_a_learner)
     hashes_tick(h);
     cr_assert_not(hashes_forbid_reads(h));
     cr_assert_eq(hashes_confirmed_index(h), INDEX, "learners have no vote");
+    hashes_free(h);
+    differences_free(d);
+    cr_assert_eq(rmdir(dir), 0);
+}
+
+Test(corruption, members_are_compared_after_many_replacements)
+{
+    struct raftd_member list[2 * RAFT_MEMBERS_MAX] = {{.id = 1}};
+    struct raftd_members members = {list, 1};
+    const struct raftd_conf conf = {0};
+    const struct raftd_self self = {.conf = &conf, .member_id = 1};
+    char dir[] = "/tmp/conclave-differences-XXXXXX";
+    struct differences *d = differences_new(mkdtemp(dir), false);
+    struct hashes *h =
+        hashes_new(&(struct hashes_args){.self = &self, .members = &members, .differences = d});
+
+    hashes_note_chain(h, INDEX, 'A');
+    for (uint64_t id = 2; id <= ARRAY_LEN(list); id++) {
+        list[members.count++] = (struct raftd_member){.id = id};
+        hashes_on_peer(h, id, &(struct peer_hash){.index = INDEX, .chain_hash = 'A'});
+        cr_assert(hashes_chain_agrees(h, id, 0), "member %d", (int)id);
+        list[members.count - 1].removed = id != 2;
+    }
+    cr_assert(hashes_chain_agrees(h, 2, 0), "the member that has stayed");
     hashes_free(h);
     differences_free(d);
     cr_assert_eq(rmdir(dir), 0);
