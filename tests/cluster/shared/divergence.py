@@ -9,6 +9,13 @@ from tests.lib import Failure, RpcError, error_of, until
 from tests.lib.cluster import Member
 from tests.lib.wire.protobuf import msg
 
+SHORT_LOG = ["--snapshot-count=60", "--snapshot-catchup-entries=50"]
+COPIED = "the keyspace is now at index"
+
+
+def has_mark(member: Member, name: str) -> bool:
+    return os.path.exists(f"{member.data_dir}/member/{name}")
+
 
 def refuses_reads(member: Member) -> bool:
     """Judges the first linearizable read that the member either serves or refuses as corrupt."""

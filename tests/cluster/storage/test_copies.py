@@ -5,18 +5,11 @@ import os
 import re
 
 from tests import lib
-from tests.cluster.shared.divergence import change_on_disk, make_chains_differ, refuses_reads
+from tests.cluster.shared.divergence import COPIED, SHORT_LOG, change_on_disk, has_mark, make_chains_differ, refuses_reads
 from tests.cluster.shared.membership import ctl
 from tests.cluster.shared.v2 import Keys
 from tests.lib import expect, options, until
 from tests.lib.wire.protobuf import msg
-
-SHORT_LOG = ["--snapshot-count=60", "--snapshot-catchup-entries=50"]
-COPIED = "the keyspace is now at index"
-
-
-def has_mark(member, name):
-    return os.path.exists(f"{member.data_dir}/member/{name}")
 
 
 def leave_behind(lagging, *others):
