@@ -515,6 +515,7 @@ static void make_repair(struct raftd *r)
         .members = roster_members(r->roster),
         .stored = r->stored,
         .hashes = r->hashes,
+        .differences = r->differences,
         .history = &r->history,
         .on_change = on_repair_changed,
         .user = r,

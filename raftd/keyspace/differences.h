@@ -6,7 +6,7 @@
  *
  * A difference is settled by hashes of its own kind, from its index on, since the members may well
  * have agreed before (hashes.c, upkeep/comparison.c). Otherwise it ends only when the keyspace is replaced,
- * or the member becomes the only voter. It has no part in the member's condition, votes or hashes.
+ * or the member becomes the only voter. It has no part in the member's votes or hashes.
  *
  * Writes block. They happen only when a difference is found or ends.
  */

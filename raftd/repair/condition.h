@@ -12,6 +12,7 @@
 
 struct buf;
 struct condition;
+struct differences;
 struct hashes;
 struct peers;
 struct raftd_members;
@@ -21,7 +22,7 @@ struct stored_link;
 
 /* The numbers travel between members. */
 enum condition_state {
-    CONDITION_UNKNOWN = 0, /* unreachable, without stored, or in dispute over the chain hash */
+    CONDITION_UNKNOWN = 0, /* unreachable, without stored, or in dispute over chain or contents */
     CONDITION_REPAIRING = 1,
     CONDITION_HEALTHY = 2, /* A majority sides with it against any member that differs. */
 };
@@ -32,6 +33,7 @@ struct condition_args {
     const struct raftd_members *members;
     struct stored_link *stored;
     struct hashes *hashes;
+    const struct differences *differences;
     const struct repair_history *history;
     void (*on_change)(void *user); /* of condition_repair_text */
     void *user;
