@@ -293,6 +293,9 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     metrics_u64(b, "conclave_raftd_hash_mismatches_total", "counter",
                 "Times a member's keyspace hash differed from the leader's.",
                 hashes_mismatch_count(r->hashes));
+    metrics_u64(b, "conclave_raftd_keyspace_unconfirmed", "gauge",
+                "Whether this member has received a keyspace that no comparison has confirmed yet.",
+                hashes_is_copy(r->hashes, r->self.member_id));
     metrics_u64(b, "conclave_raftd_members_without_log", "gauge",
                 "Members that came back without the log they are known by, and do not count.",
                 peer_logs_refused_count(r->logs));

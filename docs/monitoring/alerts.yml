@@ -130,6 +130,13 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} keeps a copy of a former keyspace"
       description: Delete member/db.kept-* in its data directory, unless removed members have run with old data or the members have differed.
+  - alert: ConclaveUnconfirmedKeyspace
+    expr: conclave_raftd_keyspace_unconfirmed{job=~"conclave.*"} > 0
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has received a keyspace that is still unconfirmed"
+      description: Start, upgrade or remove the members that the comparison waits for, and check the logs for postponed comparisons.
   - alert: ConclaveFileLimit
     expr: process_open_fds{job=~"conclave.*"} / process_max_fds{job=~"conclave.*"} > 0.8
     for: 5m

@@ -38,6 +38,7 @@ SERIES = [
     ("etcd_server_quota_backend_bytes", "", "100+0", "100+0"),
     ("conclave_raftd_disk_free_bytes", 'dir="data"', "2000000000+0", "1000+0"),
     ("conclave_stored_kept_keyspaces", "", "0+0", "1+0"),
+    ("conclave_raftd_keyspace_unconfirmed", "", "1+0x30 0+0", "1+0"),
     ("process_open_fds", "", "70+0", "90+0"),
     ("process_max_fds", "", "100+0", "100+0"),
     ("conclave_raftd_certificate_expiry_seconds", "", "9000000+0", "90000+0"),
