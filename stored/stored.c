@@ -201,19 +201,20 @@ static void make_upkeep(struct stored *s)
         .state = s->state,
         .checkpoint = s->checkpoint,
     });
-    s->defragment = stored_defragment_new(&(struct stored_defragment_args){
-        .loop = s->args.loop,
-        .turn = s->turn,
-        .state = s->state,
-        .gateways = s->gateways,
-        .reclaim = s->reclaim,
-    });
     s->contents = stored_contents_new(&(struct stored_contents_args){
         .loop = s->args.loop,
         .turn = s->turn,
         .state = s->state,
         .raftd = s->raftd,
         .space = s->space,
+    });
+    s->defragment = stored_defragment_new(&(struct stored_defragment_args){
+        .loop = s->args.loop,
+        .turn = s->turn,
+        .state = s->state,
+        .gateways = s->gateways,
+        .reclaim = s->reclaim,
+        .contents = s->contents,
     });
 }
 
@@ -393,8 +394,8 @@ void stored_close(struct stored *s)
     stored_apply_free(s->apply);
     stored_report_free(s->report);
     stored_transfer_free(s->transfer);
-    stored_contents_free(s->contents);
     stored_defragment_free(s->defragment);
+    stored_contents_free(s->contents);
     stored_scrub_free(s->scrub);
     stored_reclaim_free(s->reclaim);
     stored_checkpoint_free(s->checkpoint);

@@ -1,6 +1,6 @@
 /*
  * Reads the tree of API 2 from memory and then every version from the engine. The slices are
- * short, and have pauses between them unless the member serves nobody before it has the result.
+ * short, and have pauses between them unless something waits for the hash to end.
  *
  * The tree counts only once the cluster has begun to write by API 2. That happens at the same entry
  * everywhere, and raftd admits no member of a release without API 2 afterwards.
@@ -46,6 +46,8 @@ struct stored_contents {
     struct kv_hash *hash;     /* NULL: idle */
     uint64_t index;           /* of the entry that asked */
     int64_t compact_revision; /* as of that entry; no later compaction frees anything meanwhile */
+    uint64_t used_bytes;      /* of the quota, likewise */
+    bool has_given_way;       /* since the last complete hash */
     struct v2_state tree;
     bool tree_is_read;
     uint32_t tree_crc;
@@ -104,17 +106,39 @@ static uint32_t add_response(uint32_t crc, struct bytes response)
     return crc32c(crc, b.data, b.len);
 }
 
-static bool holds_needed_space(const struct stored_contents *contents)
+static bool holds_compacted_history(const struct stored_contents *contents)
 {
-    struct quota_usage usage;
     struct kv_state state;
 
     kv_get_state(stored_state_kv(contents->args.state), &state);
-    if (state.compact_revision == contents->compact_revision)
+    return state.compact_revision != contents->compact_revision;
+}
+
+static bool is_short_of_space(const struct stored_contents *contents)
+{
+    struct quota_usage usage = stored_space_usage(contents->args.space);
+
+    return quota_exceeds_percent(&usage, SHORT_OF_SPACE_PERCENT);
+}
+
+/* A hash may use up half of the room that it began with, or a nearly full store would finish none. */
+static bool holds_needed_space(const struct stored_contents *contents)
+{
+    struct quota_usage usage;
+
+    if (!holds_compacted_history(contents))
         return false;
     usage = stored_space_usage(contents->args.space);
-    return quota_exceeds_percent(&usage, SHORT_OF_SPACE_PERCENT) ||
-           stored_space_awaited_bytes(contents->args.space) != 0;
+    return stored_space_awaited_bytes(contents->args.space) != 0 ||
+           (is_short_of_space(contents) && usage.used > contents->used_bytes / 2 + usage.quota / 2);
+}
+
+/* What has ended the last hash is likely to recur. */
+static bool is_hurried(const struct stored_contents *contents)
+{
+    return stored_raftd_role(contents->args.raftd)->member_state == MEMBER_JOINING ||
+           contents->has_given_way ||
+           (holds_compacted_history(contents) && is_short_of_space(contents));
 }
 
 static void work_slice(void *user)
@@ -147,13 +171,13 @@ static void work_slice(void *user)
     tell(contents, contents->index,
          contents->lease_count << 34 | 3ULL << 32 |
              add_response(contents->tree_crc, buf_bytes(&response)));
+    contents->has_given_way = false;
     end(contents);
 }
 
 void stored_contents_work(struct stored_contents *contents)
 {
-    if (contents->hash == NULL ||
-        stored_raftd_role(contents->args.raftd)->member_state != MEMBER_JOINING)
+    if (contents->hash == NULL || !is_hurried(contents))
         return;
     work_slice(contents);
     /* Otherwise a turn follows when the engine has read. */
@@ -189,6 +213,7 @@ void stored_contents_begin(struct stored_contents *contents, uint64_t index)
     contents->index = index;
     kv_get_state(stored_state_kv(contents->args.state), &state);
     contents->compact_revision = state.compact_revision;
+    contents->used_bytes = stored_space_usage(contents->args.space).used;
     kv_get_stats(stored_state_kv(contents->args.state), &stats);
     contents->lease_count = stats.lease_count;
     begin_tree(contents);
@@ -208,7 +233,13 @@ void stored_contents_give_way(struct stored_contents *contents)
 {
     if (contents->hash == NULL)
         return;
-    log_info("the comparison of the contents is postponed, so that a compaction can free space");
+    if (contents->has_given_way)
+        log_warn("the comparison of the contents is postponed again; raise quota-backend-bytes, or "
+                 "pause physical compactions and defragmentations");
+    else
+        log_info(
+            "the comparison of the contents is postponed, so that a compaction can free space");
+    contents->has_given_way = true;
     stored_contents_give_up(contents);
     stored_turn_request(contents->args.turn);
 }

@@ -35,7 +35,7 @@ void stored_contents_begin(struct stored_contents *contents, uint64_t index);
 void stored_contents_work(struct stored_contents *contents);
 /* Call this before the state closes. */
 void stored_contents_give_up(struct stored_contents *contents);
-/* Gives up a hash for the sake of a compaction, and logs that. */
+/* Gives up a hash to free the space that it holds, and logs that. The next one is not throttled. */
 void stored_contents_give_way(struct stored_contents *contents);
 
 bool stored_contents_is_running(const struct stored_contents *contents);

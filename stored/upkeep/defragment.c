@@ -21,6 +21,7 @@
 #include "stored/links/gateways.h"
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"
+#include "stored/upkeep/contents.h"
 #include "stored/upkeep/reclaim.h"
 
 enum { WAITING_MAX = 1024, LOOK_AGAIN_MS = 20 };
@@ -59,6 +60,7 @@ static void start_round(struct stored_defragment *defrag)
     if (stored_state_kv(defrag->args.state) == NULL || stored_turn_has_failed(defrag->args.turn) ||
         list_empty(&defrag->callers) || defrag->merging)
         return;
+    stored_contents_give_way(defrag->args.contents);
     if (kv_compact_unfinished(stored_state_kv(defrag->args.state))) {
         loop_timer_start(defrag->timer, LOOK_AGAIN_MS, 0);
         return;

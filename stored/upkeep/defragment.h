@@ -7,6 +7,7 @@
 
 struct loop;
 struct metrics_histogram;
+struct stored_contents;
 struct stored_defragment;
 struct stored_gateway;
 struct stored_gateways;
@@ -26,6 +27,7 @@ struct stored_defragment_args {
     struct stored_state *state;
     struct stored_gateways *gateways;
     struct stored_reclaim *reclaim;
+    struct stored_contents *contents;
 };
 
 struct stored_defragment *stored_defragment_new(const struct stored_defragment_args *args);

@@ -3,6 +3,7 @@
 import glob
 import os
 import re
+from pathlib import Path
 
 from tests import lib
 from tests.cluster.shared.divergence import COPIED, SHORT_LOG, change_on_disk, has_mark, make_chains_differ, refuses_reads
@@ -46,8 +47,10 @@ def test_copy_is_confirmed_once_all_members_run() -> None:
         lagging.wait_log(COPIED)
         expect("the copy refuses reads", refuses_reads(lagging), False)
         expect("its mark", has_mark(lagging, "copied"), True)
+        until("its metric says so", lambda: lagging.metric("conclave_raftd_keyspace_unconfirmed") == 1)
         absent.start()
         until("it is confirmed", lambda: not has_mark(lagging, "copied"), 60)
+        until("its metric says so", lambda: lagging.metric("conclave_raftd_keyspace_unconfirmed") == 0)
         expect("the alarms", ctl(source, "alarm", "list"), "")
         expect_no_repair(cluster)
 
@@ -174,24 +177,81 @@ def test_learner_that_never_started_leaves_no_copy_unconfirmed() -> None:
         until("it is confirmed", lambda: not has_mark(copy, "copied"), 60)
 
 
-@options(cases=["near-the-quota", "physical"], not_on_etcd="about comparisons of ours")
+def always_comparing(quota_mib):
+    return lib.Cluster(2, ["--experimental-corrupt-check-time=100ms", f"--quota-backend-bytes={quota_mib << 20}"]).start()
+
+
+def fill(client):
+    """Leaves 2.5 MB of a quota of 32 MiB."""
+    for i in range(310):
+        client.put(f"live/{i}", bytes(100000))
+
+
+def put_and_compact(client, size=0, is_physical=False):
+    client.call("KV/Compact", msg((1, client.put("tick", bytes(size)).header.revision), (2, int(is_physical))))
+
+
+@options(cases=["near-the-quota", "physical", "defragmented"], not_on_etcd="about comparisons of ours")
 def test_comparison_gives_way_to_a_compaction(case: str) -> None:
-    is_physical = case == "physical"
-    quota = (256 if is_physical else 32) << 20
-    with lib.Cluster(2, ["--experimental-corrupt-check-time=100ms", f"--quota-backend-bytes={quota}"]).start() as cluster:
+    with always_comparing(32 if case == "near-the-quota" else 256) as cluster:
         leader = cluster.leader()
         with leader.client() as client:
-            for i in range(280):
-                client.put(f"live/{i}", bytes(100000))
-
             def compact():
-                client.call("KV/Compact", msg((1, client.put("tick").header.revision), (2, int(is_physical))))
+                for size in 1400000, 0:
+                    put_and_compact(client, size, case == "physical")
+                if case == "defragmented":
+                    client.call("Maintenance/Defragment", timeout=60)
+                until("the space is free", lambda: all(m.metric("etcd_mvcc_db_total_size_in_use_in_bytes") < 32e6 for m in cluster.members))
                 return "so that a compaction can free space" in leader.log()
 
+            fill(client)
             until("a hash is given up", compact, 60)
         compared = leader.log().count("compared what 2 of 2")
         until("a later one is complete", lambda: leader.log().count("compared what 2 of 2") > compared, 60)
         expect("the alarms", ctl(leader, "alarm", "list"), "")
+
+
+@options(not_on_etcd="about comparisons of ours")
+def test_compactions_of_a_nearly_full_store_postpone_no_comparison() -> None:
+    with always_comparing(32) as cluster:
+        leader = cluster.leader()
+        with leader.client() as client:
+            def count():
+                return sum(m.log().count("compared what 2 of 2") for m in cluster.members)
+
+            fill(client)
+            begun = count()
+            until("no hash is older than the data", lambda: count() >= begun + 2, 60)
+            until("further ones are complete", lambda: put_and_compact(client) or count() >= begun + 7, 60)
+        expect("whether one was postponed", "is postponed" in leader.log(), False)
+
+
+@options(not_on_etcd="about LevelDB")
+def test_no_keyspace_is_given_up_for_one_in_dispute() -> None:
+    """The counts of grants differ, as after a migration by 0.1.0, so the fingerprints alone would choose a winner."""
+    grants = 333
+    with lib.Cluster(2, ["--experimental-corrupt-check-time=1s"]).start() as cluster:
+        odd = cluster.members[1]
+        with odd.client() as client:
+            for _ in range(grants):
+                client.grant(6000)
+        Keys(odd).do("PUT", "/key", {"value": "the right value"})
+        odd.stop()
+        change_on_disk(odd, b"the right value", b"the wrong value")
+        odd.start()
+        until("both refuse reads", lambda: all(map(refuses_reads, cluster.members)), 60, pause_s=0.5)
+        cluster.stop()
+        count, higher = (n.to_bytes(8, "little") for n in (grants, grants + 1))
+        log = b"".join(path.read_bytes() for path in Path(odd.data_dir).glob("member/db/*.log"))
+        records = set(re.findall(count + b".{16}" + count, log, re.DOTALL))
+        expect("a record with the count", records)
+        for record in records:
+            change_on_disk(odd, record, higher + record[8:])
+        for member in cluster.members:
+            member.start()
+        for member in cluster.members:
+            member.wait_state("disputed")
+        lib.throughout("both keep their keyspaces", lambda: not any("repairing the keyspace" in m.log() for m in cluster.members), 8, 0.5)
 
 
 @options(not_on_etcd="about LevelDB")
