@@ -426,10 +426,13 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             dead.crash()
             for member in cluster.members[0], cluster.members[2]:
                 member.stop()
-                member.target = cluster.target
+                member.target, member.flags = cluster.target, ["--strict-reconfig-check=false"]
                 member.start()
-            cluster.remove_member(dead)
-            cluster.add_member().start()
+            new = cluster.add_member(learner=True)
+            new.start()
+            new.wait_state("learner")
+            cluster.promote(new)
+            cluster.remove_member(dead)  # Until now the comparison has waited for it.
             until("all find no majority", lambda: all("no majority has others" in m.log() for m in cluster.members), 60)
             expect("the key's versions", versions(serializable=True)[:2], [2, 1])
             expect("the members that serve reads", [m for m in cluster.members if not refuses_reads(m)], [])
