@@ -193,6 +193,8 @@ static int context_load(struct tls_context *ctx, char **ret_error)
         return -ENOMEM;
     }
     r = load(ctx, ssl, &crls, &skipped, ret_error);
+    if (r < 0 && ctx->crls != NULL)
+        tls_crls_load_pending(ctx->files[TLS_FILE_CRL], ctx->ssl, ctx->crls);
     ERR_clear_error();
     if (r < 0) {
         SSL_CTX_free(ssl);

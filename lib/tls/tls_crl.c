@@ -22,13 +22,17 @@ struct crl {
 };
 
 struct tls_crls {
+    struct tls_crls *pending; /* of a reload that has failed; they only revoke. NULL: none */
     size_t count;
     struct crl items[];
 };
 
 void tls_crls_free(struct tls_crls *crls)
 {
-    for (size_t i = 0; crls != NULL && i < crls->count; i++) {
+    if (crls == NULL)
+        return;
+    tls_crls_free(crls->pending);
+    for (size_t i = 0; i < crls->count; i++) {
         X509_CRL_free(crls->items[i].list);
         EVP_PKEY_free(crls->items[i].signer);
     }
@@ -155,10 +159,8 @@ static char *defect_of(struct tls_crls *crls, SSL_CTX *ssl, const struct tls_crl
     return NULL;
 }
 
-int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
-                  struct tls_crls **ret, char **ret_error)
+static int read_file(const char *path, struct tls_crls **ret, char **ret_error)
 {
-    CLEANUP(freep) char *defect = NULL;
     STACK_OF(X509_CRL) * lists;
     struct tls_crls *crls;
     int r = tls_read_crls(path, &lists, ret_error);
@@ -169,6 +171,19 @@ int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
     for (int i = 0; i < sk_X509_CRL_num(lists); i++)
         crls->items[crls->count++].list = sk_X509_CRL_value(lists, i);
     sk_X509_CRL_free(lists);
+    *ret = crls;
+    return 0;
+}
+
+int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
+                  struct tls_crls **ret, char **ret_error)
+{
+    CLEANUP(freep) char *defect = NULL;
+    struct tls_crls *crls;
+    int r = read_file(path, &crls, ret_error);
+
+    if (r < 0)
+        return r;
     defect = defect_of(crls, ssl, in_use);
     if (defect != NULL) {
         tls_crls_free(crls);
@@ -177,6 +192,27 @@ int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
     }
     *ret = crls;
     return 0;
+}
+
+void tls_crls_load_pending(const char *path, SSL_CTX *ssl, struct tls_crls *in_use)
+{
+    CLEANUP(freep) char *error = NULL;
+    struct tls_crls *crls;
+
+    if (read_file(path, &crls, &error) < 0)
+        return;
+    for (size_t i = crls->count; i > 0; i--) {
+        if (!is_forged(&crls->items[i - 1], ssl, in_use))
+            continue;
+        X509_CRL_free(crls->items[i - 1].list);
+        crls->items[i - 1] = crls->items[--crls->count];
+    }
+    if (crls->count == 0) {
+        tls_crls_free(crls);
+        return;
+    }
+    tls_crls_free(in_use->pending);
+    in_use->pending = crls;
 }
 
 char *tls_context_unverified_crl(const struct tls_context *ctx)
@@ -219,6 +255,16 @@ static bool revokes(const struct crl *c, const STACK_OF(X509) * chain, const STA
                      !is_issued_by(c, X509_get_subject_name(anchor)) && lists_serial(c, anchor));
 }
 
+static bool any_revokes(const struct tls_crls *crls, X509_STORE_CTX *store)
+{
+    for (; crls != NULL; crls = crls->pending)
+        for (size_t i = 0; i < crls->count; i++)
+            if (revokes(&crls->items[i], X509_STORE_CTX_get0_chain(store),
+                        X509_STORE_CTX_get0_untrusted(store)))
+                return true;
+    return false;
+}
+
 /* The unverified list that may hide a revocation by this CA, or NULL. */
 static const struct crl *doubt_about(struct tls_crls *crls, X509 *ca, bool has_issued_leaf)
 {
@@ -243,11 +289,9 @@ int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why
     CLEANUP(freep) char *name = NULL;
     const struct crl *doubt = NULL;
 
-    for (size_t i = 0; i < count_of(crls); i++) {
-        if (revokes(&crls->items[i], chain, X509_STORE_CTX_get0_untrusted(store))) {
-            *ret_why = xstrdup("certificate is revoked");
-            return X509_V_ERR_CERT_REVOKED;
-        }
+    if (any_revokes(crls, store)) {
+        *ret_why = xstrdup("certificate is revoked");
+        return X509_V_ERR_CERT_REVOKED;
     }
     for (int i = sk_X509_num(chain) - 1;
          i >= lowest_ca && doubt == NULL && first_unverified(crls) != NULL; i--)

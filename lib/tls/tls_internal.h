@@ -147,6 +147,8 @@ int tls_read_crls(const char *crl_file, STACK_OF(X509_CRL) * *ret, char **ret_er
 /* `ssl` has its CAs and its own chain. `in_use` are the lists to be replaced, or NULL. */
 int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
                   struct tls_crls **ret, char **ret_error);
+/* After a failed reload, makes the file's lists revoke next to those in use, unless they are forged. */
+void tls_crls_load_pending(const char *path, SSL_CTX *ssl, struct tls_crls *in_use);
 void tls_crls_free(struct tls_crls *crls);
 /* After tls_chain_verify; `crls` may be NULL. X509_V_OK, or the code of the refusal with *ret_why. */
 int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why);

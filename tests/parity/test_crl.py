@@ -87,6 +87,26 @@ def test_forged_list_is_refused():
             expect(f"with {flags}: {result.stderr}", (result.returncode, "is not signed by its CA" in result.stderr), (1, True))
 
 
+@options(cases=["missing-ca-file", "unknown-ca", "forged-neighbor"])
+def test_new_list_revokes_although_the_reload_fails(cause):
+    earlier, later, good = cases = [Case("sent", 1) for _ in range(3)]
+    earlier.leaf.serial, later.leaf.serial, good.leaf.serial = 100, 101, 102
+    with with_tls(Cluster(1)) as cluster:
+        path = f"{cluster.dir}/crl"
+        install(path, crl(100))
+        member = start_with(cluster, path, [good])
+
+        def admitted():
+            return [admits(member.client_port, Files(cluster.dir, case)) for case in cases]
+
+        expect("who is admitted at first", admitted(), [False, True, True])
+        if cause == "missing-ca-file":
+            os.remove(next(flag.partition("=")[2] for flag in member.flags if flag.startswith("--trusted-ca-file=")))
+        install(path, {"missing-ca-file": crl(101), "unknown-ca": crl(101, ca=good.line[1]),
+                       "forged-neighbor": crl(102, forger=Case("forger", 2).leaf) + crl(101)}[cause])
+        until("both lists revoke", lambda: admitted() == [False, False, True], pause_s=0.1)
+
+
 @options(cases=["genuine", "forged", "of-a-stranger"])
 def test_list_of_a_ca_that_only_peers_send(kind):
     good, revoked, forger = Case("sent", 1), Case("sent", 1), Case("forger", 2).leaf
