@@ -54,11 +54,13 @@ struct standing {
     bool disk_is_slow;       /* much slower than a quorum's */
     bool is_lagging;
     uint64_t updated_ms;
-    uint64_t keyspace_ms;  /* when stored was last connected and had replayed the log */
-    uint64_t unstalled_ms; /* when stored was last not stalled */
-    uint64_t quorum_ms;    /* when there last was a quorum, or the core started */
-    uint64_t included_ms;  /* when the others last could not have had a quorum without it */
-    uint64_t slow_ms;      /* spent behind a faster quorum since the last fast write */
+    uint64_t keyspace_ms;   /* when stored was last connected and had replayed the log */
+    uint64_t unstalled_ms;  /* when stored was last not stalled */
+    uint64_t supplied_ms;   /* when it last did not lag for lack of entries to apply */
+    uint64_t applied_index; /* at the last update */
+    uint64_t quorum_ms;     /* when there last was a quorum, or the core started */
+    uint64_t included_ms;   /* when the others last could not have had a quorum without it */
+    uint64_t slow_ms;       /* spent behind a faster quorum since the last fast write */
     uint64_t goal_index, goal_due_ms; /* the current round of following the leader; 0: none */
     bool was_away;                    /* The next round is the first after an absence. */
 };

@@ -24,7 +24,7 @@ SERVING, NOT_SERVING = wire.msg((1, 1)), wire.msg((1, 2))
 LIKE_GO = {"user-agent": "grpc-go/1", "client-api-version": "3.5"}
 ONLY_OURS = "etcd has no daemons or states"
 STATES = {"raftd-crashes": ("failed",), "raftd-hangs": ("failed",), "stored-crashes": ("failed",), "cut-off": ("cut-off",),
-          "stored-hangs": ("hung",)}
+          "stored-hangs": ("hung",), "large-packets-are-lost": ("hung",)}
 
 
 @contextlib.contextmanager
@@ -33,6 +33,14 @@ def trouble(member: Member, name: str) -> Iterator[None]:
         member.cluster.links.cut(member)
         yield
         member.cluster.heal()
+    elif name == "large-packets-are-lost":
+        nft = [*member.host.command, "nft"]
+        rule = f"ip saddr {{ {', '.join(m.host.ip for m in member.cluster.members)} }} meta length > 1000 drop"
+        subprocess.run([*nft, f"table ip mtu {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}"], check=True)
+        with member.cluster.wait_leader().client() as client:
+            client.put("large", bytes(5000))
+        yield
+        subprocess.run([*nft, "delete table ip mtu"], check=True)
     else:
         with failing(member, *name.split("-")):
             yield

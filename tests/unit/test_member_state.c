@@ -160,6 +160,22 @@ Test(member_state, a_stored_that_makes_slow_progress_is_not_hung)
     }
 }
 
+Test(member_state, a_member_that_gets_no_entries_is_hung)
+{
+    struct member m = serving();
+
+    m.f.leader_applied_index = 20;
+    cr_expect_eq(after(&m, 19000), MEMBER_LAGGING);
+    m.f.applied_index++;
+    cr_expect_eq(after(&m, 13000), MEMBER_LAGGING);
+    cr_expect_eq(after(&m, 1000), MEMBER_HUNG);
+    m.f.receives_snapshot = true;
+    cr_expect_eq(after(&m, 60000), MEMBER_LAGGING);
+    m.f.receives_snapshot = false;
+    m.f.applied_index = 20;
+    cr_expect_eq(after(&m, 0), MEMBER_SERVING);
+}
+
 Test(member_state, a_stored_that_stalls_alone_needs_no_writes_to_count)
 {
     struct member m = serving();
