@@ -20,7 +20,7 @@
 #include "raftd/self.h"
 
 enum { HASH_EVERY_TICKS = 10, HASH_RING = 4096 };
-/* Releases up to 0.3.0 have only these bits of a contents hash. The others cover the leases. */
+/* Releases up to 0.3.0 have only these bits of a contents hash. The others cover the metadata. */
 static const uint64_t earlier_contents_mask = (UINT64_C(1) << 33) - 1;
 
 struct peer_hashes {

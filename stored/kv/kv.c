@@ -47,44 +47,6 @@ void kv_get_state(const struct kv *kv, struct kv_state *ret)
     };
 }
 
-/* A sum, because etcd does not keep the order of the permissions of one key. */
-static uint64_t sum_permissions(const struct auth_store *auth)
-{
-    uint64_t sum = 0;
-
-    for (size_t i = 0; i < auth->role_count; i++) {
-        for (size_t k = 0; k < auth->roles[i].permission_count; k++) {
-            const struct auth_permission *p = &auth->roles[i].permissions[k];
-            uint64_t hash = XXH3_64bits_withSeed(p->key.data, p->key.len,
-                                                 (uint64_t)i << 32 | (uint32_t)p->type);
-
-            sum += XXH3_64bits_withSeed(p->range_end.data, p->range_end.len, hash);
-        }
-    }
-    return sum;
-}
-
-bool kv_get_fingerprint(const struct kv *kv, struct proto_fingerprint *ret)
-{
-    CLEANUP(buf_fini) struct buf b = BUF_INIT;
-
-    if (lease_table_is_migrating(&kv->leases))
-        return false;
-    wire_put_u64(&b, lease_table_count(&kv->leases));
-    wire_put_u64(&b, kv->auth.revision);
-    wire_put_u64(&b, sum_permissions(&kv->auth));
-    for (size_t i = 0; i < kv->members.count; i++)
-        if (!kv->members.list[i].removed)
-            wire_put_bytes(&b, buf_bytes(&kv->members.list[i].client_urls));
-    *ret = (struct proto_fingerprint){.index = kv->applied_index,
-                                      .chain_hash = kv->chain_hash,
-                                      .granted = kv->leases.granted,
-                                      /* V2_BEGIN settles it after a migration. */
-                                      .v2_index = kv->v2.begun ? kv->v2.index : 0,
-                                      .digest = XXH3_64bits(b.data, b.len)};
-    return true;
-}
-
 uint64_t kv_applied_index(const struct kv *kv)
 {
     return kv->applied_index;

@@ -85,6 +85,8 @@ struct kv_state {
 void kv_get_state(const struct kv *kv, struct kv_state *ret);
 /* False until the first keeper after a migration: members still differ then. */
 bool kv_get_fingerprint(const struct kv *kv, struct proto_fingerprint *ret);
+/* Of the leases, users, roles and alarms. It visits each of them. */
+uint64_t kv_hash_metadata(const struct kv *kv);
 uint64_t kv_applied_index(const struct kv *kv); /* of the state, alone */
 /* Bytes that history and records need and what the caches take, for status and metrics. */
 struct kv_stats {

@@ -51,7 +51,7 @@ struct stored_contents {
     struct v2_state tree;
     bool tree_is_read;
     uint32_t tree_crc;
-    uint64_t lease_count;
+    uint64_t metadata_hash;
     struct loop_timer *timer;
 };
 
@@ -169,7 +169,7 @@ static void work_slice(void *user)
     /* Bit 32 keeps the hash from being 0, which tells raftd that the reading is under way. The bits
      * above it are 0 only in earlier releases (raftd/keyspace/hashes.c). */
     tell(contents, contents->index,
-         contents->lease_count << 34 | 3ULL << 32 |
+         contents->metadata_hash << 34 | 3ULL << 32 |
              add_response(contents->tree_crc, buf_bytes(&response)));
     contents->has_given_way = false;
     end(contents);
@@ -203,7 +203,6 @@ void stored_contents_begin(struct stored_contents *contents, uint64_t index)
 {
     static const struct kv_header nobody = {0};
     uint64_t pause_ms = PAUSE_MS * 1000 / MIN(processors_usable(), 1000U);
-    struct kv_stats stats;
     struct kv_state state;
     int r;
 
@@ -214,8 +213,7 @@ void stored_contents_begin(struct stored_contents *contents, uint64_t index)
     kv_get_state(stored_state_kv(contents->args.state), &state);
     contents->compact_revision = state.compact_revision;
     contents->used_bytes = stored_space_usage(contents->args.space).used;
-    kv_get_stats(stored_state_kv(contents->args.state), &stats);
-    contents->lease_count = stats.lease_count;
+    contents->metadata_hash = kv_hash_metadata(stored_state_kv(contents->args.state));
     begin_tree(contents);
     tell(contents, index, 0);
     loop_timer_start(contents->timer, pause_ms, pause_ms);

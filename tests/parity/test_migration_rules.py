@@ -528,10 +528,11 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
             expect("the value at the last member", until("a response", lambda: value(other), despite=RpcError), expected)
             until("all are confirmed", lambda: not any(map(is_marked, cluster.members)), 60)
         elif case == "permissions":
-            until("all report it", lambda: all("differ in their permissions" in m.log() for m in cluster.members), 60)
+            until("both report it", lambda: all("differ in their permissions" in m.log() for m in (source, lagging)), 60)
             source.crash()
             source.start()
-            expect("the members that serve reads", [m for m in cluster.members if not refuses_reads(m)], [])
+            expect("the members that serve reads", [m for m in (source, lagging) if not refuses_reads(m)], [])
+            expect("a read at the last member fails", error_of(value, other, 0.5) is not None)
         else:
             for member in [source, other] if case == "disputed" else cluster.members:
                 member.wait_log("no majority has others")

@@ -67,7 +67,7 @@ def change_on_disk(member, old, new):
 
 def make_chains_differ(right, odd) -> None:
     """Returns once both have seen the difference, which nothing compares before."""
-    role = msg((1, "the right role"))  # No digest covers it.
+    role = msg((1, "the right role"))  # Only a comparison of the contents covers it.
     with right.client(wait_for_ready=True) as client, odd.client(wait_for_ready=True) as other:
         until("a write", lambda: client.put("before"), 60, despite=RpcError)
         client.call("Auth/RoleAdd", role)
