@@ -98,10 +98,10 @@ static bool has_list_from(const struct tls_crls *crls, const X509_NAME *issuer)
     return false;
 }
 
-static bool has_list_signed_by(const struct tls_crls *crls, const EVP_PKEY *key)
+static bool any_is_signed_by(const struct crl *items, size_t count, const EVP_PKEY *key)
 {
-    for (size_t i = 0; i < crls->count; i++)
-        if (crls->items[i].signer != NULL && EVP_PKEY_eq(crls->items[i].signer, key) == 1)
+    for (size_t i = 0; i < count; i++)
+        if (items[i].signer != NULL && EVP_PKEY_eq(items[i].signer, key) == 1)
             return true;
     return false;
 }
@@ -211,6 +211,15 @@ void tls_crls_load_pending(const char *path, SSL_CTX *ssl, struct tls_crls *in_u
         tls_crls_free(crls);
         return;
     }
+    /* Only its signer can withdraw a verified list. */
+    for (size_t i = 0, count = crls->count; i < count_of(in_use->pending); i++) {
+        struct crl *old = &in_use->pending->items[i];
+
+        if (old->signer == NULL || any_is_signed_by(crls->items, count, old->signer))
+            continue;
+        crls = xrealloc(crls, sizeof(*crls) + (crls->count + 1) * sizeof(*old));
+        crls->items[crls->count++] = (struct crl){TAKE(old->list), TAKE(old->signer)};
+    }
     tls_crls_free(in_use->pending);
     in_use->pending = crls;
 }
@@ -277,7 +286,7 @@ static const struct crl *doubt_about(struct tls_crls *crls, X509 *ca, bool has_i
         try_key(c, X509_get0_pubkey(ca));
         named = c->signer == NULL ? c : named;
     }
-    if (has_list_signed_by(crls, X509_get0_pubkey(ca)))
+    if (any_is_signed_by(crls->items, crls->count, X509_get0_pubkey(ca)))
         return NULL;
     return named == NULL && has_issued_leaf ? first_unverified(crls) : named;
 }

@@ -105,6 +105,9 @@ def test_new_list_revokes_although_the_reload_fails(cause):
         install(path, {"missing-ca-file": crl(101), "unknown-ca": crl(101, ca=good.line[1]),
                        "forged-neighbor": crl(102, forger=Case("forger", 2).leaf) + crl(101)}[cause])
         until("both lists revoke", lambda: admitted() == [False, False, True], pause_s=0.1)
+        if cause != "unknown-ca":
+            install(path, crl(102, ca=Case("stranger", 2).leaf))
+            until("a stranger's list displaces neither", lambda: admitted() == [False] * 3, pause_s=0.1)
 
 
 @options(cases=["genuine", "forged", "of-a-stranger"])
