@@ -17,6 +17,7 @@
 #include "lib/wire/pb.h"
 #include "restore/etcd_members.h"
 #include "restore/etcd_tree.h"
+#include "restore/etcd_password.h"
 #include "stored/auth_store/auth_password.h"
 #include "stored/kv/store_alarms.h"
 
@@ -117,7 +118,9 @@ static bool put_password(struct bytes password, struct bytes encoded, uint32_t f
     if (encoded.len > 0 ? base64_decode(&hash, encoded) != 0
                         : auth_password_hash(password, AUTH_COST_DEFAULT, &hash) != OUT_OK)
         return false;
-    pb_put_bytes(body, field, buf_bytes(&hash));
+    pb_put_bytes(body, field,
+                 encoded.len == 0 && password.len != 0 ? buf_bytes(&hash)
+                                                       : etcd_password_normalize(buf_bytes(&hash)));
     return true;
 }
 

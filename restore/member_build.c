@@ -16,6 +16,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/util/tree.h"
 #include "raftd/identity/record.h"
+#include "restore/etcd_password.h"
 #include "restore/report.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
@@ -79,6 +80,8 @@ static int import(struct build *b, struct engine_leveldb *engine)
                                   .without_v3 = a->without_v3,
                                   .accepts_inconsistency = a->accepts_inconsistency,
                                   .chain_hash = a->chain_hash,
+                                  .convert_password =
+                                      a->chain_hash != 0 ? etcd_password_import : NULL,
                                   .fill_v2 = a->fill_v2,
                                   .user = a->user};
     struct kv_import *m;

@@ -16,6 +16,10 @@ enum {
     AUTH_COST_DEFAULT = 10,
 };
 
+/* A migration stores this for every hash of the empty password (restore/etcd_password.h). */
+#define AUTH_EMPTY_PASSWORD_HASH                                                                   \
+    BYTES_LIT("$2b$10$......................F5mzCEQ5E01or2Zs1UUMeqS/7rfVb16")
+
 /* OUT_OK; OUT_PASSWORD_TOO_LONG; OUT_INVALID_AUTH_MGMT: it has a zero byte, where bcrypt would
  * stop; OUT_INTERNAL. Any thread. */
 int auth_password_hash(struct bytes password, unsigned int cost, struct buf *ret_hash);

@@ -282,8 +282,11 @@ static int take_user(struct kv_import *m, const struct bbolt_item *item, char **
     struct pb_field f;
     bool changed;
 
-    if (m->auth.user_count >= NAMES_MAX || read_user(item->value, &args) != 0 ||
-        auth_store_user_add(&m->auth, &args) != OUT_OK)
+    if (m->auth.user_count >= NAMES_MAX || read_user(item->value, &args) != 0)
+        return refuse(ret_error, "impossible user", item->key);
+    if (m->args.convert_password != NULL && !args.no_password)
+        args.password = m->args.convert_password(args.name, args.password);
+    if (auth_store_user_add(&m->auth, &args) != OUT_OK)
         return refuse(ret_error, "impossible user", item->key);
     while (pb_next(&r, &f)) {
         if (f.number == PB_USER__ROLES && f.type == PB_LENGTH &&

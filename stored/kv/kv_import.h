@@ -36,6 +36,8 @@ struct kv_import_args {
     bool accepts_inconsistency; /* what kv_lineage.h finds is counted instead of refused */
     /* The chain hash of the state; 0: made from the file, so that only equal files give equal ones. */
     uint64_t chain_hash;
+    /* Returns the hash to store for a user. NULL: that of the file. */
+    struct bytes (*convert_password)(struct bytes name, struct bytes hash);
     /* Where the keys of API 2 come from when the file is an etcd's; NULL: only from the file. 0, or -EBADMSG with
      * *ret_error. Leases of nodes are granted in the table. */
     int (*fill_v2)(void *user, struct v2_store *store, struct lease_table *leases,

@@ -9,6 +9,7 @@
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
+#include "stored/auth_store/auth_password.h"
 
 /* Each member of etcd raises a TTL to one and a half of its own election timeout, which is at most 50 s. */
 enum { EQUAL_TTL_MIN_S = 75 };
@@ -71,7 +72,7 @@ static uint64_t sum_leases(const struct lease_table *leases)
     return sum;
 }
 
-/* Each member of etcd 3.4 salts a password by itself, so only the revision shows a change of one. */
+/* Each member of etcd 3.4 salts a password by itself, so the hashes cannot be compared. */
 static void put_auth(struct buf *b, const struct auth_store *auth)
 {
     wire_put_u8(b, auth->enabled);
@@ -85,6 +86,8 @@ static void put_auth(struct buf *b, const struct auth_store *auth)
         const struct auth_user *user = &auth->users[i];
 
         wire_put_bytes(b, buf_bytes(&user->name));
+        wire_put_u8(b, !user->no_password &&
+                           bytes_eq(buf_bytes(&user->password), AUTH_EMPTY_PASSWORD_HASH));
         wire_put_u64(b, user->role_count);
         for (size_t k = 0; k < user->role_count; k++)
             wire_put_bytes(b, buf_bytes(&user->roles[k]));

@@ -2,8 +2,8 @@
  * Reads the tree of API 2 from memory and then every version from the engine. The slices are
  * short, and have pauses between them unless something waits for the hash to end.
  *
- * The tree counts only once the cluster has begun to write by API 2. That happens at the same entry
- * everywhere, and raftd admits no member of a release without API 2 afterwards.
+ * Earlier releases hash the tree only once the cluster has begun to write by API 2, which happens at
+ * the same entry everywhere. Until then it goes into the bits of the metadata, which they lack.
  */
 #include "stored/upkeep/contents.h"
 
@@ -82,6 +82,10 @@ static bool read_tree(struct stored_contents *contents, uint64_t deadline)
     while (loop_clock_ns() < deadline) {
         buf_clear(&part);
         if (!v2_state_next(&contents->tree, TREE_BYTES_PER_STEP, &part)) {
+            if (!contents->tree.begun) {
+                contents->metadata_hash ^= contents->tree_crc;
+                contents->tree_crc = 0;
+            }
             v2_state_fini(&contents->tree);
             contents->tree_is_read = true;
             return true;
@@ -189,12 +193,9 @@ static void begin_tree(struct stored_contents *contents)
 {
     CLEANUP(buf_fini) struct buf head = BUF_INIT;
 
-    contents->tree_crc = 0;
-    contents->tree_is_read = !kv_v2(stored_state_kv(contents->args.state))->begun;
-    if (contents->tree_is_read)
-        return;
+    contents->tree_is_read = false;
     v2_state_begin(&contents->tree, kv_v2(stored_state_kv(contents->args.state)));
-    contents->tree.migrated = contents->tree.json_off = false; /* Members may differ in them. */
+    v2_state_omit_unsettled(&contents->tree);
     v2_state_head(&contents->tree, &head);
     contents->tree_crc = crc32c(0, head.data, head.len);
 }
@@ -235,8 +236,7 @@ void stored_contents_give_way(struct stored_contents *contents)
         log_warn("the comparison of the contents is postponed again; raise quota-backend-bytes, or "
                  "pause physical compactions and defragmentations");
     else
-        log_info(
-            "the comparison of the contents is postponed, so that a compaction can free space");
+        log_info("the comparison of the contents is postponed, so that space can be freed");
     contents->has_given_way = true;
     stored_contents_give_up(contents);
     stored_turn_request(contents->args.turn);

@@ -15,7 +15,7 @@
 /* Releases up to 0.3.0 read all but the first as PHASE_BEGUN. */
 enum { PHASE_NEW, PHASE_BEGUN, PHASE_MIGRATED, PHASE_MIGRATED_JSON_OFF };
 /* So in PHASE_NEW, json_off is written as a first event: a filler with this value. Those releases
- * drop it with all other events when the store begins, and members compare no store before that. */
+ * drop it with all other events when the store begins, and members compare no events before that. */
 #define JSON_OFF_MARK BYTES_LIT("json-off")
 enum { NODE_DIR = 1, NODE_TIMED = 2, NODE_FLAGS = 3 };
 enum { EVENT_REFRESH = 1, EVENT_PREV = 2, EVENT_FLAGS = 3 };
@@ -71,6 +71,17 @@ bool v2_state_is_blank(const struct v2_state *w)
     return !w->begun && w->index == V2_FIRST_INDEX && v2_state_is_unused(w);
 }
 
+void v2_state_omit_unsettled(struct v2_state *w)
+{
+    w->migrated = w->json_off = false;
+    if (w->begun)
+        return;
+    v2_history_fini(&w->history, w->garbage);
+    w->omits_leases = true;
+    if (w->node_count == 0)
+        w->index = V2_FIRST_INDEX;
+}
+
 void v2_state_rewind(struct v2_state *w)
 {
     v2_walk_rewind(&w->walk);
@@ -94,13 +105,13 @@ void v2_state_head(const struct v2_state *w, struct buf *b)
     wire_put_bytes(b, buf_bytes(&w->auth));
 }
 
-static void put_node(struct buf *b, const struct v2_node *n)
+static void put_node(struct buf *b, const struct v2_node *n, bool omits_lease)
 {
     wire_put_u8(b, (uint8_t)((n->is_dir ? NODE_DIR : 0) | (n->expiry != NULL ? NODE_TIMED : 0)));
     wire_put_u64(b, n->created);
     wire_put_u64(b, n->modified);
     if (n->expiry != NULL) {
-        wire_put_i64(b, n->expiry->lease);
+        wire_put_i64(b, omits_lease ? 0 : n->expiry->lease);
         wire_put_i64(b, n->expiry->expires_ns);
     }
     if (!n->is_dir)
@@ -115,9 +126,9 @@ static void put_event(struct buf *b, const struct v2_event *e)
     wire_put_u64(b, e->index);
     wire_put_u64(b, e->created);
     wire_put_bytes(b, v2_event_path(e));
-    put_node(b, e->node);
+    put_node(b, e->node, false);
     if (e->prev != NULL)
-        put_node(b, e->prev);
+        put_node(b, e->prev, false);
 }
 
 static void put_mark_event(const struct v2_state *w, struct buf *b)
@@ -135,11 +146,16 @@ static void put_mark_event(const struct v2_state *w, struct buf *b)
     wire_put_bytes(b, JSON_OFF_MARK);
 }
 
-void v2_state_put_node(const struct v2_node *n, size_t depth, struct buf *b)
+static void put_named_node(struct buf *b, const struct v2_node *n, size_t depth, bool omits_lease)
 {
     wire_put_u16(b, (uint16_t)depth);
     wire_put_bytes(b, v2_node_name(n));
-    put_node(b, n);
+    put_node(b, n, omits_lease);
+}
+
+void v2_state_put_node(const struct v2_node *n, size_t depth, struct buf *b)
+{
+    put_named_node(b, n, depth, false);
 }
 
 void v2_state_put_head(uint64_t index, uint64_t node_count, struct buf *b)
@@ -158,7 +174,7 @@ static bool put_next_node(struct v2_state *w, struct buf *b)
     enum v2_step step = v2_walk_next(&w->walk, &n);
 
     if (step == V2_STEP_NODE && n != w->walk.top)
-        v2_state_put_node(n, v2_walk_depth(&w->walk, n), b);
+        put_named_node(b, n, v2_walk_depth(&w->walk, n), w->omits_leases);
     return step != V2_STEP_END;
 }
 

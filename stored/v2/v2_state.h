@@ -21,7 +21,7 @@ struct v2_state {
     struct buf auth; /* its users and roles */
     size_t event_at;
     uint64_t index, node_count;
-    bool begun, migrated, json_off, has_auth, nodes_done, mark_done;
+    bool begun, migrated, json_off, has_auth, omits_leases, nodes_done, mark_done;
 };
 void v2_state_begin(struct v2_state *w, struct v2_store *s);
 void v2_state_fini(struct v2_state *w); /* also when it is all zero, and twice */
@@ -29,6 +29,8 @@ void v2_state_fini(struct v2_state *w); /* also when it is all zero, and twice *
 bool v2_state_is_blank(const struct v2_state *w);
 /* Nor is there a write, or a user: all it may say is that the cluster may write. */
 bool v2_state_is_unused(const struct v2_state *w);
+/* Leaves out what healthy members can differ in (v2_store_begin). The bytes are then only fit for a hash. */
+void v2_state_omit_unsettled(struct v2_state *w);
 void v2_state_head(const struct v2_state *w, struct buf *b);
 /* Appends about max_bytes. False: there was nothing left. */
 bool v2_state_next(struct v2_state *w, size_t max_bytes, struct buf *b);

@@ -1,6 +1,9 @@
-"""Migrated members with equal keys serve only if a majority also has their leases, users, roles and alarms."""
+"""Migrated members with equal keys serve only if a majority also has their leases, users, roles, alarms and v2 data."""
+
+import pathlib
 
 from tests.cluster.shared.snapshots import ctl, restore_args, run
+from tests.cluster.shared.v2 import Keys
 from tests.lib import Cluster, Target, expect, options
 from tests.lib.wire.protobuf import msg
 from tests.parity.test_migration_rules import QUICK
@@ -10,8 +13,8 @@ def grant(lease, ttl):
     return "Lease/LeaseGrant", msg((1, ttl), (2, lease))
 
 
-def user(name):
-    return "Auth/UserAdd", msg((1, name), (2, "secret"))
+def user(name, password="secret"):
+    return "Auth/UserAdd", msg((1, name), (2, password))
 
 
 def role(name):
@@ -27,6 +30,7 @@ CASES = {
     "lease-id": ([grant(10, 600)], [grant(11, 600)]),
     "lease-ttl": ([grant(10, 600)], [grant(10, 900)]),
     "password": ([user("a"), ("Auth/UserChangePassword", msg((1, "a"), (2, "new")))], [user("a")]),
+    "empty-password": ([user("a")], [user("a", "")]),
     "user": ([user("a")], [user("b")]),
     "role": ([role("a")], [role("b")]),
     "grant": ([user("a"), user("b"), give("a")], [user("a"), user("b"), give("b")]),
@@ -44,45 +48,69 @@ def save_after(requests, path):
 
 def stop_etcd(cluster):
     """Leaves all members at the same entry, so that none becomes a copy."""
-    followers, leader = cluster.followers(), cluster.wait_leader()
-    with leader.client() as client:
+    with cluster.client() as client:
         client.call("KV/DeleteRange", msg((1, "key")))
     cluster.check_equal()
-    for member in *followers, leader:
+    for member in *cluster.followers(), cluster.wait_leader():
         member.stop()
         member.target = Target.from_environment()
 
 
+def expect_repair_of_the_third(cluster):
+    first, second, odd = cluster.members
+    for member in first, odd:
+        member.start()
+    for member in first, odd:
+        member.wait_log("no majority has others")
+        expect(f"whether {member} has served", "member state: serving" in member.log(), False)
+    second.start()
+    for member in cluster.members:
+        member.wait_state("serving")
+    odd.wait_log("its contents differ from those of the majority")
+    expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
+
+
 @options(cases=list(CASES), not_on_etcd="it only opens its own")
 def test_member_is_repaired_before_it_serves(case):
-    with Cluster(3, QUICK, target=Target("etcd")) as cluster:
-        first, second, odd = cluster.members
-        for requests, members in zip(CASES[case], ([first, second], [odd]), strict=True):
+    with Cluster(3, target=Target("etcd")) as cluster:
+        for requests, members in zip(CASES[case], (cluster.members[:2], cluster.members[2:]), strict=True):
             path = f"{members[0].dir}/file"
             save_after(requests, path)
             for member in members:
                 run(["etcdctl", "snapshot", "restore", *restore_args(member, path)])
         stop_etcd(cluster.start())
-        for member in first, odd:
-            member.start()
-        for member in first, odd:
-            member.wait_log("no majority has others")
-            expect(f"whether {member} has served", "member state: serving" in member.log(), False)
-        second.start()
-        for member in cluster.members:
-            member.wait_state("serving")
-        odd.wait_log("its contents differ from those of the majority")
-        expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
+        expect_repair_of_the_third(cluster)
+        expect("who warns", ['user "a" has the empty password' in m.log() for m in cluster.members], [False, False, case == "empty-password"])
+
+
+@options(not_on_etcd="it only opens its own")
+def test_v2_values_are_compared():
+    right = b"the right value"
+    # A multiple of the polynomial of CRC-32C leaves the checksums of etcd's WAL as they are.
+    wrong = (int.from_bytes(right, "little") ^ 0x105ec76f1).to_bytes(len(right), "little")
+    with Cluster(3, ["--enable-v2=true"], target=Target("etcd")).start() as cluster:
+        odd = cluster.members[2]
+        Keys(odd).do("PUT", "/key", {"value": right.decode(), "ttl": "600"})
+        with cluster.client() as client:
+            client.put("key")
+        stop_etcd(cluster)
+        for path in pathlib.Path(odd.data_dir).glob("member/wal/*.wal"):
+            path.write_bytes(path.read_bytes().replace(right, wrong))
+        expect_repair_of_the_third(cluster)
+        expect("its value", Keys(odd).do("GET", "/key")[1]["node"]["value"], right.decode())
 
 
 @options(not_on_etcd="it only opens its own")
 def test_salts_and_shortest_ttls_are_no_difference():
-    with Cluster(2, QUICK, target=Target("etcd")) as cluster:
-        cluster.members[1].flags = ["--election-timeout=5000"]
+    with Cluster(2, ["--bcrypt-cost=4"], target=Target("etcd")) as cluster:
+        cluster.members[1].flags = ["--election-timeout=50000"]
         with cluster.start().client() as client:
             client.put("key")
-            for method, request in user("a"), grant(10, 7):
+            for method, request in user("a"), user("b", ""), grant(10, 70):
                 client.call(method, request)
         stop_etcd(cluster)
+        cluster.members[1].flags = []
         for member in cluster.start().members:
             member.wait_log("2 of 2 members have the contents of this one")
+        with cluster.client() as client:
+            expect("the lease exists", client.keep_alive(10) > 0)

@@ -202,7 +202,7 @@ def test_comparison_gives_way_to_a_compaction(case: str) -> None:
                 if case == "defragmented":
                     client.call("Maintenance/Defragment", timeout=60)
                 until("the space is free", lambda: all(m.metric("etcd_mvcc_db_total_size_in_use_in_bytes") < 32e6 for m in cluster.members))
-                return "so that a compaction can free space" in leader.log()
+                return "so that space can be freed" in leader.log()
 
             fill(client)
             until("a hash is given up", compact, 60)

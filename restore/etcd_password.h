@@ -1,0 +1,15 @@
+/*
+ * Makes empty passwords comparable between migrated members. Hashes are not, since each member of etcd 3.4
+ * salts its own. But such a member stores the empty password for any that is set through a member of 3.5.
+ */
+#ifndef CONCLAVE_RESTORE_ETCD_PASSWORD_H
+#define CONCLAVE_RESTORE_ETCD_PASSWORD_H
+
+#include "lib/util/bytes.h"
+
+/* Returns AUTH_EMPTY_PASSWORD_HASH for a hash of the empty password, and else `hash`. As slow as a login. */
+struct bytes etcd_password_normalize(struct bytes hash);
+/* Likewise, and warns if the password is empty. */
+struct bytes etcd_password_import(struct bytes user, struct bytes hash);
+
+#endif
