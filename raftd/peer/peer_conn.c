@@ -18,7 +18,8 @@ enum {
     /* For a connection that has nothing to send: seconds of silence, then between probes. */
     KEEPALIVE_IDLE_S = 5,
     KEEPALIVE_INTERVAL_S = 2,
-    LINK_MTU_MAX = 16384, /* only the loopback interface has more */
+    LINK_MTU_MAX = 16384,      /* only the loopback interface has more */
+    SMALL_SEGMENT_BYTES = 536, /* RFC 9293 section 3.7.1 */
 };
 
 /* The connection ends if sent bytes stay unacknowledged or unread for dead_ms. After a network
@@ -80,6 +81,11 @@ void peer_conn_set_urgent(struct peer_conn *c)
 
     setsockopt(fd, IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, &(int){1}, sizeof(int));
     setsockopt(fd, SOL_SOCKET, SO_PRIORITY, &(int){TC_PRIO_INTERACTIVE}, sizeof(int));
+}
+
+void peer_conn_use_small_segments(struct peer_conn *c)
+{
+    setsockopt(c->transport.fd, IPPROTO_TCP, TCP_MAXSEG, &(int){SMALL_SEGMENT_BYTES}, sizeof(int));
 }
 
 void peer_conn_begin(struct peer_conn *c, struct tls_context *tls, const char *name)

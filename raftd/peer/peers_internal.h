@@ -55,6 +55,8 @@ bool peer_conn_was_rejected(const struct peer_conn *c);
 bool peer_conn_was_severed(const struct peer_conn *c);
 /* For a connection of small frames that shares its link with large ones. */
 void peer_conn_set_urgent(struct peer_conn *c);
+/* Before its connect: limits its segments in both directions to a size that every link carries. */
+void peer_conn_use_small_segments(struct peer_conn *c);
 /* The connection stands: from here on TLS, unless tls is NULL. name: of the server; NULL: we are
  * it. */
 void peer_conn_begin(struct peer_conn *c, struct tls_context *tls, const char *name);
@@ -195,7 +197,7 @@ struct peer {
     char *unlisted_url; /* of the main lane that is up, until one of `urls` has responded */
     struct lane lanes[PEER_LANE_COUNT];
     struct peer_stats stats;
-    uint64_t down_since_ms;
+    uint64_t down_since_ms, small_segments_until_ms;
     uint64_t measured_ns; /* when the last round trip that counts ended */
     char why[128];        /* it could not be reached the last time */
     enum peer_failure failure;

@@ -34,6 +34,7 @@ enum {
     WRITE_BYTES = 256 * 1024, /* one write; TLS holds as much once more */
     WRITES_PER_TURN = 8,
     AHEAD_BYTES = 32 * 1024,
+    SMALL_SEGMENTS_MS = 60000, /* Connections that are dialed later try the full size again. */
 };
 
 static void on_io(void *user, unsigned int events);
@@ -394,6 +395,8 @@ static void connect_next(struct lane *l)
         peer_conn_open(&l->conn, l->peers, fd, on_io, l);
         if (l->kind == PEER_LANE_MAIN)
             peer_conn_set_urgent(&l->conn);
+        if (loop_now_ms(l->peers->loop) < l->peer->small_segments_until_ms)
+            peer_conn_use_small_segments(&l->conn);
         if (connect(fd, (const struct sockaddr *)to, peer_address_len(to)) == 0 ||
             errno == EINPROGRESS) {
             l->state = LANE_CONNECTING;
@@ -585,6 +588,23 @@ static const char *what_failed(const struct lane *l, int r)
     return r == -EPIPE ? "it closed the connection" : strerror(-r);
 }
 
+/* Nothing on this lane has been acknowledged for the whole timeout. If a ping has returned meanwhile,
+ * the link probably drops large packets without a word (RFC 2923 section 2.1). */
+static void note_timeout(const struct lane *l)
+{
+    struct peer *peer = l->peer;
+    uint64_t now = loop_now_ms(l->peers->loop);
+
+    if (l->state != LANE_UP || l->kind == PEER_LANE_MAIN || l->is_adopted ||
+        (loop_clock_ns() - peer->measured_ns) / 1000000 > l->peers->timeout_ms * 3 / 5)
+        return;
+    if (now >= peer->small_segments_until_ms)
+        log_warn("member %016" PRIx64 " gets small packets but no large ones, so the next "
+                 "connections use small TCP segments. Check the MTU of that link",
+                 peer->id);
+    peer->small_segments_until_ms = now + SMALL_SEGMENTS_MS;
+}
+
 static void on_io(void *user, unsigned int events)
 {
     struct lane *l = user;
@@ -609,6 +629,8 @@ static void on_io(void *user, unsigned int events)
         w = r >= 0 ? write_out(l) : 0;
         r = w < 0 ? w : r;
     }
+    if (r == -ETIMEDOUT)
+        note_timeout(l);
     if (r < 0)
         lane_end(l, what_failed(l, r));
     else if (r > 0)

@@ -61,12 +61,14 @@ static void follow_leader(struct standing *s, const struct standing_facts *f)
     }
 }
 
-/* Heartbeats can arrive while entries do not, as on a link that drops large packets. */
+/* Heartbeats can arrive while entries do not. On such a link the leader may also be lost for moments,
+ * which count neither way. Nor does a transfer, which may yet fail. */
 static void follow_supply(struct standing *s, const struct standing_facts *f)
 {
-    if (!f->has_quorum || !s->is_lagging || f->keyspace_is_stalled ||
-        f->applied_index != s->applied_index)
+    if (!s->is_lagging || f->keyspace_is_stalled || f->applied_index != s->applied_index)
         s->supplied_ms = f->now_ms;
+    else if (!f->has_quorum || f->receives_snapshot)
+        s->supplied_ms += f->now_ms - s->updated_ms;
     s->applied_index = f->applied_index;
 }
 
@@ -81,15 +83,17 @@ static enum member_state state_once_served(const struct standing *s, const struc
     bool stalls_alone = f->other_is_healthy && f->now_ms - s->unstalled_ms >= f->request_timeout_ms;
     bool is_behind = f->has_quorum && (s->is_lagging || f->receives_snapshot || stalls_alone);
     bool disk_hangs = f->disk_busy_ms >= f->request_timeout_ms;
-    bool applies_nothing = f->now_ms - MIN(s->unstalled_ms, s->supplied_ms) >=
-                           HUNG_REQUEST_TIMEOUTS * f->request_timeout_ms;
+    uint64_t hung_ms = HUNG_REQUEST_TIMEOUTS * f->request_timeout_ms;
+    bool stored_hangs = f->now_ms - s->unstalled_ms >= hung_ms;
 
     if (f->is_removed)
         return MEMBER_REMOVED;
     if (f->is_said_removed && is_alone(s, f))
         return MEMBER_CATCHING_UP;
     /* stored also stalls while it takes in a snapshot, which ends the lag. */
-    if (is_behind && (disk_hangs || (applies_nothing && !f->receives_snapshot)))
+    if (is_behind && (disk_hangs || (stored_hangs && !f->receives_snapshot)))
+        return MEMBER_HUNG;
+    if (f->now_ms - s->supplied_ms >= hung_ms && !f->receives_snapshot && !is_alone(s, f))
         return MEMBER_HUNG;
     if (is_behind)
         return MEMBER_LAGGING;

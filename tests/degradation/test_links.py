@@ -234,3 +234,15 @@ def test_copy_on_another_host_takes_no_part():
         copy.start()
         copy.wait_log("connected to member")
         throughout("the copy is not used", lambda: ADOPTED not in leader.log() and not writes(copy), 3)
+
+
+@options(network=True, cases=["leader", "follower", "leader-tls"], not_on_etcd="it keeps the size of its segments")
+def test_link_that_loses_large_packets(case: str) -> None:
+    with Cluster(3, tls=case.endswith("tls")).start() as cluster:
+        sick = cluster.followers()[0] if case == "follower" else cluster.wait_leader()
+        with cluster.links.losing_above(1200, sick):
+            for member in cluster.members:
+                with member.client() as client:
+                    until(f"a large put at {member}", lambda: error_of(client.put, "large", bytes(5000)) is None, 90, pause_s=0.5)
+            sick.wait_log("Check the MTU")
+            cluster.check_equal()

@@ -34,13 +34,10 @@ def trouble(member: Member, name: str) -> Iterator[None]:
         yield
         member.cluster.heal()
     elif name == "large-packets-are-lost":
-        nft = [*member.host.command, "nft"]
-        rule = f"ip saddr {{ {', '.join(m.host.ip for m in member.cluster.members)} }} meta length > 1000 drop"
-        subprocess.run([*nft, f"table ip mtu {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}"], check=True)
-        with member.cluster.wait_leader().client() as client:
+        # Even the smallest segments of a member are larger.
+        with member.cluster.wait_leader().client() as client, member.cluster.links.losing_above(570, member):
             client.put("large", bytes(5000))
-        yield
-        subprocess.run([*nft, "delete table ip mtu"], check=True)
+            yield
     else:
         with failing(member, *name.split("-")):
             yield

@@ -6,6 +6,7 @@ The test's own clients reach every host without cuts or delay, but share its rat
 """
 
 import atexit
+import contextlib
 import itertools
 import pathlib
 import subprocess
@@ -105,6 +106,20 @@ class Links:
             _run(f"tc -n {host.name} qdisc replace dev eth0 {bucket}")
             _run(f"tc qdisc replace dev {host.name} {bucket}")
             host.is_limited = True
+
+    @contextlib.contextmanager
+    def losing_above(self, size, member):
+        """Larger packets between that member and the other hosts vanish meanwhile."""
+        def nft(host, command):
+            subprocess.run([*host.command, "nft", command], check=True)
+
+        for host in self.hosts:
+            sources = ", ".join(other.ip for other in (self.hosts if host is member.host else [member.host]))
+            nft(host, f"table ip mtu {{ chain in {{ type filter hook input priority 0; ip saddr {{ {sources} }} meta length > {size} drop; }}; }}")
+            _run(f"ip -n {host.name} link set eth0 gso_max_segs 1")  # Else many segments arrive as one packet.
+        yield
+        for host in self.hosts:
+            nft(host, "delete table ip mtu")
 
     def reconnect(self, these=None, those=None):
         """Ends cuts and delays, but not rate limits."""

@@ -168,10 +168,17 @@ Test(member_state, a_member_that_gets_no_entries_is_hung)
     cr_expect_eq(after(&m, 19000), MEMBER_LAGGING);
     m.f.applied_index++;
     cr_expect_eq(after(&m, 13000), MEMBER_LAGGING);
-    cr_expect_eq(after(&m, 1000), MEMBER_HUNG);
-    m.f.receives_snapshot = true;
+    m.f.has_quorum = false;
+    cr_expect_eq(after(&m, 1500), MEMBER_NO_QUORUM);
+    m.f.has_quorum = m.f.receives_snapshot = true;
     cr_expect_eq(after(&m, 60000), MEMBER_LAGGING);
     m.f.receives_snapshot = false;
+    cr_expect_eq(after(&m, 0), MEMBER_LAGGING);
+    cr_expect_eq(after(&m, 1000), MEMBER_HUNG);
+    m.f.has_quorum = false;
+    cr_expect_eq(after(&m, 1500), MEMBER_HUNG);
+    cr_expect_eq(after(&m, 1000), MEMBER_NO_QUORUM);
+    m.f.has_quorum = true;
     m.f.applied_index = 20;
     cr_expect_eq(after(&m, 0), MEMBER_SERVING);
 }
