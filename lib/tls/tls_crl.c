@@ -218,7 +218,8 @@ void tls_crls_load_pending(const char *path, SSL_CTX *ssl, struct tls_crls *in_u
         if (old->signer == NULL || any_is_signed_by(crls->items, count, old->signer))
             continue;
         crls = xrealloc(crls, sizeof(*crls) + (crls->count + 1) * sizeof(*old));
-        crls->items[crls->count++] = (struct crl){TAKE(old->list), TAKE(old->signer)};
+        crls->items[crls->count++] = *old;
+        *old = (struct crl){0};
     }
     tls_crls_free(in_use->pending);
     in_use->pending = crls;
