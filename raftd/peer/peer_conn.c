@@ -83,6 +83,13 @@ void peer_conn_set_urgent(struct peer_conn *c)
     setsockopt(fd, SOL_SOCKET, SO_PRIORITY, &(int){TC_PRIO_INTERACTIVE}, sizeof(int));
 }
 
+bool peer_conn_has_large_segments(const struct peer_conn *c)
+{
+    struct peer_window_input in;
+
+    return peer_conn_measure(c, &in) && in.unacknowledged > SMALL_SEGMENT_BYTES;
+}
+
 void peer_conn_use_small_segments(struct peer_conn *c)
 {
     setsockopt(c->transport.fd, IPPROTO_TCP, TCP_MAXSEG, &(int){SMALL_SEGMENT_BYTES}, sizeof(int));

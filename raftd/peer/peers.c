@@ -67,6 +67,18 @@ static void ping(struct peers *p, uint64_t id, enum peer_type type, uint64_t clo
     peers_end(p);
 }
 
+static bool has_missed_pong(const struct peer *peer, uint64_t now_ns)
+{
+    return loop_ms_from_ns(now_ns - peer->measured_ns) > PING_MS * 3 / 2;
+}
+
+uint64_t peers_steady_ms(const struct peer *peer)
+{
+    uint64_t now_ns = loop_clock_ns();
+
+    return has_missed_pong(peer, now_ns) ? 0 : loop_ms_from_ns(now_ns - peer->steady_ns);
+}
+
 void peers_on_ping(struct peers *p, uint64_t from, const struct peer_frame *f)
 {
     struct peer *peer = peers_find(p, from);
@@ -78,6 +90,8 @@ void peers_on_ping(struct peers *p, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_PING) {
         ping(p, peer->id, PEER_PONG, clock_ns);
     } else if (clock_ns <= now && clock_ns >= peer->measured_ns) {
+        if (has_missed_pong(peer, now))
+            peer->steady_ns = now;
         /* Round trips do not overlap, so a hang counts once, however many pings it has delayed. */
         peer->measured_ns = now;
         peer->stats.last_round_trip_ns = now - clock_ns;

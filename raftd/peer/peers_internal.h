@@ -55,6 +55,7 @@ bool peer_conn_was_rejected(const struct peer_conn *c);
 bool peer_conn_was_severed(const struct peer_conn *c);
 /* For a connection of small frames that shares its link with large ones. */
 void peer_conn_set_urgent(struct peer_conn *c);
+bool peer_conn_has_large_segments(const struct peer_conn *c); /* that are unacknowledged */
 /* Before its connect: limits its segments in both directions to a size that every link carries. */
 void peer_conn_use_small_segments(struct peer_conn *c);
 /* The connection stands: from here on TLS, unless tls is NULL. name: of the server; NULL: we are
@@ -199,6 +200,7 @@ struct peer {
     struct peer_stats stats;
     uint64_t down_since_ms, small_segments_until_ms;
     uint64_t measured_ns; /* when the last round trip that counts ended */
+    uint64_t steady_ns;   /* since when no pong has been missed */
     char why[128];        /* it could not be reached the last time */
     enum peer_failure failure;
     bool silence_logged, refusal_logged, update_logged;
@@ -265,5 +267,6 @@ struct peer *peers_find(const struct peers *p, uint64_t id);
 bool peers_is_asking(const struct peers *p);
 int peers_need_tls(struct peers *p, char **ret_error);
 void peers_on_ping(struct peers *p, uint64_t from, const struct peer_frame *f); /* or a pong */
+uint64_t peers_steady_ms(const struct peer *peer); /* for how long no pong has been missed */
 
 #endif

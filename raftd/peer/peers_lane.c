@@ -588,15 +588,15 @@ static const char *what_failed(const struct lane *l, int r)
     return r == -EPIPE ? "it closed the connection" : strerror(-r);
 }
 
-/* Nothing on this lane has been acknowledged for the whole timeout. If a ping has returned meanwhile,
- * the link probably drops large packets without a word (RFC 2923 section 2.1). */
+/* If pings have returned for all the time that large segments went unacknowledged, the link probably
+ * drops those without a word (RFC 2923 section 2.1). */
 static void note_timeout(const struct lane *l)
 {
     struct peer *peer = l->peer;
     uint64_t now = loop_now_ms(l->peers->loop);
 
     if (l->state != LANE_UP || l->kind == PEER_LANE_MAIN || l->is_adopted ||
-        (loop_clock_ns() - peer->measured_ns) / 1000000 > l->peers->timeout_ms * 3 / 5)
+        !peer_conn_has_large_segments(&l->conn) || peers_steady_ms(peer) < l->peers->timeout_ms)
         return;
     if (now >= peer->small_segments_until_ms)
         log_warn("member %016" PRIx64 " gets small packets but no large ones, so the next "
