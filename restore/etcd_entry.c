@@ -16,8 +16,8 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "restore/etcd_members.h"
-#include "restore/etcd_tree.h"
 #include "restore/etcd_password.h"
+#include "restore/etcd_tree.h"
 #include "stored/auth_store/auth_password.h"
 #include "stored/kv/store_alarms.h"
 
@@ -108,10 +108,11 @@ static bool put_lease_grant(struct bytes message, int64_t ttl_min, struct buf *b
 }
 
 /* etcd 3.4 has the password in its log, 3.5 its hash in base64. A user without one has neither. */
-static bool put_password(struct bytes password, struct bytes encoded, uint32_t field,
-                         const struct etcd_rules *rules, struct buf *body)
+static bool put_password(struct bytes user, struct bytes password, struct bytes encoded,
+                         uint32_t field, const struct etcd_rules *rules, struct buf *body)
 {
     CLEANUP(buf_fini) struct buf hash = BUF_INIT;
+    bool is_known_to_be_set = encoded.len == 0 && password.len != 0;
 
     if (password.len == 0 && encoded.len == 0 && etcd_keeps_empty_password(rules))
         return true;
@@ -119,8 +120,8 @@ static bool put_password(struct bytes password, struct bytes encoded, uint32_t f
                         : auth_password_hash(password, AUTH_COST_DEFAULT, &hash) != OUT_OK)
         return false;
     pb_put_bytes(body, field,
-                 encoded.len == 0 && password.len != 0 ? buf_bytes(&hash)
-                                                       : etcd_password_normalize(buf_bytes(&hash)));
+                 is_known_to_be_set ? buf_bytes(&hash)
+                                    : etcd_password_import(user, buf_bytes(&hash)));
     return true;
 }
 
@@ -129,6 +130,7 @@ static bool put_user(struct bytes message, bool is_add, const struct etcd_rules 
                      struct buf *body)
 {
     struct pb_reader r = pb_reader(message), options = {0};
+    struct bytes user = pb_find_bytes(message, PB_AUTH_USER_ADD_REQUEST__NAME);
     struct bytes password = BYTES_EMPTY, encoded = BYTES_EMPTY;
     uint32_t hash_field = is_add ? PB_AUTH_USER_ADD_REQUEST__HASHED_PASSWORD
                                  : PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__HASHED_PASSWORD;
@@ -151,7 +153,7 @@ static bool put_user(struct bytes message, bool is_add, const struct etcd_rules 
         has_password =
             has_password && !(f.number == PB_USER_ADD_OPTIONS__NO_PASSWORD && f.value != 0);
     return !r.bad && !options.bad &&
-           (!has_password || put_password(password, encoded, hash_field, rules, body));
+           (!has_password || put_password(user, password, encoded, hash_field, rules, body));
 }
 
 /* etcd records an alarm of any type, without an effect. Here other types have meanings of their own. */

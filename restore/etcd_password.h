@@ -7,9 +7,7 @@
 
 #include "lib/util/bytes.h"
 
-/* Returns AUTH_EMPTY_PASSWORD_HASH for a hash of the empty password, and else `hash`. As slow as a login. */
-struct bytes etcd_password_normalize(struct bytes hash);
-/* Likewise, and warns if the password is empty. */
+/* Returns `hash`, or warns and returns AUTH_EMPTY_PASSWORD_HASH if the password is empty. As slow as a login. */
 struct bytes etcd_password_import(struct bytes user, struct bytes hash);
 
 #endif

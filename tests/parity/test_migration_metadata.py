@@ -90,7 +90,7 @@ def test_v2_values_are_compared():
     wrong = (int.from_bytes(right, "little") ^ 0x105ec76f1).to_bytes(len(right), "little")
     with Cluster(3, ["--enable-v2=true"], target=Target("etcd")).start() as cluster:
         odd = cluster.members[2]
-        Keys(odd).do("PUT", "/key", {"value": right.decode(), "ttl": "600"})
+        Keys(odd).do("PUT", "/key", {"value": right.decode()})
         with cluster.client() as client:
             client.put("key")
         stop_etcd(cluster)
