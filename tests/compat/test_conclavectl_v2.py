@@ -85,6 +85,8 @@ class Ctl2Side(CtlSide):
 
     def mask(self, text):
         text = super().mask(text)
+        if self.program == ETCDCTL:  # conclavectl must hide what this one prints with --debug.
+            text = re.sub(r'(?<=\\"password\\":\\")\w+', "***", text)
         for pattern, replacement in MASKS:
             text = pattern.sub(replacement, text)
         members = sorted(m.group() for m in MEMBER_LINE.finditer(text))  # their ids are random
