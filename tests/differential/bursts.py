@@ -111,8 +111,12 @@ def many_keys(search, count=KEYS):
     _fill(search, 4 * KEYS_PER_TXN, generator.one_of(0, LEASE))
     search.must(api.LeaseTimeToLiveRequest(ID=LEASE, keys=True))
     for _ in range(3):
-        search.send(generator.one_of(api.LeaseLeasesRequest(), api.LeaseKeepAliveRequest(ID=LEASE),
-                                     api.LeaseTimeToLiveRequest(ID=LEASE, keys=True)), search.any_session(0))
+        request = generator.one_of(api.LeaseLeasesRequest(), api.LeaseKeepAliveRequest(ID=LEASE),
+                                   api.LeaseTimeToLiveRequest(ID=LEASE, keys=True))
+        session = search.any_session(0)
+        if search.model.has_jwt and not session.is_valid:  # The predictions for leases know only revoked tokens, as in random_step.
+            request = api.RangeRequest(**api.prefix(BULK))
+        search.send(request, session)
     for _ in range(10):
         request = generator.range(_span(search, count))
         search.send(request, method=generator.one_of("Range", "Range", "RangeStream"))
