@@ -142,7 +142,7 @@ def test_equal(seed, steps=5):
         return f"{logs.count('receiving the keyspace')} transfers"
 
 
-@options(seeds=[1], long_seeds=range(2, 12), not_on_etcd="about LevelDB")
+@options(seeds=[1, 4], long_seeds=[2, 3, *range(5, 12)], not_on_etcd="about LevelDB")
 def test_one_wrong(seed, steps=2):
     def value_at(member):
         return Keys(member).do("GET", "/key")[1]["node"]["value"]
