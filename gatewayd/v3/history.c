@@ -1,4 +1,4 @@
-/* History service (lib/etcd/history.proto): the times of revisions. */
+/* History service (lib/etcd/history.proto): the times of revisions, and the changes of leases. */
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/relay.h"
 #include "lib/etcd/history.pb-c.h"
@@ -29,4 +29,10 @@ static void times(struct grpc_call *call)
         grpc_forward_read(call, PROTO_READ_TIMES, true);
 }
 
+static void lease_history(struct grpc_call *call)
+{
+    grpc_forward_read(call, PROTO_READ_LEASE_HISTORY, false);
+}
+
 const struct v3_handler v3_times = {.run = times};
+const struct v3_handler v3_lease_history = {.run = lease_history};

@@ -51,6 +51,7 @@ enum proto_read_kind {
     PROTO_READ_SPACE_BY_PREFIX = 52, /* empty -> the JSON of /conclave/space */
     PROTO_READ_TIMES = 53,           /* TimesRequest -> TimesResponse */
     PROTO_READ_ADMIT_GRANT = 55,     /* proto_lease_grant -> empty, once it may be proposed */
+    PROTO_READ_LEASE_HISTORY = 56,   /* LeasesRequest -> LeasesResponse */
 
     PROTO_READ_MAX = 63,
 };

@@ -278,6 +278,15 @@ static void write_tables_part(struct kv_checkpoint *c)
     c->kv->checkpoint_sequence = kv_hand_over(c->kv, &batch);
 }
 
+static void put_lease_journal(const struct kv_checkpoint *c, struct buf *batch)
+{
+    CLEANUP(buf_fini) struct buf saved = BUF_INIT;
+
+    lease_journal_save(&c->kv->leases.journal, c->index, &saved);
+    if (saved.len > 0)
+        kv_batch_put(batch, KV_META_JOURNAL, buf_bytes(&saved));
+}
+
 /* This comes last, because the garbage must include all that the file lacks. */
 static void write_extents(struct kv_checkpoint *c)
 {
@@ -291,6 +300,7 @@ static void write_extents(struct kv_checkpoint *c)
     if (kv->garbage_head.index != c->index)
         kv->garbage_head = (struct kv_garbage_head){c->index, c->compacted};
     kv_extents_put_garbage(&kv->extents, kv->garbage_head, &batch);
+    put_lease_journal(c, &batch);
     kv->checkpoint_sequence = kv_hand_over(kv, &batch);
     kv->reclaim.checkpoint_bytes = c->bytes;
 }

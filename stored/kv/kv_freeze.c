@@ -97,6 +97,7 @@ int kv_freeze_admit_read(const struct kv *kv, enum proto_read_kind kind)
     switch (kind) {
     case PROTO_READ_ALARMS:
     case PROTO_READ_SNAPSHOT:
+    case PROTO_READ_LEASE_HISTORY:
     case PROTO_READ_STATUS:
     case PROTO_READ_METRICS:
     case PROTO_READ_MEMBERS:

@@ -4,8 +4,8 @@
  * Keys in the engine. Each begins with the byte KV_FORMAT, which changes with the layout:
  *   zero BE64, name          what only this member cares about: "extent", revision BE64, index
  *                            BE64 and "garbage" (kv_extent.h); "tables", index BE64, part BE32
- *                            (kv_tables.c); "trimmed" (kv_checkpoint.c); "compacted", which only
- *                            earlier releases use
+ *                            (kv_tables.c); "trimmed" (kv_checkpoint.c); "journal" (lease_journal.h);
+ *                            "compacted", which only earlier releases use
  *   main BE64 sub BE32       a version: mvccpb.KeyValue bytes as etcd encodes them; a deletion is
  *                            a zero byte (no message begins with one) and a KeyValue with the key
  *   revision BE64 ~0 BE32    a batch record, see struct kv_batch_record. It sorts right behind the
@@ -57,6 +57,7 @@ enum {
     KV_TABLES_KEY_BYTES = 27,
 };
 #define KV_META_KEY(name) BYTES_LIT("\x03\0\0\0\0\0\0\0\0" name)
+#define KV_META_JOURNAL KV_META_KEY("journal")
 #define KV_META_TRIMMED KV_META_KEY("trimmed")
 
 struct kv_reclaim_run;

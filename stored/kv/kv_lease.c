@@ -48,6 +48,15 @@ void kv_lease_attach_all(struct kv *kv)
         kv_index_each_leased(&kv->index, attach, kv);
 }
 
+static void note_change(struct kv *kv, enum lease_change_kind kind, int64_t id, int64_t ttl)
+{
+    lease_table_note_change(&kv->leases, &(struct lease_change){.kind = kind,
+                                                                .id = id,
+                                                                .ttl = ttl,
+                                                                .index = kv->applied_index + 1,
+                                                                .revision = kv->revision});
+}
+
 int kv_apply_lease_grant(struct kv *kv, const struct proto_payload *payload,
                          const struct kv_header *header, struct buf *message)
 {
@@ -62,6 +71,7 @@ int kv_apply_lease_grant(struct kv *kv, const struct proto_payload *payload,
     if (outcome == OUT_OK)
         outcome = lease_table_grant(&kv->leases, m.id, m.ttl, m.ttl_min, &l);
     if (outcome == OUT_OK) {
+        note_change(kv, LEASE_GRANTED, l->client_id, l->ttl);
         l->granted_at = kv->revision;
         kv->lease_granted_total++;
         kv_orphans_note_grant(kv, m.id);
@@ -140,6 +150,7 @@ static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l, bool 
 {
     struct proto_lease_end end = {
         .lease = l->client_id, .revision = w->main, .is_expiry = is_expiry};
+    int64_t ttl = l->ttl;
     struct lease_keys keys;
     struct bytes *sorted;
 
@@ -147,6 +158,7 @@ static void end_lease(struct kv *kv, struct kv_writer *w, struct lease *l, bool 
     kv->lease_revoked_total++;
     kv->lease_expired_total += is_expiry && kv->leases.observer != NULL;
     lease_table_remove(&kv->leases, l, &keys);
+    note_change(kv, keys.count > 0 ? LEASE_ENDED_WITH_KEYS : LEASE_ENDED, end.lease, ttl);
     end.key_count = keys.count;
     if (keys.count > kv->endings.keys_at_once) {
         observe_end(kv, end, NULL);

@@ -11,9 +11,6 @@
 #include "lib/wire/wire.h"
 #include "stored/auth_store/auth_password.h"
 
-/* Each member of etcd raises a TTL to one and a half of its own election timeout, which is at most 50 s. */
-enum { EQUAL_TTL_MIN_S = 75 };
-
 /* A sum, because etcd does not keep the order of the permissions of one key. */
 static uint64_t sum_permissions(const struct auth_store *auth)
 {
@@ -61,13 +58,9 @@ static uint64_t sum_leases(const struct lease_table *leases)
 
     while (omap_next(&it, &id, &item)) {
         const struct lease *l = item;
-        uint8_t row[2 * sizeof(uint64_t)];
 
-        if (v2_lease_is(l->id))
-            continue;
-        wire_store_be64(row, (uint64_t)l->client_id);
-        wire_store_be64(row + sizeof(uint64_t), (uint64_t)MAX(l->ttl, (int64_t)EQUAL_TTL_MIN_S));
-        sum += XXH3_64bits(row, sizeof(row));
+        if (!v2_lease_is(l->id))
+            sum += lease_digest(l->client_id, l->ttl);
     }
     return sum;
 }

@@ -104,6 +104,7 @@ static int take_batch(struct kv *kv, uint64_t index, const struct kv_batch_recor
         r = kv_auth_replay(kv, record->auth_ops);
     if (r == 0 && !has_whole_tables && record->has_v2_ops)
         r = v2_store_replay(&kv->v2, record->v2_ops);
+    lease_table_loaded_at(&kv->leases, index, record->revision);
     kv->applied_index = index;
     kv->applied_term = record->term;
     kv->chain_hash = record->hash;
@@ -356,6 +357,17 @@ static void load_checkpoint(struct kv *kv, struct chain *c, struct bytes file, c
     kv->reclaim.checkpoint_bytes = file.len;
 }
 
+static int load_lease_journal(struct kv *kv)
+{
+    CLEANUP(buf_fini) struct buf saved = BUF_INIT;
+    int r = kv->engine->ops->get(kv->engine, KV_META_JOURNAL, &saved);
+
+    lease_table_loaded_at(&kv->leases, kv->applied_index, kv->revision);
+    if (r == 0)
+        lease_journal_load(&kv->leases.journal, buf_bytes(&saved));
+    return r == -ENOENT ? 0 : r;
+}
+
 /* The extents up to the checkpoint just loaded. Those of an earlier release's directory are missing
  * or out of date; then has_extents stays false. */
 static int load_extents(struct kv *kv, struct chain *c, char **ret_error)
@@ -397,6 +409,8 @@ static int read_content(struct kv *kv, struct chain *c, struct bytes checkpoint,
         load_checkpoint(kv, c, checkpoint, ret_warning);
     if (c->has_checkpoint)
         r = load_extents(kv, c, ret_error);
+    if (r == 0 && c->has_checkpoint)
+        r = load_lease_journal(kv);
     if (r == 0)
         r = read_chain_and_versions(kv, c, ret_error);
     if (r == 0)

@@ -14,6 +14,12 @@
 #include "stored/lease_table/lease_view.h"
 
 enum op { OP_GRANT = 1, OP_REMOVE = 2, OP_DEADLINE = 3, OP_CLOCK = 4, OP_KEEPER = 5 };
+/*
+ * A stamp follows the grant or the end of a client's lease, with what the journal needs. Earlier
+ * releases refuse an unknown op, so it is written as three OP_CLOCKs, which have no effect there: the
+ * kind and the index, the revision, and the true clock. No clock reaches the bits of the kind.
+ */
+enum { STAMP_KIND_SHIFT = 60 };
 enum { SPAN_KEYS_MIN = 64 };
 enum { KEY_SLOTS_MIN = 4, MIGRATED_KEEPER = 1 /* with term 0, which no entry has */ };
 
@@ -215,6 +221,7 @@ void lease_table_fini(struct lease_table *t)
     omap_fini(&t->by_id);
     omap_fini(&t->aliased);
     buf_fini(&t->ops);
+    lease_journal_fini(&t->journal);
     lease_table_init(t);
 }
 
@@ -231,6 +238,8 @@ static struct lease *add(struct lease_table *t, struct lease_record record)
     omap_add(&t->by_id, (uint64_t)l->id, l);
     if (lease_is_alias(l->id))
         omap_add(&t->aliased, (uint64_t)l->client_id, l);
+    if (!v2_lease_is(l->id))
+        t->digest += lease_digest(l->client_id, l->ttl);
     return l;
 }
 
@@ -239,6 +248,8 @@ static void drop(struct lease_table *t, struct lease *l)
     omap_remove(&t->by_id, (uint64_t)l->id);
     if (lease_is_alias(l->id))
         omap_remove(&t->aliased, (uint64_t)l->client_id);
+    if (!v2_lease_is(l->id))
+        t->digest -= lease_digest(l->client_id, l->ttl);
     lease_free(l);
 }
 
@@ -296,6 +307,18 @@ void lease_table_remove(struct lease_table *t, struct lease *l, struct lease_key
     *ret_keys = l->keys;
     l->keys = (struct lease_keys){0};
     drop(t, l);
+}
+
+void lease_table_note_change(struct lease_table *t, const struct lease_change *c)
+{
+    const uint64_t stamp[] = {(uint64_t)c->kind << STAMP_KIND_SHIFT | c->index,
+                              (uint64_t)c->revision, t->clock_ms};
+
+    lease_journal_add(&t->journal, c);
+    for (size_t i = 0; i < ARRAY_LEN(stamp); i++) {
+        wire_put_u8(&t->ops, OP_CLOCK);
+        wire_put_u64(&t->ops, stamp[i]);
+    }
 }
 
 void lease_table_mark_migrated(struct lease_table *t)
@@ -442,6 +465,7 @@ int lease_table_load_head(struct lease_table *t, struct bytes head)
     t->keeper_term = wire_get_u64(&r);
     t->keeper_id = wire_get_u64(&r);
     t->missing = wire_get_u64(&r);
+    t->journal.is_incomplete = true;
     return wire_reader_done(&r);
 }
 
@@ -463,6 +487,26 @@ int lease_table_load_leases(struct lease_table *t, struct bytes part)
     return wire_reader_done(&r);
 }
 
+/* Looks ahead for the stamp, which the ops of an earlier release lack. */
+static void replay_change(struct lease_table *t, struct wire_reader ahead, const struct lease *l)
+{
+    uint64_t first = wire_get_u8(&ahead) == OP_CLOCK ? wire_get_u64(&ahead) : 0;
+    struct lease_change c = {.kind = (enum lease_change_kind)(first >> STAMP_KIND_SHIFT),
+                             .id = l->client_id,
+                             .ttl = l->ttl,
+                             .index = first % (UINT64_C(1) << STAMP_KIND_SHIFT)};
+
+    if (v2_lease_is(l->id))
+        return;
+    if (c.kind < LEASE_GRANTED || c.kind > LEASE_ENDED_WITH_KEYS ||
+        wire_get_u8(&ahead) != OP_CLOCK) {
+        t->journal.is_incomplete = true;
+        return;
+    }
+    c.revision = wire_get_i64(&ahead);
+    lease_journal_add(&t->journal, &c);
+}
+
 static int replay_one(struct lease_table *t, struct wire_reader *r)
 {
     enum op op = (enum op)wire_get_u8(r);
@@ -475,12 +519,13 @@ static int replay_one(struct lease_table *t, struct wire_reader *r)
         if (!read_lease(t, r, &record))
             return -EBADMSG;
         record.number = ++t->granted;
-        add(t, record);
+        replay_change(t, *r, add(t, record));
         return 0;
     case OP_REMOVE:
         l = lease_table_find(t, wire_get_i64(r));
         if (l == NULL)
             return -EBADMSG;
+        replay_change(t, *r, l);
         drop(t, l);
         return 0;
     case OP_DEADLINE:
@@ -509,4 +554,10 @@ int lease_table_replay(struct lease_table *t, struct bytes ops)
     while (r.pos < r.end && result == 0)
         result = replay_one(t, &r);
     return result == 0 && r.bad ? -EBADMSG : result;
+}
+
+void lease_table_loaded_at(struct lease_table *t, uint64_t index, int64_t revision)
+{
+    if (t->journal.is_incomplete)
+        lease_journal_begin(&t->journal, index, revision, lease_table_sequence(t));
 }

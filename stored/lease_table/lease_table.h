@@ -24,6 +24,7 @@
 #include "lib/util/list.h"
 #include "lib/util/omap.h"
 #include "lib/util/sim_bug.h"
+#include "stored/lease_table/lease_journal.h"
 #include "stored/lease_table/v2_lease.h"
 
 #define LEASE_TTL_MAX_S INT64_C(9000000000) /* etcd lessor: MaxLeaseTTL */
@@ -90,6 +91,8 @@ struct lease_table {
     void *observer_user;
     struct list views; /* lease_view.h */
     size_t missing;    /* while it is loaded */
+    uint64_t digest;   /* of the clients' leases; see lease_digest */
+    struct lease_journal journal;
 };
 
 void lease_table_init(struct lease_table *t);
@@ -120,6 +123,12 @@ static inline size_t lease_table_count(const struct lease_table *t)
     return t->by_id.count;
 }
 
+/* The number of grants and ends so far, with those of v2 leases. */
+static inline uint64_t lease_table_sequence(const struct lease_table *t)
+{
+    return 2 * t->granted - lease_table_count(t);
+}
+
 /* `id` is the client's. OUT_OK with the new lease, OUT_LEASE_NOT_FOUND (id 0), OUT_LEASE_TTL_TOO_LARGE,
  * OUT_LEASE_EXIST: etcd's order. */
 int lease_table_grant(struct lease_table *t, int64_t id, int64_t ttl, int64_t ttl_min,
@@ -128,6 +137,8 @@ int lease_table_grant(struct lease_table *t, int64_t id, int64_t ttl, int64_t tt
 void lease_table_grant_own(struct lease_table *t, int64_t id, int64_t ttl);
 /* Takes its keys, which the caller deletes from the keyspace and frees (lease_keys_fini). */
 void lease_table_remove(struct lease_table *t, struct lease *l, struct lease_keys *ret_keys);
+/* Adds the grant or the end that was just made to the journal, and stamps its op for the next start. */
+void lease_table_note_change(struct lease_table *t, const struct lease_change *c);
 /* Members that migrate from etcd import their leases as of different entries, and so count different
  * numbers of grants. In a marked table the first keeper resets the count and the leases' numbers.
  * The mark also clears the deadlines: they come from checkpoints, which only some members have. */
@@ -154,6 +165,8 @@ static inline bool lease_table_is_loaded(const struct lease_table *t)
 }
 /* What `ops` said of one turn. -EBADMSG when it does not fit the table. */
 int lease_table_replay(struct lease_table *t, struct bytes ops);
+/* After a load or a replay: the table is that of this entry. */
+void lease_table_loaded_at(struct lease_table *t, uint64_t index, int64_t revision);
 
 /* The keys in ascending order, borrowed from the set; free() the array. */
 struct bytes *lease_keys_sorted(const struct lease_keys *k);

@@ -23,6 +23,7 @@
 #include "stored/lease/lease_service.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
+#include "stored/serve/lease_history.h"
 #include "stored/serve/status.h"
 #include "stored/serve/usage.h"
 #include "stored/times/times.h"
@@ -221,6 +222,9 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         return r != OUT_OK
                    ? r
                    : stored_auth_read(reads->args.auth, lane->gw, id, PROTO_READ_AUTH_HASH, body);
+    case PROTO_READ_LEASE_HISTORY:
+        lease_history_respond(kv_of(reads), &header, body, out);
+        return 0;
     case PROTO_READ_LEASES:
         return stored_leases_list(reads->args.leases, lane->gw, id, m->identity);
     default:

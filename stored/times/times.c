@@ -12,6 +12,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "stored/lease_table/lease_table.h"
 #include "stored/state/state.h"
 #include "stored/state/stored_dir.h"
 #include "stored/stored_conf.h"
@@ -122,6 +123,8 @@ static void follow_keyspace(struct stored_times *t)
     time_record_observe(&t->record, previous, t->now, TIME_WIDTH_UNKNOWN);
     time_record_observe(&t->record, t->kv.revision, t->now, width_ms(t));
     time_record_trim(&t->record, t->kv.compact_revision);
+    lease_journal_date(&kv_leases(stored_state_kv(t->args.state))->journal,
+                       (int64_t)t->not_before_ms, t->now.uptime_ms - t->origin_ms + 1);
     advance_not_before(t);
     if (t->leads)
         t->shared_revision = t->kv.revision;

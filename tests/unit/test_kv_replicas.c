@@ -451,6 +451,25 @@ static void describe_history(struct world *w, struct harness *h, struct buf *out
     wire_put_u64(out, sum);
 }
 
+static void describe_journal(const struct lease_journal *j, uint64_t after, struct buf *out)
+{
+    for (size_t i = lease_journal_seek(j, after); i < j->count; i++)
+        lease_change_put(out, 1, lease_journal_at(j, i));
+}
+
+/* A journal may begin later than that of the replica that never restarts, but lacks nothing after. */
+static void compare_journals(const struct lease_table *whole, const struct lease_table *t)
+{
+    CLEANUP(buf_fini) struct buf expected = BUF_INIT, found = BUF_INIT;
+
+    describe_journal(&whole->journal, t->journal.start.index, &expected);
+    describe_journal(&t->journal, 0, &found);
+    cr_assert(bytes_eq(buf_bytes(&found), buf_bytes(&expected)));
+    cr_assert_eq(t->digest, whole->digest);
+    cr_assert_eq(t->clock_ms, whole->clock_ms);
+    cr_assert_eq(lease_table_sequence(t), lease_table_sequence(whole));
+}
+
 static void compare(struct world *w)
 {
     static const char *const parts[] = {"file", "leases", "history"};
@@ -461,6 +480,7 @@ static void compare(struct world *w)
         views[i][0] = backup_export(&w->replicas[i]);
         describe_leases(&w->replicas[i], &views[i][1]);
         describe_history(w, &w->replicas[i], &views[i][2]);
+        compare_journals(&w->replicas[0].kv->leases, &w->replicas[i].kv->leases);
     }
     for (size_t i = REPLICAS; i-- > 0;) {
         for (size_t k = 0; k < ARRAY_LEN(parts); k++) {

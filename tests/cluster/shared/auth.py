@@ -149,6 +149,7 @@ def rows(s):
         ("/v3electionpb.Election/Resign", msg((1, msg((1, "z/e"), (2, "z/e/1"), (3, 1)))),
          [(w, "z/e/1", "")]),
         ("/conclavepb.History/Times", b"", "user"),
+        ("/conclavepb.History/Leases", b"", "root"),
         ("/grpc.health.v1.Health/Check", b"", None),
         ("/grpc.health.v1.Health/List", b"", None),
         ("/grpc.health.v1.Health/Watch", b"", None),
