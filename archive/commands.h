@@ -22,7 +22,7 @@ struct arguments {
     const char *output, *to, *timeline, *identity, *authority_output;
     const char *reason;
     uint64_t period_ms;
-    bool json;
+    bool json, guesses_leases;
 };
 
 enum status command_run(const struct arguments *a, struct io_error *e);

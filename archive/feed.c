@@ -60,6 +60,7 @@ struct feed {
     struct member *member;
     const char *dir;
     struct spool *open, *closed;
+    struct lease_feed *leases;
     struct sealed sealed;
     struct buf spare; /* the memory of a full segment, which is cheaper than new pages */
     uint32_t tail;    /* of open->last; 0: unknown */
@@ -335,6 +336,8 @@ static void on_response(void *user, struct bytes message)
         f->state.lost = compacted - 1;
     f->state.is_compacted = f->state.is_compacted || compacted > f->open->last;
     ask_leases(f);
+    if (has_events)
+        lease_feed_poll(f->leases);
     if (f->is_over || r.bad || is_canceled || compacted != 0) {
         grpc_rpc_free(f->watch);
         forget_watch(f);
@@ -343,7 +346,10 @@ static void on_response(void *user, struct bytes message)
 
 static void on_watch_done(void *user, int code, const char *message)
 {
-    forget_watch(user);
+    struct feed *f = user;
+
+    forget_watch(f);
+    lease_feed_pause(f->leases);
 }
 
 /* Unless it is open, or would be of no use. */
@@ -381,6 +387,7 @@ struct feed *feed_new(struct member *member, const char *dir, const struct head 
     f->member = member;
     f->dir = dir;
     f->open = spool_new(f, head->revision);
+    f->leases = lease_feed_new(member, head);
     f->tail = head->tail;
     f->until_ms = head->until_ms;
     open_watch(f);
@@ -394,6 +401,7 @@ void feed_free(struct feed *f)
     grpc_rpc_free(f->watch);
     for (size_t i = 0; i < LOOKUPS_MAX; i++)
         grpc_rpc_free(f->lookups[i].call);
+    lease_feed_free(f->leases);
     spool_free(f->open);
     spool_free(f->closed);
     buf_fini(&f->spare);
@@ -422,8 +430,17 @@ static void follow_member(struct feed *f)
     }
 }
 
+/* Whether the member's present process has shown that it has the history. */
+static bool is_proven(const struct feed *f)
+{
+    return f->state.is_checked && !f->state.is_diverged &&
+           (f->watch != NULL || f->opened_generation == f->member->seen.generation);
+}
+
 int feed_resume(struct feed *f, struct io_error *e)
 {
+    int r = 0;
+
     follow_member(f);
     f->is_confirmed = f->is_created;
     f->has_doubt = false;
@@ -437,8 +454,12 @@ int feed_resume(struct feed *f, struct io_error *e)
         move_uses(&f->open->deferred, &f->open->due);
         ask_leases(f);
     }
+    if (!is_proven(f))
+        lease_feed_pause(f->leases);
+    else if (!lease_feed_state(f->leases).is_full)
+        r = lease_feed_sync(f->leases, e);
     open_watch(f);
-    return 0;
+    return r;
 }
 
 struct feed_state feed_state(const struct feed *f)
@@ -456,7 +477,51 @@ struct feed_state feed_state(const struct feed *f)
     return state;
 }
 
+struct lease_feed *feed_leases(const struct feed *f)
+{
+    return f->leases;
+}
+
 /* ---- sealing ---- */
+
+/* Ends the closed segment with this revision. The watch has to deliver the later ones again. */
+static int cut_back(struct feed *f, int64_t last, struct io_error *e)
+{
+    struct spool *s = f->closed;
+    struct bytes content, event;
+    struct pb_reader r;
+    struct change c;
+    uint32_t sum = 0;
+
+    if (scratch_view(&s->file, &content, e) != 0)
+        return -1;
+    for (r = segment_events_of(content);
+         segment_next_event(&r, &event, &c) && c.revision <= last;) {
+        sum = c.revision == last ? fingerprint_add(sum, &c) : 0;
+        s->whole_bytes = (uint64_t)(r.pos - content.data);
+    }
+    scratch_truncate(&s->file, s->whole_bytes);
+    s->last = f->sealed.object.last = last;
+    f->sealed.tail = fingerprint_of(sum);
+    f->sealed.is_last = true;
+    return 0;
+}
+
+/* A member that has just failed may have sent revisions whose leases it can no longer tell. */
+static int cover_by_leases(struct feed *f, struct io_error *e)
+{
+    struct lease_feed_state leases = lease_feed_state(f->leases);
+    const struct spool *s = f->closed;
+
+    if (leases.revision >= s->last)
+        return 0;
+    io_fail(e, IO_TRANSIENT, "the member has not told the leases of revision %" PRId64, s->first);
+    if (leases.is_running && lease_feed_sync(f->leases, e) == 0)
+        leases = lease_feed_state(f->leases);
+    if (leases.revision < s->first)
+        return -1;
+    return leases.revision < s->last ? cut_back(f, leases.revision, e) : 0;
+}
 
 /* Returns the latest of the cluster's times, or 0. An arrival does not count: it can be days late,
  * and the cluster may have gone on meanwhile. */
@@ -518,6 +583,9 @@ int feed_seal(struct feed *f, const struct timeline_id *id, uint64_t wal, struct
     f->open = spool_new(f, s->last);
     f->sealed = (struct sealed){.object = {.first = s->first, .last = s->last}, .tail = f->tail};
     open_watch(f);
+    if (cover_by_leases(f, e) != 0)
+        return -1;
+    segment_put_lease_index(&s->file.pending, lease_feed_state(f->leases).cursor.index);
     if (o->is_current)
         move_uses(&s->deferred, &s->due);
     else
@@ -528,7 +596,7 @@ int feed_seal(struct feed *f, const struct timeline_id *id, uint64_t wal, struct
     for (size_t i = 0; i < s->lease_count; i++)
         segment_put_lease(&s->file.pending, &s->leases[i]);
     object->until_ms = put_marks(f, s, &compact_revision);
-    if (o->is_current && o->revision <= s->last)
+    if (o->is_current && o->revision <= s->last && lease_feed_state(f->leases).is_up_to_date)
         object->until_ms = MAX(object->until_ms, o->confirmed_ms);
     if (object->until_ms == 0)
         object->until_ms = f->until_ms;

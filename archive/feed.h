@@ -1,11 +1,12 @@
 /*
  * Turns a watch of all keys into segments. It holds one sealed segment that awaits its upload, and
  * one open one. When that is full too, it closes the watch: the cluster's history is the buffer.
+ * A revision is sealed only once the changes of leases before it have been read.
  */
 #ifndef CONCLAVE_ARCHIVE_FEED_H
 #define CONCLAVE_ARCHIVE_FEED_H
 
-#include "archive/member.h"
+#include "archive/lease_feed.h"
 #include "archive/segment.h"
 
 struct feed;
@@ -27,16 +28,18 @@ struct sealed {
     struct bytes content;
     uint32_t tail;
     int64_t made_ms; /* of the last revision; 0: unknown */
+    bool is_last;    /* Later revisions were dropped, so the feed cannot go on. */
 };
 
 /* Continues after `head`. The member and the directory are borrowed. */
 struct feed *feed_new(struct member *member, const char *dir, const struct head *head);
 void feed_free(struct feed *f); /* NULL is fine */
 
-/* After each observation of the same cluster. Opens the watch if needed. Returns 0, or -1 if the
- * last one ended with an error of this host. */
+/* After each observation of the same cluster. Opens the watch if needed, and runs the loop. Returns
+ * 0, or -1 if the last watch ended with an error of this host, or the leases cannot be read. */
 int feed_resume(struct feed *f, struct io_error *e);
 struct feed_state feed_state(const struct feed *f);
+struct lease_feed *feed_leases(const struct feed *f);
 
 /* The sealed segment, or NULL. */
 const struct sealed *feed_sealed(const struct feed *f);

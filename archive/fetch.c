@@ -10,6 +10,8 @@
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
+#define OR_GUESS ", or add --guess-leases to accept leases that may differ"
+
 struct fetch {
     const struct arguments *args;
     struct reader reader;
@@ -18,6 +20,8 @@ struct fetch {
     struct scratch backup, rebuilt, authority;
     struct base base;
     struct replay replay;
+    struct lease_replay leases;
+    struct rebuild_guesses guesses;
 };
 
 static enum status read_backup(struct fetch *f, const char *name, struct io_error *e)
@@ -109,6 +113,10 @@ static enum status collect(struct fetch *f, struct io_error *e)
                       " had been made by %s, and later ones may have been too: the archive "
                       "knows only when it received them. Give --to a revision instead",
                       f->replay.revision, moment_format(f->plan.time_ms).text);
+    if (status == STATUS_OK)
+        status = lease_replay_collect(&f->reader, &f->plan, &f->base, &f->replay, &f->leases, e);
+    if (status == STATUS_OK && f->leases.record == LEASES_MISSING && !a->guesses_leases)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s" OR_GUESS, f->leases.why.text);
     return status;
 }
 
@@ -143,7 +151,24 @@ static void warn_of_later_users(const struct fetch *f)
             stderr);
 }
 
-static void explain(const struct fetch *f, size_t guessed)
+static void warn_of_leases(const struct fetch *f)
+{
+    if (f->leases.record == LEASES_MISSING ||
+        (f->leases.record == LEASES_UNRECORDED && f->replay.revision > f->base.revision))
+        fprintf(stderr,
+                "Warning: the archive has no grants and revocations after revision %" PRId64
+                "%s. If you restore a cluster from it, leases without keys may differ.\n",
+                f->leases.revision,
+                f->leases.record == LEASES_UNRECORDED ? ", since release 0.3.0 records none" : "");
+    if (f->guesses.count > 0)
+        fprintf(
+            stderr,
+            "Warning: %zu leases may have ended before the archive had read their TTL, and get %d s, "
+            "or the longest TTL that their ID may have had.\n",
+            f->guesses.count, REBUILD_TTL_UNKNOWN_S);
+}
+
+static void explain(const struct fetch *f)
 {
     const struct plan *p = &f->plan;
 
@@ -167,11 +192,7 @@ static void explain(const struct fetch *f, size_t guessed)
     if (f->args->to == NULL && f->reader.backup_name == NULL && p->timeline->head.revision == 0)
         fputs("Warning: the timeline has no archive, so any write after that backup is missing.\n",
               stderr);
-    if (guessed > 0)
-        fprintf(stderr,
-                "Warning: %zu leases ended before the archive had read their TTL, and get %d s, "
-                "or the longest TTL that their ID may have had.\n",
-                guessed, REBUILD_TTL_UNKNOWN_S);
+    warn_of_leases(f);
 }
 
 static void print_json(const struct fetch *f)
@@ -190,18 +211,23 @@ static void print_json(const struct fetch *f)
 static enum status fetch(struct fetch *f, struct io_error *e)
 {
     enum status status = collect(f, e);
-    bool is_rebuilt = f->replay.revision > f->base.revision;
-    size_t guessed = 0;
+    bool is_rebuilt = f->replay.revision > f->base.revision || f->leases.differs;
 
     if (status != STATUS_OK)
         return status;
-    if (is_rebuilt && rebuild_write(&f->base, &f->replay, &f->rebuilt, &guessed, e) != 0)
+    if (is_rebuilt &&
+        rebuild_write(&f->base, &f->replay, &f->leases, &f->rebuilt, &f->guesses, e) != 0)
         return STATUS_FAILED;
+    if (f->guesses.unfounded_count > 0 && !f->args->guesses_leases)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "the archive lacks the TTLs of %zu leases that have keys in revision %" PRId64
+                      ". Use another moment" OR_GUESS,
+                      f->guesses.unfounded_count, f->replay.revision);
     if ((scratch_size(&f->authority) > 0 &&
          scratch_save(&f->authority, f->args->authority_output, e) != 0) ||
         scratch_save(is_rebuilt ? &f->rebuilt : &f->backup, f->args->output, e) != 0)
         return STATUS_FAILED;
-    explain(f, guessed);
+    explain(f);
     if (f->args->json)
         print_json(f);
     return STATUS_OK;
@@ -236,6 +262,7 @@ enum status command_fetch(const struct arguments *a, struct io_error *e)
         return STATUS_USAGE;
     status = fetch(&f, e);
     replay_fini(&f.replay);
+    lease_set_fini(&f.leases.set);
     scratch_fini(&f.backup);
     scratch_fini(&f.rebuilt);
     buf_wipe(&f.authority.pending);

@@ -82,6 +82,13 @@ struct name name_of_segment(const struct timeline_id *id, const struct segment_o
                 s->last, s->until_ms, suffix);
 }
 
+struct name name_of_leases(const struct timeline_id *id, const struct lease_object *o,
+                           const char *suffix)
+{
+    return NAME("%s/leases/%018" PRIu64 "-%018" PRIu64 "-%" PRId64 ".log%s", id->text, o->after,
+                o->last, o->revision, suffix);
+}
+
 struct name name_of_authority(const struct timeline_id *id, const struct authority_object *a,
                               const char *suffix)
 {
@@ -141,6 +148,7 @@ static void take_object(struct timeline *t, const struct store_object *o)
 {
     const char *rest = strchr(o->name, '/'), *suffix = suffix_of(o->name);
     struct segment_object s;
+    struct lease_object l;
     struct authority_object a;
     struct fence f;
 
@@ -151,6 +159,12 @@ static void take_object(struct timeline *t, const struct store_object *o)
             return;
         s.name = xstrdup(o->name);
         APPEND(t->segments, t->segment_count) = s;
+    } else if (sscanf(rest, "/leases/%18" SCNu64 "-%18" SCNu64 "-%18" SCNd64, &l.after, &l.last,
+                      &l.revision) == 3) {
+        if (strcmp(name_of_leases(&t->id, &l, suffix).text, o->name) != 0)
+            return;
+        l.name = xstrdup(o->name);
+        APPEND(t->leases, t->lease_count) = l;
     } else if (sscanf(rest, "/backups/authority-%18" SCNd64 "-%18" SCNd64 "-%16" SCNx64, &a.version,
                       &a.number, &a.digest) == 3) {
         if (!name_is_encrypted(o->name) ||
@@ -253,6 +267,22 @@ int timeline_load_segments(struct store *store, struct timeline *t, int64_t firs
                       &(struct listing){t, first_max}, e);
 }
 
+static bool visit_leases(void *user, const struct store_object *o)
+{
+    const struct listing *l = user;
+    struct timeline *t = l->timeline;
+
+    take_object(t, o);
+    return t->lease_count == 0 || t->leases[t->lease_count - 1].after < (uint64_t)l->first_max;
+}
+
+int timeline_load_leases(struct store *store, struct timeline *t, int64_t index_max,
+                         struct io_error *e)
+{
+    return store_list(store, NAME("%s/leases/", t->id.text).text, visit_leases,
+                      &(struct listing){t, index_max}, e);
+}
+
 void timeline_fini(struct timeline *t)
 {
     for (size_t i = 0; i < t->backup_count; i++)
@@ -263,6 +293,9 @@ void timeline_fini(struct timeline *t)
         free(t->segments[i].name);
     for (size_t i = 0; i < t->authority_count; i++)
         free(t->authorities[i].name);
+    for (size_t i = 0; i < t->lease_count; i++)
+        free(t->leases[i].name);
+    free(t->leases);
     free(t->backups);
     free(t->unverified);
     free(t->segments);
@@ -356,7 +389,10 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
                          .gap_first = field_number(o, "gap_first"),
                          .gap_last = field_number(o, "gap_last"),
                          .auth_revision = field_number(o, "auth_revision"),
-                         .auth_enabled = json_is_true(json_object_get(o, "auth_enabled"))};
+                         .auth_enabled = json_is_true(json_object_get(o, "auth_enabled")),
+                         .leases = {.index = (uint64_t)field_number(o, "lease_index"),
+                                    .sequence = (uint64_t)field_number(o, "lease_sequence"),
+                                    .digest = field_hex(o, "lease_digest")}};
     return 0;
 }
 
@@ -365,13 +401,15 @@ int head_put(struct store *store, const struct timeline_id *id, const struct hea
 {
     return layout_put_json(
         store, name_of_head(id).text,
-        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb}", "timeline", id->text, "uploader",
-                  NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
-                  (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
+        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb sI sI ss}", "timeline", id->text,
+                  "uploader", NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base,
+                  "revision", (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
                   (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms, "gap_ms",
                   (json_int_t)h->gap_ms, "gap_first", (json_int_t)h->gap_first, "gap_last",
                   (json_int_t)h->gap_last, "auth_revision", (json_int_t)h->auth_revision,
-                  "auth_enabled", h->auth_enabled),
+                  "auth_enabled", h->auth_enabled, "lease_index", (json_int_t)h->leases.index,
+                  "lease_sequence", (json_int_t)h->leases.sequence, "lease_digest",
+                  NAME("%" PRIx64, h->leases.digest).text),
         e);
 }
 

@@ -42,6 +42,19 @@ struct segment_object {
     int64_t until_ms;    /* up to then, no revision after `last` was made */
 };
 
+/* The grants and ends of leases in the Raft entries after one index, up to another. */
+struct lease_object {
+    char *name;
+    uint64_t after, last;
+    int64_t revision; /* None of them precedes this one. */
+};
+
+/* The lease logs up to this index lead to a table with this sequence and digest (history.proto). */
+struct lease_cursor {
+    uint64_t index; /* 1: there has been no lease; 0: the uploader records none */
+    uint64_t sequence, digest;
+};
+
 struct authority_object {
     char *name;
     int64_t version, number;
@@ -59,6 +72,7 @@ struct head {
     int64_t gap_ms, gap_first, gap_last;
     int64_t auth_revision; /* the newest that the uploader has seen; 0: unknown */
     bool auth_enabled;
+    struct lease_cursor leases;
 };
 
 /* Retention leaves the backups up to a number, and the segments up to a revision. */
@@ -71,8 +85,9 @@ struct timeline {
     struct timeline_id id;
     struct backup *backups, *unverified;
     struct segment_object *segments;
+    struct lease_object *leases;
     struct authority_object *authorities;
-    size_t backup_count, unverified_count, segment_count, authority_count;
+    size_t backup_count, unverified_count, segment_count, lease_count, authority_count;
     uint64_t *wals; /* of the members that have had this history */
     size_t wal_count;
     bool has_claim;
@@ -99,6 +114,8 @@ struct name name_of_backup(const struct timeline_id *id, const struct backup *b,
                            const char *suffix);
 struct name name_of_segment(const struct timeline_id *id, const struct segment_object *s,
                             const char *suffix);
+struct name name_of_leases(const struct timeline_id *id, const struct lease_object *o,
+                           const char *suffix);
 struct name name_of_authority(const struct timeline_id *id, const struct authority_object *a,
                               const char *suffix);
 
@@ -109,11 +126,14 @@ int layout_check_format(struct store *store, struct io_error *e);
 int catalog_load(struct store *store, struct catalog *ret, struct io_error *e);
 int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *e);
 void catalog_fini(struct catalog *c); /* also after a failure */
-/* Replaces all lists but the segments, or after a failure none. The WALs are dropped. */
+/* Replaces all lists but the segments, or after a failure none. The WALs and lease logs are dropped. */
 int timeline_load_backups(struct store *store, struct timeline *t, struct io_error *e);
 /* Adds the segments that begin at or before a revision. */
 int timeline_load_segments(struct store *store, struct timeline *t, int64_t first_max,
                            struct io_error *e);
+/* Adds at least the lease logs that end at or before an index. */
+int timeline_load_leases(struct store *store, struct timeline *t, int64_t index_max,
+                         struct io_error *e);
 void timeline_fini(struct timeline *t);
 bool timeline_has_wal(const struct timeline *t, uint64_t wal);
 /* The newest backup that has its data, or NULL. */

@@ -14,6 +14,7 @@ static const char usage[] =
     "       conclave-archive list  LOCATION [--settings FILE] [--json]\n"
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE] [--authority-output FILE] [--settings FILE] [--json]\n"
+    "           [--guess-leases]\n"
     "MEMBER is --admin-socket PATH or --endpoints URL.\n";
 
 /* Options are named by these letters, and the location by 'l'. */
@@ -29,6 +30,7 @@ static const struct option options[] = {
     {"identity", required_argument, NULL, 'i'},
     {"authority-output", required_argument, NULL, 'c'},
     {"reason", required_argument, NULL, 'r'},
+    {"guess-leases", no_argument, NULL, 'g'},
     {"json", no_argument, NULL, 'j'},
     {"help", no_argument, NULL, 'h'},
     {NULL, 0, NULL, 0},
@@ -39,7 +41,7 @@ static const struct command {
     enum status (*run)(const struct arguments *a, struct io_error *e);
 } commands[] = {
     {"run", "sd", "aep", command_run},       {"check", "s", "ae", command_check},
-    {"list", "l", "sj", command_list},       {"fetch", "lo", "tnicsj", command_fetch},
+    {"list", "l", "sj", command_list},       {"fetch", "lo", "tnicsjg", command_fetch},
     {"backup", "sdenr", "", command_backup},
 };
 
@@ -117,6 +119,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .authority_output = given['c'],
                                       .reason = given['r'],
                                       .period_ms = (uint64_t)period_ns / 1000000,
+                                      .guesses_leases = given['g'] != NULL,
                                       .json = given['j'] != NULL},
                   e);
 }

@@ -7,10 +7,7 @@
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum {
-    TIME_ERROR_MS = 3000, /* by so much the cluster's time of a revision can be late */
-    SETBACK_MS = 60000,   /* times that go back by less can be those of late arrivals */
-};
+enum { SETBACK_MS = 60000 }; /* times that go back by less can be those of late arrivals */
 
 static bool span_has(const struct span *s, const struct moment *to)
 {
@@ -114,7 +111,8 @@ static bool was_made_by(const struct timeline *t, const struct backup *b, int64_
     for (size_t i = 0; i < t->segment_count && t->segments[i].first <= b->revision; i++)
         if (t->segments[i].last < b->revision)
             before = &t->segments[i];
-    return b->time_ms <= time_ms && (before == NULL || before->until_ms - TIME_ERROR_MS <= time_ms);
+    return b->time_ms <= time_ms &&
+           (before == NULL || before->until_ms - PLAN_TIME_ERROR_MS <= time_ms);
 }
 
 /* Whether the times of the segments pass this one twice, and near which revisions. */
@@ -212,6 +210,8 @@ enum status plan_make(const struct reader *r, const struct moment *asked, const 
     if (span == NULL || !span_has(span, &to))
         return refuse_moment(t, &all, &to, e);
     ret->time_ms = to.time_ms;
+    ret->is_end =
+        to.revision == all.end && (r->backup_name == NULL || to.revision > ret->backup->revision);
     ret->revision = to.time_ms != 0 ? span->last : to.revision;
     for (size_t i = 0; i < t->segment_count && to.time_ms != 0; i++)
         if (t->segments[i].last >= ret->backup->revision && t->segments[i].until_ms > to.time_ms)

@@ -5,11 +5,14 @@
 #include "archive/reader.h"
 #include "lib/cli/moment.h"
 
+enum { PLAN_TIME_ERROR_MS = 3000 }; /* by so much the cluster's time of a change can be late */
+
 struct plan {
     const struct timeline *timeline;
     const struct backup *backup;
     int64_t revision; /* with a time: at most this one */
     int64_t time_ms;  /* 0: none was asked for */
+    bool is_end;      /* the timeline's newest state */
 };
 
 /* A zeroed moment is the newest. `timeline` is an ID or its number, or NULL. */

@@ -1,10 +1,11 @@
 /*
  * Three of the backup's buckets change besides the keys:
  *
- * - Leases: a watch shows neither grants nor revocations, but a lease exists while a key has it. Those
- *   are kept, with their whole TTL. One without a key may have been revoked, so it is left out.
- *   So is the missing lease of orphans (stored/kv/kv_orphans.h), whose expiry would delete them.
- * - Alarms are dropped: later writes show that they were disarmed, and one that applies comes back.
+ * - Leases get their whole TTL. Where the archive lacks them, they are inferred from the last known
+ *   ones and the keys: a lease exists while a key has it, unless that is an orphan
+ *   (stored/kv/kv_orphans.h). One whose last key was deleted may have been revoked, and is left out, so
+ *   that its client does not believe that it still holds a lock.
+ * - Alarms are dropped if later writes show that they were disarmed. One that applies comes back.
  * - The cluster's compactions are applied, or the result could be far above the quota.
  *
  * Records stay in their mapped files. Memory holds a hash and a pointer for each key that has a
@@ -33,11 +34,13 @@ struct kept_lease {
     int64_t id, ttl;
     int64_t start, emptied_at;
     size_t key_count;
-    size_t joined_count; /* of those, attached after the backup */
+    size_t joined_count; /* of those, attached since the leases were last known */
+    bool may_have_ended; /* since then */
 };
 
 struct rebuild {
     const struct base *base;
+    const struct lease_replay *known;
     struct bytes events;
     int64_t compact_revision; /* 0: as in the backup */
     struct newest kept;       /* as of that */
@@ -146,29 +149,18 @@ static int compare_ids(const void *x, const void *y)
     return a < b ? -1 : a > b;
 }
 
-static void add_ttls_of_base(const struct base *base, struct ttls *ttls)
-{
-    struct bbolt_bucket root = bbolt_root(&base->file.db), bucket;
-    struct bbolt_cursor c;
-    struct bbolt_item item;
-
-    if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_LEASE]), &bucket) != 0)
-        return;
-    for (bbolt_cursor_init(&c, &bucket); bbolt_cursor_next(&c, &item) == 1;)
-        ttls_add(ttls, &(struct lease_ttl){.id = (int64_t)pb_find_u64(item.value, PB_LEASE__ID),
-                                           .ttl = (int64_t)pb_find_u64(item.value, PB_LEASE__TTL),
-                                           .from = base->revision,
-                                           .to = base->revision});
-}
-
-/* Lists the leases that have a key in the end, by ID. */
+/* Lists the known leases, and those that have a key in the end, by ID. */
 static void list_leases(struct rebuild *b, const struct newest *leased)
 {
     CLEANUP(hmap_fini) struct hmap seen = HMAP_INIT;
+    struct kept_lease l = {0};
     struct records r;
 
+    for (size_t pos = 0; lease_set_next(&b->known->set, &pos, &l.id, &l.ttl);)
+        APPEND(b->leases, b->lease_count) = l;
     for (records_init(&r, b); leased->map.count > 0 && records_next(&r);)
-        if (is_newest(leased, &r.change) && hmap_put(&seen, (uint64_t)r.change.lease, b) == NULL)
+        if (is_newest(leased, &r.change) && lease_set_get(&b->known->set, r.change.lease) == 0 &&
+            hmap_put(&seen, (uint64_t)r.change.lease, b) == NULL)
             APPEND(b->leases, b->lease_count) = (struct kept_lease){.id = r.change.lease};
     if (b->lease_count > 0)
         qsort(b->leases, b->lease_count, sizeof(*b->leases), compare_ids);
@@ -189,8 +181,10 @@ static void find_starts(struct rebuild *b, const struct newest *leased)
 
         if (l != NULL && !keeps_lease && hmap_remove(&joined, hash) != NULL)
             l->joined_count--;
-        if (l != NULL && --l->key_count == 0)
+        if (l != NULL && --l->key_count == 0) {
             l->emptied_at = c->revision;
+            l->may_have_ended |= c->is_delete && c->revision > b->known->revision;
+        }
         l = c->lease == 0 ? NULL
                           : bsearch(&(struct kept_lease){.id = c->lease}, b->leases, b->lease_count,
                                     sizeof(*l), compare_ids);
@@ -199,51 +193,49 @@ static void find_starts(struct rebuild *b, const struct newest *leased)
         if (l->key_count++ == 0 && l->emptied_at != c->revision)
             l->start = c->revision;
         hmap_put(&attached, hash, l);
-        if (!keeps_lease && c->revision > b->base->revision) {
+        if (!keeps_lease && c->revision > b->known->revision) {
             hmap_put(&joined, hash, l);
             l->joined_count++;
         }
     }
 }
 
-/* A lease exists if the backup has it, or if a key could be attached to it later. */
+/* Only a known lease has a TTL yet. Another one exists if a key could be attached to it later. */
 static void drop_missing_leases(struct rebuild *b)
 {
-    struct bbolt_bucket root = bbolt_root(&b->base->file.db), bucket;
-    bool has_bucket =
-        bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_LEASE]), &bucket) == 0;
     size_t count = 0;
 
     for (size_t i = 0; i < b->lease_count; i++) {
-        struct bytes value;
-        uint8_t key[8];
+        const struct kept_lease *l = &b->leases[i];
 
-        wire_store_be64(key, (uint64_t)b->leases[i].id);
-        if (b->leases[i].joined_count > 0 ||
-            (has_bucket && bbolt_get(&bucket, bytes_of(key, sizeof(key)), &value) == 0))
-            b->leases[count++] = b->leases[i];
+        if (l->joined_count > 0 || (l->ttl != 0 && (l->key_count > 0 || !l->may_have_ended)))
+            b->leases[count++] = *l;
     }
     b->lease_count = count;
 }
 
-/* Returns the number of unknown TTLs. A TTL that is too long only delays an expiry. */
-static size_t find_leases(struct rebuild *b, struct replay *replay)
+/* A TTL that is too long only delays an expiry. */
+static void infer_leases(struct rebuild *b, struct replay *replay, struct rebuild_guesses *ret)
 {
     struct newest leased = find_newest(b, replay->revision, true);
-    size_t guessed = 0;
+    int64_t known = b->known->revision;
 
-    add_ttls_of_base(b->base, &replay->ttls);
     list_leases(b, &leased);
     hmap_fini(&leased.map);
     find_starts(b, &leased);
     drop_missing_leases(b);
-    for (struct kept_lease *l = b->leases; l < b->leases + b->lease_count; l++) {
+    for (size_t i = 0; i < b->lease_count; i++) {
+        struct kept_lease *l = &b->leases[i];
+
+        if (l->key_count == 0)
+            continue;
+        ttls_add(&replay->ttls, &(struct lease_ttl){l->id, l->ttl, known, known, false});
         if (ttls_find(&replay->ttls, l->id, l->start, replay->revision, &l->ttl))
             continue;
+        ret->count++;
+        ret->unfounded_count += l->ttl == 0;
         l->ttl = MAX(l->ttl, (int64_t)REBUILD_TTL_UNKNOWN_S);
-        guessed++;
     }
-    return guessed;
 }
 
 /* ---- the file ---- */
@@ -346,7 +338,7 @@ static int walk(struct rebuild *b, const struct bbolt_layout *layout, struct bbo
             r = add_records(b, e);
         else if (is_bucket(&item, ETCD_LEASE))
             r = add_leases(b, e);
-        else if (!is_bucket(&item, ETCD_ALARM))
+        else if (!is_bucket(&item, ETCD_ALARM) || b->events.len == 0)
             r = copy_bucket(b, item.value, is_bucket(&item, ETCD_META) && b->compact_revision != 0,
                             e);
         bbolt_writer_end(b->writer);
@@ -357,20 +349,23 @@ static int walk(struct rebuild *b, const struct bbolt_layout *layout, struct bbo
     return r;
 }
 
-int rebuild_write(const struct base *base, struct replay *replay, struct scratch *out,
-                  size_t *ret_guessed, struct io_error *e)
+int rebuild_write(const struct base *base, struct replay *replay, const struct lease_replay *leases,
+                  struct scratch *out, struct rebuild_guesses *ret, struct io_error *e)
 {
-    struct rebuild b = {.base = base, .out = out};
+    struct rebuild b = {.base = base, .known = leases, .out = out};
     struct bbolt_layout layout, same;
     uint8_t digest[SHA256_BYTES];
     struct bytes image;
     int r;
 
-    assert(replay->revision > base->revision);
+    assert(replay->revision >= base->revision);
     assert(replay->compact_revision <= replay->revision);
     if (scratch_view(&replay->events, &b.events, e) != 0)
         return -1;
-    *ret_guessed = find_leases(&b, replay);
+    if (leases->record == LEASES_EXACT)
+        list_leases(&b, &(struct newest){0});
+    else
+        infer_leases(&b, replay, ret);
     if (replay->compact_revision > base->compact_revision) {
         b.compact_revision = replay->compact_revision;
         b.kept = find_newest(&b, b.compact_revision, false);

@@ -91,6 +91,7 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         if (scratch_spill(&r->events, e) != 0)
             return STATUS_FAILED;
         r->revision = c.revision;
+        r->lease_index = s->lease_index;
     }
     ttls_add_segment(&r->ttls, s);
     if (object->last <= p->goal)
@@ -98,24 +99,23 @@ static enum status take_segment(struct progress *p, const struct segment_object 
     return STATUS_OK;
 }
 
-/* Anybody who can write to the location could have made a segment that is in the clear. */
-static void check_encryption(const struct plan *plan, const struct segment_object *object,
-                             struct download *d)
+/* Anybody who can write to the location could have made an object that is in the clear. */
+void replay_check_encryption(const struct plan *plan, struct download *d)
 {
     const struct timeline *t = plan->timeline;
 
-    if (d->status != STATUS_OK || name_is_encrypted(object->name) ||
+    if (d->status != STATUS_OK || name_is_encrypted(d->name) ||
         !name_is_encrypted(plan->backup->name))
         return;
     for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)
         if (b->number > plan->backup->number && !name_is_encrypted(b->name)) {
-            fprintf(stderr, "Warning: %s is not encrypted, nor is a later backup.\n", object->name);
+            fprintf(stderr, "Warning: %s is not encrypted, nor is a later backup.\n", d->name);
             return;
         }
     d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE,
                        "%s is not encrypted, but its backup is. If a member wrote it while the "
                        "settings changed, encrypt it with age and add .age to its name",
-                       object->name);
+                       d->name);
 }
 
 /* Only notes a bad segment, since a later one may have its revisions. */
@@ -127,7 +127,7 @@ static enum status take_download(struct progress *p, const struct segment_object
 
     if (object->first > MIN(p->replay->revision + 1, p->goal))
         return STATUS_OK;
-    check_encryption(p->plan, object, d);
+    replay_check_encryption(p->plan, d);
     if (d->status == STATUS_OK) {
         if (scratch_view(&d->file, &content, e) != 0)
             return STATUS_FAILED;

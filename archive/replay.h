@@ -10,6 +10,7 @@ struct replay {
     int64_t revision;      /* the last one */
     int64_t time_ms;       /* by when that was made */
     int64_t compact_revision;
+    uint64_t lease_index; /* of the segment with the last revision */
     struct ttls ttls;
     bool is_rough; /* a later revision may be from before the plan's time too */
 };
@@ -17,5 +18,7 @@ struct replay {
 enum status replay_collect(struct reader *r, const struct plan *plan, struct replay *ret,
                            struct io_error *e);
 void replay_fini(struct replay *p); /* also after a failure */
+/* Marks a download as not restorable if it should have been encrypted. */
+void replay_check_encryption(const struct plan *plan, struct download *d);
 
 #endif

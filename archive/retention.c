@@ -23,6 +23,22 @@ static int remove_backup(struct store *store, const struct backup *b, struct io_
                : -1;
 }
 
+static int remove_leases(struct store *store, struct timeline *t, const struct backup *oldest,
+                         struct io_error *e)
+{
+    struct manifest m;
+
+    if (manifest_get(store, oldest->name, &m, e) != 0 ||
+        timeline_load_leases(store, t, m.raft_index, e) != 0)
+        return -1;
+    for (size_t i = 0; i < t->lease_count; i++)
+        if ((t->fence.revision == 0 || t->leases[i].revision > t->fence.revision) &&
+            t->leases[i].last <= (uint64_t)m.raft_index &&
+            store_delete(store, t->leases[i].name, e) != 0)
+            return -1;
+    return 0;
+}
+
 static int remove_before(struct store *store, struct timeline *t, const struct backup *oldest,
                          struct io_error *e)
 {
@@ -40,7 +56,7 @@ static int remove_before(struct store *store, struct timeline *t, const struct b
         if (t->segments[i].last > t->fence.revision && t->segments[i].last <= oldest->revision &&
             store_delete(store, t->segments[i].name, e) != 0)
             return -1;
-    return 0;
+    return remove_leases(store, t, oldest, e);
 }
 
 /* Whether the segments up to a backup lead on to the next one, so that it begins no chain. */

@@ -120,6 +120,7 @@ static bool has_other_history(const struct service *v)
     const struct observation *o = &v->site.member.seen;
 
     return (o->is_current && o->revision < MAX(t->head.revision, b != NULL ? b->revision : 0)) ||
+           (o->is_current && (uint64_t)o->raft_index < t->head.leases.index) ||
            (o->is_current && precedes_backup(o, &v->schedule.manifest)) || feed_of(v).is_diverged ||
            v->site.continuity.is_broken;
 }

@@ -11,7 +11,7 @@
 #define MAGIC BYTES_LIT("conclave segment 1\n")
 
 enum { CRC_BYTES = 4 };
-enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION, WAL };
+enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION, WAL, LOG_INDEX };
 enum { MARK_REVISION = 1, MARK_TIME_MS, MARK_IS_ARRIVAL };
 enum { LEASE_ID = 1, LEASE_TTL, LEASE_FROM, LEASE_TO, LEASE_IS_GRANT };
 
@@ -96,6 +96,11 @@ void segment_put_lease(struct buf *out, const struct lease_ttl *lease)
     pb_put_message(out, LEASE, buf_bytes(&m));
 }
 
+void segment_put_lease_index(struct buf *out, uint64_t index)
+{
+    pb_put_u64(out, LOG_INDEX, index);
+}
+
 int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
                 const struct segment_object *s, int64_t compact_revision, struct io_error *e)
 {
@@ -113,6 +118,11 @@ int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
     wire_store_be32(crc, crc32c(0, content.data, content.len));
     buf_append(&out->pending, crc, sizeof(crc));
     return 0;
+}
+
+struct pb_reader segment_events_of(struct bytes content)
+{
+    return pb_reader(bytes_of(content.data + MAGIC.len, content.len - MAGIC.len));
 }
 
 bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct change *ret)
@@ -200,6 +210,7 @@ int segment_parse(struct bytes content, const struct timeline *t, const struct s
     if (revision != s->last || !parse_lists(r, s, ret))
         return io_fail(e, IO_CORRUPT, "it is malformed after revision %" PRId64, revision);
     ret->compact_revision = (int64_t)pb_find_u64(rest, COMPACT_REVISION);
+    ret->lease_index = pb_find_u64(rest, LOG_INDEX);
     return 0;
 }
 

@@ -42,6 +42,7 @@ void segment_begin(struct buf *out);
 void segment_put_event(struct buf *out, struct bytes event);
 void segment_put_mark(struct buf *out, const struct time_mark *mark);
 void segment_put_lease(struct buf *out, const struct lease_ttl *lease);
+void segment_put_lease_index(struct buf *out, uint64_t index);
 int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
                 const struct segment_object *s, int64_t compact_revision, struct io_error *e);
 
@@ -51,12 +52,15 @@ struct segment {
     struct lease_ttl *leases;
     size_t mark_count, lease_count;
     int64_t compact_revision;
+    uint64_t lease_index; /* Its revisions need no later lease log; 0: it does not say. */
 };
 
 /* Verifies all of the content, and that it belongs under this name; else IO_CORRUPT. Borrows it. */
 int segment_parse(struct bytes content, const struct timeline *t, const struct segment_object *s,
                   struct segment *ret, struct io_error *e);
 void segment_fini(struct segment *s); /* also after a failure */
+/* The events of a segment that is being written. */
+struct pb_reader segment_events_of(struct bytes content);
 /* Reads verified events; false at their end. */
 bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct change *ret);
 

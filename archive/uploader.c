@@ -3,6 +3,7 @@
 
 #include <inttypes.h>
 #include "archive/continuity.h"
+#include "archive/lease_log.h"
 #include "lib/log/log.h"
 #include "lib/util/clock.h"
 
@@ -18,6 +19,8 @@ struct errand {
     struct site *site;
     struct head head;
     const struct sealed *segment;
+    const struct lease_object *leases;
+    struct bytes content; /* of that */
     bool is_found;
     int result;
     struct io_error *error;
@@ -44,6 +47,15 @@ static void put_segment(void *arg)
         name_of_segment(&x->site->timeline.id, &x->segment->object, pack_suffix(&x->site->packing));
 
     x->result = site_upload(x->site, name.text, x->segment->content, NULL, x->error);
+}
+
+static void put_leases(void *arg)
+{
+    struct errand *x = arg;
+    struct name name =
+        name_of_leases(&x->site->timeline.id, x->leases, pack_suffix(&x->site->packing));
+
+    x->result = site_upload(x->site, name.text, x->content, NULL, x->error);
 }
 
 static void find_segment(void *arg)
@@ -98,6 +110,10 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
     }
     if (u->feed != NULL && x.head.revision < u->published.last && check_published(u, s, e) != 0)
         return -1;
+    /* Lease logs may be lost in the same way, and uploading them twice does no harm. */
+    if (u->feed != NULL && x.head.revision == u->published.last &&
+        x.head.uploader == s->member.seen.member_id && x.head.leases.index < u->published_leases)
+        u->is_displaced = true;
     u->looked_ms = clock_monotonic_ms();
     if (u->feed != NULL && (x.head.revision < known->revision ||
                             (x.head.revision == known->revision && x.head.tail == known->tail &&
@@ -143,6 +159,7 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     u->is_unpublished = false;
     u->published = u->uploaded;
+    u->published_leases = s->timeline.head.leases.index;
     u->published_ms = clock_monotonic_ms();
     return 0;
 }
@@ -243,21 +260,46 @@ static int stand_by(struct uploader *u, struct site *s, struct io_error *e)
 
 /* ---- uploading ---- */
 
+/* Precedes every segment, and every head that claims a later time. */
+static int upload_leases(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct lease_feed_state l = lease_feed_state(feed_leases(u->feed));
+    CLEANUP(buf_fini) struct buf content = BUF_INIT;
+    struct errand x = {.site = s, .leases = &l.object, .error = e};
+
+    if (l.changes.len > 0) {
+        lease_log_make(&(struct lease_log){l.changes, l.cursor.digest}, &s->timeline.id, s->wal,
+                       &l.object, &content);
+        x.content = buf_bytes(&content);
+        if (perform(put_leases, &x) != 0)
+            return -1;
+        lease_feed_release(feed_leases(u->feed), &l);
+        u->is_unpublished = true;
+    }
+    s->timeline.head.leases = l.cursor;
+    return 0;
+}
+
 static int upload_segment(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct head *head = &s->timeline.head;
     uint64_t began_ms = clock_monotonic_ms();
     const struct sealed *sealed;
+    bool is_last;
+    int r;
 
     if (feed_sealed(u->feed) == NULL) {
         u->sealed_ms = began_ms;
         if (feed_seal(u->feed, &s->timeline.id, s->wal, e) != 0) {
+            upload_leases(u, s, e);
             feed_free(TAKE(u->feed));
             return -1;
         }
     }
     sealed = feed_sealed(u->feed);
-    if (perform(put_segment, &(struct errand){.site = s, .segment = sealed, .error = e}) != 0)
+    is_last = sealed->is_last;
+    if (upload_leases(u, s, e) != 0 ||
+        perform(put_segment, &(struct errand){.site = s, .segment = sealed, .error = e}) != 0)
         return -1;
     head->revision = sealed->object.last;
     head->until_ms = sealed->object.until_ms;
@@ -267,9 +309,12 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     u->is_unpublished = true;
     feed_release(u->feed);
     /* After a slow upload another member may be further. */
-    if (clock_monotonic_ms() - began_ms > s->args->period_ms / 4 && look(u, s, e) != 0)
-        return -1;
-    return u->feed != NULL && !u->is_displaced ? publish(u, s, e) : 0;
+    r = clock_monotonic_ms() - began_ms > s->args->period_ms / 4 ? look(u, s, e) : 0;
+    if (r == 0 && u->feed != NULL && !u->is_displaced)
+        r = publish(u, s, e);
+    if (is_last)
+        feed_free(TAKE(u->feed));
+    return r;
 }
 
 /* An empty segment takes over what the head says about the quiet time before the gap. */
@@ -304,16 +349,20 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
     const struct observation *o = &s->member.seen;
     struct head *head = &s->timeline.head;
     struct feed_state f = feed_state(u->feed);
+    struct lease_feed_state l = lease_feed_state(feed_leases(u->feed));
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
     /* The longer the cluster has been idle, the less often the head says so. */
     uint64_t quiet_ms = MIN(MAX(u->published_ms - u->sealed_ms, period), QUIET_PERIODS * period);
     bool has_segment =
         feed_sealed(u->feed) != NULL || (f.has_revisions && (f.is_full || f.lost != 0 || is_final ||
                                                              now - u->sealed_ms >= period * 7 / 8));
-    bool is_idle = o->is_current && o->revision == head->revision && f.is_checked &&
-                   (is_final || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
+    bool has_leases =
+        l.changes.len > 0 && (l.is_full || is_final || now - u->published_ms >= period);
+    bool is_idle =
+        o->is_current && o->revision == head->revision && f.is_checked && l.is_up_to_date &&
+        (is_final || has_leases || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
     /* The feed has compared these revisions itself, and the member may be gone by now. */
-    bool is_proven = has_segment && is_final;
+    bool is_proven = (has_segment || has_leases) && is_final;
 
     u->is_unpublished = u->is_unpublished || has_newer_users(s);
     /* What arrives without a quorum is a backlog, whose times only the leader knows. */
@@ -321,7 +370,7 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
         u->cut_off_ms = o->is_current ? 0 : now;
     else if (!is_final && u->cut_off_ms != 0 && now - u->cut_off_ms < BACKLOG_PERIODS * period)
         return 0;
-    if (!has_segment && !is_idle && f.lost == 0 && !u->is_unpublished &&
+    if (!has_segment && !has_leases && !is_idle && f.lost == 0 && !u->is_unpublished &&
         now - u->looked_ms < (QUIET_PERIODS + 1) * period)
         return 0;
     if (look(u, s, e) != 0)
@@ -332,6 +381,8 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
         return -1;
     if (has_segment)
         return upload_segment(u, s, e);
+    if (upload_leases(u, s, e) != 0)
+        return -1;
     if (f.lost != 0)
         return record_gap(u, s, f.lost, e);
     if (is_idle)

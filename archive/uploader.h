@@ -20,6 +20,7 @@ struct uploader {
     int64_t lagging_revision;
     unsigned int takeovers; /* meanwhile; the store may be slow for all, so each doubles the wait */
     struct segment_object uploaded, published; /* the last one from here; and the last in a head */
+    uint64_t published_leases;                 /* the index of the lease logs in that head */
     bool is_unpublished; /* the timeline's head is newer here than in the store */
     bool is_displaced;   /* the timeline is gone or set back, or there is a later one */
 };

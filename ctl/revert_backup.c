@@ -20,9 +20,10 @@ static int run_fetch(const struct ctl_args *a, const char *program, const char *
     static const char *const passed[] = {"to", "identity", "settings", "timeline"};
     CLEANUP(freep) char *why = NULL;
     char *flags[ARRAY_LEN(passed)] = {0};
-    const char *argv[ARRAY_LEN(passed) + 6] = {program, "fetch", ctl_args_string(a, "from"),
-                                               "--output", output};
-    size_t count = 5;
+    /* A revert takes no lease from the file. */
+    const char *argv[ARRAY_LEN(passed) + 7] = {program,    "fetch", ctl_args_string(a, "from"),
+                                               "--output", output,  "--guess-leases"};
+    size_t count = 6;
     int status;
     pid_t pid;
 

@@ -166,6 +166,7 @@ static int run(const struct ctl_args *args)
         .name = args->argv[0],
         .moment = ctl_args_string(args, "to"),
         .timeline = ctl_args_string(args, "timeline"),
+        .guesses_leases = ctl_args_bool(args, "guess-leases"),
         .identity = ctl_args_string(args, "identity"),
         .credentials_file = ctl_args_string(args, "credentials-file")};
     CLEANUP(freep) char *advice = NULL, *summary = NULL, *expelled = NULL;
@@ -211,6 +212,10 @@ static int run(const struct ctl_args *args)
 static const struct ctl_flag flags[] = {
     MANAGED_FLAG_TEXT("to", "the moment of a location to restore (default: the newest)"),
     MANAGED_FLAG_TEXT("timeline", "which of a location's histories; each restore begins another"),
+    {.name = "guess-leases",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "restore a moment whose leases the location lacks"},
     MANAGED_FLAG_TEXT("identity", "the file with the private key of an encrypted backup"),
     ACCESS_FLAG,
     {.name = "new-ca",

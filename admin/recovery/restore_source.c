@@ -47,7 +47,7 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
                                       {"--timeline", s->timeline},
                                       {"--identity", s->identity},
                                       {"--authority-output", s->wants_authority ? authority : ""}};
-    const char *words[14] = {"fetch", location, "--json", "--output", output};
+    const char *words[15] = {"fetch", location, "--json", "--output", output};
     json_auto_t *settings = trust_file_read_json(s->trust_dir, OFFSITE_SETTINGS_FILE, NULL);
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
     size_t count = 5;
@@ -64,6 +64,8 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
             words[count++] = options[i][0];
             words[count++] = options[i][1];
         }
+    if (s->guesses_leases)
+        words[count] = "--guess-leases";
     admin_progress("Fetching from %s.", location);
     status = access_run_archive(
         settings, words, (struct admin_run){.out = &out, .err = admin_wants_json() ? &err : NULL});

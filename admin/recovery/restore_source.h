@@ -9,7 +9,7 @@
 struct restore_source {
     const char *name, *moment, *timeline, *identity, *credentials_file;
     const char *trust_dir; /* with the settings whose credentials may serve */
-    bool wants_authority;
+    bool wants_authority, guesses_leases;
 
     char *
         path; /* of the snapshot. A copy has no name, so this is /proc/self/fd/N, also for children */

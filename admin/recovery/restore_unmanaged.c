@@ -30,6 +30,7 @@ static const char usage[] =
     "be - for standard input, or a location of conclave backup.\n\n"
     "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
     "  --timeline=N        which of the location's histories; each restore begins another\n"
+    "  --guess-leases      restore a moment whose leases the location lacks; the same on every host\n"
     "  --identity=PATH     the private key of an encrypted backup\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
@@ -67,6 +68,8 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
             *own[k].value = argv[++i];
         else if (strcmp(argv[i], "--yes") == 0)
             r->is_confirmed = true;
+        else if (strcmp(argv[i], "--guess-leases") == 0)
+            r->source.guesses_leases = true;
         else
             argv[count++] = argv[i];
     }

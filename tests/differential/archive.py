@@ -10,7 +10,6 @@ from tests.differential.side import Connection
 from tests.lib import Cluster, expect, until
 from tests.recovery.archiving import Site
 
-UNKNOWN_TTL_S = 60  # of a lease that ended before the uploader could ask
 PERIOD_S = 1
 
 
@@ -46,9 +45,9 @@ def _check_restore(search, site, revision, keys, compacted):
         if response.header.revision != revision or response.kvs != keys.kvs:
             search.fail(f"the keys that are restored at revision {revision} differ", request, response, keys)
         for kv in filter(lambda kv: kv.lease, keys.kvs):
-            request, (ttl, exists) = api.LeaseTimeToLiveRequest(ID=kv.lease, keys=True), search.model.lease_of(kv)
+            request, ttl = api.LeaseTimeToLiveRequest(ID=kv.lease, keys=True), search.model.ttl_of(kv)
             lease = connection.call("LeaseTimeToLive", request)
-            if kv.key not in lease.keys or lease.grantedTTL not in (ttl, ttl if exists else UNKNOWN_TTL_S):
+            if kv.key not in lease.keys or lease.grantedTTL != ttl:
                 search.fail(f"a lease that is restored at revision {revision} differs", request, lease,
                             api.LeaseTimeToLiveResponse(ID=kv.lease, grantedTTL=ttl, keys=[kv.key]))
         if max(compacted, 1) < revision:

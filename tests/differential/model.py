@@ -72,11 +72,9 @@ class Model:
                 needs += [(WRITE, key) for key in keys_of_lease(part.lease)] if is_put else []
         return all(self.may(name, *need) for need in needs)
 
-    def lease_of(self, kv):
-        """The TTL of the lease that had the ID when this version was written, and whether that lease still exists."""
-        grants = [(revision, ttl) for revision, lease, ttl in self.grants if lease == kv.lease]
-        ttl = next(ttl for revision, ttl in reversed(grants) if revision < kv.mod_revision)
-        return ttl, kv.lease in self.leases and grants[-1][0] < kv.mod_revision
+    def ttl_of(self, kv):
+        """The TTL of the lease that had the ID when this version was written."""
+        return next(ttl for revision, lease, ttl in reversed(self.grants) if lease == kv.lease and revision < kv.mod_revision)
 
     def end_sessions(self, name=None):
         for session in self.sessions:

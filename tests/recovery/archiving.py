@@ -162,3 +162,44 @@ def hash_at(client, revision):
 
 def granted_ttl(client, lease):
     return client.call("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease), pb.LeaseTimeToLiveResponse).grantedTTL
+
+
+def put(client, key, value="v", lease=0):
+    return client.put(key, value, lease).header.revision
+
+
+def read(path):
+    with open(path, "rb") as file:
+        return file.read()
+
+
+@contextlib.contextmanager
+def running(bucket=None, **settings):
+    """One member whose first backup is uploaded."""
+    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster.start(), bucket, **settings) as site, cluster.client() as client:
+        site.check(cluster.members[0])
+        archiver = site.archiver(cluster.members[0]).start()
+        archiver.reach(1)
+        yield site, archiver, client
+
+
+@contextlib.contextmanager
+def altered(changes):
+    """Gives files another content for a while. None removes one."""
+    def write(contents):
+        for path, content in contents.items():
+            if content is None:
+                os.remove(path)
+            else:
+                with open(path, "wb") as file:
+                    file.write(content)
+    before = {path: read(path) if os.path.exists(path) else None for path in changes}
+    write(changes)
+    yield
+    write(before)
+
+
+def back_up(archiver):
+    before = archiver.status()["backup_ms"]
+    archiver.process.send_signal(signal.SIGUSR1)
+    return archiver.wait("a new backup", lambda s: s["backup_ms"] != before)

@@ -1,6 +1,5 @@
 """conclave-archive with real members."""
 
-import contextlib
 import glob
 import json
 import os
@@ -15,47 +14,12 @@ from tests.cluster.shared import snapshots
 from tests.lib import Cluster, Target, expect, options, pb, released_build, throughout, until, wire
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
-from tests.recovery.archiving import (PERIOD_S, Site, archive, at, granted_ttl, hash_at, new_key, now_ms, records, replace_json,
-                                      restored)
+from tests.recovery.archiving import (PERIOD_S, Site, altered, archive, at, back_up, granted_ttl, hash_at, new_key, now_ms, put, read,
+                                      records, replace_json, restored, running)
 from tests.recovery.reverting import CTL, Ctl, compact, delete, delete_op, fill, insist, numbered, put_op, txn
 from tests.recovery.revision_times import FAKETIME
 
 POLL_S = 0.2  # between runs of conclave-archive
-
-
-def put(client, key, value="v", lease=0):
-    return client.put(key, value, lease).header.revision
-
-
-def read(path):
-    with open(path, "rb") as file:
-        return file.read()
-
-
-@contextlib.contextmanager
-def running(bucket=None, **settings):
-    """One member whose first backup is uploaded."""
-    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster.start(), bucket, **settings) as site, cluster.client() as client:
-        site.check(cluster.members[0])
-        archiver = site.archiver(cluster.members[0]).start()
-        archiver.reach(1)
-        yield site, archiver, client
-
-
-@contextlib.contextmanager
-def altered(changes):
-    """Gives files another content for a while. None removes one."""
-    def write(contents):
-        for path, content in contents.items():
-            if content is None:
-                os.remove(path)
-            else:
-                with open(path, "wb") as file:
-                    file.write(content)
-    before = {path: read(path) if os.path.exists(path) else None for path in changes}
-    write(changes)
-    yield
-    write(before)
 
 
 def crc32c(data):
@@ -65,12 +29,6 @@ def crc32c(data):
         for _ in range(8):
             crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
     return crc ^ 0xffffffff
-
-
-def back_up(archiver):
-    before = archiver.status()["backup_ms"]
-    archiver.process.send_signal(signal.SIGUSR1)
-    return archiver.wait("a new backup", lambda s: s["backup_ms"] != before)
 
 
 def test_revisions_times_and_leases():
@@ -103,7 +61,7 @@ def test_revisions_times_and_leases():
         with restored(site.output) as copy, copy.client() as other:
             expect("the records", records(other), records(client, good))
             expect("the history", hash_at(other, good), hash_at(client, good))
-            expect("the leases", [granted_ttl(other, lease) for lease in (revoked, kept, keyless, later)], [0, 800, 0, 5000])
+            expect("the leases", [granted_ttl(other, lease) for lease in (revoked, kept, keyless, later)], [0, 800, 900, 5000])
             expect("the next revision, and no alarm", put(other, "next"), mistake)
         expect("the newest", site.fetch()["revision"], mistake)
         expect("the end", site.fetch(at(end_ms))["revision"], mistake)
@@ -169,7 +127,7 @@ def test_lease_ids_that_are_granted_again():
         unseen, newest = grant_again(900), grant_again(6000)
         archiver.start().reach(newest)
         expect("the second lease of a segment", restored_ttl(successor), (700, False))
-        expect("a lease that was never seen does not get its successor's TTL", restored_ttl(unseen), (700, True))
+        expect("a lease that ended while the archiver was down", restored_ttl(unseen), (900, False))
         expect("the lease that lives", restored_ttl(newest), (6000, False))
         archiver.stop()
         loaded = grant_again(800)

@@ -29,7 +29,7 @@ class Workload(threading.Thread):
         super().__init__(daemon=True)
         self.client, self.rng, self.is_over = cluster.client(), rng, False
         self.grants, self.live = collections.defaultdict(list), []  # by ID: (revision, TTL)
-        self.revoked, self.unsure = set(), set()
+        self.unsure = set()
         self.begun_ms = {}  # by revision, of the writes that were acknowledged
 
     def step(self):
@@ -39,7 +39,6 @@ class Workload(threading.Thread):
             lease = rng.choice([rng.randrange(100, 1 << 62), rng.choice(CHOSEN_IDS)])
             if lease in self.live:
                 self.live.remove(lease)
-                self.revoked.add(lease)
                 self.client.call("Lease/LeaseRevoke", msg((1, lease)), timeout=2)
             try:
                 response = self.client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl), pb.LeaseGrantResponse, 2)
@@ -53,7 +52,6 @@ class Workload(threading.Thread):
             self.live = [*self.live[-4:], lease]
         elif kind < 0.08 and self.live:
             lease = self.live.pop(rng.randrange(len(self.live)))
-            self.revoked.add(lease)
             self.client.call("Lease/LeaseRevoke", msg((1, lease)), timeout=2)
         elif kind < 0.11:
             letter = rng.choice(b"abcd")
@@ -172,14 +170,14 @@ class Search:
         found = self.site.fetch(to)
         revision = found["revision"]
         expect("the revision", revision, to)
+        expect(f"no lease is guessed: {found['stderr']}", "leases" not in found["stderr"])
         wanted = self.model.at(revision)
         with restored(self.site.output) as copy, copy.client() as other:
             # Short leases go on expiring in the copy.
             expect(f"the records at revision {revision}", records(other, revision), wanted)
             for lease in {kv.lease for kv in wanted if self.workload.ttl_at(kv.lease, revision) >= LONG_TTL_S}:
                 ttl, real = granted_ttl(other, lease), self.workload.ttl_at(lease, revision)
-                is_guess = "their TTL" in found["stderr"] and lease in self.workload.revoked and ttl >= 60
-                expect(f"the TTL of {lease} at revision {revision} is {ttl}, not {real}", ttl == real or is_guess)
+                expect(f"the TTL of {lease} at revision {revision}", ttl, real)
                 self.seen["leases"] += 1
             if revision in self.hashes and hash_at(other, revision)[1] <= self.hashes[revision][1]:
                 with contextlib.suppress(RpcError):

@@ -1,0 +1,105 @@
+/* Writes and verifies a lease log, which is framed like a segment. */
+#include "archive/lease_log.h"
+
+#include <assert.h>
+#include <stdlib.h>
+#include "lib/util/crc32c.h"
+#include "lib/util/xmalloc.h"
+
+#define MAGIC BYTES_LIT("conclave leases 1\n")
+
+enum { CRC_BYTES = 4 };
+enum { CHANGE = 1, NAME, DIGEST, WAL };
+
+void lease_log_put(struct buf *changes, const struct lease_change *c)
+{
+    lease_change_put(changes, CHANGE, c);
+}
+
+bool lease_log_next(struct pb_reader *changes, struct lease_change *ret)
+{
+    return lease_change_next(changes, CHANGE, ret);
+}
+
+void lease_log_make(const struct lease_log *log, const struct timeline_id *id, uint64_t wal,
+                    const struct lease_object *o, struct buf *out)
+{
+    uint8_t crc[CRC_BYTES];
+
+    assert(out->len == 0 && o->after < o->last);
+    buf_append_bytes(out, MAGIC);
+    buf_append_bytes(out, log->changes);
+    pb_put_bytes(out, NAME, bytes_str(name_of_leases(id, o, "").text));
+    pb_put_u64(out, DIGEST, log->digest);
+    pb_put_u64(out, WAL, wal);
+    wire_store_be32(crc, crc32c(0, out->data, out->len));
+    buf_append(out, crc, sizeof(crc));
+}
+
+int lease_log_parse(struct bytes content, const struct timeline *t, const struct lease_object *o,
+                    struct lease_log *ret, struct io_error *e)
+{
+    uint64_t index = o->after;
+    struct lease_change c;
+    struct pb_reader r;
+    struct bytes body;
+
+    if (!bytes_has_prefix(content, MAGIC) || content.len < MAGIC.len + CRC_BYTES)
+        return io_fail(e, IO_CORRUPT, "it is not a lease log");
+    content.len -= CRC_BYTES;
+    if (crc32c(0, content.data, content.len) != wire_load_be32(content.data + content.len))
+        return io_fail(e, IO_CORRUPT, "checksum mismatch");
+    body = bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
+    if (!bytes_eq(pb_find_bytes(body, NAME), bytes_str(name_of_leases(&t->id, o, "").text)) ||
+        (t->wal_count > 0 && !timeline_has_wal(t, pb_find_u64(body, WAL))))
+        return io_fail(e, IO_CORRUPT, "it was renamed, or belongs to another cluster");
+    for (r = pb_reader(body); lease_log_next(&r, &c); index = c.index)
+        if (c.index < index)
+            return io_fail(e, IO_CORRUPT, "its changes are out of order");
+    if (r.bad || index != o->last)
+        return io_fail(e, IO_CORRUPT, "it is malformed");
+    *ret = (struct lease_log){body, pb_find_u64(body, DIGEST)};
+    return 0;
+}
+
+void lease_set_fini(struct lease_set *s)
+{
+    uint64_t id;
+    void *ttl;
+
+    for (size_t pos = 0; hmap_next(&s->ttls, &pos, &id, &ttl);)
+        free(ttl);
+    hmap_fini(&s->ttls);
+    *s = (struct lease_set){0};
+}
+
+void lease_set_put(struct lease_set *s, int64_t id, int64_t ttl)
+{
+    CLEANUP(freep) int64_t *old = ttl != 0
+                                      ? hmap_put(&s->ttls, (uint64_t)id, xmemdup(&ttl, sizeof(ttl)))
+                                      : hmap_remove(&s->ttls, (uint64_t)id);
+
+    if (old != NULL)
+        s->digest -= lease_digest(id, *old);
+    if (ttl != 0)
+        s->digest += lease_digest(id, ttl);
+}
+
+int64_t lease_set_get(const struct lease_set *s, int64_t id)
+{
+    const int64_t *ttl = hmap_get(&s->ttls, (uint64_t)id);
+
+    return ttl != NULL ? *ttl : 0;
+}
+
+bool lease_set_next(const struct lease_set *s, size_t *pos, int64_t *ret_id, int64_t *ret_ttl)
+{
+    uint64_t id;
+    void *ttl;
+
+    if (!hmap_next(&s->ttls, pos, &id, &ttl))
+        return false;
+    *ret_id = (int64_t)id;
+    *ret_ttl = *(const int64_t *)ttl;
+    return true;
+}

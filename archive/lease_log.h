@@ -1,0 +1,36 @@
+/* The content of a lease log, which README.md defines, and the set of leases that it changes. */
+#ifndef CONCLAVE_ARCHIVE_LEASE_LOG_H
+#define CONCLAVE_ARCHIVE_LEASE_LOG_H
+
+#include "archive/layout.h"
+#include "lib/etcd/lease_change.h"
+#include "lib/util/hmap.h"
+
+void lease_log_put(struct buf *changes, const struct lease_change *c);
+bool lease_log_next(struct pb_reader *changes, struct lease_change *ret);
+
+struct lease_log {
+    struct bytes changes;
+    uint64_t digest; /* of the leases after them */
+};
+
+void lease_log_make(const struct lease_log *log, const struct timeline_id *id, uint64_t wal,
+                    const struct lease_object *o, struct buf *out);
+/* Verifies all of the content, and that it belongs under this name; else IO_CORRUPT. Borrows it. */
+int lease_log_parse(struct bytes content, const struct timeline *t, const struct lease_object *o,
+                    struct lease_log *ret, struct io_error *e);
+
+/* A zeroed one is empty. */
+struct lease_set {
+    struct hmap ttls;
+    uint64_t digest;
+};
+
+void lease_set_fini(struct lease_set *s); /* leaves it empty and usable */
+/* In these two, a TTL of 0 means that the lease does not exist. */
+void lease_set_put(struct lease_set *s, int64_t id, int64_t ttl);
+int64_t lease_set_get(const struct lease_set *s, int64_t id);
+/* In no order. Begin with *pos = 0. */
+bool lease_set_next(const struct lease_set *s, size_t *pos, int64_t *ret_id, int64_t *ret_ttl);
+
+#endif

@@ -1,0 +1,266 @@
+/*
+ * The logs form a chain of Raft indexes, and overlap where members have taken over from each other. A
+ * log that cannot reach the moment leaves a doubt, which one that overlaps it may settle. After a lost
+ * log, nothing is applied until a list of all leases.
+ */
+#include "archive/lease_replay.h"
+
+#include <inttypes.h>
+#include "lib/etcd/fields.h"
+#include "stored/kv/etcd_buckets.h"
+
+struct walk {
+    const struct plan *plan;
+    const struct replay *replay;
+    struct lease_replay *result;
+    uint64_t index;  /* The set is that of this entry, */
+    int64_t time_ms; /* and held at this time, if it is of the moment's revision. */
+    uint64_t needed; /* No change that precedes the moment is later; 0: unknown. */
+    size_t next;     /* log */
+    enum lease_record doubt;
+    bool is_cut;  /* by a lost log */
+    bool is_over; /* The next change is after the moment. */
+    struct io_error bad;
+};
+
+static void load_base(const struct base *base, struct lease_set *set)
+{
+    struct bbolt_bucket root = bbolt_root(&base->file.db), bucket;
+    struct bbolt_cursor c;
+    struct bbolt_item item;
+
+    if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_LEASE]), &bucket) != 0)
+        return;
+    for (bbolt_cursor_init(&c, &bucket); bbolt_cursor_next(&c, &item) == 1;)
+        lease_set_put(set, (int64_t)pb_find_u64(item.value, PB_LEASE__ID),
+                      (int64_t)pb_find_u64(item.value, PB_LEASE__TTL));
+}
+
+/* ---- where the moment lies ---- */
+
+/* A time and the end of a timeline include changes that follow their revision. */
+static bool outlasts_revision(const struct plan *plan)
+{
+    return plan->time_ms != 0 || plan->is_end;
+}
+
+static bool is_past(const struct walk *w, int64_t revision)
+{
+    return revision >= w->replay->revision + outlasts_revision(w->plan);
+}
+
+static bool has_happened(const struct walk *w, const struct lease_change *c)
+{
+    if (c->revision != w->replay->revision)
+        return c->revision < w->replay->revision;
+    return c->kind != LEASE_ENDED_WITH_KEYS &&
+           (w->plan->time_ms == 0 || c->latest_ms <= w->plan->time_ms);
+}
+
+/* Whether the set is that of the moment, if this change is the next one. */
+static bool holds_until(const struct walk *w, const struct lease_change *c)
+{
+    int64_t revision = MAX(c->revision, w->result->revision);
+
+    if (revision != w->replay->revision)
+        return revision > w->replay->revision;
+    return c->kind == LEASE_ENDED_WITH_KEYS ||
+           w->plan->time_ms <= MAX(c->earliest_ms, w->time_ms) + PLAN_TIME_ERROR_MS;
+}
+
+static void end_walk(struct walk *w)
+{
+    w->is_over = true;
+    if (!w->is_cut)
+        w->doubt = LEASES_EXACT;
+}
+
+/* `last` is the change that has not happened, or the break before such a list. */
+static void stop_before(struct walk *w, const struct lease_change *last,
+                        const struct lease_change *next)
+{
+    struct lease_replay *r = w->result;
+
+    if (holds_until(w, last)) {
+        end_walk(w);
+        return;
+    }
+    if (w->is_cut)
+        return;
+    w->doubt = last->revision == 0 ? LEASES_UNRECORDED : LEASES_MISSING;
+    r->revision = MAX(r->revision, last->revision);
+    if (r->revision == w->replay->revision || next->revision == w->replay->revision)
+        io_fail(&r->why, IO_FAILED,
+                "leases may have been granted or ended by %s: the archive knows only when it "
+                "received them. Use --to %" PRId64,
+                moment_format(w->plan->time_ms).text, w->replay->revision);
+    else
+        io_fail(&r->why, IO_FAILED,
+                "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
+                ". Use --to %" PRId64 " or --to %" PRId64,
+                r->revision + 1, next->revision - 1, r->revision, next->revision);
+}
+
+/* ---- the logs ---- */
+
+static void apply(struct walk *w, const struct lease_change *c)
+{
+    struct lease_replay *r = w->result;
+
+    if (c->kind == LEASE_RECORD_BEGINS) {
+        lease_set_fini(&r->set);
+        w->is_cut = false;
+    } else if (w->is_cut) {
+        return;
+    } else {
+        lease_set_put(&r->set, c->id,
+                      c->kind == LEASE_GRANTED || c->kind == LEASE_LISTED ? c->ttl : 0);
+    }
+    r->revision = MAX(r->revision, lease_change_revision_after(c));
+    r->differs = true;
+    w->index = c->index;
+    if (c->revision == w->replay->revision)
+        w->time_ms = MAX(w->time_ms, c->latest_ms);
+}
+
+/* Returns whether it has taken all changes. */
+static bool take_changes(struct walk *w, struct bytes changes)
+{
+    struct pb_reader r = pb_reader(changes);
+    struct lease_change c, previous = {0};
+    uint64_t after = w->index;
+
+    for (; lease_log_next(&r, &c); previous = c) {
+        bool is_list = c.kind == LEASE_RECORD_BEGINS;
+
+        if (c.index <= after)
+            continue;
+        if (!is_list && is_past(w, c.revision)) {
+            end_walk(w);
+            return false;
+        }
+        if (c.kind == LEASE_RECORD_BREAKS)
+            continue;
+        if (!has_happened(w, &c)) {
+            stop_before(w, is_list ? &previous : &c, &c);
+            return false;
+        }
+        apply(w, &c);
+    }
+    return true;
+}
+
+static enum status take_download(struct walk *w, const struct lease_object *o, struct download *d,
+                                 struct io_error *e)
+{
+    struct bytes content;
+    struct lease_log log = {0};
+
+    replay_check_encryption(w->plan, d);
+    if (d->status == STATUS_OK && scratch_view(&d->file, &content, e) != 0)
+        return STATUS_FAILED;
+    if (d->status == STATUS_OK && lease_log_parse(content, w->plan->timeline, o, &log, e) != 0)
+        d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
+    if (d->status != STATUS_OK) {
+        *e = w->bad = d->error;
+        return d->status == STATUS_NOT_RESTORABLE ? STATUS_OK : d->status;
+    }
+    if (take_changes(w, log.changes) && !w->is_cut && log.digest != w->result->set.digest) {
+        io_fail(&w->bad, IO_CORRUPT, "%s does not continue the leases of the backup", o->name);
+        w->result->revision = w->plan->backup->revision;
+        w->is_cut = true;
+    }
+    return STATUS_OK;
+}
+
+/* Decides what it can from the name. */
+static bool is_needed(struct walk *w, const struct lease_object *o)
+{
+    if (w->is_over || o->last <= w->index)
+        return false;
+    if (o->after > w->index && w->doubt == LEASES_MISSING) {
+        w->is_over = true;
+        return false;
+    }
+    w->is_cut = w->is_cut || o->after > w->index;
+    if (is_past(w, o->revision))
+        end_walk(w);
+    return !w->is_over;
+}
+
+static bool has_all_changes(const struct walk *w)
+{
+    return w->needed != 0 && w->index >= w->needed && !w->is_cut;
+}
+
+static bool has_more(struct walk *w)
+{
+    if (!outlasts_revision(w->plan) && has_all_changes(w))
+        end_walk(w);
+    return !w->is_over;
+}
+
+static enum status take_batch(struct walk *w, struct reader *reader, struct io_error *e)
+{
+    const struct timeline *t = w->plan->timeline;
+    const struct lease_object *first = &t->leases[w->next];
+    size_t count = MIN(t->lease_count - w->next, (size_t)READER_DOWNLOADS_MAX);
+    struct download list[READER_DOWNLOADS_MAX];
+    enum status status = STATUS_OK;
+
+    for (size_t i = 0; i < count; i++)
+        list[i] = (struct download){.name = first[i].name, .file.dir = w->replay->events.dir};
+    reader_download_all(reader, list, count);
+    for (size_t i = 0; i < count; i++) {
+        if (status == STATUS_OK && has_more(w) && is_needed(w, &first[i]))
+            status = take_download(w, &first[i], &list[i], e);
+        scratch_fini(&list[i].file);
+    }
+    w->next += count;
+    return status;
+}
+
+static enum lease_record judge(const struct walk *w)
+{
+    struct lease_replay *r = w->result;
+
+    if (w->doubt == LEASES_EXACT && !w->is_cut && (w->is_over || has_all_changes(w)))
+        return LEASES_EXACT;
+    if (w->needed == 0 || w->doubt == LEASES_UNRECORDED)
+        return LEASES_UNRECORDED;
+    if (w->doubt == LEASES_EXACT)
+        io_fail(&r->why, IO_FAILED,
+                "%s, so the leases after revision %" PRId64 " are unknown. Use an earlier moment",
+                w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", r->revision);
+    return LEASES_MISSING;
+}
+
+enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
+                                 const struct base *base, const struct replay *replay,
+                                 struct lease_replay *ret, struct io_error *e)
+{
+    const struct timeline *t = plan->timeline;
+    bool has_segments = replay->revision > base->revision;
+    struct walk w = {.plan = plan,
+                     .replay = replay,
+                     .result = ret,
+                     .index = (uint64_t)base->raft_index,
+                     .time_ms = replay->time_ms,
+                     .needed = replay->lease_index};
+    enum status status = STATUS_OK;
+
+    if (!has_segments && !outlasts_revision(plan))
+        return STATUS_OK;
+    if (outlasts_revision(plan) && (!has_segments || w.needed != 0))
+        w.needed = MAX(w.needed, t->head.leases.index);
+    load_base(base, &ret->set);
+    ret->revision = base->revision;
+    while (status == STATUS_OK && has_more(&w) && w.next < t->lease_count) {
+        if (is_needed(&w, &t->leases[w.next]))
+            status = take_batch(&w, reader, e);
+        else
+            w.next++;
+    }
+    ret->record = judge(&w);
+    return status;
+}

@@ -1,0 +1,28 @@
+/* Finds the leases of a fetch's moment, from those of its backup and the lease logs. */
+#ifndef CONCLAVE_ARCHIVE_LEASE_REPLAY_H
+#define CONCLAVE_ARCHIVE_LEASE_REPLAY_H
+
+#include "archive/base.h"
+#include "archive/lease_log.h"
+#include "archive/replay.h"
+
+enum lease_record {
+    LEASES_EXACT,
+    LEASES_UNRECORDED, /* Release 0.3.0 has archived the moment. */
+    LEASES_MISSING,
+};
+
+struct lease_replay {
+    enum lease_record record;
+    struct lease_set set; /* the leases of the moment, or else the last known ones, */
+    int64_t revision;     /* which are those of this revision */
+    bool differs;         /* from the backup's, perhaps */
+    struct io_error why;  /* they are missing, and what can be restored instead */
+};
+
+/* Follows replay_collect. Missing leases are no failure. */
+enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
+                                 const struct base *base, const struct replay *replay,
+                                 struct lease_replay *ret, struct io_error *e);
+
+#endif

@@ -1,0 +1,334 @@
+"""A restore from the archive has exactly the leases of its moment, or is refused."""
+
+import collections
+import json
+import random
+import shutil
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from tests.corruption import bolt
+from tests.lib import Cluster, RpcError, Target, expect, options, pb, released_build, until
+from tests.lib.bucket import flipped
+from tests.lib.wire.protobuf import fields_of
+from tests.recovery.archiving import Site, altered, at, back_up, granted_ttl, now_ms, put, read, replace_json, restored, running
+from tests.recovery.reverting import Ctl, delete, insist
+
+CHOSEN_IDS = (1, 2, 3, -1, 0xcd3e800000000005 - (1 << 64))  # The last one is in the range of the v2 TTLs.
+SAVED_MAX, JOURNAL_MAX = 1 << 13, 1 << 17
+TIME_ERROR_MS, CLOCK_ERROR_MS = 3000, 50
+FAULTS = ("none", "backup", "takeover", "archivers", "restart", "crash", "stored")
+
+
+def grant(client, lease, ttl):
+    client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl))
+
+
+def revoke(client, lease):
+    return client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), pb.LeaseRevokeResponse).header.revision
+
+
+def fetched_leases(site):
+    """{ID: TTL}"""
+    return {int.from_bytes(key, "big", signed=True): fields_of(value)[2][0] for key, value in bolt.buckets(site.fetched())[b"lease"]}
+
+
+def leases_at(site, to=None):
+    said = site.fetch(to)["stderr"]
+    expect(f"no warning of leases in {said}", "leases" not in said)
+    return fetched_leases(site)
+
+
+def settle(archiver, pause_ms=0):
+    """Waits until the archive has all earlier changes. Returns a time between those and any later one."""
+    archiver.reach(1, now_ms() + pause_ms + CLOCK_ERROR_MS)
+    moment_ms = now_ms() + CLOCK_ERROR_MS
+    until("that time passes", lambda: now_ms() > moment_ms + CLOCK_ERROR_MS)
+    return moment_ms
+
+
+def restart(member, stop=None):
+    (stop or member.stop)()
+    member.start()
+    member.wait_healthy()
+
+
+def test_changes_between_two_revisions():
+    with running() as (site, archiver, client):
+        grant(client, 1, 700)
+        back_up(archiver)
+        grant(client, 2, 800)
+        both_ms = settle(archiver)
+        expect("the newest state, without a revision", leases_at(site), {1: 700, 2: 800})
+        revision = put(client, "key")
+        settle(archiver, 1200)
+        revoke(client, 1)
+        grant(client, 3, 900)
+        grant(client, 4, 1)
+        until("the short lease expires", lambda: not granted_ttl(client, 4))
+        later_ms = settle(archiver)
+        expect("the newest state", leases_at(site), {2: 800, 3: 900})
+        newest = site.fetched()
+        expect("its revision gives the other members the same file", site.fetch(revision) and site.fetched() == newest)
+        with restored(site.output) as copy, copy.client() as other:
+            expect("a client goes on with its lease", put(other, "lock", lease=3), revision + 1)
+        revoke(client, 2)
+        archiver.reach(put(client, "next"))
+        expect("earlier moments", [leases_at(site, to) for to in (at(both_ms), revision, at(later_ms), None)],
+               [{1: 700, 2: 800}, {1: 700, 2: 800}, {2: 800, 3: 900}, {3: 900}])
+        site.fetch(location=site.backups()[-1]["location"])
+        expect("the backup alone", fetched_leases(site), {1: 700})
+
+
+@options(cases={"stays": False, "restarts": True})
+def test_times_of_a_backlog(case):
+    """The member knows when a lease was granted, unless it has restarted since."""
+    with running() as (site, archiver, client):
+        revision = put(client, "key")
+        settle(archiver)
+        archiver.stop()
+        grant(client, 1, 700)
+        moment_ms = now_ms() + TIME_ERROR_MS + 500
+        until("the moment passes", lambda: now_ms() > moment_ms + 100)
+        grant(client, 2, 800)
+        if case:
+            restart(archiver.member)
+        settle(archiver.start())
+        if case:
+            expect("the advice", f"Use --to {revision}" in site.refusal(at(moment_ms)))
+        else:
+            expect("the leases at that time", leases_at(site, at(moment_ms)), {1: 700})
+        expect("the newest ones", leases_at(site), {1: 700, 2: 800})
+
+
+def test_lost_logs_and_retention():
+    with running(compress=False, keep=1) as (site, archiver, client):
+        for lease in (1, 2, 3):
+            grant(client, lease, 700)
+            last = put(client, f"key{lease}", lease=lease % 2 * lease)
+            archiver.reach(last)
+        archiver.stop()
+        _, middle, newest = site.files("*/leases/*")
+        for cause, changes in [("is missing", {middle: None}), ("checksum mismatch", {middle: flipped(read(middle))}),
+                               ("not a lease log", {middle: b""}), ("renamed", {middle: read(newest)}), ("is missing", {newest: None})]:
+            with altered(changes):
+                text = site.refusal()
+                expect(f"{cause} in {text}", cause in text and "--guess-leases" in text)
+                expect("what precedes it", leases_at(site, last - 2), {1: 700})
+                expect("a warning", "may differ" in site.fetch(None, "--guess-leases")["stderr"])
+                expect("the leases with keys", fetched_leases(site).items() >= {1: 700, 3: 700}.items())
+        with altered({middle: None}):
+            Ctl([archiver.member], "revert", "key2", "--dry-run", "--from", site.location, "--to", last).end()
+        settle(archiver.start())
+        back_up(archiver)
+        expect("the logs before the only backup", site.files("*/leases/*"), [])
+
+        # The location goes back to an older copy with the same revision.
+        (head,) = site.files("*/head.json")
+        older = json.loads(read(head))
+        revoke(client, 2)
+        settle(archiver)
+        shutil.rmtree(head.replace("head.json", "leases"))
+        until("the log is uploaded again", lambda: site.files("*/leases/*") or replace_json(head, older))
+        expect("the leases", leases_at(site), {1: 700, 3: 700})
+
+
+@options(in_long={"remembered": JOURNAL_MAX}, timeout_s=300)
+def test_a_break_is_refused(remembered=SAVED_MAX):
+    with running() as (site, archiver, client):
+        grant(client, 1, 700)
+        before = put(client, "before")
+        archiver.reach(before)
+        archiver.stop()
+        grant(client, 2, 3000)
+        lost = put(client, "lock", lease=2)
+        after = revoke(client, 2)
+        many = {lease: 1000 + lease for lease in range(10, remembered + 3000)}
+        with ThreadPoolExecutor(32) as pool:
+            list(pool.map(lambda item: grant(client, *item), many.items()))
+        revoke(client, 1)
+        if remembered == SAVED_MAX:
+            restart(archiver.member)
+        last = insist(put, client, "last")
+        archiver.start().reach(last)
+        expect("the advice", f"Use --to {before} or --to {after}" in site.refusal(lost))
+        expect("the service's warning", f"lacks the leases of revisions {lost} to {lost}" in read(archiver.log_path).decode())
+        expect("before the break", leases_at(site, before), {1: 700})
+        expect("a lease that ended before the list", leases_at(site, after)[1], 700)
+        expect("after the break", leases_at(site, last) == many)
+        site.fetch(lost, "--guess-leases")
+        expect("the guess", fetched_leases(site), {1: 700, 2: 60})
+
+
+@options(cases={"behind": 0, "ahead": 60})
+def test_a_rollback_that_differs_only_in_leases(case):
+    with running() as (site, archiver, client):
+        member, saved = archiver.member, f"{site.dir}/saved"
+        archiver.reach(put(client, "common"))
+        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        insist(client.get, "any")
+        for lease in range(100, 130):
+            grant(client, lease, 700)
+        settle(archiver)
+        archiver.stop()
+        restart(member, lambda: (member.crash(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
+        insist(client.get, "any")
+        for lease in range(1, case + 2):
+            grant(client, lease, 800)
+        settle(archiver.start())
+        expect("the present leases", leases_at(site), dict.fromkeys(range(1, case + 2), 800))
+
+
+def test_the_newest_state_after_a_crash_under_load():
+    """The watch is ahead of the lease journal when the member fails."""
+    def work():
+        try:
+            while True:
+                lease = client.grant(700, timeout=2)
+                leases[client.put("key", lease=lease, timeout=2).header.revision] = lease
+        except RpcError:
+            pass
+    with running() as (site, archiver, client):
+        leases, worker = {}, threading.Thread(target=work)
+        worker.start()
+        archiver.reach(200)
+        archiver.member.crash()
+        worker.join()
+        archiver.wait("the crash is noticed", lambda status: status["error"])
+        for is_restarted in (False, True):
+            if is_restarted:
+                archiver.member.start()
+                archiver.reach(insist(put, client, "later"))
+            revision = site.fetch()["revision"]
+            expect("every lease up to there", leases_at(site).keys() >= {lease for r, lease in leases.items() if r <= revision})
+        expect("the timelines", len(site.timelines()), 1)
+
+
+@options(needs=["install", "released:6f6fbf4"])
+def test_an_upgrade_and_a_downgrade():
+    with Cluster(1, ["--election-timeout=500"]) as cluster:
+        (member,), earlier = cluster.members, released_build("6f6fbf4")
+        member.target = Target("conclave", earlier)
+        with Site(cluster.start()) as site, cluster.client() as client:
+            site.check(member)
+            archiver = site.archiver(member)
+            program, archiver.program = archiver.program, f"{earlier}/libexec/conclave/conclave-archive"
+            grant(client, 1, 700)
+            grant(client, 2, 800)
+            held = put(client, "lock", lease=2)
+            archiver.start().reach(held)
+            archiver.stop()
+            old = revoke(client, 2)
+            grant(client, 3, 3000)
+            unseen = put(client, "lock", lease=3)
+            ended = revoke(client, 3)
+            archiver.start().reach(ended)
+            archiver.stop()
+            archiver.program = program
+            grant(client, 4, 900)
+            mixed = put(client, "service", lease=4)
+            archiver.start().reach(mixed)
+            grant(client, 5, 1000)
+            member.target = cluster.target
+            restart(member)
+            insist(client.get, "any")
+            grant(client, 6, 1100)
+            archiver.reach(put(client, "new"))
+            expect("after the upgrade", leases_at(site), {1: 700, 4: 900, 5: 1000, 6: 1100})
+            expect("a warning", "release 0.3.0" in site.fetch(old)["stderr"])
+            expect("the backup's leases, but not the revoked one", fetched_leases(site), {1: 700})
+            expect("an unknown TTL", "lacks the TTLs of 1 leases" in site.refusal(unseen))
+            expect("the TTL from an earlier member", site.fetch(mixed) and fetched_leases(site)[4], 900)
+
+            # Both a checkpoint and later batch records have parts of the journal.
+            restart(member)
+            insist(client.get, "any")
+            grant(client, 7, 1200)
+            revoke(client, 6)
+            settle(archiver)
+            member.target = Target("conclave", earlier)
+            restart(member, member.crash)
+            expect("the earlier release's leases", [insist(granted_ttl, client, lease) for lease in (6, 7)], [0, 1200])
+            expect("its lease clock", 1000 < client.time_to_live(7) <= 1200)
+            revoke(client, 5)
+            archiver.reach(put(client, "downgraded"))
+            member.target = cluster.target
+            restart(member, member.crash)
+            archiver.reach(insist(put, client, "again"))
+            expect("after the second upgrade", leases_at(site), {1: 700, 4: 900, 7: 1200})
+
+
+class Search:
+    """One client makes all changes, so the model knows every state of the leases."""
+
+    def __init__(self, cluster, site, rng):
+        self.cluster, self.site, self.rng = cluster, site, rng
+        self.archivers = [site.archiver(member).start() for member in cluster.members]
+        self.leases, self.revision = {}, 1
+        self.states = collections.defaultdict(list, {1: [{}]})  # by revision
+
+    def step(self, client):
+        rng, way = self.rng, self.rng.random()
+        lease, key = rng.choice([*CHOSEN_IDS, *self.leases, rng.randrange(100, 1 << 62)]), b"key%d" % rng.randrange(4)
+        if way < 0.5 and lease in self.leases:
+            self.revision = revoke(client, lease)
+            del self.leases[lease]
+        elif way < 0.5:
+            self.leases[lease] = 3000 + rng.randrange(1000)
+            grant(client, lease, self.leases[lease])
+        elif way < 0.6:
+            self.revision = delete(client, key)
+        else:
+            self.revision = put(client, key, lease=lease if lease in self.leases else 0)
+        self.states[self.revision].append(dict(self.leases))
+
+    def work(self):
+        with self.cluster.client() as client:
+            for _ in range(self.rng.randint(5, 25)):
+                self.step(client)
+
+    def round(self, fault):
+        uploader = until("a member uploads", lambda: next((a for a in self.archivers if a.status().get("is_uploader")), None))
+        self.work()
+        if fault == "backup":
+            uploader.process.send_signal(signal.SIGUSR1)
+        for archiver in {"takeover": [uploader], "archivers": self.archivers, "restart": self.archivers, "crash": self.archivers}.get(fault, []):
+            archiver.stop(self.rng.choice([signal.SIGKILL, signal.SIGTERM]))
+        self.work()
+        if fault == "stored":
+            uploader.member.kill_and_recover("stored")
+        for member in self.cluster.members if fault in ("restart", "crash") else []:
+            restart(member, member.crash if fault == "crash" else None)
+        self.cluster.wait_healthy()
+        self.work()
+        if fault == "takeover":
+            settle(next(a for a in self.archivers if a is not uploader))
+        for archiver in self.archivers:
+            if archiver.process is None:
+                archiver.start()
+        for archiver in self.archivers:
+            settle(archiver)
+        expect(f"the newest leases after {fault}", leases_at(self.site), self.leases)
+
+    def verify(self):
+        backups = {backup["revision"] for backup in self.site.backups()}
+        for revision in range(1, self.revision):
+            found, states = leases_at(self.site, revision), self.states[revision]
+            expect(f"revision {revision} has {found}, and had {states}", found in (states if revision in backups else states[:1]))
+
+
+@options(seeds=[1], long_seeds=range(2, 8), in_long={"passes": 3}, timeout_s=600)
+def test_search(seed, passes=1):
+    with Cluster(3) as cluster, Site(cluster.start(), keep=1000) as site:
+        site.check(cluster.members[0])
+        search = Search(cluster, site, random.Random(seed))
+        for archiver in search.archivers:
+            archiver.reach(1)
+        for _ in range(passes):
+            for fault in search.rng.sample(FAULTS, len(FAULTS)):
+                search.round(fault)
+        for archiver in search.archivers:
+            archiver.stop()
+        search.verify()
+        return f"{search.revision} revisions"
