@@ -83,14 +83,26 @@ static enum status read_authority(struct fetch *f, struct io_error *e)
     return status;
 }
 
+/* "REVISION@INDEX" is how one host tells the others which state was the newest. */
+static bool parse_pinned(const char *text, struct moment *ret, uint64_t *ret_index)
+{
+    int end = 0;
+
+    return text[strspn(text, "0123456789@")] == '\0' &&
+           sscanf(text, "%18" SCNd64 "@%18" SCNu64 "%n", &ret->revision, ret_index, &end) == 2 &&
+           text[end] == '\0' && ret->revision > 0;
+}
+
 static enum status collect(struct fetch *f, struct io_error *e)
 {
     const struct arguments *a = f->args;
     CLEANUP(freep) char *why = NULL;
     struct moment to = {0};
+    uint64_t lease_index = 0;
     enum status status;
 
-    if (a->to != NULL && moment_parse(a->to, clock_unix_ns() / 1000000, &to, &why) != 0)
+    if (a->to != NULL && !parse_pinned(a->to, &to, &lease_index) &&
+        moment_parse(a->to, clock_unix_ns() / 1000000, &to, &why) != 0)
         return REFUSE(e, STATUS_USAGE, "--to: %s", why);
     status = reader_open(a, &f->reader, e);
     if (status != STATUS_OK)
@@ -101,6 +113,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
                    : REFUSE(e, STATUS_USAGE, "%s is one file; --to and --timeline need an archive",
                             a->location);
     status = plan_make(&f->reader, &to, a->timeline, &f->plan, e);
+    f->plan.lease_index = MAX(f->plan.lease_index, lease_index);
     if (status == STATUS_OK && a->authority_output != NULL)
         status = read_authority(f, e);
     if (status == STATUS_OK)
@@ -116,7 +129,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
     if (status == STATUS_OK)
         status = lease_replay_collect(&f->reader, &f->plan, &f->base, &f->replay, &f->leases, e);
     if (status == STATUS_OK && f->leases.record == LEASES_MISSING && !a->guesses_leases)
-        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s" OR_GUESS, f->leases.why.text);
+        return REFUSE(e, f->leases.refusal, "%s" OR_GUESS, f->leases.why.text);
     return status;
 }
 
@@ -153,13 +166,14 @@ static void warn_of_later_users(const struct fetch *f)
 
 static void warn_of_leases(const struct fetch *f)
 {
-    if (f->leases.record == LEASES_MISSING ||
-        (f->leases.record == LEASES_UNRECORDED && f->replay.revision > f->base.revision))
+    if (f->leases.record != LEASES_EXACT)
         fprintf(stderr,
                 "Warning: the archive has no grants and revocations after revision %" PRId64
                 "%s. If you restore a cluster from it, leases without keys may differ.\n",
                 f->leases.revision,
-                f->leases.record == LEASES_UNRECORDED ? ", since release 0.3.0 records none" : "");
+                f->leases.record == LEASES_UNRECORDED
+                    ? ", because it was off or written by release 0.3.0"
+                    : "");
     if (f->guesses.count > 0)
         fprintf(
             stderr,
@@ -204,7 +218,8 @@ static void print_json(const struct fetch *f)
            f->replay.revision, f->replay.time_ms, f->plan.time_ms, t != NULL ? t->id.text : "");
     if (t != NULL)
         printf("%" PRIx64, t->id.cluster_id);
-    printf("\",\"backup_revision\":%" PRId64 ",\"authority\":%s}\n", f->base.revision,
+    printf("\",\"backup_revision\":%" PRId64 ",\"lease_index\":%" PRIu64 ",\"authority\":%s}\n",
+           f->base.revision, f->leases.later_index,
            scratch_size(&f->authority) > 0 ? "true" : "false");
 }
 

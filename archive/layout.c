@@ -392,7 +392,8 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
                          .auth_enabled = json_is_true(json_object_get(o, "auth_enabled")),
                          .leases = {.index = (uint64_t)field_number(o, "lease_index"),
                                     .sequence = (uint64_t)field_number(o, "lease_sequence"),
-                                    .digest = field_hex(o, "lease_digest")}};
+                                    .digest = field_hex(o, "lease_digest"),
+                                    .tail = (uint32_t)field_number(o, "lease_tail")}};
     return 0;
 }
 
@@ -401,7 +402,7 @@ int head_put(struct store *store, const struct timeline_id *id, const struct hea
 {
     return layout_put_json(
         store, name_of_head(id).text,
-        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb sI sI ss}", "timeline", id->text,
+        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb sI sI ss sI}", "timeline", id->text,
                   "uploader", NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base,
                   "revision", (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
                   (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms, "gap_ms",
@@ -409,7 +410,8 @@ int head_put(struct store *store, const struct timeline_id *id, const struct hea
                   (json_int_t)h->gap_last, "auth_revision", (json_int_t)h->auth_revision,
                   "auth_enabled", h->auth_enabled, "lease_index", (json_int_t)h->leases.index,
                   "lease_sequence", (json_int_t)h->leases.sequence, "lease_digest",
-                  NAME("%" PRIx64, h->leases.digest).text),
+                  NAME("%" PRIx64, h->leases.digest).text, "lease_tail",
+                  (json_int_t)h->leases.tail),
         e);
 }
 

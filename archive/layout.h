@@ -53,6 +53,7 @@ struct lease_object {
 struct lease_cursor {
     uint64_t index; /* 1: there has been no lease; 0: the uploader records none */
     uint64_t sequence, digest;
+    uint32_t tail; /* a fingerprint of the last change; 0: unknown */
 };
 
 struct authority_object {

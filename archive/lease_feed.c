@@ -10,6 +10,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "archive/lease_log.h"
+#include "archive/segment.h"
 #include "lib/api/grpc_code.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/history.pb-c.h"
@@ -40,6 +41,7 @@ struct round {
     struct lease_set listed;
     uint64_t list_from;
     int64_t confirmed_ms; /* The member had all changes up to then when the round began. */
+    uint32_t tail;        /* of the member's entry at the cursor */
     bool is_over;
 };
 
@@ -54,6 +56,7 @@ struct lease_feed {
     struct grpc_rpc *call;
     int64_t asked_ms;
     struct loop_timer *timer;
+    bool follows_earlier_release; /* whose segments have no lease logs */
     bool is_running, is_wanted, has_no_journal;
     struct io_error error;
 };
@@ -76,6 +79,12 @@ static struct lease_change dated(const struct lease_feed *f, const struct page *
         c.earliest_ms += f->asked_ms - p->now_ms;
     c.earliest_ms = MIN(MAX(c.earliest_ms, f->until_ms), c.latest_ms);
     return c;
+}
+
+static uint32_t tail_of(const struct lease_change *c)
+{
+    return fingerprint_of(
+        (uint32_t)(lease_digest(c->id, c->ttl) + (uint64_t)c->revision + c->kind));
 }
 
 static void begin_list(struct lease_feed *f, struct lease_change start)
@@ -103,7 +112,9 @@ static bool adds_up(struct lease_feed *f, uint64_t expected)
         if (r->lists > 0)
             lease_set_put(&r->listed, c->id, is_grant ? 0 : c->ttl);
     }
-    return sum + (r->lists > 0 ? r->listed.digest : f->cursor.digest) == expected;
+    if (r->lists > 0)
+        return r->listed.digest + sum == expected;
+    return f->cursor.digest + sum == expected && (f->cursor.tail == 0 || r->tail == f->cursor.tail);
 }
 
 static void put_list(struct lease_feed *f)
@@ -111,10 +122,12 @@ static void put_list(struct lease_feed *f)
     const struct round *r = &f->round;
     struct lease_change c = {.kind = LEASE_RECORD_BREAKS,
                              .index = r->start.index,
-                             .revision = f->cursor.index != 0 ? f->revision : 0,
+                             .revision = f->revision,
                              .earliest_ms = f->until_ms};
 
-    if (c.revision != 0 && c.revision + 1 < r->start.revision)
+    if (f->cursor.index == 0)
+        c.revision = f->follows_earlier_release ? 0 : 1;
+    else if (c.revision + 1 < r->start.revision)
         log_to_stderr(LOG_LEVEL_WARN,
                       "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
                       ", because the member no longer knows how they changed",
@@ -135,8 +148,11 @@ static void commit(struct lease_feed *f, const struct page *p)
         put_list(f);
     for (size_t i = 0; i < r->count; i++)
         lease_log_put(&f->pending, &r->changes[i]);
-    f->cursor = (struct lease_cursor){has_changes ? r->index : MAX(f->cursor.index, UINT64_C(1)),
-                                      p->end.sequence, p->end.digest};
+    if (has_changes)
+        f->cursor.tail = r->count > 0 ? tail_of(&r->changes[r->count - 1]) : 0;
+    f->cursor.index = MAX(r->index, UINT64_C(1));
+    f->cursor.sequence = p->end.sequence;
+    f->cursor.digest = p->end.digest;
     if (r->confirmed_ms != 0)
         f->until_ms = r->confirmed_ms;
     f->is_wanted = f->is_wanted || has_changes; /* A burst must not overflow the journal. */
@@ -154,7 +170,13 @@ static void take_items(struct lease_feed *f, const struct page *p, struct bytes 
     r->list_from = pb_find_u64(message, PB_LEASES_RESPONSE__LIST_FROM);
     if (p->start.index > r->index && !(is_first && p->start_sequence <= f->cursor.sequence))
         begin_list(f, dated(f, p, p->start));
+    if (p->start.index >= f->cursor.index) /* There is nothing to compare. */
+        r->tail = f->cursor.tail;
     while (lease_change_next(&changes, PB_LEASES_RESPONSE__CHANGES, &c)) {
+        if (c.index <= f->cursor.index) {
+            r->tail = tail_of(&c);
+            continue;
+        }
         APPEND(r->changes, r->count) = dated(f, p, c);
         r->index = c.index;
     }
@@ -214,7 +236,7 @@ static void on_done(void *user, int code, const char *message)
 
     f->call = NULL;
     if (code == GRPC_UNIMPLEMENTED)
-        f->has_no_journal = f->round.is_over = true;
+        f->has_no_journal = f->follows_earlier_release = f->round.is_over = true;
     else if (code != 0)
         io_fail(&f->error, IO_TRANSIENT, "%s", message);
     if (f->error.code == IO_OK && !f->round.is_over) {
@@ -231,7 +253,9 @@ static void ask(struct lease_feed *f)
     static const struct grpc_rpc_handler handler = {.on_message = on_page, .on_done = on_done};
     Conclavepb__LeasesRequest request = CONCLAVEPB__LEASES_REQUEST__INIT;
 
-    request.after_index = f->round.index;
+    /* The last recorded entry is read again, to compare it. */
+    request.after_index =
+        f->round.index - (f->round.index == f->cursor.index && f->cursor.tail != 0);
     request.list_from = f->round.list_from;
     f->asked_ms = member_now_ms(f->member);
     f->call = grpc_rpc_start(f->member->channel,
@@ -299,6 +323,7 @@ struct lease_feed *lease_feed_new(struct member *member, const struct head *head
     f->cursor = head->leases;
     f->uploaded_index = head->leases.index;
     f->revision = head->revision;
+    f->follows_earlier_release = head->revision > head->base;
     f->until_ms = head->leases.index != 0 ? head->until_ms : 0;
     f->timer = loop_timer_new(member->loop, "leases", poll_if_wanted, f);
     return f;

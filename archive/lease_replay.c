@@ -15,11 +15,12 @@ struct walk {
     struct lease_replay *result;
     uint64_t index;  /* The set is that of this entry, */
     int64_t time_ms; /* and held at this time, if it is of the moment's revision. */
-    uint64_t needed; /* No change that precedes the moment is later; 0: unknown. */
     size_t next;     /* log */
-    enum lease_record doubt;
-    bool is_cut;  /* by a lost log */
-    bool is_over; /* The next change is after the moment. */
+    uint64_t
+        doubt; /* the index of a change or list that may be before or after the moment; 0: none */
+    bool is_first_list; /* No log was to precede that. */
+    bool is_cut;        /* by a lost log */
+    bool is_over;       /* The next change is after the moment. */
     struct io_error bad;
 };
 
@@ -38,15 +39,11 @@ static void load_base(const struct base *base, struct lease_set *set)
 
 /* ---- where the moment lies ---- */
 
-/* A time and the end of a timeline include changes that follow their revision. */
-static bool outlasts_revision(const struct plan *plan)
+/* Whether a change is after the moment, whatever its time is. */
+static bool is_past(const struct walk *w, int64_t revision, uint64_t index)
 {
-    return plan->time_ms != 0 || plan->is_end;
-}
-
-static bool is_past(const struct walk *w, int64_t revision)
-{
-    return revision >= w->replay->revision + outlasts_revision(w->plan);
+    return revision > w->replay->revision ||
+           (revision == w->replay->revision && index > w->plan->lease_index);
 }
 
 static bool has_happened(const struct walk *w, const struct lease_change *c)
@@ -54,7 +51,7 @@ static bool has_happened(const struct walk *w, const struct lease_change *c)
     if (c->revision != w->replay->revision)
         return c->revision < w->replay->revision;
     return c->kind != LEASE_ENDED_WITH_KEYS &&
-           (w->plan->time_ms == 0 || c->latest_ms <= w->plan->time_ms);
+           (w->plan->time_ms == 0 || c->latest_ms <= w->plan->time_ms || c->index == w->index);
 }
 
 /* Whether the set is that of the moment, if this change is the next one. */
@@ -72,7 +69,7 @@ static void end_walk(struct walk *w)
 {
     w->is_over = true;
     if (!w->is_cut)
-        w->doubt = LEASES_EXACT;
+        w->doubt = 0;
 }
 
 /* `last` is the change that has not happened, or the break before such a list. */
@@ -85,10 +82,13 @@ static void stop_before(struct walk *w, const struct lease_change *last,
         end_walk(w);
         return;
     }
-    if (w->is_cut)
+    if (w->is_cut || (w->doubt != 0 && w->doubt < next->index))
         return;
-    w->doubt = last->revision == 0 ? LEASES_UNRECORDED : LEASES_MISSING;
+    w->doubt = next->index;
     r->revision = MAX(r->revision, last->revision);
+    w->is_first_list =
+        last->revision == 0 || (last->kind == LEASE_RECORD_BREAKS && last->earliest_ms == 0 &&
+                                r->revision == w->replay->revision);
     if (r->revision == w->replay->revision || next->revision == w->replay->revision)
         io_fail(&r->why, IO_FAILED,
                 "leases may have been granted or ended by %s: the archive knows only when it "
@@ -119,8 +119,12 @@ static void apply(struct walk *w, const struct lease_change *c)
     r->revision = MAX(r->revision, lease_change_revision_after(c));
     r->differs = true;
     w->index = c->index;
-    if (c->revision == w->replay->revision)
+    if (w->index >= w->doubt)
+        w->doubt = 0;
+    if (c->revision == w->replay->revision) {
         w->time_ms = MAX(w->time_ms, c->latest_ms);
+        r->later_index = c->index;
+    }
 }
 
 /* Returns whether it has taken all changes. */
@@ -135,7 +139,7 @@ static bool take_changes(struct walk *w, struct bytes changes)
 
         if (c.index <= after)
             continue;
-        if (!is_list && is_past(w, c.revision)) {
+        if (!is_list && is_past(w, c.revision, c.index)) {
             end_walk(w);
             return false;
         }
@@ -163,7 +167,8 @@ static enum status take_download(struct walk *w, const struct lease_object *o, s
         d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
     if (d->status != STATUS_OK) {
         *e = w->bad = d->error;
-        return d->status == STATUS_NOT_RESTORABLE ? STATUS_OK : d->status;
+        w->result->refusal = d->status;
+        return d->status == STATUS_FAILED ? STATUS_FAILED : STATUS_OK;
     }
     if (take_changes(w, log.changes) && !w->is_cut && log.digest != w->result->set.digest) {
         io_fail(&w->bad, IO_CORRUPT, "%s does not continue the leases of the backup", o->name);
@@ -178,24 +183,23 @@ static bool is_needed(struct walk *w, const struct lease_object *o)
 {
     if (w->is_over || o->last <= w->index)
         return false;
-    if (o->after > w->index && w->doubt == LEASES_MISSING) {
+    if (o->after > w->index && w->doubt != 0 && o->after >= w->doubt) {
         w->is_over = true;
         return false;
     }
     w->is_cut = w->is_cut || o->after > w->index;
-    if (is_past(w, o->revision))
+    if (is_past(w, o->revision, w->index + 1))
         end_walk(w);
     return !w->is_over;
 }
 
-static bool has_all_changes(const struct walk *w)
-{
-    return w->needed != 0 && w->index >= w->needed && !w->is_cut;
-}
-
 static bool has_more(struct walk *w)
 {
-    if (!outlasts_revision(w->plan) && has_all_changes(w))
+    const struct replay *p = w->replay;
+
+    if (!w->is_cut && p->lease_index != 0 && w->index >= p->lease_index)
+        w->result->revision = p->revision;
+    if (!w->is_cut && is_past(w, w->result->revision, w->index + 1))
         end_walk(w);
     return !w->is_over;
 }
@@ -220,19 +224,49 @@ static enum status take_batch(struct walk *w, struct reader *reader, struct io_e
     return status;
 }
 
+/* ---- the result ---- */
+
+/* The index that the logs have to reach, unless they have a change after the moment. */
+static uint64_t promised_index(const struct walk *w)
+{
+    const struct plan *p = w->plan;
+
+    return MAX(w->replay->lease_index,
+               p->lease_index == UINT64_MAX ? p->timeline->head.leases.index : p->lease_index);
+}
+
+/* Whether an uploader was recording the leases up to the moment, so that no further log means no
+ * further change. */
+static bool was_recorded(const struct walk *w)
+{
+    const struct head *head = &w->plan->timeline->head;
+    int64_t revision = w->replay->revision;
+    int64_t time_ms = w->plan->time_ms != 0 ? w->plan->time_ms : head->until_ms;
+
+    if (head->leases.index != 0 && w->index >= head->leases.index &&
+        (head->revision > revision || (head->revision == revision && time_ms <= head->until_ms)))
+        return true;
+    return w->result->revision == revision && time_ms <= MAX(w->time_ms, w->replay->lease_until_ms);
+}
+
 static enum lease_record judge(const struct walk *w)
 {
     struct lease_replay *r = w->result;
+    bool is_of_earlier_release =
+        w->replay->lease_index == 0 && w->replay->revision > w->plan->backup->revision;
+    /* A log may be missing at the end, or between the last one and a doubt that it would settle. */
+    uint64_t promised = w->doubt != 0 ? w->replay->lease_index : w->is_over ? 0 : promised_index(w);
 
-    if (w->doubt == LEASES_EXACT && !w->is_cut && (w->is_over || has_all_changes(w)))
-        return LEASES_EXACT;
-    if (w->needed == 0 || w->doubt == LEASES_UNRECORDED)
-        return LEASES_UNRECORDED;
-    if (w->doubt == LEASES_EXACT)
+    if (w->is_cut || (w->index < promised && (w->doubt == 0 || promised < w->doubt)))
         io_fail(&r->why, IO_FAILED,
-                "%s, so the leases after revision %" PRId64 " are unknown. Use an earlier moment",
-                w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", r->revision);
-    return LEASES_MISSING;
+                "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64,
+                w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", r->revision,
+                r->revision);
+    else if (w->doubt == 0)
+        return w->is_over || was_recorded(w) ? LEASES_EXACT : LEASES_UNRECORDED;
+    else if (w->is_first_list)
+        return LEASES_UNRECORDED;
+    return is_of_earlier_release ? LEASES_UNRECORDED : LEASES_MISSING;
 }
 
 enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
@@ -240,21 +274,15 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
                                  struct lease_replay *ret, struct io_error *e)
 {
     const struct timeline *t = plan->timeline;
-    bool has_segments = replay->revision > base->revision;
     struct walk w = {.plan = plan,
                      .replay = replay,
                      .result = ret,
                      .index = (uint64_t)base->raft_index,
-                     .time_ms = replay->time_ms,
-                     .needed = replay->lease_index};
+                     .time_ms = replay->time_ms};
     enum status status = STATUS_OK;
 
-    if (!has_segments && !outlasts_revision(plan))
-        return STATUS_OK;
-    if (outlasts_revision(plan) && (!has_segments || w.needed != 0))
-        w.needed = MAX(w.needed, t->head.leases.index);
+    *ret = (struct lease_replay){.revision = base->revision, .refusal = STATUS_NOT_RESTORABLE};
     load_base(base, &ret->set);
-    ret->revision = base->revision;
     while (status == STATUS_OK && has_more(&w) && w.next < t->lease_count) {
         if (is_needed(&w, &t->leases[w.next]))
             status = take_batch(&w, reader, e);

@@ -8,7 +8,7 @@
 
 enum lease_record {
     LEASES_EXACT,
-    LEASES_UNRECORDED, /* Release 0.3.0 has archived the moment. */
+    LEASES_UNRECORDED, /* Release 0.3.0 has archived the moment, or the archive was off. */
     LEASES_MISSING,
 };
 
@@ -17,7 +17,9 @@ struct lease_replay {
     struct lease_set set; /* the leases of the moment, or else the last known ones, */
     int64_t revision;     /* which are those of this revision */
     bool differs;         /* from the backup's, perhaps */
-    struct io_error why;  /* they are missing, and what can be restored instead */
+    uint64_t later_index; /* of the last change that follows the moment's revision; 0: none */
+    enum status refusal;
+    struct io_error why; /* they are missing, and what can be restored instead */
 };
 
 /* Follows replay_collect. Missing leases are no failure. */

@@ -210,8 +210,7 @@ enum status plan_make(const struct reader *r, const struct moment *asked, const 
     if (span == NULL || !span_has(span, &to))
         return refuse_moment(t, &all, &to, e);
     ret->time_ms = to.time_ms;
-    ret->is_end =
-        to.revision == all.end && (r->backup_name == NULL || to.revision > ret->backup->revision);
+    ret->lease_index = to.time_ms != 0 || (is_newest && r->backup_name == NULL) ? UINT64_MAX : 0;
     ret->revision = to.time_ms != 0 ? span->last : to.revision;
     for (size_t i = 0; i < t->segment_count && to.time_ms != 0; i++)
         if (t->segments[i].last >= ret->backup->revision && t->segments[i].until_ms > to.time_ms)

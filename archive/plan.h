@@ -10,9 +10,9 @@ enum { PLAN_TIME_ERROR_MS = 3000 }; /* by so much the cluster's time of a change
 struct plan {
     const struct timeline *timeline;
     const struct backup *backup;
-    int64_t revision; /* with a time: at most this one */
-    int64_t time_ms;  /* 0: none was asked for */
-    bool is_end;      /* the timeline's newest state */
+    int64_t revision;     /* with a time: at most this one */
+    int64_t time_ms;      /* 0: none was asked for */
+    uint64_t lease_index; /* Changes of leases that follow the revision count up to this entry. */
 };
 
 /* A zeroed moment is the newest. `timeline` is an ID or its number, or NULL. */

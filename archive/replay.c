@@ -91,7 +91,10 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         if (scratch_spill(&r->events, e) != 0)
             return STATUS_FAILED;
         r->revision = c.revision;
+    }
+    if (r->revision > after) {
         r->lease_index = s->lease_index;
+        r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
     }
     ttls_add_segment(&r->ttls, s);
     if (object->last <= p->goal)

@@ -10,7 +10,8 @@ struct replay {
     int64_t revision;      /* the last one */
     int64_t time_ms;       /* by when that was made */
     int64_t compact_revision;
-    uint64_t lease_index; /* of the segment with the last revision */
+    uint64_t lease_index;   /* of the segment with the last revision */
+    int64_t lease_until_ms; /* Up to then, that revision has no later change of leases. */
     struct ttls ttls;
     bool is_rough; /* a later revision may be from before the plan's time too */
 };

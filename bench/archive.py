@@ -2,7 +2,8 @@
 """What the continuous archive costs the puts, and how long a restore from it takes: archive.py --conclave PREFIX
 
 One member archives to a directory, compressed, and encrypted if age is installed. Bursts of puts go in turn to it and to
-a cluster without an archive. Then archives of --puts revisions and of ten times as many are fetched and restored.
+a cluster without an archive. Then archives of --puts revisions and of ten times as many are fetched and restored,
+and likewise those of --leases grants.
 """
 
 from __future__ import annotations
@@ -101,15 +102,18 @@ def measure_cost(args: argparse.Namespace) -> None:
               f"{error:.1%}; the last put was archived after {lag:.1f} s")
 
 
-def measure_restore(args: argparse.Namespace, count: int) -> None:
+def measure_restore(args: argparse.Namespace, count: int, of_leases: bool = False) -> None:
     with fresh(args) as setup:
         with setup.archiving():
-            setup.puts("--total", str(count))
+            if of_leases:
+                setup.puts("--workload", "lease-grant", "--total", str(count))
+            setup.puts("--total", "1" if of_leases else str(count))
             setup.catch_up()
         file = f"{setup.dir}/fetched.db"
         fetch_s = timed(setup.program, "fetch", f"{setup.dir}/location", "--output", file, *setup.identity)
         restore_s = timed(f"{args.conclave}/bin/conclavectl", "snapshot", "restore", file, "--data-dir", f"{setup.dir}/new")
-        print(f"{count:,} revisions, {os.path.getsize(file) / 1e6:,.0f} MB: fetch {fetch_s:.1f} s, restore {restore_s:.1f} s")
+        print(f"{count:,} {'leases' if of_leases else 'revisions'}, {os.path.getsize(file) / 1e6:,.0f} MB: "
+              f"fetch {fetch_s:.1f} s, restore {restore_s:.1f} s")
 
 
 def main() -> None:
@@ -122,6 +126,7 @@ def main() -> None:
     parser.add_argument("--members", type=int, default=1, help="only the first one archives")
     parser.add_argument("--streams", type=int, default=32, help="puts in flight on each of 8 connections")
     parser.add_argument("--puts", type=int, default=300000, help="0 measures only the cost")
+    parser.add_argument("--leases", type=int, default=0, help="also restores so many grants")
     args = parser.parse_args()
     if args.bench is None:
         parser.error("conclave-bench was not found; give --bench")
@@ -129,6 +134,8 @@ def main() -> None:
         measure_cost(args)
     for count in (args.puts, 10 * args.puts) if args.puts else ():
         measure_restore(args, count)
+    for count in (args.leases, 10 * args.leases) if args.leases else ():
+        measure_restore(args, count, of_leases=True)
 
 
 if __name__ == "__main__":

@@ -287,21 +287,32 @@ static int check_others(struct restore *r)
     return guard_check(&g, r->expel, false) < 0 ? -1 : revocations_save(&m, "");
 }
 
+/* The --to that gives the same file again. A time's revision can have a later backup, and leases can
+ * change after a revision. */
+static char *format_moment(const json_t *fetched)
+{
+    int64_t to_ms = field_number(fetched, "to_ms"), revision = field_number(fetched, "revision");
+    int64_t lease_index = field_number(fetched, "lease_index");
+
+    if (to_ms != 0)
+        return xasprintf("\"%s\"", moment_format(to_ms).text);
+    if (lease_index != 0)
+        return xasprintf("%" PRId64 "@%" PRId64, revision, lease_index);
+    return xasprintf("%" PRId64, revision);
+}
+
 /* Without a terminal nothing is asked, as for a file: --yes would also switch off check_members. */
 static int confirm_moment(const struct restore *r)
 {
-    /* A time's revision can have a later backup, which would give the others another cluster. */
-    int64_t to_ms = field_number(r->source.fetched, "to_ms");
-    CLEANUP(freep) char *to =
-        to_ms != 0 ? xasprintf("\"%s\"", moment_format(to_ms).text)
-                   : xasprintf("%" PRId64, field_number(r->source.fetched, "revision"));
+    CLEANUP(freep) char *to = format_moment(r->source.fetched);
 
     if (field_is(r->source.fetched, "timeline", ""))
         return 0;
     return admin_confirm(
         r->is_confirmed || !isatty(STDIN_FILENO),
-        "This host gets the data at %s. Restore the other members with --to %s --timeline %s.",
-        r->source.point, to, field_text(r->source.fetched, "timeline"));
+        "This host gets the data at %s. Restore the other members with --to %s --timeline %s%s.",
+        r->source.point, to, field_text(r->source.fetched, "timeline"),
+        r->source.guesses_leases ? " --guess-leases" : "");
 }
 
 static int replace_data(struct restore *r)

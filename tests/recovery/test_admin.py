@@ -151,7 +151,10 @@ def test_bucket_is_set_up_changed_and_restored_from():
                                                shown["status"]["backup_revision"]), ([h.recipient], 3, False, first))
         second = client.put("key", "second").header.revision
         last = client.put("key", "third").header.revision
-        until("the archive has it", lambda: json.loads(h.status_file.read_text())["archive_revision"] >= last)
+        client.grant(600)
+        granted_ms = time.time() * 1000 + 50
+        until("the archive has it", lambda: json.loads(h.status_file.read_text())["archive_ms"] > granted_ms
+              and any("/leases/" in name for name in bucket.keys()))
         h.member.stop()
         killed_restore_leaves_nothing(h, bucket)
         h.refuses(1, "--identity", "restore", bucket.url())
@@ -159,6 +162,7 @@ def test_bucket_is_set_up_changed_and_restored_from():
         end_ms = json.loads(h.status_file.read_text())["archive_ms"]
         moment = time.strftime("%F %T", time.gmtime(end_ms // 1000)) + f".{end_ms % 1000:03} UTC".replace(".000", "")
         h.refuses(0, f'other members with --to "{moment}" ', "restore", bucket.url(), "--identity=key", "--to", moment, env={"TZ": "UTC"})
+        h.refuses(0, f"other members with --to {last}@", "restore", bucket.url(), "--identity=key", "--guess-leases")
         h.refuses(0, f"other members with --to {second}", "restore", bucket.url(), "--identity=key", "--to", second)
         expect("the value", h.value(), b"second")
         until("the restored cluster uploads", lambda: sum(bool(t["backups"]) for t in h.json("backup")["contents"]["timelines"]) == 2,

@@ -3,6 +3,7 @@
 import collections
 import json
 import random
+import re
 import shutil
 import signal
 import threading
@@ -69,12 +70,15 @@ def test_changes_between_two_revisions():
         until("the short lease expires", lambda: not granted_ttl(client, 4))
         later_ms = settle(archiver)
         expect("the newest state", leases_at(site), {2: 800, 3: 900})
-        newest = site.fetched()
-        expect("its revision gives the other members the same file", site.fetch(revision) and site.fetched() == newest)
+        expect("its revision alone", leases_at(site, revision), {1: 700, 2: 800})
+        pinned, newest = "{revision}@{lease_index}".format(**site.fetch()), site.fetched()
         with restored(site.output) as copy, copy.client() as other:
             expect("a client goes on with its lease", put(other, "lock", lease=3), revision + 1)
         revoke(client, 2)
         archiver.reach(put(client, "next"))
+        expect("the other members get the same file", site.fetch(pinned) and site.fetched() == newest)
+        for malformed in (f"{revision}@", "@5", "0@5", f"{pinned}@1"):
+            site.refusal(malformed, status=2)
         expect("earlier moments", [leases_at(site, to) for to in (at(both_ms), revision, at(later_ms), None)],
                [{1: 700, 2: 800}, {1: 700, 2: 800}, {2: 800, 3: 900}, {3: 900}])
         site.fetch(location=site.backups()[-1]["location"])
@@ -116,6 +120,7 @@ def test_lost_logs_and_retention():
                 text = site.refusal()
                 expect(f"{cause} in {text}", cause in text and "--guess-leases" in text)
                 expect("what precedes it", leases_at(site, last - 2), {1: 700})
+                leases_at(site, re.search(r"Use --to (\d+)", text)[1])
                 expect("a warning", "may differ" in site.fetch(None, "--guess-leases")["stderr"])
                 expect("the leases with keys", fetched_leases(site).items() >= {1: 700, 3: 700}.items())
         with altered({middle: None}):
@@ -155,7 +160,8 @@ def test_a_break_is_refused(remembered=SAVED_MAX):
         expect("the advice", f"Use --to {before} or --to {after}" in site.refusal(lost))
         expect("the service's warning", f"lacks the leases of revisions {lost} to {lost}" in read(archiver.log_path).decode())
         expect("before the break", leases_at(site, before), {1: 700})
-        expect("a lease that ended before the list", leases_at(site, after)[1], 700)
+        found = leases_at(site, after)
+        expect("the journal's first state", (len(found), found.items() - many.items()), (len(many) - remembered + 2, {(1, 700)}))
         expect("after the break", leases_at(site, last) == many)
         site.fetch(lost, "--guess-leases")
         expect("the guess", fetched_leases(site), {1: 700, 2: 60})
@@ -180,6 +186,38 @@ def test_a_rollback_that_differs_only_in_leases(case):
         expect("the present leases", leases_at(site), dict.fromkeys(range(1, case + 2), 800))
 
 
+def test_a_rollback_that_ends_with_the_same_leases():
+    with running() as (site, archiver, client):
+        member, saved = archiver.member, f"{site.dir}/saved"
+        archiver.reach(put(client, "common"))
+        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        for _ in range(10):
+            revoke(client, insist(client.grant, 700))
+        settle(archiver)
+        archiver.stop()
+        restart(member, lambda: (member.crash(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
+        lease = insist(client.grant, 800)
+        held = put(client, "lock", lease=lease)
+        revoke(client, lease)
+        last = [put(client, "more") for _ in range(60)][-1]
+        archiver.start().reach(last)
+        expect("no key is restored without its lease", "lacks the leases" in site.refusal(held))
+        expect("the newest state", leases_at(site), {})
+
+
+def test_a_time_while_the_archive_was_off():
+    with running() as (site, archiver, client):
+        grant(client, 1, 700)
+        settle(archiver)
+        site.set(archive=False)
+        archiver.wait("the archive is off", lambda status: not status["archive"] and status["backup_ms"])
+        revoke(client, 1)
+        moment_ms = now_ms()
+        back_up(archiver)
+        expect("a warning", "it was off" in site.fetch(at(moment_ms))["stderr"])
+        expect("the newest state", leases_at(site), {})
+
+
 def test_the_newest_state_after_a_crash_under_load():
     """The watch is ahead of the lease journal when the member fails."""
     def work():
@@ -201,7 +239,8 @@ def test_the_newest_state_after_a_crash_under_load():
                 archiver.member.start()
                 archiver.reach(insist(put, client, "later"))
             revision = site.fetch()["revision"]
-            expect("every lease up to there", leases_at(site).keys() >= {lease for r, lease in leases.items() if r <= revision})
+            found, used = leases_at(site).keys(), {lease for r, lease in leases.items() if r <= revision}
+            expect("every lease up to there, and at most the next one", found >= used and len(found - used) <= 1)
         expect("the timelines", len(site.timelines()), 1)
 
 
@@ -257,6 +296,19 @@ def test_an_upgrade_and_a_downgrade():
             restart(member, member.crash)
             archiver.reach(insist(put, client, "again"))
             expect("after the second upgrade", leases_at(site), {1: 700, 4: 900, 7: 1200})
+
+            # The earlier release uploads for a while, as it can in a mixed cluster.
+            recorded_ms = settle(archiver, 1200)
+            settle(archiver)
+            archiver.stop()
+            archiver.program = f"{earlier}/libexec/conclave/conclave-archive"
+            revoke(client, 7)
+            settle(archiver.start())
+            expect("the newest leases are unknown", "release 0.3.0" in site.fetch()["stderr"])
+            archiver.stop()
+            archiver.program = program
+            settle(archiver.start())
+            expect("the journal still had them", [leases_at(site, at(recorded_ms)), leases_at(site)], [{1: 700, 4: 900, 7: 1200}, {1: 700, 4: 900}])
 
 
 class Search:
