@@ -294,6 +294,15 @@ int continuity_ensure(struct site *s, struct io_error *e)
     return 0;
 }
 
+int continuity_test(struct site *s, struct io_error *e)
+{
+    enum verdict verdict = judge(s, &(struct head){0}, e);
+
+    if (verdict == NO_RESPONSE)
+        return io_fail(e, IO_TRANSIENT, "the member has not shown its history");
+    return verdict == STORE_FAILED ? -1 : verdict == SAME;
+}
+
 static int renew_witness(struct site *s, struct io_error *e)
 {
     struct continuity *c = &s->continuity;

@@ -236,7 +236,7 @@ static enum status fetch(struct fetch *f, struct io_error *e)
     if (f->guesses.unfounded_count > 0 && !f->args->guesses_leases)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "the archive lacks the TTLs of %zu leases that have keys in revision %" PRId64
-                      ". Use another moment" OR_GUESS,
+                      ". Use a moment before or after those keys" OR_GUESS,
                       f->guesses.unfounded_count, f->replay.revision);
     if ((scratch_size(&f->authority) > 0 &&
          scratch_save(&f->authority, f->args->authority_output, e) != 0) ||

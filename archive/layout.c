@@ -85,8 +85,8 @@ struct name name_of_segment(const struct timeline_id *id, const struct segment_o
 struct name name_of_leases(const struct timeline_id *id, const struct lease_object *o,
                            const char *suffix)
 {
-    return NAME("%s/leases/%018" PRIu64 "-%018" PRIu64 "-%" PRId64 ".log%s", id->text, o->after,
-                o->last, o->revision, suffix);
+    return NAME("%s/leases/%018" PRIu64 "-%018" PRIu64 "-%" PRId64 "-%" PRIx64 ".log%s", id->text,
+                o->after, o->last, o->revision, o->wal, suffix);
 }
 
 struct name name_of_authority(const struct timeline_id *id, const struct authority_object *a,
@@ -159,8 +159,8 @@ static void take_object(struct timeline *t, const struct store_object *o)
             return;
         s.name = xstrdup(o->name);
         APPEND(t->segments, t->segment_count) = s;
-    } else if (sscanf(rest, "/leases/%18" SCNu64 "-%18" SCNu64 "-%18" SCNd64, &l.after, &l.last,
-                      &l.revision) == 3) {
+    } else if (sscanf(rest, "/leases/%18" SCNu64 "-%18" SCNu64 "-%18" SCNd64 "-%16" SCNx64,
+                      &l.after, &l.last, &l.revision, &l.wal) == 4) {
         if (strcmp(name_of_leases(&t->id, &l, suffix).text, o->name) != 0)
             return;
         l.name = xstrdup(o->name);
@@ -369,6 +369,23 @@ static uint64_t field_hex(const json_t *object, const char *name)
     return strtoull(field_text(object, name), NULL, 16);
 }
 
+static struct lease_cursor cursor_from_json(const json_t *o)
+{
+    return (struct lease_cursor){.index = (uint64_t)field_number(o, "index"),
+                                 .sequence = (uint64_t)field_number(o, "sequence"),
+                                 .digest = field_hex(o, "digest"),
+                                 .tail = (uint32_t)field_number(o, "tail")};
+}
+
+static json_t *cursor_to_json(const struct lease_cursor *c)
+{
+    if (c->index == 0)
+        return NULL;
+    return json_pack("{sI sI ss sI}", "index", (json_int_t)c->index, "sequence",
+                     (json_int_t)c->sequence, "digest", NAME("%" PRIx64, c->digest).text, "tail",
+                     (json_int_t)c->tail);
+}
+
 int head_get(struct store *store, const struct timeline_id *id, struct head *ret,
              struct io_error *e)
 {
@@ -390,10 +407,8 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
                          .gap_last = field_number(o, "gap_last"),
                          .auth_revision = field_number(o, "auth_revision"),
                          .auth_enabled = json_is_true(json_object_get(o, "auth_enabled")),
-                         .leases = {.index = (uint64_t)field_number(o, "lease_index"),
-                                    .sequence = (uint64_t)field_number(o, "lease_sequence"),
-                                    .digest = field_hex(o, "lease_digest"),
-                                    .tail = (uint32_t)field_number(o, "lease_tail")}};
+                         .leases = cursor_from_json(json_object_get(o, "leases")),
+                         .lease_doubt = cursor_from_json(json_object_get(o, "lease_doubt"))};
     return 0;
 }
 
@@ -402,16 +417,14 @@ int head_put(struct store *store, const struct timeline_id *id, const struct hea
 {
     return layout_put_json(
         store, name_of_head(id).text,
-        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb sI sI ss sI}", "timeline", id->text,
-                  "uploader", NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base,
-                  "revision", (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
+        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb so* so*}", "timeline", id->text, "uploader",
+                  NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
+                  (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
                   (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms, "gap_ms",
                   (json_int_t)h->gap_ms, "gap_first", (json_int_t)h->gap_first, "gap_last",
                   (json_int_t)h->gap_last, "auth_revision", (json_int_t)h->auth_revision,
-                  "auth_enabled", h->auth_enabled, "lease_index", (json_int_t)h->leases.index,
-                  "lease_sequence", (json_int_t)h->leases.sequence, "lease_digest",
-                  NAME("%" PRIx64, h->leases.digest).text, "lease_tail",
-                  (json_int_t)h->leases.tail),
+                  "auth_enabled", h->auth_enabled, "leases", cursor_to_json(&h->leases),
+                  "lease_doubt", cursor_to_json(&h->lease_doubt)),
         e);
 }
 

@@ -13,6 +13,7 @@
 #define LAYOUT_MARKER "conclave-archive.json"
 #define LAYOUT_MANIFEST_SUFFIX ".json"
 enum { LAYOUT_FORMAT = 1 };
+enum { LAYOUT_TIME_ERROR_MS = 3000 }; /* by so much the recorded time of a change can be late */
 
 struct name {
     char text[200];
@@ -47,6 +48,7 @@ struct lease_object {
     char *name;
     uint64_t after, last;
     int64_t revision; /* None of them precedes this one. */
+    uint64_t wal;     /* the writer's, since members can know more or less of the same entries */
 };
 
 /* The lease logs up to this index lead to a table with this sequence and digest (history.proto). */
@@ -74,6 +76,8 @@ struct head {
     int64_t auth_revision; /* the newest that the uploader has seen; 0: unknown */
     bool auth_enabled;
     struct lease_cursor leases;
+    struct lease_cursor
+        lease_doubt; /* A recent log from here lacks changes or times; zero: none. */
 };
 
 /* Retention leaves the backups up to a number, and the segments up to a revision. */

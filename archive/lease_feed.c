@@ -7,14 +7,12 @@
  */
 #include "archive/lease_feed.h"
 
-#include <inttypes.h>
 #include <stdlib.h>
 #include "archive/lease_log.h"
 #include "archive/segment.h"
 #include "lib/api/grpc_code.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/history.pb-c.h"
-#include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
 
@@ -49,7 +47,7 @@ struct lease_feed {
     struct member *member;
     struct lease_cursor cursor;
     int64_t revision, until_ms; /* All changes before these were read. */
-    uint64_t uploaded_index;
+    uint64_t read_index, uploaded_index;
     struct buf pending;
 
     struct round round;
@@ -74,9 +72,17 @@ static void round_clear(struct round *r)
 static struct lease_change dated(const struct lease_feed *f, const struct page *p,
                                  struct lease_change c)
 {
-    c.latest_ms = member_now_ms(f->member) - (c.latest_ms != 0 ? p->now_ms - c.latest_ms : 0);
+    int64_t now_ms = member_now_ms(f->member);
+
+    c.latest_ms = now_ms - (c.latest_ms != 0 ? p->now_ms - c.latest_ms : 0);
     if (c.earliest_ms != 0)
         c.earliest_ms += f->asked_ms - p->now_ms;
+    /* The member's clock is wrong, or has been set since its checkpoint. */
+    if (c.latest_ms < f->until_ms - LAYOUT_TIME_ERROR_MS ||
+        c.latest_ms > now_ms + LAYOUT_TIME_ERROR_MS) {
+        c.earliest_ms = 0;
+        c.latest_ms = now_ms;
+    }
     c.earliest_ms = MIN(MAX(c.earliest_ms, f->until_ms), c.latest_ms);
     return c;
 }
@@ -127,11 +133,6 @@ static void put_list(struct lease_feed *f)
 
     if (f->cursor.index == 0)
         c.revision = f->follows_earlier_release ? 0 : 1;
-    else if (c.revision + 1 < r->start.revision)
-        log_to_stderr(LOG_LEVEL_WARN,
-                      "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
-                      ", because the member no longer knows how they changed",
-                      c.revision + 1, r->start.revision - 1);
     lease_log_put(&f->pending, &c);
     lease_log_put(&f->pending, &r->start);
     c = (struct lease_change){.kind = LEASE_LISTED, .index = r->start.index};
@@ -151,6 +152,7 @@ static void commit(struct lease_feed *f, const struct page *p)
     if (has_changes)
         f->cursor.tail = r->count > 0 ? tail_of(&r->changes[r->count - 1]) : 0;
     f->cursor.index = MAX(r->index, UINT64_C(1));
+    f->read_index = p->end.index;
     f->cursor.sequence = p->end.sequence;
     f->cursor.digest = p->end.digest;
     if (r->confirmed_ms != 0)
@@ -347,6 +349,7 @@ struct lease_feed_state lease_feed_state(const struct lease_feed *f)
     lease_log_next(&r, &first);
     return (struct lease_feed_state){
         .cursor = f->cursor,
+        .read_index = f->read_index,
         .revision = f->revision,
         .object = {.after = f->uploaded_index, .last = f->cursor.index, .revision = first.revision},
         .changes = buf_bytes(&f->pending),

@@ -12,9 +12,11 @@ struct lease_feed;
 struct lease_feed_state {
     /* After the changes that were read. It is zero if the member's release has no journal. */
     struct lease_cursor cursor;
-    int64_t revision;           /* No change that precedes this revision is unread. */
-    struct lease_object object; /* of the changes that await their upload; without a name */
-    struct bytes changes;       /* those, for lease_log_make; valid until the loop runs */
+    uint64_t read_index; /* No change follows the cursor up to this entry. */
+    int64_t revision;    /* No change that precedes this revision is unread. */
+    struct lease_object
+        object;           /* of the changes that await their upload; without a name and a WAL */
+    struct bytes changes; /* those, for lease_log_make; valid until the loop runs */
     bool is_full;
     bool is_running;    /* not paused */
     bool is_up_to_date; /* No change that precedes the last observation is unread. */

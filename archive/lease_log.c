@@ -9,7 +9,7 @@
 #define MAGIC BYTES_LIT("conclave leases 1\n")
 
 enum { CRC_BYTES = 4 };
-enum { CHANGE = 1, NAME, DIGEST, WAL };
+enum { CHANGE = 1, NAME, DIGEST };
 
 void lease_log_put(struct buf *changes, const struct lease_change *c)
 {
@@ -21,7 +21,28 @@ bool lease_log_next(struct pb_reader *changes, struct lease_change *ret)
     return lease_change_next(changes, CHANGE, ret);
 }
 
-void lease_log_make(const struct lease_log *log, const struct timeline_id *id, uint64_t wal,
+/* The end of a lease with keys has the time of its revision. */
+bool lease_change_is_dated(const struct lease_change *c)
+{
+    return c->kind == LEASE_ENDED_WITH_KEYS ||
+           (c->latest_ms != 0 && c->latest_ms - c->earliest_ms <= LAYOUT_TIME_ERROR_MS);
+}
+
+enum lease_log_flaw lease_log_find_flaw(struct bytes changes)
+{
+    enum lease_log_flaw flaw = LEASE_LOG_WHOLE;
+    struct lease_change c;
+
+    for (struct pb_reader r = pb_reader(changes); lease_log_next(&r, &c);) {
+        if (c.kind == LEASE_RECORD_BREAKS)
+            return LEASE_LOG_BROKEN;
+        if (!lease_change_is_dated(&c))
+            flaw = LEASE_LOG_UNDATED;
+    }
+    return flaw;
+}
+
+void lease_log_make(const struct lease_log *log, const struct timeline_id *id,
                     const struct lease_object *o, struct buf *out)
 {
     uint8_t crc[CRC_BYTES];
@@ -31,7 +52,6 @@ void lease_log_make(const struct lease_log *log, const struct timeline_id *id, u
     buf_append_bytes(out, log->changes);
     pb_put_bytes(out, NAME, bytes_str(name_of_leases(id, o, "").text));
     pb_put_u64(out, DIGEST, log->digest);
-    pb_put_u64(out, WAL, wal);
     wire_store_be32(crc, crc32c(0, out->data, out->len));
     buf_append(out, crc, sizeof(crc));
 }
@@ -51,12 +71,12 @@ int lease_log_parse(struct bytes content, const struct timeline *t, const struct
         return io_fail(e, IO_CORRUPT, "checksum mismatch");
     body = bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
     if (!bytes_eq(pb_find_bytes(body, NAME), bytes_str(name_of_leases(&t->id, o, "").text)) ||
-        (t->wal_count > 0 && !timeline_has_wal(t, pb_find_u64(body, WAL))))
+        (t->wal_count > 0 && !timeline_has_wal(t, o->wal)))
         return io_fail(e, IO_CORRUPT, "it was renamed, or belongs to another cluster");
     for (r = pb_reader(body); lease_log_next(&r, &c); index = c.index)
         if (c.index < index)
             return io_fail(e, IO_CORRUPT, "its changes are out of order");
-    if (r.bad || index != o->last)
+    if (r.bad || index > o->last)
         return io_fail(e, IO_CORRUPT, "it is malformed");
     *ret = (struct lease_log){body, pb_find_u64(body, DIGEST)};
     return 0;

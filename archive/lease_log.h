@@ -9,12 +9,18 @@
 void lease_log_put(struct buf *changes, const struct lease_change *c);
 bool lease_log_next(struct pb_reader *changes, struct lease_change *ret);
 
+/* Whether the time of a change is known well enough to choose by it. */
+bool lease_change_is_dated(const struct lease_change *c);
+
+enum lease_log_flaw { LEASE_LOG_WHOLE, LEASE_LOG_UNDATED, LEASE_LOG_BROKEN };
+enum lease_log_flaw lease_log_find_flaw(struct bytes changes); /* the worst */
+
 struct lease_log {
     struct bytes changes;
     uint64_t digest; /* of the leases after them */
 };
 
-void lease_log_make(const struct lease_log *log, const struct timeline_id *id, uint64_t wal,
+void lease_log_make(const struct lease_log *log, const struct timeline_id *id,
                     const struct lease_object *o, struct buf *out);
 /* Verifies all of the content, and that it belongs under this name; else IO_CORRUPT. Borrows it. */
 int lease_log_parse(struct bytes content, const struct timeline *t, const struct lease_object *o,

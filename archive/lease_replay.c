@@ -9,6 +9,8 @@
 #include "lib/etcd/fields.h"
 #include "stored/kv/etcd_buckets.h"
 
+enum { OMITTED_MS = 1000 }; /* A time may lack the changes of so long before it, as for keys. */
+
 struct walk {
     const struct plan *plan;
     const struct replay *replay;
@@ -50,7 +52,7 @@ static bool has_happened(const struct walk *w, const struct lease_change *c)
 {
     if (c->revision != w->replay->revision)
         return c->revision < w->replay->revision;
-    return c->kind != LEASE_ENDED_WITH_KEYS &&
+    return c->kind != LEASE_ENDED_WITH_KEYS && c->index <= w->plan->lease_index &&
            (w->plan->time_ms == 0 || c->latest_ms <= w->plan->time_ms || c->index == w->index);
 }
 
@@ -61,8 +63,8 @@ static bool holds_until(const struct walk *w, const struct lease_change *c)
 
     if (revision != w->replay->revision)
         return revision > w->replay->revision;
-    return c->kind == LEASE_ENDED_WITH_KEYS ||
-           w->plan->time_ms <= MAX(c->earliest_ms, w->time_ms) + PLAN_TIME_ERROR_MS;
+    return lease_change_is_dated(c) ||
+           w->plan->time_ms <= MAX(c->earliest_ms, w->time_ms) + OMITTED_MS;
 }
 
 static void end_walk(struct walk *w)
@@ -89,7 +91,7 @@ static void stop_before(struct walk *w, const struct lease_change *last,
     w->is_first_list =
         last->revision == 0 || (last->kind == LEASE_RECORD_BREAKS && last->earliest_ms == 0 &&
                                 r->revision == w->replay->revision);
-    if (r->revision == w->replay->revision || next->revision == w->replay->revision)
+    if (r->revision == w->replay->revision)
         io_fail(&r->why, IO_FAILED,
                 "leases may have been granted or ended by %s: the archive knows only when it "
                 "received them. Use --to %" PRId64,
@@ -97,11 +99,18 @@ static void stop_before(struct walk *w, const struct lease_change *last,
     else
         io_fail(&r->why, IO_FAILED,
                 "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
-                ". Use --to %" PRId64 " or --to %" PRId64,
-                r->revision + 1, next->revision - 1, r->revision, next->revision);
+                ". Use --to %" PRId64 " or --to %" PRId64 "@%" PRIu64,
+                r->revision + 1, next->revision, r->revision, next->revision, next->index);
 }
 
 /* ---- the logs ---- */
+
+static void advance(struct walk *w, uint64_t index)
+{
+    w->index = index;
+    if (index >= w->doubt)
+        w->doubt = 0;
+}
 
 static void apply(struct walk *w, const struct lease_change *c)
 {
@@ -118,9 +127,7 @@ static void apply(struct walk *w, const struct lease_change *c)
     }
     r->revision = MAX(r->revision, lease_change_revision_after(c));
     r->differs = true;
-    w->index = c->index;
-    if (w->index >= w->doubt)
-        w->doubt = 0;
+    advance(w, c->index);
     if (c->revision == w->replay->revision) {
         w->time_ms = MAX(w->time_ms, c->latest_ms);
         r->later_index = c->index;
@@ -170,7 +177,10 @@ static enum status take_download(struct walk *w, const struct lease_object *o, s
         w->result->refusal = d->status;
         return d->status == STATUS_FAILED ? STATUS_FAILED : STATUS_OK;
     }
-    if (take_changes(w, log.changes) && !w->is_cut && log.digest != w->result->set.digest) {
+    if (!take_changes(w, log.changes) || w->is_cut)
+        return STATUS_OK;
+    advance(w, o->last);
+    if (log.digest != w->result->set.digest) {
         io_fail(&w->bad, IO_CORRUPT, "%s does not continue the leases of the backup", o->name);
         w->result->revision = w->plan->backup->revision;
         w->is_cut = true;
@@ -259,7 +269,8 @@ static enum lease_record judge(const struct walk *w)
 
     if (w->is_cut || (w->index < promised && (w->doubt == 0 || promised < w->doubt)))
         io_fail(&r->why, IO_FAILED,
-                "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64,
+                "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64
+                " or a moment after a later backup",
                 w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", r->revision,
                 r->revision);
     else if (w->doubt == 0)

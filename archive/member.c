@@ -181,6 +181,17 @@ static bool read_position(struct member *m, struct observation *o)
     return o->raft_index != 0 && o->raft_term != 0;
 }
 
+static uint64_t read_lease_index(struct member *m)
+{
+    Conclavepb__LeasesRequest request = CONCLAVEPB__LEASES_REQUEST__INIT;
+    CLEANUP(member_free_response) Conclavepb__LeasesResponse *response = NULL;
+    struct io_error ignored;
+
+    request.after_index = UINT64_MAX;
+    response = member_call(m, &etcd_method_lease_history, &request.base, &ignored);
+    return response != NULL ? response->last_index : 0;
+}
+
 static bool confirm(struct member *m, struct observation *o)
 {
     Etcdserverpb__AuthStatusRequest request = ETCDSERVERPB__AUTH_STATUS_REQUEST__INIT;
@@ -194,6 +205,7 @@ static bool confirm(struct member *m, struct observation *o)
     if (auth == NULL || !read_position(m, o))
         return false;
     o->confirmed_ms = now_ms;
+    o->lease_index = read_lease_index(m);
     o->auth_revision = (int64_t)auth->authrevision;
     o->auth_enabled = auth->enabled;
     return true;

@@ -112,7 +112,7 @@ static bool was_made_by(const struct timeline *t, const struct backup *b, int64_
         if (t->segments[i].last < b->revision)
             before = &t->segments[i];
     return b->time_ms <= time_ms &&
-           (before == NULL || before->until_ms - PLAN_TIME_ERROR_MS <= time_ms);
+           (before == NULL || before->until_ms - LAYOUT_TIME_ERROR_MS <= time_ms);
 }
 
 /* Whether the times of the segments pass this one twice, and near which revisions. */

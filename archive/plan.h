@@ -5,8 +5,6 @@
 #include "archive/reader.h"
 #include "lib/cli/moment.h"
 
-enum { PLAN_TIME_ERROR_MS = 3000 }; /* by so much the cluster's time of a change can be late */
-
 struct plan {
     const struct timeline *timeline;
     const struct backup *backup;

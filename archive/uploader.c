@@ -11,6 +11,7 @@ enum {
     QUIET_PERIODS = 4,   /* between two requests about an idle cluster */
     SILENT_PERIODS = 10, /* after which the uploader of an idle cluster is replaced */
     BACKLOG_PERIODS = 4, /* for which a member that catches up is given to confirm its quorum */
+    DOUBT_PERIODS = 16,  /* for which the head asks the other members for their leases */
     SLOW_FACTOR = 8,     /* so much longer may an uploader lag that makes progress */
 };
 
@@ -127,13 +128,15 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
         feed_free(TAKE(u->feed));
         u->is_unpublished = false;
         u->lagging_revision = MAX(u->lagging_revision, s->member.seen.revision);
+        u->lagging_leases = MAX(u->lagging_leases, s->member.seen.lease_index);
     }
     if (x.head.uploader != known->uploader) {
         u->lagging_ms = u->looked_ms;
         u->takeovers++;
     }
     if (u->changed_ms == 0 || x.head.revision != known->revision ||
-        x.head.until_ms != known->until_ms || x.head.uploader != known->uploader)
+        x.head.leases.index != known->leases.index || x.head.until_ms != known->until_ms ||
+        x.head.uploader != known->uploader)
         u->changed_ms = u->looked_ms;
     *known = x.head;
     return 0;
@@ -154,6 +157,9 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
         s->timeline.head.auth_revision = s->member.seen.auth_revision;
         s->timeline.head.auth_enabled = s->member.seen.auth_enabled;
     }
+    if (s->timeline.head.lease_doubt.index == u->doubt_index &&
+        clock_monotonic_ms() - u->doubt_ms > DOUBT_PERIODS * s->args->period_ms)
+        s->timeline.head.lease_doubt = (struct lease_cursor){0};
     u->is_unpublished = true;
     if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
@@ -166,6 +172,13 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
 
 /* ---- standing by ---- */
 
+/* An uploader of release 0.3.0 records no leases. */
+static bool lacks(const struct head *head, int64_t revision, uint64_t lease_index)
+{
+    return head->revision < revision ||
+           (head->leases.index != 0 && head->leases.index < lease_index);
+}
+
 static bool is_overdue(struct uploader *u, const struct site *s)
 {
     const struct observation *o = &s->member.seen;
@@ -173,7 +186,8 @@ static bool is_overdue(struct uploader *u, const struct site *s)
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
     uint64_t allowed = (period + (2 + o->rank) * period / 4) << MIN(u->takeovers, 3U);
 
-    if (head->revision >= u->lagging_revision) {
+    if (!lacks(head, u->lagging_revision, u->lagging_leases)) {
+        u->lagging_leases = o->lease_index;
         u->lagging_revision = o->revision;
         u->lagging_ms = now;
         u->takeovers = 0;
@@ -184,7 +198,7 @@ static bool is_overdue(struct uploader *u, const struct site *s)
         return o->is_current && now - u->changed_ms >= o->rank * period / 2;
     if (head->uploader == o->member_id)
         return true;
-    if (head->revision < u->lagging_revision &&
+    if (lacks(head, u->lagging_revision, u->lagging_leases) &&
         (now - MAX(u->lagging_ms, u->changed_ms) >= allowed ||
          now - u->lagging_ms >= SLOW_FACTOR * allowed))
         return true;
@@ -248,7 +262,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
 static int stand_by(struct uploader *u, struct site *s, struct io_error *e)
 {
     uint64_t period = s->args->period_ms, waited = clock_monotonic_ms() - u->looked_ms;
-    bool lags = s->timeline.head.revision < s->member.seen.revision;
+    bool lags = lacks(&s->timeline.head, s->member.seen.revision, s->member.seen.lease_index);
 
     if (!is_overdue(u, s) && u->looked_ms != 0 &&
         waited < (lags ? period / 2 : QUIET_PERIODS * period))
@@ -258,27 +272,83 @@ static int stand_by(struct uploader *u, struct site *s, struct io_error *e)
     return !u->is_displaced && is_overdue(u, s) ? take_over(u, s, e) : 0;
 }
 
-/* ---- uploading ---- */
+/* ---- lease logs ---- */
+
+static int store_leases(struct site *s, struct lease_feed_state *l, struct io_error *e)
+{
+    CLEANUP(buf_fini) struct buf content = BUF_INIT;
+
+    l->object.wal = s->wal;
+    lease_log_make(&(struct lease_log){l->changes, l->cursor.digest}, &s->timeline.id, &l->object,
+                   &content);
+    return perform(put_leases, &(struct errand){.site = s,
+                                                .leases = &l->object,
+                                                .content = buf_bytes(&content),
+                                                .error = e});
+}
 
 /* Precedes every segment, and every head that claims a later time. */
 static int upload_leases(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct lease_feed_state l = lease_feed_state(feed_leases(u->feed));
-    CLEANUP(buf_fini) struct buf content = BUF_INIT;
-    struct errand x = {.site = s, .leases = &l.object, .error = e};
+    enum lease_log_flaw flaw = lease_log_find_flaw(l.changes);
+    struct head *head = &s->timeline.head;
 
     if (l.changes.len > 0) {
-        lease_log_make(&(struct lease_log){l.changes, l.cursor.digest}, &s->timeline.id, s->wal,
-                       &l.object, &content);
-        x.content = buf_bytes(&content);
-        if (perform(put_leases, &x) != 0)
+        if (store_leases(s, &l, e) != 0)
             return -1;
         lease_feed_release(feed_leases(u->feed), &l);
         u->is_unpublished = true;
     }
-    s->timeline.head.leases = l.cursor;
+    if (flaw == LEASE_LOG_BROKEN && head->leases.index != 0)
+        log_to_stderr(LOG_LEVEL_WARN,
+                      "the member no longer knows how leases changed after revision %" PRId64
+                      "; unless another one does, some moments need --guess-leases",
+                      l.object.revision);
+    if (flaw != LEASE_LOG_WHOLE && head->leases.index != 0) {
+        head->lease_doubt = head->leases;
+        u->doubt_index = head->leases.index;
+        u->doubt_ms = clock_monotonic_ms();
+    }
+    head->leases = l.cursor;
     return 0;
 }
+
+/* The log reaches the member's applied index, to show that nothing else lies in a break. */
+static int upload_doubted(struct site *s, struct io_error *e)
+{
+    struct lease_feed *feed =
+        lease_feed_new(&s->member, &(struct head){.leases = s->timeline.head.lease_doubt});
+    int r = lease_feed_sync(feed, e);
+    struct lease_feed_state l;
+
+    lease_feed_pause(feed);
+    l = lease_feed_state(feed);
+    l.object.last = l.read_index;
+    if (r == 0 && l.object.last > l.object.after &&
+        lease_log_find_flaw(l.changes) != LEASE_LOG_BROKEN)
+        r = store_leases(s, &l, e);
+    lease_feed_free(feed);
+    return r;
+}
+
+/* The head was read before the observation, so a current member has all that it names. */
+static int settle_doubt(struct uploader *u, struct site *s, struct io_error *e)
+{
+    uint64_t index = s->timeline.head.lease_doubt.index;
+    int r;
+
+    if (index == 0 || index == u->doubt_index || !s->member.seen.is_current)
+        return 0;
+    r = continuity_test(s, e);
+    if (r < 0 || (r > 0 && upload_doubted(s, e) != 0))
+        return -1;
+    u->doubt_index = index;
+    u->doubt_ms = clock_monotonic_ms();
+    return 0;
+}
+
+/* ---- uploading ---- */
 
 static int upload_segment(struct uploader *u, struct site *s, struct io_error *e)
 {
@@ -357,7 +427,7 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
         feed_sealed(u->feed) != NULL || (f.has_revisions && (f.is_full || f.lost != 0 || is_final ||
                                                              now - u->sealed_ms >= period * 7 / 8));
     bool has_leases =
-        l.changes.len > 0 && (l.is_full || is_final || now - u->published_ms >= period);
+        l.changes.len > 0 && (l.is_full || is_final || now - u->published_ms >= period * 7 / 8);
     bool is_idle =
         o->is_current && o->revision == head->revision && f.is_checked && l.is_up_to_date &&
         (is_final || has_leases || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
@@ -396,7 +466,12 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
 
 int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_error *e)
 {
-    if (u->feed != NULL)
-        return upload(u, s, is_final, e);
-    return is_final ? 0 : stand_by(u, s, e);
+    int r;
+
+    if (is_final)
+        return u->feed != NULL ? upload(u, s, true, e) : 0;
+    r = settle_doubt(u, s, e);
+    if (s->continuity.is_broken)
+        return r;
+    return (u->feed != NULL ? upload(u, s, false, e) : stand_by(u, s, e)) != 0 ? -1 : r;
 }

@@ -2,8 +2,11 @@
  * Decides which member uploads segments, and does so on that member.
  *
  * The uploader is whoever the head names. Any other member takes over when the head has lagged its
- * own revision, or has been silent, for longer than its rank allows. Nothing depends on there being
+ * own revision or leases, or has been silent, for longer than its rank allows. Nothing depends on there being
  * only one: segments that overlap have the same events, and every head is a true statement.
+ *
+ * An uploader whose member was down can lack changes of leases, or their times. It says so in the head,
+ * and the other members then upload the same entries from their own journals.
  */
 #ifndef CONCLAVE_ARCHIVE_UPLOADER_H
 #define CONCLAVE_ARCHIVE_UPLOADER_H
@@ -16,8 +19,10 @@ struct uploader {
     struct feed *feed; /* NULL on a member that stands by */
     uint64_t looked_ms, changed_ms, sealed_ms, published_ms;
     uint64_t cut_off_ms; /* when the member last had neither a quorum nor revisions to upload */
-    uint64_t lagging_ms; /* since when the head has lacked this revision: */
+    uint64_t lagging_ms; /* since when the head has lacked this revision or change of leases: */
     int64_t lagging_revision;
+    uint64_t lagging_leases;
+    uint64_t doubt_index, doubt_ms; /* the head's last doubt that this member has dealt with */
     unsigned int takeovers; /* meanwhile; the store may be slow for all, so each doubles the wait */
     struct segment_object uploaded, published; /* the last one from here; and the last in a head */
     uint64_t published_leases;                 /* the index of the lease logs in that head */

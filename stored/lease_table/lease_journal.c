@@ -49,22 +49,41 @@ void lease_journal_add(struct lease_journal *j, const struct lease_change *c)
     *lease_journal_at(j, j->count++) = *c;
 }
 
-void lease_journal_date(struct lease_journal *j, int64_t earliest_ms, int64_t latest_ms)
+static bool is_from_checkpoint(const struct lease_journal *j, const struct lease_change *c)
 {
-    if (j->start.latest_ms == 0) {
+    return j->checkpoint_index != 0 && c->index <= j->checkpoint_index;
+}
+
+static bool lacks_time(const struct lease_journal *j, const struct lease_change *c)
+{
+    return c->latest_ms == 0 && !is_from_checkpoint(j, c);
+}
+
+void lease_journal_date(struct lease_journal *j, int64_t earliest_ms, int64_t latest_ms,
+                        int64_t offset_ms)
+{
+    if (j->offset_ms == 0)
+        earliest_ms = 0; /* Changes that were replayed can be of any age. */
+    j->offset_ms = offset_ms;
+    if (lacks_time(j, &j->start))
         j->start.latest_ms = latest_ms;
-        earliest_ms = 0; /* Changes that were loaded can be of any age. */
-    }
-    for (size_t i = j->count; i-- > 0 && lease_journal_at(j, i)->latest_ms == 0;) {
+    for (size_t i = j->count; i-- > 0 && lacks_time(j, lease_journal_at(j, i));) {
         lease_journal_at(j, i)->earliest_ms = earliest_ms;
         lease_journal_at(j, i)->latest_ms = latest_ms;
     }
 }
 
-static void save_change(struct buf *out, uint32_t field, struct lease_change c)
+void lease_journal_put(const struct lease_journal *j, const struct lease_change *c, uint32_t field,
+                       struct buf *out)
 {
-    c.earliest_ms = c.latest_ms = 0;
-    lease_change_put(out, field, &c);
+    int64_t offset_ms = is_from_checkpoint(j, c) ? 0 : j->offset_ms;
+    struct lease_change dated = *c;
+
+    if (c == &j->start)
+        dated.kind = LEASE_RECORD_BEGINS;
+    dated.earliest_ms += c->earliest_ms != 0 ? offset_ms : 0;
+    dated.latest_ms += c->latest_ms != 0 ? offset_ms : 0;
+    lease_change_put(out, field, &dated);
 }
 
 void lease_journal_save(const struct lease_journal *j, uint64_t index, struct buf *out)
@@ -76,17 +95,17 @@ void lease_journal_save(const struct lease_journal *j, uint64_t index, struct bu
         return;
     if (part.count > LEASE_JOURNAL_SAVED_MAX)
         drop_oldest(&part, part.count - LEASE_JOURNAL_SAVED_MAX);
-    part.start.kind = LEASE_RECORD_BEGINS;
     pb_put_u64(out, SAVED_INDEX, index);
     pb_put_u64(out, SAVED_START_SEQUENCE, part.start_sequence);
-    save_change(out, SAVED_START, part.start);
+    lease_journal_put(&part, &part.start, SAVED_START, out);
     for (size_t i = 0; i < part.count; i++)
-        save_change(out, SAVED_CHANGE, *lease_journal_at(&part, i));
+        lease_journal_put(&part, lease_journal_at(&part, i), SAVED_CHANGE, out);
 }
 
 void lease_journal_load(struct lease_journal *j, struct bytes saved)
 {
-    struct lease_journal longer = {.start_sequence = pb_find_u64(saved, SAVED_START_SEQUENCE)};
+    struct lease_journal longer = {.start_sequence = pb_find_u64(saved, SAVED_START_SEQUENCE),
+                                   .checkpoint_index = j->start.index};
     struct pb_reader r = pb_reader(saved);
     struct lease_change c;
 

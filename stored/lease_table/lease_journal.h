@@ -15,6 +15,9 @@ struct lease_journal {
     uint64_t start_sequence;   /* lease_table_sequence then; UINT64_MAX: unknown */
     struct lease_change *ring;
     size_t capacity, first, count;
+    /* Times are monotonic, and this makes them the cluster's. Those from a checkpoint are already. */
+    int64_t offset_ms;
+    uint64_t checkpoint_index;
     bool is_incomplete; /* while the table is loaded: it has to begin again */
 };
 
@@ -25,9 +28,13 @@ void lease_journal_begin(struct lease_journal *j, uint64_t index, int64_t revisi
 /* A full journal drops the changes of its oldest entry. */
 void lease_journal_add(struct lease_journal *j, const struct lease_change *c);
 /* Gives these times to the changes that have none. */
-void lease_journal_date(struct lease_journal *j, int64_t earliest_ms, int64_t latest_ms);
+void lease_journal_date(struct lease_journal *j, int64_t earliest_ms, int64_t latest_ms,
+                        int64_t offset_ms);
+/* Encodes a change or the start, with times of the cluster's clock. */
+void lease_journal_put(const struct lease_journal *j, const struct lease_change *c, uint32_t field,
+                       struct buf *out);
 
-/* For a checkpoint: the latest changes up to its entry, without times. Writes nothing if there are none. */
+/* For a checkpoint: the latest changes up to its entry. Writes nothing if there are none. */
 void lease_journal_save(const struct lease_journal *j, uint64_t index, struct buf *out);
 /* Extends a journal that has just begun into the past, if the saved one reaches its start. */
 void lease_journal_load(struct lease_journal *j, struct bytes saved);

@@ -15,8 +15,10 @@ static void put_changes(const struct lease_journal *j, uint64_t after_index, str
     if (end - first > PAGE_ITEMS)
         end = lease_journal_seek(j, lease_journal_at(j, first + PAGE_ITEMS - 1)->index);
     for (size_t i = first; i < end; i++)
-        lease_change_put(out, PB_LEASES_RESPONSE__CHANGES, lease_journal_at(j, i));
+        lease_journal_put(j, lease_journal_at(j, i), PB_LEASES_RESPONSE__CHANGES, out);
     pb_put_bool(out, PB_LEASES_RESPONSE__MORE, end < j->count);
+    if (j->count > 0)
+        pb_put_u64(out, PB_LEASES_RESPONSE__LAST_INDEX, lease_journal_at(j, j->count - 1)->index);
 }
 
 static void put_leases(const struct lease_table *t, uint64_t from, struct buf *out)
@@ -44,7 +46,6 @@ void lease_history_respond(struct kv *kv, const struct kv_header *header, struct
 {
     const struct lease_table *t = kv_leases(kv);
     uint64_t list_from = pb_find_u64(request, PB_LEASES_REQUEST__LIST_FROM);
-    struct lease_change start = t->journal.start;
     struct kv_state state;
 
     kv_get_state(kv, &state);
@@ -52,9 +53,9 @@ void lease_history_respond(struct kv *kv, const struct kv_header *header, struct
     pb_put_u64(out, PB_LEASES_RESPONSE__INDEX, state.applied_index);
     pb_put_u64(out, PB_LEASES_RESPONSE__SEQUENCE, lease_table_sequence(t));
     pb_put_u64(out, PB_LEASES_RESPONSE__DIGEST, t->digest);
-    pb_put_u64(out, PB_LEASES_RESPONSE__NOW_MS, loop_clock_ns() / NS_PER_MS);
-    start.kind = LEASE_RECORD_BEGINS;
-    lease_change_put(out, PB_LEASES_RESPONSE__START, &start);
+    pb_put_i64(out, PB_LEASES_RESPONSE__NOW_MS,
+               (int64_t)(loop_clock_ns() / NS_PER_MS) + t->journal.offset_ms);
+    lease_journal_put(&t->journal, &t->journal.start, PB_LEASES_RESPONSE__START, out);
     pb_put_u64(out, PB_LEASES_RESPONSE__START_SEQUENCE, t->journal.start_sequence);
     put_changes(&t->journal, pb_find_u64(request, PB_LEASES_REQUEST__AFTER_INDEX), out);
     if (list_from != 0)

@@ -124,7 +124,8 @@ static void follow_keyspace(struct stored_times *t)
     time_record_observe(&t->record, t->kv.revision, t->now, width_ms(t));
     time_record_trim(&t->record, t->kv.compact_revision);
     lease_journal_date(&kv_leases(stored_state_kv(t->args.state))->journal,
-                       (int64_t)t->not_before_ms, t->now.uptime_ms - t->origin_ms + 1);
+                       (int64_t)t->not_before_ms, t->now.uptime_ms - t->origin_ms + 1,
+                       t->origin_ms + t->offset_ms);
     advance_not_before(t);
     if (t->leads)
         t->shared_revision = t->kv.revision;

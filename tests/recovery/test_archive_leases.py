@@ -85,9 +85,9 @@ def test_changes_between_two_revisions():
         expect("the backup alone", fetched_leases(site), {1: 700})
 
 
-@options(cases={"stays": False, "restarts": True})
+@options(cases={name: name for name in ("stays", "restarts", "crashes")})
 def test_times_of_a_backlog(case):
-    """The member knows when a lease was granted, unless it has restarted since."""
+    """The member knows when a lease was granted, unless it has crashed since."""
     with running() as (site, archiver, client):
         revision = put(client, "key")
         settle(archiver)
@@ -96,14 +96,66 @@ def test_times_of_a_backlog(case):
         moment_ms = now_ms() + TIME_ERROR_MS + 500
         until("the moment passes", lambda: now_ms() > moment_ms + 100)
         grant(client, 2, 800)
-        if case:
-            restart(archiver.member)
+        if case != "stays":
+            restart(archiver.member, archiver.member.crash if case == "crashes" else None)
         settle(archiver.start())
-        if case:
+        if case == "crashes":
             expect("the advice", f"Use --to {revision}" in site.refusal(at(moment_ms)))
         else:
             expect("the leases at that time", leases_at(site, at(moment_ms)), {1: 700})
         expect("the newest ones", leases_at(site), {1: 700, 2: 800})
+
+
+@options(cases={"times": 0, "snapshot": 1000})
+def test_another_member_settles_a_doubt(case):
+    """The uploader's member returns before another takes over, and catches up from the log or by a snapshot."""
+    with Cluster(3, ["--snapshot-count=500", "--snapshot-catchup-entries=100"]) as cluster, Site(cluster.start()) as site:
+        member, other, _ = cluster.members
+        site.check(member)
+        archiver = site.archiver(member).start()
+        settle(archiver)
+        member.stop()
+        with other.client() as client, ThreadPoolExecutor(32) as pool:
+            insist(put, client, "first")
+            grant(client, 1, 700)
+            put(client, "key")
+            grant(client, 2, 800)
+            moment_ms = now_ms() + TIME_ERROR_MS + 500
+            until("the moment passes", lambda: now_ms() > moment_ms + 100)
+            revoke(client, 1)
+            list(pool.map(lambda _: put(client, "more"), range(case)))
+        until("the others drop those entries", lambda: not case or all("the log begins at" in m.log() for m in cluster.members[1:]), 60)
+        member.start()
+        cluster.wait_healthy()
+        (head,) = site.files("*/head.json")
+        doubt = until("the head has a doubt", lambda: json.loads(read(head)).get("lease_doubt"))
+        settle(archiver)
+        archiver.stop()
+        replace_json(head, {**json.loads(read(head)), "lease_doubt": doubt})  # It may have lapsed on a slow machine.
+        expect("the cause", ("lacks the leases" if case else "leases may have been granted") in site.refusal(at(moment_ms)))
+        logs = site.files("*/leases/*")
+        site.archiver(other).start()
+        until("the other member uploads its leases", lambda: site.files("*/leases/*") != logs)
+        expect("the leases", [leases_at(site, at(moment_ms)), leases_at(site)], [{1: 700, 2: 800}, {2: 800}])
+
+
+def test_changes_of_leases_cause_a_takeover():
+    with Cluster(2) as cluster, Site(cluster.start()) as site, cluster.client() as client:
+        first, second = (site.archiver(member) for member in cluster.members)
+        site.check(first.member)
+        settle(first.start())
+        first.stop()
+        (head,) = site.files("*/head.json")
+        grant(client, 1, 700)
+        second.start()
+
+        def takes_over():
+            """The head goes on changing, so its silence is not the cause."""
+            content = json.loads(read(head))
+            return second.status().get("is_uploader") or replace_json(head, {**content, "until_ms": content["until_ms"] + 1})
+        until("the other member takes over", takes_over, 60, pause_s=0.1)
+        settle(second)
+        expect("the leases", leases_at(site), {1: 700})
 
 
 def test_lost_logs_and_retention():
@@ -157,10 +209,11 @@ def test_a_break_is_refused(remembered=SAVED_MAX):
             restart(archiver.member)
         last = insist(put, client, "last")
         archiver.start().reach(last)
-        expect("the advice", f"Use --to {before} or --to {after}" in site.refusal(lost))
-        expect("the service's warning", f"lacks the leases of revisions {lost} to {lost}" in read(archiver.log_path).decode())
+        advised = re.search(rf"Use --to {before} or --to ({after}@\d+)", site.refusal(lost))[1]
+        expect("the list is later than its revision", advised in site.refusal(after))
+        expect("the service's warning", f"how leases changed after revision {before}" in read(archiver.log_path).decode())
         expect("before the break", leases_at(site, before), {1: 700})
-        found = leases_at(site, after)
+        found = leases_at(site, advised)
         expect("the journal's first state", (len(found), found.items() - many.items()), (len(many) - remembered + 2, {(1, 700)}))
         expect("after the break", leases_at(site, last) == many)
         site.fetch(lost, "--guess-leases")
