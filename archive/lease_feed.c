@@ -17,9 +17,9 @@
 #include "lib/util/xmalloc.h"
 
 enum {
-    FULL_BYTES = 12 << 20,
-    PAUSE_MS = 20, /* between two rounds in the background */
-    LISTS_MAX = 3, /* in one round */
+    FULL_BYTES = 12 << 20, /* As much again is read during the upload. */
+    PAUSE_MS = 20,         /* between two rounds in the background */
+    LISTS_MAX = 3,         /* in one round */
 };
 
 /* What a response says of the member. */
@@ -136,7 +136,7 @@ static void put_list(struct lease_feed *f)
     lease_log_put(&f->pending, &c);
     lease_log_put(&f->pending, &r->start);
     c = (struct lease_change){.kind = LEASE_LISTED, .index = r->start.index};
-    for (size_t pos = 0; lease_set_next(&r->listed, &pos, &c.id, &c.ttl);)
+    for (struct omap_iter it = lease_set_iter(&r->listed); lease_set_next(&it, &c.id, &c.ttl);)
         lease_log_put(&f->pending, &c);
 }
 
@@ -286,7 +286,7 @@ static void poll_if_wanted(void *user)
     struct lease_feed *f = user;
 
     if (f->is_wanted && f->is_running && !f->has_no_journal && f->call == NULL &&
-        f->pending.len < FULL_BYTES)
+        f->pending.len < 2 * (size_t)FULL_BYTES)
         begin_round(f);
 }
 

@@ -29,7 +29,7 @@ struct lease_feed_state lease_feed_state(const struct lease_feed *f);
 
 /* Reads all changes so far, and ends a pause. Runs the loop. Returns 0, or -1 and pauses. */
 int lease_feed_sync(struct lease_feed *f, struct io_error *e);
-/* Reads soon, in the background, unless the feed is paused or full. */
+/* Reads soon, in the background, unless the feed is paused or has no room. */
 void lease_feed_poll(struct lease_feed *f);
 /* For when the next response could be that of a member with another history. */
 void lease_feed_pause(struct lease_feed *f);

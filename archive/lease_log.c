@@ -87,37 +87,42 @@ void lease_set_fini(struct lease_set *s)
     uint64_t id;
     void *ttl;
 
-    for (size_t pos = 0; hmap_next(&s->ttls, &pos, &id, &ttl);)
+    for (struct omap_iter it = lease_set_iter(s); omap_next(&it, &id, &ttl);)
         free(ttl);
-    hmap_fini(&s->ttls);
+    omap_fini(&s->ttls);
     *s = (struct lease_set){0};
 }
 
 void lease_set_put(struct lease_set *s, int64_t id, int64_t ttl)
 {
-    CLEANUP(freep) int64_t *old = ttl != 0
-                                      ? hmap_put(&s->ttls, (uint64_t)id, xmemdup(&ttl, sizeof(ttl)))
-                                      : hmap_remove(&s->ttls, (uint64_t)id);
+    CLEANUP(freep) int64_t *old = omap_remove(&s->ttls, (uint64_t)id);
 
     if (old != NULL)
         s->digest -= lease_digest(id, *old);
-    if (ttl != 0)
+    if (ttl != 0) {
+        omap_add(&s->ttls, (uint64_t)id, xmemdup(&ttl, sizeof(ttl)));
         s->digest += lease_digest(id, ttl);
+    }
 }
 
 int64_t lease_set_get(const struct lease_set *s, int64_t id)
 {
-    const int64_t *ttl = hmap_get(&s->ttls, (uint64_t)id);
+    const int64_t *ttl = omap_get(&s->ttls, (uint64_t)id);
 
     return ttl != NULL ? *ttl : 0;
 }
 
-bool lease_set_next(const struct lease_set *s, size_t *pos, int64_t *ret_id, int64_t *ret_ttl)
+struct omap_iter lease_set_iter(const struct lease_set *s)
+{
+    return omap_seek(&s->ttls, 0);
+}
+
+bool lease_set_next(struct omap_iter *it, int64_t *ret_id, int64_t *ret_ttl)
 {
     uint64_t id;
     void *ttl;
 
-    if (!hmap_next(&s->ttls, pos, &id, &ttl))
+    if (!omap_next(it, &id, &ttl))
         return false;
     *ret_id = (int64_t)id;
     *ret_ttl = *(const int64_t *)ttl;

@@ -4,7 +4,7 @@
 
 #include "archive/layout.h"
 #include "lib/etcd/lease_change.h"
-#include "lib/util/hmap.h"
+#include "lib/util/omap.h"
 
 void lease_log_put(struct buf *changes, const struct lease_change *c);
 bool lease_log_next(struct pb_reader *changes, struct lease_change *ret);
@@ -28,7 +28,7 @@ int lease_log_parse(struct bytes content, const struct timeline *t, const struct
 
 /* A zeroed one is empty. */
 struct lease_set {
-    struct hmap ttls;
+    struct omap ttls;
     uint64_t digest;
 };
 
@@ -36,7 +36,8 @@ void lease_set_fini(struct lease_set *s); /* leaves it empty and usable */
 /* In these two, a TTL of 0 means that the lease does not exist. */
 void lease_set_put(struct lease_set *s, int64_t id, int64_t ttl);
 int64_t lease_set_get(const struct lease_set *s, int64_t id);
-/* In no order. Begin with *pos = 0. */
-bool lease_set_next(const struct lease_set *s, size_t *pos, int64_t *ret_id, int64_t *ret_ttl);
+/* In the order of the unsigned IDs. */
+struct omap_iter lease_set_iter(const struct lease_set *s);
+bool lease_set_next(struct omap_iter *it, int64_t *ret_id, int64_t *ret_ttl);
 
 #endif

@@ -156,13 +156,13 @@ static void list_leases(struct rebuild *b, const struct newest *leased)
     struct kept_lease l = {0};
     struct records r;
 
-    for (size_t pos = 0; lease_set_next(&b->known->set, &pos, &l.id, &l.ttl);)
+    for (struct omap_iter it = lease_set_iter(&b->known->set); lease_set_next(&it, &l.id, &l.ttl);)
         APPEND(b->leases, b->lease_count) = l;
     for (records_init(&r, b); leased->map.count > 0 && records_next(&r);)
         if (is_newest(leased, &r.change) && lease_set_get(&b->known->set, r.change.lease) == 0 &&
             hmap_put(&seen, (uint64_t)r.change.lease, b) == NULL)
             APPEND(b->leases, b->lease_count) = (struct kept_lease){.id = r.change.lease};
-    if (b->lease_count > 0)
+    if (seen.count > 0)
         qsort(b->leases, b->lease_count, sizeof(*b->leases), compare_ids);
 }
 
