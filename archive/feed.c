@@ -62,9 +62,10 @@ struct feed {
     struct spool *open, *closed;
     struct lease_feed *leases;
     struct sealed sealed;
-    struct buf spare; /* the memory of a full segment, which is cheaper than new pages */
-    uint32_t tail;    /* of open->last; 0: unknown */
-    int64_t until_ms; /* of what precedes the open segment */
+    struct buf spare;      /* the memory of a full segment, which is cheaper than new pages */
+    uint32_t tail;         /* of open->last; 0: unknown */
+    int64_t until_ms;      /* of what precedes the open segment */
+    int64_t made_after_ms; /* Every revision that is yet to arrive was made later. */
 
     struct grpc_rpc *watch;
     bool is_over;      /* the watch is to be closed */
@@ -243,6 +244,31 @@ static bool is_asking(const struct feed *f, const struct spool *s)
 
 /* ---- the watch ---- */
 
+static void note_observation(struct feed *f)
+{
+    const struct observation *o = &f->member->seen;
+
+    if (o->confirmed_ms != 0 && o->revision <= f->open->last)
+        f->made_after_ms = o->confirmed_ms;
+}
+
+/* A prompt arrival is as good as the cluster's time, which a member that has stopped cannot tell. */
+static void note_arrival(struct feed *f)
+{
+    struct spool *s = f->open;
+    bool is_late;
+
+    note_observation(f);
+    is_late = llabs(f->now_ms - f->made_after_ms) > LAYOUT_TIME_ERROR_MS;
+    if (s->arrival_count == 0 || s->arrivals[s->arrival_count - 1].is_arrival != is_late ||
+        llabs(f->now_ms - s->arrival_began_ms) > ARRIVAL_STEP_MS) {
+        APPEND(s->arrivals, s->arrival_count).is_arrival = is_late;
+        s->arrival_began_ms = f->now_ms;
+    }
+    s->arrivals[s->arrival_count - 1].revision = f->reading;
+    s->arrivals[s->arrival_count - 1].time_ms = f->now_ms;
+}
+
 static void end_revision(struct feed *f)
 {
     struct spool *s = f->open;
@@ -255,12 +281,8 @@ static void end_revision(struct feed *f)
         return;
     }
     if (f->reading > s->last) {
-        if (s->arrival_count == 0 || llabs(f->now_ms - s->arrival_began_ms) > ARRIVAL_STEP_MS) {
-            APPEND(s->arrivals, s->arrival_count).is_arrival = true;
-            s->arrival_began_ms = f->now_ms;
-        }
-        s->arrivals[s->arrival_count - 1].revision = s->last = f->reading;
-        s->arrivals[s->arrival_count - 1].time_ms = f->now_ms;
+        note_arrival(f);
+        s->last = f->reading;
         s->whole_bytes = scratch_size(&s->file);
         f->has_doubt = f->has_doubt || !f->is_confirmed;
         f->skips_check = false;
@@ -442,6 +464,7 @@ int feed_resume(struct feed *f, struct io_error *e)
     int r = 0;
 
     follow_member(f);
+    note_observation(f);
     f->is_confirmed = f->is_created;
     f->has_doubt = false;
     if (f->error.code != IO_OK) {
@@ -513,14 +536,14 @@ static int cover_by_leases(struct feed *f, struct io_error *e)
     struct lease_feed_state leases = lease_feed_state(f->leases);
     const struct spool *s = f->closed;
 
-    if (leases.revision >= s->last)
+    if (leases.cursor.revision >= s->last)
         return 0;
     io_fail(e, IO_TRANSIENT, "the member has not told the leases of revision %" PRId64, s->first);
     if (leases.is_running && lease_feed_sync(f->leases, e) == 0)
         leases = lease_feed_state(f->leases);
-    if (leases.revision < s->first)
+    if (leases.cursor.revision < s->first)
         return -1;
-    return leases.revision < s->last ? cut_back(f, leases.revision, e) : 0;
+    return leases.cursor.revision < s->last ? cut_back(f, leases.cursor.revision, e) : 0;
 }
 
 /* Returns the latest of the cluster's times, or 0. An arrival does not count: it can be days late,
@@ -552,17 +575,17 @@ static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_r
 
             while (arrival->revision < revisions[i])
                 arrival++;
+            f->sealed.made_ms = next.time_ms;
+            latest_ms = MAX(latest_ms, next.time_ms);
             if (next.time_ms == 0)
-                next = (struct time_mark){revisions[i], arrival->time_ms, true};
+                next = (struct time_mark){revisions[i], arrival->time_ms, arrival->is_arrival};
             if (mark.revision != 0 &&
                 (mark.time_ms != next.time_ms || mark.is_arrival != next.is_arrival))
                 segment_put_mark(&s->file.pending, &mark);
             mark = next;
-            latest_ms = MAX(latest_ms, mark.is_arrival ? 0 : mark.time_ms);
         }
     }
     segment_put_mark(&s->file.pending, &mark);
-    f->sealed.made_ms = mark.is_arrival ? 0 : mark.time_ms;
     return latest_ms;
 }
 

@@ -45,6 +45,10 @@ static enum status read_backup(struct fetch *f, const char *name, struct io_erro
     if (f->plan.backup != NULL && f->base.revision != f->plan.backup->revision)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s is of revision %" PRId64, name,
                       f->base.revision);
+    if (f->plan.lease_index != 0 && f->base.revision == f->plan.revision &&
+        (uint64_t)f->base.raft_index > f->plan.lease_index)
+        return REFUSE(e, STATUS_FAILED, "%s has later leases, which its manifest did not show",
+                      name);
     f->replay.revision = f->base.revision;
     return STATUS_OK;
 }
@@ -112,8 +116,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
                    ? read_backup(f, f->reader.backup_name, e)
                    : REFUSE(e, STATUS_USAGE, "%s is one file; --to and --timeline need an archive",
                             a->location);
-    status = plan_make(&f->reader, &to, a->timeline, &f->plan, e);
-    f->plan.lease_index = MAX(f->plan.lease_index, lease_index);
+    status = plan_make(&f->reader, &to, lease_index, a->timeline, &f->plan, e);
     if (status == STATUS_OK && a->authority_output != NULL)
         status = read_authority(f, e);
     if (status == STATUS_OK)
@@ -169,7 +172,8 @@ static void warn_of_leases(const struct fetch *f)
     if (f->leases.record != LEASES_EXACT)
         fprintf(stderr,
                 "Warning: the archive has no grants and revocations after revision %" PRId64
-                "%s. If you restore a cluster from it, leases without keys may differ.\n",
+                "%s. If you restore a cluster from it, leases without keys may differ, "
+                "and so may the TTLs of IDs that were granted again.\n",
                 f->leases.revision,
                 f->leases.record == LEASES_UNRECORDED
                     ? ", because it was off or written by release 0.3.0"

@@ -374,16 +374,19 @@ static struct lease_cursor cursor_from_json(const json_t *o)
     return (struct lease_cursor){.index = (uint64_t)field_number(o, "index"),
                                  .sequence = (uint64_t)field_number(o, "sequence"),
                                  .digest = field_hex(o, "digest"),
-                                 .tail = (uint32_t)field_number(o, "tail")};
+                                 .tail = (uint32_t)field_number(o, "tail"),
+                                 .revision = field_number(o, "revision"),
+                                 .until_ms = field_number(o, "until_ms")};
 }
 
 static json_t *cursor_to_json(const struct lease_cursor *c)
 {
     if (c->index == 0)
         return NULL;
-    return json_pack("{sI sI ss sI}", "index", (json_int_t)c->index, "sequence",
+    return json_pack("{sI sI ss sI sI sI}", "index", (json_int_t)c->index, "sequence",
                      (json_int_t)c->sequence, "digest", NAME("%" PRIx64, c->digest).text, "tail",
-                     (json_int_t)c->tail);
+                     (json_int_t)c->tail, "revision", (json_int_t)c->revision, "until_ms",
+                     (json_int_t)c->until_ms);
 }
 
 int head_get(struct store *store, const struct timeline_id *id, struct head *ret,
@@ -408,7 +411,7 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
                          .auth_revision = field_number(o, "auth_revision"),
                          .auth_enabled = json_is_true(json_object_get(o, "auth_enabled")),
                          .leases = cursor_from_json(json_object_get(o, "leases")),
-                         .lease_doubt = cursor_from_json(json_object_get(o, "lease_doubt"))};
+                         .leases_wanted = cursor_from_json(json_object_get(o, "leases_wanted"))};
     return 0;
 }
 
@@ -424,7 +427,7 @@ int head_put(struct store *store, const struct timeline_id *id, const struct hea
                   (json_int_t)h->gap_ms, "gap_first", (json_int_t)h->gap_first, "gap_last",
                   (json_int_t)h->gap_last, "auth_revision", (json_int_t)h->auth_revision,
                   "auth_enabled", h->auth_enabled, "leases", cursor_to_json(&h->leases),
-                  "lease_doubt", cursor_to_json(&h->lease_doubt)),
+                  "leases_wanted", cursor_to_json(&h->leases_wanted)),
         e);
 }
 

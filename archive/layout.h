@@ -55,7 +55,8 @@ struct lease_object {
 struct lease_cursor {
     uint64_t index; /* 1: there has been no lease; 0: the uploader records none */
     uint64_t sequence, digest;
-    uint32_t tail; /* a fingerprint of the last change; 0: unknown */
+    uint32_t tail;              /* a fingerprint of the last change; 0: unknown */
+    int64_t revision, until_ms; /* No further change precedes these. */
 };
 
 struct authority_object {
@@ -77,7 +78,7 @@ struct head {
     bool auth_enabled;
     struct lease_cursor leases;
     struct lease_cursor
-        lease_doubt; /* A recent log from here lacks changes or times; zero: none. */
+        leases_wanted; /* A recent log from here lacks changes or times; zero: none. */
 };
 
 /* Retention leaves the backups up to a number, and the segments up to a revision. */

@@ -46,7 +46,6 @@ struct round {
 struct lease_feed {
     struct member *member;
     struct lease_cursor cursor;
-    int64_t revision, until_ms; /* All changes before these were read. */
     uint64_t read_index, uploaded_index;
     struct buf pending;
 
@@ -78,12 +77,12 @@ static struct lease_change dated(const struct lease_feed *f, const struct page *
     if (c.earliest_ms != 0)
         c.earliest_ms += f->asked_ms - p->now_ms;
     /* The member's clock is wrong, or has been set since its checkpoint. */
-    if (c.latest_ms < f->until_ms - LAYOUT_TIME_ERROR_MS ||
+    if (c.latest_ms < f->cursor.until_ms - LAYOUT_TIME_ERROR_MS ||
         c.latest_ms > now_ms + LAYOUT_TIME_ERROR_MS) {
         c.earliest_ms = 0;
         c.latest_ms = now_ms;
     }
-    c.earliest_ms = MIN(MAX(c.earliest_ms, f->until_ms), c.latest_ms);
+    c.earliest_ms = MIN(MAX(c.earliest_ms, f->cursor.until_ms), c.latest_ms);
     return c;
 }
 
@@ -128,8 +127,8 @@ static void put_list(struct lease_feed *f)
     const struct round *r = &f->round;
     struct lease_change c = {.kind = LEASE_RECORD_BREAKS,
                              .index = r->start.index,
-                             .revision = f->revision,
-                             .earliest_ms = f->until_ms};
+                             .revision = f->cursor.revision,
+                             .earliest_ms = f->cursor.until_ms};
 
     if (f->cursor.index == 0)
         c.revision = f->follows_earlier_release ? 0 : 1;
@@ -156,7 +155,7 @@ static void commit(struct lease_feed *f, const struct page *p)
     f->cursor.sequence = p->end.sequence;
     f->cursor.digest = p->end.digest;
     if (r->confirmed_ms != 0)
-        f->until_ms = r->confirmed_ms;
+        f->cursor.until_ms = r->confirmed_ms;
     f->is_wanted = f->is_wanted || has_changes; /* A burst must not overflow the journal. */
 }
 
@@ -225,7 +224,7 @@ static void on_page(void *user, struct bytes message)
         }
         commit(f, &p);
     }
-    f->revision = MAX(f->revision, p.revision);
+    f->cursor.revision = MAX(f->cursor.revision, p.revision);
     f->has_no_journal = false;
     r->is_over = true;
 }
@@ -322,11 +321,10 @@ struct lease_feed *lease_feed_new(struct member *member, const struct head *head
     struct lease_feed *f = xcalloc(1, sizeof(*f));
 
     f->member = member;
-    f->cursor = head->leases;
+    if (head->leases.index != 0)
+        f->cursor = head->leases;
     f->uploaded_index = head->leases.index;
-    f->revision = head->revision;
     f->follows_earlier_release = head->revision > head->base;
-    f->until_ms = head->leases.index != 0 ? head->until_ms : 0;
     f->timer = loop_timer_new(member->loop, "leases", poll_if_wanted, f);
     return f;
 }
@@ -342,20 +340,19 @@ void lease_feed_free(struct lease_feed *f)
 struct lease_feed_state lease_feed_state(const struct lease_feed *f)
 {
     struct pb_reader r = pb_reader(buf_bytes(&f->pending));
-    struct lease_change first = {0};
+    struct lease_change first = {.revision = f->cursor.revision};
 
     if (f->has_no_journal)
-        return (struct lease_feed_state){.revision = INT64_MAX, .is_up_to_date = true};
+        return (struct lease_feed_state){.cursor.revision = INT64_MAX, .is_up_to_date = true};
     lease_log_next(&r, &first);
     return (struct lease_feed_state){
         .cursor = f->cursor,
         .read_index = f->read_index,
-        .revision = f->revision,
         .object = {.after = f->uploaded_index, .last = f->cursor.index, .revision = first.revision},
         .changes = buf_bytes(&f->pending),
         .is_full = f->pending.len >= FULL_BYTES,
         .is_running = f->is_running,
-        .is_up_to_date = f->until_ms == f->member->seen.confirmed_ms};
+        .is_up_to_date = f->cursor.until_ms == f->member->seen.confirmed_ms};
 }
 
 void lease_feed_release(struct lease_feed *f, const struct lease_feed_state *uploaded)

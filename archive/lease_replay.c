@@ -1,6 +1,6 @@
 /*
  * The logs form a chain of Raft indexes, and overlap where members have taken over from each other. A
- * log that cannot reach the moment leaves a doubt, which one that overlaps it may settle. After a lost
+ * log that cannot reach the moment is suspect, but one that overlaps it may reach it. After a lost
  * log, nothing is applied until a list of all leases.
  */
 #include "archive/lease_replay.h"
@@ -19,7 +19,7 @@ struct walk {
     int64_t time_ms; /* and held at this time, if it is of the moment's revision. */
     size_t next;     /* log */
     uint64_t
-        doubt; /* the index of a change or list that may be before or after the moment; 0: none */
+        suspect; /* the index of a change or list that may be before or after the moment; 0: none */
     bool is_first_list; /* No log was to precede that. */
     bool is_cut;        /* by a lost log */
     bool is_over;       /* The next change is after the moment. */
@@ -63,6 +63,8 @@ static bool holds_until(const struct walk *w, const struct lease_change *c)
 
     if (revision != w->replay->revision)
         return revision > w->replay->revision;
+    if (c->kind == LEASE_RECORD_BREAKS && w->plan->lease_index != UINT64_MAX)
+        return w->index >= w->plan->lease_index;
     return lease_change_is_dated(c) ||
            w->plan->time_ms <= MAX(c->earliest_ms, w->time_ms) + OMITTED_MS;
 }
@@ -71,7 +73,7 @@ static void end_walk(struct walk *w)
 {
     w->is_over = true;
     if (!w->is_cut)
-        w->doubt = 0;
+        w->suspect = 0;
 }
 
 /* `last` is the change that has not happened, or the break before such a list. */
@@ -84,23 +86,24 @@ static void stop_before(struct walk *w, const struct lease_change *last,
         end_walk(w);
         return;
     }
-    if (w->is_cut || (w->doubt != 0 && w->doubt < next->index))
+    if (w->is_cut || (w->suspect != 0 && w->suspect < next->index))
         return;
-    w->doubt = next->index;
+    w->suspect = next->index;
     r->revision = MAX(r->revision, last->revision);
     w->is_first_list =
         last->revision == 0 || (last->kind == LEASE_RECORD_BREAKS && last->earliest_ms == 0 &&
                                 r->revision == w->replay->revision);
-    if (r->revision == w->replay->revision)
+    if (r->revision == w->replay->revision && w->plan->time_ms != 0)
         io_fail(&r->why, IO_FAILED,
                 "leases may have been granted or ended by %s: the archive knows only when it "
-                "received them. Use --to %" PRId64,
-                moment_format(w->plan->time_ms).text, w->replay->revision);
+                "received them. Use --to %" PRId64 "@%" PRIu64 " for the state before them",
+                moment_format(w->plan->time_ms).text, w->replay->revision, w->index);
     else
         io_fail(&r->why, IO_FAILED,
                 "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
                 ". Use --to %" PRId64 " or --to %" PRId64 "@%" PRIu64,
-                r->revision + 1, next->revision, r->revision, next->revision, next->index);
+                MIN(r->revision + 1, w->replay->revision), next->revision, r->revision,
+                next->revision, next->index);
 }
 
 /* ---- the logs ---- */
@@ -108,8 +111,8 @@ static void stop_before(struct walk *w, const struct lease_change *last,
 static void advance(struct walk *w, uint64_t index)
 {
     w->index = index;
-    if (index >= w->doubt)
-        w->doubt = 0;
+    if (index >= w->suspect)
+        w->suspect = 0;
 }
 
 static void apply(struct walk *w, const struct lease_change *c)
@@ -146,7 +149,9 @@ static bool take_changes(struct walk *w, struct bytes changes)
 
         if (c.index <= after)
             continue;
-        if (!is_list && is_past(w, c.revision, c.index)) {
+        /* A break has the index of its end. */
+        if (!is_list &&
+            is_past(w, c.revision, c.kind == LEASE_RECORD_BREAKS ? w->index + 1 : c.index)) {
             end_walk(w);
             return false;
         }
@@ -193,7 +198,7 @@ static bool is_needed(struct walk *w, const struct lease_object *o)
 {
     if (w->is_over || o->last <= w->index)
         return false;
-    if (o->after > w->index && w->doubt != 0 && o->after >= w->doubt) {
+    if (o->after > w->index && w->suspect != 0 && o->after >= w->suspect) {
         w->is_over = true;
         return false;
     }
@@ -254,26 +259,29 @@ static bool was_recorded(const struct walk *w)
     int64_t time_ms = w->plan->time_ms != 0 ? w->plan->time_ms : head->until_ms;
 
     if (head->leases.index != 0 && w->index >= head->leases.index &&
-        (head->revision > revision || (head->revision == revision && time_ms <= head->until_ms)))
+        (head->leases.revision > revision ||
+         (head->leases.revision == revision && time_ms <= head->leases.until_ms)))
         return true;
     return w->result->revision == revision && time_ms <= MAX(w->time_ms, w->replay->lease_until_ms);
 }
 
-static enum lease_record judge(const struct walk *w)
+static enum lease_record classify(const struct walk *w)
 {
     struct lease_replay *r = w->result;
     bool is_of_earlier_release =
         w->replay->lease_index == 0 && w->replay->revision > w->plan->backup->revision;
-    /* A log may be missing at the end, or between the last one and a doubt that it would settle. */
-    uint64_t promised = w->doubt != 0 ? w->replay->lease_index : w->is_over ? 0 : promised_index(w);
+    /* A log may be missing at the end, or between the last one and a suspect one that it overlaps. */
+    uint64_t promised = w->suspect != 0 ? w->replay->lease_index
+                        : w->is_over    ? 0
+                                        : promised_index(w);
 
-    if (w->is_cut || (w->index < promised && (w->doubt == 0 || promised < w->doubt)))
+    if (w->is_cut || (w->index < promised && (w->suspect == 0 || promised < w->suspect)))
         io_fail(&r->why, IO_FAILED,
                 "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64
                 " or a moment after a later backup",
                 w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", r->revision,
                 r->revision);
-    else if (w->doubt == 0)
+    else if (w->suspect == 0)
         return w->is_over || was_recorded(w) ? LEASES_EXACT : LEASES_UNRECORDED;
     else if (w->is_first_list)
         return LEASES_UNRECORDED;
@@ -300,6 +308,6 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
         else
             w.next++;
     }
-    ret->record = judge(&w);
+    ret->record = classify(&w);
     return status;
 }

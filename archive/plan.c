@@ -142,16 +142,27 @@ static const struct timeline *find_baseless(const struct reader *r, const struct
     return NULL;
 }
 
+/* If the manifest cannot be read, fetch reports that, or compares the index in the file. */
+static bool has_later_leases(const struct reader *r, const struct backup *b, uint64_t lease_index)
+{
+    struct io_error ignored;
+    struct manifest m;
+
+    return lease_index != 0 && manifest_get(r->store, b->name, &m, &ignored) == 0 &&
+           (uint64_t)m.raft_index > lease_index;
+}
+
 /* For a time, the newest backup before it, because a later one would have later users. One whose
  * object is missing counts too, because an earlier one would have earlier users. */
 static const struct backup *choose_backup(const struct reader *r, const struct timeline *t,
-                                          const struct moment *to)
+                                          const struct moment *to, uint64_t lease_index)
 {
     for (size_t i = t->backup_count; i-- > 0;) {
         const struct backup *b = &t->backups[i];
 
         if ((r->backup_name == NULL || strcmp(b->name, r->backup_name) == 0) &&
-            (to->time_ms != 0 ? was_made_by(t, b, to->time_ms) : b->revision <= to->revision))
+            (to->time_ms != 0 ? was_made_by(t, b, to->time_ms) : b->revision <= to->revision) &&
+            !(b->revision == to->revision && has_later_leases(r, b, lease_index)))
             return b;
     }
     return NULL;
@@ -163,8 +174,8 @@ static bool end_is_unknown(const struct timeline *t)
     return t->head.revision == 0 && t->segment_count > 0;
 }
 
-enum status plan_make(const struct reader *r, const struct moment *asked, const char *timeline,
-                      struct plan *ret, struct io_error *e)
+enum status plan_make(const struct reader *r, const struct moment *asked, uint64_t lease_index,
+                      const char *timeline, struct plan *ret, struct io_error *e)
 {
     CLEANUP(spans_fini) struct spans all = {0};
     bool is_newest = asked->revision == 0 && asked->time_ms == 0;
@@ -197,7 +208,11 @@ enum status plan_make(const struct reader *r, const struct moment *asked, const 
                       "restorable point is revision %" PRId64 ": use --to %" PRId64,
                       name_of_head(&t->id).text, all.list[all.count - 1].last,
                       all.list[all.count - 1].last);
-    ret->backup = choose_backup(r, t, &to);
+    ret->backup = choose_backup(r, t, &to, lease_index);
+    if (ret->backup == NULL && lease_index != 0)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "timeline %s has no backup from before %" PRId64 "@%" PRIu64, t->id.text,
+                      to.revision, lease_index);
     if (ret->backup == NULL && r->backup_name != NULL)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s is %s", r->backup_name,
                       is_newest ? "not a verified backup"
@@ -210,7 +225,8 @@ enum status plan_make(const struct reader *r, const struct moment *asked, const 
     if (span == NULL || !span_has(span, &to))
         return refuse_moment(t, &all, &to, e);
     ret->time_ms = to.time_ms;
-    ret->lease_index = to.time_ms != 0 || (is_newest && r->backup_name == NULL) ? UINT64_MAX : 0;
+    ret->lease_index =
+        to.time_ms != 0 || (is_newest && r->backup_name == NULL) ? UINT64_MAX : lease_index;
     ret->revision = to.time_ms != 0 ? span->last : to.revision;
     for (size_t i = 0; i < t->segment_count && to.time_ms != 0; i++)
         if (t->segments[i].last >= ret->backup->revision && t->segments[i].until_ms > to.time_ms)

@@ -13,8 +13,9 @@ struct plan {
     uint64_t lease_index; /* Changes of leases that follow the revision count up to this entry. */
 };
 
-/* A zeroed moment is the newest. `timeline` is an ID or its number, or NULL. */
-enum status plan_make(const struct reader *r, const struct moment *to, const char *timeline,
-                      struct plan *ret, struct io_error *e);
+/* A zeroed moment is the newest. A revision may have a `lease_index`, or else that is 0.
+ * `timeline` is an ID or its number, or NULL. */
+enum status plan_make(const struct reader *r, const struct moment *to, uint64_t lease_index,
+                      const char *timeline, struct plan *ret, struct io_error *e);
 
 #endif

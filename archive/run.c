@@ -303,6 +303,17 @@ static void rest(struct service *v, uint64_t until_ms, bool has_failed)
     }
 }
 
+/* Changes without keys are otherwise read only once in a step. */
+static void read_last_leases(struct service *v)
+{
+    struct lease_feed *leases = v->uploader.feed != NULL ? feed_leases(v->uploader.feed) : NULL;
+    struct io_error e;
+
+    if (leases != NULL && v->site.member.seen.is_current && lease_feed_state(leases).is_running &&
+        lease_feed_sync(leases, &e) != 0)
+        log_to_stderr(LOG_LEVEL_WARN, "%s", e.text);
+}
+
 static void serve(struct service *v)
 {
     struct io_error e;
@@ -328,6 +339,7 @@ static void serve(struct service *v)
         }
         rest(v, began_ms + v->site.args->period_ms / 4, has_failed);
     }
+    read_last_leases(v);
     is_cancelled = false;
     alarm(FINAL_UPLOAD_S);
     if (v->uploader.feed != NULL && uploader_step(&v->uploader, &v->site, true, &e) != 0)

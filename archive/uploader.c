@@ -11,7 +11,7 @@ enum {
     QUIET_PERIODS = 4,   /* between two requests about an idle cluster */
     SILENT_PERIODS = 10, /* after which the uploader of an idle cluster is replaced */
     BACKLOG_PERIODS = 4, /* for which a member that catches up is given to confirm its quorum */
-    DOUBT_PERIODS = 16,  /* for which the head asks the other members for their leases */
+    WANTED_PERIODS = 16, /* for which the head asks the other members for their leases */
     SLOW_FACTOR = 8,     /* so much longer may an uploader lag that makes progress */
 };
 
@@ -157,9 +157,9 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
         s->timeline.head.auth_revision = s->member.seen.auth_revision;
         s->timeline.head.auth_enabled = s->member.seen.auth_enabled;
     }
-    if (s->timeline.head.lease_doubt.index == u->doubt_index &&
-        clock_monotonic_ms() - u->doubt_ms > DOUBT_PERIODS * s->args->period_ms)
-        s->timeline.head.lease_doubt = (struct lease_cursor){0};
+    if (s->timeline.head.leases_wanted.index == u->wanted_index &&
+        clock_monotonic_ms() - u->wanted_ms > WANTED_PERIODS * s->args->period_ms)
+        s->timeline.head.leases_wanted = (struct lease_cursor){0};
     u->is_unpublished = true;
     if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
@@ -306,19 +306,19 @@ static int upload_leases(struct uploader *u, struct site *s, struct io_error *e)
                       "; unless another one does, some moments need --guess-leases",
                       l.object.revision);
     if (flaw != LEASE_LOG_WHOLE && head->leases.index != 0) {
-        head->lease_doubt = head->leases;
-        u->doubt_index = head->leases.index;
-        u->doubt_ms = clock_monotonic_ms();
+        head->leases_wanted = head->leases;
+        u->wanted_index = head->leases.index;
+        u->wanted_ms = clock_monotonic_ms();
     }
     head->leases = l.cursor;
     return 0;
 }
 
 /* The log reaches the member's applied index, to show that nothing else lies in a break. */
-static int upload_doubted(struct site *s, struct io_error *e)
+static int upload_wanted(struct site *s, struct io_error *e)
 {
     struct lease_feed *feed =
-        lease_feed_new(&s->member, &(struct head){.leases = s->timeline.head.lease_doubt});
+        lease_feed_new(&s->member, &(struct head){.leases = s->timeline.head.leases_wanted});
     int r = lease_feed_sync(feed, e);
     struct lease_feed_state l;
 
@@ -333,18 +333,18 @@ static int upload_doubted(struct site *s, struct io_error *e)
 }
 
 /* The head was read before the observation, so a current member has all that it names. */
-static int settle_doubt(struct uploader *u, struct site *s, struct io_error *e)
+static int supply_leases(struct uploader *u, struct site *s, struct io_error *e)
 {
-    uint64_t index = s->timeline.head.lease_doubt.index;
+    uint64_t index = s->timeline.head.leases_wanted.index;
     int r;
 
-    if (index == 0 || index == u->doubt_index || !s->member.seen.is_current)
+    if (index == 0 || index == u->wanted_index || !s->member.seen.is_current)
         return 0;
     r = continuity_test(s, e);
-    if (r < 0 || (r > 0 && upload_doubted(s, e) != 0))
+    if (r < 0 || (r > 0 && upload_wanted(s, e) != 0))
         return -1;
-    u->doubt_index = index;
-    u->doubt_ms = clock_monotonic_ms();
+    u->wanted_index = index;
+    u->wanted_ms = clock_monotonic_ms();
     return 0;
 }
 
@@ -470,7 +470,7 @@ int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_e
 
     if (is_final)
         return u->feed != NULL ? upload(u, s, true, e) : 0;
-    r = settle_doubt(u, s, e);
+    r = supply_leases(u, s, e);
     if (s->continuity.is_broken)
         return r;
     return (u->feed != NULL ? upload(u, s, false, e) : stand_by(u, s, e)) != 0 ? -1 : r;

@@ -22,7 +22,7 @@ struct uploader {
     uint64_t lagging_ms; /* since when the head has lacked this revision or change of leases: */
     int64_t lagging_revision;
     uint64_t lagging_leases;
-    uint64_t doubt_index, doubt_ms; /* the head's last doubt that this member has dealt with */
+    uint64_t wanted_index, wanted_ms; /* the head's last request that this member has dealt with */
     unsigned int takeovers; /* meanwhile; the store may be slow for all, so each doubles the wait */
     struct segment_object uploaded, published; /* the last one from here; and the last in a head */
     uint64_t published_leases;                 /* the index of the lease logs in that head */

@@ -282,9 +282,10 @@ static void put_lease_journal(const struct kv_checkpoint *c, struct buf *batch)
 {
     CLEANUP(buf_fini) struct buf saved = BUF_INIT;
 
+    if (c->kv->leases.granted == 0)
+        return;
     lease_journal_save(&c->kv->leases.journal, c->index, &saved);
-    if (saved.len > 0)
-        kv_batch_put(batch, KV_META_JOURNAL, buf_bytes(&saved));
+    kv_batch_put(batch, KV_META_JOURNAL, buf_bytes(&saved));
 }
 
 /* This comes last, because the garbage must include all that the file lacks. */

@@ -91,8 +91,6 @@ void lease_journal_save(const struct lease_journal *j, uint64_t index, struct bu
     struct lease_journal part = *j;
 
     part.count = lease_journal_seek(j, index);
-    if (part.count == 0)
-        return;
     if (part.count > LEASE_JOURNAL_SAVED_MAX)
         drop_oldest(&part, part.count - LEASE_JOURNAL_SAVED_MAX);
     pb_put_u64(out, SAVED_INDEX, index);

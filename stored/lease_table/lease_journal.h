@@ -34,7 +34,7 @@ void lease_journal_date(struct lease_journal *j, int64_t earliest_ms, int64_t la
 void lease_journal_put(const struct lease_journal *j, const struct lease_change *c, uint32_t field,
                        struct buf *out);
 
-/* For a checkpoint: the latest changes up to its entry. Writes nothing if there are none. */
+/* For a checkpoint: the latest changes up to its entry. */
 void lease_journal_save(const struct lease_journal *j, uint64_t index, struct buf *out);
 /* Extends a journal that has just begun into the past, if the saved one reaches its start. */
 void lease_journal_load(struct lease_journal *j, struct bytes saved);

@@ -15,11 +15,11 @@
 
 enum op { OP_GRANT = 1, OP_REMOVE = 2, OP_DEADLINE = 3, OP_CLOCK = 4, OP_KEEPER = 5 };
 /*
- * A stamp follows the grant or the end of a client's lease, with what the journal needs. Earlier
+ * A tag follows the grant or the end of a client's lease, with what the journal needs. Earlier
  * releases refuse an unknown op, so it is written as three OP_CLOCKs, which have no effect there: the
  * kind and the index, the revision, and the true clock. No clock reaches the bits of the kind.
  */
-enum { STAMP_KIND_SHIFT = 60 };
+enum { TAG_KIND_SHIFT = 60 };
 enum { SPAN_KEYS_MIN = 64 };
 enum { KEY_SLOTS_MIN = 4, MIGRATED_KEEPER = 1 /* with term 0, which no entry has */ };
 
@@ -311,13 +311,13 @@ void lease_table_remove(struct lease_table *t, struct lease *l, struct lease_key
 
 void lease_table_note_change(struct lease_table *t, const struct lease_change *c)
 {
-    const uint64_t stamp[] = {(uint64_t)c->kind << STAMP_KIND_SHIFT | c->index,
-                              (uint64_t)c->revision, t->clock_ms};
+    const uint64_t tag[] = {(uint64_t)c->kind << TAG_KIND_SHIFT | c->index, (uint64_t)c->revision,
+                            t->clock_ms};
 
     lease_journal_add(&t->journal, c);
-    for (size_t i = 0; i < ARRAY_LEN(stamp); i++) {
+    for (size_t i = 0; i < ARRAY_LEN(tag); i++) {
         wire_put_u8(&t->ops, OP_CLOCK);
-        wire_put_u64(&t->ops, stamp[i]);
+        wire_put_u64(&t->ops, tag[i]);
     }
 }
 
@@ -487,14 +487,14 @@ int lease_table_load_leases(struct lease_table *t, struct bytes part)
     return wire_reader_done(&r);
 }
 
-/* Looks ahead for the stamp, which the ops of an earlier release lack. */
+/* Looks ahead for the tag, which the ops of an earlier release lack. */
 static void replay_change(struct lease_table *t, struct wire_reader ahead, const struct lease *l)
 {
     uint64_t first = wire_get_u8(&ahead) == OP_CLOCK ? wire_get_u64(&ahead) : 0;
-    struct lease_change c = {.kind = (enum lease_change_kind)(first >> STAMP_KIND_SHIFT),
+    struct lease_change c = {.kind = (enum lease_change_kind)(first >> TAG_KIND_SHIFT),
                              .id = l->client_id,
                              .ttl = l->ttl,
-                             .index = first % (UINT64_C(1) << STAMP_KIND_SHIFT)};
+                             .index = first % (UINT64_C(1) << TAG_KIND_SHIFT)};
 
     if (v2_lease_is(l->id))
         return;

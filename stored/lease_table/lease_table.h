@@ -137,7 +137,7 @@ int lease_table_grant(struct lease_table *t, int64_t id, int64_t ttl, int64_t tt
 void lease_table_grant_own(struct lease_table *t, int64_t id, int64_t ttl);
 /* Takes its keys, which the caller deletes from the keyspace and frees (lease_keys_fini). */
 void lease_table_remove(struct lease_table *t, struct lease *l, struct lease_keys *ret_keys);
-/* Adds the grant or the end that was just made to the journal, and stamps its op for the next start. */
+/* Adds the grant or the end that was just made to the journal, and tags its op for the next start. */
 void lease_table_note_change(struct lease_table *t, const struct lease_change *c);
 /* Members that migrate from etcd import their leases as of different entries, and so count different
  * numbers of grants. In a marked table the first keeper resets the count and the leases' numbers.

@@ -799,6 +799,24 @@ def test_members_take_over():
             expect("the users and the last write", other.get("last")[0].mod_revision, last)
 
 
+def test_times_just_before_a_member_stops():
+    """The last segment is closed when the member can no longer tell the times of its revisions."""
+    with Bucket() as bucket, running(bucket) as (site, archiver, client):
+        bucket.inject("deny", r"^PUT .*\.seg")
+        before = put(client, "stuck")
+        archiver.wait("a segment fails", lambda s: ".seg" in s["error"])
+        moment_ms = now_ms() + 1200
+        until("the moment passes", lambda: now_ms() > moment_ms + 50)
+        last = put(client, "last")
+        throughout("the next segment stays open", lambda: archiver.status()["archive_revision"] == 1, 2 * PERIOD_S)
+        archiver.member.stop()
+        bucket.heal()
+        archiver.reach(before)
+        archiver.member.start()
+        archiver.reach(last, now_ms())
+        expect("the revision at that time", site.fetch(at(moment_ms))["revision"], before)
+
+
 def test_a_backlog_waits_for_the_quorum():
     with Cluster(2) as cluster, Site(cluster.start()) as site:
         member, other = cluster.members

@@ -14,7 +14,7 @@ from tests.lib import Cluster, RpcError, Target, expect, options, pb, released_b
 from tests.lib.bucket import flipped
 from tests.lib.wire.protobuf import fields_of
 from tests.recovery.archiving import Site, altered, at, back_up, granted_ttl, now_ms, put, read, replace_json, restored, running
-from tests.recovery.reverting import Ctl, delete, insist
+from tests.recovery.reverting import Ctl, compact, delete, insist
 
 CHOSEN_IDS = (1, 2, 3, -1, 0xcd3e800000000005 - (1 << 64))  # The last one is in the range of the v2 TTLs.
 SAVED_MAX, JOURNAL_MAX = 1 << 13, 1 << 17
@@ -75,13 +75,16 @@ def test_changes_between_two_revisions():
         with restored(site.output) as copy, copy.client() as other:
             expect("a client goes on with its lease", put(other, "lock", lease=3), revision + 1)
         revoke(client, 2)
+        settle(archiver)
+        expect("the revision, before it has a backup", leases_at(site, revision), {1: 700, 2: 800})
+        back_up(archiver)
         archiver.reach(put(client, "next"))
         expect("the other members get the same file", site.fetch(pinned) and site.fetched() == newest)
         for malformed in (f"{revision}@", "@5", "0@5", f"{pinned}@1"):
             site.refusal(malformed, status=2)
         expect("earlier moments", [leases_at(site, to) for to in (at(both_ms), revision, at(later_ms), None)],
-               [{1: 700, 2: 800}, {1: 700, 2: 800}, {2: 800, 3: 900}, {3: 900}])
-        site.fetch(location=site.backups()[-1]["location"])
+               [{1: 700, 2: 800}, {3: 900}, {2: 800, 3: 900}, {3: 900}])
+        site.fetch(location=site.backups()[-2]["location"])
         expect("the backup alone", fetched_leases(site), {1: 700})
 
 
@@ -100,14 +103,14 @@ def test_times_of_a_backlog(case):
             restart(archiver.member, archiver.member.crash if case == "crashes" else None)
         settle(archiver.start())
         if case == "crashes":
-            expect("the advice", f"Use --to {revision}" in site.refusal(at(moment_ms)))
+            expect("the advice", leases_at(site, re.search(rf"Use --to ({revision}@\d+)", site.refusal(at(moment_ms)))[1]), {})
         else:
             expect("the leases at that time", leases_at(site, at(moment_ms)), {1: 700})
         expect("the newest ones", leases_at(site), {1: 700, 2: 800})
 
 
 @options(cases={"times": 0, "snapshot": 1000})
-def test_another_member_settles_a_doubt(case):
+def test_another_member_supplies_missed_changes(case):
     """The uploader's member returns before another takes over, and catches up from the log or by a snapshot."""
     with Cluster(3, ["--snapshot-count=500", "--snapshot-catchup-entries=100"]) as cluster, Site(cluster.start()) as site:
         member, other, _ = cluster.members
@@ -116,9 +119,8 @@ def test_another_member_settles_a_doubt(case):
         settle(archiver)
         member.stop()
         with other.client() as client, ThreadPoolExecutor(32) as pool:
-            insist(put, client, "first")
+            insist(client.get, "any")
             grant(client, 1, 700)
-            put(client, "key")
             grant(client, 2, 800)
             moment_ms = now_ms() + TIME_ERROR_MS + 500
             until("the moment passes", lambda: now_ms() > moment_ms + 100)
@@ -128,15 +130,19 @@ def test_another_member_settles_a_doubt(case):
         member.start()
         cluster.wait_healthy()
         (head,) = site.files("*/head.json")
-        doubt = until("the head has a doubt", lambda: json.loads(read(head)).get("lease_doubt"))
+        wanted = until("the head asks for them", lambda: json.loads(read(head)).get("leases_wanted"))
         settle(archiver)
         archiver.stop()
-        replace_json(head, {**json.loads(read(head)), "lease_doubt": doubt})  # It may have lapsed on a slow machine.
-        expect("the cause", ("lacks the leases" if case else "leases may have been granted") in site.refusal(at(moment_ms)))
+        replace_json(head, {**json.loads(read(head)), "leases_wanted": wanted})  # It may have lapsed on a slow machine.
+        expect("the cause", "leases may have been granted" in site.refusal(at(moment_ms)))
+        expect("a break", "no longer knows" in read(archiver.log_path).decode(), case != 0)
         logs = site.files("*/leases/*")
         site.archiver(other).start()
         until("the other member uploads its leases", lambda: site.files("*/leases/*") != logs)
         expect("the leases", [leases_at(site, at(moment_ms)), leases_at(site)], [{1: 700, 2: 800}, {2: 800}])
+        expect("the same by index", leases_at(site, "{revision}@{lease_index}".format(**site.fetch(at(moment_ms)))), {1: 700, 2: 800})
+        if case:
+            expect("a revision within the break", leases_at(site, 10), {2: 800})
 
 
 def test_changes_of_leases_cause_a_takeover():
@@ -269,6 +275,49 @@ def test_a_time_while_the_archive_was_off():
         back_up(archiver)
         expect("a warning", "it was off" in site.fetch(at(moment_ms))["stderr"])
         expect("the newest state", leases_at(site), {})
+
+
+def test_times_after_a_gap():
+    with running() as (site, archiver, client):
+        grant(client, 1, 700)
+        settle(archiver)
+        site.set(archive=False)
+        archiver.wait("the archive is off", lambda status: not status["archive"] and status["backup_ms"])
+        compact(client, [put(client, "key") for _ in range(3)][-1])
+        back_up(archiver)
+        revoke(client, 1)
+        grant(client, 2, 800)
+        moment_ms = now_ms() + TIME_ERROR_MS + 500
+        until("the moment passes", lambda: now_ms() > moment_ms)
+        site.set(archive=True)
+        archiver.reach(1, moment_ms)
+        settle(archiver)
+        expect("the leases", leases_at(site, at(moment_ms)), {2: 800})
+
+
+def test_v2_ttls_cause_no_break():
+    with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster, Site(cluster.start()) as site, cluster.client() as client:
+        (member,) = cluster.members
+        site.check(member)
+        archiver = site.archiver(member).start()
+        settle(archiver)
+        archiver.stop()
+        expect("a v2 key", member.http("/v2/keys/queue?value=v&ttl=600", "")[0], 201)
+        first, last = put(client, "key"), put(client, "key")
+        restart(member)
+        archiver.start().reach(last)
+        expect("the leases", leases_at(site, first), {})
+
+
+def test_a_stop_uploads_the_last_changes():
+    with running() as (site, archiver, client):
+        archiver.stop()
+        archiver.period_s = 30  # Steps are rare, but rewriting the settings causes one.
+        revision = put(client, "key")
+        archiver.start().wait("it uploads", lambda status: status["archive_revision"] == revision or site.set())
+        grant(client, 1, 700)
+        archiver.stop()
+        expect("the leases", leases_at(site), {1: 700})
 
 
 def test_the_newest_state_after_a_crash_under_load():
