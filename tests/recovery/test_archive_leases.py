@@ -280,7 +280,7 @@ def test_a_time_while_the_archive_was_off():
 def test_times_after_a_gap():
     with running() as (site, archiver, client):
         grant(client, 1, 700)
-        settle(archiver)
+        archiver.reach(put(client, "key"))
         site.set(archive=False)
         archiver.wait("the archive is off", lambda status: not status["archive"] and status["backup_ms"])
         compact(client, [put(client, "key") for _ in range(3)][-1])
