@@ -53,18 +53,32 @@ static enum status read_backup(struct fetch *f, const char *name, struct io_erro
     return STATUS_OK;
 }
 
+/* The --to that reaches the plan's moment from an older backup. */
+static char *format_moment(const struct fetch *f, const struct backup *older)
+{
+    const struct plan *p = &f->plan;
+    uint64_t index = p->lease_index == UINT64_MAX ? p->timeline->head.leases.index : p->lease_index;
+    struct io_error ignored;
+    struct manifest m;
+
+    if (p->time_ms != 0) /* The plan's revision can be later. */
+        return xasprintf("\"%s\"", moment_format(p->time_ms).text);
+    if (manifest_get(f->reader.store, older->name, &m, &ignored) == 0 &&
+        index > (uint64_t)m.raft_index)
+        return xasprintf("%" PRId64 "@%" PRIu64, p->revision, index);
+    return xasprintf("%" PRId64, p->revision);
+}
+
 /* An older backup has older users, so it is offered and not taken. */
 static enum status read_planned_backup(struct fetch *f, struct io_error *e)
 {
     const struct backup *b = f->plan.backup;
     enum status status = read_backup(f, b->name, e);
-    /* With a time, the plan's revision can be later. */
-    CLEANUP(freep) char *to = f->plan.time_ms != 0
-                                  ? xasprintf("\"%s\"", moment_format(f->plan.time_ms).text)
-                                  : xasprintf("%" PRId64, f->plan.revision);
+    CLEANUP(freep) char *to = NULL;
 
     if (status != STATUS_NOT_RESTORABLE || b == f->plan.timeline->backups)
         return status;
+    to = format_moment(f, &b[-1]);
     return REFUSE(e, status,
                   "%s. To begin with the previous backup, give it as the location, with --to "
                   "%s: %s/%s",
@@ -130,7 +144,8 @@ static enum status collect(struct fetch *f, struct io_error *e)
                       "knows only when it received them. Give --to a revision instead",
                       f->replay.revision, moment_format(f->plan.time_ms).text);
     if (status == STATUS_OK)
-        status = lease_replay_collect(&f->reader, &f->plan, &f->base, &f->replay, &f->leases, e);
+        status = lease_replay_collect(&f->reader, &f->plan, &f->base, f->manifest.took_ms,
+                                      &f->replay, &f->leases, e);
     if (status == STATUS_OK && f->leases.record == LEASES_MISSING && !a->guesses_leases)
         return REFUSE(e, f->leases.refusal, "%s" OR_GUESS, f->leases.why.text);
     return status;

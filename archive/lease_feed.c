@@ -111,11 +111,10 @@ static bool adds_up(struct lease_feed *f, uint64_t expected)
 
     for (size_t i = r->count; i-- > 0;) {
         const struct lease_change *c = &r->changes[i];
-        bool is_grant = c->kind == LEASE_GRANTED;
 
-        sum += is_grant ? lease_digest(c->id, c->ttl) : -lease_digest(c->id, c->ttl);
+        sum += lease_change_digest(c);
         if (r->lists > 0)
-            lease_set_put(&r->listed, c->id, is_grant ? 0 : c->ttl);
+            lease_set_put(&r->listed, c->id, c->kind == LEASE_GRANTED ? 0 : c->ttl);
     }
     if (r->lists > 0)
         return r->listed.digest + sum == expected;

@@ -137,6 +137,37 @@ static void apply(struct walk *w, const struct lease_change *c)
     }
 }
 
+/* A log can be uploaded just before its member's disk is rolled back. The segment or the head then says
+ * that no such change was made. */
+static bool is_disowned(const struct walk *w, const struct lease_change *c)
+{
+    const struct lease_cursor *head = &w->plan->timeline->head.leases;
+    const struct replay *p = w->replay;
+
+    if (c->kind > LEASE_ENDED_WITH_KEYS)
+        return false;
+    if (p->lease_index != 0 && c->index > p->lease_index && c->revision < p->revision)
+        return true;
+    return head->index != 0 && c->index > head->index &&
+           (c->revision < head->revision || c->latest_ms < head->until_ms - LAYOUT_TIME_ERROR_MS);
+}
+
+/* Whether the rest of the log leads from the set to its digest, or has a list that replaces the set. */
+static bool continues(const struct walk *w, const struct lease_log *log)
+{
+    uint64_t digest = w->result->set.digest;
+    struct lease_change c;
+
+    for (struct pb_reader r = pb_reader(log->changes); lease_log_next(&r, &c);) {
+        if (c.index <= w->index)
+            continue;
+        if (c.kind == LEASE_RECORD_BREAKS)
+            return true;
+        digest += lease_change_digest(&c);
+    }
+    return digest == log->digest;
+}
+
 /* Returns whether it has taken all changes. */
 static bool take_changes(struct walk *w, struct bytes changes)
 {
@@ -149,6 +180,8 @@ static bool take_changes(struct walk *w, struct bytes changes)
 
         if (c.index <= after)
             continue;
+        if (is_disowned(w, &c))
+            return false;
         /* A break has the index of its end. */
         if (!is_list &&
             is_past(w, c.revision, c.kind == LEASE_RECORD_BREAKS ? w->index + 1 : c.index)) {
@@ -182,14 +215,13 @@ static enum status take_download(struct walk *w, const struct lease_object *o, s
         w->result->refusal = d->status;
         return d->status == STATUS_FAILED ? STATUS_FAILED : STATUS_OK;
     }
-    if (!take_changes(w, log.changes) || w->is_cut)
-        return STATUS_OK;
-    advance(w, o->last);
-    if (log.digest != w->result->set.digest) {
-        io_fail(&w->bad, IO_CORRUPT, "%s does not continue the leases of the backup", o->name);
+    if (!w->is_cut && !continues(w, &log)) {
+        io_fail(&w->bad, IO_CORRUPT, "%s disagrees with the backup or an earlier log", o->name);
         w->result->revision = w->plan->backup->revision;
         w->is_cut = true;
     }
+    if (take_changes(w, log.changes) && !w->is_cut)
+        advance(w, o->last);
     return STATUS_OK;
 }
 
@@ -289,8 +321,9 @@ static enum lease_record classify(const struct walk *w)
 }
 
 enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
-                                 const struct base *base, const struct replay *replay,
-                                 struct lease_replay *ret, struct io_error *e)
+                                 const struct base *base, int64_t took_ms,
+                                 const struct replay *replay, struct lease_replay *ret,
+                                 struct io_error *e)
 {
     const struct timeline *t = plan->timeline;
     struct walk w = {.plan = plan,
@@ -301,6 +334,9 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
     enum status status = STATUS_OK;
 
     *ret = (struct lease_replay){.revision = base->revision, .refusal = STATUS_NOT_RESTORABLE};
+    /* A backup has the time of its end, but the leases of its beginning. */
+    if (plan->time_ms != 0 && replay->revision == base->revision)
+        w.time_ms -= took_ms;
     load_base(base, &ret->set);
     while (status == STATUS_OK && has_more(&w) && w.next < t->lease_count) {
         if (is_needed(&w, &t->leases[w.next]))

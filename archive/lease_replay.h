@@ -22,9 +22,10 @@ struct lease_replay {
     struct io_error why; /* they are missing, and what can be restored instead */
 };
 
-/* Follows replay_collect. Missing leases are no failure. */
+/* Follows replay_collect. `took_ms` is the backup's. Missing leases are no failure. */
 enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
-                                 const struct base *base, const struct replay *replay,
-                                 struct lease_replay *ret, struct io_error *e);
+                                 const struct base *base, int64_t took_ms,
+                                 const struct replay *replay, struct lease_replay *ret,
+                                 struct io_error *e);
 
 #endif

@@ -46,4 +46,10 @@ static inline uint64_t lease_digest(int64_t id, int64_t ttl)
     return XXH3_64bits(row, sizeof(row));
 }
 
+/* What a grant or an end adds to that sum. */
+static inline uint64_t lease_change_digest(const struct lease_change *c)
+{
+    return c->kind == LEASE_GRANTED ? lease_digest(c->id, c->ttl) : -lease_digest(c->id, c->ttl);
+}
+
 #endif

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.corruption import bolt
 from tests.lib import Cluster, RpcError, Target, expect, options, pb, released_build, until
-from tests.lib.bucket import flipped
+from tests.lib.bucket import Bucket, flipped
 from tests.lib.wire.protobuf import fields_of
 from tests.recovery.archiving import Site, altered, at, back_up, granted_ttl, now_ms, put, read, replace_json, restored, running
 from tests.recovery.reverting import Ctl, compact, delete, insist
@@ -55,6 +55,14 @@ def restart(member, stop=None):
     member.wait_healthy()
 
 
+def copy_disk(member):
+    restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, f"{member.dir}/copy")))
+
+
+def roll_back(member):
+    restart(member, lambda: (member.crash(), shutil.rmtree(member.data_dir), shutil.move(f"{member.dir}/copy", member.data_dir)))
+
+
 def test_changes_between_two_revisions():
     with running() as (site, archiver, client):
         grant(client, 1, 700)
@@ -84,6 +92,9 @@ def test_changes_between_two_revisions():
             site.refusal(malformed, status=2)
         expect("earlier moments", [leases_at(site, to) for to in (at(both_ms), revision, at(later_ms), None)],
                [{1: 700, 2: 800}, {3: 900}, {2: 800, 3: 900}, {3: 900}])
+        with altered({site.backups()[-2]["location"]: b"x"}):
+            advised = re.search("--to (.*): (.*)", site.refusal(pinned))
+            expect("the advice for a corrupt backup", site.fetch(advised[1], location=advised[2]) and fetched_leases(site), {2: 800, 3: 900})
         site.fetch(location=site.backups()[-2]["location"])
         expect("the backup alone", fetched_leases(site), {1: 700})
 
@@ -229,15 +240,14 @@ def test_a_break_is_refused(remembered=SAVED_MAX):
 @options(cases={"behind": 0, "ahead": 60})
 def test_a_rollback_that_differs_only_in_leases(case):
     with running() as (site, archiver, client):
-        member, saved = archiver.member, f"{site.dir}/saved"
         archiver.reach(put(client, "common"))
-        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        copy_disk(archiver.member)
         insist(client.get, "any")
         for lease in range(100, 130):
             grant(client, lease, 700)
         settle(archiver)
         archiver.stop()
-        restart(member, lambda: (member.crash(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
+        roll_back(archiver.member)
         insist(client.get, "any")
         for lease in range(1, case + 2):
             grant(client, lease, 800)
@@ -247,14 +257,13 @@ def test_a_rollback_that_differs_only_in_leases(case):
 
 def test_a_rollback_that_ends_with_the_same_leases():
     with running() as (site, archiver, client):
-        member, saved = archiver.member, f"{site.dir}/saved"
         archiver.reach(put(client, "common"))
-        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        copy_disk(archiver.member)
         for _ in range(10):
             revoke(client, insist(client.grant, 700))
         settle(archiver)
         archiver.stop()
-        restart(member, lambda: (member.crash(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
+        roll_back(archiver.member)
         lease = insist(client.grant, 800)
         held = put(client, "lock", lease=lease)
         revoke(client, lease)
@@ -262,6 +271,24 @@ def test_a_rollback_that_ends_with_the_same_leases():
         archiver.start().reach(last)
         expect("no key is restored without its lease", "lacks the leases" in site.refusal(held))
         expect("the newest state", leases_at(site), {})
+
+
+def test_a_log_of_a_history_that_was_rolled_back():
+    with Bucket() as bucket, running(bucket) as (site, archiver, client):
+        grant(client, 1, 700)
+        archiver.reach(put(client, "lock", lease=1))
+        copy_disk(archiver.member)
+        insist(client.get, "any")
+        settle(archiver)
+        denied = bucket.inject("deny", r"^PUT .*(\.seg|head)")
+        revoke(client, 1)
+        until("only the log is uploaded", lambda: denied.hits and sum("/leases/" in name for name in bucket.keys()) == 2)
+        archiver.stop(signal.SIGKILL)
+        bucket.heal()
+        roll_back(archiver.member)
+        last = [insist(put, client, "more") for _ in range(3)][-1]
+        archiver.start().reach(last)
+        expect("the leases", leases_at(site), {1: 700})
 
 
 def test_a_time_while_the_archive_was_off():
@@ -391,6 +418,8 @@ def test_an_upgrade_and_a_downgrade():
             member.target = Target("conclave", earlier)
             restart(member, member.crash)
             expect("the earlier release's leases", [insist(granted_ttl, client, lease) for lease in (6, 7)], [0, 1200])
+            Ctl([member], "snapshot", "backup", f"{site.dir}/verified").end()
+            client.call("Maintenance/Defragment")
             expect("its lease clock", 1000 < client.time_to_live(7) <= 1200)
             revoke(client, 5)
             archiver.reach(put(client, "downgraded"))
