@@ -56,7 +56,6 @@ static int renew_claim(struct schedule *c, struct site *s, struct io_error *e)
 static void note_scheduled(struct schedule *c, const struct site *s)
 {
     const struct backup *b = NULL;
-    int64_t age_ms = 0, interval_ms = s->settings.interval_s * 1000;
 
     for (size_t i = 0; i < s->timeline.backup_count; i++)
         if (s->timeline.backups[i].reason == REASON_SCHEDULE && s->timeline.backups[i].bytes > 0)
@@ -64,9 +63,21 @@ static void note_scheduled(struct schedule *c, const struct site *s)
     if (strcmp(b != NULL ? b->name : "", c->scheduled.text) == 0)
         return;
     snprintf(c->scheduled.text, sizeof(c->scheduled.text), "%s", b != NULL ? b->name : "");
-    if (b != NULL && c->looked_ms == 0)
-        age_ms = member_now_ms(&s->member) - b->time_ms;
-    c->scheduled_ms = (int64_t)clock_monotonic_ms() - (age_ms < -60000 ? interval_ms : age_ms);
+    c->scheduled_ms = (int64_t)clock_monotonic_ms();
+    c->found_time_ms = b != NULL && c->looked_ms == 0 ? b->time_ms : 0;
+}
+
+/* Waits for a quorum, and so for the cluster's clock. By a wrong one of this host, each start would
+ * make a backup, and those would displace the history. */
+static void date_found_backup(struct schedule *c, const struct site *s)
+{
+    int64_t age_ms = member_now_ms(&s->member) - c->found_time_ms;
+
+    if (c->found_time_ms == 0 || !s->member.seen.is_current)
+        return;
+    c->scheduled_ms =
+        (int64_t)clock_monotonic_ms() - (age_ms < -60000 ? s->settings.interval_s * 1000 : age_ms);
+    c->found_time_ms = 0;
 }
 
 int schedule_look(struct schedule *c, struct site *s, struct io_error *e)
@@ -305,10 +316,12 @@ int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_b
                   struct io_error *e)
 {
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
-    bool is_due = find_reason(c, s, is_uploader) != REASON_NONE;
     enum reason reason;
+    bool is_due;
     int result;
 
+    date_found_backup(c, s);
+    is_due = find_reason(c, s, is_uploader) != REASON_NONE;
     if (c->child != 0)
         return tend_child(c, s, e) == 0 ? step_authority(c, s, e) : -1;
     if (c->due_ms == 0 || !is_due)

@@ -17,6 +17,7 @@ struct schedule {
     struct manifest manifest;
     uint64_t newest_ms;      /* when it was first listed */
     int64_t scheduled_ms;    /* when it was made; may be negative */
+    int64_t found_time_ms;   /* its time on the cluster's clock, until its age is known */
     bool recipients_settled; /* a backup for these settings has been seen */
     struct name claim;       /* the last one of another member, */
     uint64_t claim_ms;       /* and when it appeared */

@@ -342,16 +342,36 @@ def test_fetch_warns_of_later_users():
         expect("an earlier moment lacks them", "authentication was enabled" in site.fetch(2)["stderr"])
 
 
+def wrong_clock(offset):
+    return {"LD_PRELOAD": FAKETIME, "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1", "ASAN_OPTIONS": "verify_asan_link_order=0"}
+
+
 def test_wrong_clock_removes_nothing():
     with running(keep=1) as (site, archiver, client):
         backups = site.backups()
         for offset in ("+400d", "-400d"):
             archiver.stop()
-            archiver.environment = {"LD_PRELOAD": FAKETIME, "FAKETIME": offset, "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-                                    "ASAN_OPTIONS": "verify_asan_link_order=0"}
+            archiver.environment = wrong_clock(offset)
             status = archiver.start().reach(put(client, offset), now_ms())
             expect("times are the cluster's", abs(status["archive_ms"] - now_ms()) < 600000)
             expect("the backups", site.backups(), backups)
+
+
+def test_a_start_without_a_quorum_ignores_the_own_clock():
+    with Cluster(2) as cluster, Site(cluster.start()) as site:
+        member, other = cluster.members
+        site.check(member)
+        archiver = site.archiver(member).start()
+        archiver.reach(1)
+        archiver.stop()
+        other.freeze()
+        until("the member has no leader", lambda: (status := member.status()) and not status.leader)
+        archiver.environment = wrong_clock("+400d")
+        archiver.start().wait("it sees that", lambda s: "quorum" in s["error"])
+        other.thaw()
+        cluster.wait_healthy()
+        archiver.reach(1, now_ms() + 2000)
+        expect("the backups", len(site.backups()), 1)
 
 
 def test_encryption_and_the_ca():
