@@ -63,6 +63,10 @@ static char *format_moment(const struct fetch *f, const struct backup *older)
 
     if (p->time_ms != 0) /* The plan's revision can be later. */
         return xasprintf("\"%s\"", moment_format(p->time_ms).text);
+    if (p->lease_index == UINT64_MAX && index != 0 &&
+        p->backup->time_ms > p->timeline->head.leases.until_ms &&
+        p->backup->revision == p->revision)
+        index = MAX(index, (uint64_t)f->manifest.raft_index);
     if (manifest_get(f->reader.store, older->name, &m, &ignored) == 0 &&
         index > (uint64_t)m.raft_index)
         return xasprintf("%" PRId64 "@%" PRIu64, p->revision, index);

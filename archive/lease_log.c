@@ -82,6 +82,31 @@ int lease_log_parse(struct bytes content, const struct timeline *t, const struct
     return 0;
 }
 
+static bool next_within(struct pb_reader *r, uint64_t after, uint64_t last,
+                        struct lease_change *ret)
+{
+    while (lease_log_next(r, ret))
+        if (ret->index > after)
+            return ret->index <= last;
+    return false;
+}
+
+bool lease_logs_agree(const struct lease_log logs[2], uint64_t after, uint64_t last)
+{
+    struct pb_reader first = pb_reader(logs[0].changes), second = pb_reader(logs[1].changes);
+    struct lease_change a, b;
+
+    for (size_t i = 0; i < 2; i++)
+        for (struct pb_reader r = pb_reader(logs[i].changes); lease_log_next(&r, &a);)
+            if (a.kind == LEASE_RECORD_BREAKS)
+                after = MAX(after, a.index);
+    while (next_within(&first, after, last, &a))
+        if (!next_within(&second, after, last, &b) || a.index != b.index || a.kind != b.kind ||
+            a.revision != b.revision || lease_change_digest(&a) != lease_change_digest(&b))
+            return false;
+    return !next_within(&second, after, last, &b);
+}
+
 void lease_set_fini(struct lease_set *s)
 {
     uint64_t id;

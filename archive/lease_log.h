@@ -26,6 +26,9 @@ void lease_log_make(const struct lease_log *log, const struct timeline_id *id,
 int lease_log_parse(struct bytes content, const struct timeline *t, const struct lease_object *o,
                     struct lease_log *ret, struct io_error *e);
 
+/* Whether both have the same changes in these entries, apart from those before a break's end. */
+bool lease_logs_agree(const struct lease_log logs[2], uint64_t after, uint64_t last);
+
 /* A zeroed one is empty. */
 struct lease_set {
     struct omap ttls;

@@ -148,7 +148,7 @@ static bool is_disowned(const struct walk *w, const struct lease_change *c)
         return false;
     if (p->lease_index != 0 && c->index > p->lease_index && c->revision < p->revision)
         return true;
-    return head->index != 0 && c->index > head->index &&
+    return head->index != 0 && c->index > MAX(head->index, p->lease_index) &&
            (c->revision < head->revision || c->latest_ms < head->until_ms - LAYOUT_TIME_ERROR_MS);
 }
 
@@ -199,27 +199,44 @@ static bool take_changes(struct walk *w, struct bytes changes)
     return true;
 }
 
+static void distrust(struct walk *w, const struct lease_object *o)
+{
+    io_fail(&w->bad, IO_CORRUPT, "%s disagrees with the backup or another log", o->name);
+    w->result->revision = w->plan->backup->revision;
+    w->result->refusal = STATUS_NOT_RESTORABLE;
+    w->is_cut = true;
+}
+
+static enum status open_log(const struct walk *w, const struct lease_object *o, struct download *d,
+                            struct lease_log *ret, struct io_error *e)
+{
+    struct bytes content;
+
+    replay_check_encryption(w->plan, d);
+    if (d->status != STATUS_OK) {
+        *e = d->error;
+        return d->status;
+    }
+    if (scratch_view(&d->file, &content, e) != 0)
+        return STATUS_FAILED;
+    if (lease_log_parse(content, w->plan->timeline, o, ret, e) != 0)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
+    return STATUS_OK;
+}
+
 static enum status take_download(struct walk *w, const struct lease_object *o, struct download *d,
                                  struct io_error *e)
 {
-    struct bytes content;
     struct lease_log log = {0};
+    enum status status = open_log(w, o, d, &log, e);
 
-    replay_check_encryption(w->plan, d);
-    if (d->status == STATUS_OK && scratch_view(&d->file, &content, e) != 0)
-        return STATUS_FAILED;
-    if (d->status == STATUS_OK && lease_log_parse(content, w->plan->timeline, o, &log, e) != 0)
-        d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
-    if (d->status != STATUS_OK) {
-        *e = w->bad = d->error;
-        w->result->refusal = d->status;
-        return d->status == STATUS_FAILED ? STATUS_FAILED : STATUS_OK;
+    if (status != STATUS_OK) {
+        w->bad = *e;
+        w->result->refusal = status;
+        return status == STATUS_FAILED ? STATUS_FAILED : STATUS_OK;
     }
-    if (!w->is_cut && !continues(w, &log)) {
-        io_fail(&w->bad, IO_CORRUPT, "%s disagrees with the backup or an earlier log", o->name);
-        w->result->revision = w->plan->backup->revision;
-        w->is_cut = true;
-    }
+    if (!w->is_cut && !continues(w, &log))
+        distrust(w, o);
     if (take_changes(w, log.changes) && !w->is_cut)
         advance(w, o->last);
     return STATUS_OK;
@@ -268,6 +285,48 @@ static enum status take_batch(struct walk *w, struct reader *reader, struct io_e
         scratch_fini(&list[i].file);
     }
     w->next += count;
+    return status;
+}
+
+/* Logs that overlap are of one history only if they agree. One that cannot be read says nothing. */
+static enum status compare_logs(struct walk *w, struct reader *reader,
+                                const struct lease_object *const pair[2], uint64_t after,
+                                struct io_error *e)
+{
+    struct download list[2] = {{.name = pair[0]->name, .file.dir = w->replay->events.dir},
+                               {.name = pair[1]->name, .file.dir = w->replay->events.dir}};
+    struct lease_log logs[2] = {0};
+    enum status status;
+
+    reader_download_all(reader, list, 2);
+    status = open_log(w, pair[0], &list[0], &logs[0], e);
+    if (status == STATUS_OK)
+        status = open_log(w, pair[1], &list[1], &logs[1], e);
+    if (status == STATUS_OK && !lease_logs_agree(logs, after, MIN(pair[0]->last, pair[1]->last)))
+        distrust(w, pair[1]);
+    scratch_fini(&list[0].file);
+    scratch_fini(&list[1].file);
+    return status == STATUS_FAILED ? STATUS_FAILED : STATUS_OK;
+}
+
+static enum status compare_overlaps(struct walk *w, struct reader *reader, uint64_t base_index,
+                                    struct io_error *e)
+{
+    const struct timeline *t = w->plan->timeline;
+    const struct lease_object *furthest = NULL;
+    enum status status = STATUS_OK;
+
+    for (size_t i = 0; status == STATUS_OK && i < t->lease_count && t->leases[i].after <= w->index;
+         i++) {
+        const struct lease_object *o = &t->leases[i];
+        uint64_t after = MAX(o->after, base_index);
+
+        if (furthest != NULL && after < MIN(furthest->last, o->last))
+            status =
+                compare_logs(w, reader, (const struct lease_object *[]){furthest, o}, after, e);
+        if (furthest == NULL || o->last > furthest->last)
+            furthest = o;
+    }
     return status;
 }
 
@@ -344,6 +403,8 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
         else
             w.next++;
     }
+    if (status == STATUS_OK && w.next > 0)
+        status = compare_overlaps(&w, reader, (uint64_t)base->raft_index, e);
     ret->record = classify(&w);
     return status;
 }

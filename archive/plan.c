@@ -94,8 +94,8 @@ static enum status refuse_moment(const struct timeline *t, const struct spans *a
     if (after == NULL && (missing == s->last || to->revision > missing))
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is after the end of timeline %s. The last restorable point is revision "
-                      "%" PRId64 ", as of %s: omit --to for that state, or use --to %" PRId64
-                      " for the leases that existed when it was made",
+                      "%" PRId64 ", as of %s: use --to %" PRId64
+                      ", or that time to include later changes of leases",
                       moment, t->id.text, s->last, moment_format(s->last_ms).text, s->last);
     return REFUSE(e, STATUS_NOT_RESTORABLE,
                   "%s is in a gap of timeline %s: no segment has revision %" PRId64

@@ -289,6 +289,15 @@ def test_a_log_of_a_history_that_was_rolled_back():
         last = [insist(put, client, "more") for _ in range(3)][-1]
         archiver.start().reach(last)
         expect("the leases", leases_at(site), {1: 700})
+        archiver.stop()
+        for _ in range(50):
+            put(client, "more")
+        grant(client, 2, 800)
+        settle(archiver.start())
+        expect("two logs of the same entries", "disagrees" in site.refusal())
+        expect("a moment before the second one's first change", "disagrees" in site.refusal(last + 10))
+        back_up(archiver)
+        expect("after a backup", leases_at(site), {1: 700, 2: 800})
 
 
 def test_a_time_while_the_archive_was_off():
