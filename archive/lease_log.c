@@ -9,7 +9,7 @@
 #define MAGIC BYTES_LIT("conclave leases 1\n")
 
 enum { CRC_BYTES = 4 };
-enum { CHANGE = 1, NAME, DIGEST };
+enum { CHANGE = 1, NAME, DIGEST, IS_SUPPLIED };
 
 void lease_log_put(struct buf *changes, const struct lease_change *c)
 {
@@ -52,6 +52,7 @@ void lease_log_make(const struct lease_log *log, const struct timeline_id *id,
     buf_append_bytes(out, log->changes);
     pb_put_bytes(out, NAME, bytes_str(name_of_leases(id, o, "").text));
     pb_put_u64(out, DIGEST, log->digest);
+    pb_put_bool(out, IS_SUPPLIED, log->is_supplied);
     wire_store_be32(crc, crc32c(0, out->data, out->len));
     buf_append(out, crc, sizeof(crc));
 }
@@ -78,7 +79,7 @@ int lease_log_parse(struct bytes content, const struct timeline *t, const struct
             return io_fail(e, IO_CORRUPT, "its changes are out of order");
     if (r.bad || index > o->last)
         return io_fail(e, IO_CORRUPT, "it is malformed");
-    *ret = (struct lease_log){body, pb_find_u64(body, DIGEST)};
+    *ret = (struct lease_log){body, pb_find_u64(body, DIGEST), pb_find_u64(body, IS_SUPPLIED) != 0};
     return 0;
 }
 

@@ -17,7 +17,8 @@ enum lease_log_flaw lease_log_find_flaw(struct bytes changes); /* the worst */
 
 struct lease_log {
     struct bytes changes;
-    uint64_t digest; /* of the leases after them */
+    uint64_t digest;  /* of the leases after them */
+    bool is_supplied; /* The head has asked for it, so it is of the head's history. */
 };
 
 void lease_log_make(const struct lease_log *log, const struct timeline_id *id,

@@ -288,6 +288,20 @@ static enum status take_batch(struct walk *w, struct reader *reader, struct io_e
     return status;
 }
 
+/* Whether the moment lies in a break of one log, which another fills that may be of a lost history. The
+ * break of a first list has no time, and covers all earlier logs. */
+static bool fills_unasked(const struct walk *w, const struct lease_log *broken,
+                          const struct lease_log *other)
+{
+    struct lease_change c;
+
+    for (struct pb_reader r = pb_reader(broken->changes); lease_log_next(&r, &c);)
+        if (c.kind == LEASE_RECORD_BREAKS && c.earliest_ms != 0 && c.index > w->index &&
+            !is_past(w, c.revision, w->index))
+            return !other->is_supplied && lease_log_find_flaw(other->changes) != LEASE_LOG_BROKEN;
+    return false;
+}
+
 /* Logs that overlap are of one history only if they agree. One that cannot be read says nothing. */
 static enum status compare_logs(struct walk *w, struct reader *reader,
                                 const struct lease_object *const pair[2], uint64_t after,
@@ -302,7 +316,9 @@ static enum status compare_logs(struct walk *w, struct reader *reader,
     status = open_log(w, pair[0], &list[0], &logs[0], e);
     if (status == STATUS_OK)
         status = open_log(w, pair[1], &list[1], &logs[1], e);
-    if (status == STATUS_OK && !lease_logs_agree(logs, after, MIN(pair[0]->last, pair[1]->last)))
+    if (status == STATUS_OK &&
+        (!lease_logs_agree(logs, after, MIN(pair[0]->last, pair[1]->last)) ||
+         fills_unasked(w, &logs[0], &logs[1]) || fills_unasked(w, &logs[1], &logs[0])))
         distrust(w, pair[1]);
     scratch_fini(&list[0].file);
     scratch_fini(&list[1].file);

@@ -274,13 +274,14 @@ static int stand_by(struct uploader *u, struct site *s, struct io_error *e)
 
 /* ---- lease logs ---- */
 
-static int store_leases(struct site *s, struct lease_feed_state *l, struct io_error *e)
+static int store_leases(struct site *s, struct lease_feed_state *l, bool is_supplied,
+                        struct io_error *e)
 {
     CLEANUP(buf_fini) struct buf content = BUF_INIT;
 
     l->object.wal = s->wal;
-    lease_log_make(&(struct lease_log){l->changes, l->cursor.digest}, &s->timeline.id, &l->object,
-                   &content);
+    lease_log_make(&(struct lease_log){l->changes, l->cursor.digest, is_supplied}, &s->timeline.id,
+                   &l->object, &content);
     return perform(put_leases, &(struct errand){.site = s,
                                                 .leases = &l->object,
                                                 .content = buf_bytes(&content),
@@ -295,7 +296,7 @@ static int upload_leases(struct uploader *u, struct site *s, struct io_error *e)
     struct head *head = &s->timeline.head;
 
     if (l.changes.len > 0) {
-        if (store_leases(s, &l, e) != 0)
+        if (store_leases(s, &l, false, e) != 0)
             return -1;
         lease_feed_release(feed_leases(u->feed), &l);
         u->is_unpublished = true;
@@ -327,7 +328,7 @@ static int upload_wanted(struct site *s, struct io_error *e)
     l.object.last = l.read_index;
     if (r == 0 && l.object.last > l.object.after &&
         lease_log_find_flaw(l.changes) != LEASE_LOG_BROKEN)
-        r = store_leases(s, &l, e);
+        r = store_leases(s, &l, true, e);
     lease_feed_free(feed);
     return r;
 }

@@ -273,7 +273,8 @@ def test_a_rollback_that_ends_with_the_same_leases():
         expect("the newest state", leases_at(site), {})
 
 
-def test_a_log_of_a_history_that_was_rolled_back():
+@options(cases={"overlap": 0, "break": SAVED_MAX // 2 + 100}, timeout_s=300)
+def test_a_log_of_a_history_that_was_rolled_back(case):
     with Bucket() as bucket, running(bucket) as (site, archiver, client):
         grant(client, 1, 700)
         archiver.reach(put(client, "lock", lease=1))
@@ -293,8 +294,14 @@ def test_a_log_of_a_history_that_was_rolled_back():
         for _ in range(50):
             put(client, "more")
         grant(client, 2, 800)
+        with ThreadPoolExecutor(32) as pool:
+            list(pool.map(lambda _: revoke(client, client.grant(600)), range(case)))
+        restart(archiver.member)
         settle(archiver.start())
-        expect("two logs of the same entries", "disagrees" in site.refusal())
+        if case:
+            expect("the list after the break", leases_at(site), {1: 700, 2: 800})
+        else:
+            expect("two logs of the same entries", "disagrees" in site.refusal())
         expect("a moment before the second one's first change", "disagrees" in site.refusal(last + 10))
         back_up(archiver)
         expect("after a backup", leases_at(site), {1: 700, 2: 800})
