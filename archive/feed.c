@@ -538,7 +538,8 @@ static int cover_by_leases(struct feed *f, struct io_error *e)
 
     if (leases.cursor.revision >= s->last)
         return 0;
-    io_fail(e, IO_TRANSIENT, "the member has not told the leases of revision %" PRId64, s->first);
+    io_fail(e, IO_TRANSIENT, "the member has not reported the leases of revision %" PRId64,
+            s->first);
     if (leases.is_running && lease_feed_sync(f->leases, e) == 0)
         leases = lease_feed_state(f->leases);
     if (leases.cursor.revision < s->first)

@@ -9,6 +9,7 @@
 
 #include <stdlib.h>
 #include "archive/lease_log.h"
+#include "archive/lease_set.h"
 #include "archive/segment.h"
 #include "lib/api/grpc_code.h"
 #include "lib/etcd/fields.h"
@@ -25,7 +26,7 @@ enum {
 /* What a response says of the member. */
 struct page {
     struct lease_cursor end;
-    int64_t revision, now_ms;
+    int64_t now_ms;
     struct lease_change start;
     uint64_t start_sequence;
 };
@@ -188,12 +189,13 @@ static struct page page_of(struct bytes m)
 {
     struct bytes header = pb_find_bytes(m, PB_LEASES_RESPONSE__HEADER);
     struct pb_reader r = pb_reader(m);
-    struct page p = {.end = {.index = pb_find_u64(m, PB_LEASES_RESPONSE__INDEX),
-                             .sequence = pb_find_u64(m, PB_LEASES_RESPONSE__SEQUENCE),
-                             .digest = pb_find_u64(m, PB_LEASES_RESPONSE__DIGEST)},
-                     .revision = (int64_t)pb_find_u64(header, PB_RESPONSE_HEADER__REVISION),
-                     .now_ms = (int64_t)pb_find_u64(m, PB_LEASES_RESPONSE__NOW_MS),
-                     .start_sequence = pb_find_u64(m, PB_LEASES_RESPONSE__START_SEQUENCE)};
+    struct page p = {
+        .end = {.index = pb_find_u64(m, PB_LEASES_RESPONSE__INDEX),
+                .sequence = pb_find_u64(m, PB_LEASES_RESPONSE__SEQUENCE),
+                .digest = pb_find_u64(m, PB_LEASES_RESPONSE__DIGEST),
+                .revision = (int64_t)pb_find_u64(header, PB_RESPONSE_HEADER__REVISION)},
+        .now_ms = (int64_t)pb_find_u64(m, PB_LEASES_RESPONSE__NOW_MS),
+        .start_sequence = pb_find_u64(m, PB_LEASES_RESPONSE__START_SEQUENCE)};
 
     lease_change_next(&r, PB_LEASES_RESPONSE__START, &p.start);
     return p;
@@ -217,13 +219,13 @@ static void on_page(void *user, struct bytes message)
         if (!adds_up(f, p.end.digest)) {
             begin_list(f, (struct lease_change){.kind = LEASE_RECORD_BEGINS,
                                                 .index = p.end.index,
-                                                .revision = p.revision,
+                                                .revision = p.end.revision,
                                                 .latest_ms = member_now_ms(f->member)});
             return;
         }
         commit(f, &p);
     }
-    f->cursor.revision = MAX(f->cursor.revision, p.revision);
+    f->cursor.revision = MAX(f->cursor.revision, p.end.revision);
     f->has_no_journal = false;
     r->is_over = true;
 }

@@ -2,9 +2,8 @@
 #include "archive/lease_log.h"
 
 #include <assert.h>
-#include <stdlib.h>
+#include "archive/segment.h"
 #include "lib/util/crc32c.h"
-#include "lib/util/xmalloc.h"
 
 #define MAGIC BYTES_LIT("conclave leases 1\n")
 
@@ -65,12 +64,8 @@ int lease_log_parse(struct bytes content, const struct timeline *t, const struct
     struct pb_reader r;
     struct bytes body;
 
-    if (!bytes_has_prefix(content, MAGIC) || content.len < MAGIC.len + CRC_BYTES)
-        return io_fail(e, IO_CORRUPT, "it is not a lease log");
-    content.len -= CRC_BYTES;
-    if (crc32c(0, content.data, content.len) != wire_load_be32(content.data + content.len))
-        return io_fail(e, IO_CORRUPT, "checksum mismatch");
-    body = bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
+    if (segment_unframe(content, MAGIC, "lease log", &body, e) != 0)
+        return -1;
     if (!bytes_eq(pb_find_bytes(body, NAME), bytes_str(name_of_leases(&t->id, o, "").text)) ||
         (t->wal_count > 0 && !timeline_has_wal(t, o->wal)))
         return io_fail(e, IO_CORRUPT, "it was renamed, or belongs to another cluster");
@@ -106,51 +101,4 @@ bool lease_logs_agree(const struct lease_log logs[2], uint64_t after, uint64_t l
             a.revision != b.revision || lease_change_digest(&a) != lease_change_digest(&b))
             return false;
     return !next_within(&second, after, last, &b);
-}
-
-void lease_set_fini(struct lease_set *s)
-{
-    uint64_t id;
-    void *ttl;
-
-    for (struct omap_iter it = lease_set_iter(s); omap_next(&it, &id, &ttl);)
-        free(ttl);
-    omap_fini(&s->ttls);
-    *s = (struct lease_set){0};
-}
-
-void lease_set_put(struct lease_set *s, int64_t id, int64_t ttl)
-{
-    CLEANUP(freep) int64_t *old = omap_remove(&s->ttls, (uint64_t)id);
-
-    if (old != NULL)
-        s->digest -= lease_digest(id, *old);
-    if (ttl != 0) {
-        omap_add(&s->ttls, (uint64_t)id, xmemdup(&ttl, sizeof(ttl)));
-        s->digest += lease_digest(id, ttl);
-    }
-}
-
-int64_t lease_set_get(const struct lease_set *s, int64_t id)
-{
-    const int64_t *ttl = omap_get(&s->ttls, (uint64_t)id);
-
-    return ttl != NULL ? *ttl : 0;
-}
-
-struct omap_iter lease_set_iter(const struct lease_set *s)
-{
-    return omap_seek(&s->ttls, 0);
-}
-
-bool lease_set_next(struct omap_iter *it, int64_t *ret_id, int64_t *ret_ttl)
-{
-    uint64_t id;
-    void *ttl;
-
-    if (!omap_next(it, &id, &ttl))
-        return false;
-    *ret_id = (int64_t)id;
-    *ret_ttl = *(const int64_t *)ttl;
-    return true;
 }

@@ -6,6 +6,7 @@
 #include "archive/lease_replay.h"
 
 #include <inttypes.h>
+#include "archive/lease_log.h"
 #include "lib/etcd/fields.h"
 #include "stored/kv/etcd_buckets.h"
 
@@ -211,17 +212,11 @@ static enum status open_log(const struct walk *w, const struct lease_object *o, 
                             struct lease_log *ret, struct io_error *e)
 {
     struct bytes content;
+    enum status status = replay_view(w->plan, d, &content, e);
 
-    replay_check_encryption(w->plan, d);
-    if (d->status != STATUS_OK) {
-        *e = d->error;
-        return d->status;
-    }
-    if (scratch_view(&d->file, &content, e) != 0)
-        return STATUS_FAILED;
-    if (lease_log_parse(content, w->plan->timeline, o, ret, e) != 0)
+    if (status == STATUS_OK && lease_log_parse(content, w->plan->timeline, o, ret, e) != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
-    return STATUS_OK;
+    return status;
 }
 
 static enum status take_download(struct walk *w, const struct lease_object *o, struct download *d,

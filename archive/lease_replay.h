@@ -3,7 +3,7 @@
 #define CONCLAVE_ARCHIVE_LEASE_REPLAY_H
 
 #include "archive/base.h"
-#include "archive/lease_log.h"
+#include "archive/lease_set.h"
 #include "archive/replay.h"
 
 enum lease_record {

@@ -103,7 +103,7 @@ static enum status take_segment(struct progress *p, const struct segment_object 
 }
 
 /* Anybody who can write to the location could have made an object that is in the clear. */
-void replay_check_encryption(const struct plan *plan, struct download *d)
+static void check_encryption(const struct plan *plan, struct download *d)
 {
     const struct timeline *t = plan->timeline;
 
@@ -121,30 +121,45 @@ void replay_check_encryption(const struct plan *plan, struct download *d)
                        d->name);
 }
 
+enum status replay_view(const struct plan *plan, struct download *d, struct bytes *ret,
+                        struct io_error *e)
+{
+    check_encryption(plan, d);
+    if (d->status != STATUS_OK) {
+        *e = d->error;
+        return d->status;
+    }
+    return scratch_view(&d->file, ret, e) == 0 ? STATUS_OK : STATUS_FAILED;
+}
+
+static enum status open_segment(const struct plan *plan, const struct segment_object *object,
+                                struct download *d, struct segment *ret, struct io_error *e)
+{
+    struct bytes content;
+    enum status status = replay_view(plan, d, &content, e);
+
+    if (status == STATUS_OK && segment_parse(content, plan->timeline, object, ret, e) != 0)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", object->name, e->text);
+    return status;
+}
+
 /* Only notes a bad segment, since a later one may have its revisions. */
 static enum status take_download(struct progress *p, const struct segment_object *object,
                                  struct download *d, struct io_error *e)
 {
     CLEANUP(segment_fini) struct segment s = {0};
-    struct bytes content;
+    enum status status;
 
     if (object->first > MIN(p->replay->revision + 1, p->goal))
         return STATUS_OK;
-    replay_check_encryption(p->plan, d);
-    if (d->status == STATUS_OK) {
-        if (scratch_view(&d->file, &content, e) != 0)
-            return STATUS_FAILED;
-        if (segment_parse(content, p->plan->timeline, object, &s, e) == 0)
-            return take_segment(p, object, &s, e);
-        d->status = REFUSE(&d->error, STATUS_NOT_RESTORABLE, "%s: %s", object->name, e->text);
-    }
-    if (d->status != STATUS_NOT_RESTORABLE) {
-        *e = d->error;
-        return d->status;
-    }
+    status = open_segment(p->plan, object, d, &s, e);
+    if (status == STATUS_OK)
+        return take_segment(p, object, &s, e);
+    if (status != STATUS_NOT_RESTORABLE)
+        return status;
     if (p->bad.code != IO_OK)
         fprintf(stderr, "Warning: %s\n", p->bad.text);
-    p->bad = d->error;
+    p->bad = *e;
     return STATUS_OK;
 }
 

@@ -19,7 +19,8 @@ struct replay {
 enum status replay_collect(struct reader *r, const struct plan *plan, struct replay *ret,
                            struct io_error *e);
 void replay_fini(struct replay *p); /* also after a failure */
-/* Marks a download as not restorable if it should have been encrypted. */
-void replay_check_encryption(const struct plan *plan, struct download *d);
+/* The content of a download, unless that has failed or should have been encrypted. */
+enum status replay_view(const struct plan *plan, struct download *d, struct bytes *ret,
+                        struct io_error *e);
 
 #endif

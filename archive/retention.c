@@ -7,13 +7,12 @@
 #include "archive/retention.h"
 
 /* Returns 1 if the object has the size that was verified, 0 if not, or -1. */
-static int is_intact(struct store *store, const struct backup *b, struct io_error *e)
+static int is_intact(struct store *store, const struct backup *b, struct manifest *ret,
+                     struct io_error *e)
 {
-    struct manifest m;
-
-    if (manifest_get(store, b->name, &m, e) != 0)
+    if (manifest_get(store, b->name, ret, e) != 0)
         return e->code == IO_CORRUPT || e->code == IO_NOT_FOUND ? 0 : -1;
-    return b->bytes > 0 && m.packed.bytes == b->bytes;
+    return b->bytes > 0 && ret->packed.bytes == b->bytes;
 }
 
 static int remove_backup(struct store *store, const struct backup *b, struct io_error *e)
@@ -23,17 +22,14 @@ static int remove_backup(struct store *store, const struct backup *b, struct io_
                : -1;
 }
 
-static int remove_leases(struct store *store, struct timeline *t, const struct backup *oldest,
+static int remove_leases(struct store *store, struct timeline *t, int64_t raft_index,
                          struct io_error *e)
 {
-    struct manifest m;
-
-    if (manifest_get(store, oldest->name, &m, e) != 0 ||
-        timeline_load_leases(store, t, m.raft_index, e) != 0)
+    if (timeline_load_leases(store, t, raft_index, e) != 0)
         return -1;
     for (size_t i = 0; i < t->lease_count; i++)
         if ((t->fence.revision == 0 || t->leases[i].revision > t->fence.revision) &&
-            t->leases[i].last <= (uint64_t)m.raft_index &&
+            t->leases[i].last <= (uint64_t)raft_index &&
             store_delete(store, t->leases[i].name, e) != 0)
             return -1;
     return 0;
@@ -56,7 +52,7 @@ static int remove_before(struct store *store, struct timeline *t, const struct b
         if (t->segments[i].last > t->fence.revision && t->segments[i].last <= oldest->revision &&
             store_delete(store, t->segments[i].name, e) != 0)
             return -1;
-    return remove_leases(store, t, oldest, e);
+    return 0;
 }
 
 /* Whether the segments up to a backup lead on to the next one, so that it begins no chain. */
@@ -96,6 +92,7 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
                     struct io_error *e)
 {
     CLEANUP(timeline_fini) struct timeline t = {.id = *id};
+    struct manifest m = {0};
     int64_t counted = 0;
     size_t oldest;
 
@@ -103,14 +100,16 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
         return -1;
     for (oldest = t.backup_count; oldest > 0 && counted < keep;) {
         const struct backup *b = &t.backups[--oldest];
-        int intact =
-            b->reason == REASON_SCHEDULE && b->number > t.fence.number ? is_intact(store, b, e) : 0;
+        int intact = b->reason == REASON_SCHEDULE && b->number > t.fence.number
+                         ? is_intact(store, b, &m, e)
+                         : 0;
 
         if (intact < 0)
             return -1;
         counted += intact;
     }
-    if (counted == keep && remove_before(store, &t, &t.backups[oldest], e) != 0)
+    if (counted == keep && (remove_before(store, &t, &t.backups[oldest], e) != 0 ||
+                            remove_leases(store, &t, m.raft_index, e) != 0))
         return -1;
     for (size_t i = 0; (int64_t)(t.authority_count - i) > keep; i++)
         if (store_delete(store, t.authorities[i].name, e) != 0)

@@ -172,22 +172,30 @@ static bool parse_lists(struct pb_reader r, const struct segment_object *s, stru
     return !r.bad && marked == s->last;
 }
 
+int segment_unframe(struct bytes content, struct bytes magic, const char *kind, struct bytes *ret,
+                    struct io_error *e)
+{
+    if (!bytes_has_prefix(content, magic) || content.len < magic.len + CRC_BYTES)
+        return io_fail(e, IO_CORRUPT, "it is not a %s", kind);
+    content.len -= CRC_BYTES;
+    if (crc32c(0, content.data, content.len) != wire_load_be32(content.data + content.len))
+        return io_fail(e, IO_CORRUPT, "checksum mismatch");
+    *ret = bytes_of(content.data + magic.len, content.len - magic.len);
+    return 0;
+}
+
 int segment_parse(struct bytes content, const struct timeline *t, const struct segment_object *s,
                   struct segment *ret, struct io_error *e)
 {
-    struct bytes body, event, rest;
+    struct bytes body = {0}, event, rest;
     struct change c;
     struct pb_reader r;
     int64_t revision = s->first - 1;
     uint64_t wal;
 
     *ret = (struct segment){0};
-    if (!bytes_has_prefix(content, MAGIC) || content.len < MAGIC.len + CRC_BYTES)
-        return io_fail(e, IO_CORRUPT, "it is not a segment");
-    content.len -= CRC_BYTES;
-    if (crc32c(0, content.data, content.len) != wire_load_be32(content.data + content.len))
-        return io_fail(e, IO_CORRUPT, "checksum mismatch");
-    body = bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
+    if (segment_unframe(content, MAGIC, "segment", &body, e) != 0)
+        return -1;
     if (!bytes_eq(pb_find_bytes(body, TIMELINE), bytes_str(t->id.text)))
         return io_fail(e, IO_CORRUPT, "it belongs to another cluster or timeline");
     r = pb_reader(body);

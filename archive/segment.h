@@ -46,6 +46,10 @@ void segment_put_lease_index(struct buf *out, uint64_t index);
 int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
                 const struct segment_object *s, int64_t compact_revision, struct io_error *e);
 
+/* Checks the first line and the CRC of a segment or lease log, and finds the message between them. */
+int segment_unframe(struct bytes content, struct bytes magic, const char *kind, struct bytes *ret,
+                    struct io_error *e);
+
 struct segment {
     struct bytes events; /* for segment_next_event */
     struct time_mark *marks;

@@ -19,9 +19,8 @@ enum {
 struct errand {
     struct site *site;
     struct head head;
-    const struct sealed *segment;
-    const struct lease_object *leases;
-    struct bytes content; /* of that */
+    struct name name;
+    struct bytes content;
     bool is_found;
     int result;
     struct io_error *error;
@@ -41,36 +40,37 @@ static void put_head(void *arg)
     x->result = head_put(x->site->store, &x->site->timeline.id, &x->head, x->error);
 }
 
-static void put_segment(void *arg)
+static void put_object(void *arg)
 {
     struct errand *x = arg;
-    struct name name =
-        name_of_segment(&x->site->timeline.id, &x->segment->object, pack_suffix(&x->site->packing));
 
-    x->result = site_upload(x->site, name.text, x->segment->content, NULL, x->error);
+    x->result = site_upload(x->site, x->name.text, x->content, NULL, x->error);
 }
 
-static void put_leases(void *arg)
+static void find_object(void *arg)
 {
     struct errand *x = arg;
-    struct name name =
-        name_of_leases(&x->site->timeline.id, x->leases, pack_suffix(&x->site->packing));
 
-    x->result = site_upload(x->site, name.text, x->content, NULL, x->error);
-}
-
-static void find_segment(void *arg)
-{
-    struct errand *x = arg;
-    struct name name = name_of_segment(&x->site->timeline.id, &x->segment->object, "");
-
-    x->result = store_lists_any(x->site->store, name.text, &x->is_found, x->error);
+    x->result = store_lists_any(x->site->store, x->name.text, &x->is_found, x->error);
 }
 
 static int perform(void (*run)(void *arg), struct errand *x)
 {
     member_await(&x->site->member, run, x);
     return x->result;
+}
+
+static int store_object(struct site *s, struct name name, struct bytes content, struct io_error *e)
+{
+    return perform(put_object,
+                   &(struct errand){.site = s, .name = name, .content = content, .error = e});
+}
+
+static int store_segment(struct site *s, const struct sealed *sealed, struct io_error *e)
+{
+    return store_object(s,
+                        name_of_segment(&s->timeline.id, &sealed->object, pack_suffix(&s->packing)),
+                        sealed->content, e);
 }
 
 void uploader_fini(struct uploader *u)
@@ -83,9 +83,10 @@ void uploader_fini(struct uploader *u)
  * that loses segments too, which have to be uploaded again. */
 static int check_published(struct uploader *u, struct site *s, struct io_error *e)
 {
-    struct errand x = {.site = s, .segment = &(struct sealed){.object = u->published}, .error = e};
+    struct errand x = {
+        .site = s, .name = name_of_segment(&s->timeline.id, &u->published, ""), .error = e};
 
-    if (perform(find_segment, &x) != 0)
+    if (perform(find_object, &x) != 0)
         return -1;
     if (!x.is_found) {
         log_to_stderr(LOG_LEVEL_WARN, "the location's archive has gone back from revision %" PRId64,
@@ -282,10 +283,8 @@ static int store_leases(struct site *s, struct lease_feed_state *l, bool is_supp
     l->object.wal = s->wal;
     lease_log_make(&(struct lease_log){l->changes, l->cursor.digest, is_supplied}, &s->timeline.id,
                    &l->object, &content);
-    return perform(put_leases, &(struct errand){.site = s,
-                                                .leases = &l->object,
-                                                .content = buf_bytes(&content),
-                                                .error = e});
+    return store_object(s, name_of_leases(&s->timeline.id, &l->object, pack_suffix(&s->packing)),
+                        buf_bytes(&content), e);
 }
 
 /* Precedes every segment, and every head that claims a later time. */
@@ -369,8 +368,7 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     }
     sealed = feed_sealed(u->feed);
     is_last = sealed->is_last;
-    if (upload_leases(u, s, e) != 0 ||
-        perform(put_segment, &(struct errand){.site = s, .segment = sealed, .error = e}) != 0)
+    if (upload_leases(u, s, e) != 0 || store_segment(s, sealed, e) != 0)
         return -1;
     head->revision = sealed->object.last;
     head->until_ms = sealed->object.until_ms;
@@ -399,8 +397,7 @@ static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct i
 
     segment_begin(&file.pending);
     if (segment_end(&file, &s->timeline.id, s->wal, &empty.object, 0, e) != 0 ||
-        scratch_view(&file, &empty.content, e) != 0 ||
-        perform(put_segment, &(struct errand){.site = s, .segment = &empty, .error = e}) != 0)
+        scratch_view(&file, &empty.content, e) != 0 || store_segment(s, &empty, e) != 0)
         return -1;
     log_to_stderr(LOG_LEVEL_WARN,
                   "the archive has a gap: revisions %" PRId64 " to %" PRId64
