@@ -47,17 +47,18 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
     if (base_open(content, &base, e) != 0 || timeline_load_backups(s->store, &s->timeline, e) != 0)
         return -1;
     authority = timeline_newest_authority(&s->timeline);
-    m = (struct manifest){.auth_revision = base.auth_revision,
-                          .auth_enabled = base.auth_enabled,
-                          .authority_version = authority != NULL ? authority->version : 0,
-                          .recipients = site_recipients_digest(s),
-                          .raft_index = base.raft_index,
-                          .raft_term = base.raft_term,
-                          .processes = s->member.seen.processes,
-                          .unversioned =
-                              base_unversioned_digest(&base, s->settings.recipient_count > 0),
-                          .tail = base.tail,
-                          .made_ms = member_time_of(&s->member, base.revision)};
+    m = (struct manifest){
+        .auth_revision = base.auth_revision,
+        .auth_enabled = base.auth_enabled,
+        .authority_version = authority != NULL ? authority->version : 0,
+        .recipients = site_recipients_digest(s),
+        .raft_index = base.raft_index,
+        .raft_term = base.raft_term,
+        .lease_index = MAX(s->member.seen.lease_index, s->member.seen.journal_start),
+        .processes = s->member.seen.processes,
+        .unversioned = base_unversioned_digest(&base, s->settings.recipient_count > 0),
+        .tail = base.tail,
+        .made_ms = member_time_of(&s->member, base.revision)};
     b->revision = base.revision;
     limit_time(&s->member, b);
     b->number = s->timeline.fence.number + 1;

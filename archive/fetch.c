@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "archive/lease_infer.h"
 #include "archive/rebuild.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
@@ -21,7 +22,7 @@ struct fetch {
     struct base base;
     struct replay replay;
     struct lease_replay leases;
-    struct rebuild_guesses guesses;
+    struct lease_guesses guesses;
 };
 
 static enum status read_backup(struct fetch *f, const char *name, struct io_error *e)
@@ -115,6 +116,30 @@ static bool parse_pinned(const char *text, struct moment *ret, uint64_t *ret_ind
            text[end] == '\0' && ret->revision > 0;
 }
 
+static enum status find_leases(struct fetch *f, struct io_error *e)
+{
+    enum status status = lease_replay_collect(&f->reader, &f->plan, &f->base, &f->manifest,
+                                              &f->replay, &f->leases, e);
+
+    if (status != STATUS_OK || f->leases.record == LEASES_EXACT)
+        return status;
+    if (f->leases.record == LEASES_MISSING && !f->args->guesses_leases)
+        return REFUSE(e, f->leases.refusal, "%s" OR_GUESS, f->leases.why.text);
+    if (f->leases.revision == f->replay.revision)
+        return STATUS_OK;
+    if (replay_read_on(&f->reader, &f->plan, &f->replay, e) != STATUS_OK ||
+        lease_infer(&f->base, &f->replay, &f->leases, &f->guesses, e) != 0)
+        return STATUS_FAILED;
+    if (f->guesses.count > 0 && !f->args->guesses_leases)
+        return REFUSE(
+            e, STATUS_NOT_RESTORABLE,
+            "the archive lacks the TTLs of %zu leases that have keys in revision %" PRId64
+            ", such as %016" PRIx64 ". Release 0.3.0 has recorded none, or perhaps that of "
+            "another lease with the same ID. Use a moment before or after those keys" OR_GUESS,
+            f->guesses.count, f->replay.revision, (uint64_t)f->guesses.example_id);
+    return STATUS_OK;
+}
+
 static enum status collect(struct fetch *f, struct io_error *e)
 {
     const struct arguments *a = f->args;
@@ -147,12 +172,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
                       " had been made by %s, and later ones may have been too: the archive "
                       "knows only when it received them. Give --to a revision instead",
                       f->replay.revision, moment_format(f->plan.time_ms).text);
-    if (status == STATUS_OK)
-        status = lease_replay_collect(&f->reader, &f->plan, &f->base, f->manifest.took_ms,
-                                      &f->replay, &f->leases, e);
-    if (status == STATUS_OK && f->leases.record == LEASES_MISSING && !a->guesses_leases)
-        return REFUSE(e, f->leases.refusal, "%s" OR_GUESS, f->leases.why.text);
-    return status;
+    return status == STATUS_OK ? find_leases(f, e) : status;
 }
 
 /* A restore undoes later changes of users, so it can give back access that was revoked. */
@@ -189,20 +209,20 @@ static void warn_of_later_users(const struct fetch *f)
 static void warn_of_leases(const struct fetch *f)
 {
     if (f->leases.record != LEASES_EXACT)
-        fprintf(stderr,
-                "Warning: the archive has no grants and revocations after revision %" PRId64
-                "%s. If you restore a cluster from it, leases without keys may differ, "
-                "and so may the TTLs of IDs that were granted again.\n",
-                f->leases.revision,
-                f->leases.record == LEASES_UNRECORDED
-                    ? ", because it was off or written by release 0.3.0"
-                    : "");
+        fprintf(
+            stderr,
+            "Warning: %s. If you restore a cluster from it, leases without keys may differ: they are "
+            "those of revision %" PRId64 ", unless their last key was deleted later.\n",
+            f->leases.record == LEASES_UNRECORDED
+                ? "release 0.3.0 has archived no grants or revocations"
+                : "the archive lacks grants or revocations before this moment",
+            f->leases.revision);
     if (f->guesses.count > 0)
         fprintf(
             stderr,
-            "Warning: %zu leases may have ended before the archive had read their TTL, and get %d s, "
-            "or the longest TTL that their ID may have had.\n",
-            f->guesses.count, REBUILD_TTL_UNKNOWN_S);
+            "Warning: the TTLs of %zu leases with keys are guessed. Each gets the longest TTL that was "
+            "recorded for its ID, or %d s if there is none.\n",
+            f->guesses.count, LEASE_INFER_UNKNOWN_TTL_S);
 }
 
 static void explain(const struct fetch *f)
@@ -253,14 +273,8 @@ static enum status fetch(struct fetch *f, struct io_error *e)
 
     if (status != STATUS_OK)
         return status;
-    if (is_rebuilt &&
-        rebuild_write(&f->base, &f->replay, &f->leases, &f->rebuilt, &f->guesses, e) != 0)
+    if (is_rebuilt && rebuild_write(&f->base, &f->replay, &f->leases.set, &f->rebuilt, e) != 0)
         return STATUS_FAILED;
-    if (f->guesses.unfounded_count > 0 && !f->args->guesses_leases)
-        return REFUSE(e, STATUS_NOT_RESTORABLE,
-                      "the archive lacks the TTLs of %zu leases that have keys in revision %" PRId64
-                      ". Use a moment before or after those keys" OR_GUESS,
-                      f->guesses.unfounded_count, f->replay.revision);
     if ((scratch_size(&f->authority) > 0 &&
          scratch_save(&f->authority, f->args->authority_output, e) != 0) ||
         scratch_save(is_rebuilt ? &f->rebuilt : &f->backup, f->args->output, e) != 0)

@@ -481,6 +481,7 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
                              .authority_version = field_number(o, "authority"),
                              .raft_index = field_number(o, "raft_index"),
                              .raft_term = field_number(o, "raft_term"),
+                             .lease_index = (uint64_t)field_number(o, "lease_index"),
                              .took_ms = field_number(o, "took_ms"),
                              .recipients = field_hex(o, "recipients"),
                              .unversioned = field_hex(o, "unversioned"),
@@ -507,13 +508,13 @@ int manifest_put(struct store *store, const char *backup_name, const struct mani
         snprintf(hex + 2 * i, 3, "%02x", m->packed.sha256[i]);
     return layout_put_json(
         store, name_of_manifest(backup_name).text,
-        json_pack("{ss sI ss sI sb sI sI ss sI sI sI sI so ss}", "name", backup_name, "bytes",
+        json_pack("{ss sI ss sI sb sI sI ss sI sI sI sI so ss sI}", "name", backup_name, "bytes",
                   (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
                   (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled, "authority",
                   (json_int_t)m->authority_version, "took_ms", (json_int_t)m->took_ms, "recipients",
                   NAME("%" PRIx64, m->recipients).text, "tail", (json_int_t)m->tail, "made_ms",
                   (json_int_t)m->made_ms, "raft_index", (json_int_t)m->raft_index, "raft_term",
                   (json_int_t)m->raft_term, "processes", processes, "unversioned",
-                  NAME("%" PRIx64, m->unversioned).text),
+                  NAME("%" PRIx64, m->unversioned).text, "lease_index", (json_int_t)m->lease_index),
         e);
 }

@@ -183,6 +183,7 @@ struct manifest {
     uint32_t tail;                 /* as in a head */
     int64_t made_ms;               /* likewise */
     int64_t raft_index, raft_term; /* of the last entry in the backup; 0: unknown */
+    uint64_t lease_index;          /* Up to its time, no later entry changed a lease; 0: unknown. */
     struct processes processes;    /* that ran when it was made; none up to 0.3.0 */
     uint64_t unversioned;          /* base_unversioned_digest */
 };

@@ -54,7 +54,6 @@ struct lease_feed {
     struct grpc_rpc *call;
     int64_t asked_ms;
     struct loop_timer *timer;
-    bool follows_earlier_release; /* whose segments have no lease logs */
     bool is_running, is_wanted, has_no_journal;
     struct io_error error;
 };
@@ -131,7 +130,7 @@ static void put_list(struct lease_feed *f)
                              .earliest_ms = f->cursor.until_ms};
 
     if (f->cursor.index == 0)
-        c.revision = f->follows_earlier_release ? 0 : 1;
+        c.revision = 1;
     lease_log_put(&f->pending, &c);
     lease_log_put(&f->pending, &r->start);
     c = (struct lease_change){.kind = LEASE_LISTED, .index = r->start.index};
@@ -238,7 +237,7 @@ static void on_done(void *user, int code, const char *message)
 
     f->call = NULL;
     if (code == GRPC_UNIMPLEMENTED)
-        f->has_no_journal = f->follows_earlier_release = f->round.is_over = true;
+        f->has_no_journal = f->round.is_over = true;
     else if (code != 0)
         io_fail(&f->error, IO_TRANSIENT, "%s", message);
     if (f->error.code == IO_OK && !f->round.is_over) {
@@ -325,7 +324,6 @@ struct lease_feed *lease_feed_new(struct member *member, const struct head *head
     if (head->leases.index != 0)
         f->cursor = head->leases;
     f->uploaded_index = head->leases.index;
-    f->follows_earlier_release = head->revision > head->base;
     f->timer = loop_timer_new(member->loop, "leases", poll_if_wanted, f);
     return f;
 }

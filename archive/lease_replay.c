@@ -16,14 +16,12 @@ struct walk {
     const struct plan *plan;
     const struct replay *replay;
     struct lease_replay *result;
-    uint64_t index;  /* The set is that of this entry, */
-    int64_t time_ms; /* and held at this time, if it is of the moment's revision. */
-    size_t next;     /* log */
-    uint64_t
-        suspect; /* the index of a change or list that may be before or after the moment; 0: none */
-    bool is_first_list; /* No log was to precede that. */
-    bool is_cut;        /* by a lost log */
-    bool is_over;       /* The next change is after the moment. */
+    uint64_t index;   /* The set is that of this entry, */
+    int64_t time_ms;  /* and held at this time, if it is of the moment's revision. */
+    size_t next;      /* log */
+    uint64_t suspect; /* a change or list that may be on either side of the moment; 0: none */
+    bool is_cut;      /* by a lost log */
+    bool is_over;     /* The next change is after the moment. */
     struct io_error bad;
 };
 
@@ -77,6 +75,14 @@ static void end_walk(struct walk *w)
         w->suspect = 0;
 }
 
+static void explain_unknown_time(const struct walk *w, const char *cause)
+{
+    io_fail(&w->result->why, IO_FAILED,
+            "leases may have been granted or revoked by %s: %s. Use --to %" PRId64 "@%" PRIu64
+            " for the same keys with the last known leases",
+            moment_format(w->plan->time_ms).text, cause, w->replay->revision, w->index);
+}
+
 /* `last` is the change that has not happened, or the break before such a list. */
 static void stop_before(struct walk *w, const struct lease_change *last,
                         const struct lease_change *next)
@@ -91,14 +97,8 @@ static void stop_before(struct walk *w, const struct lease_change *last,
         return;
     w->suspect = next->index;
     r->revision = MAX(r->revision, last->revision);
-    w->is_first_list =
-        last->revision == 0 || (last->kind == LEASE_RECORD_BREAKS && last->earliest_ms == 0 &&
-                                r->revision == w->replay->revision);
     if (r->revision == w->replay->revision && w->plan->time_ms != 0)
-        io_fail(&r->why, IO_FAILED,
-                "leases may have been granted or ended by %s: the archive knows only when it "
-                "received them. Use --to %" PRId64 "@%" PRIu64 " for the state before them",
-                moment_format(w->plan->time_ms).text, w->replay->revision, w->index);
+        explain_unknown_time(w, "the archive lacks the times of such changes");
     else
         io_fail(&r->why, IO_FAILED,
                 "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
@@ -364,34 +364,77 @@ static bool was_recorded(const struct walk *w)
         (head->leases.revision > revision ||
          (head->leases.revision == revision && time_ms <= head->leases.until_ms)))
         return true;
-    return w->result->revision == revision && time_ms <= MAX(w->time_ms, w->replay->lease_until_ms);
+    return w->result->revision == revision &&
+           time_ms <= MAX(w->time_ms, w->replay->lease_index != 0 ? w->replay->until_ms : 0);
 }
 
-static enum lease_record classify(const struct walk *w)
+/* A backup's own time means that backup. The next one can show that no lease has changed since. */
+static bool is_shown_by_backup(const struct walk *w, struct reader *reader)
 {
-    struct lease_replay *r = w->result;
-    bool is_of_earlier_release =
-        w->replay->lease_index == 0 && w->replay->revision > w->plan->backup->revision;
-    /* A log may be missing at the end, or between the last one and a suspect one that it overlaps. */
-    uint64_t promised = w->suspect != 0 ? w->replay->lease_index
-                        : w->is_over    ? 0
-                                        : promised_index(w);
+    const struct plan *p = w->plan;
+    const struct backup *b = p->backup, *end = p->timeline->backups + p->timeline->backup_count;
+    struct io_error ignored;
+    struct manifest m;
 
-    if (w->is_cut || (w->index < promised && (w->suspect == 0 || promised < w->suspect)))
+    if (p->time_ms == b->time_ms && w->replay->revision == b->revision)
+        return true;
+    while (b < end && (b->time_ms < p->time_ms || b->revision < w->replay->revision))
+        b++;
+    return p->time_ms != 0 && b < end && manifest_get(reader->store, b->name, &m, &ignored) == 0 &&
+           m.lease_index != 0 && m.lease_index <= w->index && w->index <= (uint64_t)m.raft_index;
+}
+
+/* One may also be missing at the end, or between the last one and a suspect one that it overlaps. */
+static bool has_lost_log(const struct walk *w)
+{
+    if (w->is_cut)
+        return true;
+    if (w->suspect != 0)
+        return w->index < w->replay->lease_index && w->replay->lease_index < w->suspect;
+    return !w->is_over && w->index < promised_index(w);
+}
+
+/* Whether release 0.3.0 has supplied the last object that the moment uses. */
+static bool is_of_earlier_release(const struct walk *w, const struct manifest *m)
+{
+    if (w->result->later_index != 0)
+        return false;
+    return w->replay->revision > w->plan->backup->revision ? w->replay->lease_index == 0
+                                                           : m->processes.count == 0;
+}
+
+static enum lease_record classify(const struct walk *w, struct reader *reader,
+                                  const struct manifest *m)
+{
+    const struct plan *p = w->plan;
+    struct lease_replay *r = w->result;
+    bool is_within_segment =
+        p->time_ms != 0 ? p->time_ms <= w->replay->until_ms : p->lease_index == 0;
+
+    if (has_lost_log(w)) {
         io_fail(&r->why, IO_FAILED,
                 "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64
                 " or a moment after a later backup",
                 w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", r->revision,
                 r->revision);
-    else if (w->suspect == 0)
-        return w->is_over || was_recorded(w) ? LEASES_EXACT : LEASES_UNRECORDED;
-    else if (w->is_first_list)
+        return is_within_segment && is_of_earlier_release(w, m) ? LEASES_UNRECORDED
+                                                                : LEASES_MISSING;
+    }
+    if ((w->suspect == 0 && (w->is_over || was_recorded(w))) || is_shown_by_backup(w, reader))
+        return LEASES_EXACT;
+    if (is_of_earlier_release(w, m))
         return LEASES_UNRECORDED;
-    return is_of_earlier_release ? LEASES_UNRECORDED : LEASES_MISSING;
+    if (w->suspect != 0)
+        return LEASES_MISSING;
+    /* The newest state is what was uploaded last, even if an uploader of 0.3.0 has idled since. */
+    if (p->time_ms == 0)
+        return LEASES_UNRECORDED;
+    explain_unknown_time(w, "the archive was off, or a member of release 0.3.0 uploaded it");
+    return LEASES_MISSING;
 }
 
 enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
-                                 const struct base *base, int64_t took_ms,
+                                 const struct base *base, const struct manifest *manifest,
                                  const struct replay *replay, struct lease_replay *ret,
                                  struct io_error *e)
 {
@@ -406,7 +449,7 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
     *ret = (struct lease_replay){.revision = base->revision, .refusal = STATUS_NOT_RESTORABLE};
     /* A backup has the time of its end, but the leases of its beginning. */
     if (plan->time_ms != 0 && replay->revision == base->revision)
-        w.time_ms -= took_ms;
+        w.time_ms -= manifest->took_ms;
     load_base(base, &ret->set);
     while (status == STATUS_OK && has_more(&w) && w.next < t->lease_count) {
         if (is_needed(&w, &t->leases[w.next]))
@@ -416,6 +459,6 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
     }
     if (status == STATUS_OK && w.next > 0)
         status = compare_overlaps(&w, reader, (uint64_t)base->raft_index, e);
-    ret->record = classify(&w);
+    ret->record = classify(&w, reader, manifest);
     return status;
 }

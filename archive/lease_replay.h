@@ -8,7 +8,7 @@
 
 enum lease_record {
     LEASES_EXACT,
-    LEASES_UNRECORDED, /* Release 0.3.0 has archived the moment, or the archive was off. */
+    LEASES_UNRECORDED, /* Release 0.3.0 has archived the moment. */
     LEASES_MISSING,
 };
 
@@ -22,9 +22,9 @@ struct lease_replay {
     struct io_error why; /* they are missing, and what can be restored instead */
 };
 
-/* Follows replay_collect. `took_ms` is the backup's. Missing leases are no failure. */
+/* Follows replay_collect. Missing leases are no failure. */
 enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
-                                 const struct base *base, int64_t took_ms,
+                                 const struct base *base, const struct manifest *manifest,
                                  const struct replay *replay, struct lease_replay *ret,
                                  struct io_error *e);
 

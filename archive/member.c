@@ -181,7 +181,7 @@ static bool read_position(struct member *m, struct observation *o)
     return o->raft_index != 0 && o->raft_term != 0;
 }
 
-static uint64_t read_lease_index(struct member *m)
+static void read_lease_indexes(struct member *m, struct observation *o)
 {
     Conclavepb__LeasesRequest request = CONCLAVEPB__LEASES_REQUEST__INIT;
     CLEANUP(member_free_response) Conclavepb__LeasesResponse *response = NULL;
@@ -189,7 +189,10 @@ static uint64_t read_lease_index(struct member *m)
 
     request.after_index = UINT64_MAX;
     response = member_call(m, &etcd_method_lease_history, &request.base, &ignored);
-    return response != NULL ? response->last_index : 0;
+    if (response == NULL || response->start == NULL)
+        return;
+    o->lease_index = response->last_index;
+    o->journal_start = MAX(response->start->index, UINT64_C(1));
 }
 
 static bool confirm(struct member *m, struct observation *o)
@@ -205,7 +208,7 @@ static bool confirm(struct member *m, struct observation *o)
     if (auth == NULL || !read_position(m, o))
         return false;
     o->confirmed_ms = now_ms;
-    o->lease_index = read_lease_index(m);
+    read_lease_indexes(m, o);
     o->auth_revision = (int64_t)auth->authrevision;
     o->auth_enabled = auth->enabled;
     return true;

@@ -37,6 +37,7 @@ struct observation {
     int64_t confirmed_ms;          /* up to then, no later revision was made */
     int64_t raft_index, raft_term; /* the commit index, and the current term */
     uint64_t lease_index;          /* of the last grant or end of a lease; 0: unknown */
+    uint64_t journal_start;        /* The member knows all of them after this index; 0: unknown. */
     int64_t auth_revision;
     bool auth_enabled;
 };

@@ -9,6 +9,8 @@
 #include "archive/segment.h"
 #include "lib/stream/pack.h"
 
+enum { LATER_SEGMENTS_MAX = 12 };
+
 struct progress {
     const struct plan *plan;
     struct replay *replay;
@@ -94,9 +96,9 @@ static enum status take_segment(struct progress *p, const struct segment_object 
     }
     if (r->revision > after) {
         r->lease_index = s->lease_index;
-        r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
+        r->until_ms = object->until_ms;
     }
-    ttls_add_segment(&r->ttls, s);
+    ttls_add_segment(&r->ttls, object, s, &p->plan->timeline->head);
     if (object->last <= p->goal)
         r->compact_revision = MAX(r->compact_revision, MIN(s->compact_revision, object->last));
     return STATUS_OK;
@@ -217,8 +219,59 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
     return STATUS_OK;
 }
 
+static enum status take_later(struct reader *reader, const struct plan *plan,
+                              const struct segment_object *object, struct replay *r,
+                              struct io_error *e)
+{
+    struct download d = {.name = object->name, .file.dir = r->events.dir};
+    CLEANUP(segment_fini) struct segment s = {0};
+    enum status status;
+    struct bytes event;
+    struct change c;
+
+    reader_download_all(reader, &d, 1);
+    status = open_segment(plan, object, &d, &s, e);
+    for (struct pb_reader in = pb_reader(s.events);
+         status == STATUS_OK && segment_next_event(&in, &event, &c);) {
+        if (c.revision > r->later_revision)
+            segment_put_event(&r->later_events.pending, event);
+        if (scratch_spill(&r->later_events, e) != 0)
+            status = STATUS_FAILED;
+    }
+    if (status == STATUS_OK) {
+        ttls_add_segment(&r->ttls, object, &s, &plan->timeline->head);
+        r->later_revision = object->last;
+    }
+    scratch_fini(&d.file);
+    return status;
+}
+
+/* What cannot be read proves nothing, but the moment may not need it. */
+enum status replay_read_on(struct reader *reader, const struct plan *plan, struct replay *r,
+                           struct io_error *e)
+{
+    const struct timeline *t = plan->timeline;
+    size_t count = 0;
+
+    r->later_events.dir = r->events.dir;
+    r->later_revision = r->revision;
+    for (size_t i = 0; r->ttls.by_id.count > 0 && i < t->segment_count; i++) {
+        const struct segment_object *o = &t->segments[i];
+
+        if (o->last <= r->later_revision)
+            continue;
+        if (o->first > r->later_revision + 1 || count++ == LATER_SEGMENTS_MAX ||
+            ttls_read_by(&r->ttls, r->later_revision) >= r->revision)
+            break;
+        if (take_later(reader, plan, o, r, e) == STATUS_FAILED)
+            return STATUS_FAILED;
+    }
+    return STATUS_OK;
+}
+
 void replay_fini(struct replay *p)
 {
     scratch_fini(&p->events);
+    scratch_fini(&p->later_events);
     ttls_fini(&p->ttls);
 }

@@ -10,13 +10,18 @@ struct replay {
     int64_t revision;      /* the last one */
     int64_t time_ms;       /* by when that was made */
     int64_t compact_revision;
-    uint64_t lease_index;   /* of the segment with the last revision */
-    int64_t lease_until_ms; /* Up to then, that revision has no later change of leases. */
+    uint64_t lease_index; /* of the segment with the last revision */
+    int64_t until_ms;     /* of that segment too */
     struct ttls ttls;
-    bool is_rough; /* a later revision may be from before the plan's time too */
+    bool is_rough;               /* a later revision may be from before the plan's time too */
+    struct scratch later_events; /* from replay_read_on, */
+    int64_t later_revision;      /* up to this one */
 };
 
 enum status replay_collect(struct reader *r, const struct plan *plan, struct replay *ret,
+                           struct io_error *e);
+/* Adds the events after the moment that show to which leases its TTLs belong. */
+enum status replay_read_on(struct reader *reader, const struct plan *plan, struct replay *r,
                            struct io_error *e);
 void replay_fini(struct replay *p); /* also after a failure */
 /* The content of a download, unless that has failed or should have been encrypted. */

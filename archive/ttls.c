@@ -1,12 +1,24 @@
+/*
+ * Release 0.3.0 records no span. It looks a TTL up after a segment's first put with the ID, and before it
+ * uploads that segment. In a backlog, the ID can by then mean a lease that was granted many segments
+ * later. The uploader had caught up at the end of a segment if that was still current after its last
+ * revision. Otherwise its lookups preceded the end of the next segment that is not full.
+ */
 #include "archive/ttls.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include "lib/util/xmalloc.h"
 
 struct statement {
     struct statement *next; /* about the same ID */
     struct lease_ttl lease;
-    bool is_assumed; /* its span is */
+    bool is_spanless; /* `from` is then the first put, and `to` the end of the segment. */
+};
+
+/* The lookups for the segments up to `last` saw no revision after `revision`. */
+struct lookup_bound {
+    int64_t last, revision;
 };
 
 void ttls_fini(struct ttls *t)
@@ -20,9 +32,10 @@ void ttls_fini(struct ttls *t)
             free(s);
         }
     hmap_fini(&t->by_id);
+    free(t->bounds);
 }
 
-static void add(struct ttls *t, const struct lease_ttl *known, bool is_assumed)
+static void add(struct ttls *t, const struct lease_ttl *known, bool is_spanless)
 {
     struct statement *s = hmap_get(&t->by_id, (uint64_t)known->id);
 
@@ -30,12 +43,12 @@ static void add(struct ttls *t, const struct lease_ttl *known, bool is_assumed)
         return;
     /* A lease in constant use is in every segment. */
     if (s != NULL && s->lease.from == known->from && s->lease.ttl == known->ttl &&
-        s->is_assumed == is_assumed) {
+        !s->is_spanless && !is_spanless) {
         s->lease.to = MAX(s->lease.to, known->to);
         return;
     }
     hmap_put(&t->by_id, (uint64_t)known->id,
-             xmemdup(&(struct statement){s, *known, is_assumed}, sizeof(*s)));
+             xmemdup(&(struct statement){s, *known, is_spanless}, sizeof(*s)));
 }
 
 void ttls_add(struct ttls *t, const struct lease_ttl *known)
@@ -43,14 +56,37 @@ void ttls_add(struct ttls *t, const struct lease_ttl *known)
     add(t, known, false);
 }
 
-/* Release 0.3.0 records no span. It asks for a TTL when a segment uses the ID for the first time. */
-void ttls_add_segment(struct ttls *t, const struct segment *s)
+static void add_bound(struct ttls *t, const struct segment_object *object, const struct segment *s,
+                      const struct head *head)
+{
+    int64_t until_ms = MAX(object->until_ms, head->revision == object->last ? head->until_ms : 0);
+
+    if (t->bound_count > 0 && object->last <= t->bounds[t->bound_count - 1].revision)
+        return;
+    if (until_ms > s->marks[s->mark_count - 1].time_ms)
+        APPEND(t->bounds, t->bound_count) = (struct lookup_bound){object->last, object->last};
+    else if (!segment_is_full(s))
+        APPEND(t->bounds, t->bound_count) = (struct lookup_bound){object->first - 1, object->last};
+}
+
+int64_t ttls_read_by(const struct ttls *t, int64_t revision)
+{
+    for (size_t i = t->bound_count; i-- > 0;)
+        if (t->bounds[i].revision <= revision)
+            return t->bounds[i].last;
+    return 0;
+}
+
+void ttls_add_segment(struct ttls *t, const struct segment_object *object, const struct segment *s,
+                      const struct head *head)
 {
     CLEANUP(hmap_fini) struct hmap spanless = HMAP_INIT;
     struct pb_reader r = pb_reader(s->events);
     struct bytes event;
     struct change c;
 
+    assert(s->mark_count > 0);
+    add_bound(t, object, s, head);
     for (size_t i = 0; i < s->lease_count; i++) {
         if (s->leases[i].to != 0)
             ttls_add(t, &s->leases[i]);
@@ -61,26 +97,31 @@ void ttls_add_segment(struct ttls *t, const struct segment *s)
         const struct lease_ttl *l = hmap_remove(&spanless, (uint64_t)c.lease);
 
         if (l != NULL)
-            add(t, &(struct lease_ttl){l->id, l->ttl, c.revision, c.revision, false}, true);
+            add(t, &(struct lease_ttl){l->id, l->ttl, c.revision, object->last, false}, true);
     }
 }
 
 bool ttls_find(const struct ttls *t, int64_t id, int64_t from, int64_t to, int64_t *ret_ttl)
 {
-    int64_t assumed = 0, possible = 0;
+    int64_t last = ttls_read_by(t, to), within = 0, possible = 0;
+    bool disagree = false;
 
     for (const struct statement *s = hmap_get(&t->by_id, (uint64_t)id); s != NULL; s = s->next) {
-        bool overlaps = s->lease.from <= to && s->lease.to >= from;
+        const struct lease_ttl *l = &s->lease;
 
-        if (overlaps && !s->is_assumed) {
-            *ret_ttl = s->lease.ttl;
+        if (!s->is_spanless && l->from <= to && l->to >= from) {
+            *ret_ttl = l->ttl;
             return true;
         }
-        if (overlaps)
-            assumed = MAX(assumed, s->lease.ttl);
-        if (s->lease.from <= to || !s->lease.is_grant)
-            possible = MAX(possible, s->lease.ttl);
+        if (s->is_spanless && l->from >= from && l->to <= last) {
+            disagree = disagree || (within != 0 && within != l->ttl);
+            within = l->ttl;
+        }
+        if (l->from <= to || !l->is_grant)
+            possible = MAX(possible, l->ttl);
     }
-    *ret_ttl = assumed != 0 ? assumed : possible;
-    return assumed != 0;
+    if (disagree)
+        within = 0;
+    *ret_ttl = within != 0 ? within : possible;
+    return within != 0;
 }

@@ -10,11 +10,17 @@
 
 struct ttls {
     struct hmap by_id;
+    struct lookup_bound *bounds; /* in the order of their revisions */
+    size_t bound_count;
 };
 
 void ttls_fini(struct ttls *t);
 void ttls_add(struct ttls *t, const struct lease_ttl *known);
-void ttls_add_segment(struct ttls *t, const struct segment *s);
+/* In the order of the names. */
+void ttls_add_segment(struct ttls *t, const struct segment_object *object, const struct segment *s,
+                      const struct head *head);
+/* The TTLs of the segments up to the result had been read before `revision` was superseded. */
+int64_t ttls_read_by(const struct ttls *t, int64_t revision);
 
 /* Whether the TTL is known of the lease that had keys in every revision from `from` to `to`. If not,
  * *ret_ttl is the longest among the leases that may be this one, or 0. */

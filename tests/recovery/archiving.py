@@ -9,11 +9,13 @@ import signal
 import subprocess
 import time
 
+from tests.corruption import bolt
 from tests.lib import Cluster, expect, pb, until
+from tests.lib.wire.protobuf import fields_of
 from tests.recovery.reverting import ALL, CTL
 
 ARCHIVE = os.path.join(os.environ["CONCLAVE_PREFIX"], "libexec/conclave/conclave-archive")
-PERIOD_S = 0.2
+PERIOD_S, CLOCK_ERROR_MS = 0.2, 50
 
 
 def now_ms():
@@ -203,3 +205,36 @@ def back_up(archiver):
     before = archiver.status()["backup_ms"]
     archiver.process.send_signal(signal.SIGUSR1)
     return archiver.wait("a new backup", lambda s: s["backup_ms"] != before)
+
+
+def grant(client, lease, ttl):
+    client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl))
+
+
+def revoke(client, lease):
+    return client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), pb.LeaseRevokeResponse).header.revision
+
+
+def fetched_leases(site):
+    """{ID: TTL}"""
+    return {int.from_bytes(key, "big", signed=True): fields_of(value)[2][0] for key, value in bolt.buckets(site.fetched())[b"lease"]}
+
+
+def leases_at(site, to=None):
+    said = site.fetch(to)["stderr"]
+    expect(f"no warning of leases in {said}", "leases" not in said)
+    return fetched_leases(site)
+
+
+def settle(archiver, pause_ms=0):
+    """Waits until the archive has all earlier changes. Returns a time between those and any later one."""
+    archiver.reach(1, now_ms() + pause_ms + CLOCK_ERROR_MS)
+    moment_ms = now_ms() + CLOCK_ERROR_MS
+    until("that time passes", lambda: now_ms() > moment_ms + CLOCK_ERROR_MS)
+    return moment_ms
+
+
+def restart(member, stop=None):
+    (stop or member.stop)()
+    member.start()
+    member.wait_healthy()

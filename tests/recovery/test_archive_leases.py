@@ -9,50 +9,15 @@ import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.corruption import bolt
-from tests.lib import Cluster, RpcError, Target, expect, options, pb, released_build, until
+from tests.lib import Cluster, RpcError, expect, options, until
 from tests.lib.bucket import Bucket, flipped
-from tests.lib.wire.protobuf import fields_of
-from tests.recovery.archiving import Site, altered, at, back_up, granted_ttl, now_ms, put, read, replace_json, restored, running
+from tests.recovery.archiving import Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, replace_json, restart, restored, revoke, running, settle
 from tests.recovery.reverting import Ctl, compact, delete, insist
 
 CHOSEN_IDS = (1, 2, 3, -1, 0xcd3e800000000005 - (1 << 64))  # The last one is in the range of the v2 TTLs.
 SAVED_MAX, JOURNAL_MAX = 1 << 13, 1 << 17
-TIME_ERROR_MS, CLOCK_ERROR_MS = 3000, 50
+TIME_ERROR_MS = 3000
 FAULTS = ("none", "backup", "takeover", "archivers", "restart", "crash", "stored")
-
-
-def grant(client, lease, ttl):
-    client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl))
-
-
-def revoke(client, lease):
-    return client.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease), pb.LeaseRevokeResponse).header.revision
-
-
-def fetched_leases(site):
-    """{ID: TTL}"""
-    return {int.from_bytes(key, "big", signed=True): fields_of(value)[2][0] for key, value in bolt.buckets(site.fetched())[b"lease"]}
-
-
-def leases_at(site, to=None):
-    said = site.fetch(to)["stderr"]
-    expect(f"no warning of leases in {said}", "leases" not in said)
-    return fetched_leases(site)
-
-
-def settle(archiver, pause_ms=0):
-    """Waits until the archive has all earlier changes. Returns a time between those and any later one."""
-    archiver.reach(1, now_ms() + pause_ms + CLOCK_ERROR_MS)
-    moment_ms = now_ms() + CLOCK_ERROR_MS
-    until("that time passes", lambda: now_ms() > moment_ms + CLOCK_ERROR_MS)
-    return moment_ms
-
-
-def restart(member, stop=None):
-    (stop or member.stop)()
-    member.start()
-    member.wait_healthy()
 
 
 def copy_disk(member):
@@ -307,17 +272,31 @@ def test_a_log_of_a_history_that_was_rolled_back(case):
         expect("after a backup", leases_at(site), {1: 700, 2: 800})
 
 
-def test_a_time_while_the_archive_was_off():
-    with running() as (site, archiver, client):
+@options(cases={"switched-off": True, "never-on": False})
+def test_a_time_while_the_archive_was_off(case):
+    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster.start(), archive=case) as site, cluster.client() as client:
+        site.check(cluster.members[0])
         grant(client, 1, 700)
-        settle(archiver)
+        archiver = site.archiver(cluster.members[0]).start()
+        if case:
+            settle(archiver)
         site.set(archive=False)
         archiver.wait("the archive is off", lambda status: not status["archive"] and status["backup_ms"])
+        quiet_ms = now_ms()
+        restart(archiver.member)
+        insist(client.get, "any")
+        backup_ms = back_up(archiver)["backup_ms"]
         revoke(client, 1)
+        grant(client, 2, 800)
         moment_ms = now_ms()
+        revoke(client, 2)
+        grant(client, 1, 700)
         back_up(archiver)
-        expect("a warning", "it was off" in site.fetch(at(moment_ms))["stderr"])
-        expect("the newest state", leases_at(site), {})
+        text = site.refusal(at(moment_ms))
+        expect(f"the cause in {text}", "the archive was off" in text)
+        for to in (re.search(r"Use --to (\S+)", text)[1], at(quiet_ms), at(backup_ms), None):
+            expect(f"the leases at {to}", leases_at(site, to), {1: 700})
+        expect("a warning with the override", "may differ" in site.fetch(at(moment_ms), "--guess-leases")["stderr"])
 
 
 def test_times_after_a_gap():
@@ -387,75 +366,6 @@ def test_the_newest_state_after_a_crash_under_load():
             found, used = leases_at(site).keys(), {lease for r, lease in leases.items() if r <= revision}
             expect("every lease up to there, and at most the next one", found >= used and len(found - used) <= 1)
         expect("the timelines", len(site.timelines()), 1)
-
-
-@options(needs=["install", "released:6f6fbf4"])
-def test_an_upgrade_and_a_downgrade():
-    with Cluster(1, ["--election-timeout=500"]) as cluster:
-        (member,), earlier = cluster.members, released_build("6f6fbf4")
-        member.target = Target("conclave", earlier)
-        with Site(cluster.start()) as site, cluster.client() as client:
-            site.check(member)
-            archiver = site.archiver(member)
-            program, archiver.program = archiver.program, f"{earlier}/libexec/conclave/conclave-archive"
-            grant(client, 1, 700)
-            grant(client, 2, 800)
-            held = put(client, "lock", lease=2)
-            archiver.start().reach(held)
-            archiver.stop()
-            old = revoke(client, 2)
-            grant(client, 3, 3000)
-            unseen = put(client, "lock", lease=3)
-            ended = revoke(client, 3)
-            archiver.start().reach(ended)
-            archiver.stop()
-            archiver.program = program
-            grant(client, 4, 900)
-            mixed = put(client, "service", lease=4)
-            archiver.start().reach(mixed)
-            grant(client, 5, 1000)
-            member.target = cluster.target
-            restart(member)
-            insist(client.get, "any")
-            grant(client, 6, 1100)
-            archiver.reach(put(client, "new"))
-            expect("after the upgrade", leases_at(site), {1: 700, 4: 900, 5: 1000, 6: 1100})
-            expect("a warning", "release 0.3.0" in site.fetch(old)["stderr"])
-            expect("the backup's leases, but not the revoked one", fetched_leases(site), {1: 700})
-            expect("an unknown TTL", "lacks the TTLs of 1 leases" in site.refusal(unseen))
-            expect("the TTL from an earlier member", site.fetch(mixed) and fetched_leases(site)[4], 900)
-
-            # Both a checkpoint and later batch records have parts of the journal.
-            restart(member)
-            insist(client.get, "any")
-            grant(client, 7, 1200)
-            revoke(client, 6)
-            settle(archiver)
-            member.target = Target("conclave", earlier)
-            restart(member, member.crash)
-            expect("the earlier release's leases", [insist(granted_ttl, client, lease) for lease in (6, 7)], [0, 1200])
-            Ctl([member], "snapshot", "backup", f"{site.dir}/verified").end()
-            client.call("Maintenance/Defragment")
-            expect("its lease clock", 1000 < client.time_to_live(7) <= 1200)
-            revoke(client, 5)
-            archiver.reach(put(client, "downgraded"))
-            member.target = cluster.target
-            restart(member, member.crash)
-            archiver.reach(insist(put, client, "again"))
-            expect("after the second upgrade", leases_at(site), {1: 700, 4: 900, 7: 1200})
-
-            # The earlier release uploads for a while, as it can in a mixed cluster.
-            recorded_ms = settle(archiver, 1200)
-            settle(archiver)
-            archiver.stop()
-            archiver.program = f"{earlier}/libexec/conclave/conclave-archive"
-            revoke(client, 7)
-            settle(archiver.start())
-            expect("the newest leases are unknown", "release 0.3.0" in site.fetch()["stderr"])
-            archiver.stop()
-            archiver.program = program
-            settle(archiver.start())
-            expect("the journal still had them", [leases_at(site, at(recorded_ms)), leases_at(site)], [{1: 700, 4: 900, 7: 1200}, {1: 700, 4: 900}])
 
 
 class Search:

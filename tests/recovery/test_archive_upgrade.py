@@ -1,0 +1,160 @@
+"""Moments that release 0.3.0 has archived: a lease with keys gets its true TTL, or the restore is refused."""
+
+import contextlib
+import random
+
+from tests.lib import Cluster, Target, expect, options, released_build
+from tests.recovery.archiving import Site, altered, at, fetched_leases, grant, granted_ttl, leases_at, put, records, restart, revoke, settle
+from tests.recovery.reverting import Ctl, delete, insist
+
+NEEDS = ["install", "released:6f6fbf4"]
+SEGMENT_MIB = 12
+
+
+@contextlib.contextmanager
+def running_earlier():
+    with Cluster(1, ["--election-timeout=500"]) as cluster:
+        (member,), earlier = cluster.members, released_build("6f6fbf4")
+        member.target = Target("conclave", earlier)
+        with Site(cluster.start()) as site, cluster.client() as client:
+            site.check(member)
+            archiver = site.archiver(member)
+            archiver.program = f"{earlier}/libexec/conclave/conclave-archive"
+            archiver.start().reach(1)
+            yield site, archiver, client
+
+
+@options(needs=NEEDS, cases={"same-segment": 0, "later-segment": 5 * SEGMENT_MIB})
+def test_the_ttl_of_a_successor(case):
+    """The uploader of a backlog reads the TTL of the lease that has the ID by then."""
+    with running_earlier() as (site, archiver, client):
+        idle_ms = settle(archiver)
+        settle(archiver)
+        archiver.stop()
+        grant(client, 1, 700)
+        before = put(client, "service", lease=1)
+        grant(client, 2, 3600)
+        held = put(client, "lock", lease=2)
+        for _ in range(case):
+            put(client, "large", "x" * (1 << 20))
+        revoke(client, 2)
+        grant(client, 2, 900)
+        settle(archiver.start())
+        expect("the error names the lease", "such as 0000000000000002" in site.refusal(held))
+        expect("the override", "are guessed" in site.fetch(held, "--guess-leases")["stderr"] and fetched_leases(site), {1: 700, 2: 900})
+        for to, leases in ((at(idle_ms), {}), (before, {1: 700}), (None, {1: 700})):
+            expect(f"the leases at {to}", site.fetch(to) and fetched_leases(site), leases)
+        if case:
+            archiver.stop()
+            for content in (None, b"corrupt"):
+                with altered(dict.fromkeys(site.files("*/segments/*")[1:], content)):
+                    expect("lost segments prove nothing", "lacks the TTLs" in site.refusal(held))
+
+
+@options(needs=NEEDS, seeds=[1], long_seeds=range(2, 12), in_long={"rounds": 40}, timeout_s=600)
+def test_search(seed, rounds=8):
+    """A few IDs are granted again and again, while the uploader keeps up, is stopped, or catches up."""
+    def work():
+        for _ in range(rng.randint(5, 30)):
+            lease, key, way = rng.randint(1, 3), b"key%d" % rng.randrange(4), rng.random()
+            if lease not in leases:
+                leases[lease] = 3000 + rng.randrange(1000)
+                grant(client, lease, leases[lease])
+            elif way < 0.3:
+                del leases[lease]
+                states.setdefault(revoke(client, lease), dict(leases))
+            else:
+                states.setdefault(delete(client, key) if way < 0.4 else put(client, key, lease=lease), dict(leases))
+    with running_earlier() as (site, archiver, client):
+        rng, leases, states, provable, refused = random.Random(seed), {}, {}, set(), set()
+        for _ in range(rounds):
+            if rng.random() < 0.5:
+                archiver.stop()
+                work()
+                archiver.start()
+            work()
+            settle(archiver)
+            # Each lease is used in a new segment, and outlives the next one.
+            for kv in records(client):
+                states[put(client, kv.key, lease=kv.lease)] = dict(leases)
+            provable.add(max(states, default=1))
+            settle(archiver)
+            archiver.reach(put(client, "plain"))
+        for revision, state in states.items():
+            done = site.run_fetch(revision, [], None, None)
+            if done.returncode != 0:
+                expect(f"the refusal of revision {revision}: {done.stderr}", revision not in provable and "lacks the TTLs" in done.stderr)
+                refused.add(revision)
+                continue
+            used = {kv.lease: state[kv.lease] for kv in records(client, revision) if kv.lease}
+            expect(f"the leases of revision {revision}", fetched_leases(site), used)
+        return f"{len(refused)} of {len(states)} revisions are refused"
+
+
+@options(needs=NEEDS)
+def test_an_upgrade_and_a_downgrade():
+    with Cluster(1, ["--election-timeout=500"]) as cluster:
+        (member,), earlier = cluster.members, released_build("6f6fbf4")
+        member.target = Target("conclave", earlier)
+        with Site(cluster.start()) as site, cluster.client() as client:
+            site.check(member)
+            archiver = site.archiver(member)
+            program, archiver.program = archiver.program, f"{earlier}/libexec/conclave/conclave-archive"
+            grant(client, 1, 700)
+            grant(client, 2, 800)
+            held = put(client, "lock", lease=2)
+            archiver.start().reach(held)
+            archiver.stop()
+            old = revoke(client, 2)
+            grant(client, 3, 3000)
+            unseen = put(client, "lock", lease=3)
+            ended = revoke(client, 3)
+            archiver.start().reach(ended)
+            archiver.stop()
+            archiver.program = program
+            grant(client, 4, 900)
+            mixed = put(client, "service", lease=4)
+            archiver.start().reach(mixed)
+            grant(client, 5, 1000)
+            member.target = cluster.target
+            restart(member)
+            insist(client.get, "any")
+            grant(client, 6, 1100)
+            archiver.reach(put(client, "new"))
+            expect("after the upgrade", leases_at(site), {1: 700, 4: 900, 5: 1000, 6: 1100})
+            expect("a warning", "release 0.3.0" in site.fetch(old)["stderr"])
+            expect("the backup's leases, but not the revoked one", fetched_leases(site), {1: 700})
+            expect("an unknown TTL", "lacks the TTLs of 1 leases" in site.refusal(unseen))
+            expect("the TTL from an earlier member", site.fetch(mixed) and fetched_leases(site)[4], 900)
+
+            # Both a checkpoint and later batch records have parts of the journal.
+            restart(member)
+            insist(client.get, "any")
+            grant(client, 7, 1200)
+            revoke(client, 6)
+            settle(archiver)
+            member.target = Target("conclave", earlier)
+            restart(member, member.crash)
+            expect("the earlier release's leases", [insist(granted_ttl, client, lease) for lease in (6, 7)], [0, 1200])
+            Ctl([member], "snapshot", "backup", f"{site.dir}/verified").end()
+            client.call("Maintenance/Defragment")
+            expect("its lease clock", 1000 < client.time_to_live(7) <= 1200)
+            revoke(client, 5)
+            archiver.reach(put(client, "downgraded"))
+            member.target = cluster.target
+            restart(member, member.crash)
+            archiver.reach(insist(put, client, "again"))
+            expect("after the second upgrade", leases_at(site), {1: 700, 4: 900, 7: 1200})
+
+            # The earlier release uploads for a while, as it can in a mixed cluster.
+            recorded_ms = settle(archiver, 1200)
+            settle(archiver)
+            archiver.stop()
+            archiver.program = f"{earlier}/libexec/conclave/conclave-archive"
+            revoke(client, 7)
+            settle(archiver.start())
+            expect("the newest leases are unknown", "release 0.3.0" in site.fetch()["stderr"])
+            archiver.stop()
+            archiver.program = program
+            settle(archiver.start())
+            expect("the journal still had them", [leases_at(site, at(recorded_ms)), leases_at(site)], [{1: 700, 4: 900, 7: 1200}, {1: 700, 4: 900}])
