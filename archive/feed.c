@@ -20,10 +20,11 @@
 #include "lib/util/xmalloc.h"
 
 enum {
-    MEMORY_BYTES = 15 << 20, /* A segment that gets larger goes to the disk. */
-    LOOKUPS_MAX = 64,        /* of leases, in flight */
-    REPEATS_MAX = 64,        /* of lookups between two observations that are made at once */
-    TIMES_MAX = 10000,       /* in one request */
+    SEGMENT_BYTES = 12 << 20, /* but a revision is never split */
+    MEMORY_BYTES = 15 << 20,  /* A segment that gets larger goes to the disk. */
+    LOOKUPS_MAX = 64,         /* of leases, in flight */
+    REPEATS_MAX = 64,         /* of lookups between two observations that are made at once */
+    TIMES_MAX = 10000,        /* in one request */
     ARRIVAL_STEP_MS = 50,
 };
 

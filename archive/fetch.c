@@ -11,8 +11,6 @@
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
-#define OR_GUESS ", or add --guess-leases to accept leases that may differ"
-
 struct fetch {
     const struct arguments *args;
     struct reader reader;
@@ -124,7 +122,9 @@ static enum status find_leases(struct fetch *f, struct io_error *e)
     if (status != STATUS_OK || f->leases.record == LEASES_EXACT)
         return status;
     if (f->leases.record == LEASES_MISSING && !f->args->guesses_leases)
-        return REFUSE(e, f->leases.refusal, "%s" OR_GUESS, f->leases.why.text);
+        return REFUSE(e, f->leases.refusal,
+                      "%s, or add --guess-leases to accept leases that may differ",
+                      f->leases.why.text);
     if (f->leases.revision == f->replay.revision)
         return STATUS_OK;
     if (replay_read_on(&f->reader, &f->plan, &f->replay, e) != STATUS_OK ||
@@ -135,7 +135,8 @@ static enum status find_leases(struct fetch *f, struct io_error *e)
             e, STATUS_NOT_RESTORABLE,
             "the archive lacks the TTLs of %zu leases that have keys in revision %" PRId64
             ", such as %016" PRIx64 ". Release 0.3.0 has recorded none, or perhaps that of "
-            "another lease with the same ID. Use a moment before or after those keys" OR_GUESS,
+            "another lease with the same ID. Add --guess-leases to restore all keys with the "
+            "recorded TTLs, or choose a moment without those leases",
             f->guesses.count, f->replay.revision, (uint64_t)f->guesses.example_id);
     return STATUS_OK;
 }

@@ -98,7 +98,7 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         r->lease_index = s->lease_index;
         r->until_ms = object->until_ms;
     }
-    ttls_add_segment(&r->ttls, object, s, &p->plan->timeline->head);
+    ttls_add_segment(&r->ttls, p->plan->timeline, object, s);
     if (object->last <= p->goal)
         r->compact_revision = MAX(r->compact_revision, MIN(s->compact_revision, object->last));
     return STATUS_OK;
@@ -239,14 +239,14 @@ static enum status take_later(struct reader *reader, const struct plan *plan,
             status = STATUS_FAILED;
     }
     if (status == STATUS_OK) {
-        ttls_add_segment(&r->ttls, object, &s, &plan->timeline->head);
+        ttls_add_segment(&r->ttls, plan->timeline, object, &s);
         r->later_revision = object->last;
     }
     scratch_fini(&d.file);
     return status;
 }
 
-/* What cannot be read proves nothing, but the moment may not need it. */
+/* A corrupt segment only proves nothing. A failed request is an error, or hosts could guess differently. */
 enum status replay_read_on(struct reader *reader, const struct plan *plan, struct replay *r,
                            struct io_error *e)
 {

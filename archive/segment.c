@@ -222,11 +222,6 @@ int segment_parse(struct bytes content, const struct timeline *t, const struct s
     return 0;
 }
 
-bool segment_is_full(const struct segment *s)
-{
-    return MAGIC.len + s->events.len >= SEGMENT_BYTES;
-}
-
 void segment_fini(struct segment *s)
 {
     free(TAKE(s->marks));

@@ -6,8 +6,6 @@
 #include "archive/scratch.h"
 #include "lib/wire/pb.h"
 
-enum { SEGMENT_BYTES = 12 << 20 }; /* when one is full; a revision is never split */
-
 /* A put or a deletion. */
 struct change {
     struct bytes record; /* a KeyValue */
@@ -65,7 +63,6 @@ struct segment {
 int segment_parse(struct bytes content, const struct timeline *t, const struct segment_object *s,
                   struct segment *ret, struct io_error *e);
 void segment_fini(struct segment *s); /* also after a failure */
-bool segment_is_full(const struct segment *s);
 /* The events of a segment that is being written. */
 struct pb_reader segment_events_of(struct bytes content);
 /* Reads verified events; false at their end. */

@@ -1,12 +1,11 @@
 /*
  * Release 0.3.0 records no span. It looks a TTL up after a segment's first put with the ID, and before it
  * uploads that segment. In a backlog, the ID can by then mean a lease that was granted many segments
- * later. The uploader had caught up at the end of a segment if that was still current after its last
- * revision. Otherwise its lookups preceded the end of the next segment that is not full.
+ * later. Only a later reading of the cluster's revision bounds that. An uploader has made one if a later
+ * segment's UNTIL is after all its revisions, or if the head's time has passed that of the last segment.
  */
 #include "archive/ttls.h"
 
-#include <assert.h>
 #include <stdlib.h>
 #include "lib/util/xmalloc.h"
 
@@ -56,17 +55,24 @@ void ttls_add(struct ttls *t, const struct lease_ttl *known)
     add(t, known, false);
 }
 
-static void add_bound(struct ttls *t, const struct segment_object *object, const struct segment *s,
-                      const struct head *head)
+static void add_bound(struct ttls *t, const struct head *head, const struct segment_object *object,
+                      const struct segment *s)
 {
-    int64_t until_ms = MAX(object->until_ms, head->revision == object->last ? head->until_ms : 0);
+    bool was_current = true;
 
-    if (t->bound_count > 0 && object->last <= t->bounds[t->bound_count - 1].revision)
-        return;
-    if (until_ms > s->marks[s->mark_count - 1].time_ms)
+    for (size_t i = 0; i < s->mark_count; i++)
+        was_current = was_current && s->marks[i].time_ms < object->until_ms;
+    if (head->revision == object->last && head->until_ms > object->until_ms)
         APPEND(t->bounds, t->bound_count) = (struct lookup_bound){object->last, object->last};
-    else if (!segment_is_full(s))
+    else if (was_current)
         APPEND(t->bounds, t->bound_count) = (struct lookup_bound){object->first - 1, object->last};
+}
+
+/* The uploader of such a segment may have stalled, and finished it long after the later ones. */
+static bool overlaps_another(const struct timeline *t, const struct segment_object *o)
+{
+    return (o > t->segments && o[-1].last >= o->first) ||
+           (o + 1 < t->segments + t->segment_count && o[1].first <= o->last);
 }
 
 int64_t ttls_read_by(const struct ttls *t, int64_t revision)
@@ -77,16 +83,17 @@ int64_t ttls_read_by(const struct ttls *t, int64_t revision)
     return 0;
 }
 
-void ttls_add_segment(struct ttls *t, const struct segment_object *object, const struct segment *s,
-                      const struct head *head)
+void ttls_add_segment(struct ttls *t, const struct timeline *timeline,
+                      const struct segment_object *object, const struct segment *s)
 {
     CLEANUP(hmap_fini) struct hmap spanless = HMAP_INIT;
     struct pb_reader r = pb_reader(s->events);
+    bool overlaps = overlaps_another(timeline, object);
     struct bytes event;
     struct change c;
 
-    assert(s->mark_count > 0);
-    add_bound(t, object, s, head);
+    if (!overlaps)
+        add_bound(t, &timeline->head, object, s);
     for (size_t i = 0; i < s->lease_count; i++) {
         if (s->leases[i].to != 0)
             ttls_add(t, &s->leases[i]);
@@ -97,7 +104,10 @@ void ttls_add_segment(struct ttls *t, const struct segment_object *object, const
         const struct lease_ttl *l = hmap_remove(&spanless, (uint64_t)c.lease);
 
         if (l != NULL)
-            add(t, &(struct lease_ttl){l->id, l->ttl, c.revision, object->last, false}, true);
+            add(t,
+                &(struct lease_ttl){l->id, l->ttl, c.revision, overlaps ? INT64_MAX : object->last,
+                                    false},
+                true);
     }
 }
 

@@ -16,9 +16,9 @@ struct ttls {
 
 void ttls_fini(struct ttls *t);
 void ttls_add(struct ttls *t, const struct lease_ttl *known);
-/* In the order of the names. */
-void ttls_add_segment(struct ttls *t, const struct segment_object *object, const struct segment *s,
-                      const struct head *head);
+/* Takes elements of the timeline's list, in their order. */
+void ttls_add_segment(struct ttls *t, const struct timeline *timeline,
+                      const struct segment_object *object, const struct segment *s);
 /* The TTLs of the segments up to the result had been read before `revision` was superseded. */
 int64_t ttls_read_by(const struct ttls *t, int64_t revision);
 

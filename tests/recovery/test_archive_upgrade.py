@@ -3,8 +3,8 @@
 import contextlib
 import random
 
-from tests.lib import Cluster, Target, expect, options, released_build
-from tests.recovery.archiving import Site, altered, at, fetched_leases, grant, granted_ttl, leases_at, put, records, restart, revoke, settle
+from tests.lib import Cluster, Target, expect, options, released_build, until
+from tests.recovery.archiving import CLOCK_ERROR_MS, Site, altered, at, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, records, restart, revoke, settle
 from tests.recovery.reverting import Ctl, delete, insist
 
 NEEDS = ["install", "released:6f6fbf4"]
@@ -24,6 +24,14 @@ def running_earlier():
             yield site, archiver, client
 
 
+def add_current_segment(archiver, client):
+    """Its time is later than its revision, which shows that the earlier lookups were over."""
+    archiver.stop()
+    revision, made_ms = put(client, "plain"), now_ms()
+    until("the revision is in the past", lambda: now_ms() > made_ms + CLOCK_ERROR_MS)
+    archiver.start().reach(revision)
+
+
 @options(needs=NEEDS, cases={"same-segment": 0, "later-segment": 5 * SEGMENT_MIB})
 def test_the_ttl_of_a_successor(case):
     """The uploader of a backlog reads the TTL of the lease that has the ID by then."""
@@ -40,6 +48,7 @@ def test_the_ttl_of_a_successor(case):
         revoke(client, 2)
         grant(client, 2, 900)
         settle(archiver.start())
+        settle(archiver)
         expect("the error names the lease", "such as 0000000000000002" in site.refusal(held))
         expect("the override", "are guessed" in site.fetch(held, "--guess-leases")["stderr"] and fetched_leases(site), {1: 700, 2: 900})
         for to, leases in ((at(idle_ms), {}), (before, {1: 700}), (None, {1: 700})):
@@ -49,6 +58,28 @@ def test_the_ttl_of_a_successor(case):
             for content in (None, b"corrupt"):
                 with altered(dict.fromkeys(site.files("*/segments/*")[1:], content)):
                     expect("lost segments prove nothing", "lacks the TTLs" in site.refusal(held))
+
+
+@options(needs=NEEDS, cases={"restarts": True, "current": False}, timeout_s=300)
+def test_an_uploader_that_seems_to_have_caught_up(case):
+    """A stop ends a segment early, and lookups can still be queued when a current segment ends."""
+    with running_earlier() as (site, archiver, client):
+        archiver.stop()
+        grant(client, 2, 3600)
+        held = put(client, "lock", lease=2)
+        for _ in range(5 * SEGMENT_MIB if case else 0):
+            put(client, "large", "x" * (1 << 20))
+        if not case:
+            archiver.start().reach(held)
+        revoke(client, 2)
+        grant(client, 2, 900)
+        if case:
+            archiver.start()
+            until("the first segment", lambda: site.files("*/segments/*"), pause_s=0.001)
+            archiver.stop()
+            archiver.start()
+        settle(archiver)
+        expect("the cause", "lacks the TTLs" in site.refusal(held))
 
 
 @options(needs=NEEDS, seeds=[1], long_seeds=range(2, 12), in_long={"rounds": 40}, timeout_s=600)
@@ -74,12 +105,12 @@ def test_search(seed, rounds=8):
                 archiver.start()
             work()
             settle(archiver)
-            # Each lease is used in a new segment, and outlives the next one.
+            # Each lease is used in a new segment, and outlives one that was current at its end.
             for kv in records(client):
                 states[put(client, kv.key, lease=kv.lease)] = dict(leases)
             provable.add(max(states, default=1))
             settle(archiver)
-            archiver.reach(put(client, "plain"))
+            add_current_segment(archiver, client)
         for revision, state in states.items():
             done = site.run_fetch(revision, [], None, None)
             if done.returncode != 0:
