@@ -16,12 +16,13 @@ struct walk {
     const struct plan *plan;
     const struct replay *replay;
     struct lease_replay *result;
-    uint64_t index;   /* The set is that of this entry, */
-    int64_t time_ms;  /* and held at this time, if it is of the moment's revision. */
-    size_t next;      /* log */
-    uint64_t suspect; /* a change or list that may be on either side of the moment; 0: none */
-    bool is_cut;      /* by a lost log */
-    bool is_over;     /* The next change is after the moment. */
+    uint64_t index;     /* The set is that of this entry, */
+    int64_t time_ms;    /* and held at this time, if it is of the moment's revision. */
+    size_t next;        /* log */
+    uint64_t suspect;   /* a change or list that may be on either side of the moment; 0: none */
+    bool is_first_list; /* No log was to precede that. */
+    bool is_cut;        /* by a lost log */
+    bool is_over;       /* The next change is after the moment. */
     struct io_error bad;
 };
 
@@ -97,14 +98,18 @@ static void stop_before(struct walk *w, const struct lease_change *last,
         return;
     w->suspect = next->index;
     r->revision = MAX(r->revision, last->revision);
-    if (r->revision == w->replay->revision && w->plan->time_ms != 0)
+    w->is_first_list = last->kind == LEASE_RECORD_BREAKS && last->earliest_ms == 0;
+    if (r->revision == w->replay->revision && w->plan->time_ms != 0) {
         explain_unknown_time(w, "the archive lacks the times of such changes");
-    else
-        io_fail(&r->why, IO_FAILED,
-                "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
-                ". Use --to %" PRId64 " or --to %" PRId64 "@%" PRIu64,
-                MIN(r->revision + 1, w->replay->revision), next->revision, r->revision,
-                next->revision, next->index);
+        return;
+    }
+    io_fail(&r->why, IO_FAILED,
+            "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
+            ". Use --to %" PRId64,
+            MIN(r->revision + 1, w->replay->revision), next->revision, r->revision);
+    if (next->revision <= extent_of(w->plan->timeline).last)
+        io_fail(&r->why, IO_FAILED, "%s or --to %" PRId64 "@%" PRIu64, r->why.text, next->revision,
+                next->index);
 }
 
 /* ---- the logs ---- */
@@ -394,13 +399,18 @@ static bool has_lost_log(const struct walk *w)
     return !w->is_over && w->index < promised_index(w);
 }
 
-/* Whether release 0.3.0 has supplied the last object that the moment uses. */
+/* Whether release 0.3.0 has supplied the last object that the moment uses, or the moment lies between its
+ * objects and the first list after the upgrade. */
 static bool is_of_earlier_release(const struct walk *w, const struct manifest *m)
 {
+    bool has_earlier_backup = m->processes.count == 0;
+
     if (w->result->later_index != 0)
         return false;
+    if (w->suspect != 0 && w->is_first_list)
+        return has_earlier_backup || w->replay->has_earlier_segment;
     return w->replay->revision > w->plan->backup->revision ? w->replay->lease_index == 0
-                                                           : m->processes.count == 0;
+                                                           : has_earlier_backup;
 }
 
 static enum lease_record classify(const struct walk *w, struct reader *reader,

@@ -96,6 +96,7 @@ static enum status take_segment(struct progress *p, const struct segment_object 
     }
     if (r->revision > after) {
         r->lease_index = s->lease_index;
+        r->has_earlier_segment |= s->lease_index == 0;
         r->until_ms = object->until_ms;
     }
     ttls_add_segment(&r->ttls, p->plan->timeline, object, s);

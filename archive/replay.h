@@ -13,6 +13,7 @@ struct replay {
     uint64_t lease_index; /* of the segment with the last revision */
     int64_t until_ms;     /* of that segment too */
     struct ttls ttls;
+    bool has_earlier_segment;    /* of release 0.3.0 */
     bool is_rough;               /* a later revision may be from before the plan's time too */
     struct scratch later_events; /* from replay_read_on, */
     int64_t later_revision;      /* up to this one */

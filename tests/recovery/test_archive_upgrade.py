@@ -4,7 +4,7 @@ import contextlib
 import random
 
 from tests.lib import Cluster, Target, expect, options, released_build, until
-from tests.recovery.archiving import CLOCK_ERROR_MS, Site, altered, at, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, records, restart, revoke, settle
+from tests.recovery.archiving import ARCHIVE, CLOCK_ERROR_MS, Site, altered, at, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, records, restart, revoke, settle
 from tests.recovery.reverting import Ctl, delete, insist
 
 NEEDS = ["install", "released:6f6fbf4"]
@@ -120,6 +120,19 @@ def test_search(seed, rounds=8):
             used = {kv.lease: state[kv.lease] for kv in records(client, revision) if kv.lease}
             expect(f"the leases of revision {revision}", fetched_leases(site), used)
         return f"{len(refused)} of {len(states)} revisions are refused"
+
+
+@options(needs=NEEDS)
+def test_the_last_revisions_before_an_upgrade():
+    """The upgraded member uploads them, but its journal begins after them."""
+    with running_earlier() as (site, archiver, client):
+        archiver.stop()
+        grant(client, 1, 700)
+        first, _ = put(client, "service", lease=1), put(client, "key")
+        archiver.member.target, archiver.program = archiver.member.cluster.target, ARCHIVE
+        restart(archiver.member)
+        archiver.start().reach(insist(put, client, "upgraded"))
+        expect("the lease", site.fetch(first) and fetched_leases(site), {1: 700})
 
 
 @options(needs=NEEDS)
