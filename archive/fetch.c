@@ -210,14 +210,12 @@ static void warn_of_later_users(const struct fetch *f)
 static void warn_of_leases(const struct fetch *f)
 {
     if (f->leases.record != LEASES_EXACT)
-        fprintf(
-            stderr,
-            "Warning: %s. If you restore a cluster from it, leases without keys may differ: they are "
-            "those of revision %" PRId64 ", unless their last key was deleted later.\n",
-            f->leases.record == LEASES_UNRECORDED
-                ? "release 0.3.0 has archived no grants or revocations"
-                : "the archive lacks grants or revocations before this moment",
-            f->leases.revision);
+        fprintf(stderr,
+                "Warning: the archive lacks grants and revocations%s. If you restore a cluster "
+                "from it, leases without keys may differ: they are those of revision %" PRId64
+                ", unless their last key was deleted later.\n",
+                f->leases.record == LEASES_UNRECORDED ? ", as it does under release 0.3.0" : "",
+                f->leases.revision);
     if (f->guesses.count > 0)
         fprintf(
             stderr,

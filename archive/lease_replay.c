@@ -373,20 +373,29 @@ static bool was_recorded(const struct walk *w)
            time_ms <= MAX(w->time_ms, w->replay->lease_index != 0 ? w->replay->until_ms : 0);
 }
 
-/* A backup's own time means that backup. The next one can show that no lease has changed since. */
-static bool is_shown_by_backup(const struct walk *w, struct reader *reader)
+/* Of the first backup at or after the plan's time; zeroed if there is none, or it cannot be read. */
+static struct manifest next_manifest(const struct walk *w, struct reader *reader)
 {
     const struct plan *p = w->plan;
     const struct backup *b = p->backup, *end = p->timeline->backups + p->timeline->backup_count;
     struct io_error ignored;
     struct manifest m;
 
-    if (p->time_ms == b->time_ms && w->replay->revision == b->revision)
-        return true;
     while (b < end && (b->time_ms < p->time_ms || b->revision < w->replay->revision))
         b++;
-    return p->time_ms != 0 && b < end && manifest_get(reader->store, b->name, &m, &ignored) == 0 &&
-           m.lease_index != 0 && m.lease_index <= w->index && w->index <= (uint64_t)m.raft_index;
+    if (p->time_ms == 0 || b == end || manifest_get(reader->store, b->name, &m, &ignored) != 0)
+        return (struct manifest){0};
+    return m;
+}
+
+/* A backup's own time means that backup. The next one can show that no lease has changed since. */
+static bool is_shown_by_backup(const struct walk *w, const struct manifest *next)
+{
+    const struct backup *b = w->plan->backup;
+
+    return (w->plan->time_ms == b->time_ms && w->replay->revision == b->revision) ||
+           (next->lease_index != 0 && next->lease_index <= w->index &&
+            w->index <= (uint64_t)next->raft_index);
 }
 
 /* One may also be missing at the end, or between the last one and a suspect one that it overlaps. */
@@ -420,6 +429,7 @@ static enum lease_record classify(const struct walk *w, struct reader *reader,
     struct lease_replay *r = w->result;
     bool is_within_segment =
         p->time_ms != 0 ? p->time_ms <= w->replay->until_ms : p->lease_index == 0;
+    struct manifest next;
 
     if (has_lost_log(w)) {
         io_fail(&r->why, IO_FAILED,
@@ -430,9 +440,14 @@ static enum lease_record classify(const struct walk *w, struct reader *reader,
         return is_within_segment && is_of_earlier_release(w, m) ? LEASES_UNRECORDED
                                                                 : LEASES_MISSING;
     }
-    if ((w->suspect == 0 && (w->is_over || was_recorded(w))) || is_shown_by_backup(w, reader))
+    if (w->suspect == 0 && (w->is_over || was_recorded(w)))
         return LEASES_EXACT;
-    if (is_of_earlier_release(w, m))
+    next = next_manifest(w, reader);
+    if (is_shown_by_backup(w, &next))
+        return LEASES_EXACT;
+    /* Beyond the head, only the next backup tells whether a time precedes the upgrade. */
+    if (is_of_earlier_release(w, m) &&
+        (p->time_ms <= p->timeline->head.until_ms || next.processes.count == 0))
         return LEASES_UNRECORDED;
     if (w->suspect != 0)
         return LEASES_MISSING;

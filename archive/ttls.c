@@ -55,17 +55,30 @@ void ttls_add(struct ttls *t, const struct lease_ttl *known)
     add(t, known, false);
 }
 
-static void add_bound(struct ttls *t, const struct head *head, const struct segment_object *object,
-                      const struct segment *s)
+/* Without any time of its own, a segment repeats the UNTIL of its predecessor. */
+static bool was_current(const struct timeline *t, const struct segment_object *o,
+                        const struct segment *s)
 {
-    bool was_current = true;
-
     for (size_t i = 0; i < s->mark_count; i++)
-        was_current = was_current && s->marks[i].time_ms < object->until_ms;
-    if (head->revision == object->last && head->until_ms > object->until_ms)
-        APPEND(t->bounds, t->bound_count) = (struct lookup_bound){object->last, object->last};
-    else if (was_current)
-        APPEND(t->bounds, t->bound_count) = (struct lookup_bound){object->first - 1, object->last};
+        if (s->marks[i].time_ms >= o->until_ms)
+            return false;
+    return o == t->segments || o[-1].until_ms < o->until_ms;
+}
+
+/* The last segment before a stop reuses the reading of its predecessor, which was not current then. */
+static void add_bound(struct ttls *t, const struct timeline *timeline,
+                      const struct segment_object *o, const struct segment *s)
+{
+    int64_t current = t->bound_count > 0 ? t->bounds[t->bound_count - 1].revision : 0;
+    const struct segment_object *unproven =
+        o == timeline->segments || o[-1].last == current ? o : o - 1;
+
+    if (o->last <= current)
+        return;
+    if (timeline->head.revision == o->last && timeline->head.until_ms > o->until_ms)
+        APPEND(t->bounds, t->bound_count) = (struct lookup_bound){o->last, o->last};
+    else if (was_current(timeline, o, s))
+        APPEND(t->bounds, t->bound_count) = (struct lookup_bound){unproven->first - 1, o->last};
 }
 
 /* The uploader of such a segment may have stalled, and finished it long after the later ones. */
@@ -93,7 +106,7 @@ void ttls_add_segment(struct ttls *t, const struct timeline *timeline,
     struct change c;
 
     if (!overlaps)
-        add_bound(t, &timeline->head, object, s);
+        add_bound(t, timeline, object, s);
     for (size_t i = 0; i < s->lease_count; i++) {
         if (s->leases[i].to != 0)
             ttls_add(t, &s->leases[i]);

@@ -426,9 +426,11 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
                                                              now - u->sealed_ms >= period * 7 / 8));
     bool has_leases =
         l.changes.len > 0 && (l.is_full || is_final || now - u->published_ms >= period * 7 / 8);
-    bool is_idle =
-        o->is_current && o->revision == head->revision && f.is_checked && l.is_up_to_date &&
-        (is_final || has_leases || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
+    bool is_first_reading = head->leases.index == 0 && l.cursor.index != 0;
+    bool is_idle = o->is_current && o->revision == head->revision && f.is_checked &&
+                   l.is_up_to_date &&
+                   (is_final || has_leases || head->until_ms == 0 || is_first_reading ||
+                    now - u->published_ms >= quiet_ms);
     /* The feed has compared these revisions itself, and the member may be gone by now. */
     bool is_proven = (has_segment || has_leases) && is_final;
 

@@ -234,6 +234,13 @@ def settle(archiver, pause_ms=0):
     return moment_ms
 
 
+def time_after(status):
+    """A time that has passed, and that follows all uploads even if the archiver's estimate of the clock is ahead."""
+    time_ms = max(now_ms(), status["backup_ms"], status["archive_ms"]) + 1
+    until("that time passes", lambda: now_ms() > time_ms + 1)
+    return time_ms
+
+
 def restart(member, stop=None):
     (stop or member.stop)()
     member.start()

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import Cluster, RpcError, expect, options, until
 from tests.lib.bucket import Bucket, flipped
-from tests.recovery.archiving import Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, replace_json, restart, restored, revoke, running, settle
+from tests.recovery.archiving import Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, replace_json, restart, restored, revoke, running, settle, time_after
 from tests.recovery.reverting import Ctl, compact, delete, insist
 
 CHOSEN_IDS = (1, 2, 3, -1, 0xcd3e800000000005 - (1 << 64))  # The last one is in the range of the v2 TTLs.
@@ -282,13 +282,13 @@ def test_a_time_while_the_archive_was_off(case):
             settle(archiver)
         site.set(archive=False)
         archiver.wait("the archive is off", lambda status: not status["archive"] and status["backup_ms"])
-        quiet_ms = now_ms()
+        quiet_ms = time_after(archiver.status())
         restart(archiver.member)
         insist(client.get, "any")
         backup_ms = back_up(archiver)["backup_ms"]
         revoke(client, 1)
         grant(client, 2, 800)
-        moment_ms = now_ms()
+        moment_ms = time_after(archiver.status())
         revoke(client, 2)
         grant(client, 1, 700)
         back_up(archiver)

@@ -1,10 +1,12 @@
 """Moments that release 0.3.0 has archived: a lease with keys gets its true TTL, or the restore is refused."""
 
 import contextlib
+import json
+import os
 import random
 
 from tests.lib import Cluster, Target, expect, options, released_build, until
-from tests.recovery.archiving import ARCHIVE, CLOCK_ERROR_MS, Site, altered, at, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, records, restart, revoke, settle
+from tests.recovery.archiving import ARCHIVE, CLOCK_ERROR_MS, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, records, replace_json, restart, revoke, settle, time_after
 from tests.recovery.reverting import Ctl, delete, insist
 
 NEEDS = ["install", "released:6f6fbf4"]
@@ -22,6 +24,12 @@ def running_earlier():
             archiver.program = f"{earlier}/libexec/conclave/conclave-archive"
             archiver.start().reach(1)
             yield site, archiver, client
+
+
+def upgrade(archiver):
+    archiver.stop()
+    archiver.member.target, archiver.program = archiver.member.cluster.target, ARCHIVE
+    restart(archiver.member)
 
 
 def add_current_segment(archiver, client):
@@ -62,7 +70,7 @@ def test_the_ttl_of_a_successor(case):
 
 @options(needs=NEEDS, cases={"restarts": True, "current": False}, timeout_s=300)
 def test_an_uploader_that_seems_to_have_caught_up(case):
-    """A stop ends a segment early, and lookups can still be queued when a current segment ends."""
+    """Neither a small segment nor a current one shows that its own lookups were over."""
     with running_earlier() as (site, archiver, client):
         archiver.stop()
         grant(client, 2, 3600)
@@ -80,6 +88,24 @@ def test_an_uploader_that_seems_to_have_caught_up(case):
             archiver.start()
         settle(archiver)
         expect("the cause", "lacks the TTLs" in site.refusal(held))
+
+
+@options(needs=NEEDS)
+def test_overlapping_segments_prove_no_ttl():
+    with running_earlier() as (site, archiver, client):
+        settle(archiver)
+        (head,) = site.files("*/head.json")
+        older = json.loads(read(head))
+        grant(client, 1, 700)
+        archiver.reach(put(client, "service", lease=1))
+        archiver.stop()
+        replace_json(head, older)
+        for _ in range(3):
+            add_current_segment(archiver, client)
+        expect("the cause", "lacks the TTLs" in site.refusal())
+        archiver.reach(put(client, "service", lease=1))
+        settle(archiver)
+        expect("after another lookup", site.fetch() and fetched_leases(site), {1: 700})
 
 
 @options(needs=NEEDS, seeds=[1], long_seeds=range(2, 12), in_long={"rounds": 40}, timeout_s=600)
@@ -105,11 +131,12 @@ def test_search(seed, rounds=8):
                 archiver.start()
             work()
             settle(archiver)
-            # Each lease is used in a new segment, and outlives one that was current at its end.
+            # Each lease is used in a new segment, and outlives two that were current at their ends.
             for kv in records(client):
                 states[put(client, kv.key, lease=kv.lease)] = dict(leases)
             provable.add(max(states, default=1))
             settle(archiver)
+            add_current_segment(archiver, client)
             add_current_segment(archiver, client)
         for revision, state in states.items():
             done = site.run_fetch(revision, [], None, None)
@@ -129,10 +156,27 @@ def test_the_last_revisions_before_an_upgrade():
         archiver.stop()
         grant(client, 1, 700)
         first, _ = put(client, "service", lease=1), put(client, "key")
-        archiver.member.target, archiver.program = archiver.member.cluster.target, ARCHIVE
-        restart(archiver.member)
+        upgrade(archiver)
         archiver.start().reach(insist(put, client, "upgraded"))
         expect("the lease", site.fetch(first) and fetched_leases(site), {1: 700})
+
+
+@options(needs=NEEDS)
+def test_an_upgrade_while_the_archive_is_off():
+    with running_earlier() as (site, archiver, client):
+        site.set(archive=False)
+        archiver.wait("the archive is off", lambda status: not status["archive"] and status["backup_ms"])
+        before_ms = time_after(archiver.status())
+        back_up(archiver)
+        upgrade(archiver)
+        insist(client.get, "any")
+        grant(client, 1, 700)
+        after_ms = time_after(archiver.status())
+        os.remove(f"{archiver.state}/status.json")
+        archiver.start().wait("it runs", lambda status: status["backup_ms"])
+        back_up(archiver)
+        expect("between two backups of 0.3.0", site.fetch(at(before_ms)) and fetched_leases(site), {})
+        expect("after the upgrade", "the archive was off" in site.refusal(at(after_ms)))
 
 
 @options(needs=NEEDS)
