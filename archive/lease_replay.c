@@ -16,13 +16,12 @@ struct walk {
     const struct plan *plan;
     const struct replay *replay;
     struct lease_replay *result;
-    uint64_t index;     /* The set is that of this entry, */
-    int64_t time_ms;    /* and held at this time, if it is of the moment's revision. */
-    size_t next;        /* log */
-    uint64_t suspect;   /* a change or list that may be on either side of the moment; 0: none */
-    bool is_first_list; /* No log was to precede that. */
-    bool is_cut;        /* by a lost log */
-    bool is_over;       /* The next change is after the moment. */
+    uint64_t index;   /* The set is that of this entry, */
+    int64_t time_ms;  /* and held at this time, if it is of the moment's revision. */
+    size_t next;      /* log */
+    uint64_t suspect; /* a change or list that may be on either side of the moment; 0: none */
+    bool is_cut;      /* by a lost log */
+    bool is_over;     /* The next change is after the moment. */
     struct io_error bad;
 };
 
@@ -76,6 +75,12 @@ static void end_walk(struct walk *w)
         w->suspect = 0;
 }
 
+/* The last revision up to the moment that needs no further log. */
+static int64_t covered_revision(const struct walk *w)
+{
+    return MAX(w->result->revision, w->replay->earlier_revision);
+}
+
 static void explain_unknown_time(const struct walk *w, const char *cause)
 {
     io_fail(&w->result->why, IO_FAILED,
@@ -98,15 +103,14 @@ static void stop_before(struct walk *w, const struct lease_change *last,
         return;
     w->suspect = next->index;
     r->revision = MAX(r->revision, last->revision);
-    w->is_first_list = last->kind == LEASE_RECORD_BREAKS && last->earliest_ms == 0;
-    if (r->revision == w->replay->revision && w->plan->time_ms != 0) {
+    if (covered_revision(w) == w->replay->revision && w->plan->time_ms != 0) {
         explain_unknown_time(w, "the archive lacks the times of such changes");
         return;
     }
     io_fail(&r->why, IO_FAILED,
             "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
             ". Use --to %" PRId64,
-            MIN(r->revision + 1, w->replay->revision), next->revision, r->revision);
+            MIN(covered_revision(w) + 1, w->replay->revision), next->revision, covered_revision(w));
     if (next->revision <= extent_of(w->plan->timeline).last)
         io_fail(&r->why, IO_FAILED, "%s or --to %" PRId64 "@%" PRIu64, r->why.text, next->revision,
                 next->index);
@@ -369,8 +373,7 @@ static bool was_recorded(const struct walk *w)
         (head->leases.revision > revision ||
          (head->leases.revision == revision && time_ms <= head->leases.until_ms)))
         return true;
-    return w->result->revision == revision &&
-           time_ms <= MAX(w->time_ms, w->replay->lease_index != 0 ? w->replay->until_ms : 0);
+    return w->result->revision == revision && time_ms <= MAX(w->time_ms, w->replay->lease_until_ms);
 }
 
 /* Of the first backup at or after the plan's time; zeroed if there is none, or it cannot be read. */
@@ -408,51 +411,51 @@ static bool has_lost_log(const struct walk *w)
     return !w->is_over && w->index < promised_index(w);
 }
 
-/* Whether release 0.3.0 has supplied the last object that the moment uses, or the moment lies between its
- * objects and the first list after the upgrade. */
-static bool is_of_earlier_release(const struct walk *w, const struct manifest *m)
+static bool is_earlier_backup(const struct manifest *m)
 {
-    bool has_earlier_backup = m->processes.count == 0;
+    return m->packed.bytes != 0 && m->processes.count == 0;
+}
 
-    if (w->result->later_index != 0)
-        return false;
-    if (w->suspect != 0 && w->is_first_list)
-        return has_earlier_backup || w->replay->has_earlier_segment;
-    return w->replay->revision > w->plan->backup->revision ? w->replay->lease_index == 0
-                                                           : has_earlier_backup;
+/* Whether objects of release 0.3.0 have the moment's revision, and reach its time. */
+static bool is_of_earlier_release(const struct walk *w, const struct manifest *base,
+                                  const struct manifest *next)
+{
+    const struct plan *p = w->plan;
+    const struct head *head = &p->timeline->head;
+    bool has_revision = w->replay->revision == w->replay->earlier_revision ||
+                        (w->replay->revision == p->backup->revision && is_earlier_backup(base));
+
+    return has_revision && w->result->later_index == 0 &&
+           (p->time_ms <= w->replay->earlier_until_ms || is_earlier_backup(next) ||
+            (head->leases.index == 0 && p->time_ms <= head->until_ms));
 }
 
 static enum lease_record classify(const struct walk *w, struct reader *reader,
-                                  const struct manifest *m)
+                                  const struct manifest *base)
 {
-    const struct plan *p = w->plan;
-    struct lease_replay *r = w->result;
-    bool is_within_segment =
-        p->time_ms != 0 ? p->time_ms <= w->replay->until_ms : p->lease_index == 0;
-    struct manifest next;
+    bool is_newest = w->plan->time_ms == 0 && w->plan->lease_index != 0;
+    struct manifest next = {0};
 
     if (has_lost_log(w)) {
-        io_fail(&r->why, IO_FAILED,
+        io_fail(&w->result->why, IO_FAILED,
                 "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64
                 " or a moment after a later backup",
-                w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", r->revision,
-                r->revision);
-        return is_within_segment && is_of_earlier_release(w, m) ? LEASES_UNRECORDED
-                                                                : LEASES_MISSING;
+                w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", covered_revision(w),
+                covered_revision(w));
+        return !is_newest && is_of_earlier_release(w, base, &next) ? LEASES_UNRECORDED
+                                                                   : LEASES_MISSING;
     }
     if (w->suspect == 0 && (w->is_over || was_recorded(w)))
         return LEASES_EXACT;
     next = next_manifest(w, reader);
     if (is_shown_by_backup(w, &next))
         return LEASES_EXACT;
-    /* Beyond the head, only the next backup tells whether a time precedes the upgrade. */
-    if (is_of_earlier_release(w, m) &&
-        (p->time_ms <= p->timeline->head.until_ms || next.processes.count == 0))
+    if (is_of_earlier_release(w, base, &next))
         return LEASES_UNRECORDED;
     if (w->suspect != 0)
         return LEASES_MISSING;
     /* The newest state is what was uploaded last, even if an uploader of 0.3.0 has idled since. */
-    if (p->time_ms == 0)
+    if (is_newest)
         return LEASES_UNRECORDED;
     explain_unknown_time(w, "the archive was off, or a member of release 0.3.0 uploaded it");
     return LEASES_MISSING;

@@ -96,8 +96,11 @@ static enum status take_segment(struct progress *p, const struct segment_object 
     }
     if (r->revision > after) {
         r->lease_index = s->lease_index;
-        r->has_earlier_segment |= s->lease_index == 0;
-        r->until_ms = object->until_ms;
+        r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
+    }
+    if (s->lease_index == 0) {
+        r->earlier_revision = MAX(r->earlier_revision, MIN(r->revision, object->last));
+        r->earlier_until_ms = MAX(r->earlier_until_ms, object->until_ms);
     }
     ttls_add_segment(&r->ttls, p->plan->timeline, object, s);
     if (object->last <= p->goal)

@@ -10,10 +10,10 @@ struct replay {
     int64_t revision;      /* the last one */
     int64_t time_ms;       /* by when that was made */
     int64_t compact_revision;
-    uint64_t lease_index; /* of the segment with the last revision */
-    int64_t until_ms;     /* of that segment too */
+    uint64_t lease_index;   /* of the segment with the last revision */
+    int64_t lease_until_ms; /* Up to then, that revision has no later change of leases. */
     struct ttls ttls;
-    bool has_earlier_segment;    /* of release 0.3.0 */
+    int64_t earlier_revision, earlier_until_ms; /* up to which segments of 0.3.0 reach */
     bool is_rough;               /* a later revision may be from before the plan's time too */
     struct scratch later_events; /* from replay_read_on, */
     int64_t later_revision;      /* up to this one */

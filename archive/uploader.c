@@ -243,8 +243,10 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return 0;
     if (continuity_ensure(s, e) != 0)
         return -1;
-    if (head->revision == 0)
+    if (head->revision == 0) {
         begin_chain(s, 0);
+        head->until_ms = 0; /* No time is restorable before the leases have been read. */
+    }
     head->uploader = s->member.seen.member_id;
     u->uploaded = (struct segment_object){.last = head->revision}; /* No object has that name. */
     if (publish(u, s, e) != 0) {
@@ -426,11 +428,9 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
                                                              now - u->sealed_ms >= period * 7 / 8));
     bool has_leases =
         l.changes.len > 0 && (l.is_full || is_final || now - u->published_ms >= period * 7 / 8);
-    bool is_first_reading = head->leases.index == 0 && l.cursor.index != 0;
-    bool is_idle = o->is_current && o->revision == head->revision && f.is_checked &&
-                   l.is_up_to_date &&
-                   (is_final || has_leases || head->until_ms == 0 || is_first_reading ||
-                    now - u->published_ms >= quiet_ms);
+    bool is_idle =
+        o->is_current && o->revision == head->revision && f.is_checked && l.is_up_to_date &&
+        (is_final || has_leases || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
     /* The feed has compared these revisions itself, and the member may be gone by now. */
     bool is_proven = (has_segment || has_leases) && is_final;
 

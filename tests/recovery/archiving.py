@@ -16,6 +16,7 @@ from tests.recovery.reverting import ALL, CTL
 
 ARCHIVE = os.path.join(os.environ["CONCLAVE_PREFIX"], "libexec/conclave/conclave-archive")
 PERIOD_S, CLOCK_ERROR_MS = 0.2, 50
+SAVED_MAX, JOURNAL_MAX = 1 << 13, 1 << 17  # changes in the lease journal
 
 
 def now_ms():

@@ -11,11 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import Cluster, RpcError, expect, options, until
 from tests.lib.bucket import Bucket, flipped
-from tests.recovery.archiving import Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, replace_json, restart, restored, revoke, running, settle, time_after
+from tests.recovery.archiving import JOURNAL_MAX, SAVED_MAX, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, replace_json, restart, restored, revoke, running, settle, time_after
 from tests.recovery.reverting import Ctl, compact, delete, insist
 
 CHOSEN_IDS = (1, 2, 3, -1, 0xcd3e800000000005 - (1 << 64))  # The last one is in the range of the v2 TTLs.
-SAVED_MAX, JOURNAL_MAX = 1 << 13, 1 << 17
 TIME_ERROR_MS = 3000
 FAULTS = ("none", "backup", "takeover", "archivers", "restart", "crash", "stored")
 

@@ -4,9 +4,11 @@ import contextlib
 import json
 import os
 import random
+import re
+from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import Cluster, Target, expect, options, released_build, until
-from tests.recovery.archiving import ARCHIVE, CLOCK_ERROR_MS, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, records, replace_json, restart, revoke, settle, time_after
+from tests.recovery.archiving import ARCHIVE, CLOCK_ERROR_MS, SAVED_MAX, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, records, replace_json, restart, revoke, settle, time_after
 from tests.recovery.reverting import Ctl, delete, insist
 
 NEEDS = ["install", "released:6f6fbf4"]
@@ -153,15 +155,21 @@ def test_search(seed, rounds=8):
 def test_the_last_revisions_before_an_upgrade():
     """The upgraded member uploads them, but its journal begins after them."""
     with running_earlier() as (site, archiver, client):
+        uploaded = put(client, "key")
+        idle_ms = settle(archiver, 1200)
         archiver.stop()
         grant(client, 1, 700)
         first, _ = put(client, "service", lease=1), put(client, "key")
         upgrade(archiver)
         archiver.start().reach(insist(put, client, "upgraded"))
-        expect("the lease", site.fetch(first) and fetched_leases(site), {1: 700})
+        for to in (first, at(idle_ms)):
+            advised = re.search(r"Use --to (\S+)", site.refusal(to))[1]
+            expect("the advice", site.fetch(advised)["revision"], uploaded)
+        expect("the override", site.fetch(first, "--guess-leases") and fetched_leases(site), {1: 700})
+        expect("the newest state", leases_at(site), {1: 700})
 
 
-@options(needs=NEEDS)
+@options(needs=NEEDS, timeout_s=300)
 def test_an_upgrade_while_the_archive_is_off():
     with running_earlier() as (site, archiver, client):
         site.set(archive=False)
@@ -171,12 +179,22 @@ def test_an_upgrade_while_the_archive_is_off():
         upgrade(archiver)
         insist(client.get, "any")
         grant(client, 1, 700)
+        granted_ms = now_ms()
+        until("the grant is too old to be omitted", lambda: now_ms() > granted_ms + 1200)
         after_ms = time_after(archiver.status())
         os.remove(f"{archiver.state}/status.json")
         archiver.start().wait("it runs", lambda status: status["backup_ms"])
         back_up(archiver)
         expect("between two backups of 0.3.0", site.fetch(at(before_ms)) and fetched_leases(site), {})
         expect("after the upgrade", "the archive was off" in site.refusal(at(after_ms)))
+        with altered({site.backups()[-1]["location"] + ".json": b"corrupt"}):
+            site.refusal(at(after_ms))
+        with ThreadPoolExecutor(32) as pool:
+            list(pool.map(lambda _: client.grant(600), range(SAVED_MAX + 100)))
+        restart(archiver.member)
+        site.set(archive=True)
+        settle(archiver)
+        expect("once the journal has forgotten the grant", "leases may have been granted" in site.refusal(at(after_ms)))
 
 
 @options(needs=NEEDS)
