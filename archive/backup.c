@@ -93,7 +93,7 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
             2)
         return REFUSE(e, STATUS_USAGE, "invalid --reason or --timeline");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
-    if (site_open(&s, &(struct store_options){.marker = LAYOUT_MARKER}, e) != 0 ||
+    if (site_open(&s, &(struct store_options){.marker = OFFSITE_MARKER}, e) != 0 ||
         member_init(&s.member, a->endpoint, e) != 0 || observe(&s, e) != 0)
         return STATUS_FAILED;
     if (!s.member.seen.is_current) /* Neither the data nor the time would be the cluster's. */

@@ -36,7 +36,7 @@ enum status command_check(const struct arguments *a, struct io_error *e)
     status = site_find_timeline(&s, 0, &id, &is_new, e);
     if (status != STATUS_OK)
         return status;
-    return probe(&s, e) == 0 && layout_put_json(s.store, LAYOUT_MARKER,
+    return probe(&s, e) == 0 && layout_put_json(s.store, OFFSITE_MARKER,
                                                 json_pack("{si}", "format", LAYOUT_FORMAT), e) == 0
                ? STATUS_OK
                : STATUS_FAILED;

@@ -356,7 +356,7 @@ int layout_check_format(struct store *store, struct io_error *e)
 {
     json_auto_t *marker = NULL;
 
-    if (layout_get_json(store, LAYOUT_MARKER, &marker, e) != 0)
+    if (layout_get_json(store, OFFSITE_MARKER, &marker, e) != 0)
         return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT ? 0 : -1;
     if (field_number(marker, "format") > LAYOUT_FORMAT)
         return io_fail(e, IO_FAILED, "%s has format %" PRId64 ", which needs a newer release",

@@ -8,9 +8,9 @@
 
 #include <jansson.h>
 #include "archive/store/store.h"
+#include "lib/offsite/settings.h"
 #include "lib/util/macros.h"
 
-#define LAYOUT_MARKER "conclave-archive.json"
 #define LAYOUT_MANIFEST_SUFFIX ".json"
 enum { LAYOUT_FORMAT = 1 };
 enum { LAYOUT_TIME_ERROR_MS = 3000 }; /* by so much the recorded time of a change can be late */

@@ -196,7 +196,7 @@ static bool settings_differ(const struct service *v, struct stat *ret)
 
 static void reload(struct service *v)
 {
-    const struct store_options how = {.marker = LAYOUT_MARKER,
+    const struct store_options how = {.marker = OFFSITE_MARKER,
                                       .cancel = &is_cancelled,
                                       .attempts = STORE_ATTEMPTS,
                                       .stall_s = STORE_STALL_S};

@@ -36,7 +36,7 @@ int site_open(struct site *s, const struct store_options *how, struct io_error *
                                        .recipients = s->settings.recipients,
                                        .recipient_count = s->settings.recipient_count};
     o = settings_store_options(&s->settings);
-    o.marker = s->settings.continues != NULL ? LAYOUT_MARKER : how->marker;
+    o.marker = s->settings.continues != NULL ? OFFSITE_MARKER : how->marker;
     o.cancel = how->cancel;
     o.attempts = how->attempts;
     o.stall_s = how->stall_s;

@@ -31,6 +31,13 @@ static bool is_location(const struct restore_source *s)
             (S_ISDIR(st.st_mode) || (S_ISREG(st.st_mode) && *s->moment != '\0')));
 }
 
+static bool has_marker(const char *dir)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" OFFSITE_MARKER, dir);
+
+    return access(path, F_OK) == 0;
+}
+
 /* The descriptor stays open across exec. */
 static int keep_copy(struct restore_source *s, int fd)
 {
@@ -73,7 +80,8 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
         fputs((const char *)err.data, stderr);
     if (status == 0 && (s->fetched = json_loads((const char *)out.data, 0, NULL)) != NULL)
         return 0;
-    if (status == FETCH_EXIT_NOTHING && *s->moment == '\0' && !access_is_bucket(s->name))
+    if (status == FETCH_EXIT_NOTHING && *s->moment == '\0' && !access_is_bucket(s->name) &&
+        !has_marker(location))
         admin_fail("%s is not a snapshot file, nor a location that can be restored", s->name);
     return (status == FETCH_EXIT_USAGE ? admin_fail_usage : admin_fail)(
         "nothing was restored%s%s", err.len > 0 ? ": " : "",

@@ -12,6 +12,8 @@
 
 /* In the trust directory, where no unit but conclave-trust and conclave-archive sees it. */
 #define OFFSITE_SETTINGS_FILE "authority/offsite.json"
+/* The object that marks a location. */
+#define OFFSITE_MARKER "conclave-archive.json"
 
 enum {
     OFFSITE_KEEP_DEFAULT = 7,

@@ -192,6 +192,11 @@ def test_restore_reads_pipes_and_packed_files():
         (h.root / "saved.age").write_bytes(packed)
         h.refuses(1, "not encrypted", "restore", "saved.age", "--identity=key")
         h.refuses(2, "needs a location", "restore", "-", "--to=2", data=packed)
+        (h.root / "place").mkdir()
+        h.refuses(1, "nor a location", "restore", "place")
+        (h.root / "place/conclave-archive.json").write_text('{"format":1}')
+        said = h.run("restore", "place", status=1)
+        expect(f"only the cause in {said}", "has no backup" in said and "nor a location" not in said)
 
 
 def test_status_and_doctor_judge_the_reports():
