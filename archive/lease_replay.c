@@ -14,6 +14,7 @@ enum { OMITTED_MS = 1000 }; /* A time may lack the changes of so long before it,
 
 struct walk {
     const struct plan *plan;
+    const struct base *base;
     const struct replay *replay;
     struct lease_replay *result;
     uint64_t index;   /* The set is that of this entry, */
@@ -212,7 +213,9 @@ static bool take_changes(struct walk *w, struct bytes changes)
 static void distrust(struct walk *w, const struct lease_object *o)
 {
     io_fail(&w->bad, IO_CORRUPT, "%s disagrees with the backup or another log", o->name);
-    w->result->revision = w->plan->backup->revision;
+    lease_set_fini(&w->result->set);
+    load_base(w->base, &w->result->set);
+    w->result->revision = w->base->revision;
     w->result->refusal = STATUS_NOT_RESTORABLE;
     w->is_cut = true;
 }
@@ -329,8 +332,7 @@ static enum status compare_logs(struct walk *w, struct reader *reader,
     return status == STATUS_FAILED ? STATUS_FAILED : STATUS_OK;
 }
 
-static enum status compare_overlaps(struct walk *w, struct reader *reader, uint64_t base_index,
-                                    struct io_error *e)
+static enum status compare_overlaps(struct walk *w, struct reader *reader, struct io_error *e)
 {
     const struct timeline *t = w->plan->timeline;
     const struct lease_object *furthest = NULL;
@@ -339,7 +341,7 @@ static enum status compare_overlaps(struct walk *w, struct reader *reader, uint6
     for (size_t i = 0; status == STATUS_OK && i < t->lease_count && t->leases[i].after <= w->index;
          i++) {
         const struct lease_object *o = &t->leases[i];
-        uint64_t after = MAX(o->after, base_index);
+        uint64_t after = MAX(o->after, (uint64_t)w->base->raft_index);
 
         if (furthest != NULL && after < MIN(furthest->last, o->last))
             status =
@@ -433,7 +435,7 @@ static bool is_of_earlier_release(const struct walk *w, const struct manifest *b
 static enum lease_record classify(const struct walk *w, struct reader *reader,
                                   const struct manifest *base)
 {
-    bool is_newest = w->plan->time_ms == 0 && w->plan->lease_index != 0;
+    bool is_newest_or_pinned = w->plan->time_ms == 0 && w->plan->lease_index != 0;
     struct manifest next = {0};
 
     if (has_lost_log(w)) {
@@ -442,8 +444,8 @@ static enum lease_record classify(const struct walk *w, struct reader *reader,
                 " or a moment after a later backup",
                 w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", covered_revision(w),
                 covered_revision(w));
-        return !is_newest && is_of_earlier_release(w, base, &next) ? LEASES_UNRECORDED
-                                                                   : LEASES_MISSING;
+        return !is_newest_or_pinned && is_of_earlier_release(w, base, &next) ? LEASES_UNRECORDED
+                                                                             : LEASES_MISSING;
     }
     if (w->suspect == 0 && (w->is_over || was_recorded(w)))
         return LEASES_EXACT;
@@ -455,7 +457,7 @@ static enum lease_record classify(const struct walk *w, struct reader *reader,
     if (w->suspect != 0)
         return LEASES_MISSING;
     /* The newest state is what was uploaded last, even if an uploader of 0.3.0 has idled since. */
-    if (is_newest)
+    if (is_newest_or_pinned)
         return LEASES_UNRECORDED;
     explain_unknown_time(w, "the archive was off, or a member of release 0.3.0 uploaded it");
     return LEASES_MISSING;
@@ -468,6 +470,7 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
 {
     const struct timeline *t = plan->timeline;
     struct walk w = {.plan = plan,
+                     .base = base,
                      .replay = replay,
                      .result = ret,
                      .index = (uint64_t)base->raft_index,
@@ -486,7 +489,7 @@ enum status lease_replay_collect(struct reader *reader, const struct plan *plan,
             w.next++;
     }
     if (status == STATUS_OK && w.next > 0)
-        status = compare_overlaps(&w, reader, (uint64_t)base->raft_index, e);
+        status = compare_overlaps(&w, reader, e);
     ret->record = classify(&w, reader, manifest);
     return status;
 }

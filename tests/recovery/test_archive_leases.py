@@ -242,18 +242,20 @@ def test_a_log_of_a_history_that_was_rolled_back(case):
     with Bucket() as bucket, running(bucket) as (site, archiver, client):
         grant(client, 1, 700)
         archiver.reach(put(client, "lock", lease=1))
+        grant(client, 9, 900)
         copy_disk(archiver.member)
         insist(client.get, "any")
         settle(archiver)
+        logs = sum("/leases/" in name for name in bucket.keys())
         denied = bucket.inject("deny", r"^PUT .*(\.seg|head)")
         revoke(client, 1)
-        until("only the log is uploaded", lambda: denied.hits and sum("/leases/" in name for name in bucket.keys()) == 2)
+        until("only the log is uploaded", lambda: denied.hits and sum("/leases/" in name for name in bucket.keys()) == logs + 1)
         archiver.stop(signal.SIGKILL)
         bucket.heal()
         roll_back(archiver.member)
         last = [insist(put, client, "more") for _ in range(3)][-1]
         archiver.start().reach(last)
-        expect("the leases", leases_at(site), {1: 700})
+        expect("the leases", leases_at(site), {1: 700, 9: 900})
         archiver.stop()
         for _ in range(50):
             put(client, "more")
@@ -263,12 +265,13 @@ def test_a_log_of_a_history_that_was_rolled_back(case):
         restart(archiver.member)
         settle(archiver.start())
         if case:
-            expect("the list after the break", leases_at(site), {1: 700, 2: 800})
+            expect("the list after the break", leases_at(site), {1: 700, 2: 800, 9: 900})
         else:
             expect("two logs of the same entries", "disagrees" in site.refusal())
         expect("a moment before the second one's first change", "disagrees" in site.refusal(last + 10))
+        expect("a guess takes nothing from those logs", site.fetch(last + 10, "--guess-leases") and fetched_leases(site), {1: 700})
         back_up(archiver)
-        expect("after a backup", leases_at(site), {1: 700, 2: 800})
+        expect("after a backup", leases_at(site), {1: 700, 2: 800, 9: 900})
 
 
 @options(cases={"switched-off": True, "never-on": False})

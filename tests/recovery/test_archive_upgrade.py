@@ -194,7 +194,7 @@ def test_an_upgrade_while_the_archive_is_off():
         restart(archiver.member)
         site.set(archive=True)
         settle(archiver)
-        expect("once the journal has forgotten the grant", "leases may have been granted" in site.refusal(at(after_ms)))
+        expect("once the journal has forgotten the grant", "lacks the times of such changes" in site.refusal(at(after_ms)))
 
 
 @options(needs=NEEDS)
