@@ -95,7 +95,7 @@ def test_keys_whose_lease_is_missing_get_none():
             put(client, "key", lease=granted)
             last = put(client, "key", "again", granted)
             archiver.reach(last)
-            expect("a warning of unknown TTLs", "their TTL" in site.fetch(last)["stderr"], False)
+            expect("a warning of unknown TTLs", "are guessed" in site.fetch(last)["stderr"], False)
             with restored(site.output) as copy, copy.client() as other:
                 expect("the records", records(other), records(client))
                 expect("the TTLs", [granted_ttl(other, lease) for lease in missing], [0, 0, 700])
@@ -111,7 +111,7 @@ def test_lease_ids_that_are_granted_again():
             return put(client, "key", lease=77)
 
         def restored_ttl(revision):
-            warns = "their TTL" in site.fetch(revision)["stderr"]
+            warns = "are guessed" in site.fetch(revision)["stderr"]
             with restored(site.output) as copy, copy.client() as other:
                 return granted_ttl(other, 77), warns
         # While no upload succeeds, two leases share a segment.

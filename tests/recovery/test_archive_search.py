@@ -203,7 +203,8 @@ class Search:
             try:
                 revision = self.site.fetch(at(moment))["revision"]
             except Failure:
-                expect("only an unknown time is refused", "only when it received them" in self.site.refusal(at(moment)))
+                said = self.site.refusal(at(moment))
+                expect("only an unknown time is refused", "only when it received them" in said or "lacks the times of such changes" in said)
                 continue
             expect(f"revision {revision} is not later than {moment}",
                    all(ms <= moment for r, ms in self.workload.begun_ms.items() if r <= revision))
