@@ -18,6 +18,7 @@ struct candidate {
     size_t key_count;
     size_t joined_count; /* of those, attached since the leases were last known */
     bool may_have_ended; /* since then */
+    bool has_orphans;    /* They outlive a lease, so the span may cover several. */
 };
 
 struct inference {
@@ -109,6 +110,7 @@ static void find_starts(struct inference *n)
         if (old != l && is_unknown) {
             hmap_put(&joined, hash, l);
             l->joined_count++;
+            l->has_orphans |= l->ttl == 0 && l->key_count > l->joined_count;
         }
     }
 }
@@ -140,7 +142,7 @@ static int64_t ttl_of(const struct candidate *l, int64_t known_revision, struct 
         return 0;
     ttls_add(&replay->ttls,
              &(struct lease_ttl){l->id, l->ttl, known_revision, known_revision, false});
-    if (ttls_find(&replay->ttls, l->id, l->start, end, &ttl))
+    if (ttls_find(&replay->ttls, l->id, l->start, end, &ttl) && !l->has_orphans)
         return ttl;
     guesses->count++;
     guesses->example_id = l->id;

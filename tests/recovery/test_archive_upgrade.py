@@ -7,6 +7,7 @@ import random
 import re
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.cluster.shared import snapshots
 from tests.lib import Cluster, Target, expect, options, released_build, until
 from tests.recovery.archiving import ARCHIVE, CLOCK_ERROR_MS, SAVED_MAX, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, records, replace_json, restart, revoke, settle, time_after
 from tests.recovery.reverting import Ctl, delete, insist
@@ -16,10 +17,13 @@ SEGMENT_MIB = 12
 
 
 @contextlib.contextmanager
-def running_earlier():
+def running_earlier(missing_leases=()):
     with Cluster(1, ["--election-timeout=500"]) as cluster:
         (member,), earlier = cluster.members, released_build("6f6fbf4")
         member.target = Target("conclave", earlier)
+        if missing_leases:
+            snapshots.file_with_orphans(f"{cluster.dir}/file", missing_leases)
+            snapshots.restore(cluster, f"{cluster.dir}/file")
         with Site(cluster.start()) as site, cluster.client() as client:
             site.check(member)
             archiver = site.archiver(member)
@@ -108,6 +112,21 @@ def test_overlapping_segments_prove_no_ttl():
         archiver.reach(put(client, "service", lease=1))
         settle(archiver)
         expect("after another lookup", site.fetch() and fetched_leases(site), {1: 700})
+
+
+@options(needs=NEEDS)
+def test_an_orphan_proves_no_ttl():
+    """It names the ID through the revocation of one lease and the grant of the next."""
+    lease = 0x1122334402
+    with running_earlier([lease]) as (site, archiver, client):
+        archiver.stop()
+        grant(client, lease, 3600)
+        held = put(client, "lock", lease=lease)
+        revoke(client, lease)
+        grant(client, lease, 900)
+        settle(archiver.start())
+        settle(archiver)
+        expect("the cause", "lacks the TTLs" in site.refusal(held))
 
 
 @options(needs=NEEDS, seeds=[1], long_seeds=range(2, 12), in_long={"rounds": 40}, timeout_s=600)
