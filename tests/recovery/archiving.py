@@ -62,7 +62,12 @@ class Archiver:
                 [self.program, "run", "--settings", self.settings, "--state", self.state, "--period", f"{self.period_s}s",
                  *way_to(self.member)], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 env={**os.environ, "CONCLAVE_BINDIR": os.path.dirname(CTL), **self.environment})
+        until("the archiver handles signals", lambda: self.process.poll() is not None or self.handles(signal.SIGUSR1))
         return self
+
+    def handles(self, number):
+        caught = read(f"/proc/{self.process.pid}/status").split(b"SigCgt:")[1].split()[0]
+        return int(caught, 16) >> (number - 1) & 1
 
     def stop(self, number=signal.SIGTERM):
         if self.process is not None:
