@@ -3,7 +3,7 @@
 import importlib
 import os
 
-from .checks import Failure, Skip, expect, expect_in, throughout, until
+from .checks import Failure, Skip, expect, expect_in, hold, throughout, until
 from .definition import options, part
 from .places import BUILD, TESTS, TOP, released_build
 
@@ -13,9 +13,9 @@ os.environ.setdefault("GRPC_CLIENT_CHANNEL_BACKUP_POLL_INTERVAL_MS", "20")
 
 # These load gRPC, which the small client programs of some searches start too often to afford.
 _ON_DEMAND = {"Client": "client", "RpcError": "client", "error_of": "client", "Cluster": "cluster", "Target": "harness",
-              "pb": "harness"}
+              "pb": "harness", "start_together": "harness"}
 
-__all__ = ["BUILD", "TESTS", "TOP", "Failure", "Skip", "expect", "expect_in", "options", "part", "released_build",
+__all__ = ["BUILD", "TESTS", "TOP", "Failure", "Skip", "expect", "expect_in", "hold", "options", "part", "released_build",
            "throughout", "until"]
 
 

@@ -1,12 +1,15 @@
 """How a test states what it expects, waits for it, or declines to run."""
 
+import contextlib
 import resource
+import threading
 import time
 
 WAIT_S = 30  # enough for a start or an election on a busy machine
 PAUSE_PER_CPU, LONGEST_PAUSE_S = 8, 0.3
 SHOWN_CHARACTERS = 2000
 _TRUE = object()
+_awaited = {}  # by thread: the descriptions of its waits, the outermost first
 
 
 class Failure(Exception):
@@ -17,8 +20,39 @@ class Skip(Exception):
     """The test cannot run here. The argument is the reason."""
 
 
+class Race(BaseException):
+    """The test is written so that it can fail by chance. Not an Exception, so that no handler swallows it."""
+
+
+@contextlib.contextmanager
+def _awaiting(what):
+    waits = _awaited.setdefault(threading.get_ident(), [])
+    waits.append(what)
+    try:
+        yield
+    finally:
+        waits.pop()
+
+
+def require_awaited(what):
+    if not _awaited.get(threading.get_ident()):
+        raise Race(f"{what} can only be awaited; see tests/lib/README.md")
+
+
+def current_waits():
+    """What all threads are waiting for."""
+    texts = []
+    for what in [what for waits in list(_awaited.values()) for what in waits]:
+        try:
+            texts.append(_text(what))
+        except Exception as e:  # It may rely on a first poll, which has not ended.
+            texts.append(f"{what.__qualname__} ({e!r})")
+    return texts
+
+
 def _text(what):
-    return what() if callable(what) else what
+    with _awaiting("the description of a failure"):  # It may quote a log.
+        return what() if callable(what) else what
 
 
 def _shown(value):
@@ -54,25 +88,34 @@ def until(what, predicate, timeout_s=WAIT_S, pause_s=0.02, despite=()):
     """Polls until predicate() is true, and returns its value. An exception of the classes `despite` counts as false.
     An expensive predicate, such as one that starts a program, is polled less often, unless `pause_s` is 0."""
     deadline = time.monotonic() + timeout_s
-    while True:
-        error, cpu_s = "", _cpu_s()
-        try:
-            if value := predicate():
-                return value
-        except despite as e:
-            error = f": {e}"
-        if time.monotonic() > deadline:
-            raise Failure(f"not within {timeout_s} s: {_text(what)}{error}")
-        time.sleep(pause_s and max(pause_s, min(PAUSE_PER_CPU * (_cpu_s() - cpu_s), LONGEST_PAUSE_S)))
+    with _awaiting(what):
+        while True:
+            error, cpu_s = "", _cpu_s()
+            try:
+                if value := predicate():
+                    return value
+            except despite as e:
+                error = f": {e}"
+            if time.monotonic() > deadline:
+                raise Failure(f"not within {timeout_s} s: {_text(what)}{error}")
+            time.sleep(pause_s and max(pause_s, min(PAUSE_PER_CPU * (_cpu_s() - cpu_s), LONGEST_PAUSE_S)))
 
 
 def throughout(what, predicate, seconds, pause_s=0.1):
     """Fails as soon as predicate() is false. For a condition that has to outlast something, such as a TTL."""
     start = time.monotonic()
-    while True:
-        elapsed = time.monotonic() - start
-        if not predicate():
-            raise Failure(f"no longer true after {elapsed:.1f} s: {_text(what)}")
-        if elapsed >= seconds:
-            return
-        time.sleep(pause_s)
+    with _awaiting(what):
+        while True:
+            elapsed = time.monotonic() - start
+            if not predicate():
+                raise Failure(f"no longer true after {elapsed:.1f} s: {_text(what)}")
+            if elapsed >= seconds:
+                return
+            time.sleep(pause_s)
+
+
+def hold(reason, seconds):
+    """Lets time pass where the duration is the point: a fault lasts, a client is slow, a TTL runs out. The test must
+    also pass if this takes much longer, or if nothing else gets to run meanwhile."""
+    with _awaiting(f"{seconds:g} s pass: {reason}"):
+        time.sleep(seconds)

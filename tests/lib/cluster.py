@@ -2,14 +2,13 @@
 
 import contextlib
 import glob
-import http.client
 import os
 import re
 import signal
 
-from tests.lib import disk, harness, links, wire
+from tests.lib import disk, harness, links
 from tests.lib.certificates import EXTENSIONS, Certs
-from tests.lib.checks import Failure, Skip, until
+from tests.lib.checks import Failure, Skip, require_awaited, until
 from tests.lib.client import ROOT, Client, RpcError, error_of
 from tests.lib.harness import Target, pb
 from tests.lib.wire.protobuf import msg
@@ -22,7 +21,7 @@ class Member(harness.Member):
 
     def __init__(self, cluster, name):
         super().__init__(cluster, name)
-        self.target, self.flags, self.id, self.is_paused = cluster.target, [], 0, False
+        self.target, self.flags, self.id = cluster.target, [], 0
         self.environment["RUNTIME_DIRECTORY"] = self.dir
         self.disk = disk.Disk(cluster.disk_program, self.dir) if cluster.disk_program else None
         self.host = cluster.links.add_host() if cluster.links else None
@@ -30,16 +29,9 @@ class Member(harness.Member):
             self.address, self.client_url, self.peer_url = (
                 text.replace("127.0.0.1", self.host.ip) for text in (self.address, self.client_url, self.peer_url))
 
-    def __repr__(self):
-        return self.name
-
     def args(self):
         wrappers = [word for part in (self.host, self.disk) if part for word in part.command]
         return [*wrappers, self.target.program, *super().args()[1:], *self.flags]
-
-    @property
-    def is_running(self):
-        return self.proc is not None and self.proc.poll() is None and not self.is_paused
 
     def _signal_all(self, number):
         for process in self.processes():
@@ -50,6 +42,7 @@ class Member(harness.Member):
 
     def freeze(self):
         """Pauses all of its processes. pause() pauses some daemons."""
+        self.flush_log()
         self.is_paused = True
         self._signal_all(signal.SIGSTOP)
 
@@ -59,6 +52,7 @@ class Member(harness.Member):
 
     def crash(self):
         """Kills all of its processes. It stays down until start()."""
+        self.flush_log()
         self._signal_all(signal.SIGSTOP)  # Else a daemon may notice the death of another, and tell its clients.
         self.destroy()
         self.is_paused = False
@@ -87,32 +81,6 @@ class Member(harness.Member):
             return client.status(timeout=5)
         return None
 
-    def endpoint(self, timeout_s=60):
-        """For the clients of wire.py."""
-        return wire.Endpoint("member", self.address, self.cluster.tls.dir if self.cluster.tls else "", timeout_s)
-
-    def http(self, path, body=None, timeout_s=10, headers=None):
-        """The status and text of a GET, or of a POST if there is a body. The status is 0 if there is no response."""
-        connection = http.client.HTTPConnection(self.address)
-        try:
-            connection.sock = self.endpoint(timeout_s).connect()
-            connection.request("GET" if body is None else "POST", path, body, headers or {})
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-        except (OSError, http.client.HTTPException) as e:
-            return 0, repr(e)
-        finally:
-            connection.close()
-
-    def metric(self, name):
-        """None if the member does not respond or lacks it. `name` includes the labels."""
-        found = re.search(rf"^{re.escape(name)} (\S+)$", self.http("/metrics")[1], re.MULTILINE)
-        return float(found[1]) if found else None
-
-    def metric_sum(self, prefix):
-        """Of all samples whose line begins with the prefix."""
-        return sum(float(line.rpartition(" ")[2]) for line in self.http("/metrics")[1].splitlines() if line.startswith(prefix))
-
     def unread_bytes(self):
         """What clients have sent, and the member has not read yet."""
         port = f":{int(self.address.rpartition(':')[2]):04X}"
@@ -122,6 +90,7 @@ class Member(harness.Member):
 
     def state_name(self):
         """None if the member does not respond."""
+        require_awaited("a member's state")
         found = re.search(r'^conclave_member_state{state="(.*)"} 1$', self.http("/metrics")[1], re.MULTILINE)
         return found and found[1]
 
@@ -156,9 +125,7 @@ class Cluster(harness.Cluster):
                 self.tls.__exit__()
 
     def start(self):
-        for member in self.members:
-            member.start()
-        self.wait_healthy(2 * harness.START_S)
+        harness.start_together(self.members)
         for member in self.members:
             member.id = until(f"{member} reports its status", member.status).header.member_id
         return self
@@ -238,11 +205,17 @@ class Cluster(harness.Cluster):
         proxy = self._new_member("p")
         proxy.own_way, proxy.flags = ["--proxy", "on", *(way or self.way())], list(flags)
         proxy.start()
-        proxy.wait_healthy()
         return proxy
 
     def heal(self):
-        """Ends all faults of disks and links, and all pauses."""
+        """Ends all faults, and returns when the running members serve again."""
+        self.end_faults()
+        for member in self.members:
+            if member.is_running:
+                member.wait_healthy(harness.START_S)
+
+    def end_faults(self):
+        """Ends all faults of disks and links, and all pauses, and waits for nothing."""
         if self.links:
             self.links.heal()
         for member in self.members + self.others:

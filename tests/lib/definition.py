@@ -57,13 +57,16 @@ def options(**settings):
     return decorate
 
 
+def lines_of_tests(frames):
+    return " ".join(f"{os.path.basename(frame.filename)}:{frame.lineno}:" for frame in frames
+                    if "/tests/" in frame.filename and "/tests/lib/" not in frame.filename)
+
+
 def describe(error):
     """A Failure with the lines of the test that led to it, or the traceback of anything else."""
     if not isinstance(error, Failure):
         return "".join(traceback.format_exception(error)).rstrip()
-    frames = [(os.path.basename(frame.filename), frame.lineno) for frame in traceback.extract_tb(error.__traceback__)
-              if "/tests/" in frame.filename and "/tests/lib/" not in frame.filename]
-    return " ".join([*(f"{name}:{line}:" for name, line in frames), str(error)])
+    return f"{lines_of_tests(traceback.extract_tb(error.__traceback__))} {error}".lstrip()
 
 
 def report_part(name, passed, seconds, text=""):

@@ -21,7 +21,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import urllib.request
 
@@ -29,13 +28,15 @@ import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-from tests.lib import crashes
-from tests.lib.checks import Failure, until
+from tests.lib import crashes, wire
+from tests.lib.checks import Failure, hold, until
+from tests.lib.observation import START_LINE, Log, Metrics
 from tests.lib.ports import free_port
 from tests.lib.processes import become_subreaper, nearby, stat
+from tests.lib.wire.protobuf import fields_of
 
 DAEMONS = ("raftd", "stored", "gatewayd")
-START_S = 30  # a member is up within this, on a busy machine too
+START_S = 60  # a member is up within this, on a busy machine too
 HEAL_S = 30   # and back within this after a kill
 
 become_subreaper()
@@ -50,7 +51,7 @@ def _await_release(killed):
     for st in killed:
         while (now := stat(st["pid"])) and now["started"] == st["started"] and \
                 (now["state"] not in "ZX" or now["threads"] > 1) and time.monotonic() < deadline:
-            threading.Event().wait(0.005)
+            hold("killed processes end", 0.005)
 
 
 def _marked(pid, mark):
@@ -150,7 +151,7 @@ def as_bytes(text):
     return text.encode() if isinstance(text, str) else text
 
 
-class Member:
+class Member(Log, Metrics):
     def __init__(self, cluster, name):
         self.cluster = cluster
         self.name = name
@@ -172,6 +173,14 @@ class Member:
         self.state = "new"
         self.terminated = None  # the process that has been sent SIGTERM
         self.supervisor_crashes = []
+        self.is_paused = False
+
+    def __repr__(self):
+        return self.name
+
+    @property
+    def is_running(self):
+        return self.proc is not None and self.proc.poll() is None and not self.is_paused
 
     def args(self):
         c = self.cluster
@@ -184,28 +193,22 @@ class Member:
                 "--initial-cluster-state", self.state] + (self.own_way or c.way()) + c.flags
 
     def start(self):
+        """Returns when it serves. Members that need each other for that take start_together()."""
+        start_together([self])
+
+    def launch(self):
+        """Starts its process and waits for nothing: for a member that is not meant to serve, or a test of the time before."""
         self.supervisor_crashes += crashes.of_supervisor(self.proc)
         env = {k: v for k, v in os.environ.items() if not k.startswith(("ETCD_", "CONCLAVE_"))}
         key, value = self.mark.split("=")
         env[key] = value
         env.update(self.environment)
         with open(self.log_path, "ab") as log:
-            log.write(f"==== start {time.time():.3f}\n".encode())
+            log.write(f"{START_LINE} {time.time():.3f}\n".encode())
             log.flush()
             self.proc = subprocess.Popen(self.args(), stdin=subprocess.DEVNULL, stdout=log,
                                          stderr=log, env=env, cwd=self.dir,
                                          start_new_session=True)
-
-    def log(self):
-        try:
-            with open(self.log_path, errors="replace") as f:
-                return f.read()
-        except OSError:
-            return ""
-
-    def wait_log(self, text):
-        """A thread writes the log, so a line may appear after the event that it reports."""
-        until(lambda: f"{self.name} logs {text!r}:\n{self.log()[-1500:]}", lambda: text in self.log())
 
     # -- its processes --
 
@@ -235,7 +238,7 @@ class Member:
             # a supervisor's children notice and go by themselves
             until(f"no process of {self.name} is left after its supervisor died",
                   lambda: reap() or not self.processes(), 10)
-            self.start()
+            self.launch()
         else:
             until(f"{self.name}: a new {role}", lambda: self.pid(role) not in (0, pid))
         return pid
@@ -277,6 +280,7 @@ class Member:
 
     def destroy(self):
         """Whatever it takes, for the end of a test."""
+        self.flush_log()
         killed = []
         for _ in range(100):
             left = self.processes()
@@ -293,7 +297,7 @@ class Member:
             reap()
             if not left:
                 return
-            threading.Event().wait(0.02)
+            hold("killed processes end", 0.02)
         raise Failure(f"{self.name}: processes survive SIGKILL: {self.processes()}")
 
     def examine(self):
@@ -320,6 +324,23 @@ class Member:
 
     def client(self, options=CHANNEL_OPTIONS):
         return Client(self, options)
+
+    def endpoint(self, timeout_s=60):
+        """For the clients of wire.py."""
+        return wire.Endpoint("member", self.address, self.cluster.tls.dir if self.cluster.tls else "", timeout_s)
+
+    def http(self, path, body=None, timeout_s=10, headers=None):
+        """The status and text of a GET, or of a POST if there is a body. The status is 0 if there is no response."""
+        connection = http.client.HTTPConnection(self.address)
+        try:
+            connection.sock = self.endpoint(timeout_s).connect()
+            connection.request("GET" if body is None else "POST", path, body, headers or {})
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        except (OSError, http.client.HTTPException) as e:
+            return 0, repr(e)
+        finally:
+            connection.close()
 
     def healthy(self):
         """Serves a linearizable read on a new connection."""
@@ -351,6 +372,15 @@ class Member:
                                            revision=revision), timeout=30)
         return tuple((kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version)
                      for kv in r.kvs), r.header.revision
+
+
+def start_together(members):
+    """Returns when all of them serve."""
+    members = list(members)
+    for m in members:
+        m.launch()
+    for m in members:
+        m.wait_healthy(START_S)
 
 
 class Cluster:
@@ -417,9 +447,7 @@ class Cluster:
                                   ",".join(f"{m.name}={m.peer_url}" for m in self.members)]
 
     def start(self):
-        for m in self.members:
-            m.start()
-        self.wait_healthy(START_S)
+        start_together(self.members)
         if os.environ.get("CLUSTER_PROXY") and not self.target.is_etcd:
             self.start_proxies()
         return self
@@ -430,7 +458,7 @@ class Cluster:
                                tls=self.tls)
         for m, p in zip(self.members, self.proxies.members):
             p.own_way = ["--proxy", "on", "--initial-cluster", f"{m.name}={m.peer_url}"]
-            p.start()
+            p.launch()
             m.own_url, m.client_url, m.address = m.client_url, p.client_url, p.address
         self.wait_healthy(START_S)
 
@@ -472,8 +500,22 @@ class Cluster:
                 raise Failure(f"{m.name} and {self.members[0].name} differ at revision {revision}: "
                               f"{sorted(a ^ b)[:6]}")
 
-    def stop(self):
+    def settle(self, among=None):
+        """Returns when these members, or all that run, have applied what any of them knew to be committed."""
+        def applied(member):
+            status = member.status()  # The generated class is older than the field raftAppliedIndex.
+            return fields_of(status.SerializeToString()).get(7, [0])[0] if status else -1
+
+        members = among or [m for m in self.members if m.is_running]
+        if len(members) > 1:
+            committed = max(until(f"{m} reports its status", m.status).raftIndex for m in members)
+            for m in members:
+                until(f"{m} has applied entry {committed}", lambda: applied(m) >= committed)
+
+    def stop(self, settle=True):
         """An orderly end of all; nothing may be left."""
+        if settle:
+            self.settle()
         if self.proxies is not None:
             self.proxies.stop()
         for m in self.members:

@@ -6,6 +6,8 @@ import os
 import signal
 import time
 
+from tests.lib.checks import until
+
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 DYING_S = 10  # A hung disk can hold a killed process.
 
@@ -31,6 +33,15 @@ def stat(pid):
     rest = text[text.rindex(b")") + 2:].split()
     return {"pid": pid, "name": name, "state": rest[0].decode(), "parent": int(rest[1]),
             "session": int(rest[3]), "threads": int(rest[17]), "started": int(rest[19])}
+
+
+def wait_helper_threads_idle(pid):
+    """Until each thread but the first has been seen waiting. One that serves a pipe has then finished all earlier input,
+    because a write wakes the reader before it returns."""
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        for thread in set(os.listdir(f"/proc/{pid}/task")) - {str(pid)}:
+            until(f"thread {thread} of process {pid} is idle",
+                  lambda thread=thread: (stat(f"{pid}/task/{thread}") or {}).get("state") not in ("R", "D"), pause_s=0.001)
 
 
 def resident(pid):

@@ -4,6 +4,7 @@ That process adopts all orphans below it, so whatever the job has started is fou
 """
 
 import contextlib
+import faulthandler
 import inspect
 import json
 import os
@@ -11,11 +12,13 @@ import random
 import resource
 import signal
 import sys
+import threading
 import time
+import traceback
 
 from .. import network, processes
-from ..checks import Failure, Skip
-from ..definition import describe
+from ..checks import Failure, Skip, current_waits
+from ..definition import describe, lines_of_tests
 from ..places import LOGS, TESTS
 
 PASS_STATUS, SKIP_STATUS = 76, 77  # Not 0, which code under test may exit with too early.
@@ -54,10 +57,18 @@ def _prepare(test):
     return test.arguments
 
 
+def _places_of_threads():
+    """The traceback shows only the main thread."""
+    places = [lines_of_tests(traceback.extract_stack(frame))
+              for thread, frame in sys._current_frames().items() if thread != threading.get_ident()]
+    return [f"another thread was at {place}" for place in dict.fromkeys(places) if place]
+
+
 def run_here(test):
     """Returns the exit status."""
     def on_timeout(_signal, _frame):
-        raise Timeout(f"the test did not end within {test.timeout_s:g} s")
+        raise Timeout("\n".join([f"the test did not end within {test.timeout_s:g} s",
+                                 *(f"it was waiting for: {text}" for text in current_waits()), *_places_of_threads()]))
 
     processes.become_subreaper()
     # Linux shares the CPU between sessions, and each member has its own. A leader of a group cannot start one.
@@ -67,6 +78,7 @@ def run_here(test):
         signal.signal(number, signal.default_int_handler)
     processes.end_with_parent()
     signal.signal(signal.SIGALRM, on_timeout)
+    faulthandler.register(signal.SIGALRM, all_threads=False, chain=True)  # A call of a C library may keep the handler from running.
     signal.setitimer(signal.ITIMER_REAL, test.timeout_s)
     try:
         remark = test.function(**_prepare(test))

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from urllib.parse import unquote
 
-from tests.lib.checks import expect
+from tests.lib.checks import expect, require_awaited
 from tests.lib.wire.protobuf import fields_of, msg
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
@@ -115,6 +115,7 @@ def basic(credentials):
 
 def sample(metrics, name):
     """The value of a line in the text of /metrics. `name` includes the labels."""
+    require_awaited("a metric")
     return float(expect(f"the metric {name}", re.search(rf"^{re.escape(name)} (\S+)$", metrics, re.M))[1])
 
 

@@ -1,0 +1,68 @@
+"""No test sleeps, or looks at a running server in a way that depends on who is faster. lib/README.md has the rules."""
+
+import ast
+
+from tests.lib import TESTS, TOP, expect, options
+
+# These implement the waits.
+EXEMPT = {"lib/checks.py", "lib/observation.py", "lib/processes.py", "lib/runner/schedule.py"}
+OF_THE_LIBRARY = {"hold", "log", "wait_log", "metric", "wait_metric"}
+PLANTED = """\
+time.sleep(1)
+from time import sleep as nap
+threading.Event().wait(1)
+expect("a line", "x" in member.log_tail())
+expect("a count", member.metric_mark("x"), 1)
+def metric(): pass
+open(member.log_path).read()
+member._read_log()
+raise Failure(member.log_tail())
+expect(lambda: member.log_tail(), found)
+before = member.metric_mark("x")
+open(member.log_path, "ab")
+"""
+
+
+def called(node):
+    return ast.unparse(node.func).rpartition(".")[2] if isinstance(node, ast.Call) else ""
+
+
+def is_sleep(node):
+    if isinstance(node, ast.ImportFrom):
+        return any(alias.name == "sleep" for alias in node.names)
+    return isinstance(node, ast.Attribute) and (node.attr == "sleep" or node.attr == "wait" and called(node.value) == "Event")
+
+
+def reads_log_file(node):
+    if called(node) == "open":
+        return bool(node.args) and "log_path" in ast.unparse(node.args[0]) and not any(
+            set("aw") & set(ast.unparse(mode)) for mode in node.args[1:2])
+    return called(node) == "_read_log" or called(node) in ("read_text", "read_bytes") and "log_path" in ast.unparse(node.func)
+
+
+def conditions(node):
+    """The expressions that decide whether a test fails."""
+    if called(node) in ("expect", "expect_in"):
+        return node.args[1:]
+    return [node.test] if isinstance(node, (ast.If, ast.Assert)) else []
+
+
+def races(source):
+    for node in ast.walk(ast.parse(source)):
+        if is_sleep(node):
+            yield node.lineno, "a bare sleep; use until() for an event, or hold() for a duration"
+        elif isinstance(node, ast.FunctionDef) and node.name in OF_THE_LIBRARY:
+            yield node.lineno, f"it defines its own {node.name}; see lib/observation.py"
+        elif reads_log_file(node):
+            yield node.lineno, "it reads a log past the library"
+        for inner in (inner for condition in conditions(node) for inner in ast.walk(condition)):
+            if called(inner) in ("log_tail", "metric_mark"):
+                yield inner.lineno, f"{called(inner)}() decides a result, but awaits nothing"
+
+
+@options(needs=())
+def test_races():
+    expect("the planted races", sorted(line for line, _ in races(PLANTED)), list(range(1, 9)))
+    found = [f"{path.relative_to(TOP)}:{line}: {text}" for path in sorted(TESTS.rglob("*.py"))
+             if str(path.relative_to(TESTS)) not in EXEMPT for line, text in races(path.read_text())]
+    expect("\n".join(["races:", *found, ""]), not found)
