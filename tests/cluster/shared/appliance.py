@@ -42,11 +42,12 @@ class Manager:
             self.state.update(said)
 
     def start(self, *flags):
+        """Returns when the process has its sockets. wait() awaits what it then reports."""
         m = self.member
         self.state.clear()
         m.args = lambda: ["env", f"NOTIFY_SOCKET={m.dir}/notify", "LISTEN_FDNAMES=" + ":".join(self.store),
                           sys.executable, "-c", PASS_ON, m.dir + "/door", *self.args(), *flags]
-        m.start()
+        m.launch()
         with self.door.accept()[0] as s:
             socket.send_fds(s, [b"x"], list(self.store.values()))
 

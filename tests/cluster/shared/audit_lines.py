@@ -7,7 +7,6 @@ import os
 import re
 
 from tests.lib import Failure, until
-from tests.lib.wire import sample
 
 WAIT_S = 60
 FLAGS = ["--audit-log=./audit.log", "--bcrypt-cost=4"]
@@ -65,7 +64,3 @@ def request(node, method, path, body=None, headers=(), source="127.0.0.1"):
         return response.status, response.read()
     finally:
         connection.close()
-
-
-def metric(node, name):
-    return int(sample(request(node, "GET", "/metrics")[1].decode(), name))

@@ -22,7 +22,7 @@ def put(member, key, value):
 
 def ends(member, text):
     """The member gives up and says why."""
-    member.start()
+    member.launch()
     status = member.proc.wait(END_S)
     if status != 1 or text not in member.log():
         raise Failure(f"{member.name} ended with {status}, not with \"{text}\"")
@@ -32,13 +32,13 @@ def meet(cluster, interrupted=None):
     """All start, one after the other; one of them may die while it waits."""
     *early, last = cluster.members
     for m in early:
-        m.start()
+        m.launch()
     if interrupted is not None:
-        until("it waits for the others", lambda: " members are there" in interrupted.log())
+        interrupted.wait_log(" members are there")
         interrupted.proc.kill()
         interrupted.proc.wait()
-        interrupted.start()
-    last.start()
+        interrupted.launch()
+    last.launch()
     cluster.wait_healthy()
     with last.client() as c:
         c.put("met", "yes")

@@ -104,10 +104,10 @@ def start_proxy(proxies, member, *flags, mode="on"):
     proxy = Member(proxies, f"p{len(proxies.members) + 1}")
     proxies.members.append(proxy)
     proxy.own_way = ["--proxy", mode, "--proxy-endpoints", member.client_url, *flags]
-    proxy.start()
+    proxy.launch()
     return proxy
 
 
 def wait_connected(*proxies):
     for proxy in proxies:
-        until(f"{proxy.name} has found the cluster", lambda p=proxy: "serving cluster" in p.log())
+        proxy.wait_log("serving cluster")

@@ -16,7 +16,7 @@ VALUE_BYTES, KEYS = 50000, 150  # several tables
 def put_keys(member):
     with member.client() as c:
         for i in range(KEYS):
-            c.put(f"key{i:03}", os.urandom(VALUE_BYTES))
+            c.put(f"key{i:03}", os.urandom(VALUE_BYTES), timeout=30)
 
 
 def damage(member):
@@ -76,10 +76,10 @@ def conclavectl(member):
 
 
 def exits(member, *words):
-    seen = len(member.log())
-    member.start()
+    seen = member.log_mark()
+    member.launch()
     until(f"{member.name} exits", lambda: member.proc.poll() is not None)
-    said = member.log()[seen:]
+    said = member.log(seen)
     if member.proc.returncode != 1 or not all(word in said for word in words):
         raise Failure(f"status {member.proc.returncode}: {said}")
     return said

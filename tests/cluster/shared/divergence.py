@@ -75,7 +75,7 @@ def make_chains_differ(right, odd) -> None:
         until("it has the role", lambda: other.call("KV/Range", pb.RangeRequest(key=b"after", serializable=True), pb.RangeResponse).kvs)
         odd.stop()
         change_on_disk(odd, b"the right role", b"the wrong role")
-        odd.start()
+        odd.launch()
         odd.wait_state("serving", "learner")
         client.call("Auth/RoleDelete", role)
     until("both see the difference", lambda: all("has chain hash" in member.log() for member in (right, odd)))

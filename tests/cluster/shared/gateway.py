@@ -7,6 +7,8 @@ import socket
 import subprocess
 
 from tests.lib import Failure
+from tests.lib.harness import START_S, Member
+from tests.lib.observation import Log, Metrics
 from tests.lib.ports import free_port
 from tests.lib.processes import resident
 
@@ -14,8 +16,10 @@ ETCD = "/usr/bin/etcd"
 END_S = 30
 
 
-class Gateway:
+class Gateway(Log, Metrics):
     """One that runs; clients use it as if it were a member."""
+
+    endpoint, http = Member.endpoint, Member.http
 
     def __init__(self, cluster, endpoints, *flags, command="gateway", program=None, cwd=None):
         self.cluster = cluster
@@ -26,7 +30,7 @@ class Gateway:
         env = {k: v for k, v in os.environ.items() if k != "NOTIFY_SOCKET"}
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as s, open(self.log_path, "wb") as log:
             s.bind(os.path.join(cluster.dir, "notify"))
-            s.settimeout(10)
+            s.settimeout(START_S)
             env["NOTIFY_SOCKET"] = s.getsockname()
             self.proc = subprocess.Popen(
                 [program or cluster.target.program, command, "start", "--listen-addr", f"localhost:{port}",
@@ -36,6 +40,9 @@ class Gateway:
                 pass
         os.unlink(env["NOTIFY_SOCKET"])
 
+    def __repr__(self):
+        return os.path.basename(self.log_path).removesuffix(".log")
+
     def __enter__(self):
         return self
 
@@ -44,10 +51,6 @@ class Gateway:
         status = self.proc.wait()
         if status != -signal.SIGTERM and kind is None:
             raise Failure(f"the gateway ended with {status}: {self.log()}")
-
-    def log(self):
-        with open(self.log_path, encoding="utf-8") as f:
-            return f.read()
 
     def connect(self):
         host, port = self.address.split(":")

@@ -28,9 +28,10 @@ def holds(member, key, expected=True):
 
 
 def restart(member, *flags):
+    """It may lack a quorum or be refused afterwards, so the caller awaits the outcome."""
     member.stop()
     member.own_way = [*member.cluster.way(), *flags]
-    member.start()
+    member.launch()
 
 
 def forced_copy(original):
@@ -40,6 +41,5 @@ def forced_copy(original):
     original.cluster.members.append(copy)
     copy.own_way = ["--initial-cluster", f"copy={copy.peer_url}", *FORCE]
     copy.start()
-    copy.wait_healthy()
     ctl(copy, "member", "update", ids(copy)["copy"], "--peer-urls", copy.peer_url)
     return copy

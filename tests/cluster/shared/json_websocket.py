@@ -1,6 +1,5 @@
 """Messages of the JSON gateway over a WebSocket."""
 
-import http.client
 import json
 import os
 import struct
@@ -61,12 +60,3 @@ def masked(first, payload, length=None):
 
 def create(key, **more):
     return {"create_request": {"key": b64(key), **more}}
-
-
-def metric(member, name):
-    own = (member.own_url or member.client_url).partition("//")[2]  # not a proxy's
-    connection = http.client.HTTPConnection(own, timeout=WAIT_S)
-    connection.request("GET", "/metrics")
-    lines = connection.getresponse().read().decode().splitlines()
-    connection.close()
-    return sum(float(line[len(name):]) for line in lines if line.startswith(name))

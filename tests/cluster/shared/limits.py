@@ -4,8 +4,6 @@ import http.client
 import socket
 
 from tests.cluster.shared.gateway import Gateway
-from tests.lib import until
-from tests.lib.wire import sample
 
 WAIT_S = 60
 RECEIVE_BUFFER = 65536
@@ -30,14 +28,13 @@ def begin(server, method, path, body=None):
     return connection.getresponse()
 
 
-def metric(server, name):
-    with begin(server, "GET", "/proxy/metrics" if isinstance(server, Gateway) else "/metrics") as response:
-        return sample(response.read().decode(), name)
+def own_page(server):
+    return "/proxy/metrics" if isinstance(server, Gateway) else "/metrics"
 
 
-def hits(server, limit):
-    return metric(server, f'conclave_limit_hits_total{{limit="{limit}"}}')
+def hits(limit):
+    return f'conclave_limit_hits_total{{limit="{limit}"}}'
 
 
 def settles(server):
-    until("the budget is free again", lambda: metric(server, USED) == 0)
+    server.wait_metric(USED, 0, own_page(server))

@@ -45,6 +45,6 @@ def enable_auth(member, *flags, **options):
 def proxy_of(cluster, flags=()):
     with Cluster(cluster.target, 1, flags) as proxies:
         proxies.discovery = ["--proxy=on", *cluster.way()]
-        proxies.members[0].start()
+        proxies.members[0].launch()
         wait_serving(proxies.members[0])
         yield proxies

@@ -9,7 +9,7 @@ import socket
 import ssl
 import subprocess
 
-from tests.lib.harness import Cluster, Member
+from tests.lib.harness import Cluster, Member, start_together
 from tests.lib.ports import free_port
 
 CA_CONF = """[ca]
@@ -162,9 +162,10 @@ class Site(Cluster):
         for reader in self.members:
             reader.write("host-keys", "".join(f"{h.key_id} {h.role} {h.name}\n" for h in hosts).encode())
 
+    def stop(self, settle=False):
+        """The library's client has no certificate with which to ask for a status."""
+        super().stop(settle)
+
     @staticmethod
     def run(*hosts):
-        for host in hosts:
-            host.start()
-        for host in hosts:
-            host.wait_healthy()
+        start_together(hosts)

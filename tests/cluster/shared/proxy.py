@@ -8,6 +8,7 @@ import urllib.request
 import grpc
 
 from tests.lib import until
+from tests.lib.checks import require_awaited
 from tests.lib.harness import pb, stubs
 from tests.lib.wire.calls import KV, rng
 from tests.lib.wire.protobuf import fields_of, msg
@@ -76,9 +77,8 @@ class Watch(threading.Thread):
 
 def watchers(cluster):
     """How many watches the members have, all together."""
-    name = "etcd_debugging_mvcc_watcher_total"
-    return sum(float(line.split()[1]) for m in cluster.members
-               for line in ask(m, "/metrics")[1].splitlines() if line.startswith(name + " "))
+    require_awaited("the number of watches")
+    return sum(m.metric_mark("etcd_debugging_mvcc_watcher_total") for m in cluster.members)
 
 
 WAIT_S = 200

@@ -6,7 +6,7 @@ import os
 import re
 import subprocess
 
-from tests.lib import Cluster, Failure, Target, until
+from tests.lib import Client, Cluster, Failure, Target, until
 from tests.lib.wire.protobuf import msg
 
 ROOT = "root:secret"
@@ -31,6 +31,8 @@ def run(command, timeout=60):
 
 
 def save(member, path, user=None):
+    if len(member.cluster.members) > 1:  # Unlike settle(), a linearizable read can log in.
+        ctl(member, "--command-timeout=25s", "get", "no such key", user=user)
     ctl(member, "snapshot", "save", path, user=user)
     status = run(["etcdctl", "snapshot", "status", path, "-w", "json"])
     ours = os.path.join(os.environ.get("CONCLAVE_PREFIX", ""), "bin/conclavectl")
@@ -80,7 +82,7 @@ def restore(cluster, path, *more):
 def started(cluster, user):
     """Starts it and waits until each member answers what needs the others."""
     for m in cluster.members:
-        m.start()
+        m.launch()
 
     def answers(m):
         try:
@@ -89,7 +91,7 @@ def started(cluster, user):
             return False
         return True
     for m in cluster.members:
-        until(f"{m.name} serves", lambda m=m: answers(m), 30)
+        until(f"{m.name} serves", lambda m=m: answers(m), 60)
     return cluster
 
 
@@ -156,11 +158,12 @@ def must_equal(what, a, b):
 
 def fill(member, first=0):
     """Keys, deletions, versions, txn-like ranges, leases. The revisions to look at."""
-    for i in range(first, first + 40):
-        ctl(member, "put", f"k{i}", f"value {i} " + "x" * (i * 37))
-    for i in range(first, first + 40, 3):
-        ctl(member, "put", f"k{i}", f"again {i}")
-    ctl(member, "put", "big", "B" * 100000)
+    with Client([member.address]) as client:
+        for i in range(first, first + 40):
+            client.put(f"k{i}", f"value {i} " + "x" * (i * 37))
+        for i in range(first, first + 40, 3):
+            client.put(f"k{i}", f"again {i}")
+        client.put("big", "B" * 100000)
     ctl(member, "del", f"k{first + 5}")
     ctl(member, "del", f"k{first + 7}", f"k{first + 9}")
     ctl(member, "put", f"k{first + 5}", "reborn")

@@ -35,7 +35,7 @@ class Terminal:
     def end(self):
         """Its status, when it has ended by itself."""
         until(lambda: f"it ends: {self.shown}",
-              lambda: (self.read(), self.process.poll() is not None)[1], 10)
+              lambda: (self.read(), self.process.poll() is not None)[1])
         return self.process.returncode
 
     def __enter__(self):

@@ -3,13 +3,11 @@
 import random
 import resource
 import threading
-import urllib.request
 
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.lib import until
-from tests.lib.wire import sample
+from tests.lib import hold, until
 
 PREFIX, PREFIX_END = b"w/", b"w0"
 
@@ -30,7 +28,7 @@ def changes(client, rng, count=1):
                         key=b"w/%d" % k, value=b"t%d" % rng.randrange(1 << 30)))
                     for k in keys]), timeout=3)
         except grpc.RpcError:
-            pass
+            hold("a member that is down refuses at once", 0.01)
 
 
 class Writers:
@@ -78,8 +76,3 @@ def want_descriptors(count):
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < count:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(count, hard), hard))
-
-
-def metric(member, name):
-    with urllib.request.urlopen(member.client_url + "/metrics", timeout=30) as r:
-        return sample(r.read().decode(), name)
