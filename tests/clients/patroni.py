@@ -24,6 +24,7 @@ import psycopg2
 
 from tests.lib import until
 from tests.lib.harness import reap
+from tests.lib.observation import Log
 from tests.lib.ports import free_port
 from tests.lib.processes import processes
 
@@ -45,7 +46,7 @@ def ask(url, body=None):
         return 0, ""
 
 
-class Node:
+class Node(Log):
     """One Patroni and its PostgreSQL, which refuses to run as root."""
 
     def __init__(self, name, endpoint, directory):
@@ -53,7 +54,7 @@ class Node:
         self.api_port, self.port = free_port(), free_port()
         self.api = f"http://127.0.0.1:{self.api_port}"
         self.config = os.path.join(directory, f"{name}.json")  # which is YAML, too
-        self.process = None
+        self.proc, self.log_path = None, os.path.join(self.directory, "log")
         os.mkdir(self.directory)
         if os.geteuid() == 0:
             shutil.chown(self.directory, "postgres")
@@ -82,9 +83,9 @@ class Node:
     def start(self):
         user = {"user": "postgres", "group": pwd.getpwnam("postgres").pw_gid, "extra_groups": []} \
             if os.geteuid() == 0 else {}
-        with open(os.path.join(self.directory, "log"), "ab") as log:
-            self.process = subprocess.Popen(["patroni", self.config], stdout=log, stderr=log, cwd=self.directory,
-                                            start_new_session=True, **user)
+        with open(self.log_path, "ab") as log:
+            self.proc = subprocess.Popen(["patroni", self.config], stdout=log, stderr=log, cwd=self.directory,
+                                         start_new_session=True, **user)
 
     def is_a(self, role):
         return ask(f"{self.api}/{role}")[0] == 200
@@ -126,26 +127,22 @@ class Node:
             killed.update(left)
             return not any(os.path.exists(f"/proc/{pid}") for pid in killed) and not self.processes()
 
-        self.process.kill()
-        self.process.wait()
+        self.proc.kill()
+        self.proc.wait()
         until("PostgreSQL is gone", none_left)
-
-    def log(self):
-        with open(os.path.join(self.directory, "log"), encoding="utf-8", errors="replace") as f:
-            return f.read()[-3000:]
 
 
 def leads(node):
-    until(lambda: f"{node.name} leads:\n{node.log()}", lambda: node.is_a("primary"), PATIENCE_S)
+    until(lambda: f"{node.name} leads:\n{node.log_tail()}", lambda: node.is_a("primary"), PATIENCE_S)
 
 
 def copies(node, rows):
-    until(lambda: f"{node.name} has {rows}:\n{node.log()}",
+    until(lambda: f"{node.name} has {rows}:\n{node.log_tail()}",
           lambda: node.is_a("replica") and node.query("SELECT n FROM t ORDER BY n") == rows, PATIENCE_S)
 
 
 def write(node, text):
-    until(lambda: f"{node.name} executes {text}:\n{node.log()}", lambda: node.query(text) is not None)
+    until(lambda: f"{node.name} executes {text}:\n{node.log_tail()}", lambda: node.query(text) is not None)
 
 
 def keys(endpoint):
@@ -188,7 +185,7 @@ def main():
             run(sys.argv[1], *nodes)
         finally:
             for node in nodes:
-                if node.process is not None:
+                if node.proc is not None:
                     node.kill()
 
 

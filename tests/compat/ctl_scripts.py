@@ -138,7 +138,7 @@ class CtlSide(Side):
         member.peer_port, member.state = self.port, "existing"
         member.peer_url = f"http://127.0.0.1:{self.port}"
         self.cluster.members.append(member)
-        member.start()
+        member.launch()
         return 0, "", ""
 
     def do(self, command, stdin):
@@ -259,5 +259,5 @@ def compare_script(script, side_class, target, etcdctl, ctl, have=(), verbose=Fa
                                                    for what, x, y in zip(("status", "stdout", "stderr"), a, b) if x != y))
         remark = verdict(len(commands), "commands", differences)
         for side in (ours, theirs):
-            side.cluster.stop()
+            side.cluster.stop(settle=False)  # A script may enable auth or remove members.
     return remark

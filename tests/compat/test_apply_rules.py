@@ -47,7 +47,9 @@ def expect_agreement(cluster: Cluster) -> None:
             digest = client.call("Maintenance/HashKV", pb.HashKVRequest(), pb.HashKVResponse).hash
         return b"".join(kv.SerializeToString() for kv in keys.kvs), keys.header.revision, digest
     expect("different views", len({view(m) for m in cluster.members}), 1)
-    expect("repaired members", [m for m in cluster.members if "differ" in m.log() or glob.glob(f"{m.data_dir}/member/db.corrupt*")], [])
+    for member in cluster.members:
+        member.expect_not_logged("differ")
+    expect("repaired members", [m for m in cluster.members if glob.glob(f"{m.data_dir}/member/db.corrupt*")], [])
 
 
 def grant(client: Client, lease: int, ttl: int = 600) -> int:
@@ -188,7 +190,7 @@ def test_reserved_lease_ids_need_all_members_upgraded() -> None:
             for member, error in (one, "not capable"), (two, "not capable"), (three, "lease already exists"):
                 with member.client() as client:
                     expect_in(error, error_of(grant, client, LEASES[1]))
-        expect_in("upgrade all members first", one.log())
+        one.wait_log("upgrade all members first")
         restart_as(two, released())  # Nothing has prevented a downgrade so far.
         restart_as(two, cluster.target)
         three.stop()
@@ -199,7 +201,7 @@ def test_reserved_lease_ids_need_all_members_upgraded() -> None:
         set_v2_ttl(one, "brief", 1)
         until("the brief v2 key expires", lambda: "brief" not in one.http("/v2/keys/?recursive=true")[1])
         expect_leases(cluster)
-        three.start()
+        three.launch()
         one.wait_log("does not support the ID of a lease")
         cluster.others.remove(three)
         cluster.members.append(three)
@@ -208,7 +210,7 @@ def test_reserved_lease_ids_need_all_members_upgraded() -> None:
 
         two.crash()
         two.target = released()
-        two.start()
+        two.launch()
         expect("the start of the old release", (two.proc.wait(60), "has format 4" in two.log()), (1, True))
         two.target = cluster.target
         two.start()
@@ -256,7 +258,6 @@ def test_missing_lease_is_cleared_with_an_audit_line() -> None:
         for member, log in zip(cluster.members, logs):
             member.flags = [f"--audit-log={log}"]
         start_with_orphans(cluster, [lease], cluster.target)
-        cluster.wait_healthy()
         with cluster.members[0].client(wait_for_ready=True) as client:
             client.put("first")
             expect("the grant of too large a TTL fails", error_of(grant, client, lease, 2**62) is not None)
@@ -279,7 +280,7 @@ def test_one_upgraded_member_clears_all_missing_leases() -> None:
         start_with_orphans(cluster, missing, released())
         restart_as(new, cluster.target)
         with old.client(wait_for_ready=True) as client:
-            until("no key has a lease", lambda: [client.get(f"orphan{lease}")[0].lease for lease in missing] == [0, 0], 20)
+            until("no key has a lease", lambda: [client.get(f"orphan{lease}")[0].lease for lease in missing] == [0, 0])
             new.stop()
             cluster.wait_leader()
             grant(client, missing[0])
@@ -312,8 +313,7 @@ def compact_at_zero(cluster: Cluster) -> None:
     with cluster.client() as client:
         client.call("KV/Compact", pb.CompactionRequest(revision=0, physical=True))
         client.put("key", "v")
-    for member in cluster.members:
-        snapshots.ctl(member, "get", "key")
+    cluster.settle()
 
 
 @options(**WITH_RELEASE)
@@ -324,7 +324,7 @@ def test_releases_that_restore_a_compaction_at_zero_form_no_cluster() -> None:
         cluster.members[1].target = released()
         for member, target in zip(cluster.members, (cluster.target, released())):
             snapshots.run([f"{target.program}ctl", "snapshot", "restore", *snapshots.restore_args(member, f"{etcd.dir}/file")])
-            member.start()
+            member.launch()
         for member in cluster.members:
             member.wait_log("is in another incarnation of this cluster")
 
@@ -337,15 +337,13 @@ def test_releases_that_migrate_a_compaction_at_zero_agree() -> None:
     with Cluster(3, target=Target("etcd")).start() as cluster:
         compact_at_zero(cluster)
         old, leader = cluster.members[2], cluster.wait_leader()
-        for member in cluster.members:
-            with member.client() as client:
-                client.get("key")
+        cluster.settle()
         # A leader that stops early hands over, which makes an entry. A member that lacks it becomes a copy, and outvotes nobody.
         for member in sorted(cluster.members, key=lambda m: m is leader):
             member.stop()
             member.target = released() if member is old else Target.from_environment()
         for member in cluster.members:
-            member.start()
+            member.launch()
         until("the old member is repaired", lambda: glob.glob(f"{old.data_dir}/member/db.corrupt*"), 60)
         for member in cluster.members:
             with member.client(wait_for_ready=True) as client:
@@ -362,7 +360,7 @@ def test_learner_that_differs_stops_no_voter() -> None:
         start_with_orphans(cluster, [lease], released())
         voter, learner = cluster.members[0], cluster.add_member(learner=True)
         learner.target = released()
-        learner.start()
+        learner.launch()
 
         def learner_has(name: str) -> bool:
             with learner.client() as client:
@@ -374,7 +372,7 @@ def test_learner_that_differs_stops_no_voter() -> None:
             client.put("attached", "v", lease)
             until("the learner has the grant", lambda: learner_has("attached"), 60, despite=RpcError)
             learner.stop()
-            learner.start()
+            learner.launch()
             revoke(client, lease)
             until("only the learner deletes the key", lambda: not learner_has(key), 60, despite=RpcError)
         # The learner stays behind, so that no comparison of the contents is due.
@@ -416,7 +414,7 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
         with cluster.members[0].client(wait_for_ready=True) as client:
             grant(client, lease)
             client.put("attached", "v", lease)
-            versions()  # All members have applied the grant.
+            cluster.settle()
             restart_as(cluster.members[-1], released())
             revoke(client, lease)
             client.put(key, "again")
@@ -427,16 +425,17 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             for member in cluster.members[0], cluster.members[2]:
                 member.stop()
                 member.target, member.flags = cluster.target, ["--strict-reconfig-check=false"]
-                member.start()
+                member.launch()
             new = cluster.add_member(learner=True)
-            new.start()
+            new.launch()
             new.wait_state("learner")
             cluster.promote(new)
             cluster.remove_member(dead)  # Until now the comparison has waited for it.
             until("all find no majority", lambda: all("no majority has others" in m.log() for m in cluster.members), 60)
             expect("the key's versions", versions(serializable=True)[:2], [2, 1])
             expect("the members that serve reads", [m for m in cluster.members if not refuses_reads(m)], [])
-            expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+            for member in cluster.members:
+                member.expect_not_logged("repairing the keyspace")
             return
         if upgrade.startswith("tie"):  # A txn makes the chains differ, while the member that could decide is absent.
             right, absent, odd = cluster.members
@@ -444,7 +443,7 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
                 member.stop()
                 member.target = cluster.target
             for member in right, odd:
-                member.start()
+                member.launch()
             with right.client(wait_for_ready=True) as client:
                 until("a read", lambda: client.get(key), 60, despite=RpcError)
                 client.call("KV/Txn", pb.TxnRequest(compare=[pb.Compare(key=key.encode(), version=2)],
@@ -453,7 +452,7 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
                 with member.client() as client:
                     for request in client.put, client.get:
                         until(f"{member} refuses", lambda r=request: "corrupt cluster" in (error_of(r, "any") or ""), 60, pause_s=0.5)
-                expect_in("Start any missing members", member.log())
+                member.wait_log("Start any missing members")
             if upgrade == "tie-disarmed":  # Without the alarm, a txn would be answered from either member's keys.
                 with right.client() as client:
                     for member in right, odd:
@@ -462,9 +461,9 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
             elif upgrade == "tie-restarted":
                 for member in odd, right:
                     member.crash()
-                    member.start()
+                    member.launch()
                     expect(f"{member} refuses its first read after a restart", refuses_reads(member))
-            absent.start()
+            absent.launch()
             if upgrade == "tie-restarted":  # If it led before its restart, its alarm is left to the operator.
                 until("the right member serves", lambda: not refuses_reads(right), 60, pause_s=0.5)
                 with right.client() as client:
@@ -488,10 +487,10 @@ def test_members_that_differ_over_a_missing_lease_are_repaired(upgrade: str) -> 
                 until("writes are refused", lambda: "corrupt cluster" in (error_of(client.put, "any") or ""), 60, pause_s=0.5)
             kept, replaced = cluster.members
             until("both refuse reads", lambda: refuses_reads(kept) and refuses_reads(replaced), 60, pause_s=0.5)
-            cluster.stop()
+            cluster.stop(settle=False)
             kept.flags = ["--force-new-cluster"]
-            kept.start()
-            until("the member serves", lambda: kept.state_name() == "serving")
+            kept.launch()
+            kept.wait_state("serving")
             until("it needs no comparison", lambda: not os.path.exists(f"{kept.data_dir}/member/uncompared"))
             expect("it refuses reads", refuses_reads(kept), False)
             snapshots.ctl(kept, "alarm", "disarm")

@@ -22,7 +22,7 @@ def transcript_on_conclave(script, program):
             result = side.do(command, stdin)
             expect(f"{command.line} ends within {COMMAND_S} s", result[0] != -signal.SIGKILL)
             parts.append(transcript(command.line, *result))
-        side.cluster.stop()
+        side.cluster.stop(settle=False)  # A script may enable auth or remove members.
     return "".join(parts)
 
 

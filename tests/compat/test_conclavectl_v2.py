@@ -64,7 +64,7 @@ class Ctl2Side(CtlSide):
         return self
 
     def fetch(self, path):
-        with urllib.request.urlopen(self.member.client_url + path, timeout=5) as f:
+        with urllib.request.urlopen(self.member.client_url + path, timeout=30) as f:
             return json.load(f)
 
     def watchers(self):

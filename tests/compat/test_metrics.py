@@ -14,7 +14,7 @@ from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
 from tests.compat.comparison import etcd_target, expect_recorded, program_of_35, recording, verdict
-from tests.lib import harness, options, until
+from tests.lib import Failure, harness, options, until
 
 # families of etcd that a server in C without its parts cannot have, and why
 ABSENT = {
@@ -55,7 +55,7 @@ class Families:
 
 
 def scrape(member):
-    with urllib.request.urlopen(member.client_url + "/metrics", timeout=10) as r:
+    with urllib.request.urlopen(member.client_url + "/metrics", timeout=30) as r:
         return r.read().decode()
 
 
@@ -72,22 +72,22 @@ def load(cluster):
         c.get("key00", serializable=True)
         c.kv.Txn(pb.TxnRequest(success=[
             pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=b"b")),
-            pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))]), timeout=5)
-        c.kv.DeleteRange(pb.DeleteRangeRequest(key=b"key19"), timeout=5)
+            pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))]), timeout=30)
+        c.kv.DeleteRange(pb.DeleteRangeRequest(key=b"key19"), timeout=30)
         lease = stubs.LeaseStub(c.channel)
         for i in (1, 2):
-            lease.LeaseGrant(pb.LeaseGrantRequest(TTL=100, ID=i), timeout=5)
-        lease.LeaseRevoke(pb.LeaseRevokeRequest(ID=1), timeout=5)
-        next(iter(lease.LeaseKeepAlive(iter([pb.LeaseKeepAliveRequest(ID=2)]), timeout=5)))
-        c.kv.Compact(pb.CompactionRequest(revision=23, physical=True), timeout=10)
-        c.maintenance.Defragment(pb.DefragmentRequest(), timeout=10)
-        c.maintenance.Hash(pb.HashRequest(), timeout=5)
-        c.maintenance.HashKV(pb.HashKVRequest(), timeout=5)
-        for _ in c.maintenance.Snapshot(pb.SnapshotRequest(), timeout=10):
+            lease.LeaseGrant(pb.LeaseGrantRequest(TTL=100, ID=i), timeout=30)
+        lease.LeaseRevoke(pb.LeaseRevokeRequest(ID=1), timeout=30)
+        next(iter(lease.LeaseKeepAlive(iter([pb.LeaseKeepAliveRequest(ID=2)]), timeout=30)))
+        c.kv.Compact(pb.CompactionRequest(revision=23, physical=True), timeout=30)
+        c.maintenance.Defragment(pb.DefragmentRequest(), timeout=30)
+        c.maintenance.Hash(pb.HashRequest(), timeout=30)
+        c.maintenance.HashKV(pb.HashKVRequest(), timeout=30)
+        for _ in c.maintenance.Snapshot(pb.SnapshotRequest(), timeout=30):
             pass
     for path in ("health", "livez", "readyz"):
         try:
-            urllib.request.urlopen(f"{leader.client_url}/{path}", timeout=5).close()
+            urllib.request.urlopen(f"{leader.client_url}/{path}", timeout=30).close()
         except urllib.error.HTTPError:
             pass  # etcd 3.4 has not all of them
     return leader
@@ -108,19 +108,25 @@ def watch(client):
     return answers, blocked
 
 
-def collect(target, flags=()):
-    """Families of all members, and those of the leader alone, which saw the calls."""
+def collect(target, flags=(), judge=lambda *families: families):
+    """Returns what `judge` makes of the families of all members, and of those of the leader alone, which saw the calls.
+    A count may trail its call, so the pages are read until it raises no Failure."""
+    def look():
+        everywhere, there = Families(), Families().read(scrape(leader))
+        for m in cluster.members:
+            everywhere.read(scrape(m))
+        return judge(everywhere, there)
+
     with harness.Cluster(target, 3, flags).start() as cluster:
         leader = load(cluster)
         with leader.client() as c:
             answers, blocked = watch(c)
-            everywhere, there = Families(), Families().read(scrape(leader))
-            for m in cluster.members:
-                everywhere.read(scrape(m))
+            cluster.settle()
+            result = until("the metrics are as expected", look, despite=Failure)
             answers.cancel()
             blocked.set()
         cluster.stop()
-    return everywhere, there
+    return result
 
 
 def families_of_etcd(program):
@@ -154,14 +160,16 @@ def difference(line, ours, our_leader):
 
 def test_metrics(target, etcd=("",), show=False):
     """`etcd` lists the programs to compare with instead of Debian's. `show` prints the leader's values."""
-    ours, our_leader = collect(target, ["--metrics=extensive"])
     references = {program or "Debian's etcd": families_of_etcd(program) for program in etcd} | {"3.5": recording("metrics")}
     lines = [(source, line) for source, text in references.items() for line in text.splitlines()]
-    for source, line in lines if show else ():
-        name = line.split()[0]
-        print(f"{source}: {line}; here {our_leader.samples.get(name, our_leader.samples.get(f'{name}_count', []))[:4]}")
-    return verdict(len(lines), "families", [f"{source}: {line}: here it {found}" for source, line in lines
-                                            if (found := difference(line, ours, our_leader))])
+
+    def judge(ours, our_leader):
+        for source, line in lines if show else ():
+            name = line.split()[0]
+            print(f"{source}: {line}; here {our_leader.samples.get(name, our_leader.samples.get(f'{name}_count', []))[:4]}")
+        return verdict(len(lines), "families", [f"{source}: {line}: here it {found}" for source, line in lines
+                                                if (found := difference(line, ours, our_leader))])
+    return collect(target, ["--metrics=extensive"], judge)
 
 
 @options(name="etcd35/recording-metrics", when="named", needs=[])

@@ -45,7 +45,7 @@ class User:
         self.auth = stubs.AuthStub(self.client.channel)
         self.lease = stubs.LeaseStub(self.client.channel)
         token = self.auth.Authenticate(pb.AuthenticateRequest(name=name, password=password),
-                                       timeout=5).token
+                                       timeout=30).token
         self.token = (("token", token),)
 
     def __enter__(self):
@@ -68,7 +68,7 @@ class User:
 
 def serves(member):
     if member.proc.poll() is not None:
-        raise Failure(f"it ended with {member.proc.returncode}: {member.log()[-1000:]}")
+        raise Failure(f"it ended with {member.proc.returncode}: {member.log_tail()}")
     try:
         with User(member, "root", "rootpw"):
             return True
@@ -147,11 +147,11 @@ def test_opens_directory(case, target):
             lease = int(f.read(), 16)
         member.data_dir = os.path.join(member.dir, name)
         for _ in range(2):
-            member.start()
+            member.launch()
             until("it serves", lambda: serves(member), harness.START_S)
             check_contents(member, commit, wanted, lease)
             member.stop()
-        member.start()
+        member.launch()
         until("it serves", lambda: serves(member), harness.START_S)
         with User(member, "root", "rootpw") as root:
             r = root.call(root.client.kv.Put, pb.PutRequest(key=b"new", value=b"write"))
@@ -256,19 +256,18 @@ class Mixed:
         self.lead(leader)
         self.churn(leader)
         member.stop()
-        known = len(leader.log())
+        mark = leader.log_mark()
         with leader.client() as c:
             for i in range(100):
                 c.put(f"large{i % 3}", "v" * 1000000)
         self.use(leader)
         self.churn(leader)
-        until("the log is shorter", lambda: "the log begins at" in leader.log()[known:])
+        leader.wait_log("the log begins at", mark)
         change()
         member.start()
         self.cluster.wait_healthy()
         self.wait_equal()
-        if "sending the state at index" not in leader.log()[known:]:
-            raise Failure("the state was not sent")
+        leader.wait_log("sending the state at index", mark)
         member.stop()  # What it received has to open again.
         member.start()
         self.cluster.wait_healthy()
@@ -420,7 +419,7 @@ def test_forced_start_with(commit, target):
             cluster.members += [*old, original]
         for m in old:
             identity.holds(m, "copy", False)
-        cluster.stop()
+        cluster.stop(settle=False)
         cluster.members = [original]
         del original.args
         identity.restart(original, *identity.FORCE)
@@ -428,7 +427,6 @@ def test_forced_start_with(commit, target):
         joiner = add_member(cluster, original, "joiner")
         mixed.downgrade(joiner)
         joiner.start()
-        joiner.wait_healthy()
         joiner.stop()
         del joiner.args
         joiner.start()
@@ -455,6 +453,5 @@ def test_reports_with(commit, target):
         cluster_reports.wait_for(page, "samples", "the new members' samples",
                                  lambda s: set(cluster_reports.by_name(s)) == {m.name for m in new})
         cluster_reports.check_hashes(page, "", cluster.members, [old])
-        refused = 'conclave_raftd_peer_refused_total{Reason="malformed"} 0\n'
-        expect("no frame was refused", refused.encode() in Page(old.address).get("/metrics").body, True)
+        old.expect_metric_at_most('conclave_raftd_peer_refused_total{Reason="malformed"}', 0)
         cluster.stop()

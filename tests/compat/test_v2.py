@@ -368,5 +368,5 @@ def test_script(case, target, verbose=False):
                 print(f"{where}\n    {str(b)[:3000]}")
         remark = verdict(len(commands), "commands", differences)
         for side in (ours, theirs):
-            side.cluster.stop()
+            side.cluster.stop(settle=False)  # A script may enable auth or remove members.
     return remark

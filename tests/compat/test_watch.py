@@ -135,7 +135,6 @@ class Side:
         got = []
         with Cluster(self.target, 1).start() as cluster:
             member = cluster.members[0]
-            cluster.wait_healthy()
             with WatchStream(member.address) as stream, member.client() as client:
                 for act, count in steps:
                     act(stream, client)

@@ -36,12 +36,12 @@ class Servers:
     def _launch(member):
         if os.environ.get("CONCLAVE_CONSOLE_DIR"):
             member.environment["CONCLAVE_CONSOLE_DIR"] = os.path.abspath(os.environ["CONCLAVE_CONSOLE_DIR"])
-        member.start()
+        member.launch()
 
     def _healthy(self, member):
         """/health needs no login, unlike the read that Member.healthy() makes."""
         if member.proc.poll() is not None:
-            raise Failure(f"{member.name} exited: {member.log()[-2000:]}")
+            raise Failure(f"{member.name} exited: {member.log_tail()}")
         handler = urllib.request.HTTPSHandler(context=self.context)
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), handler)
         try:

@@ -26,7 +26,7 @@ def ctl(arm, member, *words):
 def start(cluster, targets):
     for member, target in zip(cluster.members, targets):
         cluster.target = target
-        member.start()
+        member.launch()
     cluster.wait_healthy(120)
 
 
@@ -57,8 +57,7 @@ def mixed_cluster(arm):
         start(cluster, [native, native, arm])
         for member in cluster.members:
             check_values(member)
-            if "corrupt" in member.log():
-                raise Failure(member.log())
+            member.expect_not_logged("corrupt")
         cluster.stop()
 
 

@@ -14,10 +14,12 @@ import urllib.request
 
 from tests.hosts.machines import eventually
 from tests.hosts.workspace import SCRATCH
-from tests.lib import Failure, expect
+from tests.lib import Failure, expect, throughout
+from tests.lib.observation import Log
 from tests.lib.wire import b64
 
 PKI = SCRATCH / "pki"
+DEMOTION = "Demoting self ("
 ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 ROOT, APP = ("root", "secret"), ("app", "other secret")
 
@@ -196,7 +198,7 @@ class Watchers:
             process.wait()
 
 
-class Patroni:
+class Patroni(Log):
     """A primary, which looks at its leader key every second."""
 
     def __init__(self, retry_timeout):
@@ -216,30 +218,25 @@ class Patroni:
                                               "replication": {"username": "copier"}}}}))
         for path in (self.directory, *self.directory.iterdir()):
             shutil.chown(path, "postgres")
-        with open(self.directory / "log", "w") as log:
-            self.process = subprocess.Popen(["patroni", "patroni.yml"], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                            cwd=self.directory, user="postgres", extra_groups=[])
+        self.log_path = self.directory / "log"
+        with open(self.log_path, "w") as log:
+            self.proc = subprocess.Popen(["patroni", "patroni.yml"], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                         cwd=self.directory, user="postgres", extra_groups=[])
         self.url = f"http://{api}/primary"
         self.await_leading()
 
-    def log(self):
-        return (self.directory / "log").read_text(errors="replace")
+    def __repr__(self):
+        return "Patroni"
 
     def await_leading(self):
         """Waits for two more cycles in which it has renewed its leader key."""
-        seen = len(self.log())
-        try:
-            eventually("Patroni to lead", lambda: self.log()[seen:].count("the leader with the lock") >= 2)
-        except Failure as e:
-            raise Failure(f"{e}\n{self.log()[-3000:]}") from None
+        self.wait_log("the leader with the lock", self.log_mark(), count=2, timeout_s=120)
         urllib.request.urlopen(self.url, timeout=30).close()
 
-    def demotions(self):
-        return self.log().count("Demoting self (")
-
-    def log_until_demotion(self):
-        return self.log().partition("Demoting self (")[0][-5000:]
+    def expect_no_demotion(self):
+        self.flush_log()
+        throughout(lambda: f"Patroni has not demoted:\n{self.log().partition(DEMOTION)[0][-5000:]}", lambda: DEMOTION not in self.log(), 0)
 
     def end(self):
-        self.process.terminate()
-        self.process.wait(120)
+        self.proc.terminate()
+        self.proc.wait(120)

@@ -2,6 +2,7 @@
 
 import functools
 import os
+import re
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -9,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.hosts import base_system
 from tests.hosts.workspace import DEBS, SCRATCH, run, shell
 from tests.lib import Failure, expect, expect_in, processes, until
+from tests.lib.checks import require_awaited
 
 ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root",
                "DEBIAN_FRONTEND": "noninteractive"}
@@ -139,11 +141,27 @@ class Host:
     def install(self, version="new"):
         self.sh(f"dpkg -i /debs/{version}/conclave_*.deb /debs/{version}/conclave-client_*.deb")
 
-    def journal(self):
-        return run(["journalctl", "-D", self.root / "var/log/journal", "-o", "short-precise"], status=None)
+    def _flushed_journal(self, *flags):
+        self.sh("journalctl --sync", status=None)
+        return self._read_journal(*flags).splitlines()
+
+    def _read_journal(self, *flags):
+        return run(["journalctl", "-D", self.root / "var/log/journal", "-o", "short-precise", *flags], status=None)
+
+    def journal(self, *flags):
+        require_awaited("a journal")
+        return self._read_journal(*flags)
+
+    def expect_not_logged(self, pattern, *flags):
+        expect(f"{pattern!r} in the journal of {self.name}", [line for line in self._flushed_journal(*flags) if re.search(pattern, line)], [])
+
+    def exits(self, status=""):
+        """The lines about exits of daemons so far, for Site.planned_exits."""
+        return {line.strip() for line in self._flushed_journal() if f"ended with status {status}" in line}
 
     def logs(self):
-        return self.earlier_logs + self.console() + self.journal()
+        """For the end of a test or of the host."""
+        return self.earlier_logs + self.console() + self._read_journal()
 
     def receive(self, source, path):
         run(["cp", "-r", source, f"{self.root}{path}"])

@@ -340,7 +340,7 @@ def hosts_are_adopted_one_by_one_under_load(s):
     s.expect_everything("conclave")
     expect("etcd's data has changed", s.n1.sh(ETCD_DATA) == untouched)
     for host in s.hosts:
-        host.sh("! journalctl -b -u conclave-adopt | cat - log | grep 'the pause grows' && ! systemctl is-failed etcd")
+        host.sh("journalctl --sync; ! journalctl -b -u conclave-adopt | cat - log | grep 'the pause grows' && ! systemctl is-failed etcd")
     pid = s.n1.show("MainPID")
     expect("a repetition", adopt(s.n1)["state"] == "adopted" and s.n1.show("MainPID") == pid)
     return f"{len(writer.keys)} writes"

@@ -243,7 +243,7 @@ while {ADMIN} --command-timeout=2s get app/a; do yes | head -c 1000000 | {ADMIN}
 touch /root/stalled; exit 1
 END""")
     s.n1.wait(f"{ADMIN} get app/a")
-    earlier = s.n1.journal()
+    earlier = s.n1.exits(1)
     with Writer(s):
         at_once(s.hosts[:2], lambda host: adopt(host, BACK))
         s.n1.sh("touch /root/full")
@@ -251,8 +251,7 @@ END""")
         s.expect_everything("conclave")
         s.await_write()
     # A daemon that cannot start on the full disk exits, and is started again.
-    s.planned_exits += [line.strip() for line in s.n1.journal().splitlines()
-                        if line not in earlier and "ended with status 1" in line]
+    s.planned_exits += s.n1.exits(1) - earlier
     s.n1.sh("""test -e /root/stalled; mv /root/etcdctl /usr/bin; systemctl stop conclave; cp -a /var/lib/conclave /root/data
                umount /var/lib/conclave; rm -r /var/lib/conclave; mv /root/data /var/lib/conclave; systemctl start conclave""")
     s.n1.wait(f"{ADMIN} get app/a")
@@ -273,7 +272,8 @@ def export_that_disappears_cancels_for_all(s):
     s.n1.sh("""printf '#!/bin/sh\\nrm /var/lib/etcd/default/member/returning.tmp/member/snap/db\\n' >/usr/local/bin/chown
                chmod +x /usr/local/bin/chown""")
     expect_in("canceled by another host", s.n3.sh(COMMAND, status=1))
-    s.n1.sh("rm /usr/local/bin/chown; journalctl -u conclave-adopt | grep 'the restored data is not in'")
+    s.n1.sh("rm /usr/local/bin/chown")
+    s.n1.wait("journalctl -u conclave-adopt | grep 'the restored data is not in'")
     s.expect_everything("conclave")
     s.write()
 
@@ -306,9 +306,8 @@ def host_that_is_always_late_cancels_for_all(s):
                    systemctl start conclave-adopt""")
     s.n3.sh(f"timeout 200 {COMMAND}", status=None)
     s.expect_everything("conclave")
-    journals = "".join(host.sh("journalctl -u conclave-adopt") for host in s.hosts[:2])
     for text in ("may be 8 s longer", "writes were paused 4 times"):
-        expect_in(text, journals)
+        eventually(f"a host logs {text!r}", lambda t=text: any(t in host.journal("-u", "conclave-adopt") for host in s.hosts[:2]))
     s.n3.sh("mv /root/etcdctl /usr/bin")
     s.write()
 
@@ -329,7 +328,7 @@ def return_survives_kills_and_reboots(s):
         s.n3.sh("""cd /run/systemd/system; mkdir conclave-adopt.service.d
                    printf '[Unit]\\nConditionPathExists=/absent' >conclave-adopt.service.d/off.conf; systemctl daemon-reload""")
         count_freezes = "journalctl -u conclave | grep 'refusing writes' | wc -l"
-        earlier = int(s.n3.sh(count_freezes))
+        earlier = int(s.n3.sh(f"journalctl --sync; {count_freezes}"))
         kill_while_frozen(s.n3)
         s.n1.wait("journalctl -b -u conclave-adopt | grep 'Writes are paused'")
         s.n3.wait(f"{count_freezes} | grep -x {earlier + 1}")

@@ -144,7 +144,7 @@ def etcds_unit_that_runs_conclave_is_rescued(s):
     expect_in("no etcd to go back to", s.own.sh("conclave adopt --undo --yes", status=1))
     s.own.sh("apt-get purge -y etcd-server; systemctl start etcd; systemctl restart conclave")
     s.own.wait("etcdctl get first | grep -x etcd; etcdctl get second | grep -x conclave")
-    expect("the warning has stayed", "purging" not in s.own.sh("journalctl -u conclave"))
+    s.own.expect_not_logged("purging", "-u", "conclave")
 
 
 def unit_that_keeps_crashing_gives_up(s):

@@ -17,7 +17,7 @@ from tests.hosts.machines import Host, at_once, eventually
 from tests.hosts.obedient import Advice, Operator
 from tests.hosts.scenario import on_hosts
 from tests.hosts.workspace import SCRATCH, WORK, fresh, run, shell
-from tests.lib import Failure, crashes, expect
+from tests.lib import Failure, crashes, expect, hold
 
 # A wrong clock and clones, with which the advice of release a17ae81 expels working members.
 SEEDS = [90, 20]
@@ -234,7 +234,7 @@ def take_step(s, rng, names):
         causes.append(trouble(s, rng, s.victim))
         description = next(causes[-1])
         s.say(f"== {s.victim.name} {description}; {leader.name} was the leader")
-    time.sleep(rng.choice([0, 2, 6]))  # The operator comes at once, or when the timeouts have passed.
+    hold("the operator comes at once, or when the timeouts have passed", rng.choice([0, 2, 6]))
 
     operator = Operator(s, rng, patience=20)
     is_up = [host for host in s.hosts if host.is_up()]

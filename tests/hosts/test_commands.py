@@ -138,7 +138,7 @@ def lost_data_is_replaced_as_the_log_says(s):
     token = re.search(r"conclave1_\S+", follow(s.n1, advice, "conclave token"))[0]
     follow(s.n2, advice, "conclave join", "--yes", TOKEN=token)
     expect_members(s.n1, "n1", "n2", "n3")
-    s.planned_exits += [line.strip() for line in s.n2.journal().splitlines() if "ended with status" in line]
+    s.planned_exits += s.n2.exits()
 
 
 def stopped_member_is_replaced_with_its_data(s):

@@ -215,15 +215,14 @@ def disk_fills_and_is_freed(s):
     for host in (s.app, s.n1):
         host.wait("journalctl -u conclave-proxy | grep '10.0.0.2:2379 is low on disk space'")
     s.load.check()
-    earlier = set(s.n2.journal().splitlines())
+    earlier = s.n2.exits(1)
     s.n2.wait("cat /dev/zero >>/var/lib/conclave/ballast || journalctl -u conclave | grep 'No space left'")
     s.load.advance()
     expect_in("ballast", s.book.follow("Free a full disk"))
     s.n2.sh("rm /var/lib/conclave/ballast; mount -o remount,size=2g /var/lib/conclave")
     s.wait_until_whole()
     # A daemon that cannot start on the full disk exits, and is started again.
-    s.planned_exits += [line.strip() for line in s.n2.journal().splitlines()
-                        if line not in earlier and "ended with status 1" in line]
+    s.planned_exits += s.n2.exits(1) - earlier
 
 
 def member_is_replaced(s):

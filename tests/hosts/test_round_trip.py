@@ -4,7 +4,6 @@ Patroni and a lock, and then with the commands and their unit killed at seeded p
 `--with megabytes=N` gives more data, and `--with etcd=DIR` names a directory with the programs of another release."""
 
 import random
-import re
 from functools import partial
 
 from tests.hosts import moves
@@ -58,7 +57,7 @@ def move_unnoticed(s, command):
     s.n2.wait("systemctl show -p LoadState bound | grep not-found")
     s.lock.expect_held()
     s.patroni.await_leading()
-    expect(lambda: f"Patroni has demoted:\n{s.patroni.log_until_demotion()}", not s.patroni.demotions())
+    s.patroni.expect_no_demotion()
     return f"{s.verify()} writes; {describe(pauses)}"
 
 
@@ -69,8 +68,9 @@ def adoption_goes_unnoticed(s):
     watchers.expect_event("after the adoption")
     watchers.end()
     for host in s.hosts:
-        expect(f"{host.name}'s etcd got SIGTERM", not re.search("received (terminated )?signal", host.sh("journalctl -u etcd")))
-        expect(f"{host.name} converted during the pause", "the pause grows" not in host.sh("cat log") + host.journal())
+        host.expect_not_logged("received (terminated )?signal", "-u", "etcd")
+        expect(f"{host.name} converted during the pause", "the pause grows" not in host.sh("cat log"))
+        host.expect_not_logged("the pause grows")
     return remark
 
 

@@ -208,7 +208,7 @@ def promoted_standby_stops_when_it_is_removed(s):
     s.app.wait("test -S /run/conclave/admin.sock")
     s.n1.wait("conclave remove app --yes")
     s.app.wait("! systemctl is-active conclave")
-    expect("it became a standby again", "continuing as a standby" not in s.app.journal())
+    s.app.expect_not_logged("continuing as a standby")
     finds(s.n1)  # The CA has been rotated, if the host had its key.
     token = s.n1.sh("conclave token create --role standby -q").strip()
     s.app.sh(f"conclave join --standby --yes {token}; systemctl stop conclave")

@@ -9,6 +9,8 @@ import urllib.error
 import urllib.request
 
 from tests.lib import Failure, until
+from tests.lib.checks import require_awaited
+from tests.lib.observation import Log
 from tests.lib.ports import free_port
 
 WAIT_S = 180
@@ -21,10 +23,13 @@ class ApiError(Failure):
         self.status = status
 
 
-class ControlPlane:
+class ControlPlane(Log):
+    """Its log is that of the apiserver."""
+
     def __init__(self, programs, directory, certs, store_urls):
         self.programs, self.dir, self.certs, self.store_urls = programs, directory, certs, store_urls
         self.port, self.processes = free_port(), []
+        self.proc, self.log_path = None, os.path.join(directory, "kube-apiserver.out")
         self.url = f"https://127.0.0.1:{self.port}"
         handler = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=certs.path("bundle.pem")))
         self.opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), handler)
@@ -51,10 +56,6 @@ class ControlPlane:
             self.processes.append(subprocess.Popen([os.path.join(self.programs, program), *flags], env={},
                                                    stdin=subprocess.DEVNULL, stdout=log, stderr=log))
 
-    def log(self):
-        with open(os.path.join(self.dir, "kube-apiserver.out"), errors="replace") as f:
-            return f.read()
-
     def start_apiserver(self):
         path = self.certs.path
         self._spawn("kube-apiserver", f"--etcd-servers={','.join(self.store_urls)}", f"--etcd-cafile={path('bundle.pem')}",
@@ -66,10 +67,11 @@ class ControlPlane:
                     "--service-account-issuer=https://localhost", f"--service-account-key-file={path('server.pem')}",
                     f"--service-account-signing-key-file={path('server.key')}", "--authorization-mode=RBAC",
                     "--token-auth-file=" + self._write("tokens.csv", f"{TOKEN},admin,1,system:masters\n"))
+        self.proc = self.processes[-1]
 
         def ready():
-            if self.processes[-1].poll() is not None:
-                raise Failure(f"kube-apiserver exited: {self.log()[-2000:]}")
+            if self.proc.poll() is not None:
+                raise Failure(f"kube-apiserver exited: {self.log_tail()}")
             try:
                 return self.open("GET", "/readyz").read() == b"ok"
             except (ApiError, OSError):
@@ -113,7 +115,8 @@ class ControlPlane:
                 raise
             return None
 
-    def metric(self, name, label=""):
-        """The sum of the series that have this label."""
+    def series_sum(self, name, label=""):
+        """Of the series that have this label, in any position."""
+        require_awaited("a metric")
         text = self.open("GET", "/metrics").read().decode()
         return sum(float(value) for labels, value in re.findall(rf"^{name}(\{{.*\}})? (\S+)$", text, re.M) if label in labels)

@@ -13,7 +13,7 @@ import random
 import threading
 
 from tests.kubernetes.control_plane import WAIT_S, ApiError, ControlPlane
-from tests.lib import expect, options, until
+from tests.lib import expect, options, throughout, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster, Member, Target
 
@@ -141,7 +141,6 @@ def write_through_kills(cluster, collections):
         write()
         leader.proc = None
         leader.start()
-        leader.wait_healthy()
 
 
 def migrate(cluster, collections):
@@ -176,14 +175,14 @@ def exercise(cluster, api):
 
     checks, reads = "apiserver_storage_consistency_checks_total", "apiserver_watch_cache_consistent_read_total"
     until("the apiserver compares its cache with the store, as it does every five minutes",
-          lambda: api.metric(checks, 'resource="configmaps"') and api.metric(checks, 'resource="widgets"'), 700, 10)
-    compared = api.metric(checks, 'status="success"')
+          lambda: api.series_sum(checks, 'resource="configmaps"') and api.series_sum(checks, 'resource="widgets"'), 700, 10)
     for resource in ("configmaps", "widgets"):
-        expect(f"{resource} were compared", api.metric(checks, f'resource="{resource}",status="success"') > 0, True)
-    expect("differences between cache and store", api.metric(checks, 'status="failure"'), 0)
-    cached, fallbacks = api.metric(reads, 'success="true"'), api.metric(reads, 'fallback="true"')
-    expect("lists are served from the cache", cached > 0, True)
-    expect("the database size is known", api.metric("apiserver_storage_size_bytes") > 0, True)
+        until(f"{resource} were compared", lambda r=resource: api.series_sum(checks, f'resource="{r}",status="success"'))
+    compared = until("caches equal the store", lambda: api.series_sum(checks, 'status="success"'))
+    throughout("no cache differs from the store", lambda: api.series_sum(checks, 'status="failure"') == 0, 1, 0.5)
+    cached, fallbacks = until("lists are served from the cache", lambda: (
+        count := api.series_sum(reads, 'success="true"')) and (count, api.series_sum(reads, 'fallback="true"')))
+    until("the database size is known", lambda: api.series_sum("apiserver_storage_size_bytes") > 0)
 
     api.stop()
     api.start_apiserver()

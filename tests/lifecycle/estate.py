@@ -59,7 +59,7 @@ class Estate:
         self.members = [self.new_host() for _ in range(size)]
         for host in self.members:
             host.settings["initial-cluster"] = listing(self.members)
-            host.start()
+            host.launch()
         self.check()
         if has_auth:
             first = self.members[0]
@@ -124,7 +124,7 @@ class Estate:
         for _ in range(count):
             self.insist(f"stopped: the quorum {voters} takes a write", attempt, voters)
 
-    def hold(self, without=None):
+    def keep_writing(self, without=None):
         """Gives whatever else runs the time to disturb the cluster."""
         throughout("the cluster takes writes", lambda: self.write(1, without) or True, HOLD_S, HOLD_S / 5)
 
@@ -203,7 +203,7 @@ class Estate:
         for voter in self.voters(without=host):  # A joiner asks any of them for the members.
             self.insist(f"{voter} knows of {host}", lambda voter=voter: len(
                 voter.call("cluster/member/list")["members"]) == len(self.members))
-        host.start()
+        host.launch()
         self.insist(f"{host} joins", lambda: self.has_caught_up(host), self.members)
 
     def promote(self, host):
@@ -228,11 +228,11 @@ class Estate:
         host.halt()
         if host.is_forced:  # One start without the setting arms it again.
             del host.settings[FORCE]
-            host.start()
+            host.launch()
             self.insist(f"{host} starts", lambda: self.has_opened_its_files(host))
             host.halt()
         host.settings[FORCE] = "true"
-        host.start()
+        host.launch()
 
     @staticmethod
     def has_opened_its_files(host):
@@ -243,18 +243,18 @@ class Estate:
         must go on. Then the operator replaces it if necessary."""
         # A member that has rejoined its former peers dials only those, so the refusal is logged on this side.
         unreachable = f"at {host.peer_url}: it is in another incarnation"
-        others = {voter: len(voter.log()) for voter in self.voters(without=host)}
+        others = {voter: voter.log_mark() for voter in self.voters(without=host)}
 
         def outcome():
             if not host.runs():
                 return "exits"
-            if REFUSAL.search(host.said()) or any(unreachable in voter.log()[seen:] for voter, seen in others.items()):
+            if REFUSAL.search(host.said()) or any(unreachable in voter.log(seen) for voter, seen in others.items()):
                 return "is refused"
             return self.has_caught_up(host) and "catches up"
         self.write(2, without=host)
         result = self.insist(f"silent: {host} catches up, exits or is refused", outcome, self.voters(without=host))
         self.say(f"  {host} {result}")
-        self.hold(without=host)
+        self.keep_writing(without=host)
         if result != "catches up" or not host.runs():
             self.replace(host)
 

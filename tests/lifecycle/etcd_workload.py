@@ -6,7 +6,6 @@ below short/, or has a lease ID below LONG_TTL, and is left out of comparisons w
 
 import http.client
 import json
-import re
 import threading
 import urllib.parse
 
@@ -37,11 +36,11 @@ class Api:
         self.token = None
         self.v2_index = None  # of the last v2 response
 
-    def request(self, method, path, body, headers, parse=json.loads):
+    def request(self, method, path, body, headers):
         try:
             self.connection.request(method, path, body, headers)
             response = self.connection.getresponse()
-            return response, parse(response.read())
+            return response, json.loads(response.read())
         except (OSError, ValueError, http.client.HTTPException) as e:
             self.connection.close()
             raise Unavailable(f"{path}: {e!r}") from None
@@ -72,11 +71,6 @@ class Api:
                                                            metadata=[("token", self.token)] if self.token else [])
         except grpc.RpcError as e:
             raise Unavailable(f"{method}: {e}") from None
-
-    def metric(self, name):
-        """None if the member does not report it."""
-        found = re.search(rf"^{name} (\d+)$", self.request("GET", "/metrics", None, {}, bytes.decode)[1], re.MULTILINE)
-        return found and int(found[1])
 
     def v2(self, method, path, **form):
         response, body = self.request(method, f"/v2/keys{path}", urllib.parse.urlencode(form),

@@ -46,9 +46,6 @@ class Machine(Member):
             self.context = ssl.create_default_context(cafile=cluster.tls.path("bundle.pem"))
             self.context.load_cert_chain(cluster.tls.path("client.pem"), cluster.tls.path("client.key"))
 
-    def __repr__(self):
-        return self.name
-
     # ---- the process ----
 
     def args(self):
@@ -58,10 +55,10 @@ class Machine(Member):
         return [self.cluster.target.program, *(f"--{k}={v}" for k, v in settings.items() if v is not None),
                 *self.cluster.flags]
 
-    def start(self):
-        self.log_start, self.token = len(self.log()), None
+    def launch(self):
+        self.log_start, self.token = self.log_mark(), None
         self.environment.setdefault("RUNTIME_DIRECTORY", self.cluster.dir)
-        super().start()
+        super().launch()
 
     def runs(self):
         return self.proc is not None and self.proc.poll() is None
@@ -74,7 +71,7 @@ class Machine(Member):
 
     def said(self):
         """The log since the last start."""
-        return self.log()[self.log_start:]
+        return self.log(self.log_start)
 
     def last_words(self):
         lines = self.said().splitlines()

@@ -58,8 +58,8 @@ def add(e, as_learner=None):
     if has_old_data:
         host.halt()
         e.announce(host, as_learner=True)
-        host.start()
-        e.hold()
+        host.launch()
+        e.keep_writing()
         e.join(host)
         if not as_learner:
             e.promote(host)
@@ -84,7 +84,7 @@ def remove(e):
         for other in e.members:
             other.halt()
     for other in [host] * is_down + e.members * (is_down and all_reboot):
-        other.start()
+        other.launch()
     e.expect_exit(host, "it was removed")
     return True
 
@@ -102,7 +102,7 @@ def wipe(e):
         e.write(without=host)
     if disks == ("wal",):
         host.settings.pop(FORCE, None)  # With a lost WAL, the setting is the documented way to go on alone.
-    host.start()
+    host.launch()
     e.recover(host)
     return True
 
@@ -124,11 +124,11 @@ def copy(e):
     twin = copy_of(e, host)
     if shares_wal:
         twin.settings["wal-dir"] = host.wal_dir
-    twin.start()
+    twin.launch()
     if shares_wal:
         e.expect_exit(twin, "its wal-dir is in use")
         del twin.settings["wal-dir"]
-    e.hold()
+    e.keep_writing()
     return True
 
 
@@ -144,10 +144,10 @@ def force_copy(e):
         twin.settings[FORCE] = "true"
     e.force(twin)
     e.expect_data(twin, ledger)
-    e.hold(without=host if is_down else None)
+    e.keep_writing(without=host if is_down else None)
     e.expect_data(twin, ledger)
     if is_down:
-        host.start()
+        host.launch()
     return True
 
 
@@ -168,7 +168,7 @@ def roll_back(e):
         host.settings = dict(image.settings)
     if len(disks) < len(host.disks()):
         host.settings.pop(FORCE, None)
-    host.start()
+    host.launch()
     e.recover(host)
     return True
 
@@ -183,7 +183,7 @@ def roll_back_all(e):
             host.halt()
         images[host] = e.save_image(host)
         if is_staggered:
-            host.start()
+            host.launch()
         e.write()
         e.check()
     e.ledger.forgive_since(images[order[0]].ledger)
@@ -191,7 +191,7 @@ def roll_back_all(e):
         host.halt(is_crash=True)
     for host in order:
         host.load_disks(images[host].path)
-        host.start()
+        host.launch()
 
     def outcome():
         for host in e.voters():
@@ -245,7 +245,7 @@ def restore_over_stale_wal(e, host, backup, members):
     host.move_aside(["data"])
     succeed(e.restore(host, backup, members, "conclavectl", with_wal_dir=False))
     before = host.wal_digests()
-    host.start()
+    host.launch()
     e.insist(f"{host} starts or exits", lambda: e.has_opened_its_files(host))
     return before
 
@@ -269,7 +269,7 @@ def restore_all(e):
             digests[host] = restore_over_stale_wal(e, host, backup, listed)
         else:
             e.restore_properly(host, backup, listed, tool)
-            host.start()
+            host.launch()
     e.regroup(listed)
     e.ledger = backup.ledger.copy()
     for host in stale:
@@ -280,10 +280,10 @@ def restore_all(e):
         if host.wal_digests() != digests[host]:
             raise Failure(f"data: {host} has changed the WAL that it refused")
         e.restore_properly(host, backup, listed, tool)
-        host.start()
+        host.launch()
     for host in forgotten:
         if not host.runs():
-            host.start()
+            host.launch()
         e.recover(host)
     e.check()
     grow(e)
@@ -300,10 +300,10 @@ def restore_one(e):
     e.say(f"restore only {host}, as a member of {listed}, with {tool}")
     host.halt()
     e.restore_properly(host, backup, listed, tool)
-    host.start()
+    host.launch()
     if listed == [host]:
         e.expect_data(host, backup.ledger)
-        e.hold(without=host)
+        e.keep_writing(without=host)
         e.expect_data(host, backup.ledger)
         e.replace(host)
     else:
@@ -336,13 +336,13 @@ def force(e):
     e.regroup([host])
     e.check()
     for other in returning:
-        other.start()
-    e.hold()
+        other.launch()
+    e.keep_writing()
     e.expect_running(returning)
     if not is_forgotten:
         host.halt()
         del host.settings[FORCE]
-        host.start()
+        host.launch()
     grow(e)
     if coin(e):
         restart(e, [host])
@@ -359,7 +359,7 @@ def force_live(e):
     e.force(host)
     ledger = e.ledger.copy()
     e.expect_data(host, ledger)
-    e.hold(without=host)
+    e.keep_writing(without=host)
     e.expect_data(host, ledger)
     e.replace(host)
     return True
@@ -379,7 +379,7 @@ def restart(e, hosts=None):
     if len(hosts) == 1 and e.is_spare(hosts[0]):
         e.write(without=hosts[0])
     for host in hosts:
-        host.start()
+        host.launch()
     return True
 
 
@@ -391,11 +391,11 @@ def revive(e):
         return False
     host = e.rng.choice(stopped)
     e.say(f"start the stray {host}")
-    host.start()
+    host.launch()
     if host.removed_from and host.removed_from[0] == e.incarnation:
         known = host.removed_from[1]
         reporters = len(set(known) & set(e.members))
         if reporters and 2 * (reporters + 1) > len(known) + (not host.is_learner):
             e.expect_exit(host, "it was removed")
-    e.hold()
+    e.keep_writing()
     return True

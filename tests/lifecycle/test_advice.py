@@ -144,7 +144,7 @@ class Scene:
         members = [self.machine(has_wal_dir, **settings) for _ in range(size)]
         for m in members:
             m.settings["initial-cluster"] = listing(members)
-            m.start()
+            m.launch()
         for m in members:
             insist(m.members, m)
         for key in KEYS:
@@ -163,7 +163,7 @@ class Scene:
             (line for line in m.said().splitlines(keepends=True) if phrase in line and line.endswith("\n")), None)))
 
     def restart_to_hear(self, m, phrase):
-        m.start()
+        m.launch()
         line = self.line(m, phrase)
         m.halt()
         return line
@@ -219,16 +219,15 @@ def rejoin(m, advised, serializable=False, **blanks):
     output = "".join(shell(m, command, **blanks) for command in advised)
     for name, value in re.findall(r'^ETCD_(\w+)="(.*)"$', output, re.M):
         m.settings[name.lower().replace("_", "-")] = value
-    m.start()
+    m.launch()
     insist(lambda: m.versions(serializable=serializable) == KEYS, m)
-    if "invalid file" in m.said():
-        raise Failure(f"{m} complains about the files that were set aside")
+    m.expect_not_logged("invalid file", m.log_start)  # about the files that were set aside
 
 
 def force(m):
     m.halt()
     m.settings["force-new-cluster"] = "true"
-    m.start()
+    m.launch()
 
 
 def member_path(m, *parts):
@@ -332,7 +331,7 @@ def test_corrupt_wal_of_two(s):
     other, m = s.bootstrap(2)
     m.halt()
     break_wal(m)
-    m.start()
+    m.launch()
     s.line(m, "restart that other member")
     s.line(m, "the repair needs a quorum")
     force(other)
@@ -362,7 +361,6 @@ def stopped_image(m):
     m.halt()
     m.save_disks(path)
     m.start()
-    insist(m.members, m)
     return path
 
 
@@ -381,7 +379,7 @@ def test_learner_ahead_of_the_only_voter(s):
         insist(lambda m=m: "late9" in m.versions(serializable=True), m)
     voter.halt()
     voter.load_disks(image)
-    voter.start()
+    voter.launch()
     s.line(voter, "Its log says how to keep them")
     keeper, follower = learners
     s.line(keeper, "may have the last copy")
@@ -404,13 +402,13 @@ def test_all_disks_rolled_back(s):
         other.halt()  # Without it, `newest` has to hear of the progress of `m`.
         for _ in range(3):
             insist(lambda m=m: m.call("kv/deleterange", key=b64("none")), m)
-        other.start()
+        other.launch()
     for m in (newest, *members):
         m.halt()
-    newest.start()
+    newest.launch()
     for m in members:
         m.load_disks(images[m])
-        m.start()
+        m.launch()
         s.line(m, "waiting for a quorum")
 
     def position(member):
@@ -433,7 +431,7 @@ def test_majority_rolled_back(s):
         other.halt()
     for other in older:
         other.save_disks(f"{other.dir}/image")
-        other.start()
+        other.launch()
     for i in range(10):
         insist(lambda i=i: m.call("kv/put", key=b64(f"late{i}")), m)
     last_term = term_of(m)
@@ -443,7 +441,7 @@ def test_majority_rolled_back(s):
     for other in older:
         other.load_disks(f"{other.dir}/image")
         os.unlink(member_path(other, "known-logs"))
-        other.start()
+        other.launch()
 
     def is_two_terms_ahead():
         """Within one term, only the hashes tell two histories apart."""
@@ -452,7 +450,7 @@ def test_majority_rolled_back(s):
         for other in older:
             other.halt()
         for other in older:
-            other.start()
+            other.launch()
         return False
     until("restarts raise the term", is_two_terms_ahead, 4 * TIMEOUT_S)
     expect_keys(*older)
@@ -494,7 +492,6 @@ def test_proxy_of_a_replaced_cluster(s):
     m.move_aside()
     m.settings["initial-cluster-token"] = "another"
     m.start()
-    insist(m.members, m)
     line = s.line(proxy, "refusing the member")
     proxy.halt()
     shell(proxy, commands(line)[0])

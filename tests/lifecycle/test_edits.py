@@ -58,7 +58,7 @@ class Search:
         self.members = self.hosts[:rng.choice([1, 3])]
         for m in self.members:
             m.setup([m.ip for m in self.members])
-            m.start()
+            m.launch()
 
     def insist(self, m, attempt):
         def once():
@@ -94,7 +94,7 @@ class Search:
 
     def are_refused(self, *hosts):
         for m in hosts:
-            m.start()
+            m.launch()
         for m in hosts:
             until(f"{m} exits", lambda m=m: not m.runs(), TIMEOUT_S)
             if "ready to serve" in m.said():
@@ -108,14 +108,14 @@ class Search:
         self.say(f"setup --force {hosts} on the member {m}")
         m.setup(hosts)
         m.halt(is_crash=self.rng.random() < 0.3)
-        m.start()
+        m.launch()
 
     def copy_file(self):
         source, m = self.rng.choice(self.members), self.rng.choice(self.members)
         self.say(f"copy the file of {source} to the member {m}")
         m.write(source.text())
         m.halt()
-        m.start()
+        m.launch()
 
     def start_outsiders(self):
         new = self.rng.sample(self.outsiders(), min(2, len(self.outsiders())))
@@ -133,7 +133,7 @@ class Search:
         self.say(f"add {m} with setup {flags} {hosts}")
         m.setup(hosts, *flags)
         self.insist(via, lambda: m.peer_url in via.members() or via.call("cluster/member/add", peerURLs=[m.peer_url]))
-        m.start()
+        m.launch()
         self.members.append(m)
 
     def remove(self):
@@ -159,7 +159,7 @@ class Search:
         m.write(text)
         self.are_refused(m)
         m.write(before)
-        m.start()
+        m.launch()
 
     STEPS = (relist, relist, copy_file, start_outsiders, add, add, remove, edit_harmfully)
 

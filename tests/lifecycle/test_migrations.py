@@ -24,6 +24,7 @@ from tests.lifecycle.follower import Follower
 FLAGS = ["--bcrypt-cost", "4", "--heartbeat-interval", "50", "--election-timeout", "500",
          "--strict-reconfig-check=false"]
 PLACEMENTS = ["default", "default", "spelled out", "inside member", "wal-dir", "linked wal", "linked member"]
+REPAIR = "repairing the keyspace"
 
 
 class Node(Member):
@@ -47,11 +48,11 @@ class Node(Member):
     def args(self):
         return super().args() + self.flags
 
-    def start(self):
+    def launch(self):
         # A copied installation would otherwise run the daemons at its original prefix.
         self.environment["CONCLAVE_LIBEXECDIR"] = os.path.join(os.path.dirname(self.cluster.target.program),
                                                                "../libexec/conclave")
-        super().start()
+        super().launch()
 
     def halt(self, signum):
         if self.proc is not None:
@@ -90,7 +91,7 @@ class Node(Member):
 
 def start(nodes):
     for node in nodes:
-        node.start()
+        node.launch()
     for node in nodes:
         serves(node)
 
@@ -145,7 +146,7 @@ class Run:
 
         def promoted():
             if node.proc is None or node.proc.poll() is not None:  # it asked a member that had not heard of it yet
-                node.start()
+                node.launch()
             self.work.call("cluster/member/promote", ID=ident)
             return not any(m.get("isLearner") for m in self.members())
         until(f"{node.name} is promoted", promoted, pause_s=0.1)
@@ -289,29 +290,28 @@ class Run:
     def difference(self):
         """The first thing in which the members differ, or None."""
         self.work.settle()
-        first, *others = [{**self.work.observe(n), "v2 index": n.api.v2_index,
-                           "lease grants": retried(lambda n=n: n.api.metric("conclave_stored_lease_grants"))}
-                          for n in self.nodes]
+        first, *others = [{**self.work.observe(n), "v2 index": n.api.v2_index} for n in self.nodes]
         return next((f"{what}: {found} and {first[what]}" for other in others for what, found in other.items()
                      if found != first[what]), None)
+
+    def lease_grants(self):
+        return {node.metric("conclave_stored_lease_grants") for node in self.nodes}
+
+    def has_equal_grants(self):
+        return len(counts := self.lease_grants()) == 1 and None not in counts
 
     def check_identical(self):
         if difference := self.difference():
             raise Failure(f"the members differ in {difference}")
+        until(lambda: f"the members count the same lease grants: {self.lease_grants()}", self.has_equal_grants)
 
     def check_contents(self):
-        def comparisons():
-            return [int(n) for node in self.nodes for n in re.findall(r"compared what 3 of .*: (\d+) differ", node.log())]
-
-        done = len(comparisons())
-        until("the members compare their contents", lambda: len(comparisons()) > done, pause_s=0.1)
-        if any(comparisons()):
-            raise Failure(f"members that differed in each comparison: {comparisons()}")
-        if self.repaired():  # which would hide a faulty migration
-            raise Failure(f"{self.repaired()} had to repair their keyspaces")
-
-    def repaired(self):
-        return [node.name for node in self.nodes if "repairing the keyspace" in node.log()]
+        marks = {node: node.log_mark() for node in self.nodes}
+        until("the members compare their contents",
+              lambda: any(re.search(r"compared what 3 of .*: \d+ differ", node.log(mark)) for node, mark in marks.items()), pause_s=0.1)
+        for node in self.nodes:
+            node.expect_not_logged(re.compile(r"compared what 3 of .*: [1-9]\d* differ"))
+            node.expect_not_logged(REPAIR)  # which would hide a faulty migration
 
     def upgrade(self, target):
         """Lets each member of the earlier release lead and expire a v2 key, and upgrades them one by one."""
@@ -323,12 +323,16 @@ class Run:
                   pause_s=0.2)
         self.cluster.target = target
         for node in self.rng.sample(self.nodes, 3):
-            if self.repaired():
-                raise Failure(f"{self.repaired()} began a repair before {node.name} was upgraded")
+            for other in self.nodes:  # No repair begins before all are upgraded.
+                other.expect_not_logged(REPAIR)
             node.stop()
             start([node])
-        until(lambda: f"the members converge: {self.difference()}", lambda: not self.difference(), pause_s=0.2)
-        return f"repaired: {', '.join(self.repaired()) or 'none'}"
+
+        def converged():
+            if self.difference() or not self.has_equal_grants():
+                return None
+            return f"repaired: {', '.join(node.name for node in self.nodes if REPAIR in node.log()) or 'none'}"
+        return until(lambda: f"the members converge: {self.difference()}, lease grants {self.lease_grants()}", converged, pause_s=0.2)
 
 
 def has_v2(etcd):

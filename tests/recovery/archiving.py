@@ -11,6 +11,7 @@ import time
 
 from tests.corruption import bolt
 from tests.lib import Cluster, expect, pb, until
+from tests.lib.observation import Log
 from tests.lib.wire.protobuf import fields_of
 from tests.recovery.reverting import ALL, CTL
 
@@ -50,30 +51,33 @@ def way_to(member):
     return ["--admin-socket", f"{member.dir}/admin.sock"]
 
 
-class Archiver:
+class Archiver(Log):
     def __init__(self, site, member):
         self.member, self.state, self.settings = member, f"{member.dir}/archive", site.path
-        self.program, self.period_s, self.environment, self.process = ARCHIVE, PERIOD_S, {}, None
+        self.program, self.period_s, self.environment, self.proc = ARCHIVE, PERIOD_S, {}, None
         self.log_path = f"{site.dir}/archiver-{member.name}.log"  # The cluster looks for crashes there.
+
+    def __repr__(self):
+        return f"the archiver of {self.member}"
 
     def start(self):
         with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(
+            self.proc = subprocess.Popen(
                 [self.program, "run", "--settings", self.settings, "--state", self.state, "--period", f"{self.period_s}s",
                  *way_to(self.member)], stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 env={**os.environ, "CONCLAVE_BINDIR": os.path.dirname(CTL), **self.environment})
-        until("the archiver handles signals", lambda: self.process.poll() is not None or self.handles(signal.SIGUSR1))
+        until("the archiver handles signals", lambda: self.proc.poll() is not None or self.handles(signal.SIGUSR1))
         return self
 
     def handles(self, number):
-        caught = read(f"/proc/{self.process.pid}/status").split(b"SigCgt:")[1].split()[0]
+        caught = read(f"/proc/{self.proc.pid}/status").split(b"SigCgt:")[1].split()[0]
         return int(caught, 16) >> (number - 1) & 1
 
     def stop(self, number=signal.SIGTERM):
-        if self.process is not None:
-            self.process.send_signal(signal.SIGCONT)
-            self.process.send_signal(number)
-            process, self.process = self.process, None
+        if self.proc is not None:
+            self.proc.send_signal(signal.SIGCONT)
+            self.proc.send_signal(number)
+            process, self.proc = self.proc, None
             expect("the archiver's exit status", process.wait(30), 0 if number == signal.SIGTERM else -number)
 
     def status(self):
@@ -209,7 +213,7 @@ def altered(changes):
 
 def back_up(archiver):
     before = archiver.status()["backup_ms"]
-    archiver.process.send_signal(signal.SIGUSR1)
+    archiver.proc.send_signal(signal.SIGUSR1)
     return archiver.wait("a new backup", lambda s: s["backup_ms"] != before)
 
 
@@ -250,4 +254,3 @@ def time_after(status):
 def restart(member, stop=None):
     (stop or member.stop)()
     member.start()
-    member.wait_healthy()

@@ -133,7 +133,6 @@ def test_lease_ids_that_are_granted_again():
         loaded = grant_again(800)
         archiver.member.stop()
         archiver.member.start()
-        archiver.member.wait_healthy()
         archiver.start().reach(loaded)
         expect("a lease that the member has loaded", restored_ttl(loaded), (800, False))
 
@@ -213,12 +212,12 @@ def test_gaps_compactions_and_a_large_revision(deletions=3000):
         # The deletion takes several responses, and more than a segment's size.
         first = fill(client, numbered(b"large/" + b"k" * (17000000 // deletions), deletions))
         archiver.reach(first)
-        archiver.process.send_signal(signal.SIGSTOP)
+        archiver.proc.send_signal(signal.SIGSTOP)
         archiver.member.kill_and_recover("gatewayd")  # That ends the watch, but the disk is the same.
         large = insist(delete, client, b"large/", True)
         compact(client, large)
         after = put(client, "after")
-        archiver.process.send_signal(signal.SIGCONT)
+        archiver.proc.send_signal(signal.SIGCONT)
         expect("a compaction at the first missing revision makes no gap", archiver.reach(after)["gap_ms"], 0)
         quiet_ms = archiver.reach(after, now_ms() + 1200)["archive_ms"]
         archiver.stop()
@@ -255,6 +254,7 @@ def test_an_older_location_and_a_slow_backup():
         Ctl([archiver.member], "revert", "later", "--dry-run", "--from", site.backups()[0]["location"], "--to", last).end()
 
         archiver.stop()
+        # The pause puts the end of the backup measurably after the write.
         with open(f"{site.dir}/conclavectl", "w", encoding="utf-8") as file:
             file.write(f'#!/bin/sh\n"{CTL}" "$@" && "{CTL}" "$1" "$2" put meanwhile v && sleep 0.3\n')
         os.chmod(file.name, 0o755)
@@ -280,7 +280,7 @@ def test_retention():
         before = set(bucket.keys())
         for fault, match in (("deny", r"^PUT .*\.db\.zst$"), ("rot", r"^GET .*\.db\.zst$")):
             injected = bucket.inject(fault, match)
-            archiver.process.send_signal(signal.SIGUSR1)
+            archiver.proc.send_signal(signal.SIGUSR1)
             archiver.wait("the failure is reported",
                           lambda s, f=injected: f.hits and "backup failed" in s["error"] and not s["error"].count("\n"))
             until("the attempt has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
@@ -320,7 +320,7 @@ def test_retention():
         until("no segment is left", lambda: not bucket.keys(f"prod/{timeline}/segments/00"))
         os.remove(site.path)
         until("without settings there is no status", lambda: not archiver.status())
-        expect("no secret in the log", SECRET_ACCESS_KEY.encode() not in read(archiver.log_path))
+        archiver.expect_not_logged(SECRET_ACCESS_KEY)
 
 
 def test_fetch_warns_of_later_users():
@@ -458,7 +458,6 @@ def test_timelines():
             if source:
                 shutil.copytree(source, member.data_dir)
             member.start()
-            member.wait_healthy()
             return [put(client, f"{writes}-{i}") for i in range(writes)]
 
         def begins(number):
@@ -502,25 +501,23 @@ def check_rollback(archive_mode, compaction):
         member.stop()
         shutil.copytree(member.data_dir, saved)
         member.start()
-        member.wait_healthy()
         last = [insist(put, client, f"original{i}") for i in range(2)][-1]
         back_up(archiver)
         archiver.reach(last)
         until("a restart alone displaces the first backup", lambda: [b["revision"] for b in site.backups()] == [last], pause_s=POLL_S)
-        archiver.process.send_signal(signal.SIGSTOP)
+        archiver.proc.send_signal(signal.SIGSTOP)
         member.crash()
         shutil.rmtree(member.data_dir)
         shutil.copytree(saved, member.data_dir)
         member.start()
-        member.wait_healthy()
         for i in range(5):
             insist(put, client, f"other{i}")
         if compaction:
             compact(client, last + compaction)
-        archiver.process.send_signal(signal.SIGCONT)
+        archiver.proc.send_signal(signal.SIGCONT)
         for _ in range(2):
             newest = put(client, "more")
-            archiver.process.send_signal(signal.SIGUSR1)
+            archiver.proc.send_signal(signal.SIGUSR1)
             until("a backup displaces its predecessor", lambda n=newest: [
                 b["revision"] for b in site.backups() if b["revision"] > last] == [n], pause_s=POLL_S)
         expect("timelines and fences", (len(site.timelines()), len(site.files("*/backups/fence-*"))), (1, 1) if compaction else (2, 0))
@@ -557,7 +554,6 @@ def test_a_restart_without_an_archive_leaves_no_fence():
                 archiver.stop()
             archiver.member.stop()
             archiver.member.start()
-            archiver.member.wait_healthy()
             if restarts_service:
                 archiver.start()
             last = [insist(put, client, "key") for _ in range(2)][-1]
@@ -575,7 +571,6 @@ def test_a_rollback_that_differs_only_in_values_displaces_nothing():
             member.stop()
             shutil.copytree(member.data_dir, saved)
             member.start()
-            member.wait_healthy()
             last = insist(put, client, "key", "original")
             back_up(archiver)
             made_ms = until("the revision's time is recorded", lambda r=record: stored_json(site, r).get("made_ms"), despite=FileNotFoundError)
@@ -584,7 +579,6 @@ def test_a_rollback_that_differs_only_in_values_displaces_nothing():
             shutil.rmtree(member.data_dir)
             shutil.copytree(saved, member.data_dir)
             member.start()
-            member.wait_healthy()
             until("the times can be told apart", lambda t=made_ms: now_ms() > t + 5000)
             expect("the same revision", insist(put, client, "key", "replaced"), last)
             archiver.start()
@@ -611,7 +605,6 @@ def test_a_rollback_without_a_revision_displaces_nothing():
             member.stop()
             shutil.copytree(member.data_dir, saved)
             member.start()
-            member.wait_healthy()
             for i in range(20):
                 change(member, f"lost{i}")
             archiver = site.archiver(member).start()
@@ -622,7 +615,6 @@ def test_a_rollback_without_a_revision_displaces_nothing():
             shutil.rmtree(member.data_dir)
             shutil.copytree(saved, member.data_dir)
             member.start()
-            member.wait_healthy()
             archiver.start()
             until("a second timeline has a backup", lambda s=site: s.files("0002*/backups/0*.json"))
             expect("the first one's backups", site.files("0001*/backups/0*"), backups)
@@ -631,7 +623,7 @@ def test_a_rollback_without_a_revision_displaces_nothing():
 def replace_backup(site, archiver):
     """Returns the manifests that retention leaves. The claim outlasts it."""
     before = set(site.files("*/backups/0*.json"))
-    archiver.process.send_signal(signal.SIGUSR1)
+    archiver.proc.send_signal(signal.SIGUSR1)
     until("a new backup", lambda: set(site.files("*/backups/0*.json")) - before and not site.files("*/backups/claim.json"))
     return site.files("*/backups/0*.json")
 
@@ -653,6 +645,7 @@ def test_restarts_after_v2_changes_leave_no_fence(case):
         for i in range(2):
             set_v2_key(second, f"late{i}")
             if case == "all-stop":
+                cluster.settle()
                 for member in cluster.members:
                     member.stop()
                 cluster.start()
@@ -698,7 +691,6 @@ def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
         member.stop()
         exchange()
         member.start()
-        member.wait_healthy()
 
     def roll_back():
         if keeps_predecessors:
@@ -723,7 +715,6 @@ def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
         if keeps_predecessors:  # A clean stop would replace the file.
             member.crash()
             member.start()
-            member.wait_healthy()
         for _ in range(2):
             restart()
         os.remove(f"{archiver.state}/status.json")
@@ -757,7 +748,6 @@ def test_a_timeline_outlives_its_members_but_not_a_wipe():
         backups = site.backups()
         shutil.rmtree(old.data_dir)
         old.start()
-        old.wait_healthy()
         expect("it cannot be set up there unasked", "same ID" in site.check(old, status=5))
         site.set(continues=site.timelines()[0]["cluster_id"], interval_s=1)
         first.start()
@@ -793,7 +783,7 @@ def test_members_take_over():
         third.reach(1, now_ms() + 1000)
 
         stalled = bucket.inject("hang", r"^PUT .*\.db\.zst$")
-        third.process.send_signal(signal.SIGUSR1)
+        third.proc.send_signal(signal.SIGUSR1)
         until("a backup hangs", lambda: stalled.hits)
         third.reach(put(client, "meanwhile"))
         bucket.heal()
@@ -848,7 +838,7 @@ def test_a_backlog_waits_for_the_quorum():
         archiver.period_s = 30  # The wait outlasts the test. Rewriting the settings causes a step.
         archiver.start().wait("it uploads", lambda s: s["is_uploader"])
 
-        archiver.process.send_signal(signal.SIGSTOP)
+        archiver.proc.send_signal(signal.SIGSTOP)
         member.crash()
         member.start()
         cluster.wait_healthy()
@@ -858,7 +848,7 @@ def test_a_backlog_waits_for_the_quorum():
         other.freeze()
         until("the member has no leader", lambda: (status := member.status()) and not status.leader)
         resumed_ms = now_ms()
-        archiver.process.send_signal(signal.SIGCONT)
+        archiver.proc.send_signal(signal.SIGCONT)
         archiver.wait("it sees that", lambda s: site.set() or "quorum" in s["error"])
         throughout("the backlog waits", lambda: site.set() or not site.files("*/segments/*"), 1.2)
         other.thaw()

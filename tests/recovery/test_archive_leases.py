@@ -1,6 +1,7 @@
 """A restore from the archive has exactly the leases of its moment, or is refused."""
 
 import collections
+import contextlib
 import json
 import random
 import re
@@ -110,7 +111,7 @@ def test_another_member_supplies_missed_changes(case):
         archiver.stop()
         replace_json(head, {**json.loads(read(head)), "leases_wanted": wanted})  # It may have lapsed on a slow machine.
         expect("the cause", "leases may have been granted" in site.refusal(at(moment_ms)))
-        expect("a break", "no longer knows" in read(archiver.log_path).decode(), case != 0)
+        expect("a break", "no longer knows" in archiver.log(), case != 0)
         logs = site.files("*/leases/*")
         site.archiver(other).start()
         until("the other member uploads its leases", lambda: site.files("*/leases/*") != logs)
@@ -192,7 +193,7 @@ def test_a_break_is_refused(remembered=SAVED_MAX):
         archiver.start().reach(last)
         advised = re.search(rf"Use --to {before} or --to ({after}@\d+)", site.refusal(lost))[1]
         expect("the list is later than its revision", advised in site.refusal(after))
-        expect("the service's warning", f"how leases changed after revision {before}" in read(archiver.log_path).decode())
+        archiver.wait_log(f"how leases changed after revision {before}")
         expect("before the break", leases_at(site, before), {1: 700})
         found = leases_at(site, advised)
         expect("the journal's first state", (len(found), found.items() - many.items()), (len(many) - remembered + 2, {(1, 700)}))
@@ -347,12 +348,10 @@ def test_a_stop_uploads_the_last_changes():
 def test_the_newest_state_after_a_crash_under_load():
     """The watch is ahead of the lease journal when the member fails."""
     def work():
-        try:
+        with archiver.member.client() as own, contextlib.suppress(RpcError):  # Its calls fail as soon as the member is gone.
             while True:
-                lease = client.grant(700, timeout=2)
-                leases[client.put("key", lease=lease, timeout=2).header.revision] = lease
-        except RpcError:
-            pass
+                lease = own.grant(700)
+                leases[own.put("key", lease=lease).header.revision] = lease
     with running() as (site, archiver, client):
         leases, worker = {}, threading.Thread(target=work)
         worker.start()
@@ -362,7 +361,7 @@ def test_the_newest_state_after_a_crash_under_load():
         archiver.wait("the crash is noticed", lambda status: status["error"])
         for is_restarted in (False, True):
             if is_restarted:
-                archiver.member.start()
+                archiver.member.launch()
                 archiver.reach(insist(put, client, "later"))
             revision = site.fetch()["revision"]
             found, used = leases_at(site).keys(), {lease for r, lease in leases.items() if r <= revision}
@@ -403,7 +402,7 @@ class Search:
         uploader = until("a member uploads", lambda: next((a for a in self.archivers if a.status().get("is_uploader")), None))
         self.work()
         if fault == "backup":
-            uploader.process.send_signal(signal.SIGUSR1)
+            uploader.proc.send_signal(signal.SIGUSR1)
         for archiver in {"takeover": [uploader], "archivers": self.archivers, "restart": self.archivers, "crash": self.archivers}.get(fault, []):
             archiver.stop(self.rng.choice([signal.SIGKILL, signal.SIGTERM]))
         self.work()
@@ -416,7 +415,7 @@ class Search:
         if fault == "takeover":
             settle(next(a for a in self.archivers if a is not uploader))
         for archiver in self.archivers:
-            if archiver.process is None:
+            if archiver.proc is None:
                 archiver.start()
         for archiver in self.archivers:
             settle(archiver)

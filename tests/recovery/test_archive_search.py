@@ -9,9 +9,8 @@ import contextlib
 import random
 import signal
 import threading
-import time
 
-from tests.lib import Cluster, Failure, RpcError, expect, options, pb, until
+from tests.lib import Cluster, Failure, RpcError, expect, hold, options, pb, until
 from tests.lib.bucket import Bucket
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import PERIOD_S, Site, at, granted_ttl, hash_at, now_ms, records, restored
@@ -74,7 +73,7 @@ class Workload(threading.Thread):
         while not self.is_over:
             with contextlib.suppress(RpcError):
                 self.step()
-            time.sleep(self.rng.random() / 100)
+            hold("the writer pauses", self.rng.random() / 100)
 
 
 class Model:
@@ -127,17 +126,16 @@ class Search:
             victim.stop(signal.SIGKILL)
             self.catch_up()
         elif fault == "pause":
-            victim.process.send_signal(signal.SIGSTOP)
+            victim.proc.send_signal(signal.SIGSTOP)
             self.write()
             self.catch_up()
-            victim.process.send_signal(signal.SIGCONT)
+            victim.proc.send_signal(signal.SIGCONT)
         elif fault == "leader":
             leader = self.cluster.wait_leader()
             leader.crash()
             self.write()
             self.catch_up()
             leader.start()
-            leader.wait_healthy()
         elif fault == "bucket":
             self.bucket.down()
         elif fault == "slow":
@@ -147,7 +145,7 @@ class Search:
         elif fault == "requests":
             for name in self.rng.sample(["drop", "lose", "slow", "throttle", "error", "deny", "cut", "flip"], 3):
                 self.bucket.inject(name, self.rng.choice(["head", "segments", "backups"]), times=2, seconds=3 * PERIOD_S)
-            self.rng.choice(self.archivers).process.send_signal(signal.SIGUSR1)
+            self.rng.choice(self.archivers).proc.send_signal(signal.SIGUSR1)
         elif fault == "overtaken":
             for archiver in self.archivers:
                 archiver.stop(signal.SIGKILL)
@@ -162,7 +160,7 @@ class Search:
         self.hashes[self.model.revision] = insist(hash_at, self.client, self.model.revision)
         self.bucket.heal()
         for archiver in self.archivers:
-            if archiver.process is None:
+            if archiver.proc is None:
                 archiver.start()
         return self.catch_up()
 

@@ -11,7 +11,7 @@ import subprocess
 import time
 import types
 
-from tests.lib import Cluster, Target, error_of, expect, options, pb, until
+from tests.lib import Cluster, Target, error_of, expect, hold, options, pb, until
 from tests.lib.harness import grpc
 from tests.lib.ports import free_port
 from tests.lib.wire.protobuf import msg
@@ -150,7 +150,7 @@ def history_through_a_proxy(cluster, client):
 
 def printed_times(cluster, client):
     client.put("/t", "1")
-    time.sleep(1.1)  # Writes within a second share their time.
+    hold("writes within a second share their time", 1.1)
     deletion = delete(client, b"/t")
     words = ["history", "/t", "--deletions"]
     (line,) = Ctl(cluster.members, *words, "-w", "json").end().lines()

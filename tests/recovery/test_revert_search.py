@@ -9,9 +9,8 @@ import contextlib
 import itertools
 import random
 import threading
-import time
 
-from tests.lib import Cluster, RpcError, expect, options, pb, until
+from tests.lib import Cluster, RpcError, expect, hold, options, pb, until
 from tests.recovery.reverting import Ctl, compact, contents, delete_op, fill, insist, put_op, txn
 
 FAULTS = ("interruption", "leader", "compaction", "none")
@@ -101,7 +100,7 @@ class Round:
             expect(f"only a compaction ends a run: {run.err}", "compacted" in run.err and "--from" in run.err)
             self.source = ["--from", self.snapshot, "--to", self.wanted]
             return self.revert(fault)
-        time.sleep(self.rng.uniform(0, 0.05))
+        hold("the operator reads the plan", self.rng.uniform(0, 0.05))
         confirmed = insist(self.client.get, "any")[1]
         leader = self.cluster.wait_leader() if fault == "leader" else None
         if fault == "compaction":
@@ -116,7 +115,7 @@ class Round:
             leader.crash()
         run.end(0, 77, *([-9] if fault == "interruption" else []))
         if leader:
-            leader.start()
+            leader.launch()
         insist(self.record)
         present = run.lines("plan")[0]["present_revision"]
         planned = {line["key"]: line["kind"] for line in run.lines("planned")}
@@ -154,7 +153,7 @@ class Round:
             self.write(rng, client, TXN_OPS - 1)
         self.wanted, self.snapshot = client.get("any")[1], f"{self.cluster.dir}/snapshot.db"
         self.source = ["--to", self.wanted]
-        until("the snapshot has the revision", lambda: self.cluster.members[0].healthy())
+        self.cluster.settle()
         Ctl(self.cluster.members[:1], "snapshot", "save", self.snapshot).end()
         writer = threading.Thread(target=self.keep_writing, args=[random.Random(rng.random())])
         writer.start()

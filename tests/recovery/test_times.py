@@ -8,15 +8,16 @@ import struct
 import threading
 import time
 
-from tests.lib import Cluster, Failure, RpcError, Target, error_of, expect, options, pb, released_build, until
+from tests.lib import Cluster, Failure, RpcError, Target, error_of, expect, hold, options, pb, released_build, start_together, until
 from tests.lib.wire.protobuf import msg
-from tests.recovery.revision_times import HOUR_S, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
+from tests.recovery.revision_times import HOUR_S, LATE_MS, SKEW_MS, TIMES, YEAR_S, Model, ask, now_ms, set_clock
 
 QUIET_S = 1.1  # A write after such a pause begins a new mark.
+SLOT_BYTES = 44
 
 
 def pause_and_note():
-    time.sleep(QUIET_S)
+    hold("the open mark ends", QUIET_S)
     return now_ms()
 
 
@@ -54,7 +55,7 @@ def test_one_member():
         model.put(client)
         until("the marks are written", lambda: os.path.getsize(path) > size)
         member.crash()
-        member.start()
+        member.launch()
         after = model.check(member, client, [idle, down])
         expect("the times after restarts", after.times_ms[:2], got.times_ms)
         expect("the revisions after restarts", after.revisions, [first, second])
@@ -88,7 +89,7 @@ def test_replay_dates_nothing():
         member.crash()
         os.remove(f"{member.data_dir}/member/times")
         shutil.rmtree(f"{member.data_dir}/member/db")
-        member.start()
+        member.launch()
         new = client.put("key").header.revision
         expect("which revisions have times", [made != 0 for made in ask(client, [*replayed, new]).times_ms], [False] * 5 + [True])
 
@@ -108,9 +109,8 @@ def test_compaction_counts_only_uptime():
         for restarts in range(40):
             set_clock(member, YEAR_S * (2 * restarts + 1))
             member.start()
-            member.wait_healthy()
             set_clock(member, YEAR_S * (2 * restarts + 2))
-            time.sleep(retention_s / 4)
+            hold("the member gains uptime", retention_s / 4)
             if is_compacted(client, old):
                 expect("it was kept for the retention", time.monotonic() - began >= retention_s)
                 return f"compacted after {restarts + 1} restarts"
@@ -124,9 +124,7 @@ def test_minority_of_wrong_clocks():
         for member, offset_s in (bad, -YEAR_S), (second, 0), (third, 0):
             set_clock(member, offset_s)
         # With one other member, nothing tells which clock is right.
-        bad.start()
-        second.start()
-        bad.wait_healthy()
+        start_together([bad, second])
         bad.id = bad.status().header.member_id
         cluster.move_leader(bad)
         model, client = Model(SKEW_MS), bad.client()
@@ -170,6 +168,15 @@ def write_times(member, cluster_id, marks):
             file.write(slot + struct.pack("<I", crc ^ 0xFFFFFFFF))
 
 
+def saved_revisions(member, revisions):
+    """Those of them for which the member's own file has a precise mark. A request would be answered by the leader."""
+    with open(f"{member.data_dir}/member/times", "rb") as file:
+        content = file.read()
+    marks = [struct.unpack_from("<2q16xI", content, at) for at in range(SLOT_BYTES, len(content) - SLOT_BYTES + 1, SLOT_BYTES)]
+    spans = {range(first, last + 1) for first, last, width_ms in marks if width_ms <= LATE_MS}
+    return {revision for revision in revisions if any(revision in span for span in spans)}
+
+
 def test_compaction_does_not_wait_after_a_start():
     """With this retention, the checks are six minutes apart."""
     with Cluster(1, ["--auto-compaction-retention=1h"]) as cluster:
@@ -192,6 +199,7 @@ def test_long_record_reaches_every_member():
         cluster_id, began = holder.status().header.cluster_id, now_ms() - HOUR_S * 1000
         revisions = list(range(2, 2502))
         times = [began + 1000 * revision for revision in revisions]
+        cluster.settle()
         for member in holder, other:
             member.stop()
         write_times(holder, cluster_id, list(zip(revisions, times)))
@@ -204,15 +212,12 @@ def test_long_record_reaches_every_member():
         until("the leader has the marks", lambda: knows(other), pause_s=0.1)
         new = cluster.add_member()
         new.start()
-        new.wait_healthy()
         path = f"{new.data_dir}/member/times"
-        until("the new member has them", lambda: os.path.exists(path) and os.path.getsize(path) > 44 * len(times))
+        until("the new member has them", lambda: os.path.exists(path) and os.path.getsize(path) > SLOT_BYTES * len(times))
         for member in cluster.members:
             member.crash()
         os.remove(f"{other.data_dir}/member/times")
-        other.start()
-        new.start()
-        other.wait_healthy()
+        start_together([other, new])
         until("they come back from there", lambda: knows(other), pause_s=0.1)
 
 
@@ -225,14 +230,19 @@ def test_beside_an_earlier_release():
         model, client = Model(), cluster.start().client(new)
         cluster.move_leader(old)
         expect("the old member refuses", error_of(ask, old.client()) is not None)
-        time.sleep(2 * QUIET_S)  # A follower has to keep up for a while before it trusts its own times.
+        probes = []
+
+        def dates_writes():
+            probes.append(client.put("probe").header.revision)
+            return saved_revisions(new, probes) & saved_revisions(other, probes)
+        until("the followers have kept up for long enough to trust their own times", dates_writes, pause_s=0.2, despite=FileNotFoundError)
         first = model.put(client)
         moment = pause_and_note()
         model.put(client)
         expect("under the old leader", model.check(new, client, [moment]).revisions, [0])
         cluster.move_leader(new)
         expect("under a new leader", model.check(other, other.client(), [moment]).revisions, [first])
-        expect("the old member got nothing that it does not know", "malformed" not in old.log())
+        old.expect_not_logged("malformed")  # It got nothing that it does not know.
 
 
 class Search:
@@ -256,19 +266,19 @@ class Search:
         return self.rng.choice([self.cluster.wait_leader(), self.rng.choice(self.cluster.members)])
 
     def outage(self):
-        time.sleep(self.rng.choice([0, 0.5, 4]))
+        hold("the outage lasts", self.rng.choice([0, 0.5, 4]))
 
     def crash(self):
         (member := self.victim()).crash()
         self.outage()
-        member.start()
+        member.launch()
 
     def crash_all(self):
         for member in self.cluster.members:
             member.crash()
         self.outage()
         for member in self.cluster.members:
-            member.start()
+            member.launch()
 
     def kill_daemon(self):
         self.victim().kill(self.rng.choice(["stored", "raftd"]))
@@ -290,7 +300,7 @@ class Search:
             with open(path, "r+b") as file:
                 file.seek(self.rng.randrange(os.path.getsize(path)))
                 file.write(b"\xff" * 100)
-        member.start()
+        member.launch()
         self.cluster.move_leader(member)
 
     def lose_wal(self):
@@ -303,7 +313,7 @@ class Search:
         member = self.victim()
         self.cluster.remove_member(member)
         member.crash()
-        self.cluster.add_member().start()
+        self.cluster.add_member().launch()
 
     def check(self):
         """No response is wrong, all members respond alike, and no known time gets lost. Returns how many writes it has checked."""
@@ -323,9 +333,12 @@ class Search:
                 all(made for revision, made in zip(revisions, responses[0].times_ms) if revision in self.remembered)
         with self.pause:
             until("the members agree, and know what they knew", agree, 30, 0.2)
-            time.sleep(QUIET_S)  # The followers fetch the last marks.
+            known = {revision: made for revision, made in zip(revisions, responses[0].times_ms) if made}
+            for member in self.cluster.members:
+                until(f"{member} has saved the last marks", lambda m=member: saved_revisions(m, known) == known.keys(),
+                      pause_s=0.1, despite=FileNotFoundError)
         self.resolved += [revision != 0 for revision in responses[0].revisions]
-        self.remembered |= {revision: made for revision, made in zip(revisions, responses[0].times_ms) if made}
+        self.remembered |= known
         return len(revisions)
 
 
@@ -339,7 +352,7 @@ def test_search(seed, faults=3):
         try:
             until("the first writes", lambda: len(search.model.writes) >= 10)
             for _ in range(faults):
-                time.sleep(search.rng.uniform(0.2, 1))
+                hold("the writer works between faults", search.rng.uniform(0.2, 1))
                 fault = search.rng.choice(kinds)
                 print(now_ms(), fault.__name__, flush=True)
                 fault()

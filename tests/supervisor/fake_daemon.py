@@ -8,7 +8,6 @@ import os
 import signal
 import socket
 import sys
-import time
 
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -49,6 +48,15 @@ def modes():
             return f.read().split()
     except FileNotFoundError:
         return []
+
+
+def stay_in(word):
+    """The polling uses CPU time, which the watchdog takes for progress."""
+    if word in modes():
+        sys.dont_write_bytecode = True
+        sys.path.append(os.environ["FAKE_LIB"])
+        from checks import until  # Most lives do not need it, and start faster without it.
+        until(f"the mode {word} ends", lambda: word not in modes(), float("inf"), 0.01)
 
 
 mode = modes()
@@ -93,8 +101,7 @@ if "wordy" in mode:
 if "stuck" in mode:
     signal.pause()
 if "slow" in mode:
-    while "slow" in modes():
-        time.sleep(0.01)
+    stay_in("slow")
 if "nonsense" in mode:
     for text in (b"", b"READY now", b"PONG", b"PONG x", b"PONG 99999999999999999999", b"\xff\x00\n",
                  b"x" * 5000, b"STATUS " + b"%s%n" * 2000, b"READY", b"READY", b"HANDED-OVER"):
@@ -108,7 +115,7 @@ elif "unready" not in mode:
 if "close" in mode:
     control.close()
     while True:
-        time.sleep(1)
+        signal.pause()
 say(f"STATUS {name} is fine".encode())
 
 while True:
@@ -122,20 +129,17 @@ while True:
             fds.frombytes(cdata[:4])
     if not data:
         event("end-of-file")
-        while "cling" in modes():
-            time.sleep(0.01)
+        stay_in("cling")
         sys.exit(0)
     text = data.decode()
     if text.startswith("PING "):
         if "busy" in mode:
             say(b"BUSY")
-            while "busy" in modes():
-                time.sleep(0.01)
+            stay_in("busy")
             say(b"PONG " + text[5:].encode())
             mode = modes()
         elif "working" in mode:  # It uses CPU time, and says nothing.
-            while "working" in modes():
-                time.sleep(0.01)
+            stay_in("working")
         elif "stuck-busy" in mode:
             say(b"BUSY")
             signal.pause()

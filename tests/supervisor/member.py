@@ -4,10 +4,12 @@ import functools
 import os
 import re
 import shutil
+import signal
 import subprocess
 import tempfile
 
 from tests.lib import TESTS, Failure, crashes, expect, processes, until
+from tests.lib.observation import Log
 from tests.lib.ports import free_port
 
 NAMES = ("raftd", "stored", "gatewayd")
@@ -16,7 +18,7 @@ TIMEOUT = 60
 wait = functools.partial(until, timeout_s=TIMEOUT)
 
 
-class Member:
+class Member(Log):
     """A supervisor with fake daemons, in a directory of its own. Leaving it fails after an unplanned crash, and keeps
     the directory after any failure."""
 
@@ -25,7 +27,7 @@ class Member:
         self.where = where or tempfile.mkdtemp(prefix="suptest-")
         self.port = free_port()
         self.peer_url = f"http://127.0.0.1:{free_port()}"
-        self.process = None
+        self.proc = None
         self.libexec = self.where + "/libexec"
         self.fake = self.where + "/fake"
         self.data = self.where + "/data"
@@ -39,6 +41,9 @@ class Member:
         self.others = []
         self.started = []
         self.plays_failures = False
+
+    def __repr__(self):
+        return "the supervisor"
 
     def __enter__(self):
         return self
@@ -54,7 +59,7 @@ class Member:
             if passed:
                 shutil.rmtree(self.where, ignore_errors=True)
             else:
-                print("--- log", self.log() if os.path.exists(self.log_path) else "", "--- events", *self.events(),
+                print("--- log", self.log_tail(), "--- events", *self.events(),
                       f"--- the files are kept in {self.where}", sep="\n")
 
     def beside(self):
@@ -69,25 +74,22 @@ class Member:
             f.write(words)
         os.rename(f"{self.fake}/{name}.new", f"{self.fake}/{name}.mode")
 
-    def start(self, *flags, env=None, ready=True, stdin=subprocess.DEVNULL):
+    def start(self, *flags, **settings):
+        mark = self.log_mark()
+        self.launch(*flags, **settings)
+        self.wait_log("ready to serve client requests", mark, timeout_s=TIMEOUT)
+
+    def launch(self, *flags, env=None, stdin=subprocess.DEVNULL):
         url = f"http://127.0.0.1:{self.port}"
         args = [self.binary, f"--data-dir={self.data}", f"--runtime-dir={self.run}",
                 f"--listen-client-urls={url}", f"--advertise-client-urls={url}",
                 f"--listen-peer-urls={self.peer_url}", *flags]
         environ = {k: v for k, v in os.environ.items()
                    if not k.startswith(("ETCD_", "CONCLAVE_", "NOTIFY_", "WATCHDOG_"))}
-        environ.update(CONCLAVE_LIBEXECDIR=self.libexec, FAKE_DIR=self.fake, **(env or {}))
-        self.process = subprocess.Popen(args, env=environ, cwd=self.where,
-                                        stdin=stdin, stdout=subprocess.DEVNULL,
-                                        stderr=open(self.log_path, "ab"))
-        self.started.append(self.process)
-        if ready:
-            self.wait_log("ready to serve client requests")
-        return self
-
-    def log(self):
-        with open(self.log_path, errors="replace") as f:
-            return f.read()
+        environ.update(CONCLAVE_LIBEXECDIR=self.libexec, FAKE_DIR=self.fake, FAKE_LIB=str(TESTS / "lib"), **(env or {}))
+        with open(self.log_path, "ab") as log:
+            self.proc = subprocess.Popen(args, env=environ, cwd=self.where, stdin=stdin, stdout=subprocess.DEVNULL, stderr=log)
+        self.started.append(self.proc)
 
     def events(self):
         try:
@@ -95,9 +97,6 @@ class Member:
                 return f.read().splitlines()
         except FileNotFoundError:
             return []
-
-    def wait_log(self, text, count=1):
-        return wait(f"log line {text!r}", lambda: self.log().count(text) >= count)
 
     def wait_event(self, pattern, count=1):
         return wait(f"event {pattern!r} x{count}", lambda: len(
@@ -109,16 +108,19 @@ class Member:
                 if e.startswith(name + " start ")]
 
     def end(self, signum=None):
+        if signum == signal.SIGKILL:
+            self.flush_log()
         if signum is not None:
-            self.process.send_signal(signum)
+            self.proc.send_signal(signum)
         try:
-            return self.process.wait(TIMEOUT)
+            return self.proc.wait(TIMEOUT)
         except subprocess.TimeoutExpired:
             raise Failure("the supervisor does not end") from None
 
     def check_no_crash(self):
-        """Played failures end a daemon with a status, or make the supervisor kill it."""
-        found = crashes.find(self.log()) if os.path.exists(self.log_path) else []
+        """Kills the supervisor. Played failures end a daemon with a status, or make the supervisor kill it."""
+        self.end(signal.SIGKILL)
+        found = crashes.find(self.log())
         if self.plays_failures:
             found = [line for line in found if not re.search(r"with status 3\b|by signal 9 ", line)]
         for member in [self, *self.others]:

@@ -14,8 +14,7 @@ def test_killed_supervisor():
         old = {n: m.starts(n)[0] for n in ("raftd", "stored", "gatewayd0")}
         stale = os.listdir(m.run)
         m.end(signal.SIGKILL)
-        m.start(ready=False)
-        m.wait_log("ready to serve client requests", 2)
+        m.start()
         for n, (pid, generation) in old.items():
             expect(f"old {n} is gone", not alive(pid))
             expect("generations of the first are not reused", m.starts(n)[-1][1] > generation + 1000)
@@ -55,7 +54,7 @@ def test_wal_of_another():
         other.data = m.where + "/copy"
         other.log_path = m.where + "/log2"
         for flags in (["--wal-dir=" + wal], []):
-            other.start(*flags, ready=False)
+            other.launch(*flags)
             expect("status 1", other.end() == 1)
             expect("it says why",
                    f"{wal} is in use by another member" in other.log() or
@@ -76,11 +75,11 @@ def test_orphan_keeps_the_lock():
         m.end(signal.SIGKILL)
         m.wait_event("^stored end-of-file")
         m.wait_event("^gatewayd0 end-of-file")
-        m.start(ready=False)
+        m.launch()
         m.wait_log("in use by another process")
         expect("no twin beside the one that clings", len(m.starts("stored")) == 1)
         m.mode("stored", "")
-        m.wait_log("ready to serve client requests", 2)
+        m.wait_log("ready to serve client requests", count=2)
         expect("the old one is gone", not alive(pid))
 
 
@@ -89,7 +88,7 @@ def test_both_dirs_are_refused():
         os.makedirs(m.data + "/member")
         os.makedirs(m.data + "/proxy")
         os.makedirs(m.data + "/stranger")
-        m.start(ready=False)
+        m.launch()
         expect("status 1", m.end() == 1)
         log = m.log()
         expect("etcd's words", "invalid datadir. Both member and proxy directories exist." in log)
@@ -102,7 +101,7 @@ def test_data_of_etcd_is_refused():
         os.makedirs(m.data + "/member/snap")
         with open(m.data + "/member/snap/db", "w") as f:  # an empty one would be ignored
             f.write("corrupt")
-        m.start(ready=False)
+        m.launch()
         expect("status 1", m.end() == 1)
         expect("it says why", "holds data of etcd" in m.log())
         expect("it says what to do", "`conclave restore FILE" in m.log())

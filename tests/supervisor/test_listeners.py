@@ -40,7 +40,7 @@ def test_second_member_is_refused():
         other = m.beside()
         other.port = m.port
         other.log_path = m.where + "/log2"
-        other.start(ready=False)
+        other.launch()
         expect("status 1", other.end() == 1)
         expect("it says why", "bind: address already in use" in other.log())
 
@@ -50,7 +50,7 @@ def test_port_in_use():
         with socket.socket() as s:
             s.bind(("127.0.0.1", m.port))
             s.listen()
-            m.start(ready=False)
+            m.launch()
             expect("status 1", m.end() == 1)
         expect("it says why", f"listen tcp 127.0.0.1:{m.port}: bind: address already in use" in m.log())
         expect("nothing was started", m.events() == [])
@@ -62,7 +62,7 @@ def test_port_in_use_for_a_moment():
         with socket.socket() as s:
             s.bind(("127.0.0.1", m.port))
             s.listen()
-            m.start(ready=False)
+            m.launch()
             m.wait_log("address already in use")
         m.wait_log("ready to serve client requests")
 
@@ -73,7 +73,7 @@ def test_peer_port_in_use():
         with socket.socket() as s:
             s.bind(("127.0.0.1", port))
             s.listen()
-            m.start(ready=False)
+            m.launch()
             expect("status 1", m.end() == 1)
         expect("it says why", f"listen tcp 127.0.0.1:{port}: bind: address already in use" in m.log())
 
@@ -91,7 +91,7 @@ def test_unix_socket():
             s.connect(path)
         other = m.beside()
         other.log_path = m.where + "/log2"
-        other.start(f"--listen-client-urls={url}", ready=False)
+        other.launch(f"--listen-client-urls={url}")
         expect("status 1 for who wants the same", other.end() == 1)
         expect("it says why", f"listen unix {path}: bind: address already in use" in other.log())
         expect("the socket of the first stays", os.path.exists(path))
@@ -99,9 +99,9 @@ def test_unix_socket():
         expect("the socket goes with its owner", not os.path.exists(path))
         with open(path, "w"):
             pass
-        m.start(f"--listen-client-urls={url}", ready=False)
+        m.launch(f"--listen-client-urls={url}")
         expect("status 1", m.end() == 1)
         expect("nothing but a socket is removed", os.path.exists(path))
-        m.start(f"--listen-client-urls=unix://{m.where}/{'x' * 120}", ready=False)
+        m.launch(f"--listen-client-urls=unix://{m.where}/{'x' * 120}")
         expect("status 1 for a path that is too long", m.end() == 1)
         expect("it says why", "bind: invalid argument" in m.log())

@@ -45,7 +45,7 @@ def test_auto_tls():
                 path = f"{m.data}/fixtures/{side}/{what}.pem"
                 expect(f"{name}: {what}", conf[f"{prefix}{what}-file"] == path)
                 expect(f"{path}: mode", os.stat(path).st_mode & 0o777 == mode)
-        expect("nothing insecure is told", "serving client requests on 127.0.0.1" in m.log())
+        m.wait_log("serving client requests on 127.0.0.1")  # and not "insecure" ones
 
 
 def test_invalid_tls():
@@ -71,14 +71,14 @@ def test_invalid_tls():
                  "TLS for peers: open /none: no such file or directory"),
                 ([peer, "--peer-auto-tls", "--peer-client-cert-file=/none",
                   "--peer-client-key-file=/none"], "TLS for peers: open /none:")):
-            before = m.log() if os.path.exists(m.log_path) else ""
-            m.start(*flags, ready=False)
+            mark = m.log_mark()
+            m.launch(*flags)
             expect(f"{flags}: status 1", m.end() == 1)
-            expect_in(text, m.log()[len(before):])
+            expect_in(text, m.log(mark))
         expect("no daemon was started", m.events() == [])
         m.start("--cert-file=/none", "--key-file=/none")  # not used by http:// URLs
-        expect("etcd's warning", "Ignored key/cert files." in m.log())
-        expect("no peer files are set", "peer key/cert" not in m.log())
+        m.wait_log("Ignored key/cert files.")
+        m.expect_not_logged("peer key/cert")
 
 
 def test_invalid_auth_token():
@@ -87,7 +87,7 @@ def test_invalid_auth_token():
         for value, text in (("token", "the kind of tokens is simple, or jwt"),
                             ("jwt,priv-key=nofile,sign-method=RS256", "cannot read the JWT key file that priv-key names"),
                             ("jwt,pub-key=nofile,sign-method=RS256", "cannot read the JWT key nofile")):
-            m.start("--auth-token=" + value, ready=False)
+            m.launch("--auth-token=" + value)
             expect("status 1", m.end() == 1)
             expect("it says why", text in m.log())
         expect("no daemon was started", m.events() == [])
@@ -95,7 +95,7 @@ def test_invalid_auth_token():
 
 def test_bootstrap_is_checked_once():
     with Member() as m:
-        m.start("--initial-cluster=other=http://localhost:2380", ready=False)
+        m.launch("--initial-cluster=other=http://localhost:2380")
         expect("status 1", m.end() == 1)
         expect("etcd's words", 'couldn\'t find local name "default" in the initial cluster' in m.log())
         os.makedirs(m.data + "/member/wal", exist_ok=True)
@@ -114,12 +114,12 @@ def test_reload():
         write("info", 100)
         m.start(f"--config-file={config}")
         write("warn,supervisor=info", 120)
-        m.process.send_signal(signal.SIGHUP)
+        m.proc.send_signal(signal.SIGHUP)
         for n in ("raftd", "stored", "gatewayd0"):
             m.wait_event(f"^{n} level warn generation True")
         m.wait_log("need a restart: heartbeat-interval")
         with open(config, "w") as f:
             f.write("log-levle: info\n")
-        m.process.send_signal(signal.SIGHUP)
+        m.proc.send_signal(signal.SIGHUP)
         m.wait_log("reload refused")
-        expect("the place is told", f'{config}:1:1: unknown key "log-levle"' in m.log())
+        m.wait_log(f'{config}:1:1: unknown key "log-levle"')

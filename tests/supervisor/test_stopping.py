@@ -47,12 +47,12 @@ def test_second_signal_kills():
         for n in ("raftd", "stored", "gatewayd0"):
             m.mode(n, "stubborn keep")
         m.start("--election-timeout=50000")
-        m.process.send_signal(signal.SIGTERM)
+        m.proc.send_signal(signal.SIGTERM)
         m.wait_event("^raftd HANDOVER")
 
         def ended():
-            m.process.send_signal(signal.SIGTERM)
-            return m.process.poll() is not None
+            m.proc.send_signal(signal.SIGTERM)
+            return m.proc.poll() is not None
 
         wait("the supervisor exits", ended)
         expect("it ends by the signal", m.end() == -signal.SIGTERM)
@@ -62,7 +62,7 @@ def test_second_signal_kills():
 def test_doubled_signal_is_one():
     with Member() as m:
         m.start()
-        m.process.send_signal(signal.SIGTERM)
+        m.proc.send_signal(signal.SIGTERM)
         expect("it ends by the signal", m.end(signal.SIGTERM) == -signal.SIGTERM)
         e = m.events()
         expect("in order", position(e, "stored STOP") < position(e, "raftd STOP"))
@@ -72,7 +72,7 @@ def test_crash_while_stopping():
     with Member() as m:
         m.mode("gatewayd0", "stubborn")
         m.start()
-        m.process.send_signal(signal.SIGTERM)
+        m.proc.send_signal(signal.SIGTERM)
         m.wait_event("^gatewayd0 STOP")
         os.kill(m.starts("stored")[0][0], signal.SIGKILL)
         expect("it ends by the signal", m.end() == -signal.SIGTERM)
@@ -82,10 +82,10 @@ def test_crash_while_stopping():
 def test_stop_while_starting():
     with Member() as m:
         m.mode("stored", "slow")
-        m.start(ready=False)
+        m.launch()
         m.wait_event("^stored start")
         m.wait_log("raftd is ready")
-        m.process.send_signal(signal.SIGTERM)
+        m.proc.send_signal(signal.SIGTERM)
         m.wait_event("^gatewayd0 STOP")
         m.mode("stored", "")
         expect("it ends", m.end() == -signal.SIGTERM)
@@ -97,7 +97,7 @@ def test_closed_terminal():
         outer, inner = os.openpty()
         m.start(stdin=inner)
         os.close(inner)
-        m.process.send_signal(signal.SIGHUP)
+        m.proc.send_signal(signal.SIGHUP)
         m.wait_log("settings reloaded")
         os.close(outer)
         expect("a member whose terminal was closed ends", m.end(signal.SIGHUP) == -signal.SIGHUP)

@@ -15,7 +15,7 @@ def test_notify():
             s.bind(path)
             s.settimeout(TIMEOUT)
             m.mode("stored", "slow")
-            m.start(env={"NOTIFY_SOCKET": path, "WATCHDOG_USEC": "400000"}, ready=False)
+            m.launch(env={"NOTIFY_SOCKET": path, "WATCHDOG_USEC": "400000"})
             m.wait_log("raftd is ready")
             m.wait_log("gatewayd is ready")
             got = []
@@ -32,7 +32,7 @@ def test_notify():
             m.mode("stored", "")
             receive("READY=1")
             expect("status", any(g.startswith("STATUS=") and "stored ready" in g for g in got))
-            m.process.send_signal(signal.SIGTERM)
+            m.proc.send_signal(signal.SIGTERM)
             receive("STOPPING=1")
         m.end()
         expect("children get no manager variables", not any(" has " in e for e in m.events()))

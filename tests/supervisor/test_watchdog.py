@@ -19,7 +19,7 @@ def test_nonsense_is_survived():
         m.mode("stored", "nonsense")
         m.start()
         m.wait_event("^stored said nonsense")
-        expect("nonsense is not logged without end", m.log().count("unknown control message") <= 12)
+        m.expect_not_logged("unknown control message", more_than=12)
         expect("still stops in order", m.end(signal.SIGTERM) == -signal.SIGTERM)
 
 
@@ -31,7 +31,7 @@ def test_closed_channel():
         m.wait_event("^gatewayd0 start", 2)
         m.mode("gatewayd0", "")
         m.wait_event("^gatewayd0 start", 3)
-        expect("it is told", "closed its control channel" in m.log())
+        m.wait_log("closed its control channel")
 
 
 def test_mute_child_is_killed():
@@ -69,7 +69,7 @@ def test_stuck_start_is_killed() -> None:
         names = ("raftd", "stored", "gatewayd0")
         for name in names:
             m.mode(name, "stuck")
-        m.start("--child-watchdog-timeout=1s", ready=False)
+        m.launch("--child-watchdog-timeout=1s")
         wait("each gets twice the time", lambda: len(set(re.findall(r"(\w+) \(pid .* for 2 s while starting", m.log()))) == 3)
         for name in names:
             m.mode(name, "")
@@ -81,9 +81,9 @@ def test_slow_start_is_spared() -> None:
         m.mode("raftd", "slow")
         m.mode("stored", "slow")
         m.mode("gatewayd0", "mute")
-        m.start("--child-watchdog-timeout=1s", ready=False)
+        m.launch("--child-watchdog-timeout=1s")
         m.wait_event("^gatewayd0 start", 3)
-        expect("those that were killed", re.findall(r"(?:raftd|stored) .*killing it", m.log()), [])
+        m.expect_not_logged(re.compile(r"(?:raftd|stored) .*killing it"))
 
 
 def test_busy_child_that_stands_still_is_killed() -> None:
@@ -99,7 +99,8 @@ def test_gatewayd_is_killed_early_only_if_it_stands_still() -> None:
         m.mode("gatewayd1", "working")
         m.start("--gateway-count=2")
         m.wait_event("^gatewayd1 start", 2)
-        kills = set(re.findall(r"(gatewayd(?: 1)?) \(pid \d+\) has not responded for (\d+) s", m.log()))
+        log = m.wait_log(re.compile(r"gatewayd 1 \(pid \d+\) has not responded"))
+        kills = set(re.findall(r"(gatewayd(?: 1)?) \(pid \d+\) has not responded for (\d+) s", log))
         # A busy host makes the mute one wait for a processor, and those seconds do not count.
         expect("which of them got the whole 10 s", {(name, int(seconds) >= 10) for name, seconds in kills},
                {("gatewayd", False), ("gatewayd 1", True)})

@@ -32,6 +32,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.lib import BUILD, Failure, checks, expect, options
+from tests.lib.observation import Log
 from tests.lib.places import GCC_BUILD
 from tests.lib.ports import PORTS, free_port
 
@@ -247,13 +248,14 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
         pass
 
 
-class Host:
+class Host(Log):
     def __init__(self, estate, name):
-        self.estate, self.name, self.process = estate, name, None
+        self.estate, self.name, self.proc = estate, name, None
         self.address = f"127.0.{21 + len(estate.hosts) // 250}.{len(estate.hosts) % 250 + 1}"
         self.peer_url = f"https://{self.address}:2380"
         self.root = estate.dir / f"{len(estate.hosts) + 1}-{name}"
         self.dir = self.root / "var/lib/conclave_trust"
+        self.log_path = self.root / "log"
         self.root.mkdir()
         self.files = tuple(self.dir / name for name in ("ca.pem", "host.pem", "host.key"))
         self.prefix, self.server, self.starts = estate.prefix, None, 0
@@ -348,18 +350,19 @@ class Host:
             self.server = socketserver.ThreadingUnixStreamServer(str(self.root / "admin.sock"), AdminSocket)
             self.server.host, self.server.handle_error = self, lambda *_: None
             threading.Thread(target=self.server.serve_forever, args=(0.1,), daemon=True).start()
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify, open(self.root / "log", "a") as log:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify, open(self.log_path, "a") as log:
             notify.bind("")
             notify.settimeout(PATIENCE_S)
-            self.process = subprocess.Popen(
+            self.proc = subprocess.Popen(
                 ["setpriv", "--pdeathsig=KILL", self.prefix / "libexec/conclave/conclave-trustd", "--dir", self.dir,
                  "--admin-socket", self.root / "admin.sock"],
                 stderr=log, env={**self.environment, "NOTIFY_SOCKET": "@" + notify.getsockname()[1:].decode()})
             until(f"the trustd of {self} is ready", lambda: notify.recv(4096) == b"READY=1", pause_s=0, despite=TimeoutError)
 
     def stop(self):
-        if self.process:
-            process, self.process = self.process, None
+        if self.proc:
+            self.flush_log()
+            process, self.proc = self.proc, None
             has_ended = process.poll()
             process.kill()
             process.wait()
@@ -380,7 +383,7 @@ class Host:
     def peers(self):
         """The hosts whose members this one's can talk to, with itself."""
         listed = [m["peerURLs"][0] for m in list((self.raft or self.estate.raft).values())]
-        return [host for host in self.estate.hosts if (host.process or host.member_stays) and host.peer_url in listed
+        return [host for host in self.estate.hosts if (host.proc or host.member_stays) and host.peer_url in listed
                 and (host is self or self.is_connected_to(host))]
 
     def is_connected_to(self, other):
@@ -420,9 +423,6 @@ class Host:
     def write_registry(self, registry):
         (self.dir / "authority/registry.json").write_text(json.dumps(registry))
 
-    def log(self):
-        return (self.root / "log").read_text()
-
     def authorities(self):
         return self.read("ca.pem").count("BEGIN CERTIFICATE")
 
@@ -453,8 +453,8 @@ class Estate:
                 host.stop()
         finally:
             for host in self.hosts:
-                if host.process:
-                    host.process.kill()
+                if host.proc:
+                    host.proc.kill()
                 if host.server:
                     host.server.shutdown()
                     host.server.server_close()

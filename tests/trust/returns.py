@@ -50,7 +50,7 @@ class Return:
             for other in side:
                 (host.root / "cuts" / f"{other.address}:{self.e.port}").unlink(missing_ok=True)
         for host in side:
-            if not host.process:
+            if not host.proc:
                 host.start()
 
     def make(self, victim: Host) -> None:

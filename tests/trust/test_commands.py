@@ -713,7 +713,6 @@ def test_offsite_settings_reach_all_members_and_no_other_host():
         (reused.dir / "authority/offsite.json").write_text(json.dumps(settings(1)))
         (reused.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
         (reused.root / "systemctl").chmod(0o755)
-        (reused.root / "log").touch()
         said = reused.conclave("join", "--proxy", e.token("proxy", at=n2), "--name=reused", status=1)
         expect(f"whether it is configured after {said!r}", (reused.root / "etc/conclave/conclave.yml").exists(), True)
         for host in (*others, n4):
@@ -722,7 +721,8 @@ def test_offsite_settings_reach_all_members_and_no_other_host():
                        [path for path in host.dir.rglob("*") if path.is_file() and "s3cr3t" in path.read_text()], [])
         insist(lambda: n3.ask("offsite", settings=None))
         until("they are off", lambda: [keep_at(host) for host in (n1, n2, n3)] == [None] * 3)
-        expect("logs with the secret", [host for host in e.hosts if "s3cr3t" in host.log()], [])
+        for host in e.hosts:
+            host.expect_not_logged("s3cr3t")
 
 
 @needs_driver
@@ -753,7 +753,6 @@ def test_interrupted_restore_of_a_ca_is_repeated():
         """Fails when it is about to start the member, unless it is expected to succeed."""
         (host.root / "systemctl").write_text('#!/bin/sh\necho active\n' + '[ "$1" != stop ]\n' * (status != 0))
         (host.root / "systemctl").chmod(0o755)
-        (host.root / "log").touch()
         host.environment |= {"CONCLAVE_LIBEXECDIR": str(helpers), "PATH": f"{host.root}:{os.environ['PATH']}"}
         done = subprocess.run([host.prefix / "bin/conclave", "restore", helpers, "--yes", f"--name={host.name}",
                                f"--address={host.address}", *flags], capture_output=True, text=True, timeout=120,

@@ -163,7 +163,7 @@ def test_join_is_repeated_and_replaces_its_own_member() -> None:
             insist(lambda: host.enroll(token, replace="n3"))
             insist(lambda: host.call(n1, "add", replace=True))
             expect("whether it has a new member", e.member_of(host) != before, True)
-            if not host.process:
+            if not host.proc:
                 host.start()
             e.become_member(host)
         expect("the revoked keys", n1.revoked(), set())

@@ -47,8 +47,8 @@ def test_stale_member_grants_nothing():
         refuses("removed", "n4 was removed", lambda: insist(lambda: n4.call(n3, "token-create", role="member", ttl_s=60)))
         expect("the planted token", "feedf00d" in n3.read("authority/registry.json"), False)
         n2.call(n3, "token-list")
-        expect(lambda: f"callers in {n3.log()}",
-               f"n2 (key {n2.key_id()[:16]}) at 127." in n3.log() and "refused token-create from n4 (key" in n3.log(), True)
+        n3.wait_log(f"n2 (key {n2.key_id()[:16]}) at 127.")
+        n3.wait_log("refused token-create from n4 (key")
 
 
 @needs_driver
@@ -424,8 +424,8 @@ def test_change_after_a_failure_is_logged_with_its_caller():
         for _ in range(2):
             refuses("not-found", "bob", lambda: n1.ask("remove", name="bob", client=True))
         n1.ask("remove", name="alice", client=True)
-        until("the revocation is logged", lambda: "revoked the key of the client alice" in n1.log())
-        expect(lambda: f"a line for each name in {n1.log()}", n1.log().count("requests remove") >= 2, True)
+        n1.wait_log("revoked the key of the client alice")
+        n1.wait_log("requests remove", count=2)  # one for each name
 
 
 @needs_driver
@@ -443,8 +443,8 @@ def test_hosts_do_not_queue_because_one_member_is_behind():
         for _ in range(12):  # Each begins at a random member.
             app.conclave("cert", "renew")
         expect("revoked keys", app.read("revoked").split(), [alice.key_id()])
-        expect("members that gave it a turn",
-               [host for host in (n1, n2, n3) if re.search("app .* requests refresh", host.log())], [])
+        for host in (n1, n2, n3):  # None has given it a turn.
+            host.expect_not_logged(re.compile("app .* requests refresh"))
 
 
 @needs_driver
@@ -454,10 +454,10 @@ def test_member_that_stays_down_is_tried_less_often():
         for host in (n1, n3):
             host.stop()
         n2.cut(n3)
-        (n1.root / "log").unlink()
+        mark = n1.log_mark()
         n1.set_clock(0)
         n1.start()
-        until("n1 misses n3", lambda: f"port {e.port} of n3" in n1.log())
+        until("n1 misses n3", lambda: f"port {e.port} of n3" in n1.log(mark))
         n1.set_clock(40)
         with socket.create_server((n3.address, e.port)) as port:
             def is_left_alone():

@@ -6,10 +6,20 @@ import shutil
 import subprocess
 
 from tests.lib import Failure, expect, options
+from tests.lib.observation import Log
 from tests.lib.ports import free_port
 from tests.trust.estate import NEEDS, Estate, Host, Refused, insist, needs_driver, refuses, until
 from tests.trust.returns import at, records
 from tests.trust.scenes import entry
+
+
+class Member(Log):
+    def __init__(self, host: Host) -> None:
+        self.log_path = host.root / "member.log"
+        with open(self.log_path, "a") as log:
+            self.proc = subprocess.Popen(
+                ["setpriv", "--pdeathsig=TERM", host.prefix / "bin/conclave", "--config-file", host.root / "conclave.yml"],
+                stdout=log, stderr=log, env=host.environment)
 
 
 class Members:
@@ -17,7 +27,7 @@ class Members:
 
     def __init__(self, estate: Estate) -> None:
         self.e, self.peer_port = estate, free_port()
-        self.running: dict[Host, subprocess.Popen[bytes]] = {}
+        self.running: dict[Host, Member] = {}
         first = estate.first
         first.stop()
         first.server.shutdown()
@@ -29,23 +39,20 @@ class Members:
 
     def boot(self, host: Host, settings: str = "", role: str = "member") -> None:
         first, host.has_real_member = self.e.first, True
-        if not host.process:
+        if not host.proc:
             host.start()
         (host.root / "conclave.yml").write_text(
             f"name: {host.name}\ndata-dir: {host.root}/data\nruntime-dir: {host.root}\nadmin-socket: {host.root}/admin.sock\n"
             f"initial-cluster-state: {'new' if host is first else 'existing'}\n{settings}"
             f"cluster:\n  name: test\n  role: {role}\n  address: {host.address}\n  members: {{n1: {first.address}}}\n"
             f"  client-port: {self.e.client_port}\n  peer-port: {self.peer_port}\n  proxy: off\n  trust-dir: {host.dir}\n")
-        with open(host.root / "member.log", "a") as log:
-            self.running[host] = subprocess.Popen(
-                ["setpriv", "--pdeathsig=TERM", host.prefix / "bin/conclave", "--config-file", host.root / "conclave.yml"],
-                stdout=log, stderr=log, env=host.environment)
+        self.running[host] = Member(host)
 
     def halt(self, *hosts: Host) -> None:
         for host in hosts:
-            self.running[host].terminate()
+            self.running[host].proc.terminate()
         for host in hosts:
-            self.running.pop(host).wait(60)
+            self.running.pop(host).proc.wait(60)
             host.stop()
 
     def join(self, name: str) -> Host:
@@ -55,7 +62,7 @@ class Members:
         self.boot(host)
 
         def promote() -> None:
-            if self.running[host].poll() is not None:  # On a busy machine, it may not get the member list in time.
+            if self.running[host].proc.poll() is not None:  # On a busy machine, it may not get the member list in time.
                 self.boot(host)
             host.ask("promote")
 
@@ -95,7 +102,7 @@ def test_removed_members_with_old_files_do_not_vote_again() -> None:
         def is_refused() -> bool:
             for words in "unhealthy cluster. If another member is absent", "--ignore-absent accepts the risk of a second cluster":
                 refuses("busy", words, lambda: m1.ask("remove", name=removed[1].name))
-            return any("could then form a second cluster" in (h.root / "member.log").read_text() for h in (m1, app, removed[1]))
+            return any("could then form a second cluster" in site.running[h].log() for h in (m1, app, removed[1]))
 
         until("the leader refuses the second removal", is_refused)
         insist(lambda: m1.ask("remove", name=removed[1].name, check_absent=False))
@@ -114,8 +121,8 @@ def test_removed_members_with_old_files_do_not_vote_again() -> None:
                 tokens.append(removed[0].call(removed[0], "token-create", role="member", ttl_s=3600)["token"])
         made = records(removed[0]) - known
         e.heal()
-        until("the member of n3 stops", lambda: site.running[n3].poll() is not None)
-        expect("its reason", "its log has forked" in (n3.root / "member.log").read_text())
+        until("the member of n3 stops", lambda: site.running[n3].proc.poll() is not None)
+        expect("its reason", "its log has forked" in site.running[n3].log())
         insist(lambda: m1.ask("lifetime", lifetime_s=86401))
         for member in (m1, app):
             expect(f"records of a removed host at {member}", records(member) & made, set())
@@ -155,7 +162,7 @@ def test_member_outlives_the_rescue_of_a_removed_one() -> None:
         until("n3 gives way", lambda: json.loads(n3.read("host.json")).get("removed"))
         site.halt(n3, n4)
         site.boot(n3)
-        until("its member is fenced", lambda: "own key is revoked" in (n3.root / "member.log").read_text())
+        until("its member is fenced", lambda: "own key is revoked" in site.running[n3].log())
         e.heal()
         until("n3 is back", lambda: has_quorum(n3) and n3.call(n3, "token-create", role="proxy", ttl_s=60))
         expect("the revoked keys", [host.revoked() for host in (n1, n2, n3)], [n4.key_ids()] * 3)
@@ -235,5 +242,5 @@ def test_replaced_member_that_missed_a_rotation_becomes_a_standby() -> None:
         insist(lambda: n1.ask("rotate", finish=True))
         until("the members trust one CA", lambda: all(host.authorities() == 1 for host in (n1, n2, spare)))
         e.heal()
-        until("n3 is a standby", lambda: "continuing as a standby" in (n3.root / "member.log").read_text())
+        until("n3 is a standby", lambda: "continuing as a standby" in site.running[n3].log())
         expect("its CA key and its CAs", (n3.has_authority(), n3.read("ca.pem")), (False, n1.read("ca.pem")))

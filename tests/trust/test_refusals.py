@@ -43,9 +43,9 @@ def test_bad_tokens_admit_nobody():
         e.first.conclave("token", "revoke", token)
         refuses("denied", "was revoked", lambda: x.enroll(token))
         expect("hosts", [h["name"] for h in e.first.ask("overview")["hosts"]], ["n1"])
-        expect("a secret is stored",
-               token.split("_")[6] in e.first.read("authority/registry.json") + (e.first.root / "log").read_text(),
-               False)
+        secret = token.split("_")[6]
+        expect("a secret is stored", secret in e.first.read("authority/registry.json"), False)
+        e.first.expect_not_logged(secret)
         x.enroll("\ufeff" + e.token() + "\r\n")
 
 
@@ -63,7 +63,7 @@ def test_secret_goes_only_to_the_cluster():
         (other.first.dir / "authority/registry.json").write_text(json.dumps(registry))
         other.first.start()
         refuses("unverified", "is not a member of the token's cluster", lambda: x.enroll(astray))
-        expect("the impostor got a join", "refused join" in (other.first.root / "log").read_text(), False)
+        other.first.expect_not_logged("refused join")
         x.enroll(token)
         refuses("foreign", "another cluster", lambda: x.enroll(other.token()))
         x.reaches(e.first)

@@ -208,7 +208,7 @@ def test_former_members_do_not_take_hosts_back(case: str) -> None:
             registry["removals"] = {n1.key_id(): {"version": left_at - 3600}} if case == "backdated" else {}
             host.write_registry(registry)
         for host in (n2, n3):
-            if not host.process:
+            if not host.proc:
                 host.start()
         files = [app.read(name) for name in ("members", "ca.pem", "revoked")]
         app.start()
@@ -263,7 +263,7 @@ def test_host_that_cannot_return_serves_neither_side(case: str) -> None:
         app.stop()
         for host in (n1, n3):
             host.stop()
-        if not n2.process:
+        if not n2.proc:
             n2.start()
         app.conclave("cert", "renew")
         expect("its side, and whether it still refuses", (app.read("members"), (app.dir / "contested").exists()), (f"n2={n2.address}\n", True))

@@ -78,7 +78,7 @@ def test_hung_member_is_replaced():
         _, n5 = e.join("n4"), e.join("n5")
         e.join("app", "proxy")
         attempt = replace(e, n5)
-        n5.process.send_signal(signal.SIGSTOP)
+        n5.proc.send_signal(signal.SIGSTOP)
         attempt()
         expect("the members", members(e), ["n1", "n2", "n3", "n4"])
 

@@ -81,7 +81,7 @@ class Search:
 
     def targets(self, outcast):
         # At its own host, a key can read the files as well.
-        return [host for host in self.members + self.ghosts if host.process and host.root != outcast.host.root]
+        return [host for host in self.members + self.ghosts if host.proc and host.root != outcast.host.root]
 
     def keep_trying(self):
         rng = random.Random(self.seed)
@@ -95,7 +95,7 @@ class Search:
     def try_everything_at_stale_hosts(self):
         for outcast in self.outcasts[-3:]:
             for target in self.targets(outcast):
-                pair = outcast, target.process
+                pair = outcast, target.proc
                 if target in self.members and outcast.key_id not in target.read("revoked") and pair not in self.swept:
                     self.swept.add(pair)
                     requests = outcast.requests(self.token, self.public_key)
@@ -105,7 +105,7 @@ class Search:
     # ---- the steps ----
 
     def healthy(self):
-        return [host for host in self.members if host.process and host not in self.cut]
+        return [host for host in self.members if host.proc and host not in self.cut]
 
     def any_member(self, but=None):
         return self.rng.choice([host for host in self.healthy() if host is not but])
@@ -140,7 +140,7 @@ class Search:
         if "unreached" in response:
             expect(f"members that accept {host} and were not reported",
                    {member.name for member in self.members} - informed - set(response["unreached"]), set())
-        if host.process and host.has_authority() and self.rng.random() < 0.7:
+        if host.proc and host.has_authority() and self.rng.random() < 0.7:
             self.ghosts.append(host)
         else:
             host.stop()
@@ -212,7 +212,7 @@ class Search:
             host.stop()
 
     def revive(self):
-        if down := [host for host in self.members + self.others if not host.process]:
+        if down := [host for host in self.members + self.others if not host.proc]:
             self.rng.choice(down).start()
 
     def apply_cuts(self):
@@ -241,7 +241,7 @@ class Search:
 
     def return_with_old_files(self):
         self.heal()
-        while any(not host.process for host in self.members + self.others):
+        while any(not host.proc for host in self.members + self.others):
             self.revive()
         while len(self.members) < 5:
             self.members.append(self.e.join(self.name(), token=self.e.token(at=self.any_member())))
@@ -301,7 +301,7 @@ class Search:
         hosts = self.members + self.others
         self.heal()
         for host in hosts:
-            if not host.process:
+            if not host.proc:
                 host.start()
         for client in self.clients:
             until(f"{client} reaches all members", lambda c=client: all(c.reaches(member) for member in self.members))
