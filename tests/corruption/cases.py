@@ -4,12 +4,11 @@ import errno
 import os
 import random
 import re
-import time
 
 from tests.corruption import damage, io_fault
 from tests.corruption.fixture import SCRUB_S, Exited, Stuck
 from tests.corruption.oracle import Refused
-from tests.lib import until
+from tests.lib import hold, until
 
 SHAPES = {"one": 10, "two": 3, "single": 3, "io": 4}  # of every 20 seeds
 # About as many calls as the course of an "io" case makes. The sweep counts them instead.
@@ -49,7 +48,7 @@ class Case:
         fixture.restore(self.name)
         if self.shape == "io":
             return self.run_io(fixture, build_dir)
-        fixture.start(*fixture.members)
+        fixture.launch(*fixture.members)
         fixture.write(self.rng.randint(1, 15))
         return self.run_single(fixture) if self.shape == "single" else self.run_cluster(fixture)
 
@@ -103,7 +102,7 @@ class Case:
                 displaced.add(member)
         # A member exits when its WAL directory is displaced under it, and repairs itself at the next start.
         fixture.may_restart = lambda m: m in displaced and m.proc.returncode == EXIT_DISPLACED
-        fixture.start(*(member for member in fixture.members if member not in fixture.connections))
+        fixture.launch(*(member for member in fixture.members if member not in fixture.connections))
         if sum(kind.startswith("member/wal/") for kind in self.kinds) == 2:
             return self.without_quorum(fixture)
         self.exercise(fixture, victims)
@@ -112,7 +111,7 @@ class Case:
             self.notes.append("restarted")
             for member in victims:
                 rng.choice((fixture.stop, fixture.kill))(member)
-                fixture.start(member)
+                fixture.launch(member)
                 fixture.converge(member)
                 repaired |= fixture.repaired(member)
             fixture.write(2)
@@ -126,7 +125,7 @@ class Case:
         """Reads, writes or the scrub meet the corruption first."""
         first = self.rng.choice(("reads", "reads", "writes", "scrub"))
         if first == "scrub":
-            time.sleep(2 * SCRUB_S)
+            hold("the scrub gets a chance to be the first", 2 * SCRUB_S)
         elif first == "reads":
             fixture.converge(*victims)
         fixture.write(self.rng.randint(3, 12))
@@ -156,7 +155,7 @@ class Case:
         # The hash waits until LevelDB has every write. Before that, the WAL's end has no witness.
         fixture.retry("a reference hash", fixture.probes(member).hash)
         self.take_down(fixture, [member])
-        log_start = len(member.log())  # A running member may report the corruption at once.
+        log_start = member.log_mark()  # A running member may report the corruption at once.
         name = self.hit(member, older)
         before = damage.read_tree(member.data_dir)
         starting = self.moment != "running"
@@ -165,8 +164,8 @@ class Case:
                 self.exercise(fixture, [member])
                 fixture.stop(member)
                 self.notes.append("restarted")
-                before, log_start, starting = damage.read_tree(member.data_dir), len(member.log()), True
-            fixture.start(member)
+                before, log_start, starting = damage.read_tree(member.data_dir), member.log_mark(), True
+            fixture.launch(member)
             self.exercise(fixture, [member])
             return "served"
         except Exited:
@@ -207,9 +206,9 @@ class Case:
         fixture.may_restart = lambda m: m is victim and plan.failed_path() and next(restarts, None) is not None
         try:
             if others:
-                fixture.start(*others)
+                fixture.launch(*others)
                 fixture.outrun()
-            fixture.start(victim)
+            fixture.launch(victim)
             fixture.converge(victim)
             if others and self.role == "leader":
                 self.notes.append("as leader")
@@ -218,7 +217,7 @@ class Case:
             fixture.compact(20)
             fixture.converge(victim)
             fixture.stop(victim)
-            fixture.start(victim)
+            fixture.launch(victim)
             fixture.write(2)
             fixture.converge()
         finally:

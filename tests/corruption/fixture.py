@@ -82,7 +82,7 @@ class Fixture:
         """Three runs, each of which leaves tables, a checkpoint and a compacted Raft log."""
         os.makedirs(f"{self.cluster.dir}/run")
         for run in range(3):
-            self.start(*self.members)
+            self.launch(*self.members)
             self.write(10)
             if run == 0:
                 self.commit(self.oracle.grant)
@@ -130,9 +130,10 @@ class Fixture:
 
     # Processes. The harness finds them by scanning /proc, which would cost more than a case does.
 
-    def start(self, *members):
+    def launch(self, *members):
+        """Does not wait: a member may refuse to start, and what it serves in its first moments is probed too."""
         for member in members:
-            member.start()
+            member.launch()
             self.connections[member] = Connection(member)
 
     def kill(self, *members):
@@ -163,7 +164,7 @@ class Fixture:
                     if not self.may_restart(member):
                         raise Exited(f"{member.name} exited with status {member.proc.returncode}")
                     self.kill(member)
-                    self.start(member)
+                    self.launch(member)
             waited = time.monotonic() - start
             for connection in self.connections.values():
                 connection.timeout = 0.5 + waited / 4

@@ -7,14 +7,12 @@ import csv
 import itertools
 import os
 import random
-import re
 import statistics
 import time
-import urllib.request
 
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.lib import Failure, expect, harness, options, until
+from tests.lib import Failure, expect, harness, hold, options
 from tests.lib.places import LOGS
 from tests.soak import usage
 from tests.soak.clients import WRITERS, Clients
@@ -62,7 +60,7 @@ class Soak:
         member, how = self.rng.choice(self.members[1:]), self.rng.choice(("stop", "stop", "supervisor", *harness.DAEMONS))
         if how == "stop":
             member.stop()
-            time.sleep(self.rng.uniform(0, min(20, self.seconds / 12)))
+            hold("the member is down", self.rng.uniform(0, min(20, self.seconds / 12)))
             member.start()
         else:
             member.kill(how)
@@ -73,7 +71,7 @@ class Soak:
         sample_s, restart_s = min(5, self.seconds / 60), min(60, self.seconds / 6)
         writer, progress = None, (0, self.start)
         while time.monotonic() < self.start + self.seconds or progress[0] < TURNOVERS * self.keys:
-            time.sleep(sample_s)
+            hold("the interval between samples", sample_s)
             self.clients.check()
             if sum(self.clients.puts) > progress[0]:
                 progress = sum(self.clients.puts), time.monotonic()
@@ -90,16 +88,15 @@ class Soak:
     def finish(self):
         clients = self.clients
         revision = clients.finish()
+        self.members[0].cluster.settle()
         hashes = set()
         for member in self.members:
-            until(f"{member.name} catches up", lambda member=member: member.contents()[1] >= revision)
             with member.client() as client:
                 hashes.add(client.maintenance.HashKV(pb.HashKVRequest(revision=revision), timeout=30).hash)
                 alarms = client.maintenance.Alarm(pb.AlarmRequest(), timeout=10).alarms
-            with urllib.request.urlopen(member.client_url + "/metrics", timeout=10) as response:
-                repairs = re.findall(rb"^conclave_repair\w*_total\S* [1-9].*", response.read(), re.M)
-            if alarms or repairs:
-                raise Failure(f"{member.name}, on a healthy disk: {list(alarms)} {repairs}")
+            expect(f"the alarms of {member.name}, on a healthy disk", list(alarms), [])
+            member.expect_metric_at_most("conclave_repairs_total*", 0)
+            member.expect_metric_at_most("conclave_repair_retries_total*", 0)
         if len(hashes) != 1:
             raise Failure(f"the members' hashes differ: {hashes}")
         if self.pids() != self.steady_pids:
@@ -147,7 +144,6 @@ def test_churn(target, seed, minutes=1.0, rate=0.0, keys=2000, samples=""):
         proxy.own_way = ["--proxy", "on", *cluster.way()]
         proxies.members.append(proxy)
         proxy.start()
-        proxy.wait_healthy()
         run = Soak(cluster, proxy, seed, minutes, rate, keys)
         run.run(file)
         remark, verdicts = run.finish(), list(run.verdicts())

@@ -194,6 +194,5 @@ def test_after_upgrade(target):
             raise Failure(f"the old release left only {bloated:.0f} MB, so this test shows nothing")
         member.cluster.target = target
         member.start()
-        member.wait_healthy()
         grpc.channel_ready_future(store.client.channel).result(harness.HEAL_S)
         return f"from {bloated:.0f} MB to {store.settle()}"

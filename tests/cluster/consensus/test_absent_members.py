@@ -3,7 +3,7 @@
 import pathlib
 
 from tests.cluster.shared.membership import HEALING, REPLACE_S, etcdctl, make_spare, seats
-from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib import Cluster, error_of, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd allows it"
@@ -39,9 +39,7 @@ def test_second_removal_waits_for_the_absent_member() -> None:
         wait_noted(cluster, 7)
         for member in cluster.members:
             member.stop()
-        for member in cluster.members:
-            if member is not absent:
-                member.start()
+        start_together(member for member in cluster.members if member is not absent)
         cluster.remove_member(first)
         expect_refusal(cluster, via, second, absent)
         cluster.remove_member(absent)
@@ -57,13 +55,13 @@ def test_removal_does_not_commit_by_the_removed_member() -> None:
         cluster.start().move_leader(first)
         absent.stop()
         leaving.disk.hang()
-        last = first.metric("conclave_raftd_last_log_index")
+        last = first.metric_mark("conclave_raftd_last_log_index")
         etcdctl(first, "--command-timeout=2s", "member", "remove", f"{leaving.id:x}")
         until("the entry is in the log", lambda: first.metric("conclave_raftd_last_log_index") > last)
         first.stop()
         leaving.disk.heal()
         first.flags = []
-        first.start()
+        first.launch()
         applied = f"removed member {leaving.id:016x}"
         throughout("the removal waits", lambda: applied not in first.log() + leaving.log(), 5)
         absent.start()
@@ -102,7 +100,7 @@ def test_dead_founders_are_removed_without_notes() -> None:
             member.stop()
         for member in members[2:]:
             notes_of(member).unlink(missing_ok=True)
-            member.start()
+        start_together(members[2:])
         for member in members[:2]:
             cluster.remove_member(member)
 
@@ -121,10 +119,9 @@ def test_unsure_leader_refuses_until_a_member_tells_it() -> None:
         saved = notes_of(witness).read_text()
         for member in witness, other, via:
             notes_of(member).unlink()
-        for member in witness, other, via:
-            member.start()
+        start_together([witness, other, via])
         expect_refusal(cluster, via, late, early)
-        expect("the leader names the override", any("To accept the risk" in m.log() for m in cluster.members))
+        until("the leader names the override", lambda: any("To accept the risk" in m.log() for m in cluster.members))
         witness.stop()
         notes_of(witness).write_text(saved)
         witness.start()

@@ -14,7 +14,6 @@ def becomes_proxy(cluster, flags):
     cluster.discovery = flags
     m = cluster.members[0]
     m.start()
-    m.wait_healthy()
     if ctl(m, "get", "met") != "met\nyes\n" or not os.path.exists(f"{m.data_dir}/proxy/cluster") or \
             os.path.exists(f"{m.data_dir}/member"):
         raise Failure(f"{m.name} is no proxy")
@@ -41,9 +40,8 @@ def test_birth_by_url(target):
         cluster.members[1].stop()
         ends(lost.members[0], "discovery: found duplicate id" if not target.is_etcd else
              "Please check the given data dir path")
-        cluster.members[1].start()  # with its data; the registry is not asked any more
         registry.stop()
-        cluster.members[1].wait_healthy()
+        cluster.members[1].start()  # with its data; the registry is not asked any more
         cluster.stop()
     return "3 members, 4 refusals"
 
@@ -51,7 +49,8 @@ def test_birth_by_url(target):
 @options(not_on_etcd="Debian's etcd is too old")
 def test_birth_by_endpoints(target):
     """Three members meet in the keys of another cluster, whose users they need."""
-    with Cluster(target, 1).start() as registry, Cluster(target, 3) as cluster, Cluster(target, 1) as late:
+    with Cluster(target, 1, ["--bcrypt-cost=4"]).start() as registry, Cluster(target, 3) as cluster, \
+            Cluster(target, 1) as late:
         place = registry.members[0]
         lines = run([os.path.join(os.path.dirname(target.program), "conclavectl"), "--endpoints",
                      place.address, "discovery", "new", "--size", "3"]).split()
@@ -117,11 +116,11 @@ def by_dns_with_tls(target, tell):
                             for kind, port in (("server", m.peer_port), ("client", m.client_port))))
         certs.sign("server", "ca", "member", hosts)
         for m in cluster.members:
-            m.start()
+            m.launch()
         until("a certificate without the domain is refused",
               lambda: all("not for example.org" in m.log() for m in cluster.members))
         certs.sign("server", "ca", "member", hosts + ",DNS:example.org")
-        cluster.stop()
+        cluster.stop(settle=False)
         meet(cluster)
         clients_by_dns(target, certs)
         cluster.stop()
@@ -138,7 +137,7 @@ def by_dns_one_after_the_other(target, tell):
                             for m in cluster.members))
         cluster.discovery = ["--discovery-srv", "example.org"]
         first, second = cluster.members
-        first.start()
+        first.launch()
         until("the first member has its log", lambda: " takes part " in first.log())
         second.start()
         cluster.wait_healthy()

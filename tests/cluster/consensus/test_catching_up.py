@@ -22,12 +22,13 @@ def test_away_for_100000_writes(target):
         took = time.monotonic() - start
         if done < 100000:
             raise Failure(f"only {done} of 100000 puts were answered")
+        cluster.settle()
         revision = others[0].contents()[1]
         if revision < 100000:
             raise Failure(f"revision is {revision} after 100000 puts")
         with Load(others, clients=4) as load:
             load.wait_more(20)
-            late.start()
+            late.launch()
             late.wait_healthy(120)
             until("the late member caught up", lambda: late.contents()[1] >= revision, 120)
             load.wait_more(20)
@@ -49,11 +50,12 @@ def test_away_beyond_the_log(target):
             return max([0] + [int(i) for i in re.findall(r"the log begins at (\d+)", m.log())])
         if not target.is_etcd:
             until("the others drop the older log", lambda: min(map(begins, others)) > 20000, 60)
+        cluster.settle()
         revision = others[0].contents()[1]
         with Load(others, clients=4) as load:
             load.press(others[0])
             load.wait_more(20)
-            late.start()
+            late.launch()
             late.wait_healthy(60)
             until("the late member caught up", lambda: late.contents()[1] >= revision, 60)
             load.wait_more(20)
@@ -72,6 +74,7 @@ def test_paused_for_many_writes(target):
         done = bulk_put(cluster.wait_leader(others), 20000, 10)
         if done < 20000:
             raise Failure(f"only {done} of 20000 puts were answered")
+        cluster.settle(others)
         revision = others[0].contents()[1]
         late.resume(pids)
         late.wait_healthy()
@@ -93,11 +96,12 @@ def test_stopped_while_sent_the_keyspace(target):
         late.stop()
         with cluster.wait_leader(others).client() as c:
             for i in range(250):
-                c.put(f"key{i % 10}", "v" * 1000000)
+                c.put(f"key{i % 10}", "v" * 1000000, timeout=30)
+        cluster.settle()
         revision = others[0].contents()[1]
         said = lambda what: any(re.search(what, m.log()) for m in others)
         until("the log is shorter", lambda: said(r"the log begins at \d{3}"))
-        late.start()
+        late.launch()
         until("the keyspace is on its way", lambda: said("sending the state at index"))
         pids = late.pause(["raftd"])
         try:

@@ -56,7 +56,7 @@ def failures_are_logged(target, proxy) -> None:
         cluster.discovery = ["--discovery", "https://other.invalid/token",
                              "--discovery-proxy", f"http://127.0.0.1:{proxy.server_address[1]}"]
         member = cluster.members[0]
-        member.start()
+        member.launch()
         until(member.log, lambda: "response 403" in member.log() and "not for other.invalid" in member.log())
 
 
@@ -125,7 +125,7 @@ def test_birth_through_a_gateway(target):
         cluster.discovery = ["--discovery", f"http://127.0.0.1:{gateway.server_address[1]}/old/token"]
         first, second = cluster.members
         first.environment = {"http_proxy": "http://127.0.0.1:1"}
-        first.start()
+        first.launch()
         until(first.log, lambda: gateway.polls >= 2)
         second.start()
         cluster.wait_healthy()

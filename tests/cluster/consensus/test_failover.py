@@ -1,16 +1,16 @@
 """Connections that flap cause no election, but a leader's death or its hanging disk does."""
 
 import contextlib
-import re
 import signal
 import socket
 import threading
-import urllib.request
 
 from tests.cluster.shared.damage import hanging_syncs
-from tests.lib import Failure, options, until
+from tests.lib import expect, options, until
 from tests.lib.harness import Cluster
 from tests.lib.ports import free_port
+
+EARLY_ELECTIONS = "conclave_raftd_early_elections_total"
 
 
 def shut(sock):
@@ -55,14 +55,6 @@ class BadLink:
             shut(sock)
 
 
-def early_elections(members):
-    count = 0
-    for member in members:
-        with urllib.request.urlopen(member.client_url + "/metrics", timeout=30) as answer:
-            count += int(re.search(rb"^conclave_raftd_early_elections_total (\d+)", answer.read(), re.M)[1])
-    return count
-
-
 def read_everywhere(cluster):
     """A linearizable read shows that the connections with the leader stand. Returns the term."""
     for member in cluster.members:
@@ -81,16 +73,16 @@ def test_failover_only_for_a_dead_leader(target):
         for _ in range(8):
             for link in links.values():
                 link.flap()
-            if read_everywhere(cluster) != term or early_elections(cluster.members) != 0:
-                raise Failure("connections that flap have caused an election")
+            expect("the term after the connections have flapped", read_everywhere(cluster), term)
+            for member in cluster.members:
+                member.expect_metric_at_most(EARLY_ELECTIONS, 0)
 
         leader = cluster.wait_leader()
         others = [m for m in cluster.members if m is not leader]
         leader.signal("supervisor", signal.SIGKILL)
         shut(links[leader].listener)
         cluster.wait_leader(others)
-        if early_elections(others) == 0:
-            raise Failure("the followers have waited for the election timeout")
+        until("a follower counts an election before the timeout", lambda: any(m.metric(EARLY_ELECTIONS) for m in others))
         return "8 flaps, 1 death"
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.cluster.shared.identity import FORCE, holds, write
 from tests.cluster.shared.membership import etcdctl
-from tests.lib import Cluster, expect, options, throughout, until
+from tests.lib import Cluster, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd does not detect a fork"
@@ -30,8 +30,7 @@ def fork(real_writes: int, forked_writes: int, size: int = 5,
             member.stop()
         for member in removed:
             shutil.copytree(member.data_dir, member.data_dir + ".copy")
-        for member in removed:
-            member.start()
+        start_together(removed)
         for member in removed:
             cluster.remove_member(member)
         for _ in range(real_writes):
@@ -44,8 +43,7 @@ def fork(real_writes: int, forked_writes: int, size: int = 5,
             holds(member, "real")
         for member in real:
             member.stop()
-        for member in (*absent, *removed):
-            member.start()
+        start_together([*absent, *removed])
         for _ in range(forked_writes):
             write(absent[0], "forked")
         yield real, absent, removed
@@ -68,12 +66,12 @@ def expect_unharmed(real: list[Member]) -> None:
 def expect_stop(member: Member) -> None:
     until(f"{member} stops", lambda: not member.is_running or glob.glob(member.data_dir + "/member/db.corrupt*"))
     expect(f"the files that {member} has set aside", glob.glob(member.data_dir + "/**/*corrupt*", recursive=True), [])
-    expect(f"{member} says why", STOPPED in member.log().split("==== start")[-1])
+    member.wait_log(STOPPED, member.start_mark())
 
 
 def keep_its_side(member: Member) -> None:
     subprocess.run(re.findall(r"To keep this side, .*? run `(.*?)`", member.log())[-1], shell=True, check=True)
-    member.start()
+    member.launch()
 
 
 @options(cases=("longer-and-running", "shorter-and-stopped"), not_on_etcd=NOT_ETCD)
@@ -83,7 +81,7 @@ def test_absent_member_stops_and_keeps_its_fork(case: str) -> None:
         for member in [] if is_longer else removed:
             member.stop()
         for member in real:
-            member.start()
+            member.launch()
         for member in (*real, absent):
             member.wait_log(FORKED)
         expect_stop(absent)
@@ -94,7 +92,7 @@ def test_absent_member_stops_and_keeps_its_fork(case: str) -> None:
             expect_stop(member)
         for member in real:
             member.stop()
-        absent.start()
+        absent.launch()
         expect_stop(absent)
         absent.own_way = [*absent.cluster.way(), *FORCE]
         absent.start()
@@ -108,9 +106,9 @@ def test_late_report_of_a_removal_keeps_the_fork() -> None:
         holds(removed, "forked")
         for member in absent, other:
             member.stop()
-        first.start()
+        first.launch()
         removed.wait_log("too few others confirm")
-        second.start()
+        second.launch()
         expect_stop(removed)
 
 
@@ -119,7 +117,7 @@ def test_fork_that_removes_a_real_member_does_not_end_it() -> None:
     with fork(1, 1) as (real, (absent,), _):
         victim, other = real
         remove(absent, victim)
-        victim.start()
+        victim.launch()
         victim.wait_log(FORKED)
         throughout(f"{victim} runs without a quorum", lambda: victim.is_running, 5)
         other.start()
@@ -133,7 +131,7 @@ def test_fork_that_looks_like_the_cluster_destroys_nothing() -> None:
         for member in (*real[1:], *removed):
             remove(absent[0], member)
         for member in real[:2]:
-            member.start()
+            member.launch()
         for member in real[:2]:
             expect_stop(member)
         for member in absent:
@@ -151,15 +149,13 @@ def test_fork_that_a_snapshot_replaces_is_kept() -> None:
         for member in (absent, *removed):
             member.stop()
         fork_term = max(int(term) for term in re.findall(r"\bterm (\d+)", absent.log()))
-        for member in real:
-            member.start()
+        start_together(real)
         # A later term than the cluster's would prove the fork.
         write(real[0], "real")
         while real[0].status().raftTerm < fork_term:
             for member in real:
                 member.stop()
-            for member in real:
-                member.start()
+            start_together(real)
             write(real[0], "real")
         settled = real[0].status().raftIndex
         for _ in range(30):
@@ -169,7 +165,7 @@ def test_fork_that_a_snapshot_replaces_is_kept() -> None:
                 int(first) > settled for first in re.findall(r"the log begins at (\d+)", m.log())))
         for member in real:  # Until then, its claim has the terms of the dropped entries.
             write(member, "real")
-        absent.start()
+        absent.launch()
         absent.wait_log("the former keyspace is kept in")
         expect_unharmed([*real, absent])
         kept, = glob.glob(absent.data_dir + "/member/db.kept-*")

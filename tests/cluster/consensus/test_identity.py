@@ -19,8 +19,7 @@ QUICK = ["--heartbeat-interval", "50", "--election-timeout", "500"]
 
 
 def logs(member, text):
-    until(lambda: f"{member.name} logs {text!r}:\n{member.log()[-1500:]}",
-          lambda: text in member.log().rsplit("==== start")[-1])
+    member.wait_log(text, member.start_mark())
 
 
 def follow(message):
@@ -54,7 +53,7 @@ def test_identity_forced_member_leaves_its_peers_alone(target):
             holds(m, "forced", False)
             holds(m, "copy", False)
             holds(forced, m.name, False)
-        cluster.stop()
+        cluster.stop(settle=False)
     return "two clusters"
 
 
@@ -93,7 +92,7 @@ def test_identity_force_on_a_learner(target):
         voter = cluster.members[0]
         write(voter, "key")
         learner = add_member(cluster, voter, "learner", "--learner")
-        learner.start()
+        learner.launch()
         until("the learner is published", lambda: "learner" in ids(voter))
         logs(learner, "ready to serve client requests")
         cluster.stop()
@@ -119,25 +118,24 @@ def test_identity_restore_leaves_a_member_out(target):
                 m.stop()
             for m in restored:
                 restore(m, backup)
-                m.start()
+                m.launch()
             for m in restored:
                 logs(m, refusal)
                 holds(m, "saved")
                 holds(m, "later", False)
             joiner = add_member(cluster, restored[0], f"joiner{turn}", "--learner")
             joiner.own_way = cluster.way()
-            joiner.start()
+            joiner.launch()
             logs(joiner, "ready to serve client requests")
             joiner.stop()
-            joiner.start()  # The stale member sends its notes again.
+            joiner.launch()  # The stale member sends its notes again.
             logs(joiner, "ready to serve client requests")
-            if "came back with" in joiner.log():
-                raise Failure("the joining member has believed the stale one")
+            joiner.expect_not_logged("came back with")  # It must not believe the stale one.
             joiner.stop()
             cluster.members.remove(joiner)
             if stale.proc.poll() is not None or stale.healthy():
                 raise Failure("the stale member has exited, or serves")
-            cluster.stop()
+            cluster.stop(settle=False)
             for m in cluster.members:
                 restore(m, backup)
             cluster.start()
@@ -162,9 +160,9 @@ def test_identity_restore_from_different_files(third, target):
                 ctl(source.members[0], "snapshot", "save", backup)
             for m in members:
                 run([conclavectl(m), "snapshot", "restore", *restore_args(m, backup)])
-        odd.start()
+        odd.launch()
         odd.wait_state("in-doubt")
-        first.start()
+        first.launch()
         for m in odd, first:
             logs(m, "has chain hash")
             if third == "restored":
@@ -174,16 +172,19 @@ def test_identity_restore_from_different_files(third, target):
         if third == "joined":
             shutil.rmtree(second.data_dir)
             second.state = "existing"
-            second.start()
+            second.launch()
             until("the snapshot is withheld", lambda: "has to wait for its snapshot" in odd.log() + first.log())
             for m in cluster.members:
                 expect(f"a read at {m} fails", error_of(value, m, 1) is not None)
-            expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+            for m in cluster.members:
+                m.expect_not_logged("repairing the keyspace")
             return
-        second.start()
+        second.launch()
         for m in odd, first, second:
             expect(f"the first response of {m}", until("a response", lambda m=m: value(m, 5), 60, despite=RpcError), b"right")
-        expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
+        odd.wait_log("repairing the keyspace")
+        for m in first, second:
+            m.expect_not_logged("repairing the keyspace")
         until("all are confirmed", lambda: not any(os.path.exists(f"{m.data_dir}/member/uncompared") for m in cluster.members), 60)
 
 
@@ -293,7 +294,7 @@ def test_identity_removed_member_finds_out(target):
     with Cluster(target, 1, QUICK).start() as cluster:
         voter = cluster.members[0]
         learner = add_member(cluster, voter, "learner", "--learner")
-        learner.start()
+        learner.launch()
         learner_id = until("the learner is published", lambda: ids(voter).get("learner"))
         logs(learner, "ready to serve client requests")
         learner.stop()
@@ -302,7 +303,7 @@ def test_identity_removed_member_finds_out(target):
         voter.wait_healthy()
         paused = voter.pause(["stored"])
         voter.kill("raftd")
-        learner.start()
+        learner.launch()
         logs(learner, "connected to member")
         voter.resume(paused)
         logs(learner, "permanently removed from the cluster")
@@ -328,7 +329,7 @@ def test_identity_quorum_outweighs_a_removal_notice(target):
         for m in live:
             logs(m, "lists this member as removed, but a quorum does not")
             holds(m, "live")
-        cluster.stop()
+        cluster.stop(settle=False)
     return "ignored"
 
 
@@ -341,18 +342,16 @@ def test_identity_all_disks_rolled_back(target):
             m.stop()
             shutil.copytree(m.data_dir, m.data_dir + ".copy")
             m.start()
-            m.wait_healthy()
             other.stop()  # so that `newest` certainly hears of m's progress
             for _ in range(2):
                 write(m, "key")
             other.start()
-            other.wait_healthy()
         cluster.stop()
         shutil.copytree(newest.data_dir, newest.data_dir + ".copy")
         for m in reversed(cluster.members):
             shutil.rmtree(m.data_dir)
             os.rename(m.data_dir + ".copy", m.data_dir)
-            m.start()
+            m.launch()
             logs(m, "takes part at term" if m is newest else "waiting for a quorum of the other voters")
         logs(newest, "restart one member with --force-new-cluster")
         restart(newest, *FORCE)
@@ -365,7 +364,6 @@ def test_identity_all_disks_rolled_back(target):
             cluster.members.append(m)
             m.state = "existing"
             m.start()
-            m.wait_healthy()
         cluster.check_equal()
         cluster.stop()
     return "rescued"
@@ -377,7 +375,7 @@ def test_identity_copy_calls_before_the_original_answers(target):
     with Cluster(target, 1, QUICK).start() as cluster:
         voter = cluster.members[0]
         original = add_member(cluster, voter, "original", "--learner")
-        original.start()
+        original.launch()
         logs(original, "ready to serve client requests")
         ctl(voter, "member", "promote", ids(voter)["original"])
         original.wait_healthy()
@@ -387,13 +385,13 @@ def test_identity_copy_calls_before_the_original_answers(target):
         cluster.members.append(copy)
         original.own_way = [*cluster.way(), "--listen-peer-urls", f"http://{hidden}"]
         for m in copy, original:  # A connection displaces only those of earlier starts.
-            m.start()
+            m.launch()
             logs(m, "connected to member")
         paused = copy.pause(["raftd"])
         for m, event in (original, lambda: restart(voter)), (copy, lambda: copy.resume(paused)):
-            before = m.log().count("connected to member")
+            before = m.log_mark()
             event()
-            until(f"{m.name} calls again", lambda m=m, before=before: m.log().count("connected to member") > before)
+            m.wait_log("connected to member", before)
         with subprocess.Popen([target.program, "gateway", "start", f"--listen-addr=127.0.0.1:{original.peer_port}",
                                f"--endpoints={hidden}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as forwarder:
             try:

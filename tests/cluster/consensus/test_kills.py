@@ -5,11 +5,10 @@ import os
 import random
 import signal
 import socket
-import threading
 import time
 
 from tests.cluster.shared.workload import finish
-from tests.lib import Failure, options
+from tests.lib import Failure, hold, options
 from tests.lib.harness import DAEMONS, Cluster
 from tests.lib.load import Load
 
@@ -49,7 +48,7 @@ def test_kill_everything_of_3(target):
                         pass
             for m in cluster.members:
                 m.destroy()
-                m.start()
+                m.launch()
             cluster.wait_healthy()
             load.wait_more(40)
             return finish(cluster, load)
@@ -63,7 +62,6 @@ def test_rolling_restart_of_3(target):
                 m.stop()
                 load.wait_more(20, [o for o in cluster.members if o is not m])
                 m.start()
-                m.wait_healthy()
             load.wait_more(20)
             return finish(cluster, load)
 
@@ -96,7 +94,7 @@ def test_chaos_of_3(target, seed, seconds=12.0):
                 elif pid := m.pid(role):  # asked once: pid 0 would mean our own process group
                     with contextlib.suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGKILL)
-                threading.Event().wait(rng.random() * 0.6)
+                hold("the faults so far last", rng.random() * 0.6)
                 for entry in [p for p in paused if p[0] < time.monotonic()]:
                     entry[1].resume(entry[2])
                     paused.remove(entry)
@@ -123,7 +121,7 @@ def test_gatewayd_restart_refuses_no_connection(target):
                 waiting.append(s)
                 if len(waiting) > 3000:
                     raise Failure("no new gatewayd during 3000 connections")
-                threading.Event().wait(0.002)
+                hold("the connections are spread over the restart", 0.002)
             reset = 0
             for s in waiting:
                 try:

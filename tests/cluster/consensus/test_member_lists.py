@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.cluster.shared.appliance import Manager, run
 from tests.cluster.shared.bootstrap import ends
 from tests.cluster.shared.membership import ctl, ids
-from tests.lib import Failure, expect, options, until
+from tests.lib import Failure, expect, options, start_together, until
 from tests.lib.harness import Cluster, Member, Target
 from tests.lib.network import Network, ip
 from tests.lib.ports import free_port
@@ -52,7 +52,7 @@ def add(to, m):
 
 
 def joins(first, m):
-    m.start()
+    m.launch()
     until(f"{m.name} has joined", lambda: m.name in ids(first), pause_s=0.1)
 
 
@@ -63,7 +63,6 @@ def test_block_join_takes_the_clusters_list(target):
         n1, n2, n3 = (site.host(n) for n in (1, 2, 3))
         site.write_role(n1, [1])
         n1.start()
-        n1.wait_healthy()
         site.write_role(n2, [1])  # A list without this host cannot bootstrap, whatever initial-cluster-state is.
         ends(n2, "`member add` has not been run for it")
         add(n1, n2)
@@ -92,10 +91,7 @@ def keys(m):
 
 
 def serve(*members):
-    for m in members:
-        m.start()
-    for m in members:
-        m.wait_healthy()
+    start_together(members)
 
 
 @options(not_on_etcd="etcd has no cluster block")
@@ -112,12 +108,12 @@ def test_block_longer_list_makes_no_second_cluster(target):
         until("the member list follows", lambda: names(n1) == {n1.peer_url: "n1"})
         for m in n2, n3:
             site.write(m, [1, 2, 3])
-            m.start()
+            m.launch()
         for m in n2, n3:
             expect(f"{m.name}'s start", (m.proc.wait(30), "`member add` has not been run for it" in m.log()), (1, True))
         n1.stop()
-        n2.start()
-        n3.start()
+        n2.launch()
+        n3.launch()
         until("they remember the cluster", lambda: all("not bootstrapping: waiting for n1" in m.log() for m in (n2, n3)))
         n2.stop()
         n3.stop()
@@ -141,7 +137,7 @@ def test_block_only_member_keeps_an_updated_url(target):
         n1.stop()
         serve(n1)
         put(n1, "key")
-        until("it is ready", lambda: "ready to serve" in n1.log().rpartition("==== start")[2])
+        n1.wait_log("ready to serve", n1.start_mark())
         expect("the members", names(n1), {elsewhere: "n1"})
         cluster.stop()
     return "after a restart"
@@ -189,13 +185,13 @@ def test_block_bootstrap_waits_for_a_host_that_differs(target):
         serve(n1)
         for m in n2, n3:
             site.write(m, [1, 2, 3], {"encrypt": True})
-            m.start()
+            m.launch()
         for m in n4, n5:
             site.write(m, [4, 5, 6])
         serve(n4, n5)
-        expect("the warning", "bootstrapping a new cluster without a response from n6" in n4.log(), True)
+        n4.wait_log("bootstrapping a new cluster without a response from n6")
         until("they wait", lambda: all("waiting for n1; n1 is running, but the connection fails" in m.log() for m in (n2, n3)))
-        cluster.stop()
+        cluster.stop(settle=False)
     return "only the absent host is passed over"
 
 
@@ -283,7 +279,7 @@ def test_members_never_share_a_name(target):
             add(n1, m)
             site.write_role(m, [1], name=name)
         for m in n2, n3, n4:
-            m.start()
+            m.launch()
         found = until(lambda: f"each has a name, and one is twin: {names(n1)}", lambda: (
             len(set((now := names(n1)).values()) - {""}) == 4 and "twin" in now.values() and now))
         expect("the first member's name", found[n1.peer_url], "n1")
@@ -304,7 +300,7 @@ def test_members_keep_the_name_that_they_shared_in_etcd(target):
             cluster.stop()
             cluster.target = program
             cluster.start()
-            until("both are ready", lambda: all("ready to serve" in m.log().rpartition("==== start")[2] for m in cluster.members))
+            until("both are ready", lambda: all("ready to serve" in m.log(m.start_mark()) for m in cluster.members))
             until("both have the name", lambda: list(names(cluster.members[0]).values()) == ["default"] * 2)
         cluster.stop()
     return "default, twice"

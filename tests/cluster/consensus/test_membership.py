@@ -34,7 +34,6 @@ def test_members_grow_1_to_3(target):
                     refused(first, "not enough started members", "member", "add", "x",
                             "--peer-urls", "http://127.0.0.1:1")
                 m.start()
-                m.wait_healthy()
                 load.wait_more(50)
             refused(first, "member not found", "member", "remove", "77")
             refused(first, "can only promote a learner", "member", "promote", ids(first)["n2"])
@@ -48,7 +47,7 @@ def test_members_named_when_they_answer(target):
     for size in (1, 1, 1, 3):
         with Cluster(target, size) as cluster:
             for m in cluster.members:
-                m.start()
+                m.launch()
             waiting = list(cluster.members)
             while waiting:
                 for m in list(waiting):
@@ -76,7 +75,7 @@ def test_members_learner_promoted(target):
             m = add_member(cluster, first, "n2", "--learner")
             refused(first, "too many learner", "member", "add", "x", "--learner", "--peer-urls",
                     "http://127.0.0.1:1")
-            m.start()
+            m.launch()
 
             def local_read():
                 try:
@@ -115,7 +114,7 @@ def test_members_leader_removed(target):
             load.wait_more(50)
             if leader.name in ids(rest[0]):
                 raise Failure("it is still listed")
-            leader.start()  # its data directory is refused
+            leader.launch()  # its data directory is refused
             code = leader.proc.wait(20)
             if code != 0 or leader.log().count("permanently removed from the cluster") < 2:
                 raise Failure(f"started again, the removed member ended with {code}")
@@ -138,18 +137,15 @@ def test_members_mostly_lost(target):
         last.stop()
         cluster.flags = ["--force-new-cluster"]
         last.start()
-        last.wait_healthy()
         cluster.flags = []
         if list(ids(last)) != [last.name]:
             raise Failure(f"it is not alone: {ids(last)}")
         last.stop()  # the flag is for one start
         last.start()
-        last.wait_healthy()
         with Load([last]) as load:
             for name in ("n4", "n5", "n6", "n7"):
                 m = add_member(cluster, last, name)
                 m.start()
-                m.wait_healthy()
             load.wait_more(50)
             for m in cluster.members[-2:]:
                 ctl(last, "member", "remove", ids(last)[m.name])
@@ -211,7 +207,7 @@ def test_members_removed_while_down(target):
         away = next(m for m in cluster.members if m is not leader)
         away.stop()
         ctl(leader, "member", "remove", ids(leader)[away.name])
-        away.start()
+        away.launch()
         code = away.proc.wait(20)
         if code != 0:
             raise Failure(f"it ended with {code}")
@@ -219,7 +215,6 @@ def test_members_removed_while_down(target):
         cluster.members.remove(away)
         m = add_member(cluster, leader, "n4")
         m.start()
-        m.wait_healthy()
         cluster.check_equal()
         cluster.stop()
         return "it ended, and n4 took its place"
@@ -257,7 +252,6 @@ def test_members_new_address(target):
             ctl(leader, "member", "update", ids(leader)[m.name], f"--peer-urls={m.peer_url}")
             m.stop()
             m.start()
-            m.wait_healthy()
             load.wait_more(50)
             if m.peer_url not in ctl(m, "member", "list"):
                 raise Failure(ctl(m, "member", "list"))
@@ -380,10 +374,9 @@ def test_members_stay_after_a_forced_start(target):
         first.stop()
         first.own_way = [*cluster.way(), "--force-new-cluster"]
         first.start()
-        until("the member is ready again", lambda: first.log().rsplit("==== start")[-1].count("ready to serve"))
+        until("the member is ready again", lambda: first.log(first.start_mark()).count("ready to serve"))
         second = add_member(cluster, first, "second")
         second.start()
-        second.wait_healthy()
         first.kill_and_recover("raftd")
         if "second" not in ids(first):
             raise Failure("the restart of raftd removed the new member")

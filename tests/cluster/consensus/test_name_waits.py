@@ -94,10 +94,9 @@ def srv_records(target, names):
         names.hosts.add("n2.test")
         advertise(second, "n2.test", "--discovery-srv", "store")
         second.start()
-        second.wait_healthy()
         expect("members while n3.test does not resolve", len(ids(second)), 3)
         advertise(third, "n3.test", "--discovery-srv", "store")
-        third.start()
+        third.launch()
         until("the member reports its own name", lambda: "cannot resolve n3.test" in third.log())
         names.hosts.add("n3.test")
         cluster.wait_healthy()
@@ -134,7 +133,7 @@ def own_name(target, names):
         names.hosts.update(("listed.test", "block.test"))
         listed.wait_healthy()
         in_block.wait_healthy()
-        cluster.stop()
+        cluster.stop(settle=False)
 
 
 def joins(target, names):
@@ -198,7 +197,7 @@ def test_join_names_the_differing_members(target):
         member.own_way = ["--initial-cluster", f"{cluster.way()[1]},gone=http://127.0.0.1:1"]
         ends(member, "the cluster does not have gone=http://127.0.0.1:1")
         member.own_way = None
-        member.start()
+        member.launch()
         until("the member has joined", lambda: "n2" in ids(first), pause_s=0.2)
         cluster.stop()
     return "2 refusals"

@@ -3,7 +3,7 @@
 import os
 
 from tests.cluster.shared.identity import FORCE, holds, restart, write
-from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib import Cluster, error_of, expect, options, start_together, throughout, until
 
 
 @options(not_on_etcd="it reads the member's state")
@@ -12,8 +12,8 @@ def test_serves_no_read_before_it_exits() -> None:
         removed = cluster.start().followers()[0]
         removed.stop()
         cluster.remove_member(removed)
-        logged, served = len(removed.log()), []
-        removed.start()
+        logged, served = removed.log_mark(), []
+        removed.launch()
 
         def has_exited() -> bool:
             with removed.client() as client:
@@ -22,7 +22,7 @@ def test_serves_no_read_before_it_exits() -> None:
 
         until("it exits", has_exited)
         expect("whether it served a read", any(served), False)
-        expect("whether it was in a state that serves", "member state: no-quorum" in removed.log()[logged:], False)
+        removed.expect_not_logged("member state: no-quorum", logged)  # a state that serves
         removed.wait_log("permanently removed")
 
 
@@ -43,7 +43,7 @@ def test_outlasts_the_report_of_a_removed_member(case: str) -> None:
         os.unlink(os.path.join(removed.data_dir, "member/identity"))
         if case == "without-wal":
             absent.lose_wal()
-        absent.start()
+        absent.launch()
         absent.wait_state("no-quorum" if case == "serving" else "repairing-wal")
         restart(removed)
         if case == "serving":
@@ -54,8 +54,7 @@ def test_outlasts_the_report_of_a_removed_member(case: str) -> None:
         else:
             removed.wait_healthy()
             throughout("it keeps running", lambda: absent.is_running, 3)
-        for member in real:
-            member.start()
+        start_together(real)
         write(absent, "after")
         holds(absent, "before")
         holds(absent, "forced", False)
@@ -71,7 +70,7 @@ def test_exits_on_the_one_report_among_three(case: str) -> None:
         other.stop()
         if case == "without-wal":
             removed.lose_wal()
-        removed.start()
+        removed.launch()
         removed.wait_log("permanently removed")
 
 
@@ -83,7 +82,7 @@ def test_exits_once_enough_members_report_it() -> None:
         cluster.remove_member(removed)
         for member in second, *others:
             member.stop()
-        removed.start()
+        removed.launch()
         removed.wait_log("too few others confirm")
-        second.start()
+        second.launch()
         removed.wait_log("permanently removed")

@@ -7,7 +7,7 @@ import subprocess
 
 from tests.cluster.shared.bootstrap import ends
 from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
-from tests.lib import Cluster, expect, options, throughout, until
+from tests.lib import Cluster, expect, options, start_together, throughout, until
 
 NOT_ETCD = "etcd mixes them"
 
@@ -22,10 +22,10 @@ def test_refused_beside_a_member_that_is_still_starting(flags: list[str]) -> Non
         survivor.wait_log("restarting member")
         for member in wiped:
             member.flags = flags
-            member.start()
+            member.launch()
         for member in wiped:
             until(f"{member} decides", lambda m=member: "not bootstrapping" in m.log() or m.log().count("starting member") == 2)
-            expect(f"the bootstraps of {member}", member.log().count("starting member"), 1)
+            member.wait_log_exactly("starting member")
         survivor.resume(stored)
         for member in wiped:
             expect(f"the exit status of {member}", member.proc.wait(60), 1)
@@ -38,7 +38,7 @@ def test_first_bootstrap_does_not_wait_for_an_empty_member() -> None:
         first, joined, third, _ = cluster.members
         joined.state = "existing"
         for member in first, joined, third:
-            member.start()
+            member.launch()
             member.wait_log("takes part at term")
         write(third, "key")
 
@@ -54,7 +54,7 @@ def test_removed_host_founds_another_cluster() -> None:
         removed.flags = ["--initial-cluster-token=another"]
         until(f"{survivor} stops dialing it", lambda: f"{removed.id:x}" not in "".join(
             line for line in survivor.http("/metrics")[1].splitlines() if line.startswith("etcd_network_active_peers")))
-        removed.start()
+        removed.launch()
         until(f"{removed} bootstraps", lambda: removed.log().count("starting member") == 2)
 
 
@@ -93,14 +93,13 @@ def test_members_that_have_never_met() -> None:
     with Cluster(3) as cluster:
         wiped, first, second = cluster.members
         for member, key in (first, "first"), (second, "second"):
-            wiped.start()
-            member.start()
+            start_together([wiped, member])
             write(member, key)
             wiped.crash()
             member.stop()
             shutil.rmtree(wiped.data_dir)
-        first.start()
-        second.start()
+        first.launch()
+        second.launch()
         for member in first, second:
             member.wait_log("has another history than this member")
         throughout("they elect no leader", lambda: all(m.metric("etcd_server_has_leader") != 1 for m in (first, second)), 3)
@@ -114,7 +113,7 @@ def test_proxy_refuses_it(case: tuple[list[str], str]) -> None:
     with Cluster(2) as cluster:
         proxy = cluster.start().add_proxy()
         write(proxy, "old")
-        until("the proxy uses both", lambda: proxy.http("/proxy/metrics")[1].count("endpoints_available 2"))
+        proxy.wait_metric("conclave_proxyd_endpoints_available", 2)
         proxy.stop()
         wipe(*cluster.members)
         for member in cluster.members:
@@ -122,10 +121,10 @@ def test_proxy_refuses_it(case: tuple[list[str], str]) -> None:
         cluster.start()
         for _ in range(3):
             write(cluster.members[0], "new")
-        proxy.start()
+        proxy.launch()
         until("the proxy decides", lambda: cause in proxy.log() or has(proxy, "new"))
         throughout("the proxy refuses the second cluster", lambda: not has(proxy, "new"), 2)
-        expect("the advice", f"rm {proxy.data_dir}/proxy/cluster" in proxy.log())
+        proxy.wait_log(f"rm {proxy.data_dir}/proxy/cluster")
 
 
 @options(not_on_etcd=NOT_ETCD)
@@ -139,15 +138,13 @@ def test_proxy_refuses_it_behind_a_balancer() -> None:
         proxy.stop()
         survivor.stop()
         wipe(*unmet)
-        for member in unmet:
-            member.start()
+        start_together(unmet)
         for _ in range(3):
             write(unmet[0], "new")
-        survivor.start()
+        survivor.launch()
         until("the survivor serves", lambda: has(survivor, "old"))
-        connected = proxy.log().count("connected to the member")
-        proxy.start()
-        until("the proxy returns to the survivor", lambda: proxy.log().count("connected to the member") > connected)
+        proxy.launch()
+        proxy.wait_log("connected to the member", proxy.start_mark())
         entry.lead_to(unmet[0])
         until("the proxy opens another connection", lambda: has(proxy, "new") or entry.count > 0)
         throughout("the proxy refuses that connection", lambda: not has(proxy, "new"), 2)
@@ -155,7 +152,7 @@ def test_proxy_refuses_it_behind_a_balancer() -> None:
         until("the proxy decides", lambda: "it has bootstrapped again" in proxy.log() or has(proxy, "new"))
         expect("the key of the second cluster", has(proxy, "new"), False)
         entry.lead_to(survivor)
-        survivor.start()
+        survivor.launch()
         until("the proxy finds the survivor", lambda: has(proxy, "old"))
 
 
@@ -168,5 +165,5 @@ def test_start_warns_while_the_state_is_new(size: int) -> None:
             member.stop()
             member.state = state
             member.start()
-            until("it is ready", lambda: "ready to serve client requests" in member.log().split("==== start")[-1])
-            expect(f"warnings with {state}", member.log().split("==== start")[-1].count(warning), int(size > 1 and state == "new"))
+            member.wait_log("ready to serve client requests", member.start_mark())
+            member.wait_log_exactly(warning, int(size > 1 and state == "new"), member.start_mark())

@@ -4,13 +4,12 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 from etcd3.etcdrpc import rpc_pb2_grpc as stubs
 
-from tests.lib import Failure, options, until
+from tests.lib import Failure, hold, options, until
 from tests.lib.harness import Cluster
 
 # The supervisor must not end a stall by restarting stored.
@@ -76,8 +75,7 @@ def test_stall_of_a_missing_stored(target):
         cluster.wait_leader(followers)
         leader.resume(supervisor)
         cluster.wait_healthy()
-        if "stored is missing, handing leadership" not in leader.log():
-            raise Failure("the leader has not logged the handover")
+        leader.wait_log("stored is missing, handing leadership")
         return "a follower leads"
 
 
@@ -142,11 +140,12 @@ def test_stall_of_all_members(target):
         leader, *followers = split(cluster)
         term = status_of(leader).raftTerm
         with paused(*followers, leader) as pids:
-            time.sleep(3)
+            hold("the stall outlasts the election timeout", 3)
             leader.resume(pids[:2])
             followers[0].wait_healthy()
         cluster.wait_healthy()
-        if status_of(leader).raftTerm != term or "handing leadership" in leader.log():
+        leader.expect_not_logged("handing leadership")
+        if status_of(leader).raftTerm != term:
             raise Failure("a stall of all members has caused an election")
         return "no election"
 
@@ -163,7 +162,7 @@ def test_stall_without_a_successor_keeps_leases(target):
             kept = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=3), timeout=30).ID
             with paused(*followers, leader):
                 responses = leases.LeaseKeepAlive(iter([pb.LeaseKeepAliveRequest(ID=kept)]), timeout=30)
-                time.sleep(3.5)
+                hold("the stall outlasts the TTL", 3.5)
             if next(responses).TTL == 0:
                 raise Failure("the lease has expired while its keep-alive waited")
             until("the other lease expires", lambda: client.get("dropped")[0] is None)
@@ -182,9 +181,7 @@ def test_stall_of_a_follower(target):
                 leader.proc.wait()
                 wait_until_leads(healthy)
                 leader.start()
-                leader.wait_healthy()
                 leader, healthy = healthy, leader
-            if "handing leadership" in stalled.log():
-                raise Failure("the stalled member has been the leader")
+            stalled.expect_not_logged("handing leadership")
         cluster.check_equal()
         return "it never led"

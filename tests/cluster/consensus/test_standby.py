@@ -2,12 +2,10 @@
 
 import glob
 import os
-import re
 import shutil
 import signal
 import socket
 import subprocess
-import urllib.request
 
 from tests.cluster.shared.membership import HEALING, REPLACE_S, ctl, daemons, ids, make_spare, seats, wait_spare, wait_voters
 from tests.cluster.shared.proxy import Watch
@@ -44,7 +42,7 @@ def test_standby_heals_hosts(target):
             # The leader goes first. In the end, no member is one that the cluster was born with.
             leader = cluster.wait_leader(voters)
             first.sort(key=lambda m: m is not leader)
-            faults = [(Member.destroy, Member.start), (network.cut_off, network.reconnect), (Member.stop, Member.start)]
+            faults = [(Member.destroy, Member.launch), (network.cut_off, network.reconnect), (Member.stop, Member.launch)]
             for lost, (lose, bring_back) in zip(first, faults):
                 counting.count_more(5)
                 lose(lost)
@@ -88,7 +86,7 @@ def test_standby_roles_outlive_restarts(target):
         spare.kill_and_recover("supervisor")
         wait_voters([a, b, spare])
         os.mkdir(lost.data_dir + "/proxy")  # as after a crash in the first step of becoming a spare
-        lost.start()
+        lost.launch()
         wait_spare(lost)
         lost.kill("supervisor")
         wait_spare(lost)
@@ -102,7 +100,7 @@ def test_standby_roles_outlive_restarts(target):
                 raise Failure(f"{kept} of the former member was not kept")
         for disk in ("data", "wal"):
             shutil.rmtree(os.path.join(b.dir, disk))
-        b.start()
+        b.launch()
         wait_spare(b)
         cluster.stop()
     return "2 replacements"
@@ -117,7 +115,6 @@ def test_standby_called_off(target):
         spare = make_spare(cluster)
         spare.own_way += ["--initial-advertise-peer-urls", wrong_url]
         spare.start()
-        spare.wait_healthy()
         proxyd = spare.pid("proxyd")
         voters[2].stop()
         until("the list shows a learner", lambda: seats(spare).get(wrong_url) == "learner", REPLACE_S, 0.2)
@@ -173,10 +170,9 @@ def test_standby_called_anew(target):
         ctl(first, "member", "remove", ids(first)[spare.peer_url])
         first.stop()  # it would go on dialling the removed learner for a while
         first.start()
-        first.wait_healthy()
         ctl(first, *add)
         spare.args = args
-        spare.start()
+        spare.launch()
         until("the spare has joined", lambda: "spare" in ids(first), REPLACE_S, 0.2)
         if not os.path.exists(kept):
             raise Failure("an empty learner has displaced the data of the former member")
@@ -199,25 +195,20 @@ def test_standby_refused(target):
                         f"          client-port: {host.client_port}, peer-port: {member.peer_port}}}\n")
             host.args = lambda: [target.program, "--config-file=c.yml", "--name", host.name]
 
-        def spare_count():
-            with urllib.request.urlopen(member.client_url + "/metrics", timeout=10) as r:
-                return int(re.search(r"^conclave_raftd_spares (\d+)", r.read().decode(), re.M)[1])
-
         write_file(member, "prod", "n2: 127.0.0.2")
         write_file(stranger, "staging", "n2: 127.0.0.2")
         write_file(unlisted, "prod", "n3: 127.0.0.3")
         for host in cluster.members:
-            host.start()
+            host.launch()
         member.wait_healthy()
         for host, text in (stranger, 'another cluster, "staging"'), (unlisted, "does not list the host of"):
             until(f"both sides log '{text}'", lambda h=host, t=text: t in h.log() and t in member.log())
-        if spare_count() != 0:
-            raise Failure("a refused standby is counted")
+        member.expect_metric_at_most("conclave_raftd_spares", 0)
         for spares, count in ("n3: 127.0.0.3", 1), ("", 0):
             write_file(member, "prod", spares)
             member.signal("supervisor", signal.SIGHUP)
-            until(f"{count} standbys are accepted", lambda n=count: spare_count() == n)
-        cluster.stop()
+            member.wait_metric("conclave_raftd_spares", count)
+        cluster.stop(settle=False)
     return "by name and by list"
 
 

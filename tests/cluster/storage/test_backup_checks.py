@@ -166,8 +166,7 @@ def test_takeover_incomplete_history(target):
         db.write_bytes(db.read_bytes().replace(b"\x20\x02\x2a\x06second", b"\x20\x03\x2a\x06second"))
         cluster.target = target
         m.start()
-        m.wait_healthy()
-        expect("a warning in the log", " W | conclave: etcd's history is incomplete" in m.log(), True)
+        m.wait_log(" W | conclave: etcd's history is incomplete")
         must(5, "does not follow", *ctl(m), "snapshot", "backup", "saved", "--min-free-mib=1")
         with m.client() as c:
             expect("the value", c.get("hot", timeout=30)[0].value, b"second")

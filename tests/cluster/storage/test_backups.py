@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 from tests.cluster.shared.backups import PATIENT, backup, ctl, damage, must, numbers, put
-from tests.lib import expect, until
+from tests.lib import expect, start_together, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster, Target
 
@@ -130,9 +130,7 @@ def test_restore_command(target):
         shutil.rmtree(lost.data_dir)
         restore(lost, 1, "add --expel n3")
         restore(lost, 0, "n2 is restored", "--expel=n3")
-        split.start()
-        lost.start()
-        split.wait_healthy()
+        start_together([split, lost])
         expect("the cluster has a new ID", until("a status", split.status).header.cluster_id != old_id, True)
         forgotten.stop()
         restore(forgotten, 0, "before-restore-1")
@@ -168,13 +166,12 @@ def test_restore_command_beside_restored_members(target):
             must(status, text, target.program, "restore", saved, "--config-file=", *member.args()[1:], *flags)
 
         restore(n1, 0, "n1 is restored", "--expel=n3")
-        n1.start()
+        n1.launch()
         until("n1 responds", lambda: responds(urls[n1]))
         restore(n2, 1, "nothing was changed:\n  n3: it responds\nconclave")
         n3.stop()
         restore(n2, 0, "n2 is restored")
         n2.start()
-        n2.wait_healthy()
     return "only the member of the old cluster stops it"
 
 
@@ -192,7 +189,7 @@ def test_restore_command_on_an_emptied_host(target):
         shutil.rmtree(n2.data_dir)
         for m in cluster.members:
             must(0, "is restored", *restore[m])
-            m.start()
+            m.launch()
             until("it responds", lambda m=m: responds(m.peer_url))
         cluster.wait_healthy()
     return "a member of the old cluster stops it, and a restored one does not"
@@ -211,7 +208,7 @@ def test_restore_command_over_etcd(target):
         cluster.target = target
         for m in cluster.members:
             must(0, "is restored", *restore[m])
-            m.start()
+            m.launch()
             until("it responds", lambda m=m: responds(m.peer_url))
         cluster.wait_healthy()
     return "a running etcd stops it, and a restored member does not"

@@ -34,7 +34,8 @@ def wait_withheld(*senders):
 
 
 def expect_no_repair(cluster):
-    expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+    for member in cluster.members:
+        member.expect_not_logged("repairing the keyspace")
 
 
 @options(not_on_etcd="about comparisons of ours")
@@ -43,14 +44,14 @@ def test_copy_is_confirmed_once_all_members_run() -> None:
         source, absent, lagging = cluster.members
         leave_behind(lagging, source, absent)
         absent.stop()
-        lagging.start()
+        lagging.launch()
         lagging.wait_log(COPIED)
         expect("the copy refuses reads", refuses_reads(lagging), False)
         expect("its mark", has_mark(lagging, "copied"), True)
-        until("its metric says so", lambda: lagging.metric("conclave_raftd_keyspace_unconfirmed") == 1)
+        lagging.wait_metric("conclave_raftd_keyspace_unconfirmed", 1)
         absent.start()
         until("it is confirmed", lambda: not has_mark(lagging, "copied"), 60)
-        until("its metric says so", lambda: lagging.metric("conclave_raftd_keyspace_unconfirmed") == 0)
+        lagging.wait_metric("conclave_raftd_keyspace_unconfirmed", 0)
         expect("the alarms", ctl(source, "alarm", "list"), "")
         expect_no_repair(cluster)
 
@@ -73,12 +74,12 @@ def test_copy_from_before_the_first_sight_is_no_vote(kind: str) -> None:
         source.start()
         leave_behind(lagging, source, right)
         right.stop()
-        lagging.start()
+        lagging.launch()
         lagging.wait_log(COPIED)
         expect("the source refuses reads", refuses_reads(source), False)
         with source.client() as client:
             lib.error_of(client.call, "Auth/RoleDelete", role)
-        right.start()
+        right.launch()
         for member in cluster.members:
             until(f"{member} refuses reads", lambda m=member: refuses_reads(m), 60, pause_s=0.5)
         until("the alarm", lambda: "CORRUPT" in ctl(source, "alarm", "list"), 60)
@@ -95,12 +96,12 @@ def test_undecided_contents_replace_no_keyspace() -> None:
         Keys(odd).do("PUT", "/key", {"value": "the right value"})
         odd.stop()
         change_on_disk(odd, b"the right value", b"the wrong value")
-        odd.start()
+        odd.launch()
         until("both refuse reads", lambda: refuses_reads(source) and refuses_reads(odd), 60, pause_s=0.5)
         odd.stop()
-        lagging.start()
+        lagging.launch()
         wait_withheld(source)
-        expect("whether it has a copy", COPIED in lagging.log(), False)
+        lagging.expect_not_logged(COPIED)
         expect("the source refuses", refuses_reads(source))
 
 
@@ -114,8 +115,8 @@ def test_difference_outlasts_the_keyspace_of_the_other_member() -> None:
         until("both would remember that after a restart", lambda: all(has_mark(m, "differs") for m in (source, other)))
         other.crash()
         other.lose_wal()
-        other.start()
-        lagging.start()
+        other.launch()
+        lagging.launch()
         wait_withheld(source)
         until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
         lib.throughout("nobody copies the source", lambda: COPIED not in other.log() + lagging.log(), 5, 0.5)
@@ -131,10 +132,10 @@ def test_snapshot_keeps_a_keyspace_that_differed() -> None:
         make_chains_differ(source, odd)
         until("it would remember that", lambda: has_mark(odd, "differs"))
         odd.crash()
-        third.start()
+        third.launch()
         until("the others serve", lambda: not has_mark(source, "differs") and not refuses_reads(source), 60, pause_s=0.5)
         leave_behind(odd, source, third)
-        odd.start()
+        odd.launch()
         odd.wait_log(COPIED)
         expect("the kept keyspaces", len(glob.glob(f"{odd.data_dir}/member/db.kept-*")), 1)
         until("it serves", lambda: not refuses_reads(odd), 60, pause_s=0.5)
@@ -147,7 +148,7 @@ def test_copy_that_missed_the_difference_repairs_no_member_in_dispute() -> None:
         source, other, copy = cluster.members
         leave_behind(copy, source, other)
         other.stop()
-        copy.start()
+        copy.launch()
         copy.wait_log(COPIED)
         copy.stop()
         other.start()
@@ -155,8 +156,8 @@ def test_copy_that_missed_the_difference_repairs_no_member_in_dispute() -> None:
         until("both would remember that", lambda: all(has_mark(m, "differs") for m in (source, other)))
         other.crash()
         other.lose_wal()
-        copy.start()
-        other.start()
+        copy.launch()
+        other.launch()
         other.wait_log("waiting for")
         until("the source refuses", lambda: refuses_reads(source), 60, pause_s=0.5)
         lib.throughout("the member is not repaired", lambda: "receiving the keyspace" not in other.log(), 8, 0.5)
@@ -172,7 +173,7 @@ def test_learner_that_never_started_leaves_no_copy_unconfirmed() -> None:
             client.put("key")
         copy.stop()
         os.truncate(f"{copy.data_dir}/member/db/CURRENT", 3)
-        copy.start()
+        copy.launch()
         copy.wait_log("repair 1 of this member is complete")
         until("it is confirmed", lambda: not has_mark(copy, "copied"), 60)
 
@@ -194,7 +195,7 @@ def put_and_compact(client, size=0, is_physical=False):
 @options(cases=["near-the-quota", "physical", "defragmented"], not_on_etcd="about comparisons of ours")
 def test_comparison_gives_way_to_a_compaction(case: str) -> None:
     with always_comparing(32 if case == "near-the-quota" else 256) as cluster:
-        leader = cluster.leader()
+        leader = cluster.wait_leader()
         with leader.client() as client:
             def compact():
                 for size in 1400000, 0:
@@ -206,24 +207,23 @@ def test_comparison_gives_way_to_a_compaction(case: str) -> None:
 
             fill(client)
             until("a hash is given up", compact, 60)
-        compared = leader.log().count("compared what 2 of 2")
-        until("a later one is complete", lambda: leader.log().count("compared what 2 of 2") > compared, 60)
+        leader.wait_log("compared what 2 of 2", leader.log_mark(), timeout_s=60)
         expect("the alarms", ctl(leader, "alarm", "list"), "")
 
 
 @options(not_on_etcd="about comparisons of ours")
 def test_compactions_of_a_nearly_full_store_postpone_no_comparison() -> None:
     with always_comparing(32) as cluster:
-        leader = cluster.leader()
+        leader = cluster.wait_leader()
         with leader.client() as client:
             def count():
-                return sum(m.log().count("compared what 2 of 2") for m in cluster.members)
+                return sum(m.log(mark).count("compared what 2 of 2") for m, mark in marks.items())
 
             fill(client)
-            begun = count()
-            until("no hash is older than the data", lambda: count() >= begun + 2, 60)
-            until("further ones are complete", lambda: put_and_compact(client) or count() >= begun + 7, 60)
-        expect("whether one was postponed", "is postponed" in leader.log(), False)
+            marks = {m: m.log_mark() for m in cluster.members}
+            until("no hash is older than the data", lambda: count() >= 2, 60)
+            until("further ones are complete", lambda: put_and_compact(client) or count() >= 7, 60)
+        leader.expect_not_logged("is postponed")
 
 
 @options(not_on_etcd="about LevelDB")
@@ -238,9 +238,9 @@ def test_no_keyspace_is_given_up_for_one_in_dispute() -> None:
         Keys(odd).do("PUT", "/key", {"value": "the right value"})
         odd.stop()
         change_on_disk(odd, b"the right value", b"the wrong value")
-        odd.start()
+        odd.launch()
         until("both refuse reads", lambda: all(map(refuses_reads, cluster.members)), 60, pause_s=0.5)
-        cluster.stop()
+        cluster.stop(settle=False)
         count, higher = (n.to_bytes(8, "little") for n in (grants, grants + 1))
         log = b"".join(path.read_bytes() for path in Path(odd.data_dir).glob("member/db/*.log"))
         records = set(re.findall(count + b".{16}" + count, log, re.DOTALL))
@@ -248,7 +248,7 @@ def test_no_keyspace_is_given_up_for_one_in_dispute() -> None:
         for record in records:
             change_on_disk(odd, record, higher + record[8:])
         for member in cluster.members:
-            member.start()
+            member.launch()
         for member in cluster.members:
             member.wait_state("disputed")
         lib.throughout("both keep their keyspaces", lambda: not any("repairing the keyspace" in m.log() for m in cluster.members), 8, 0.5)
@@ -266,10 +266,10 @@ def test_learner_that_is_a_copy_delays_no_repair() -> None:
         leave_behind(learner, source, second, odd)
         odd.stop()
         change_on_disk(odd, b"the right role", b"the wrong role")
-        learner.start()
+        learner.launch()
         learner.wait_log(COPIED)
         with source.client(wait_for_ready=True) as client:
             client.call("Auth/RoleDelete", role)
-        odd.start()
+        odd.launch()
         odd.wait_log("repair 1 of this member is complete")
         until("all are confirmed", lambda: not any(has_mark(m, "copied") for m in cluster.members), 60)

@@ -66,10 +66,10 @@ class Search:
 
     def start_for_copy(self, member):
         """A daemon of any member may die while the keyspace is under way."""
-        begun = member.log().count("receiving the keyspace")
+        begun = member.log_mark()
         victim, daemon = self.random.choice(self.cluster.members), self.random.choice(["raftd", "stored", None, None])
-        member.start()
-        self.wait(f"{member} receives a keyspace or serves", lambda: member.log().count("receiving the keyspace") > begun
+        member.launch()
+        self.wait(f"{member} receives a keyspace or serves", lambda: "receiving the keyspace" in member.log(begun)
                   or member.state_name() in ("serving", "learner"))
         if daemon:
             print(f"  killing {daemon} of {victim}")
@@ -104,7 +104,7 @@ class Search:
         for member in self.cluster.members:
             member.crash()
         for member in self.cluster.members:
-            member.start()
+            member.launch()
 
     def take(self, step, member):
         print(step.__name__, member, flush=True)
@@ -137,6 +137,7 @@ def test_equal(seed, steps=5):
         cluster.check_equal()
         search.check_writes(cluster.members[0])
         expect("the alarms", ctl(cluster.members[0], "alarm", "list"), "")
+        cluster.stop()
         logs = "".join(m.log() for m in cluster.members + cluster.others)
         expect("the reported differences", re.findall(DIFFERENCE, logs), [])
         return f"{logs.count('receiving the keyspace')} transfers"
@@ -153,7 +154,7 @@ def test_one_wrong(seed, steps=2):
         Keys(odd).do("PUT", "/key", {"value": RIGHT})
         odd.stop()
         change_on_disk(odd, RIGHT.encode(), WRONG.encode())
-        odd.start()
+        odd.launch()
         cluster.move_leader(odd if seed % 2 == 1 else search.witness)
         try:
             search.take(search.lag, third)
@@ -163,11 +164,11 @@ def test_one_wrong(seed, steps=2):
             outcome = "disputed"
         for member in cluster.members:
             if not member.is_running:
-                member.start()
+                member.launch()
         for member in cluster.members:
             until(f"{member} is right, or refuses reads", lambda m=member: m.state_name() in ("serving", "disputed", "differing") and (
                 value_at(m) == RIGHT or refuses_reads(m)), 120, pause_s=0.5)
         expect("the value of the right member", value_at(search.witness), RIGHT)
-        expect("whether it has taken a copy", COPIED in search.witness.log(), False)
+        search.witness.expect_not_logged(COPIED)
         search.check_writes(search.witness)
         return outcome

@@ -26,16 +26,16 @@ CHECKED = re.compile(r"compared what (\d) of \d members hold as of entry \d+: (\
 FLAGS = ["--experimental-corrupt-check-time", "1s"]
 
 
-def comparisons(cluster):
+def comparisons(cluster, marks=None):
     """How many members were compared each time, and how many of them differed."""
-    return [(int(n), int(odd)) for m in cluster.members for n, odd in CHECKED.findall(m.log())]
+    return [(int(n), int(odd)) for m in cluster.members for n, odd in CHECKED.findall(m.log(marks[m] if marks else 0))]
 
 
 def wait_comparisons(cluster, n, of):
     """n more, in each of which so many members took part."""
-    goal = comparisons(cluster).count((of, 0)) + n
+    marks = {m: m.log_mark() for m in cluster.members}
     until(lambda: f"{n} more comparisons of {of} members: {comparisons(cluster)}",
-          lambda: comparisons(cluster).count((of, 0)) >= goal)
+          lambda: comparisons(cluster, marks).count((of, 0)) >= n)
 
 
 def changed_value_is_found(target, write, read, finding):
@@ -48,10 +48,9 @@ def changed_value_is_found(target, write, read, finding):
         wait_comparisons(cluster, 1, 3)
         victim.stop()
         change_on_disk(victim, b"the right value", b"the wrong value")
-        victim.start()
+        victim.launch()
         until("the repair", lambda: "repair 1 of this member is complete" in victim.log())
-        if finding not in victim.log():
-            raise Failure(victim.log()[-1500:])
+        victim.wait_log(finding)
         victim.wait_healthy()
         wait_comparisons(cluster, 1, 3)
         until("no alarm is left", lambda: not ctl(victim, "alarm", "list"))
@@ -79,12 +78,14 @@ def test_corruption_undecided(target):
         Keys(victim).do("PUT", "/key", {"value": "the right value"})
         victim.stop()
         change_on_disk(victim, b"the right value", b"the wrong value")
-        victim.start()
+        victim.launch()
         until("three comparisons", lambda: comparisons(cluster).count((2, 2)) >= 3)
         said = ctl(other, "alarm", "list")
-        if said.count("alarm:CORRUPT") != 2 or "repair" in victim.log() + other.log():
-            raise Failure(f"{said}\n{victim.log()[-1500:]}")
-        cluster.stop()
+        for member in cluster.members:
+            member.expect_not_logged("repair")
+        if said.count("alarm:CORRUPT") != 2:
+            raise Failure(f"{said}\n{victim.log_tail()}")
+        cluster.stop(settle=False)
         return "two alarms and no repair"
 
 
@@ -96,7 +97,7 @@ def disarm_all(client) -> None:
 @options(cases=["majority", "removal"], not_on_etcd="about LevelDB")
 def test_undecided_contents_are_not_served(remedy: str) -> None:
     """The chains stay equal, and after the restart no periodic check would find the difference again."""
-    with lib.Cluster(3 if remedy == "majority" else 2, FLAGS).start() as cluster:
+    with lib.Cluster(3 if remedy == "majority" else 2, [*FLAGS, "--bcrypt-cost=4"]).start() as cluster:
         right, odd, *absent = cluster.members
         Keys(odd).do("PUT", "/key", {"value": "the right value"})
         if remedy == "removal":  # The operator then has to log in at a member that refuses reads.
@@ -104,13 +105,13 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
         for member in *absent, odd:
             member.stop()
         change_on_disk(odd, b"the right value", b"the wrong value")
-        odd.start()
+        odd.launch()
         until("both refuse reads", lambda: refuses_reads(right) and refuses_reads(odd), 60, pause_s=0.5)
         for member in cluster.members:
             member.flags = ["--experimental-corrupt-check-time", "0s"]
         for member in right, odd:
             member.crash()
-            member.start()
+            member.launch()
             expect(f"{member} refuses its first read after a restart", refuses_reads(member))
         odd.wait_state("disputed")
         with right.client() as client:
@@ -118,7 +119,7 @@ def test_undecided_contents_are_not_served(remedy: str) -> None:
             error = lib.error_of(client.call, "KV/Compact", pb.CompactionRequest(revision=1), pb.CompactionResponse)
             lib.expect_in("corrupt cluster", error or "a compaction of the disputed history")
         if remedy == "majority":
-            absent[0].start()
+            absent[0].launch()
             until("the repair", lambda: "repair 1 of this member is complete" in odd.log(), 60)
         else:
             cluster.remove_member(odd)
@@ -142,7 +143,7 @@ def test_member_that_differs_from_a_healthy_one_gets_no_clients() -> None:
         odd.stop()
         change_on_disk(odd, b"the right value", b"the wrong value")
         cluster.links.cut(odd, unreachable)
-        odd.start()
+        odd.launch()
         until("it differs", lambda: odd.state_name() == "differing", 60)
         until("the proxy has left it", lambda: odd.client_url not in proxy.http("/v2/config/local/proxy")[1])
         with proxy.client() as client:
@@ -167,7 +168,7 @@ def test_learner_that_differs_is_not_promoted() -> None:
         cluster.move_leader(leader)
         learner = cluster.add_member(learner=True)
         cluster.links.cut(learner, followers)
-        learner.start()
+        learner.launch()
         make_chains_differ(leader, learner)
         with leader.client() as client:
             lib.throughout("the promotion is refused", lambda: lib.error_of(client.call, "Cluster/MemberPromote", msg((1, learner.id))), 7, 0.5)
@@ -181,7 +182,7 @@ def test_promoted_learner_ends_a_dispute() -> None:
     with lib.Cluster(2).start() as cluster:
         right, odd = cluster.members
         learner = cluster.add_member(learner=True)
-        learner.start()
+        learner.launch()
         learner.wait_state("learner")
         make_chains_differ(right, odd)
         until("both refuse reads", lambda: refuses_reads(right) and refuses_reads(odd), 60, pause_s=0.5)
@@ -236,12 +237,11 @@ def test_corruption_none(target):
                 restarted.wait_healthy()
                 wait_comparisons(cluster, 1, 3)
             late = add_member(cluster, first, "late", "--learner")
-            late.start()
+            late.launch()
             wait_comparisons(cluster, 2, 4)
-            said = ctl(first, "alarm", "list")
-            odd = [x for x in comparisons(cluster) if x[1] != 0]
-            if said or odd:
-                raise Failure(f"{said} {odd}")
+            expect("the alarms", ctl(first, "alarm", "list"), "")
+            for member in cluster.members:
+                member.expect_not_logged(re.compile(r"compared what .*: [1-9] differ"))
             ctl(first, "member", "remove", ids(first)["late"])
             until("it ends", lambda: late.proc.poll() is not None)
             cluster.members.remove(late)
@@ -296,7 +296,6 @@ def test_damaged_at_start(target):
         for _ in range(2):  # the second start makes a table of LevelDB's log
             member.stop()
             member.start()
-            member.wait_healthy()
         member.stop()
         whole = member.data_dir + ".whole"
         os.rename(member.data_dir, whole)
@@ -304,7 +303,7 @@ def test_damaged_at_start(target):
             shutil.copytree(whole, member.data_dir)
             harm(sorted(glob.glob(os.path.join(member.data_dir, "member", pattern)))[0])
             before = len(member.log())
-            member.start()
+            member.launch()
             until(f"it ends without {pattern}", lambda: member.proc.poll() is not None)
             said = member.log()[before:]
             if member.proc.returncode != 1 or what not in said or remedy not in said:
@@ -312,7 +311,6 @@ def test_damaged_at_start(target):
             shutil.rmtree(member.data_dir)
         os.rename(whole, member.data_dir)
         member.start()
-        member.wait_healthy()
         cluster.stop()
         return f"{len(AT_START)} kinds of damage"
 
@@ -325,7 +323,6 @@ def test_damaged_table_watch(target):
         put_keys(member)
         member.stop()
         member.start()  # The values leave the cache.
-        member.wait_healthy()
         damage(member)
         seen, over = [], threading.Event()
 

@@ -18,7 +18,6 @@ def test_restart_keeps_everything(target):
         for _ in range(2):
             m.stop()
             m.start()
-            m.wait_healthy()
             if m.contents() != before:
                 raise Failure("the contents changed over a restart")
         cluster.stop()
@@ -39,7 +38,7 @@ def test_foreign_data_dir(target):
         shutil.rmtree(m.data_dir)
         shutil.copytree(theirs.members[0].data_dir, m.data_dir)
         os.chmod(m.data_dir, 0o700)
-        m.start()
+        m.launch()
         until("it serves or ends", lambda: m.healthy() or m.proc.poll() is not None, 20)
         served = m.proc.poll() is None
         if served:
@@ -63,7 +62,7 @@ def test_second_process_on_one_data_dir(target):
         with other:
             t = other.members[0]
             t.data_dir = m.data_dir
-            t.start()
+            t.launch()
             with m.client() as c:
                 for i in range(200):
                     c.put(f"key{i}", "value")

@@ -16,7 +16,7 @@ def refused(member, *words):
         raise Failure(f"{member.name} ended with status 0")
     for text in words:
         if text not in member.log():
-            raise Failure(f"{text!r} is not in the log:\n" + member.log()[-1500:])
+            raise Failure(f"{text!r} is not in the log:\n" + member.log_tail())
     member.destroy()
     member.proc = None
 
@@ -30,7 +30,6 @@ def replace(cluster, member, via):
     shutil.rmtree(member.data_dir)
     member.state = "existing"
     member.start()
-    member.wait_healthy()
     until("it has another id", lambda: ids(via).get(member.name, old) != old)
     cluster.check_equal()
 
@@ -46,10 +45,10 @@ def test_lost_data_dir(target):
             member_id = c.status().header.member_id
         m.stop()
         shutil.rmtree(m.data_dir)
-        m.start()  # --initial-cluster-state new
+        m.launch()  # --initial-cluster-state new
         refused(m, f"member {member_id:x} has already been bootstrapped")
         m.state = "existing"
-        m.start()
+        m.launch()
         refused(m, f"member {member_id:x} has lost its log", f"member remove {member_id:x}",
                 f"member add {m.name} --peer-urls={m.peer_url}", f"{m.data_dir}/member")
         replace(cluster, m, other)
@@ -64,20 +63,18 @@ def test_lost_disk_does_not_outvote(target):
         first, lost, behind = cluster.members
         behind.stop()
         with first.client() as c:
-            c.put("key", "acknowledged")
+            c.put("key", "acknowledged", timeout=30)
         first.stop()
         lost.stop()
         shutil.rmtree(lost.data_dir)
-        lost.start()  # nobody is there to be asked: it begins with an empty log
-        until("it takes part", lambda: "takes part at term" in lost.log().split("==== start")[-1])
-        behind.start()
+        lost.launch()  # nobody is there to be asked: it begins with an empty log
+        until("it takes part", lambda: "takes part at term" in lost.log(lost.start_mark()))
+        behind.launch()
         refused(lost, "has lost its log")
-        lost.start()  # it is told again
+        lost.launch()  # it is told again
         refused(lost, "has lost its log")
-        if "came back with another log than it had" not in behind.log():
-            raise Failure(behind.log()[-1500:])
+        behind.wait_log("came back with another log than it had")
         first.start()
-        first.wait_healthy()
         with behind.client() as c:
             if c.get("key")[0].value != b"acknowledged":
                 raise Failure("the write is lost")
@@ -96,7 +93,6 @@ def test_older_disk(target):
         copy = m.data_dir + ".copy"
         shutil.copytree(m.data_dir, copy)
         m.start()  # the original has not missed anything
-        m.wait_healthy()
         with m.client() as c:
             c.put("key", "value")
         until("it has the write", lambda: m.contents()[1] > 1)
@@ -104,10 +100,9 @@ def test_older_disk(target):
         shutil.rmtree(m.data_dir)
         shutil.copytree(copy, m.data_dir)
         member_id = ids(other)[m.name]
-        m.start()
+        m.launch()
         until("the repair", lambda: "repair 1 of this member is complete" in m.log())
-        if "it is an older copy" not in m.log():
-            raise Failure(m.log()[-1500:])
+        m.wait_log("it is an older copy")
         # Its claim may reach no member before it restarts, but the leader always grants the repair.
         until("the leader reports it", lambda: any("has lost its WAL and may rejoin" in o.log() for o in cluster.members))
         m.wait_healthy()
@@ -119,8 +114,8 @@ def test_older_disk(target):
         third.stop()
         shutil.rmtree(m.data_dir)
         os.rename(copy, m.data_dir)  # The repaired log has not made the older one valid.
-        m.start()
-        until("it waits", lambda: "waiting for a quorum of the other voters" in m.log().split("==== start")[-1])
+        m.launch()
+        until("it waits", lambda: "waiting for a quorum of the other voters" in m.log(m.start_mark()))
         if other.healthy():
             raise Failure("it counts for the quorum")
         third.start()
@@ -136,11 +131,11 @@ def test_copy_beside_the_original(target):
     with Cluster(target, 3).start() as cluster:
         m = cluster.pick("follower")
         others = [o for o in cluster.members if o is not m]
-        until("it has all", lambda: m.contents()[1] == others[0].contents()[1])
+        cluster.settle()
         copy = Member(cluster, "copy")
         shutil.copytree(m.data_dir, copy.data_dir, ignore=shutil.ignore_patterns("*.tmp"))
         try:
-            copy.start()
+            copy.launch()
             for o in others:
                 until(f"{o.name} says so", lambda o=o: "two processes claim to be" in o.log())
             with m.client() as c:
@@ -151,10 +146,8 @@ def test_copy_beside_the_original(target):
             copy.destroy()
         m.stop()  # and the next process of the original is no stranger
         m.start()
-        m.wait_healthy()
         cluster.check_equal()
-        if "another log of this member" in m.log():
-            raise Failure(m.log()[-1500:])
+        m.expect_not_logged("another log of this member")
         cluster.stop()
         return "the original goes on"
 
@@ -177,7 +170,6 @@ def test_older_disk_that_wrote(target):
         m.stop()
         shutil.copytree(wal, m.data_dir + ".wal")
         m.start()
-        m.wait_healthy()
         with m.client() as c:
             for i in range(5):
                 c.put(f"key{i}", "value")
@@ -186,15 +178,15 @@ def test_older_disk_that_wrote(target):
         shutil.rmtree(wal)
         os.rename(m.data_dir + ".wal", wal)
         before = noted_range(away, member_id)
-        away.start()
-        m.start()  # Its keyspace is ahead of the WAL, so it writes a snapshot marker.
+        away.launch()
+        m.launch()  # Its keyspace is ahead of the WAL, so it writes a snapshot marker.
         until("a note on the copy", lambda: noted_range(away, member_id)[0] != before[0])
         m.stop()
         for member in informed:
-            member.start()
+            member.launch()
         until("the refusal of both copies", lambda: all(noted_range(o, member_id)[1] > 1 << 40 for o in informed))
-        m.start()
-        until(lambda: f"the repair:\n{m.log()[-1500:]}", lambda: "repair 1 of this member is complete" in m.log())
+        m.launch()
+        until(lambda: f"the repair:\n{m.log_tail()}", lambda: "repair 1 of this member is complete" in m.log())
         away.stop()  # The quorum now needs the repaired member.
         m.wait_healthy()
         away.start()
@@ -209,7 +201,7 @@ def go_back(member, copy):
     member.stop()
     shutil.rmtree(member.data_dir)
     os.rename(copy, member.data_dir)
-    member.start()
+    member.launch()
 
 
 def copy_of(member):
@@ -218,7 +210,6 @@ def copy_of(member):
     member.stop()
     shutil.copytree(member.data_dir, copy)
     member.start()
-    member.wait_healthy()
     return copy
 
 
@@ -231,13 +222,12 @@ def test_older_disk_from_when_it_was_alone(target):
         for name in ("n2", "n3"):
             other = add_member(cluster, m, name)
             other.start()
-            other.wait_healthy()
         with m.client() as c:
             c.put("key", "value")
         go_back(m, copy)
         refused(m, "has an older copy of its log")
         with other.client() as c:
-            if c.get("key")[0].value != b"value":
+            if c.get("key", timeout=30)[0].value != b"value":
                 raise Failure("the write is lost")
         replace(cluster, m, other)
         cluster.stop()
@@ -250,13 +240,14 @@ def test_older_disk_of_the_only_voter(target):
     with Cluster(target, 1).start() as cluster:
         m = cluster.members[0]
         learner = add_member(cluster, m, "n2", "--learner")
-        learner.start()
+        learner.launch()
         learner_id = until("the learner is published", lambda: ids(m).get("n2"))
         copy = copy_of(m)
         with m.client() as c:
             for i in range(30):
                 c.put(f"key{i}", "value")
-        until("the learner has all", lambda: learner.contents()[1] == m.contents()[1])
+        learner.wait_log("ready to serve client requests")
+        cluster.settle()
         go_back(m, copy)
         m.wait_healthy()
         for one in cluster.members:
@@ -269,10 +260,8 @@ def test_older_disk_of_the_only_voter(target):
         for name in ("n3", "n4"):
             other = add_member(cluster, m, name)
             other.start()
-            other.wait_healthy()
         m.stop()
         m.start()
-        m.wait_healthy()
         cluster.check_equal()
         cluster.stop()
         return "it counts"

@@ -37,7 +37,7 @@ def expect_exit(member, what, status=STATUS):
     until(f"the member exits after {what}", lambda: member.proc.poll() is not None)
     until("its daemons are gone", lambda: reap() or not member.processes())
     if member.proc.returncode != status or MESSAGE not in member.log():
-        raise Failure(f"after {what}: status {member.proc.returncode}, log: {member.log()[-600:]}")
+        raise Failure(f"after {what}: status {member.proc.returncode}, log: {member.log_tail()}")
 
 
 def expect_refusal(client, what):
@@ -113,7 +113,7 @@ def test_displaced_by_a_late_disk(target):
         for each in cluster.members:
             each.stop()
         os.rename(member.data_dir, disk)
-        member.start()
+        member.launch()
         pids = member.pause(("raftd", "stored", "supervisor"))
         rename(member.data_dir)
         os.rename(disk, member.data_dir)
@@ -129,13 +129,12 @@ def test_displaced_standby_gets_its_disk(target):
     with Cluster(target, 1).start() as cluster:
         member, spare = cluster.members[0], make_spare(cluster)
         spare.start()
-        spare.wait_healthy()
         member.stop()
         rename(spare.data_dir)
         os.rename(member.data_dir, spare.data_dir)
         until("the standby exits", lambda: spare.proc.poll() is not None)
         if spare.proc.returncode != 1 or "now holds a member's data" not in spare.log():
-            raise Failure(f"status {spare.proc.returncode}, log: {spare.log()[-600:]}")
+            raise Failure(f"status {spare.proc.returncode}, log: {spare.log_tail()}")
         return "with a status after which it is restarted"
 
 
@@ -147,8 +146,8 @@ def test_displaced_before_the_daemons_start(target):
         member.stop()
         with open(os.path.join(member.data_dir, "lock"), "rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            member.start()
-            until("it waits", lambda: "waiting" in member.log().rpartition("==== start")[2])
+            member.launch()
+            until("it waits", lambda: "waiting" in member.log(member.start_mark()))
             swap(member.data_dir)
         expect_exit(member, "the swap")
         return "no daemon is left"
@@ -166,6 +165,5 @@ def test_displaced_leader_is_replaced(target):
             client.put("key", "value", timeout=30)
         os.rename(leader.data_dir + ".moved", leader.data_dir)
         leader.start()
-        leader.wait_healthy()
         cluster.check_equal()
         return "it returned with its directory"

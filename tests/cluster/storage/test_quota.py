@@ -1,5 +1,7 @@
 """The quota, early compaction and slow readers: the promises of docs/storage.md."""
 
+import copy
+import math
 import os
 import re
 import socket
@@ -12,27 +14,18 @@ import grpc
 
 from tests.cluster.shared.appliance import Manager
 from tests.cluster.shared.backups import ctl, must
-from tests.lib import Failure, expect, until
+from tests.lib import Failure, expect, hold, until
 from tests.lib.harness import WITHOUT_RETRIES, Cluster, pb, stubs
-from tests.lib.wire import sample
 
 MIB = 1 << 20
 EARLY = "--quota-auto-compaction"
+IN_USE = "etcd_mvcc_db_total_size_in_use_in_bytes"
 NOSPACE, CORRUPT = 1, 2
 ACTIVATE, DEACTIVATE = 1, 2
 
 
 def quota(mib):
     return f"--quota-backend-bytes={mib * MIB}"
-
-
-def metric(member, name):
-    with urllib.request.urlopen((member.own_url or member.client_url) + "/metrics", timeout=30) as r:
-        return sample(r.read().decode(), name)
-
-
-def in_use(member):
-    return metric(member, "etcd_mvcc_db_total_size_in_use_in_bytes")
 
 
 def alarms(c):
@@ -76,19 +69,20 @@ def test_quota_figures_and_notices(target):
         m.wait_healthy()
         with m.client() as c:
             churn(m, 4)
-            expect("a warning at half of the quota", "of its quota" in m.log(), False)
+            m.expect_not_logged("of its quota")
             fill_until_refused(c, bytes(100000))
-            expect("a compaction nobody asked for", metric(m, "etcd_debugging_mvcc_compact_revision") > 0, False)
+            m.expect_metric_at_most("etcd_debugging_mvcc_compact_revision", 0)
         manager.wait("STATUS", "alarm NOSPACE")
-        expect("warnings", m.log().count("over 80% of its quota"), 1)
+        m.wait_log_exactly("over 80% of its quota")
         m.stop()
         manager.start()  # LevelDB now turns its log into compressed tables
         manager.wait("STATUS", "alarm NOSPACE")
         m.wait_healthy()
         with m.client() as c:
             status = c.status()
-            expect("sizes", status.dbSize >= in_use(m) > 7.8 * MIB > 2 * metric(m, "conclave_stored_disk_bytes"), True)
-            expect("the history", 3 * MIB < metric(m, "conclave_stored_history_bytes") < 4 * MIB, True)
+            m.wait_metric(IN_USE, lambda size: status.dbSize >= size > 7.8 * MIB)
+            m.wait_metric("conclave_stored_disk_bytes", lambda size: 2 * size < 7.8 * MIB)
+            m.wait_metric("conclave_stored_history_bytes", lambda size: 3 * MIB < size < 4 * MIB)
             must(2, "of 8 MiB", *ctl(m), "doctor")
             c.kv.Compact(pb.CompactionRequest(revision=status.header.revision, physical=True), timeout=30)
             until("the log reports the end", lambda: "back below 70%" in m.log())
@@ -109,9 +103,9 @@ def test_quota_early_compaction(target):
             leader.start()
             cluster.wait_healthy()
         for m in cluster.members:
-            until("the usage settles", lambda m=m: in_use(m) <= 6 * MIB)
-            expect("most of the history is kept", in_use(m) > 4.5 * MIB, True)
-            expect("an alarm", "raising the NOSPACE" in m.log(), False)
+            settled = m.wait_metric(IN_USE, lambda size: size <= 6 * MIB)
+            expect("most of the history is kept", settled > 4.5 * MIB, True)
+            m.expect_not_logged("raising the NOSPACE")
         cluster.check_equal()
     return "20 times the quota was written, and nothing was refused"
 
@@ -127,8 +121,8 @@ def test_quota_live_data_and_clearing(target):
         with others[0].client() as c:
             count = fill_until_refused(c, bytes(100000))
             set_alarm(c, ACTIVATE, NOSPACE)  # of a member that is gone
-            time.sleep(2)  # longer than a follower waits before it clears an alarm
-            expect("futile attempts", re.findall("compacting|clearing", chosen.log()), [])
+            hold("longer than a follower waits before it clears an alarm", 2)
+            chosen.expect_not_logged(re.compile("compacting|clearing"))
             expect("the alarms stay", len(alarms(c)) >= 2, True)
             c.kv.DeleteRange(pb.DeleteRangeRequest(key=b"live/", range_end=b"live/%05d" % (count // 8)), timeout=30)
         must(0, "", *ctl(chosen), "user", "add", "root:secret")
@@ -148,8 +142,8 @@ def test_quota_does_not_flap(target):
             c.put("a", bytes(800000))
             expect("writes that can never fit", fill_until_refused(c, bytes(1400000)), 0)
             expect("alarms after an oversized write", alarms(c), [])
+            began = time.monotonic()  # The first attempt may precede the response.
             c.put("b", bytes(400000))
-        began = time.monotonic()
         until("three attempts", lambda: large.log().count("clearing the NOSPACE") >= 3)
         expect("the attempts back off", time.monotonic() - began >= 3, True)
     return "neither an oversized write nor a smaller quota makes the alarm flap"
@@ -176,9 +170,8 @@ class Relay:
         try:
             while data := source.recv(65536):
                 if paced and self.passed > 100000:
-                    while not (rate := self.rate):
-                        time.sleep(0.01)
-                    time.sleep(len(data) / rate)
+                    rate = until("the paused reader resumes", lambda: self.rate, math.inf, 0.1)
+                    hold("the reader is slow", len(data) / rate)
                 self.passed += len(data) if paced else 0
                 sink.sendall(data)
             sink.shutdown(socket.SHUT_WR)
@@ -217,10 +210,6 @@ def fill_big(c):
         c.put(f"big/{i:03}", os.urandom(100000), timeout=30)
 
 
-def canceled(member):
-    return metric(member, "conclave_stored_slow_reads_canceled_total")
-
-
 def test_quota_stalled_readers(target):
     with Cluster(target, 1, ["--read-stall-timeout=1s"]).start() as cluster:
         m = cluster.members[0]
@@ -231,15 +220,16 @@ def test_quota_stalled_readers(target):
                 urllib.request.urlopen(request, timeout=30).close()
             listing = Reader(m, "listing", 0)
             readers = [Reader(m, kind, rate) for kind in ("range", "snapshot") for rate in (0, 500000)]
+            direct = copy.copy(m)  # m gets the address of its proxy, which has other metrics.
             cluster.start_proxies()
             readers += [Reader(m, kind, 0) for kind in ("range", "snapshot")]
             compact(c)
-            until("all reads are canceled", lambda: canceled(m) == 7, pause_s=0.2)
+            direct.wait_metric("conclave_stored_slow_reads_canceled_total", 7)
         for reader in readers:
             reader.expect_canceled("too slow" if readers.index(reader) in (2, 3, 5) else "")
         listing.relay.rate = 1 << 30
         expect("the end of the listing", type(listing.future.exception(60)).__name__, "IncompleteRead")
-        expect("open reads", metric(m, "etcd_mvcc_db_open_read_transactions"), 0)
+        direct.wait_metric("etcd_mvcc_db_open_read_transactions", 0)
     return "paused and trickling readers end with Unavailable, also through a proxy"
 
 

@@ -17,7 +17,7 @@ from tests.cluster.shared.damage import conclavectl, damage, digests, exits, fli
 from tests.cluster.shared.membership import HEALING, add_member, ctl, ids, make_spare, wait_spare, wait_voters
 from tests.cluster.shared.snapshots import restore_args, run
 from tests.cluster.shared.workload import finish
-from tests.lib import Failure, options, until
+from tests.lib import Failure, options, start_together, until
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster
 from tests.lib.load import Load
@@ -33,7 +33,7 @@ def path(member, *parts):
 def fill(member, count=30):
     with member.client() as c:
         for i in range(count):
-            c.put(f"key{i}", os.urandom(200))
+            c.put(f"key{i}", os.urandom(200), timeout=30)
 
 
 def break_keyspace(member):
@@ -48,12 +48,12 @@ def break_wal(member, wal_dir=None):
 def restart_with(member, harm):
     member.stop()
     harm(member)
-    member.start()
+    member.launch()
 
 
 def page(member, name):
     try:
-        with urllib.request.urlopen(member.client_url + name, timeout=3) as response:
+        with urllib.request.urlopen(member.client_url + name, timeout=10) as response:
             return response.read().decode()
     except urllib.error.HTTPError as e:
         return e.read().decode()
@@ -65,13 +65,12 @@ def wait_reason(member, text):
     until(lambda: f"/health of {member.name} says '{text}': {page(member, '/health')}",
           lambda: text in page(member, "/health"))
     if json.loads(page(member, "/health?serializable=true"))["health"] != "false":
-        raise Failure(member.log()[-1500:])
+        raise Failure(member.log_tail())
     member.wait_log(text)
 
 
 def wait_repaired(member, count=1):
-    until(lambda: f"repair {count} of {member.name}:\n{member.log()[-1500:]}",
-          lambda: f"repair {count} of this member is complete" in member.log())
+    return member.wait_log(f"repair {count} of this member is complete")
 
 
 def check_hashes(cluster):
@@ -79,7 +78,7 @@ def check_hashes(cluster):
     revision, hashes = cluster.members[0].contents()[1], set()
     for m in cluster.members:
         with m.client() as c:
-            hashes.add(c.maintenance.HashKV(pb.HashKVRequest(revision=revision), timeout=5).hash)
+            hashes.add(c.maintenance.HashKV(pb.HashKVRequest(revision=revision), timeout=30).hash)
     if len(hashes) != 1:
         raise Failure(f"the hashes differ: {hashes}")
 
@@ -112,11 +111,10 @@ def test_repair_under_load(target):
                 restart_with(victim, harm)
                 wait_repaired(victim, count)
                 victim.wait_healthy()
-            metrics = page(victim, "/metrics")
-            for line in ('conclave_repairs_total{cause="keyspace"} 2', 'conclave_repairs_total{cause="wal"} 1',
-                         "conclave_repair_in_progress 0", "conclave_repair_streak 3"):
-                if line + "\n" not in metrics:
-                    raise Failure(f"{line} is not in {re.findall('conclave_repair.*', metrics)}")
+            victim.wait_metric('conclave_repairs_total{cause="keyspace"}', 2)
+            victim.wait_metric('conclave_repairs_total{cause="wal"}', 1)
+            victim.wait_metric("conclave_repair_in_progress", 0)
+            victim.wait_metric("conclave_repair_streak", 3)
             kept = glob.glob(path(victim, "db.c*")) + glob.glob(path(victim, "wal", "c*"))
             if kept != [path(victim, "db.corrupt"), path(victim, "wal", "corrupt")]:
                 raise Failure(f"set aside: {kept}")
@@ -134,11 +132,11 @@ def test_repair_backs_off(target):
         victim = cluster.pick("follower")
         for count in range(1, 10):
             restart_with(victim, break_keyspace)
-            wait_repaired(victim, count)
-            if "backing off" in victim.log():  # A slow machine outlasts the first delays.
+            if "backing off" in wait_repaired(victim, count):  # A slow machine outlasts the first delays.
                 break
-        if count < 4 or f"after {count - 1} repairs in a row" not in victim.log():
-            raise Failure(victim.log()[-1500:])
+        victim.wait_log(f"after {count - 1} repairs in a row")
+        if count < 4:
+            raise Failure(victim.log_tail())
         cluster.stop()
         return f"repair {count} was delayed"
 
@@ -154,7 +152,7 @@ def test_repair_waits_for_a_quorum(target):
         break_wal(second)
         evidence = digests(path(first, "db")), digests(path(second, "wal"))
         for m in first, second:
-            m.start()
+            m.launch()
         wait_reason(first, "the keyspace is corrupt; waiting for a quorum")
         wait_reason(second, "the WAL is corrupt; waiting for a quorum")
         for m in first, second:
@@ -187,9 +185,9 @@ def test_repair_does_not_outvote(target):
             c.put("key", "acknowledged")
         first.stop()
         restart_with(victim, lambda m: shutil.rmtree(path(m, "wal")))
-        behind.start()
+        behind.launch()
         wait_reason(victim, "waiting for a quorum of the other voters")
-        until("an election has failed", lambda: "no leader" in behind.log().split("==== start")[-1])
+        until("an election has failed", lambda: "no leader" in behind.log(behind.start_mark()))
         if behind.healthy():
             raise Failure("a member without the write serves")
         first.start()
@@ -212,9 +210,7 @@ def test_repair_from_a_lagging_member(target):
         cluster.stop()
         for m in victims:
             break_keyspace(m)
-        for m in cluster.members:
-            m.start()
-        cluster.wait_healthy()
+        start_together(cluster.members)
         check_hashes(cluster)
         if len(healthy.contents()[0]) != 30:
             raise Failure("writes are lost")
@@ -230,14 +226,15 @@ def test_repair_from_a_corrupt_member(target):
         put_keys(sender)
         cluster.check_equal()
         cluster.stop()
-        sender.start()
-        until("the sender has opened its keyspace", lambda: "stored is ready" in sender.log().split("==== start")[-1])
+        sender.launch()
+        until("the sender has opened its keyspace", lambda: "stored is ready" in sender.log(sender.start_mark()))
         damage(sender)
         break_keyspace(victim)
-        victim.start()
+        victim.launch()
         wait_reason(sender, "waiting for a member with a healthy keyspace")
-        if "sending the keyspace" not in sender.log() or os.path.exists(path(victim, "db.corrupt")):
-            raise Failure(sender.log()[-1500:])
+        sender.wait_log("sending the keyspace")
+        if os.path.exists(path(victim, "db.corrupt")):
+            raise Failure(sender.log_tail())
         healthy.start()
         cluster.wait_healthy()
         check_hashes(cluster)
@@ -278,14 +275,14 @@ def test_repair_disarms_the_alarm(target):
         wait_repaired(victim)
         until("one alarm is left",
               lambda: ctl(other, "--user=root:secret", "alarm", "list") == f"memberID:{other_id} alarm:CORRUPT")
-        until("it serves", lambda: "member state: serving" in victim.log().split("==== start")[-1])
+        until("it serves", lambda: "member state: serving" in victim.log(victim.start_mark()))
         with victim.client() as c:
             try:
                 raise Failure(f"it serves {c.get('key', serializable=True)} without a user")
             except grpc.RpcError as e:
                 if "user name is empty" not in e.details():
                     raise
-        cluster.stop()
+        cluster.stop(settle=False)
         return "its own alarm was disarmed"
 
 
@@ -307,7 +304,7 @@ def test_repair_interrupted(target):
         victim.wait_healthy()  # If the last kill lost the record of the completion, this start writes it.
         victim.stop()
         os.mkdir(path(victim, "wal", "corrupt.new"))
-        victim.start()
+        victim.launch()
         wait_repaired(victim, 2)
         victim.wait_healthy()
         check_hashes(cluster)
@@ -348,7 +345,7 @@ def test_repair_learner_with_wal_dir(target):
         victim = add_member(cluster, voter, "learner", "--learner")
         wal_dir = os.path.join(victim.dir, "wal")
         victim.own_way = cluster.way() + ["--wal-dir", wal_dir]
-        victim.start()
+        victim.launch()
         until("the learner is published", lambda: ids(voter).get("learner"))
         fill(voter)
         harms = (lambda m: break_wal(m, wal_dir), lambda m: shutil.rmtree(path(m, "db")),
@@ -372,11 +369,10 @@ def test_repair_tls(target):
             harm(victim)
             fill(cluster.wait_leader(others))
             cluster.stop()  # This makes the keyspaces durable, for which the compaction waits.
+            start_together(others)
             for m in others:
-                m.start()
-            for m in others:
-                until(f"{m.name} compacts its log", lambda m=m: "(snapshot index" in m.log().split("==== start")[-1])
-            victim.start()
+                until(f"{m.name} compacts its log", lambda m=m: "(snapshot index" in m.log(m.start_mark()))
+            victim.launch()
             wait_repaired(victim, count)
             cluster.wait_healthy()
             check_hashes(cluster)
@@ -392,15 +388,13 @@ def test_repair_stuck_is_replaced(target):
         others = [m for m in cluster.members if m is not victim]
         spare = make_spare(cluster)
         spare.start()
-        spare.wait_healthy()
         for m in others + [victim]:
             m.stop()
         break_keyspace(victim)
-        victim.start()
+        victim.launch()
         wait_reason(victim, "waiting for a quorum")
         os.makedirs(path(victim, "db.recv", "in", "the way"))
-        for m in others:
-            m.start()
+        start_together(others)
         wait_voters(others + [spare])
         wait_spare(victim)
         cluster.stop()
@@ -421,21 +415,21 @@ def test_repair_refuses_another_history(target):
         for m in restored:
             shutil.rmtree(m.data_dir)
             run([conclavectl(m), "snapshot", "restore"] + restore_args(m, backup))
-            m.start()
-        victim.start()
+            m.launch()
+        victim.launch()
         until("the refusal", lambda: "is in another incarnation" in victim.log())
         victim.stop()
         for m in restored:  # as if a release without incarnations had restored them
             m.stop()
             os.unlink(path(m, "identity"))
-            m.start()
+            m.launch()
         exits(victim, "the other members have another history", "the keyspace has applied")
         fill(restored[0], 100)
         exits(victim, "the other members have another history", "the leader does not have the log")
         if evidence != digests(path(victim, "wal")) or os.path.exists(path(victim, "db", "CORRUPT")):
             raise Failure("the files were changed")
         os.unlink(path(victim, "known-logs"))  # No proof is left, and the keyspace must not be continued.
-        victim.start()
+        victim.launch()
         wait_repaired(victim)
         victim.wait_healthy()
         check_hashes(cluster)
@@ -450,16 +444,21 @@ def test_repair_of_each_new_wal_backs_off(target):
         victim.stop()
         break_wal(victim)
         evidence = digests(path(victim, "wal"))
+
+        def log_with_outcome(count):
+            said = victim.log()
+            return ("backing off" in said or said.count("was replaced with one") == count) and said
+
         for count in range(1, 10):
-            victim.start()
-            until("a new WAL, or a delay", lambda count=count: "backing off" in victim.log() or
-                  victim.log().count("was replaced with one") == count, pause_s=0.001)
-            if "backing off" in victim.log():  # A slow machine outlasts the first delays.
+            victim.launch()
+            said = until("a new WAL, or a delay", lambda count=count: log_with_outcome(count), pause_s=0.001)
+            if "backing off" in said:  # A slow machine outlasts the first delays.
                 break
             victim.destroy()
             break_wal(victim)
+        victim.destroy()
         if "backing off" not in victim.log() or count < 4:
-            raise Failure(victim.log()[-1500:])
+            raise Failure(victim.log_tail())
         if "is complete" not in victim.log() and evidence != digests(path(victim, "wal", "corrupt")):
             raise Failure("the first set-aside copy is gone")
         return f"WAL {count} was delayed"
@@ -475,11 +474,10 @@ def test_repair_without_a_member_list(target):
             m.cluster.stop()
             break_wal(m)
             break_keyspace(m)
-        victim.start()
+        victim.launch()
         wait_reason(victim, "waiting for a quorum")
         exits(alone, "If there are any, start them", "Only if there are none, restore")
-        for m in cluster.members[1:]:
-            m.start()
+        start_together(cluster.members[1:])
         wait_repaired(victim)
         cluster.wait_healthy()
         check_hashes(cluster)
@@ -518,7 +516,7 @@ def test_repair_with_two_voters(target):
                 c.put("large", bytes(1 << 20), timeout=30)
         until("the segment is dropped", lambda: "no repair is needed" in victim.log() and not os.path.exists(oldest))
         if victim.pid("raftd") != raftd:
-            raise Failure(victim.log()[-1500:])
+            raise Failure(victim.log_tail())
         restart_with(victim, lambda m: None)
         victim.wait_healthy()
         check_hashes(cluster)
@@ -535,7 +533,6 @@ def test_repair_sole_voter(target):
 
         def comes_back():
             m.start()
-            m.wait_healthy()
             if m.contents()[0] != contents:
                 raise Failure("writes are lost")
             m.stop()

@@ -22,7 +22,7 @@ from tests.lib.wire.protobuf import msg
 def there_and_back(target, with_auth):
     user = ROOT if with_auth else None
     etcd = Target("etcd")
-    with Cluster(etcd, 1) as first, Cluster(target, 3) as second, Cluster(etcd, 1) as third:
+    with Cluster(etcd, 1, ["--bcrypt-cost=4"]) as first, Cluster(target, 3) as second, Cluster(etcd, 1) as third:
         first.start()
         revisions = fill(first.members[0])
         if with_auth:
@@ -57,7 +57,7 @@ def there_and_back(target, with_auth):
         if with_auth:
             rights_hold(third.members[0])
         for c in (first, second, third):
-            c.stop()
+            c.stop(settle=not with_auth)
         return f"{status['totalKey']} records, {status['totalSize']} bytes"
 
 
@@ -262,7 +262,6 @@ def test_snapshot_restored_cluster_grows(target):
         two.members.append(late)
         late.state = "existing"
         late.start()
-        late.wait_healthy()
         ctl(late, "put", "through", "the new member")
         two.check_equal()
         one.stop()
@@ -277,8 +276,9 @@ def test_snapshot_while_daemons_die(target):
     """A save either fails or gives a whole file; the next one works again."""
     with Cluster(target, 1).start() as cluster:
         member = cluster.members[0]
-        for i in range(60):
-            ctl(member, "put", f"big{i}", f"{i} " + "v" * 120000)
+        with member.client() as c:
+            for i in range(60):
+                c.put(f"big{i}", f"{i} " + "v" * 120000, timeout=30)
         path = os.path.join(cluster.dir, "snap")
         command = ["etcdctl", "--endpoints", member.address, "snapshot", "save", path]
         env = dict(os.environ, ETCDCTL_API="3")

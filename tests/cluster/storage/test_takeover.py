@@ -15,7 +15,7 @@ import grpc
 from tests.cluster.shared.snapshots import (ROOT, answer, ctl, everything, fill, hash_kv, must_equal, protect, restore,
                                             rights_hold, save, started)
 from tests.cluster.shared.v2 import Keys, Unknown, fill as fill_v2, everything as tree
-from tests.lib import Failure, Skip, options, until
+from tests.lib import Failure, Skip, hold, options, until
 from tests.lib.harness import Cluster, Member, Target
 
 
@@ -48,8 +48,7 @@ def become(cluster: Cluster, target: Target, user: str | None = None) -> None:
     for m in cluster.members:
         if digests(os.path.join(kept(m.data_dir), "member")) != before[m]:
             raise Failure(f"{m.name}: etcd's files were changed")
-        if "took over etcd's data" not in m.log():
-            raise Failure(f"{m.name} does not say what it did")
+        m.wait_log("took over etcd's data")
 
 
 def members(member: Member, user: str | None) -> dict:
@@ -81,7 +80,7 @@ def test_takeover_stopped_etcd(target):
         rights_hold(m)
         ctl(m, "put", "k1", "value 1 new", user=ROOT)
         m.stop()
-        m.start()  # and there is nothing left to take over
+        started(cluster, ROOT)  # and there is nothing left to take over
         until("it has the new value", lambda: "new" in ctl(m, "get", "k1", user=ROOT))
         kept(m.data_dir)
         cluster.stop()
@@ -106,7 +105,7 @@ class Writer:
                     self.revision = c.put(f"{self.prefix}{self.last + 1}", "v").header.revision
                     self.last += 1
                 except grpc.RpcError:
-                    pass  # the leader may have been another one, and the put is made again
+                    hold("the leader may have been another one, and the put is made again", 0.01)
 
     def check(self, member: Member) -> None:
         with member.client() as c:
@@ -149,8 +148,7 @@ def killed(target: Target, count: int) -> str:
             found = hash_kv(m, revision, None)
             if found != (want := want or found):
                 raise Failure(f"{m.name}: HashKV at {revision} is {found}, not {want}")
-            if any("orrupt" in line for line in m.log().splitlines() if not line.startswith("{")):
-                raise Failure(f"{m.name} speaks of corruption")
+            m.expect_not_logged(re.compile(r"^(?!\{).*orrupt", re.MULTILINE))  # etcd logs JSON.
         for w in writers:
             w.check(cluster.members[0])
         ctl(cluster.members[-1], "put", "after", "1")
@@ -205,9 +203,9 @@ def write_by_api_2(member: Member, name: str) -> None:
             pass
 
 
-def comparisons(cluster: Cluster) -> list[str]:
-    """How many members differ from the others, each time that all were asked."""
-    return [n for m in cluster.members for n in re.findall(r"compared what 3 of 3 .*: (\d+) differ", m.log())]
+def comparisons(marks: dict[Member, int]) -> int:
+    """How often all members were compared since these marks of their logs."""
+    return sum(len(re.findall(r"compared what 3 of 3 .*: \d+ differ", m.log(mark))) for m, mark in marks.items())
 
 
 @options(not_on_etcd="it only opens its own")
@@ -241,10 +239,10 @@ def test_takeover_keys_of_api_2(target):
             raise Failure(f"who waits for an event that only etcd knew: {status} {text}")
         cluster.members[1].kill("supervisor")  # it reads again what it executed
         cluster.members[1].wait_healthy()
-        done = len(comparisons(cluster))
-        until("what they hold is compared twice more", lambda: len(comparisons(cluster)) > done + 1)
-        if set(comparisons(cluster)) != {"0"}:
-            raise Failure(f"how many members differ, one comparison after the other: {comparisons(cluster)}")
+        marks = {m: m.log_mark() for m in cluster.members}
+        until("what they hold is compared twice more", lambda: comparisons(marks) >= 2)
+        for m in cluster.members:
+            m.expect_not_logged(re.compile(r"compared what 3 of 3 .*: [1-9]\d* differ"))
         cluster.stop()
     return f"index {before}, then {index}"
 
@@ -264,8 +262,7 @@ def test_takeover_unchanged_v2_keys_survive_restarts(target):
             cluster.stop()
             started(cluster, None)
             must_equal("etcd and Conclave", {"/old": want}, {"/old": Keys(member).ask("GET", "/old")[2]})
-            if "not of this store" in member.log():
-                raise Failure("a checkpoint was ignored")
+            member.expect_not_logged("not of this store")  # which says that a checkpoint was ignored
         cluster.stop()
     return "3 restarts"
 
@@ -274,7 +271,7 @@ QUICK = ["--heartbeat-interval", "30", "--election-timeout", "300"]
 
 
 def exits_with(member: Member, text: str) -> None:
-    member.start()
+    member.launch()
     status, member.proc = member.proc.wait(30), None
     if status != 1 or text not in member.log().splitlines()[-1]:
         raise Failure(f"status {status}, and not '{text}': {member.log().splitlines()[-1]}")
@@ -326,7 +323,6 @@ def test_takeover_new_member(target):
         second.state = "existing"
         cluster.flags = [*QUICK, "--backend-batch-interval", "1h"]
         second.start()
-        second.wait_healthy()
         ctl(second, "put", "k", "after")
         there = members(first, None)["members"]
         die(second)
@@ -365,7 +361,7 @@ def test_takeover_received_snapshot(target):
         ctl(first, "member", "add", "n2", "--learner", "--peer-urls", second.peer_url)
         cluster.members.append(second)
         second.state, cluster.flags = "existing", QUICK
-        second.start()
+        second.launch()
         until("the learner has the key", lambda: second.status() and second.status().header.revision == 9)
         second.stop()
         for i in range(8, 16):
@@ -376,8 +372,8 @@ def test_takeover_received_snapshot(target):
         ctl(second, "defrag", "--data-dir", second.data_dir)  # makes an empty database
         shutil.copy(max(pathlib.Path(first.data_dir, "member/snap").glob("*.snap")), snap)
         cluster.target = target
-        first.start()
-        second.start()
+        first.launch()
+        second.launch()
         first.wait_healthy()
         until("the learner catches up", lambda: second.status() and second.status().header.revision == 17)
         cluster.check_equal()
@@ -403,8 +399,7 @@ def test_takeover_stray_files(target):
             (member / name).touch()
         cluster.start()
         must_equal("key", {"k": "k\nkept\n"}, {"k": ctl(m, "get", "k")})
-        if m.log().count(f"ignoring {member}/snap/db") != 2:
-            raise Failure("the stray file is not named at each start")
+        m.wait_log_exactly(f"ignoring {member}/snap/db", 2)
         cluster.stop()
 
         shutil.rmtree(member / "wal")

@@ -3,8 +3,7 @@
 import re
 
 from tests.cluster.shared.damage import hanging_syncs, segments
-from tests.cluster.shared.watch_load import metric
-from tests.lib import Failure, options, until
+from tests.lib import Failure, options, throughout, until
 from tests.lib.harness import Cluster
 
 
@@ -20,7 +19,7 @@ def test_wal_bounded_in_bytes(target):
                 client.put(f"key{i % 4}", bytes([i % 256]) * (1 << 20), timeout=30)
         until(lambda: f"at most four segments: {segments(member)}", lambda: len(segments(member)) <= 4)
         if member.pid("raftd") != raftd:
-            raise Failure(f"raftd has exited: {member.log()[-600:]}")
+            raise Failure(f"raftd has exited: {member.log_tail()}")
         before = member.contents()
         member.kill_and_recover("supervisor")
         if member.contents() != before:
@@ -39,9 +38,9 @@ def test_wal_kept_for_a_slow_follower(target):
             if len(segments(leader)) <= 5:
                 raise Failure(f"the leader has dropped entries that the follower needs: {segments(leader)}")
         until("the limit holds again", lambda: len(segments(leader)) <= 4, timeout_s=120)
+        cluster.settle()
         cluster.check_equal()
-        if "sending the keyspace" in leader.log():
-            raise Failure("the follower needed a snapshot")
+        leader.expect_not_logged("sending the keyspace")
         return "no snapshot after a lag of 300 MB"
 
 
@@ -52,11 +51,11 @@ def test_wal_scrub(target):
         with member.client() as client:
             for i in range(10):
                 client.put(f"key{i}", b"x" * (1 << 20), timeout=30)
-        passes = metric(member, "conclave_raftd_scrub_passes_total")
-        until("a whole pass", lambda: metric(member, "conclave_raftd_scrub_passes_total") >= passes + 2)
-        if (metric(member, "conclave_raftd_scrub_bytes_total") < 10 << 20 or
-                metric(member, "conclave_raftd_scrub_last_completed_timestamp_seconds") == 0):
-            raise Failure("the metrics do not show the pass")
+        passes = member.metric_mark("conclave_raftd_scrub_passes_total")
+        member.wait_metric("conclave_raftd_scrub_passes_total", lambda count: count >= passes + 2)
+        # Waiting would let later passes make up for one that skips bytes.
+        throughout("the metrics show the pass", lambda: member.metric("conclave_raftd_scrub_bytes_total") >= 10 << 20 and
+                   member.metric("conclave_raftd_scrub_last_completed_timestamp_seconds"), 0.1)
         oldest = segments(member)[0]
         with open(oldest, "r+b") as f:
             f.seek(3 << 20)
