@@ -28,7 +28,7 @@ from tests.lib.observation import Log
 from tests.lib.ports import free_port
 from tests.lib.processes import processes
 
-PATIENCE_S = 60
+PATIENCE_S = 180  # A node that returns runs a crash recovery and pg_rewind first.
 
 
 def say(what, value=None):
