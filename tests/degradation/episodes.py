@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.degradation.daemons import failing
 from tests.degradation.entries import PORT, refuses
 from tests.degradation.scenario import DAEMON_STATES
-from tests.lib import Failure, until
+from tests.lib import Failure, hold, until
 
 BALLAST_KEYS, BALLAST_VALUE_BYTES = 160, 100_000
 TRANSFER_MBIT = 20  # The ballast then takes over six seconds, and so does the state.
@@ -59,7 +59,7 @@ class Steady:
 
     def start_victim(self):
         self.cluster.links.limit(TRANSFER_MBIT, self.victim)
-        self.victim.start()
+        self.victim.launch()
 
 
 class Joining(Steady):
@@ -137,7 +137,6 @@ class RemovalDuringRepair(Repair):
         for _ in range(0 if self.cluster.target.is_etcd else self.REPAIRS_BEFORE_BACKOFF):
             self.break_victim()
             self.victim.start()
-            self.victim.wait_healthy()
         self.break_victim()
 
     def play(self, deadline):
@@ -188,14 +187,13 @@ class DownDuringChange(Steady):
         self.stop_victim()
         self.leader = self.cluster.add_member()
         self.leader.start()
-        self.leader.wait_healthy()
         self.cluster.move_leader(self.leader)
 
     def play(self, deadline):
-        self.victim.start()
+        self.victim.launch()
         for _ in range(12):
             self.victim.freeze()
-            time.sleep(0.2)
+            hold("the busy host does not run it", 0.2)
             self.victim.thaw()
 
 
@@ -203,7 +201,7 @@ class Partition(Steady):
     def play(self, deadline):
         members = self.cluster.members
         self.cluster.links.cut(members, members)
-        time.sleep(self.scenario.ttl_s + 2)
+        hold("the outage outlasts the TTL", self.scenario.ttl_s + 2)
         self.cluster.links.delay(self.scenario.round_trip_s, members, members)
 
 
@@ -213,9 +211,9 @@ class PowerFailure(Steady):
             member.freeze()
         for member in self.cluster.members:
             member.crash()
-        time.sleep(self.scenario.ttl_s + 2)
+        hold("the outage outlasts the TTL", self.scenario.ttl_s + 2)
         for member in self.cluster.members:
-            member.start()
+            member.launch()
 
 
 EPISODES = {"steady": Steady, "joining": Joining, "learner": Learner, "behind-log": BehindLog,

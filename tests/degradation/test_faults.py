@@ -40,5 +40,4 @@ def test_links():
         cluster.links.cut(follower)
         until("the follower loses its leader", lambda: follower.metric("etcd_server_has_leader") == 0)
         cluster.heal()
-        cluster.wait_healthy()
         cluster.check_equal()

@@ -5,7 +5,7 @@ import pathlib
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib import Cluster, Failure, error_of, expect, options, pb, throughout, until
+from tests.lib import Cluster, Failure, error_of, expect, options, pb, start_together, throughout, until
 from tests.lib.wire.protobuf import msg
 
 SECRET = '{"key": "c2VjcmV0", "serializable": true}'
@@ -36,19 +36,16 @@ def test_new_member_knows_of_auth():
         fill(first, 2000)
         cluster.enable_auth()
         member = cluster.add_member()
-        member.start()
+        member.launch()
         expect("an anonymous read", first_response(member, SECRET).get("message"), "etcdserver: user name is empty")
 
 
 def test_late_initial_member_has_all_keys():
     with Cluster(3) as cluster:
         *early, late = cluster.members
-        for member in early:
-            member.start()
-        for member in early:
-            member.wait_healthy()
+        start_together(early)
         fill(early[0], 2000)
-        late.start()
+        late.launch()
         expect("the keys of the first response", first_response(late, COUNT).get("count"), "2000")
 
 
@@ -63,7 +60,7 @@ def test_returning_member_knows_of_auth():
         cluster.members.remove(member)
         cluster.enable_auth()
         cluster.members.append(member)
-        member.start()
+        member.launch()
         expect("an anonymous read", first_response(member, SECRET).get("message"), "etcdserver: user name is empty")
 
 
@@ -77,13 +74,13 @@ def test_crash_without_quorum_serves_nothing_older():
         for each in [member, *(m for m in cluster.members if m is not member)]:
             each.crash()
         shutil.rmtree(f"{member.data_dir}/member/db")
-        member.start()
+        member.launch()
         status, text = until("a response", lambda: (r := member.http("/v3/kv/range", SECRET, 30))[0] and r)
         if status == 200 and "kvs" not in json.loads(text):
             raise Failure(f"the member has served the key, and now says: {text}")
         for other in cluster.members:
             if other is not member:
-                other.start()
+                other.launch()
         expect("the keys with a quorum", first_response(member, SECRET).get("count"), "1")
 
 
@@ -99,7 +96,7 @@ def test_member_in_doubt_refuses_a_snapshot():
             expect("a put without a quorum fails", error_of(client.put, "other", "value", timeout=0.5) is not None)
         leader.crash()
         leader.flags.append("--election-timeout=1000")
-        leader.start()
+        leader.launch()
         leader.wait_state("in-doubt")
         with leader.client() as client:
             expect("the members", len(client.call("Cluster/MemberList", b"", pb.MemberListResponse).members), 3)
@@ -113,7 +110,7 @@ def test_member_in_doubt_refuses_a_snapshot():
         expect("/v2/members", leader.http("/v2/members")[0], 200)
         expect("a guarded route waits", leader.http("/conclave/activity", timeout_s=1)[0] in (0, 503))
         for follower in followers:
-            follower.start()
+            follower.launch()
         expect("the keys with a quorum", first_response(leader, SECRET).get("count"), "1")
 
 
@@ -128,7 +125,7 @@ def start_with_jwts(cluster):
 
 def start_and_keep_behind(cluster, member):
     cluster.links.cut(member)
-    member.start()
+    member.launch()
     member.wait_state("catching-up")
     member.disk.hang()
     cluster.links.heal()
@@ -152,7 +149,7 @@ def test_member_that_catches_up_takes_only_keep_alives(access):
             expect("a read fails", error_of(client.get, "secret", serializable=True, timeout=1) is not None)
             for path, body in (("/v3/kv/range", SECRET), ("/v3/maintenance/snapshot", "{}"), ("/v2/members", None)):
                 expect(f"{path} waits", member.http(path, body, 1)[0], 0)
-            expect("the state", member.state_name(), "catching-up")
+            throughout("its state stays", lambda: member.state_name() == "catching-up", 0.1)
             cluster.heal()
             member.wait_state("serving")
 
@@ -193,7 +190,7 @@ def test_restart_without_quorum_serves(how):
             follower.crash()
         until("the leader has no quorum", lambda: "no leader for" in leader.log())
         getattr(leader, how)()
-        leader.start()
+        leader.launch()
         expect("the keys", first_response(leader, SECRET).get("count"), "1")
 
 

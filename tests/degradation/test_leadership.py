@@ -37,7 +37,7 @@ def test_tie_breaker_leads_if_it_has_the_only_complete_log():
         wait_leads(cluster, behind)
         with behind.client(wait_for_ready=True) as client:
             expect("the value", client.get("key")[0].value, b"value")
-        expect("the tie-breaker has led", "has a higher leader-priority" in small.log())
+        small.wait_log("has a higher leader-priority")
 
 
 @options(network=True, cases=("stop", "removal"))
@@ -48,7 +48,7 @@ def test_preferred_leader_that_leaves_does_not_lead_again(how):
         wait_leads(cluster, first)
         cluster.remove_member(cluster.add_member(learner=True))  # Now it is steady, and all are connected for long enough.
         cluster.links.delay(0.3, distant)
-        seen = len(second.log())
+        seen = second.log_mark()
         if how == "removal":
             with first.client() as client:
                 client.call("Cluster/MemberRemove", msg((1, first.id)))
@@ -61,7 +61,7 @@ def test_preferred_leader_that_leaves_does_not_lead_again(how):
             throughout(f"{second} does not hand back", lambda: "handing leadership" not in second.log()[seen:], 1)
             first.resume(paused)
             first.stop()
-        expect(f"{second} has not handed back", "handing leadership" not in second.log()[seen:])
+        second.expect_not_logged("handing leadership", seen)
         cluster.heal()
 
 
@@ -69,12 +69,12 @@ def test_member_that_lags_with_a_hung_stored_refuses_to_lead():
     with Cluster(3) as cluster:
         cluster.start()
         leader, member = cluster.wait_leader(), cluster.followers()[0]
-        paused, seen = member.pause(["stored"]), len(member.log())
+        paused, seen = member.pause(["stored"]), member.log_mark()
         with leader.client() as client:
             client.put("key", "value")
             member.wait_state("lagging", "hung")
             expect("the move fails", error_of(client.call, "Maintenance/MoveLeader", msg((1, member.id)), timeout=3) is not None)
-        expect("it has not led", "this one" not in member.log()[seen:])
+        member.expect_not_logged("this one", seen)
         member.resume(paused)
 
 
@@ -107,7 +107,7 @@ def test_leader_stays_if_all_disks_are_slow():
         with cluster.followers()[0].client() as client:
             for _ in range(5):
                 client.put("key", "value", timeout=30)
-        expect("resignations", "giving up leadership" not in leader.log())
+        leader.expect_not_logged("giving up leadership")
         cluster.heal()
 
 
@@ -120,7 +120,6 @@ def test_preferred_member_that_misses_a_voter_stays_follower():
         cluster.links.cut(preferred, [third])
         preferred.flags = ["--leader-priority=2"]
         preferred.start()
-        preferred.wait_healthy()
         throughout(f"{leader} has no reason to give way", lambda: "has a higher leader-priority" not in leader.log(), 6)
         cluster.heal()
         wait_leads(cluster, preferred)

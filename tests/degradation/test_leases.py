@@ -2,12 +2,11 @@
 
 import concurrent.futures
 import contextlib
-import itertools
 import json
 import threading
 import time
 
-from tests.lib import Cluster, RpcError, error_of, expect, options, pb, throughout, until
+from tests.lib import Cluster, RpcError, error_of, expect, hold, options, pb, throughout, until
 from tests.lib.wire.protobuf import msg
 
 OUTAGE_S = 8
@@ -45,7 +44,7 @@ def wait_recorded(client, lease):
 def partition(cluster):
     cluster.links.cut(cluster.members, cluster.members)
     yield
-    cluster.heal()
+    cluster.end_faults()
 
 
 @contextlib.contextmanager
@@ -68,7 +67,7 @@ def hung_disks(cluster):
     for member in cluster.members:
         member.disk.hang()
     yield
-    cluster.heal()
+    cluster.end_faults()
 
 
 OUTAGES = {outage.__name__: outage for outage in (partition, all_down, stalled, hung_disks)}
@@ -86,7 +85,7 @@ def test_outage(name):
             until("the v2 deadline is recorded", lambda: ttl_of(client, abandoned) < 3)
             began, before = time.monotonic(), ttl_of(client, long)
             with OUTAGES[name](cluster):
-                time.sleep(OUTAGE_S)
+                hold("the outage lasts", OUTAGE_S)
             counted, elapsed = before - ttl_of(client, long), time.monotonic() - began
             # Hung disks show only at the next clock entry, and TTLs are rounded.
             expect(f"{counted} of {elapsed:.1f} s have counted", counted <= elapsed - OUTAGE_S + 2.5)
@@ -197,10 +196,10 @@ def test_reminders_do_not_pile_up():
             with hung_disks(cluster):
                 for _ in range(sent):
                     stream.send(pb.LeaseKeepAliveRequest(ID=lease))
-                    time.sleep(0.4)
+                    hold("a reminder becomes due", 0.4)
             expect("the keep-alives", {next(stream).TTL for _ in range(sent)}, {600})
-        reminders = member.metric(renewed) - sent
-        expect(f"{reminders} reminders were kept", 0 <= reminders <= 3)
+        reminders = member.wait_metric(renewed, lambda count: count >= sent) - sent
+        expect(f"{reminders} reminders were kept", reminders <= 3)
 
 
 @options(cases=["leader", "follower"])
@@ -229,18 +228,28 @@ def test_keep_alive_does_not_wait_for_another_clients(role):
 
 
 def test_pipelined_keep_alives_while_auth_changes():
-    """Each change makes gatewayd check the token again, while responses and further keep-alives arrive."""
+    """Each change makes gatewayd check the token again, while responses and further keep-alives arrive.
+    The changes bound the work, because a busy machine serves fewer keep-alives between two of them."""
     with Cluster(3, ["--bcrypt-cost=4"]) as cluster:
         cluster.start()
         cluster.enable_auth()
         with cluster.followers()[0].client() as client, cluster.client() as admin:
-            request, roles = pb.LeaseKeepAliveRequest(ID=client.grant(600)), itertools.count()
-            with (client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, 60) as stream,
-                  repeating(lambda: admin.call("Auth/RoleAdd", msg((1, f"role{next(roles)}"))), 0.01)):
-                for sent in range(10000):
+            request, roles = pb.LeaseKeepAliveRequest(ID=client.grant(600)), []
+
+            def add_role():
+                roles.append(admin.call("Auth/RoleAdd", msg((1, f"role{len(roles)}"))))
+
+            def renew():
+                stream.send(request)
+                return expect("the TTL", next(stream).TTL, 600)
+
+            with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse) as stream:
+                for _ in range(50):
                     stream.send(request)
-                    if sent >= 50:
-                        expect("the TTL", next(stream).TTL, 600)
+                with repeating(add_role, 0.01):
+                    for goal in range(10, 401, 10):
+                        until(f"keep-alives are served until change {goal}", lambda goal=goal: renew() and len(roles) >= goal, pause_s=0)
+                expect("the last TTLs", {next(stream).TTL for _ in range(50)}, {600})
 
 
 def test_queued_keep_alive_outlasts_a_change_of_roles():

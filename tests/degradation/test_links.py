@@ -16,18 +16,18 @@ MB = 1_000_000
 SNAPSHOT_FLAGS = ["--snapshot-count", "20", "--snapshot-catchup-entries", "5"]
 
 
-def total(member, name):
-    """The sum of a metric over its labels."""
-    lines = member.http("/metrics")[1].splitlines()
-    values = [float(line.split()[-1]) for line in lines if line.startswith((name + " ", name + "{"))]
-    expect(f"{member} has the metric {name}", values)
-    return sum(values)
-
-
 def troubles(cluster):
     names = ("etcd_server_leader_changes_seen_total", "etcd_network_disconnected_peers_total",
              "etcd_network_peer_sent_failures_total")
-    return {(member.name, name): total(member, name) for member in cluster.members for name in names}
+    for member in cluster.members:  # A sum would be 0 for a metric that does not exist.
+        until(f"{member} has {names}", lambda member=member: all(f"\n{name}" in member.http("/metrics")[1] for name in names))
+    return {(member, name): member.metric_mark(name + "*") for member in cluster.members for name in names}
+
+
+def expect_no_more(before):
+    """The counters only grow."""
+    for (member, name), count in before.items():
+        member.wait_metric(name + "*", count)
 
 
 @contextlib.contextmanager
@@ -66,7 +66,7 @@ def test_bulk_writes(where):
         with bulk_puts(writer, 40) as results:
             throughout("the leader's reads and all keep-alives are served",
                        lambda: leader.get("key") and all(client.keep_alive(lease) for client in clients), 9)
-            expect("elections, closed connections and dropped frames", troubles(cluster), before)
+            expect_no_more(before)
             cluster.links.heal()
         expect("some puts succeeded", None in results)
         cluster.check_equal()
@@ -108,13 +108,13 @@ def test_snapshot_outlives_lost_acknowledgements():
         leader, follower = cluster.wait_leader(), cluster.followers()[0]
         fall_behind(cluster, follower, 12)
         cluster.links.limit(20, follower)
-        follower.start()
+        follower.launch()
         until("the transfer begins", lambda: "receiving the keyspace" in follower.log())
-        losses = follower.log().count("lost the connection")
+        seen = follower.log_mark()
         with cannot_call(follower, leader):
-            until("the connection is closed", lambda: follower.log().count("lost the connection") > losses)
+            follower.wait_log("lost the connection", seen)
         until("the snapshot arrives", lambda: "has the keyspace at index" in leader.log(), timeout_s=90)
-        expect("the transfers that began", follower.log().count("receiving the keyspace"), 1)
+        follower.wait_log_exactly("receiving the keyspace")
         cluster.check_equal()
 
 
@@ -126,11 +126,9 @@ def test_returning_member_follows_a_leader_that_it_does_not_know():
         away.stop()
         added = cluster.add_member()
         added.start()
-        added.wait_healthy()
         cluster.move_leader(added)
         away.disk.slow(0.3)
         away.start()
-        away.wait_healthy()
         expect("the leader", cluster.wait_leader(), added)
 
 
@@ -145,7 +143,7 @@ def test_distant_members():
             with member.client() as client:
                 client.put(member.name, "value", timeout=30)
         cluster.check_equal()
-        expect("elections, closed connections and dropped frames", troubles(cluster), before)
+        expect_no_more(before)
 
 
 def test_returning_member_follows_a_leader_that_has_moved():
@@ -160,10 +158,8 @@ def test_returning_member_follows_a_leader_that_has_moved():
             client.call("Cluster/MemberUpdate", msg((1, moved.id), (2, moved.peer_url)))
         moved.stop()
         moved.start()
-        moved.wait_healthy()
         cluster.move_leader(moved)
         away.start()
-        away.wait_healthy()
         expect("the leader", cluster.wait_leader(), moved)
 
 
@@ -177,10 +173,10 @@ def test_hang_counts_as_one_round_trip():
         until("a round trip", lambda: count("3.2768"))
         paused = hung.pause(["raftd"])
         throughout("several pings wait for longer than the last bucket", lambda: leader.state_name() != "failed", 10)
-        quick = count("3.2768")
+        quick = until("the round trips so far", lambda: count("3.2768"))
         hung.resume(paused)
         until("a later ping returns", lambda: count("3.2768") > quick + 2)
-        expect("the long round trips", count("+Inf") - count("3.2768") <= 1)
+        throughout("at most one round trip is long", lambda: count("+Inf") - count("3.2768") <= 1, 0.1)
 
 
 ADOPTED = "takes part over connections that it makes itself"
@@ -206,7 +202,7 @@ def test_port_blocked_at_a_restart():
         block_peer_port(cluster, blocked)
         blocked.start()
         until("a write through it", lambda: writes(blocked))
-        expect("the snapshots that it got", blocked.metric("conclave_raftd_snapshots_received_total"), 1)
+        blocked.wait_metric("conclave_raftd_snapshots_received_total", 1)
         cluster.move_leader(blocked)
         until("a write while it leads", lambda: writes(leader))
         cluster.check_equal()
@@ -231,7 +227,7 @@ def test_copy_on_another_host_takes_no_part():
         cluster.others.append(copy)
         shutil.copytree(original.data_dir, copy.data_dir)
         copy.own_way = [*cluster.way(), "--listen-peer-urls", f"http://{copy.host.ip}:{original.peer_port}"]
-        copy.start()
+        copy.launch()
         copy.wait_log("connected to member")
         throughout("the copy is not used", lambda: ADOPTED not in leader.log() and not writes(copy), 3)
 

@@ -58,8 +58,8 @@ def test_leaves(fault):
             renewal.send(pb.LeaseKeepAliveRequest(ID=lease))
             expect("the TTL", next(renewal).TTL, 600)
 
-        cluster.heal()
         sick.thaw()
+        cluster.heal()
         until("the proxy uses it again", lambda: leader.put("load") and used(proxy) == urls(cluster.members))
         return f"after {took:.1f} s"
 
@@ -124,7 +124,7 @@ def test_avoids_a_member_under_repair():
         sick.stop()
         sick.lose_wal()
         cluster.links.cut(sick, leader)
-        sick.start()
+        sick.launch()
         until("the repair waits", lambda: "waiting for a quorum of the other voters" in sick.log())
         throughout("puts succeed", lambda: error_of(client.put, "key") is None and sick.client_url not in used(proxy), 3)
         cluster.heal()

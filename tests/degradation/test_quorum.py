@@ -16,7 +16,6 @@ def test_updated_members_vote_until_their_restart(origin):
         if origin == "joined":
             joined = cluster.add_member()
             joined.start()
-            joined.wait_healthy()
         followers = cluster.followers()
         with cluster.wait_leader().client() as client:
             for member in followers:
@@ -27,7 +26,6 @@ def test_updated_members_vote_until_their_restart(origin):
         for member in followers:
             member.stop()
             member.start()
-            member.wait_healthy()
         cluster.heal()
 
 
@@ -86,7 +84,7 @@ def test_leader_stays_while_the_others_do_not_reach_each_other():
     with Cluster(3) as cluster:
         cluster.start()
         leader, (first, second) = cluster.wait_leader(), cluster.followers()
-        seen = {member: len(member.log()) for member in cluster.members}
+        seen = {member: member.log_mark() for member in cluster.members}
         cluster.links.cut(first, second)
         until("both have noticed", lambda: all("cannot reach member" in m.log()[seen[m]:] for m in (first, second)))
         with leader.client() as client:

@@ -42,11 +42,11 @@ def test_reads_are_served_after_go_has_come_back() -> None:
         statuses = [read_after_put(key) for key in ("key", "key", "other", "other")]
         expect("the reads once it is back from another member", statuses, [200] * 4)
 
-        cluster.heal()
+        cluster.end_faults()
         cluster.links.cut(first)
         with contextlib.closing(Name(cluster, members)) as name:
             expect("the error of a put once the others have a quorum", name.put("key", 90)[1], "")
-        cluster.heal()
+        cluster.end_faults()
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
@@ -64,4 +64,4 @@ def test_reads_are_served_after_a_v2_client_has_come_back() -> None:
         expect("the status of the first write", write(), 307)
         until("a write fails instead", lambda: write() >= 500)
         expect("a refusal after that failure", refuses(member.host.ip, PORT), False)
-        cluster.heal()
+        cluster.end_faults()

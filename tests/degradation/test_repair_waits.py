@@ -2,7 +2,7 @@
 
 import pathlib
 
-from tests.lib import Cluster, expect, options, until
+from tests.lib import Cluster, options, until
 
 REPAIRS = 'conclave_repairs_total{cause="keyspace"}'
 NO_REPAIRS = "etcd does not repair itself"
@@ -16,7 +16,7 @@ def test_metrics_without_a_wal():
         member.stop()
         member.lose_wal()
         cluster.wait_leader().stop()
-        member.start()
+        member.launch()
         until("it has asked the others for a while", lambda: "the repair needs a quorum" in member.log())
         until("raftd reports its metrics", lambda: member.metric(REPAIRS) is not None)
 
@@ -38,5 +38,4 @@ def test_hung_disk_does_not_block_the_loop():
         until("the repair is counted", lambda: member.metric(REPAIRS) == 1, 60)
         member.stop()
         member.start()
-        member.wait_healthy()
-        expect("repairs after a restart", member.metric(REPAIRS), 1)
+        member.wait_metric(REPAIRS, 1)

@@ -13,7 +13,7 @@ from tests.cluster.security.test_audit_durability import PUT, REASON, full_log
 from tests.cluster.shared.gateway import Gateway
 from tests.degradation.entries import ENTRIES, PORT, Balancer, Entry, Name, OnePortCluster, refuses
 from tests.degradation.test_proxy import FAULTS
-from tests.lib import Cluster, error_of, expect, links, options, pb, throughout, until, wire
+from tests.lib import Cluster, error_of, expect, links, options, pb, start_together, throughout, until, wire
 from tests.lib.client import ROOT
 from tests.lib.cluster import SHARED_NAME, Member
 from tests.parity.commands import must
@@ -67,8 +67,8 @@ def test_proxy_leaves(case: str) -> None:
         victim, members = with_victim_at(cluster.start(), place)
         with contextlib.closing(ENTRIES[kind](cluster, members)) as entry, served_afterwards(entry.add_proxy()):
             FAULTS[fault](cluster, victim)
-        cluster.heal()
         victim.thaw()
+        cluster.end_faults()
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
@@ -85,7 +85,7 @@ def test_proxy_leaves_behind_as_many_balancers_as_members() -> None:
         with served_afterwards(proxy):
             FAULTS["cut-off"](cluster, victim)
             proxy.wait_log("also leads to member")
-        cluster.heal()
+        cluster.end_faults()
 
 
 @contextlib.contextmanager
@@ -116,7 +116,7 @@ def test_go_client_passes_broken_members(case: str) -> None:
         with members[-1].client() as client:
             until("a quorum serves", lambda: error_of(client.put, "key") is None)
         expect("the error of a put", name.put("key", 60)[1], "")
-        cluster.heal()
+        cluster.end_faults()
         if "cut-off" not in faults:
             stack.enter_context(failing_audit_log(members[-1]))
             error = name.put("key", 60)[1]
@@ -175,7 +175,7 @@ def test_proxy_passes_a_learner_and_a_member_that_stops(kind: str) -> None:
     with OnePortCluster(3, FLAGS) as cluster:
         victim, voters = with_victim_at(cluster.start(), 0)
         learner = cluster.add_member(learner=True)
-        learner.start()
+        learner.launch()
         learner.wait_state("learner")
         with contextlib.closing(ENTRIES[kind](cluster, [learner, *voters])) as entry, served_afterwards(entry.add_proxy()):
             victim.stop()
@@ -191,7 +191,7 @@ def test_chain_of_proxies_follows_a_name_that_moves() -> None:
             with served_afterwards(outer):
                 cluster.links.cut(victim, members)
                 pathlib.Path(cluster.dir, "hosts").write_text(f"{members[1].host.ip} {SHARED_NAME}\n")
-        cluster.heal()
+        cluster.end_faults()
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
@@ -207,8 +207,7 @@ def test_proxy_opens_few_connections_during_an_outage() -> None:
             until("it looks for another member", lambda: balancer.connections_total() > before)
             throughout("it opens six connections, and then less than one in 2 s",
                        lambda: balancer.connections_total() - before <= 6 + (time.monotonic() - start) / 2, 9)
-        for member in members[1:]:
-            member.start()
+        start_together(members[1:])
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
@@ -223,7 +222,7 @@ def test_gateway_and_tool_pass_the_first_address() -> None:
                 expect("the error through the gateway", Entry(cluster, gateway.address, []).put("key")[1], "")
             subprocess.run(f"ip neighbor replace {victim.host.ip} lladdr {links.NOWHERE} dev lan nud permanent".split(), check=True)
             expect("the error of the tool", name.put("key", program=program)[1], "")
-        cluster.heal()
+        cluster.end_faults()
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
@@ -260,4 +259,4 @@ def test_first_failure_closes_an_http_connection() -> None:
         until("all have written", write_and_probe, pause_s=0.03)
         expect("the statuses", {writer.getresponse().status for writer in writers}, {307})
         expect("the port has refused, and was open afterwards", True in was_open[was_open.index(False):])
-        cluster.heal()
+        cluster.end_faults()

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from tests.lib import Cluster, expect, options, pb, until
+from tests.lib import Cluster, options, pb, until
 
 MIB = 1 << 20
 QUOTA = 16 * MIB
@@ -27,7 +27,7 @@ def test_hung_follower_does_not_fill_the_leaders_disk():
             follower.disk.hang()
             for _ in range(900):
                 client.call("KV/Txn", write, timeout=60)
-            expect("the leader's disk was full", "No space left" in leader.log(), False)
+            leader.expect_not_logged("No space left")
             follower.disk.heal()
             revision = client.put("key", "value").header.revision
             until("the follower has caught up", lambda: (s := follower.status()) and s.header.revision >= revision, 120)

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.lib import Cluster, expect, pb, until
+from tests.lib import Cluster, pb, until
 
 
 def test_standby_with_a_hung_stored_is_not_promoted():
@@ -29,7 +29,7 @@ def test_standby_with_a_hung_stored_is_not_promoted():
             until("the learner is stalled", lambda: "member state: stalled" in standby.log().rpartition("state: learner")[2])
             cluster.move_leader(healer)
             until("the leader warns, or promotes it", lambda: re.search("has waited for|step 3 of 3", healer.log()), 60)
-            expect("the lost member is removed", "step 2 of 3" in healer.log())
-            expect("the standby is still a learner", "step 3 of 3" not in healer.log())
+            healer.wait_log("step 2 of 3")
+            healer.expect_not_logged("step 3 of 3")
             standby.resume(paused)
             until("the standby is promoted", lambda: "step 3 of 3" in healer.log())

@@ -16,7 +16,7 @@ def make_repair_wait(cluster):
     member.stop()
     member.lose_wal()
     cluster.links.cut(member)
-    member.start()
+    member.launch()
     member.wait_state("repairing-wal")
     return member
 
@@ -43,7 +43,7 @@ def test_clients_avoid_a_member_under_repair():
             done = subprocess.run(["etcdctl", "--endpoints", ",".join(m.address for m in cluster.members), "put", "k", "v"],
                                   capture_output=True, text=True, timeout=60, check=False, env={"ETCDCTL_API": "3", "PATH": "/usr/bin"})
             expect(f"etcdctl put {i}: {done.stderr}", done.returncode, 0)
-        expect("the state", member.state_name(), "repairing-wal")
+        throughout("its state stays", lambda: member.state_name() == "repairing-wal", 0.1)
 
 
 @options(network=True)
@@ -77,7 +77,7 @@ def test_call_to_the_only_endpoint_waits():
             put = threading.Thread(target=lambda: errors.append(error_of(client.put, "key", "value", timeout=60)))
             put.start()
             throughout("the put waits", lambda: not errors, 3)
-            cluster.heal()
+            cluster.end_faults()
             put.join()
         expect("the error of the put", errors, [None])
 
@@ -196,7 +196,7 @@ def test_removal_does_not_rely_on_a_disk_that_has_just_hung(load):
             for writer in writers:
                 writer.result()
             client.put("key", "value")
-        cluster.heal()
+        cluster.end_faults()
 
 
 def test_removal_does_not_rely_on_the_leaders_own_hung_disk():
@@ -209,7 +209,7 @@ def test_removal_does_not_rely_on_the_leaders_own_hung_disk():
         with other.client() as client:
             expect("the removal fails", error_of(client.call, "Cluster/MemberRemove", msg((1, subject.id))) is not None)
             until("a put succeeds", lambda: error_of(client.put, "key", "value") is None)
-        cluster.heal()
+        cluster.end_faults()
 
 
 @options(network=True, cases=("removal", "removal-of-a-sick-one", "promotion"))
@@ -222,7 +222,7 @@ def test_change_does_not_rely_on_a_member_that_was_just_cut_off(change):
             cluster.remove_member(learner)  # Now all have been connected for long enough.
             lost, subject = cluster.followers()
         else:
-            learner.start()
+            learner.launch()
             learner.wait_state("learner")
             lost = subject = learner
         paused = subject.pause(["stored"]) if change == "removal-of-a-sick-one" else []
@@ -236,14 +236,14 @@ def test_change_does_not_rely_on_a_member_that_was_just_cut_off(change):
             expect("the change fails", error_of(client.call, method, msg((1, subject.id))) is not None)
             client.put("key", "value")
         subject.resume(paused)
-        cluster.heal()
+        cluster.end_faults()
 
 
 @options(network=True)
 def test_distant_learner_of_a_short_log_is_promoted_at_once():
     with Cluster(1) as cluster:
         leader, learner = cluster.start().wait_leader(), cluster.add_member(learner=True)
-        learner.start()
+        learner.launch()
         learner.wait_state("learner")
         until("it has the whole log", lambda: learner.status().raftIndex == leader.status().raftIndex)
         cluster.links.delay(0.3, learner)
@@ -261,12 +261,12 @@ def test_writes_pass_a_membership_change_that_waits():
         with leader.client() as client, ThreadPoolExecutor(1) as pool:
             client.put("key", "value")
             removal = pool.submit(error_of, client.call, "Cluster/MemberRemove", msg((1, healthy.id)))
-            until("the change waits", lambda: "\netcd_server_proposals_pending 1\n" in leader.http("/metrics")[1])
+            leader.wait_metric("etcd_server_proposals_pending", 1)
             for _ in range(3):
                 client.put("key", "value")
             expect("the change still waits", not removal.done())
             expect("the removal fails", removal.result() is not None)
-        cluster.heal()
+        cluster.end_faults()
 
 
 @options(network=True, cases=("cut", "raftd", "stored"))
@@ -288,7 +288,7 @@ def test_keep_alive_stream_leaves_a_member(trouble):
                     expect("the end of the stream", error_of(next, stream), "etcdserver: request timed out")
                 finally:
                     member.resume(paused)
-        cluster.heal()
+        cluster.end_faults()
 
 
 def test_keep_alive_does_not_wait_for_its_token_at_a_hung_stored():

@@ -16,7 +16,7 @@ from tests.degradation.entries import ENTRIES, PORT, Balancer, Entry, Name, OneP
 from tests.degradation.scenario import DAEMON_STATES, Scenario
 from tests.degradation.test_joining import start_and_keep_behind
 from tests.degradation.test_search import SEEDS
-from tests.lib import Cluster, Failure, error_of, expect, options, pb, throughout, until, wire
+from tests.lib import Cluster, Failure, error_of, expect, hold, options, pb, throughout, until, wire
 from tests.lib.client import Stream
 from tests.lib.cluster import SHARED_NAME, Member
 
@@ -113,7 +113,7 @@ def test_firewall_that_rejects(how: str) -> None:
             subprocess.run([*host.host.command, "sysctl", "-q", "net.ipv4.icmp_ratelimit=0"], check=True)
         if how == "icmp":
             member.stop()
-            member.start()
+            member.launch()
         member.wait_state("cut-off")
         throughout("it stays cut off", lambda: member.state_name() == "cut-off", 2)
         with contextlib.closing(Name(cluster, [member, *others])) as name:
@@ -205,7 +205,7 @@ def test_keep_alives_leave_a_hung_stored() -> None:
                 expect(f"{who} renews {when}: {line}", "keepalived" in line)
         expect_renewals("at first")
         started = 'grpc_server_started_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}'
-        expect("the streams at the member", member.metric(started) >= len(tools))
+        member.wait_metric(started, lambda count: count >= len(tools))
         stack.callback(member.resume, member.pause(["stored"]))
         expect_renewals("elsewhere")
         member.wait_state("lagging", "hung")
@@ -308,7 +308,7 @@ def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
                 throughout("the puts wait", lambda: not any(put.done() for put in (*puts, *tool_puts)), 17)
                 expect("a keep-alive", client.keep_alive(lease), 600)
             finally:
-                cluster.heal()
+                cluster.end_faults()
             expect("the errors", [*(put.result() for put in puts), *(put.result()[1] for put in tool_puts)], [None, None, None, None, "", ""])
 
 
@@ -322,7 +322,6 @@ def catching_up() -> Iterator[Member]:
         start_and_keep_behind(cluster, member)
         yield member
         cluster.heal()
-        member.wait_healthy()
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
@@ -336,7 +335,7 @@ def test_calls_give_up_in_a_queue_at_the_only_endpoint() -> None:
         with member.client() as client, ThreadPoolExecutor(1) as pool:
             put = pool.submit(error_of, client.put, "key", timeout=60)
             throughout("a put waits", lambda: not put.done(), 3)
-            member.cluster.heal()
+            member.cluster.end_faults()
             expect("its error", put.result(), None)
             expect("the key of the abandoned call", client.get("later")[0], None)
 
@@ -348,7 +347,7 @@ def test_read_without_a_deadline_waits_at_the_only_endpoint() -> None:
         try:
             throughout("the read waits", lambda: not read.done(), 4)
         finally:
-            member.cluster.heal()
+            member.cluster.end_faults()
         expect("its error", read.result(), None)
 
 
@@ -428,13 +427,14 @@ def test_watch_outlasts(what: str) -> None:
             else:
                 for each in cluster.members:
                     each.freeze()
-                throughout("all are paused for longer than a daemon may hang", lambda: all(each.is_paused for each in cluster.members), 8)
+                hold("all are paused for longer than a daemon may hang", 8)
                 cluster.heal()
             cluster.wait_healthy()
             client.put("key", "value")
             expect("the event", next(watch).events[0].kv.value, b"value")
         for each in cluster.members:
-            expect(f"{each} has failed or was cut off", "state: failed" in each.log() or "state: cut-off" in each.log(), False)
+            each.expect_not_logged("state: failed")
+            each.expect_not_logged("state: cut-off")
 
 
 @options(network=True, cases=("down", "silent"), not_on_etcd=ONLY_OURS)
@@ -458,4 +458,4 @@ def test_last_member_serves_what_it_has(others: str) -> None:
                 expect("the snapshot has the value", b"value" in b"".join(part.blob for part in stream))
             with client.watch("key", start_revision=revision, timeout=30) as watch:
                 expect("the history", next(watch).created and next(watch).events[0].kv.value, b"value")
-        cluster.heal()
+        cluster.end_faults()

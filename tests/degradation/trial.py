@@ -8,7 +8,7 @@ from tests.degradation.entries import ENTRIES, OnePortCluster
 from tests.degradation.episodes import EPISODES
 from tests.degradation.scenario import Scenario
 from tests.degradation.workload import PREFIX, Probe, Service, Visitors, Workload
-from tests.lib import Failure, RpcError, Target, error_of, links, pb, until, wire
+from tests.lib import Failure, RpcError, Target, error_of, hold, links, pb, until, wire
 
 RECOVERY_S = 60
 STEERED_S = 7
@@ -110,7 +110,7 @@ class Trial:
             self.episode.play(result.start + duration_s)
             if self.scenario.is_steered and not self.is_etcd:
                 self.await_steering()
-            time.sleep(max(0, result.start + duration_s - time.monotonic()))
+            hold("the conditions last", max(0, result.start + duration_s - time.monotonic()))
         finally:
             self.episode.faults.close()
             if bulk:
@@ -124,7 +124,7 @@ class Trial:
         others = self.load.client(*(m for m in self.cluster.members if m is not self.episode.victim))
         self.eventually("the others have a leader", lambda: others.put("led", timeout=5))
         first = len(self.load.requests)
-        time.sleep(STEERED_S)
+        hold("clients make requests", STEERED_S)
         self.result.steered = [r for r in self.load.requests[first:] if r.route != "proxy" and r.kind in ("put", "read")]
         until("those requests end", lambda: all(r.end < float("inf") for r in self.result.steered), 2 * RECOVERY_S)
 
@@ -134,9 +134,9 @@ class Trial:
 
     def recover(self):
         cluster = self.cluster
-        cluster.heal()
+        cluster.end_faults()
         if self.episode.victim.proc is None:
-            self.episode.victim.start()
+            self.episode.victim.launch()
         self.eventually("a put succeeds", lambda: self.admin.put("recovered", timeout=5))
         self.load.quiet.set()
         # A removal may have succeeded without a response.

@@ -19,7 +19,7 @@ def _restored(path):
     with Cluster(1) as cluster:
         (member,) = cluster.members
         restore(cluster, path)
-        member.start()
+        member.launch()
         with contextlib.closing(Connection(f"unix:{member.dir}/admin.sock")) as connection:
             until("the restored member serves", lambda: api.is_a(connection.call("Range", api.RangeRequest(key=b"a")), "RangeResponse"))
             yield connection

@@ -261,7 +261,7 @@ def auth_status(x):
     x.etcd_session = x.search.root()
     return x.search.release > (3, 4) or predict(x, api.AuthStatusResponse(
         header=_header(x), enabled=x.model.has_auth,
-        authRevision=int(x.search.etcd.members[0].metric("etcd_debugging_auth_revision"))))
+        authRevision=int(x.search.etcd.members[0].metric_mark("etcd_debugging_auth_revision"))))
 
 
 @row(BEFORE, "HashKV")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.differential import api
 from tests.differential.bursts import at_once, watch_all
-from tests.lib import processes, until
+from tests.lib import processes, start_together, until
 
 CATCH_UP_ENTRIES = 20  # A member that has missed more may get a snapshot.
 
@@ -26,8 +26,7 @@ def _await_service(search):
     for member in filter(None, [*conclave.members, conclave.proxy]):
         member.wait_healthy()
     if conclave.proxy:
-        until("the proxy uses the members that run", lambda: f"conclave_proxyd_endpoints_available {len(conclave.members)}\n" in
-              conclave.proxy.http("/proxy/metrics")[1])
+        conclave.proxy.wait_metric("conclave_proxyd_endpoints_available", len(conclave.members))
     search.forget_sessions()
 
 
@@ -56,8 +55,7 @@ def _halt(search, members):
 def halt_and_start(search):
     members = search.conclave.members
     _halt(search, members)
-    for member in members:
-        member.start()
+    start_together(members)
     _await_service(search)
 
 

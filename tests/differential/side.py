@@ -75,7 +75,7 @@ class Side:
         """Stops the members in order, so that an instrumented one writes its counts."""
         self.disconnect()
         if self.cluster:
-            self.cluster.stop()
+            self.cluster.stop(settle=False)  # The search may have changed the password that a status needs.
         self._resources.close()
         self.cluster = self.proxy = None
 

@@ -43,7 +43,6 @@ def _restart_etcd(search, flags):
     shutil.copy(f"{member.data_dir}/member/snap/db", f"{member.dir}/earlier.db")
     member.flags = flags
     member.start()
-    member.wait_healthy()
     search.forget_sessions()
 
 
@@ -55,7 +54,7 @@ def _v2_is_closed(member):
 
 def _migrate(member, version, counts):
     """Without etcd's version, a log whose effect depends on it must be refused."""
-    member.start()
+    member.launch()
     until("the member serves or exits", lambda: not member.is_running or member.healthy(), 60)
     if member.is_running:
         member.stop()

@@ -100,13 +100,13 @@ def lock_through_a_flooded_proxy():
         member, proxy = cluster.members[0], cluster.add_proxy()
         client = stack.enter_context(proxy.client())
         flooder, light = (stack.enter_context(wire.Http2(proxy.endpoint())) for _ in range(2))
-        lease, received = client.grant(600), 'grpc_server_msg_received_total{grpc_method="Txn"'
+        lease, received = client.grant(600), 'grpc_server_msg_received_total{grpc_method="Txn"*'
         member.disk.hang()
         began = time.monotonic()
         calls = [contend(flooder, PATHS[0], f"k/{number}", lease) for number in range(FLOOD)]
-        until("the member has the flood", lambda: member.metric_sum(received) >= FLOOD, pause_s=0.005)
+        until("the member has the flood", lambda: member.metric(received) >= FLOOD, pause_s=0.005)
         call = contend(light, PATHS[0], "k/light", lease)
-        until("the member has the light lock", lambda: member.metric_sum(received) > FLOOD, pause_s=0.005)
+        until("the member has the light lock", lambda: member.metric(received) > FLOOD, pause_s=0.005)
         member.disk.heal()
         if time.monotonic() - began > 2:
             return None

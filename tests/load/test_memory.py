@@ -117,6 +117,5 @@ def test_writes_pass_a_large_deletion():
         request = pb.DeleteRangeRequest(**large.ALL, prev_kv=True)
         previous = client.call("KV/DeleteRange", request, pb.DeleteRangeResponse).prev_kvs
         expect("prev_kv", [record.key for record in previous] == [*map(key, range(KEYS)), key(3 * KEYS - 1)])
-        member.kill("stored")
-        until("stored is back", member.healthy)
+        member.kill_and_recover("stored")
         expect("after a crash", client.range(large.PREFIX, prefix=True).count, 0)

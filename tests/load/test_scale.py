@@ -36,7 +36,6 @@ def test_a_large_store_keeps_its_values():
     def restart(end):
         end()
         member.start()
-        member.wait_healthy()
 
     with Cluster(1, ["--value-cache-bytes=1000000"]).start() as cluster:
         member = cluster.members[0]

@@ -19,8 +19,7 @@ COMPARING_TXN = wire.msg((1, wire.msg((3, "a"), (64, "b"))), (2, wire.msg((2, wi
 
 def waiting(way_in, kind="write"):
     path = "/metrics" if way_in in way_in.cluster.members else "/proxy/metrics"
-    name = f'conclave_requests_waiting{{kind="{kind}"}} '
-    return next(int(line[len(name):]) for line in way_in.http(path)[1].splitlines() if line.startswith(name))
+    return way_in.metric(f'conclave_requests_waiting{{kind="{kind}"}}', path)
 
 
 def put(connection, key, headers=()):
@@ -53,7 +52,7 @@ def check_turns(member, way_in):
         websocket.send(body["websocket"])
         posts = [stack.enter_context(endpoint.send(request)) for request in (
             wire.http_request("POST", "/v3/kv/put", body["json"]), wire.http_request("PUT", "/v2/keys/a", b"value=" + VALUE))]
-        expect("the backlog waits", waiting(way_in) > FLOOD // 2)
+        until("the backlog waits", lambda: waiting(way_in) > FLOOD // 2)
         member.disk.heal()
         expect("the errors", {flooder.finish(each).code for each in flood} | {light.finish(call).code}, {0})
         expect("the late call", (flooder.finish(late).code, expired[0]), (DEADLINE_EXCEEDED, 504))
@@ -93,7 +92,7 @@ def check_expensive_writes_wait(member):
             member.disk.hang()
             calls = [flooder.start(path, message, end=True) for _ in range(FLOOD)]
             flooder.ping()
-            expect(f"most {what} wait", waiting(member, kind) > FLOOD - admitted_max)
+            until(f"most {what} wait", lambda kind=kind, most=FLOOD - admitted_max: waiting(member, kind) > most)
             for each in reversed(calls):
                 flooder.cancel(each)
             flooder.ping()
@@ -124,7 +123,7 @@ def test_a_stall_admits_no_more_txns_that_compare_a_range():
             put(flooder, "put")
         until("puts wait", lambda: waiting(member) > 0)
         until("the stall has let all puts through", lambda: waiting(member) == 0)
-        expect("the txns still wait", waiting(member, "comparing-write") > 40)
+        throughout("the txns still wait", lambda: waiting(member, "comparing-write") > 40, 0.1)
         member.disk.heal()
         expect("the errors of those", {flooder.finish(each).code for each in calls[-40:]}, {0})
 
@@ -172,13 +171,12 @@ def test_a_large_put_passes_txns_that_scan():
         member.disk.hang()
         calls = [flooder.start(wire.TXN, SCANNING_TXN, end=True) for _ in range(FLOOD)]
         flooder.ping()
-        delayed = member.metric_sum("conclave_requests_delayed_total")
-        expect("the txns wait", delayed > FLOOD // 2)
+        delayed = member.wait_metric("conclave_requests_delayed_total*", lambda count: count > FLOOD // 2)
         call = put(light, "large")
         light.ping()
         member.disk.heal()
         expect("the errors", {flooder.finish(each).code for each in calls} | {light.finish(call).code}, {0})
-        expect("requests that waited", member.metric_sum("conclave_requests_delayed_total"), delayed)
+        member.wait_metric("conclave_requests_delayed_total*", delayed)
 
 
 def write_through_a_busy_proxy():
@@ -197,8 +195,8 @@ def write_through_a_busy_proxy():
         flood = [flooder.start(wire.PUT, wire.msg((1, f"k/{number}"), (2, VALUE[:4000])), end=True) for number in range(500)]
         flooder.ping()
         call = light.start(wire.PUT, wire.msg((1, "k/light")), end=True)
-        received = 'grpc_server_msg_received_total{grpc_method="Put"'
-        until("the member has the light put", lambda: member.metric_sum(received) > 1 + FLOOD // 2 + len(flood) - waiting(proxy), pause_s=0.005)
+        received = 'grpc_server_msg_received_total{grpc_method="Put"*'
+        until("the member has the light put", lambda: member.metric(received) > 1 + FLOOD // 2 + len(flood) - waiting(proxy), pause_s=0.005)
         member.disk.heal()
         if time.monotonic() - began > 1.5:
             return None
@@ -244,7 +242,7 @@ def test_only_the_longest_queue_is_refused():
             expect("the refusals", refusals(count - room), [refusal] * (count - room))
             other = start(light, "k/light")
             expect("the refusals with the light client", refusals(count - room + 1), [refusal] * (count - room + 1))
-            expect("the requests that wait", waiting(member, "comparing-write"), room)
+            throughout(f"{room} requests wait", lambda: waiting(member, "comparing-write") == room, 0.1)
             for each in flood:
                 flooder.cancel(each)
             flooder.ping()
@@ -272,19 +270,19 @@ def test_what_needs_no_quorum_does_not_wait_for_one():
         for kind in ("get", "scan"):
             until(f"a v2 {kind} that is no wait takes turns", lambda name=f'{delayed}{{kind="{kind}"}}': member.metric(name))
 
-        received = 'grpc_server_msg_received_total{grpc_method="Range"'
-        before = member.metric_sum(received)
+        received = 'grpc_server_msg_received_total{grpc_method="Range"*'
+        before = member.metric_mark(received)
         for body in (get, scan):
             flood(10, "POST", "/v3/kv/range", body)
-        until("all have arrived", lambda: member.metric_sum(received) == before + 20)
-        before = member.metric_sum(delayed)
+        until("all have arrived", lambda: member.metric(received) == before + 20)
+        before = member.metric_mark(delayed + "*")
         for body in (get, scan):
             local = {**body, "serializable": True}
             expect("a serializable read", wire.http_call(endpoint, "POST", "/v3/kv/range", local)[0], 200)
             expect("such a txn", wire.http_call(endpoint, "POST", "/v3/kv/txn", {"success": [{"request_range": local}]})[0], 200)
             expect("hasleader", wire.http_call(endpoint, "POST", "/v3/kv/range", body, {"grpc-metadata-hasleader": "true"})[0], 503)
         expect("a v2 read", wire.http_call(endpoint, "GET", "/v2/keys/", VALUE)[0], 200)
-        expect("requests that waited", member.metric_sum(delayed), before)
+        member.wait_metric(delayed + "*", before)
 
 
 def test_a_stop_sends_the_queue_elsewhere():
@@ -292,10 +290,10 @@ def test_a_stop_sends_the_queue_elsewhere():
         member, proxy = cluster.members[0], cluster.add_proxy()
         flooder = stack.enter_context(wire.Http2(proxy.endpoint()))
         member.disk.hang()
-        flood = [put(flooder, f"k/{number}") for number in range(FLOOD)]
+        flood = [put(flooder, f"k/{number}") for number in range(FLOOD // 3)]
         post = wire.http_request("POST", "/v3/kv/put", {"key": wire.b64("json"), "value": wire.b64(VALUE)})
         posts = [stack.enter_context(proxy.endpoint().send(post)) for _ in range(80)]
-        until("all have arrived", lambda: proxy.unread_bytes() == 0)
+        until("all have arrived", lambda: proxy.unread_bytes() == 0, pause_s=0)  # A stall of a few seconds empties the queue.
         proxy.terminate()
         expect("the last put", flooder.finish(flood[-1]).reset, wire.REFUSED_STREAM)
         expect("JSON", wire.http_response(until("a response", lambda: select.select(posts, [], [], 1)[0])[0]).status, 503)

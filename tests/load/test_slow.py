@@ -8,9 +8,11 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib import Cluster, Failure, error_of, expect, pb, until, wire
+from tests.lib import Cluster, error_of, expect, hold, pb, until, wire
 
-HOLD_S = 0.3  # for which a fault holds a request
+HOLD_S = 0.9  # for which a fault holds a request; far longer than its other stages take on a busy machine
+BLAMED_MS = 210  # the least of that which the member must see, because the request may arrive late
+QUEUED_S = 0.3  # short, because a stall of a few seconds empties the queue
 FLAGS = ["--warning-unary-request-duration=100ms", "--enable-v2"]
 WRITE = ["prepare", "queued", "handover", "wal", "replication", "apply", "respond"]
 READ = ["prepare", "queued", "handover", "read_index", "execute", "respond"]
@@ -18,9 +20,9 @@ LINE = re.compile(r"request took too long: (.*) of \S+ took (\d+) ms, expected a
                   r"\(\d+ bytes; (\d+) others since the last such line\): (.*)")
 
 
-def lines(member):
+def lines(text):
     found = []
-    for what, total, others, rest in LINE.findall(member.log()):
+    for what, total, others, rest in LINE.findall(text):
         fields = dict(word.split("=", 1) for word in rest.split(" "))
         stages = {name: int(value[:-2]) for name, value in fields.items() if re.fullmatch(r"\d+ms", value)}
         expect(f"the sum of {rest}", sum(stages.values()), int(total))
@@ -29,19 +31,15 @@ def lines(member):
 
 
 def explained(member, stage, attempt, stuck=False):
-    """Returns the line of attempt(), which must blame the stage. A busy machine can add time elsewhere, so it
-    has a few tries."""
-    for _ in range(4):
-        count = len(lines(member))
-        attempt()
-        with contextlib.suppress(Failure):
-            until("a line", lambda count=count: len(lines(member)) > count, 3)
-        new = lines(member)[count:]
-        for line in new:
-            if (line["stages"].get(stage, 0) >= max(sum(line["stages"].values()) * 0.7, HOLD_S * 700)
-                    and line.get("stuck") == (stage if stuck else None)):
-                return line
-    return expect(f"a line of {member} that blames {stage}, among {new}", None)
+    """Returns the line of attempt(), which must blame the stage."""
+    def blames(line):
+        return (line["stages"].get(stage, 0) >= max(sum(line["stages"].values()) * 0.7, BLAMED_MS)
+                and line.get("stuck") == (stage if stuck else None))
+
+    since = member.log_mark()
+    attempt()
+    return until(lambda: f"a line of {member} blames {stage}, among {lines(member.log(since))}",
+                 lambda: next(filter(blames, lines(member.log(since))), None))
 
 
 def held(begin, end, request):
@@ -50,7 +48,7 @@ def held(begin, end, request):
         with ThreadPoolExecutor(1) as pool:
             begin()
             done = pool.submit(request)
-            time.sleep(HOLD_S)
+            hold("the request is slow", HOLD_S)
             end()
             done.result()
     return attempt
@@ -123,7 +121,8 @@ def test_one_member():
 
                 def give_up():
                     call = put_large("k")
-                    time.sleep(HOLD_S)
+                    flooder.ping()
+                    hold("the request waits for its turn", QUEUED_S)
                     flooder.cancel(call)
                 member.disk.hang()
                 flood = [put_large("flood") for _ in range(100)]
@@ -132,25 +131,30 @@ def test_one_member():
                 member.disk.heal()
                 flooder.finish(flood[-1])
             expect("a request that never had its turn", (line["user"], line["key"]), ('"root"', '"k"'))
-            expect("secrets in the log", re.findall(f"hidden|secret|{re.escape(client.token)}", member.log()), [])
+            member.expect_not_logged(re.compile(f"hidden|secret|{re.escape(client.token)}"))
 
 
 def test_a_v2_request_that_never_had_its_turn():
-    with Cluster(1, FLAGS, disks=True).start() as cluster, contextlib.ExitStack() as stack:
+    with Cluster(1, [*FLAGS, "--bcrypt-cost=4"], disks=True).start() as cluster, contextlib.ExitStack() as stack:
         member = cluster.members[0]
         endpoint, login = member.endpoint(), {"Authorization": "Basic " + wire.b64("root:secret")}
         for path, body in (("auth/users/root", {"user": "root", "password": "secret"}), ("auth/enable", b""), ("keys/a", b"")):
             expect(path, wire.http_call(endpoint, "PUT", "/v2/" + path, body, login)[0] // 100, 2)
         put = wire.http_request("PUT", "/v2/keys/a", b"value=" + b"v" * 100_000, login)
 
+        def enqueue(count):
+            socks = [stack.enter_context(endpoint.send(put)) for _ in range(count)]
+            until("the requests are read", lambda: member.unread_bytes() == 0, pause_s=0)
+            return socks
+
         def give_up():
-            sock = endpoint.send(put)
-            time.sleep(HOLD_S)
+            sock, = enqueue(1)  # Alone, it is read quickly.
+            enqueue(30)  # The newest may get the next turns too.
+            hold("the request waits for its turn", QUEUED_S)
             wire.reset(sock)
         member.disk.hang()
-        for _ in range(100):
-            stack.enter_context(endpoint.send(put))
-        until("writes wait", lambda: member.metric('conclave_requests_waiting{kind="v2-user"}'))
+        enqueue(60)
+        member.wait_metric('conclave_requests_waiting{kind="v2-user"}', bool)
         expect("the user", explained(member, "queued", give_up, stuck=True).get("user"), '"root"')
         member.disk.heal()
 
@@ -181,29 +185,30 @@ def test_flooder_hides_nobody():
     """The requests end together, and the light client's is the last."""
     body = b'{"key":"YQ=="}'
     request = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
-    flags = [*FLAGS, "--election-timeout=5000", "--bcrypt-cost=14"]
+    flags = [*FLAGS, "--election-timeout=5000", "--bcrypt-cost=16"]
     with Cluster(1, flags, disks=True).start() as cluster, contextlib.ExitStack() as stack:
         member = cluster.members[0]
         host, _, port = member.address.rpartition(":")
         member.disk.hang()
         sources = ["127.0.0.2"] * 100 + ["127.0.0.3"]
         connections = [stack.enter_context(socket.create_connection((host, int(port)), 20, (s, 0))) for s in sources]
-        for connection in connections:
-            connection.sendall(request)
-            until("the request is read", lambda: member.unread_bytes() == 0, pause_s=0.001)
-        time.sleep(HOLD_S)
+        for group in connections[:-1], connections[-1:]:
+            for connection in group:
+                connection.sendall(request)
+            until("the requests are read", lambda: member.unread_bytes() == 0)
+        hold("the request is slow", HOLD_S)
         began = time.monotonic()
         member.disk.heal()
         for connection in connections:
             expect("the status", connection.recv(12), b"HTTP/1.1 200")
         seconds = 1 + int(time.monotonic() - began)
-        until("the light client has a line", lambda: any(line["client"] == "127.0.0.3" for line in lines(member)))
-        flooder = [line for line in lines(member) if line["client"] == "127.0.0.2"]
+        logged = lines(member.wait_log("client=127.0.0.3"))
+        flooder = [line for line in logged if line["client"] == "127.0.0.2"]
         expect(f"{len(flooder)} lines of the flooder in {seconds} s", 1 <= len(flooder) <= 3 * seconds)
-        expect("the others are counted", any(line["others"] for line in lines(member)))
+        expect("the others are counted", any(line["others"] for line in logged))
 
         def add_user():
             with member.client() as client:
                 error_of(client.call, "Auth/UserAdd", pb.AuthUserAddRequest(name="u", password="hidden"), timeout=HOLD_S)
         explained(member, "execute", add_user, stuck=True)  # It waits for the hash.
-        expect("the password is logged", "hidden" in member.log(), False)
+        member.expect_not_logged("hidden")

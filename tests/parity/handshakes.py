@@ -58,7 +58,7 @@ def server_trusting(target, cases, flags=()):
         alt_names(HERE, "DNS:node.example.test")(case.leaf)
         own = Files(cluster.dir, case, cases)
         member.flags = own.flags()
-        member.start()
+        member.launch()
         until("the member serves", lambda: admits(member.client_port, own) and admits(member.peer_port, own), 90, pause_s=0.1)
         yield member
 

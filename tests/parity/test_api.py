@@ -171,9 +171,9 @@ def test_metrics_count_events():
         member = cluster.members[0]
 
         def expect_rise(name, action):
-            before = member.metric(name) or 0
+            before = member.metric_mark(name + "*")  # A sample with labels may not exist yet.
             action()
-            until(lambda: f"{name} is {before + 1}, not {member.metric(name)}", lambda: member.metric(name) == before + 1)
+            member.wait_metric(name, before + 1)
 
         def send_garbage(method):
             with client.stream(method, timeout=20) as stream:

@@ -276,7 +276,7 @@ def test_cluster_with_odd_certificates(version):
         proxy = cluster._new_member("p")
         proxy.client_url, proxy.own_way = proxy.client_url.replace("http:", "https:"), ["--proxy=on", *cluster.way()]
         for member in (*cluster.members, proxy):
-            member.start()
+            member.launch()
         for program in (conclavectl(), f"{Target('etcd').program}ctl")[:2 if version == "TLS1.2" else 1]:
             for member in (cluster.members[0], proxy):
                 command = [program, f"--endpoints={member.client_url}", f"--cacert={files.ca}", f"--cert={files.cert}",
@@ -350,4 +350,3 @@ def test_migration_refuses_before_it_converts(kind):
         expect("etcd's files", contents(member), before)
         member.target = cluster.target
         member.start()
-        cluster.wait_healthy()

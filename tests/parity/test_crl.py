@@ -43,7 +43,7 @@ def test_every_crl_counts():
 
         install(path, crl())
         member.flags = [*files.flags(), f"--client-crl-file={path}", f"--peer-crl-file={path}"]
-        member.start()
+        member.launch()
         for number, data in enumerate([
                 pem(first) + pem(crl()) + pem(second), first + crl() + second, first + b"\n" + second + b"\r\n",
                 pem(first + second), pem(first) + pem(second, b"CRL"), pem(first) + pem(second).replace(b"\n", b"\r\n\r\n"),
@@ -60,7 +60,7 @@ def test_every_crl_counts():
 def start_with(cluster, path, cases):
     member, own = cluster.members[0], Files(cluster.dir, Case("own"), cases)
     member.flags = [*own.flags(), f"--client-crl-file={path}"]
-    member.start()
+    member.launch()
     until("the member serves", lambda: "ready to serve client requests" in member.log())
     return member
 

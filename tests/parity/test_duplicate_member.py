@@ -10,10 +10,10 @@ def test_it_takes_no_part():
         duplicate = Member(cluster, "duplicate")
         cluster.others.append(duplicate)
         duplicate.flags = ["--name", original.name, "--initial-advertise-peer-urls", original.peer_url]
-        before = len(original.log())
-        duplicate.start()
+        before = original.log_mark()
+        duplicate.launch()
         until("it does not bootstrap", lambda: "not bootstrapping" in duplicate.log())
-        expect("connections that the original has lost", original.log()[before:].count("lost the connection"), 0)
+        original.expect_not_logged("lost the connection", before)
         cluster.move_leader(original)
         with cluster.client(original) as client:
             client.put("k", "v")
@@ -21,11 +21,12 @@ def test_it_takes_no_part():
             expect("a write at the duplicate fails", error_of(client.put, "k", "other", timeout=2))
             expect("a read at the duplicate fails", error_of(client.get, "k", timeout=2))
         cluster.check_equal()
-        expect("members that took it for the original", [m.name for m in others if "two processes claim" in m.log()], [])
+        for member in others:
+            member.expect_not_logged("two processes claim")
 
         duplicate.stop()
         original.stop()
         duplicate.flags += ["--listen-peer-urls", original.peer_url]
-        duplicate.start()
+        duplicate.launch()
         until("in the member's place, it exits", lambda: not duplicate.is_running)
-        expect("it names the cause", "has lost its log" in duplicate.log())
+        duplicate.wait_log("has lost its log")

@@ -11,11 +11,10 @@ import re
 import shutil
 import signal
 import threading
-import time
 import urllib.request
 
 from tests.cluster.shared.snapshots import file_with_orphans, restore
-from tests.lib import Cluster, Target, error_of, expect, options, pb, throughout, until
+from tests.lib import Cluster, Target, error_of, expect, hold, options, pb, throughout, until
 from tests.lib.wire.protobuf import msg
 from tests.lifecycle.follower import Follower
 
@@ -48,7 +47,7 @@ def switch(cluster, followers):
     cluster.start()
     for member in cluster.members:
         expect(f"the contents of {member}", contents(member), wanted)
-        expect("no repair, which would hide a faulty conversion", "repairing" not in member.log())
+        member.expect_not_logged("repairing")
 
 
 def test_entries_that_each_host_has_converted_are_no_fork():
@@ -65,7 +64,8 @@ def test_entries_that_each_host_has_converted_are_no_fork():
         for member in cluster.members:
             contents(member)
         switch(cluster, followers)
-        expect("members that report a fork", [member for member in cluster.members if "have forked" in member.log()], [])
+        for member in cluster.members:
+            member.expect_not_logged("have forked")
 
 
 def test_first_logins_wait_for_the_first_leader():
@@ -80,7 +80,7 @@ def test_first_logins_wait_for_the_first_leader():
         for member in first, *others:
             member.stop()
             member.target = Target.from_environment()
-        first.start()
+        first.launch()
         first.wait_state("in-doubt")
 
         def log_in():
@@ -90,7 +90,7 @@ def test_first_logins_wait_for_the_first_leader():
         waiting = pool.submit(until, "a response to the login", log_in, 120)
         throughout("the login waits", lambda: not waiting.done(), 1)
         for member in others:
-            member.start()
+            member.launch()
         expect("a login that has waited", waiting.result(), 200)
 
 
@@ -180,7 +180,6 @@ def test_purged_segments(case):
         member.crash()
         member.start()  # etcd purges at its start, and then only twice a minute.
         until("two segments are purged", lambda: not glob.glob(f"{member.data_dir}/member/wal/000000000000000[01]-*"), 90)
-        member.wait_healthy()
         if case == "missed":
             follower.resume()
         switch(cluster, [follower])
@@ -207,7 +206,6 @@ def test_snapshot_from_the_leader():
         with leader.client() as client:
             put_many(client, 6000, "value")  # etcd keeps 5,000 entries for a member that lags.
         lagging.start()
-        lagging.wait_healthy()
         until("the copy is made again", lambda: followers[cluster.members.index(lagging)].remarks)
         converting.proc.send_signal(signal.SIGCONT)
         converting.await_ready()
@@ -229,7 +227,7 @@ def test_member_that_stopped_earlier_is_sent_entries():
             put_many(client, 200, "value")
             client.put("leased", "value", client.grant(600))
         switch(cluster, followers)
-        expect("no snapshot", "receiving the keyspace" not in lagging.log())
+        lagging.expect_not_logged("receiving the keyspace")
 
 
 def test_token_of_etcd_makes_its_client_log_in_again():
@@ -391,7 +389,7 @@ def test_note_that_is_read_late_does_not_count():
         def is_ready_after(seconds):
             urllib.request.urlopen(request, timeout=30).close()
             client.put("key", "value")  # The note is in the WAL before this.
-            time.sleep(seconds)
+            hold("the note ages", seconds)
             return follower.ask(b"a")["members"][0]["ready"]
 
         follower.pause()

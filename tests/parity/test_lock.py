@@ -63,10 +63,7 @@ def test_wait_timeout():
                 until("it queues", lambda: len(must(member, "get", "--prefix", "--keys-only", "l/").split()) == 2)
                 os.kill(pids[0], signal.SIGKILL)
                 expect("a waiter that gets the lock in time", waiter.wait(60), 0)
-        for limit in (1, 3, 9, 27):  # On a slow machine, even a free lock takes longer than a short limit.
-            done = ctl(member, "lock", f"--wait-timeout={limit}s", "l", "--", "sh", "-c", f"echo in; sleep {limit}.1; echo out")
-            if (done.returncode, done.stdout) != (75, b""):
-                break
+        done = ctl(member, "lock", "--wait-timeout=5s", "l", "--", "sh", "-c", "echo in; sleep 5.1; echo out")
         expect(f"the limit is not the command's, with {done.stderr}", (done.returncode, done.stdout), (0, b"in\nout\n"))
         member.freeze()
         for login in ([], ["--user=a:b"]):
@@ -110,7 +107,6 @@ def test_stops_when_taken_away():
             process.send_signal(signal.SIGSTOP)
             member.stop()
             member.start()
-            member.wait_healthy()
             with member.client() as client:
                 must(member, "del", "--prefix", "l/")
                 client.call("KV/Compact", pb.CompactionRequest(revision=client.put("k", "v").header.revision))

@@ -33,7 +33,7 @@ def start_etcd_with_file(cluster, more=""):
                     f"heartbeat-interval: 30\nelection-timeout: 300\n{more}")
     member.args = lambda: [member.target.program, f"--config-file={file}", *member.flags]
     member.start()
-    until("etcd serves", lambda: member.healthy() and "not_decided" not in member.http("/version")[1])
+    until("etcd serves", lambda: "not_decided" not in member.http("/version")[1])
     with cluster.client() as client:
         client.put("k", "secret")
     return member, OFF if member.http("/v3/kv/range", RANGE)[0] == 404 else ON
@@ -44,7 +44,6 @@ def restart(member, *flags, target=None):
     member.cluster.target = member.target = target or Target.from_environment()
     member.flags = list(flags)
     member.start()
-    member.wait_healthy()
 
 
 def page_of(member):
@@ -69,7 +68,6 @@ def start_under_requests(member, expected):
         asked = [pool.submit(ask, *request) for request in (("/v3/kv/range", RANGE), ("/console/v3/kv/put", '{"key": "eA=="}'))]
         try:
             member.start()
-            member.wait_healthy()
             until(f"{member} responds with {expected}", lambda: routes(member) == expected)
         finally:
             is_over = True
@@ -86,8 +84,8 @@ def expect_after_restore(member, expected, target=None):
         expect("JSON after a restore", routes(restored.start().members[0]), expected)
 
 
-def comparisons(cluster):
-    return [count for m in cluster.members for count in re.findall(r"compared what 2 of 2 .*: (\d+) differ", m.log())]
+def comparisons_since(marks):
+    return sum(len(re.findall(r"compared what 2 of 2 .*: \d+ differ", member.log(mark))) for member, mark in marks.items())
 
 
 @options(cases=["without-v2", "with-v2"], not_on_etcd="it only opens its own")
@@ -98,7 +96,7 @@ def test_mark_travels_with_the_data(case):
             NOBODY.must(first, "PUT", "keys/old", "1")
         restart(first)
         expect("JSON after the migration", routes(first), expected)
-        expect("log lines that name the setting", first.log().count("set enable-grpc-gateway to true"), int(expected == OFF))
+        first.wait_log_exactly("set enable-grpc-gateway to true", int(expected == OFF))
         for line in ("conclave_gateway_json_off_by_default 1", 'setting_info{name="enable-grpc-gateway",value="false"} 1',
                      'setting_info{name="console",value="off"} 1'):
             expect(f"{line}, for `conclave join`", line in first.http("/metrics")[1], expected == OFF)
@@ -214,15 +212,15 @@ def test_release_0_3_0_reads_the_mark():
         second = cluster.add_member()
         second.target, second.flags = earlier, [CHECK]
         second.start()
-        second.wait_healthy()
         for has_written in False, True:
             if has_written:
                 until("a v2 write succeeds", lambda: first.http("/v2/keys/queue?value=1", "")[0] == 201)
             expect_after_restore(first, ON, earlier)
             expect_after_restore(first, expected)
-            goal = len(comparisons(cluster)) + 2
-            until("the members are compared twice more", lambda goal=goal: len(comparisons(cluster)) >= goal)
-            expect("the numbers of members that differ", set(comparisons(cluster)), {"0"})
+            marks = {member: member.log_mark() for member in cluster.members}
+            until("the members are compared twice more", lambda marks=marks: comparisons_since(marks) >= 2)
+            for member in cluster.members:
+                member.expect_not_logged(re.compile(r"compared what 2 of 2 .*: [1-9]\d* differ"))
         restart(first, "--enable-v2", CHECK)
         expect("JSON after a restart", routes(first), expected)
         restart(first, target=earlier)
@@ -250,7 +248,7 @@ def test_key_that_etcd_has_ignored_is_refused(key):
         expect_in(f"etcd ignores {key} at the top level", result.stdout + result.stderr)
         member.stop()
         member.target = Target.from_environment()
-        member.start()
+        member.launch()
         status, member.proc = member.proc.wait(60), None
         expect("the exit status", status, 1)
         expect_in(f"etcd ignores {key} at the top level", member.log())
@@ -272,14 +270,13 @@ def test_data_dir_beside_the_file(case):
                 expect("whether etcd's key is there", client.get("k")[0] is not None)
             return
         member.start()
-        member.wait_healthy()
         with member.client() as client:
             client.put("k", "newer")
         member.stop()
         if case == "unreadable":
             pathlib.Path(member.data_dir, "member/snap/db").write_bytes(b"corrupt")
         member.target, member.flags = Target.from_environment(), flags
-        member.start()
+        member.launch()
         status, member.proc = member.proc.wait(60), None
         expect("the exit status", status, 1)
         expect_in("would override it: --data-dir.", member.log())

@@ -59,15 +59,17 @@ def stop_etcd(cluster):
 def expect_repair_of_the_third(cluster):
     first, second, odd = cluster.members
     for member in first, odd:
-        member.start()
+        member.launch()
     for member in first, odd:
         member.wait_log("no majority has others")
-        expect(f"whether {member} has served", "member state: serving" in member.log(), False)
+        member.expect_not_logged("member state: serving")
     second.start()
     for member in cluster.members:
         member.wait_state("serving")
     odd.wait_log("its contents differ from those of the majority")
-    expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
+    odd.wait_log("repairing the keyspace")
+    for member in first, second:
+        member.expect_not_logged("repairing the keyspace")
 
 
 @options(cases=list(CASES), not_on_etcd="it only opens its own")
@@ -80,7 +82,8 @@ def test_member_is_repaired_before_it_serves(case):
                 run(["etcdctl", "snapshot", "restore", *restore_args(member, path)])
         stop_etcd(cluster.start())
         expect_repair_of_the_third(cluster)
-        expect("who warns", ['user "a" has the empty password' in m.log() for m in cluster.members], [False, False, case == "empty-password"])
+        for member, warns in zip(cluster.members, (False, False, case == "empty-password")):
+            (member.wait_log if warns else member.expect_not_logged)('user "a" has the empty password')
 
 
 @options(not_on_etcd="it only opens its own")

@@ -10,7 +10,7 @@ from tests.cluster.shared.adoption import adopt
 from tests.cluster.shared.divergence import refuses_reads
 from tests.cluster.shared.snapshots import ctl, file_with_orphans, restore
 from tests.cluster.shared.v2 import NOBODY
-from tests.lib import Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, until
+from tests.lib import Cluster, RpcError, Target, error_of, expect, expect_in, options, pb, released_build, throughout, until
 from tests.lib.ports import free_port
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -32,7 +32,7 @@ def switch(cluster, target=None, flags=()):
 
 def refusal(member):
     """Starts it. Returns None once it serves, or its last line if it exits."""
-    member.start()
+    member.launch()
     until(f"{member} serves or exits", lambda: member.proc.poll() is not None or member.healthy())
     if member.proc.poll() is None:
         return None
@@ -152,7 +152,7 @@ def test_v2_api_that_stays_open_is_reported():
             NOBODY.must(member, "PUT", "keys/used", "1")
         cluster.enable_auth()
         switch(cluster)
-        earlier = len(member.log())
+        earlier = member.log_mark()
         cluster.start()
         expect("the clients' key", member.http("/v2/keys/used")[0], 200)
         until("the start warns", lambda: "anonymous clients can use v2 keys" in member.log()[earlier:])
@@ -208,7 +208,7 @@ def test_configuration_file_keeps_its_meaning():
         file.write_text(text)
         member.args = lambda: [cluster.target.program, f"--config-file={file}", *member.flags]
         member.start()
-        until("etcd serves", lambda: member.healthy() and "not_decided" not in member.http("/version")[1])
+        until("etcd serves", lambda: "not_decided" not in member.http("/version")[1])
         is_off = member.http("/v3/kv/range", '{"key": "aw=="}')[0] == 404
         result = adopt(member, "--dry-run")
         expect(f"what {result} disables", [line in result.stdout + result.stderr
@@ -448,30 +448,32 @@ def test_members_that_differ_serve_only_the_contents_of_a_majority(case):
             if member in replaying:
                 shutil.copy(f"{member.dir}/earlier", f"{member.data_dir}/member/snap/db")
         for member in first, odd:
-            member.start()
+            member.launch()
         for member in first, odd:
             member.wait_log("no majority has others")
         odd.stop()
-        odd.start()
+        odd.launch()
         until("they have compared again", lambda: odd.state_name() == "joining" and odd.log().count("no majority has others") > 1)
         for member in first, odd:
             with member.client(user=None) as client:
                 read = pb.RangeRequest(key=key.encode(), serializable=True)
                 expect("a serializable read fails", error_of(client.call, "KV/Range", read, timeout=0.5) is not None)
-            expect("its state", member.state_name(), "joining")
-            expect("leases can run out", "managing the expiry" in member.log(), False)
+            throughout("its state stays", lambda m=member: m.state_name() == "joining", 0.1)
+            member.expect_not_logged("managing the expiry")
         if case == "forced":
             for member in first, odd:
                 member.stop()
             odd.flags = ["--force-new-cluster"]
-            odd.start()
+            odd.launch()
             expect("the state", until("a response", lambda: state(odd), despite=RpcError), (False, False))
             return
-        second.start()
+        second.launch()
         for member in odd, first, second:
             expect(f"the first response of {member}", until("a response", lambda m=member: state(m), 60, despite=RpcError),
                    (case != "key-deleted", False))
-        expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [odd])
+        odd.wait_log("repairing the keyspace")
+        for member in first, second:
+            member.expect_not_logged("repairing the keyspace")
 
 
 def is_marked(member):
@@ -507,19 +509,19 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
             db.write_bytes(db.read_bytes().replace(b"right range", b"wrong range"))
         for member in cluster.members:
             member.target = Target.from_environment()
-        source.start()
+        source.launch()
         if case == "disputed":
-            other.start()
+            other.launch()
             source.wait_log("no majority has others")
-            lagging.start()
+            lagging.launch()
         else:
-            lagging.start()
+            lagging.launch()
             for _ in range(2):  # A restart forgets no copy.
                 for member in source, lagging:
                     expect(f"the value at {member}", until("a response", lambda m=member: value(m), despite=RpcError), expected)
                     member.stop()
-                    member.start()
-            other.start()
+                    member.launch()
+            other.launch()
         if case == "disputed":
             until("the snapshot is withheld", lambda: "has to wait for its snapshot" in source.log() + other.log())
         else:
@@ -530,7 +532,7 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
         elif case == "permissions":
             until("both report it", lambda: all("differ in their permissions" in m.log() for m in (source, lagging)), 60)
             source.crash()
-            source.start()
+            source.launch()
             expect("the members that serve reads", [m for m in (source, lagging) if not refuses_reads(m)], [])
             expect("a read at the last member fails", error_of(value, other, 0.5) is not None)
         else:
@@ -541,11 +543,12 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
         if case in ("disputed-later", "permissions"):
             with source.client() as client:
                 until("writes are refused", lambda: "corrupt cluster" in (error_of(client.put, "any") or ""))
-        expect("the repaired members", [m for m in cluster.members if "repairing the keyspace" in m.log()], [])
+        for member in cluster.members:
+            member.expect_not_logged("repairing the keyspace")
         if case == "disputed-later":
-            cluster.stop()
+            cluster.stop(settle=False)
             other.flags = ["--force-new-cluster"]
-            other.start()
+            other.launch()
             expect("the value after the recovery", until("a response", lambda: value(other), despite=RpcError), b"right value")
         if case == "permissions":  # The voters that remain agree.
             cluster.remove_member(other)
@@ -557,17 +560,17 @@ def test_migration_needs_no_absent_member(case):
     with Cluster(3 if case == "voter" else 1, QUICK, target=Target("etcd")) as cluster:
         cluster.start()
         if case == "learner":
-            cluster.add_member(learner=True).start()
+            cluster.add_member(learner=True).launch()
             cluster.members[-1].wait_log("ready to serve client requests")
         absent = cluster.members[-1]
         with cluster.client(cluster.members[0]) as client:
             client.put("key", lease=client.grant(600))
-        cluster.stop()
+        cluster.stop(settle=False)  # A member may lag.
         for member in cluster.members:
             member.target = Target.from_environment()
         for group in [m for m in cluster.members if m is not absent], [absent]:
             for member in group:
-                member.start()
+                member.launch()
             for member in group:
                 member.wait_state("learner" if member is absent and case == "learner" else "serving")
                 member.wait_log("members have the contents of this one")

@@ -120,7 +120,6 @@ def test_snapshot_has_closed_v2_data_only_for_its_owner(case):
         expect("the status with the token but no login",
                conclavectl(member.address, "snapshot", "save", f"{member.dir}/none.db").returncode != 0)
         run_conclave(cluster, "--enable-v2")
-        member.wait_healthy()
         expect("v3's root, who cannot read v2's password hashes", saved_by_etcdctl(member, root), PARTIAL)
 
 
@@ -131,7 +130,6 @@ def test_cluster_without_v2_keys_is_backed_up_from_anywhere(case):
         member = cluster.start().members[0]
         NOBODY.must(member, "GET", "auth/enable")
         run_conclave(cluster, *["--enable-v2"] * (case == "served"))
-        member.wait_healthy()
         for words in ("save", f"{member.dir}/1.db"), ("backup", f"{member.dir}/backups", "--min-free-mib=0"):
             done = conclavectl(member.address, "snapshot", *words, ELSEWHERE)
             expect(f"the result of {done}", (done.returncode, "Warning" in done.stderr), (0, False))
@@ -186,12 +184,10 @@ def test_each_listener_shows_only_what_etcd_showed_there():
     with etcd() as cluster:
         member = etcd_with_v2_key(cluster)
         run_conclave(cluster)
-        member.wait_healthy()
         status, text = member.http("/conclave/space")
         expect(f"the names in {text}", (status, '"name":"k' in text, "vault" in text), (200, True, False))
 
         run_conclave(cluster, "--enable-v2")
-        member.wait_healthy()
         expect("a port with the v2 API", saved_by_etcdctl(member), WHOLE)
         expect_in("vault", member.http("/conclave/space")[1])
 
@@ -210,7 +206,6 @@ def test_v2_root_gets_a_whole_snapshot_where_v2_is_served():
     with etcd() as cluster:
         member = etcd_with_v2_key(cluster, users=["root", "carol"], v2_auth=True)
         run_conclave(cluster, "--enable-v2")
-        member.wait_healthy()
         for login in [], ["--user=carol:v2"]:
             expect_in("v2 authentication protects this snapshot",
                       conclavectl(member.address, "snapshot", "save", f"{member.dir}/none.db", ELSEWHERE, *login).stderr)

@@ -48,7 +48,7 @@ def write(path, text):
 
 def start(member, own):
     """Returns None once it serves, or its last line if it exits."""
-    member.start()
+    member.launch()
     until(f"{member} serves or exits", lambda: member.proc.poll() is not None or admits(member.client_port, own), pause_s=0.05)
     if member.proc.poll() is None:
         return None

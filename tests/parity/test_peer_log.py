@@ -11,11 +11,10 @@ def test_silent_member():
         member, silent = cluster.start().members
         member.stop()
         silent.freeze()  # Its kernel still accepts connections.
-        seen = len(member.log())
-        member.start()
+        seen = member.log_mark()
+        member.launch()
         line = r"cannot reach member \w+ at (.*)\n"
-        until("the warning", lambda: re.search(line, member.log()[seen:]))
-        url, _, reason = re.search(line, member.log()[seen:])[1].partition(": ")
+        url, _, reason = until("the warning", lambda: re.search(line, member.log(seen)))[1].partition(": ")
         expect("the URL", url, silent.peer_url)
         expect("a reason", reason != "")
         silent.thaw()
@@ -27,5 +26,5 @@ def test_join_is_no_mismatch():
         for _ in range(2):
             new = cluster.add_member()
             new.start()
-            new.wait_healthy()
-        expect("members that report a mismatch", [m for m in cluster.members if "id mismatch" in m.log()], [])
+        for member in cluster.members:
+            member.expect_not_logged("id mismatch")

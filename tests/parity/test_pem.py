@@ -48,7 +48,7 @@ def test_members_and_clients_read_any_layout(seeds):
                 for path in files.cert, files.key, files.ca:
                     rewrite(path, lambda text, r=rng: mangle(r, text))
                 member.flags = files.flags()
-                member.start()
+                member.launch()
                 command = [f"{target.program}ctl" if target else conclavectl(), f"--endpoints={member.client_url}",
                            f"--cacert={files.ca}", f"--cert={files.cert}", f"--key={files.key}", "put", "k", "v"]
                 until(f"seed {seed}: {command}", lambda c=command: subprocess.run(c, capture_output=True, check=False).returncode == 0,
@@ -144,7 +144,7 @@ def test_reload_refuses_a_half_written_ca_file():
         member, first, second = cluster.members[0], Case("first"), Case("second")
         files, client = Files(cluster.dir, first, [second]), Files(cluster.dir, second)
         member.flags = files.flags()
-        member.start()
+        member.launch()
         until("the member serves", lambda: admits(member.client_port, client), 60)
         rewrite(files.ca, lambda _: first.trusted_pem() + cut(second.trusted_pem()))
         expect("the second CA is still trusted", admits(member.client_port, client))

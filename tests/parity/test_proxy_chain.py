@@ -17,7 +17,6 @@ def test_ordered_reads_continue_in_a_restored_cluster():
         outer = Proxy(cluster, "outer", "grpc-proxy", "start", "--listen-addr={}", "--endpoints", inner.client_url,
                       "--experimental-serializable-ordering")
         outer.start()
-        outer.wait_healthy()
         for _ in range(5):
             must(outer, "--user", ":".join(ROOT), "put", "k", "old")
         for member in cluster.members:
@@ -27,7 +26,7 @@ def test_ordered_reads_continue_in_a_restored_cluster():
             must(member, "snapshot", "restore", backup, "--data-dir", member.data_dir, "--name", member.name,
                  "--initial-cluster", ",".join(f"{m.name}={m.peer_url}" for m in cluster.members),
                  "--initial-advertise-peer-urls", member.peer_url, "--initial-cluster-token=another")
-            member.start()
+            member.launch()
         until("the inner proxy follows", lambda: ctl(inner, "put", "k", "new").returncode == 0, 60, pause_s=0.2)
         until("the outer proxy follows", lambda: ctl(outer, "--command-timeout=5s", "get", "k").stdout == b"k\nnew\n", 40,
               pause_s=0.2)

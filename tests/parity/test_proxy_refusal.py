@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib import Cluster, error_of, expect, pb, throughout, until
+from tests.lib import Cluster, error_of, expect, pb, start_together, throughout, until
 from tests.parity import chains
 from tests.parity.commands import command_line, ctl, must, refused
 from tests.parity.proxies import Proxy
@@ -29,11 +29,8 @@ def expect_cause(proxy, cause, member):
         expect(f"{path}: {text}", (status, cause in json.loads(text)["message"]), (503, True))
         expect(f"{text} hides the member", member.address not in text and member.peer_url not in text)
     refused(ctl(proxy, "put", "a", "b"), 1, cause)
-    for limit in (2, 6, 18):  # A read is repeated until its limit. On a slow machine, no attempt may end within a short one.
-        done = ctl(proxy, f"--command-timeout={limit}s", f"--dial-timeout={limit}s", "get", "a")
-        if cause.encode() in done.stderr:
-            break
-    refused(done, 1, cause)
+    # A read is repeated until its limit, within which one attempt has to end.
+    refused(ctl(proxy, "--command-timeout=5s", "--dial-timeout=5s", "get", "a"), 1, cause)
     refused(ctl(proxy, "get", "a", api=2), 4, cause)
     for words in (["watch", "a"], ["lease", "keep-alive", "--once", "1"], ["snapshot", "save", f"{proxy.dir}/snapshot"]):
         with tempfile.TemporaryFile() as errors, subprocess.Popen(command_line(proxy, *words), stderr=errors) as waiting:
@@ -50,10 +47,8 @@ def test_recreated_cluster():
         stateless = grpc_proxy(cluster, "stateless")
         forgetting = [stateless, local_proxy(cluster, "default")]
         pinned = [grpc_proxy(cluster, "grpc", "--data-dir=kept"), local_proxy(cluster, "local", "--data-dir=kept")]
+        start_together(forgetting + pinned)
         for proxy in forgetting + pinned:
-            proxy.start()
-        for proxy in forgetting + pinned:
-            proxy.wait_healthy()
             must(proxy, "put", "a", "b")
             proxy.stop()
         expect("the files of a grpc-proxy", os.listdir(stateless.dir), ["log"])
@@ -61,9 +56,8 @@ def test_recreated_cluster():
         shutil.rmtree(member.data_dir)
         member.flags += ["--initial-cluster-token=another"]
         member.start()
-        member.wait_healthy()
         for proxy in forgetting + pinned:
-            proxy.start()
+            proxy.launch()
         for proxy in pinned:
             expect_cause(proxy, f"belongs to cluster {member.status().header.cluster_id:x}", member)
         with pinned[0].client() as client:
@@ -82,7 +76,7 @@ def test_untrusted_certificate():
         proxies = [grpc_proxy(cluster, "grpc", "--cacert", other), local_proxy(cluster, "local", "--peer-trusted-ca-file", other),
                    grpc_proxy(cluster, "bare-grpc", "--cacert", ours), local_proxy(cluster, "bare", "--peer-trusted-ca-file", ours)]
         for proxy in proxies:
-            proxy.start()
+            proxy.launch()
         certificates, cluster.tls = cluster.tls, None  # The proxies' clients use none.
         try:
             for proxy in proxies:
@@ -105,10 +99,10 @@ def certify(cluster, label, name):
 def test_names_of_a_certificate_stay_hidden():
     with Cluster(1) as cluster:
         ca = certify(cluster, "hidden", "DNS:hidden.example.test")
-        cluster.members[0].start()
+        cluster.members[0].launch()
         for proxy, cause, logged in ((grpc_proxy(cluster, "trusting", "--cacert", ca), "not valid for the host", "hidden.example"),
                                      (grpc_proxy(cluster, "distrusting"), "not trusted", "common name hidden")):
-            proxy.start()
+            proxy.launch()
             until("the log has the names", lambda p=proxy, text=logged: text in p.log())
             text = proxy.http("/v2/keys/a")[1]
             expect(f"{text} has the cause and no name", (cause in text, "hidden" in text, "127.0.0" in text), (True, False, False))
@@ -118,16 +112,16 @@ def test_one_refused_endpoint_leaves_an_outage_an_outage():
     with Cluster(1) as cluster, Cluster(1) as other:
         member, ca = cluster.members[0], certify(cluster, "good", chains.HERE)
         certify(other, "other", chains.HERE)
-        other.members[0].start()
+        other.members[0].launch()
         proxy = Proxy(cluster, "p", "grpc-proxy", "start", "--listen-addr={}", "--cacert", ca,
                       f"--endpoints={member.client_url},{other.members[0].client_url}")
-        proxy.start()
+        proxy.launch()
         until("the proxy reports the outage", lambda: "no member is available" in proxy.log() and "not trusted" in proxy.log())
         with proxy.client() as client, ThreadPoolExecutor() as pool:
             created = pool.submit(lambda: next(client.channel.stream_stream("/etcdserverpb.Watch/Watch")(
                 iter([pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a")).SerializeToString()]), timeout=60)))
             throughout("a new watch waits", lambda: not created.done(), 2)
-            member.start()
+            member.launch()
             expect("the watch is created", pb.WatchResponse.FromString(created.result()).created)
 
 
@@ -136,8 +130,8 @@ def test_one_endpoint_that_is_down_hides_no_refusal():
         ca = certify(down, "good", chains.HERE)
         for cluster in first, second:
             certify(cluster, "other", chains.HERE)
-            cluster.members[0].start()
+            cluster.members[0].launch()
         endpoints = ",".join(cluster.members[0].client_url for cluster in (first, second, down))
         proxy = Proxy(down, "p", "grpc-proxy", "start", "--listen-addr={}", "--cacert", ca, f"--endpoints={endpoints}")
-        proxy.start()
+        proxy.launch()
         expect_cause(proxy, "not trusted", first.members[0])

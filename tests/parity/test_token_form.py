@@ -2,7 +2,7 @@
 
 from tests.lib import Cluster, Target, expect, options, released_build, until
 from tests.lib.wire.protobuf import msg
-from tests.parity.tokens import expect_valid, flags, log_in, log_out, paced, show, verdict
+from tests.parity.tokens import SCALE, expect_valid, flags, log_in, log_out, paced, show, verdict
 
 WITH_RELEASES = ["install", "released:a17ae81"]
 
@@ -13,7 +13,7 @@ def restart_without(cluster, absent):
     for member in cluster.members:
         member.stop()
     for member in others:
-        member.start()
+        member.launch()
     return others
 
 
@@ -45,7 +45,7 @@ def test_an_earlier_release_that_returns_costs_one_login():
         old = start_mixed(cluster)
         others = restart_without(cluster, old)
         log_in(others[0])
-        old.start()
+        old.launch()
         for member in others:
             until(f"a token of {member} is accepted", lambda m=member: verdict(old, log_in(m)))
         old.stop()
@@ -60,12 +60,12 @@ def test_an_earlier_release_that_only_the_leader_reaches():
         cluster.move_leader(leader)
         restarted.stop()
         cluster.links.cut(restarted, old)
-        restarted.start()
+        restarted.launch()
         until("its token is accepted", lambda: verdict(old, log_in(restarted)))
 
 
 @paced(needs=WITH_RELEASES)
-def test_a_refusal_by_an_earlier_release_does_not_end_a_waiters_token(scale):
+def test_a_refusal_by_an_earlier_release_does_not_end_a_waiters_token(scale=SCALE):
     """That member has missed the login, and so gets a token that it cannot parse."""
     with Cluster(3, flags(8, scale)) as cluster:
         old = start_mixed(cluster)
@@ -79,7 +79,7 @@ def test_a_refusal_by_an_earlier_release_does_not_end_a_waiters_token(scale):
             msg((1, "l"), (2, 2)), metadata=[("token", token)], wait_for_ready=True)
         until("it is in the queue", lambda: expect_valid("its token", verdict(member, token, passive=True)) and
               root.range("l", prefix=True).count == 2)
-        old.start()
+        old.launch()
         until("a renewal is refused", lambda: old.metric(
             'grpc_server_handled_total{grpc_code="Unauthenticated",grpc_method="Range",grpc_service="etcdserverpb.KV",'
             'grpc_type="unary"}'), pause_s=0.1)
@@ -94,6 +94,6 @@ def test_proxy_takes_a_logout_to_a_member_that_knows_it():
     with Cluster(3, flags(600)) as cluster:
         start_mixed(cluster)
         new, proxy = cluster.members[0], cluster.add_proxy()
-        until("the proxy uses all members", lambda: "conclave_proxyd_endpoints_available 3" in proxy.http("/proxy/metrics")[1])
+        proxy.wait_metric("conclave_proxyd_endpoints_available", 3)
         for token in [log_in(new) for _ in range(9)]:
             expect("the logout", log_out(proxy, token), (200, {"revoked": True}))

@@ -9,8 +9,8 @@ import random
 import threading
 import time
 
-from tests.lib import Cluster, Failure
-from tests.parity.tokens import MARGIN_S, Lapsed, flags, log_in, log_out, paced, show, verdict
+from tests.lib import Cluster, Failure, hold
+from tests.parity.tokens import MARGIN_S, SCALE, flags, log_in, log_out, paced, show, verdict
 
 TTL_S = 6
 SPREAD_S = 2  # A member that fails may take the uses of this time with it.
@@ -24,7 +24,7 @@ class Model:
     def __init__(self, search, node):
         self.search, self.uses = search, [now()]
         self.token = log_in(node)
-        self.last_use = now() + self.search.slack_s
+        self.last_use = now() + SLACK_S
         self.refused, self.revoked = math.inf, math.inf
         self.may_be_revoked = False
         self.history = [(self.uses[0], node, "login")]
@@ -44,21 +44,21 @@ class Model:
             # A member that wakes up decides by what it knew, as it does about permissions.
             if start > self.search.awake.get(node, 0):
                 self.check("a refused token stays invalid", start < self.refused or self.may_be_revoked)
-                self.check("a revoked token is invalid", start < self.revoked + self.search.slack_s)
+                self.check("a revoked token is invalid", start < self.revoked + SLACK_S)
         elif is_accepted is False:
-            self.check("a token in use is valid", end > self.surely_valid_until(), Lapsed)
+            self.check("a token in use is valid", end > self.surely_valid_until())
             self.refused = min(self.refused, end)
         if is_use and is_accepted:
             self.uses.append(start)
         if is_use and is_accepted is not False:
             self.last_use = max(self.last_use, end if is_accepted else math.inf)
 
-    def check(self, rule, holds, failure=Failure):
+    def check(self, rule, holds):
         def lines():
             return "".join(f"\n{t - self.search.began:7.2f} {who} {what}"
                            for t, who, what in sorted(self.history + self.search.history, key=lambda row: row[0]))
         if not holds:
-            raise failure(rule + lines())
+            raise Failure(rule + lines())
 
     def show(self, node, is_use):
         start = now()
@@ -73,7 +73,7 @@ class Model:
 
 class Search:
     def __init__(self, cluster, seed, scale):
-        self.ttl_s, self.spread_s, self.slack_s = TTL_S * scale, SPREAD_S * scale, SLACK_S * scale
+        self.ttl_s, self.spread_s = TTL_S * scale, SPREAD_S * scale
         self.cluster, self.random, self.began = cluster, random.Random(seed), now()
         self.proxy = cluster.add_proxy()
         self.nodes = [*cluster.members, self.proxy]
@@ -104,8 +104,8 @@ class Search:
     def restart(self, member):
         self.random.choice([member.crash, member.stop])()
         self.failures.append(now())
-        self.done.wait(self.random.choice([0, 1, self.ttl_s + 2]))
-        member.start()
+        hold("it is down", self.random.choice([0, 1, self.ttl_s + 2]))
+        member.launch()
 
     def kill_stored(self, member):
         member.kill("stored")
@@ -116,7 +116,7 @@ class Search:
     def freeze(self, member):
         self.awake[member] = self.awake[self.proxy] = math.inf
         member.freeze()
-        self.done.wait(self.random.choice([1, self.ttl_s + 2]))
+        hold("it is paused", self.random.choice([1, self.ttl_s + 2]))
         member.thaw()
         member.wait_healthy()
         self.awake[member] = self.awake[self.proxy] = now()
@@ -129,7 +129,7 @@ class Search:
         for member in self.cluster.members:
             member.crash()
         for member in self.cluster.members:
-            member.start()
+            member.launch()
         self.blackouts[-1] = now()
 
     def run(self, fault_count):
@@ -138,7 +138,7 @@ class Search:
             clients = [pool.submit(self.client, self.random.random()) for _ in range(6)]
             try:
                 for _ in range(fault_count):
-                    self.done.wait(self.random.uniform(self.spread_s, 2 * self.spread_s))
+                    hold("clients run between faults", self.random.uniform(self.spread_s, 2 * self.spread_s))
                     if any(client.done() for client in clients):
                         break
                     fault, member = self.random.choice(faults), self.random.choice(self.cluster.members)
@@ -149,8 +149,7 @@ class Search:
                     self.history.append((now(), member, "healthy"))
             finally:
                 self.done.set()
-            # A lapse, which may be excused, must not hide the failure of another client.
-            for client in sorted(clients, key=lambda c: isinstance(c.exception(), Lapsed)):
+            for client in clients:
                 client.result()
         for model in self.models:
             for node in self.nodes:
@@ -160,7 +159,7 @@ class Search:
 
 
 @paced(seeds=[1], long_seeds=range(1, 4), in_long={"faults": 10}, timeout_s=600)
-def test_token_search(seed, scale, faults=3):
+def test_token_search(seed, scale=SCALE, faults=3):
     with Cluster(3, flags(TTL_S, scale)) as cluster:
         cluster.start().enable_auth()
         return Search(cluster, str(seed), scale).run(faults)

@@ -6,9 +6,9 @@ import json
 import pathlib
 import time
 
-from tests.lib import Cluster, Target, expect, options, pb, released_build, throughout, until
+from tests.lib import Cluster, Target, expect, hold, options, pb, released_build, throughout, until
 from tests.lib.wire.protobuf import fields_of, msg
-from tests.parity.tokens import MARGIN_S, NO_SHARED_VALIDITY, expect_valid, flags, log_in, log_out, paced, show, verdict
+from tests.parity.tokens import MARGIN_S, NO_SHARED_VALIDITY, SCALE, expect_valid, flags, log_in, log_out, paced, show, verdict
 
 TTL_S = 4
 
@@ -28,7 +28,7 @@ def expect_verdicts(when, node, ended, valid):
 
 
 @paced()
-def test_use_anywhere_keeps_it_and_idleness_ends_it(scale):
+def test_use_anywhere_keeps_it_and_idleness_ends_it(scale=SCALE):
     """A watch through a proxy, which polls for progress and moves to other members, is no use."""
     with Cluster(3, flags(TTL_S, scale)) as cluster:
         proxy = start(cluster).add_proxy()
@@ -49,7 +49,7 @@ def test_use_anywhere_keeps_it_and_idleness_ends_it(scale):
 
 
 @paced()
-def test_new_watches_count_and_resumed_ones_do_not(scale):
+def test_new_watches_count_and_resumed_ones_do_not(scale=SCALE):
     with Cluster(1, flags(TTL_S, scale)) as cluster:
         proxy, member = start(cluster).add_proxy(), cluster.members[0]
         with cluster.client(proxy) as client, client.watch("k", start_revision=1, timeout=120 * scale) as watch:
@@ -66,7 +66,7 @@ def test_new_watches_count_and_resumed_ones_do_not(scale):
 
 
 @paced()
-def test_waiters_behind_a_proxy_outlast_the_ttl(scale):
+def test_waiters_behind_a_proxy_outlast_the_ttl(scale=SCALE):
     """Each waiter has a token that nothing else uses. The first of each queue leaves, and the second wins."""
     with Cluster(1, flags(TTL_S, scale)) as cluster:
         proxy, member = start(cluster).add_proxy(), cluster.members[0]
@@ -110,13 +110,13 @@ def test_progress_behind_a_proxy_needs_no_token():
             revision = [root.put("k").header.revision for _ in range(3)][-1]
             for watch in watches:
                 watch.send(msg((3, b"")))  # a progress request
-            time.sleep(0.5)  # for a response that comes too early
+            hold("a response could come too early", 0.5)
             follower.disk.heal()
             expect("the progress", [next(watch).header.revision for watch in watches], [revision] * 6)
 
 
 @paced()
-def test_reads_make_no_entries(scale):
+def test_reads_make_no_entries(scale=SCALE):
     with Cluster(3, flags(8, scale)) as cluster:
         leader = start(cluster).wait_leader()
         with cluster.client(leader) as client:
@@ -134,7 +134,7 @@ def test_reads_make_no_entries(scale):
 
 
 @paced()
-def test_members_that_were_away_agree(scale):
+def test_members_that_were_away_agree(scale=SCALE):
     """One replays its log, and a new one gets a snapshot."""
     with Cluster(3, [*flags(600, scale), "--snapshot-count=20", "--snapshot-catchup-entries=5"]) as cluster:
         leader, away = start(cluster).wait_leader(), cluster.followers()[0]
@@ -143,13 +143,13 @@ def test_members_that_were_away_agree(scale):
         later = log_in(leader)
         expect("the logout", log_out(leader, revoked), (200, {"revoked": True}))
         expect("the token, at once", show(leader, revoked), False)
-        away.start()
+        away.launch()
         expect_verdicts("after a replay", away, [revoked], [kept, later])
         with cluster.client() as root:
             for i in range(60):
                 root.put("k", str(i))
         new = cluster.add_member()
-        new.start()
+        new.launch()
         expect_verdicts("at a new member", new, [revoked], [kept, later])
         cluster.move_leader(new)
         for member in cluster.members:
@@ -159,13 +159,13 @@ def test_members_that_were_away_agree(scale):
         for member in cluster.members:
             member.crash()
         for member in cluster.members:
-            member.start()
+            member.launch()
         for member in cluster.members:
             expect(f"{member} after a restart of all", [verdict(member, t) for t in (revoked, kept, later)], [False] * 3)
 
 
 @paced()
-def test_refused_token_does_not_return_with_the_only_member_that_knew_it(scale):
+def test_refused_token_does_not_return_with_the_only_member_that_knew_it(scale=SCALE):
     with Cluster(3, flags(600, scale)) as cluster:
         keeper = start(cluster).followers()[0]
         others = [m for m in cluster.members if m is not keeper]
@@ -175,7 +175,7 @@ def test_refused_token_does_not_return_with_the_only_member_that_knew_it(scale):
         for member in others:
             member.stop()
         for member in others:
-            member.start()
+            member.launch()
         expect("without that member", verdict(others[0], token), False)
         keeper.thaw()
         cluster.move_leader(keeper)
@@ -183,7 +183,7 @@ def test_refused_token_does_not_return_with_the_only_member_that_knew_it(scale):
 
 
 @paced()
-def test_elections_keep_no_token_alive(scale):
+def test_elections_keep_no_token_alive(scale=SCALE):
     with Cluster(3, flags(TTL_S, scale)) as cluster:
         token = log_in(start(cluster).members[0])
         due = time.monotonic() + TTL_S * scale + 2 * MARGIN_S
@@ -193,7 +193,7 @@ def test_elections_keep_no_token_alive(scale):
 
 
 @paced(network=True)
-def test_cut_off_member_stops_accepting(scale):
+def test_cut_off_member_stops_accepting(scale=SCALE):
     with Cluster(3, flags(TTL_S, scale)) as cluster:
         leader, alone = start(cluster).wait_leader(), cluster.followers()[0]
         token = log_in(alone)
@@ -202,12 +202,12 @@ def test_cut_off_member_stops_accepting(scale):
         until("the others refuse it", lambda: show(alone, token, timeout_s=0.5) is not False and
               show(leader, token, passive=True) is False, 30 * scale, pause_s=0.2)
         expect("the member that is cut off", show(alone, token, timeout_s=1), None)
-        cluster.heal()
+        cluster.end_faults()
         expect("when it is back", verdict(alone, token), False)
 
 
 @paced()
-def test_use_counts_while_nothing_commits(scale):
+def test_use_counts_while_nothing_commits(scale=SCALE):
     with Cluster(3, flags(TTL_S, scale), disks=True) as cluster:
         followers = start(cluster).followers()
         token = log_in(followers[0])
@@ -217,7 +217,7 @@ def test_use_counts_while_nothing_commits(scale):
         followers[0].http("/v3/kv/put", '{"key": "aw=="}', 0.5, {"Authorization": token})
         throughout("the token is valid", lambda: all(expect_valid("it", verdict(m, token)) for m in followers),
                    TTL_S * scale + 2 * MARGIN_S)
-        cluster.heal()
+        cluster.end_faults()
 
 
 def check_uses_count(cluster, member, scale):
@@ -233,7 +233,7 @@ def check_uses_count(cluster, member, scale):
 
 
 @paced(needs=["install", "released:a17ae81"])
-def test_with_an_earlier_release(scale):
+def test_with_an_earlier_release(scale=SCALE):
     """Its chain hash must survive the entries that end tokens, and as the leader it collects no uses."""
     earlier = Target("conclave", released_build("a17ae81"))
     with Cluster(3, flags(TTL_S, scale)) as cluster:
@@ -244,7 +244,9 @@ def test_with_an_earlier_release(scale):
             cluster.move_leader(leader)
             check_uses_count(cluster, other, scale)
         cluster.check_equal()
-        expect("complaints", [m for m in cluster.members if "malformed" in m.log() or "has chain hash" in m.log()], [])
+        for member in cluster.members:
+            member.expect_not_logged("malformed")
+            member.expect_not_logged("has chain hash")
 
 
 @options(not_on_etcd=NO_SHARED_VALIDITY)

@@ -132,7 +132,7 @@ def test_etcd_gets_every_acknowledged_write(seed):
         def crash_one():
             member = rng.choice(cluster.members)
             member.crash()
-            member.start()
+            member.launch()
             cluster.wait_healthy()
 
         for load in loads:
@@ -169,7 +169,7 @@ def test_etcd_gets_every_acknowledged_write(seed):
         for member in cluster.members:
             member.crash()
         for member in cluster.members:
-            member.start()
+            member.launch()
         for member in cluster.members:
             expect(f"{member} still knows it", FINAL in vote(member, DEACTIVATE, STATE))
             expect_closed(member, lease)

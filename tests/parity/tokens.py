@@ -1,20 +1,14 @@
 """Logins and requests with a given token, over JSON, which a member in any state takes."""
 
-import functools
 import json
-import os
-import tempfile
-import threading
-import time
 
-from tests.lib import Failure, expect, options, until
+from tests.lib import expect, options, until
 from tests.lib.client import ROOT
 from tests.lib.wire.protobuf import msg
 
 PASSIVE = {"X-Conclave-Passive": "1"}
 MARGIN_S = 1  # A token may outlast its TTL by this much.
-SCALES = 1, 3, 9
-STALL_S = 0.3
+SCALE = 2  # of TTLs and election timeouts. A token rightly expires if a busy machine stalls its client or member for that long.
 NO_SHARED_VALIDITY = "etcd's members expire a token each by itself"
 
 
@@ -23,57 +17,13 @@ def flags(ttl_s, scale=1):
     return ["--bcrypt-cost=4", f"--auth-token-ttl={ttl_s * scale}", *[f"--election-timeout={1000 * scale}"] * (scale > 1)]
 
 
-class Lapsed(Failure):
-    """A token that should be valid was refused: the only failure that a stall can excuse."""
-
-
 def expect_valid(what, is_accepted):
-    if not is_accepted:
-        raise Lapsed(f"{what} is refused")
-    return True
-
-
-class StallProbe(threading.Thread):
-    """Notices when processes have to wait for a processor or for the disk."""
-
-    def __init__(self):
-        super().__init__(daemon=True)
-        self.done, self.has_stalled = threading.Event(), False
-
-    def run(self):
-        with tempfile.TemporaryFile(buffering=0) as file:
-            while not self.done.is_set() and not self.has_stalled:
-                began = time.monotonic()
-                self.done.wait(0.1)
-                file.write(b"x")
-                os.fsync(file.fileno())
-                self.has_stalled = (time.monotonic() - began > 0.1 + STALL_S or
-                                    os.getloadavg()[0] > 2 * len(os.sched_getaffinity(0)))
+    return expect(f"{what} is accepted", is_accepted)
 
 
 def paced(**settings):
-    """A token rightly expires if its client or member stalls for long enough. So test(scale) is repeated with longer
-    times if it raises Lapsed while the machine stalls. Any other failure, and one at the last scale, is final."""
-    def decorate(test):
-        @options(**{"timeout_s": 900, "not_on_etcd": NO_SHARED_VALIDITY, **settings})
-        @functools.wraps(test)
-        def run(**arguments):
-            for scale in SCALES:
-                probe = StallProbe()
-                probe.start()
-                try:
-                    return test(scale=scale, **arguments)
-                except Lapsed as e:
-                    probe.done.set()
-                    probe.join()
-                    if scale == SCALES[-1] or not probe.has_stalled:
-                        raise
-                    print(f"on a stalling machine, at scale {scale}: {e}", flush=True)
-                finally:
-                    probe.done.set()
-            return None
-        return run
-    return decorate
+    """The options of a test that waits for tokens to expire."""
+    return options(**{"timeout_s": 900, "not_on_etcd": NO_SHARED_VALIDITY, **settings})
 
 
 def log_in(node, user=ROOT):

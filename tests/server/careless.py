@@ -16,7 +16,7 @@ import struct
 import sys
 import time
 
-from tests.lib import wire
+from tests.lib import hold, wire
 from tests.lib.wire import Http2, b64, frame, framed, grpc_frames, h2_preface, http_request
 from tests.lib.wire.protobuf import fields_of, msg
 
@@ -83,7 +83,7 @@ class Client:
     def post(self, path, body):
         return http_request("POST", "/v3/" + path, body, {"Authorization": self.grpc_headers().get("token")})
 
-    def hold(self, data):
+    def leave_open(self, data):
         with contextlib.suppress(*REFUSALS):
             self.held.append(self.endpoint.send(data, receive_buffer=16384))
 
@@ -139,9 +139,9 @@ def lock_waiters(c):
             c.hang_up(c.held.pop())
         wire.http_exchange(c.endpoint, c.post("kv/range", {"key": b64(key), "range_end": b64(end)}))
         for lease in leases[:count]:
-            c.hold(c.post("lock/lock", {"name": b64(name), "lease": lease}) if c.uses_http() else
-                   h2_preface() + grpc_frames(1, wire.LOCK, msg((1, name), (2, lease)), c.grpc_headers()))
-        time.sleep(0.3)
+            c.leave_open(c.post("lock/lock", {"name": b64(name), "lease": lease}) if c.uses_http() else
+                         h2_preface() + grpc_frames(1, wire.LOCK, msg((1, name), (2, lease)), c.grpc_headers()))
+        hold("the waiters are patient", 0.3)
 
 
 def many_watches(c):
@@ -149,7 +149,7 @@ def many_watches(c):
     for count in (12, c.count(3500, 5000), c.count(3500, 5000)):
         if len(c.held) > 2:
             c.hang_up(c.held.pop())
-            time.sleep(2)
+            hold("the other streams stay without it", 2)
         connection = c.connect()
         stream = connection.open(wire.WATCH, c.grpc_headers())
         connection.write(stream, b"".join(framed(create_watch(c.endpoint.key(f"junk/{count}/{i}"))) for i in range(count)))
@@ -181,15 +181,15 @@ def unread_responses(c):
              ("watch", {"create_request": {**as_json, "start_revision": 1}})]
     uses_http, (path, message), post = c.uses_http(), c.rng.choice(calls), c.rng.choice(posts)
     for _ in range(c.count(20, 40)):
-        c.hold(c.post(*post) if uses_http else
-               h2_preface(wire.DEFAULT_WINDOW) + grpc_frames(1, path, message, c.grpc_headers(), path != wire.WATCH))
+        c.leave_open(c.post(*post) if uses_http else
+                     h2_preface(wire.DEFAULT_WINDOW) + grpc_frames(1, path, message, c.grpc_headers(), path != wire.WATCH))
 
 
 def paused_readers(c):
     """Hundreds of clients are paused in the middle of a list."""
     key, end = c.endpoint.prefix("bulk/000")
     for _ in range(c.count(250, 320)):
-        c.hold(h2_preface(wire.DEFAULT_WINDOW) + grpc_frames(1, wire.RANGE, msg((1, key), (2, end)), c.grpc_headers()))
+        c.leave_open(h2_preface(wire.DEFAULT_WINDOW) + grpc_frames(1, wire.RANGE, msg((1, key), (2, end)), c.grpc_headers()))
 
 
 def list_storm(c):
@@ -210,8 +210,8 @@ def login_rush(c):
     """Minutes of password hashing, for clients that leave at once."""
     for _ in range(c.count(25, 40)):
         login = msg((1, "crowd"), (2, PASSWORD))
-        c.hold(h2_preface() + b"".join(grpc_frames(2 * i + 1, wire.AUTHENTICATE, login) for i in range(50)))
-    time.sleep(0.5)
+        c.leave_open(h2_preface() + b"".join(grpc_frames(2 * i + 1, wire.AUTHENTICATE, login) for i in range(50)))
+    hold("the clients are patient", 0.5)
     while c.held:
         c.hang_up(c.held.pop())
 
@@ -224,7 +224,7 @@ def v2_waits(c):
     first = max(1, int(headers.get("X-Etcd-Index", 1)) - 500)
     for i in range(c.count(200, 600)):
         query = f"junk?recursive=true&stream=true&waitIndex={first}" if i % 10 == 0 else f"junk/{i}?recursive=false"
-        c.hold(http_request("GET", f"/v2/keys/{query}&wait=true"))
+        c.leave_open(http_request("GET", f"/v2/keys/{query}&wait=true"))
 
 
 def protocol_errors(c):
@@ -239,7 +239,7 @@ def protocol_errors(c):
         data = bytearray(c.rng.choice(samples))
         for _ in range(c.rng.randint(1, 3)):
             data[c.rng.randrange(len(data))] = c.rng.randrange(256)
-        c.hold(bytes(data))
+        c.leave_open(bytes(data))
 
 
 def slow_reader(c):
@@ -256,7 +256,7 @@ def slow_reader(c):
             c.problem += f": {stream}"
             return
         connection.grant(stream, len(stream.data) - before)
-        time.sleep((len(stream.data) - before) / 15e6)
+        hold("the reader is slow", (len(stream.data) - before) / 15e6)
         while stream.has_message():
             response = fields_of(stream.take_message())
             keys.update(fields_of(fields_of(event)[2][0])[1][0] for event in response.get(11, []))

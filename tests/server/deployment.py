@@ -53,11 +53,11 @@ class Node(Member):
             words += [f"--{flag}={tls.path(name)}" for flag, name in files.items()]
         return words
 
-    def start(self):
+    def launch(self):
         if self.mode in ("grpc-proxy", "namespace"):
             self.environment.update({"CONCLAVE_" + name.upper().replace("-", "_"): str(value)
                                      for name, value in self.settings.items() if name not in GRPC_PROXY_FLAGS})
-        super().start()
+        super().launch()
 
     def processes(self):
         """Under valgrind, only the command line names a daemon."""
@@ -134,7 +134,7 @@ class Deployment(contextlib.ExitStack):
     def start(self):
         for nodes in (self.members, self.proxies):
             for node in nodes:
-                node.start()
+                node.launch()
             for node in nodes:
                 node.wait_serving()
         return self

@@ -22,7 +22,7 @@ def kill_member(r, rng):
     member = rng.choice(r.deployment.members)
     member.destroy()
     yield [member], member.name
-    member.start()
+    member.launch()
 
 
 @contextlib.contextmanager
@@ -30,7 +30,7 @@ def restart_members(r, rng):
     """One after the other, so that every stream of a proxy has to move."""
     for member in rng.sample(r.deployment.members, len(r.deployment.members)):
         member.stop(member.timeout_s)
-        member.start()
+        member.launch()
         member.wait_serving(r.log_in)
     yield r.deployment.members, "all"
 
@@ -39,7 +39,7 @@ def restart_members(r, rng):
 def restart_proxy(r, rng):
     proxy = rng.choice(r.deployment.proxies)
     proxy.stop(proxy.timeout_s)
-    proxy.start()
+    proxy.launch()
     yield [proxy], proxy.name
 
 
@@ -78,7 +78,7 @@ def foreign_cluster(r, rng):
     member.destroy()
     os.rename(member.data_dir, member.data_dir + ".own")
     member.own_way = [f"--initial-cluster={member.name}={member.peer_url}", "--initial-cluster-token=foreign"]
-    member.start()
+    member.launch()
     member.wait_serving()
     yield [member], member.name
     with wire.Http2(member.endpoint) as c:
@@ -89,7 +89,7 @@ def foreign_cluster(r, rng):
     shutil.rmtree(member.data_dir)
     os.rename(member.data_dir + ".own", member.data_dir)
     member.own_way = None
-    member.start()
+    member.launch()
 
 
 FAULTS = {fault.__name__.replace("_", "-"): fault for fault in (

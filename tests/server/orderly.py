@@ -15,7 +15,7 @@ import traceback
 
 import grpc
 
-from tests.lib import checker, wire
+from tests.lib import checker, hold, wire
 from tests.lib.harness import CHANNEL_OPTIONS, WITHOUT_RETRIES, pb
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.lib.wire.watch_stream import Response, create_request, progress_request
@@ -78,7 +78,7 @@ class Session:
             except grpc.RpcError as e:
                 if (e.code(), e.details()) != SHED or time.monotonic() > deadline:
                     raise CallFailed(f"login: {e.code().name}: {e.details()}") from None
-                time.sleep(0.2)
+                hold("a client backs off", 0.2)
 
     def call(self, path, request):
         if not self.metadata:
@@ -264,7 +264,7 @@ class Locker(Client):
         self.is_clean = False
         key = fields_of(self.call(wire.LOCK, msg((1, self.endpoint.key("lock")), (2, self.lease))))[2][0]
         acquired = now()
-        time.sleep(0.01)
+        hold("the lock is held", 0.01)
         self.record.lock_holds.append((acquired, now(), self.name))
         self.call(wire.UNLOCK, msg((1, key)))
         self.is_clean = True

@@ -144,7 +144,7 @@ class Round:
                     if size_mb > 8 * MEMORY_MB_MAX:  # Until the machine is in danger, other faults may still show.
                         raise RoundFailed
 
-    def hold(self, seconds, exempt=()):
+    def watch_daemons(self, seconds, exempt=()):
         throughout("the daemons live", lambda: self.check_daemons(exempt) or True, seconds)
 
     def touch_watched_keys(self):
@@ -204,9 +204,9 @@ class Round:
         try:
             with self.careless_client(action, rng) as process:
                 complaints = process.stdout.readline().split(None, 1)[1:]
-                self.hold(rng.uniform(0.2, 1) * (3 if action in ("paused-readers", "unread-responses") else 1))
+                self.watch_daemons(rng.uniform(0.2, 1) * (3 if action in ("paused-readers", "unread-responses") else 1))
                 self.settle()
-            self.hold(0.5)
+            self.watch_daemons(0.5)
             self.settle()
         finally:
             failures = [text for began, _, text in self.record.failures if began > self.calm_since] + complaints
@@ -221,10 +221,10 @@ class Round:
     def fault_step(self, name, action, rng):
         with contextlib.ExitStack() as stack:
             process = stack.enter_context(self.careless_client(action, rng)) if action else None
-            self.hold(rng.random() * 0.5)
+            self.watch_daemons(rng.random() * 0.5)
             with FAULTS[name](self, rng) as (affected, detail):
                 self.say(f"{name}: {detail}")
-                self.hold(rng.uniform(0.5, 3) + (2 if name == "foreign-cluster" else 0), affected)
+                self.watch_daemons(rng.uniform(0.5, 3) + (2 if name == "foreign-cluster" else 0), affected)
             if process:
                 process.kill()
         for node in self.deployment.nodes:

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.lib import expect, until, wire
+from tests.lib import wire
 from tests.lib.wire import Http2, WebSocket, http_request
 from tests.server.calls import get_json, still_serves
 from tests.server.every_node import at_every_node
@@ -14,8 +14,7 @@ def test_every_protocol_is_logged(node, e):
         client = "%s:%d" % sock.getsockname()
         pattern = rf"request finished: client={client} user=\S* protocol={protocol} method=.*{method}.* result=\S+"
         sock.close()
-        until(f"{pattern} in the log", lambda: re.search(pattern, node.log()), e.timeout_s)
-        expect(f"lines for one {protocol} request", len(re.findall(pattern, node.log())), 1)
+        node.wait_log_exactly(re.compile(pattern))
 
     with Http2(e) as c:
         still_serves(c, e)
