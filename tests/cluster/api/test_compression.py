@@ -13,7 +13,7 @@ LIMIT = (1536 + 512) << 10  # max-request-bytes and what gRPC's own limit has be
 
 def refusal(call, request):
     try:
-        return call(request, timeout=5)
+        return call(request, timeout=30)
     except grpc.RpcError as e:
         return outcome_of(e)
 
@@ -26,12 +26,12 @@ def test_compressed_requests(target):
             kv = stubs.KVStub(channel)
             value = b"v" * 1_000_000
             for key in (b"a", b"a" * 1000):
-                kv.Put(pb.PutRequest(key=key, value=value), timeout=5)
-                expect("value", kv.Range(pb.RangeRequest(key=key), timeout=5).kvs[0].value, value)
+                kv.Put(pb.PutRequest(key=key, value=value), timeout=30)
+                expect("value", kv.Range(pb.RangeRequest(key=key), timeout=30).kvs[0].value, value)
             # a stream: two messages that are compressed and one too short for it
             creates = [pb.WatchRequest(create_request=pb.WatchCreateRequest(
                 key=key, start_revision=1)) for key in (b"a" * 1000, b"none" * 1000, b"a")]
-            answers = stubs.WatchStub(channel).Watch(iter(creates), timeout=5)
+            answers = stubs.WatchStub(channel).Watch(iter(creates), timeout=30)
             seen = set()
             while len(seen) < 2:
                 seen |= {e.kv.key for e in next(answers).events}

@@ -14,12 +14,11 @@ import os
 import re
 import signal
 import subprocess
-import threading
 
 import grpc
 
 from tests.cluster.shared.auth import add_users, jwt_cluster, login
-from tests.cluster.shared.json_websocket import metric
+from tests.cluster.shared.proxy import left_open
 from tests.cluster.shared.v2 import NOBODY
 from tests.lib import TOP, Failure, Skip, options, until
 from tests.lib.harness import Cluster, Member
@@ -99,13 +98,6 @@ class Scene:
         major, minor = re.search(r'"etcdcluster":"(\d+)\.(\d+)', text).groups()
         return f"{major}.{int(minor) - 1}"
 
-    def metric(self, pattern):
-        connection = http.client.HTTPConnection(self.member.address, timeout=WAIT_S)
-        connection.request("GET", "/metrics")
-        found = re.search(r"^" + pattern + r" (\S+)$", connection.getresponse().read().decode(), re.M)
-        connection.close()
-        return float(found.group(1)) if found else 0.0
-
     def over_http2(self, path, body, *headers):
         """With metadata and deadlines that a well-behaved library would not send, or keep itself."""
         name = os.path.join(self.cluster.dir, "request")
@@ -148,12 +140,12 @@ def session_expired(s):
 
 def watch_until_canceled(s):
     """What was told is seen in the server's own count: the one who canceled has left."""
-    count = r'grpc_server_handled_total\{grpc_code="Canceled",grpc_method="Watch",' \
-            r'grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"\}'
-    before = s.metric(count)
+    count = 'grpc_server_handled_total{grpc_code="Canceled",grpc_method="Watch",' \
+            'grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}*'
+    before = s.member.metric_mark(count)
     if s.ask("/etcdserverpb.Watch/Watch", msg((1, rng("a"))))[0] != C.OK:  # and cancels
         raise Failure("no watch")
-    until("a canceled watch is counted", lambda: s.metric(count) > before)
+    s.member.wait_metric(count, lambda n: n > before)
     return C.CANCELLED, "etcdserver: watch canceled"
 
 
@@ -276,7 +268,7 @@ def lost_by_leader(s):
     for m in followers:
         m.pause(["raftd"])
     call = s.begin(CLUSTER + "MemberUpdate", request, at_leader)
-    until("the leader has the proposal", lambda: call.done() or metric(leader, "etcd_server_proposals_pending") > 0)
+    until("the leader has the proposal", lambda: call.done() or leader.metric("etcd_server_proposals_pending"))
     pids = leader.pause(["raftd"])
     for m in followers:
         m.signal("raftd", signal.SIGKILL)
@@ -288,18 +280,12 @@ def lost_by_leader(s):
     return outcome
 
 
-def often(ask, want):
-    """Again until it is: what happens first between the request and the fault is nobody's choice."""
-    def again(s):
-        last = (C.OK, "never tried")
-
-        def attempt():
-            nonlocal last
-            last = ask(s)
-            return last == want
-        until(lambda: f"{want}, at last {last}", attempt, 120)
-        return last
-    return again
+def add_once_noticed(s):
+    """Until the leader has noticed the absence, it says what else is wrong, and nothing changes."""
+    def refusal():
+        outcome = s.ask(CLUSTER + "MemberAdd", msg((1, s.member.peer_url)))
+        return "already exists" not in outcome[1] and outcome
+    return until("the leader misses a member", refusal)
 
 
 def no_leader_known(s):
@@ -319,7 +305,7 @@ def no_leader_known(s):
 def raftd_dies(s):
     """With a proposal under way. There is no quorum, so it cannot have ended before."""
     put = s.begin(KV + "Put", msg((1, "a")))
-    until("it is under way", lambda: s.metric("etcd_server_proposals_pending") > 0)
+    s.member.wait_metric("etcd_server_proposals_pending", lambda n: n > 0)
     s.member.kill("raftd")
     return s.ended(put)
 
@@ -338,7 +324,7 @@ def too_many(s):
 def stopping(s):
     """A watch is open when the member is told to end."""
     call = s.caller.channel.stream_stream("/etcdserverpb.Watch/Watch")(
-        iter_open(msg((1, rng("a")))), timeout=WAIT_S)
+        left_open(msg((1, rng("a")))), timeout=WAIT_S)
     next(call)
     s.member.proc.send_signal(signal.SIGTERM)
     try:
@@ -350,12 +336,6 @@ def stopping(s):
         return outcome_of(e)
     finally:
         s.member.stop()
-
-
-def iter_open(*messages):
-    """Requests of a stream that the client does not end."""
-    yield from messages
-    threading.Event().wait()
 
 
 LARGE = 1572864 + 524288  # a message; what is proposed may be as large as the first of the two
@@ -516,20 +496,15 @@ ROWS = [
               "client ports after that, and we let requests wait for it"),
     Row(C.UNAVAILABLE, "etcdserver: server stopped", stopped=[stopping]),
     Row(C.UNAVAILABLE, "etcdserver: request timed out", alone_of_3=[(KV + "Range", rng("a"))],
-        faults=[often(of_nobody, (C.UNAVAILABLE, "etcdserver: request timed out"))]),
+        faults=[of_nobody]),
     Row(C.UNAVAILABLE, "etcdserver: request timed out, possibly due to previous leader failure",
-        faults=[often(lost_with_leader, (
-            C.UNAVAILABLE,
-            "etcdserver: request timed out, possibly due to previous leader failure"))]),
+        faults=[lost_with_leader]),
     Row(C.UNAVAILABLE, "etcdserver: request timed out, possibly due to connection lost",
         alone_of_3_conclave=[raftd_dies]),
     Row(C.UNAVAILABLE,
         "etcdserver: request timed out, waiting for the applied index took too long", stuck=[
             (LEASE + "LeaseTimeToLive", msg((1, 7))), (LEASE + "LeaseKeepAlive", msg((1, 7)))]),
-    Row(C.UNAVAILABLE, "etcdserver: unhealthy cluster", one_away=[often(
-        # until the leader has noticed, it says what else is wrong, and nothing changes
-        lambda s: s.ask(CLUSTER + "MemberAdd", msg((1, s.member.peer_url))),
-        (C.UNAVAILABLE, "etcdserver: unhealthy cluster"))]),
+    Row(C.UNAVAILABLE, "etcdserver: unhealthy cluster", one_away=[add_once_noticed]),
     Row(C.DATA_LOSS, "etcdserver: corrupt cluster", corrupt=[
         corrupted, (KV + "DeleteRange", rng("a")), (KV + "Compact", msg((1, 1))),
         (KV + "Txn", txn([], [op(PUT, msg((1, "a")))])), (LEASE + "LeaseGrant", msg((1, 60))),
@@ -567,7 +542,7 @@ ROWS = [
     Row(C.CANCELLED, "context canceled",
         never="likewise for who made the call; counted, see \"watch canceled\""),
     Row(C.UNKNOWN, "etcdserver: request timed out, leader transfer took too long", handing_over=[
-        often(handing_over, (C.UNKNOWN, "etcdserver: request timed out, leader transfer took too long"))]),
+        handing_over]),
     Row(C.UNKNOWN, "etcdserver: unknown method", alone=[
         (MAINT + "Downgrade", msg((1, 9), (2, "3.4")))]),
     Row(C.UNKNOWN, "auth: authentication failed, password was given for no password user", secured=[
@@ -730,7 +705,7 @@ def learner(target):
         s.must(CLUSTER + "MemberAdd", msg((1, m.peer_url), (2, 1)))
         m.state = "existing"
         cluster.members.append(m)
-        m.start()
+        m.launch()
         s.of_learner = Caller(m)
 
         def knows():
@@ -754,7 +729,7 @@ def one_away(target):
 
 
 # daemons are stopped while something is with them
-scene("faults")(standing(3))
+scene("faults")(standing(3, "--election-timeout=2000"))  # The leader has to take a request before it steps down.
 scene("handing_over", only_conclave=True)(standing(3))
 
 

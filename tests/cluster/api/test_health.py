@@ -159,7 +159,7 @@ def test_health_of_a_learner(target):
         first.must(CLUSTER + "MemberAdd", msg((1, m.peer_url), (2, 1)))
         m.state = "existing"
         cluster.members.append(m)
-        m.start()
+        m.launch()
         caller = Caller(m)
 
         def knows():

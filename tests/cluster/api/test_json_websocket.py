@@ -2,6 +2,7 @@
 ways, tokens, and what becomes of frames that no honest client sends."""
 
 import base64
+import copy
 import http.client
 import json
 import socket
@@ -9,12 +10,19 @@ import struct
 
 from tests.cluster.shared.auth import add_users, login
 from tests.cluster.shared.json_websocket import (BINARY, CLOSE, CONTINUATION, GONE, PING, PONG, TEXT, WAIT_S, Socket, create,
-                                                 masked, metric)
+                                                 masked)
 from tests.lib import Failure, expect, until
 from tests.lib.harness import Cluster
 from tests.lib.wire import b64
 from tests.lib.wire.calls import KV, LEASE, Caller
 from tests.lib.wire.protobuf import fields_of, msg
+
+
+def without_proxy(member):
+    """A proxy has metrics of the same names."""
+    direct = copy.copy(member)
+    direct.address = f"127.0.0.1:{member.client_port}"
+    return direct
 
 
 def watch_both_ways(member, client):
@@ -69,9 +77,9 @@ def test_websocket_streams(target):
                 other_kinds(m, client)
         # a client that leaves, with and without a goodbye: its watch ends
         count = 'grpc_server_handled_total{grpc_code="Canceled",grpc_method="Watch",' \
-                'grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"} '
+                'grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}*'
         for goodbye in (True, False):
-            before = metric(m, count)
+            before = without_proxy(m).metric_mark(count)
             with Socket(m, "/v3/watch") as s:
                 s.send(create("leaves"))
                 s.result()
@@ -79,8 +87,7 @@ def test_websocket_streams(target):
                     s.raw(masked(0x80 | CLOSE, struct.pack(">H", 1001) + b"going"))
                     expect("the answer to a goodbye", s.ended(), 1001)
             if not target.is_etcd:  # it does not count these
-                until("the watch of a client that left has ended",
-                      lambda: metric(m, count) > before)
+                without_proxy(m).wait_metric(count, lambda n: n > before)
         with Socket(m, "/v3/nowhere") as s:
             s.send({})
             opcode, data = s.frame()
@@ -191,7 +198,7 @@ def test_websocket_malformed(target):
             with Socket(m, "/v3/watch") as s:
                 s.raw(whole[:at])
         if not target.is_etcd:
-            until("no call is left", lambda: metric(m, "etcd_debugging_mvcc_watcher_total ") == 0)
+            without_proxy(m).wait_metric("etcd_debugging_mvcc_watcher_total", 0)
         for name, method, headers, status in (
                 ("no key", "GET", {"Sec-WebSocket-Version": "13"}, 400),
                 ("a short key", "GET", {"Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "QQ=="},

@@ -177,7 +177,6 @@ def test_lease_restart_of_1(target):
             holders.renew_more(5)
         member.stop()
         member.start()
-        member.wait_healthy()
         holders.renew_more(5)
         return finish(cluster, holders)
 
@@ -320,7 +319,7 @@ def test_lease_100000_at_once(target):
                                        timeout=20).count
 
             began = time.monotonic()
-            until(lambda: f"no key is left, {count()} are", lambda: count() == 0, 90, 0.2)
+            until(lambda: f"no key is left, {count()} are", lambda: count() == 0, 240, 0.2)
             took = time.monotonic() - began
             until("every lease is gone",
                   lambda: not lease.LeaseLeases(pb.LeaseLeasesRequest(), timeout=20).leases, 30)

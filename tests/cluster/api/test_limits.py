@@ -12,13 +12,14 @@ from concurrent.futures import ThreadPoolExecutor
 import websocket
 
 from tests.cluster.shared.gateway import proxy
-from tests.cluster.shared.limits import RECEIVE_BUFFER, USED, WAIT_S, begin, connect, hits, metric, settles
+from tests.cluster.shared.limits import RECEIVE_BUFFER, USED, WAIT_S, begin, connect, hits, own_page, settles
 from tests.lib import Failure, expect, options, until, wire
 from tests.lib.harness import Client, Cluster, pb
 from tests.lib.wire import b64
 
 MIB = 1 << 20
 INTERNAL_ERROR, REFUSED_STREAM = 2, 7
+WAITS, EVICTIONS = hits("response-budget-wait"), hits("response-budget")
 RANGE, TXN = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Txn"
 KEYS = {"key": b"big/", "range_end": b"big0"}
 
@@ -74,7 +75,7 @@ def values_of(records):
 
 
 def costs_a_window_each(member, what, count, shared_bytes=0):
-    used = until(f"{what}: responses are held", lambda: metric(member, USED))
+    used = member.wait_metric(USED, lambda n: n > 0)
     if used > shared_bytes + count * 1.5 * MIB:
         raise Failure(f"{what}: {count} unread responses take {used / MIB:.0f} MiB")
 
@@ -157,22 +158,22 @@ def test_limits_v2_events_are_paced(target):
             index = put(15)
             nodes = [event["node"] for event in pool.map(json.load, polls)]
             expect("polls of a proxy", {(n["modifiedIndex"], len(n["value"])) for n in nodes}, {(index, 1_000_007)})
-            expect("some waited for the budget", hits(p, "response-budget-wait") > 0, True)
+            p.wait_metric(WAITS, lambda n: n > 0, own_page(p))
             settles(p)
         settles(member)
         return "history and long polls"
 
 
 def serves_small_requests(server):
-    waits = hits(server, "response-budget-wait")
+    waits = server.metric_mark(WAITS, own_page(server))
     with Client(server) as client:
         client.put("small", "value", timeout=WAIT_S)
         expect("small read", client.get("small", timeout=WAIT_S)[0].value, b"value")
-    expect("requests that waited for the budget", hits(server, "response-budget-wait"), waits)
+    server.expect_metric_at_most(WAITS, waits, own_page(server))
 
 
-def names_the_limit(log, limit):
-    until(f"the log names the limit {limit} and its client", lambda: f"(limit {limit}, client 127.0.0.1:" in log())
+def names_the_limit(server, limit):
+    server.wait_log(f"(limit {limit}, client 127.0.0.1:")
 
 
 @options(not_on_etcd="etcd has no budget")
@@ -198,17 +199,17 @@ def test_limits_budget_of_a_member(target):
             try:
                 reads = {"slow reader at a proxy": pool.submit(read_slowly, slow_at_proxy)}
                 writes = [pool.submit(read_slowly, Call(member, TXN, write)) for _ in range(10)]  # more than the budget
-                until("all writes are applied", lambda: metric(member, "etcd_mvcc_put_total") == len(values) + 11)
-                until("responses of writes wait", lambda: hits(member, "response-budget-wait"))
+                member.wait_metric("etcd_mvcc_put_total", len(values) + 11)
+                member.wait_metric(WAITS, lambda n: n > 0)
                 costs_a_window_each(member, "reads and writes", 7)
-                waits = hits(member, "response-budget-wait")
+                waits = member.metric_mark(WAITS)
                 for i in range(4):  # If an idle client is evicted first, a new connection may take the last eighth.
                     reads[f"delayed read {i}"] = pool.submit(read_slowly, Call(member, RANGE, read))
-                until("a large read waits", lambda: hits(member, "response-budget-wait") > waits)
+                member.wait_metric(WAITS, lambda n: n > waits)
                 serves_small_requests(member)
                 expect("idle read", idle_read.end(), REFUSED_STREAM)
                 expect("idle write", idle_write.end(), INTERNAL_ERROR)
-                until("the idle JSON client is evicted", lambda: hits(member, "response-budget") >= 3)
+                member.wait_metric(EVICTIONS, lambda n: n >= 3)  # The third is the idle JSON client.
             finally:
                 hurry.set()
         for response in writes:
@@ -216,11 +217,12 @@ def test_limits_budget_of_a_member(target):
             expect("slow reader", [record.value for record in records], values)
         for what, response in reads.items():
             expect(what, [record.value for record in pb.RangeResponse.FromString(response.result()).kvs], values)
-        expect("evicted and dropped responses", (hits(member, "response-budget"), hits(member, "write-response")), (3, 0))
+        member.wait_metric(EVICTIONS, 3)
+        member.expect_metric_at_most(hits("write-response"), 0)
         with contextlib.suppress(http.client.IncompleteRead, ConnectionError):
             idle_json.read()
             raise Failure("an evicted JSON response looks complete")
-        names_the_limit(member.log, "response-budget")
+        names_the_limit(member, "response-budget")
         settles(member)
         return "idle clients lost their responses, the others did not"
 
@@ -233,15 +235,14 @@ def test_limits_budget_of_a_namespace(target):
             read = pb.RangeRequest(key=b"/", range_end=b"0")
             idle = Call(p, RANGE, read).begun()
             waiting = [Call(p, RANGE, read) for _ in range(5)]
-            until("large reads wait", lambda: hits(p, "response-budget-wait") == 5)
+            p.wait_metric(WAITS, 5, own_page(p))
             serves_small_requests(p)
-            if metric(p, USED) > 22 * MIB:
-                raise Failure("reads that wait take memory")
+            p.expect_metric_at_most(USED, 22 * MIB, own_page(p))  # Reads that wait take no memory.
             with ThreadPoolExecutor(5) as pool:
                 for result in pool.map(Call.read, waiting):
                     expect("delayed read", [record.value for record in pb.RangeResponse.FromString(result).kvs], values)
             expect("idle read", idle.end(), REFUSED_STREAM)
-            names_the_limit(p.log, "response-budget")
+            names_the_limit(p, "response-budget")
             settles(p)
         return "one response at a time"
 
@@ -258,15 +259,15 @@ def test_limits_are_named(target):
             ("header-bytes", "GET", "/version?" + "x" * 70_000, None),
         )
         for limit, *request in rows:
-            before = hits(member, limit)
+            before = member.metric_mark(hits(limit))
             with begin(member, *request) as response:
                 expect(f"{limit} refuses", response.status >= 400, True)
-            expect(limit, hits(member, limit), before + 1)
-            names_the_limit(member.log, limit)
+            member.wait_metric(hits(limit), before + 1)
+            names_the_limit(member, limit)
         return f"{len(rows)} refusals are counted and logged"
 
 
-def refuses_the_fifth_connection(server, log):
+def refuses_the_fifth_connection(server):
     def served():
         with contextlib.suppress(ConnectionError):
             sock = connect(server)
@@ -275,7 +276,7 @@ def refuses_the_fifth_connection(server, log):
 
     held = [until("a connection is served", served) for _ in range(4)]
     expect("fifth connection", served(), None)
-    names_the_limit(log, "connections")
+    names_the_limit(server, "connections")
     for sock in held:
         sock.close()
     until("a connection is served again", served).close()
@@ -285,7 +286,7 @@ def refuses_the_fifth_connection(server, log):
 def test_limits_max_connections(target):
     with Cluster(target, 1, ["--max-connections=4"]).start() as cluster:
         member = cluster.members[0]
-        refuses_the_fifth_connection(member, member.log)
+        refuses_the_fifth_connection(member)
         with proxy(cluster, "--max-connections=4") as p:
-            refuses_the_fifth_connection(p, p.log)
+            refuses_the_fifth_connection(p)
         return "member and proxy"

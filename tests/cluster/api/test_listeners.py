@@ -54,7 +54,7 @@ def test_any_address_accepts_both_families(target):
                 expect(f"{host} at port {port}", status(host, port), 200)
             expect(f"{host} at the peer port", status(host, m.peer_port, "/members"), 200)
         expect("IPv4 where another program has IPv6", status("127.0.0.1", taken), 200)
-        expect("warnings about it", m.log().count("accepts IPv4 only"), 1)
+        m.wait_log_exactly("accepts IPv4 only")
 
         with socket.create_connection(("127.0.0.1", mapped)) as s:
             s.sendall(b"\x16\x03\x01")
@@ -88,7 +88,7 @@ def test_any_address_without_ipv6(target):
         cluster.flags = [f"--listen-client-urls=http://0.0.0.0:{m.client_port}",
                          f"--listen-peer-urls=http://0.0.0.0:{m.peer_port}"]
         cluster.start()
-        expect("notices", m.log().count("IPv6 is not available"), 2)
+        m.wait_log_exactly("IPv6 is not available", 2)
         cluster.stop()
     return "it serves IPv4 and says so"
 
@@ -139,8 +139,8 @@ def test_http_and_https_on_one_port(target):
             group.flags = [*certs.flags, f"--listen-client-urls=http://{node.address},https://{node.address}"]
             group.start()
             check_both_schemes(certs, node)
-            expect("a warning", "is HTTP while client cert auth" in node.log(), True)
-            expect("the files are said to be ignored", "Ignored key/cert files" in node.log(), False)
+            node.wait_log("is HTTP while client cert auth")
+            node.expect_not_logged("Ignored key/cert files")
         cluster.members[0].kill_and_recover("gatewayd")
         check_both_schemes(certs, cluster.members[0])
         proxies.stop()

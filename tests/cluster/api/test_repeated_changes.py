@@ -35,6 +35,5 @@ def test_a_compaction_there_gives_the_hash_of_the_earlier_release() -> None:
             for member, client in (old, at_old), (new, at_new):
                 member.stop()
                 member.start()
-                member.wait_healthy()
                 insist(client.get, "k")
             expect("the hash after restarts", insist(hash_at, at_old, 0), insist(hash_at, at_new, 0))

@@ -16,6 +16,7 @@ from tests.lib import Failure, expect, options, until
 from tests.lib.harness import DAEMONS, Cluster, Target
 
 LOCK_S = 1
+PAUSE_S = 0.005  # so that workers do not spin while their member is down or the lock is taken
 
 
 def flags(target, *more):
@@ -258,6 +259,7 @@ def test_v2_queue_and_counter(target):
                     queued[name].append((f"{name}-{n}", answer["node"]["key"]))
                 except Unknown:
                     queued[name].append((f"{name}-{n}", None))
+                workers.stopping.wait(PAUSE_S)
 
         def count(name):
             keys = Keys(cluster.members[name % 3])
@@ -269,12 +271,13 @@ def test_v2_queue_and_counter(target):
                     counted["done" if status == 200 else "lost the race"] += 1
                 except Unknown:
                     counted["unknown"] += 1
+                workers.stopping.wait(PAUSE_S)
 
         for name in range(3):
             workers.add(produce, name)
             workers.add(count, name)
         hurt(cluster, workers)
-        until("much was done", lambda: counted["done"] >= 100 or workers.stopping.is_set())
+        until("much was done", lambda: counted["done"] >= 100 or workers.stopping.is_set(), 90)
         workers.stop()
         cluster.wait_healthy()
 
@@ -317,6 +320,7 @@ def test_v2_lock(target):
                     status, answer = keys.do("PUT", "/lock?prevExist=false", {"value": me, "ttl": LOCK_S})
                     if status != 201:
                         keys.do("GET", "/lock?quorum=true")
+                        workers.stopping.wait(PAUSE_S)
                         continue
                     since = answer["node"]["modifiedIndex"]
                     _, note = keys.do("POST", "/holders", {"value": me})
@@ -325,12 +329,12 @@ def test_v2_lock(target):
                     if random.random() < 0.9:
                         keys.do("DELETE", f"/lock?prevValue={me}")
                 except Unknown:
-                    pass  # its TTL ends it
+                    workers.stopping.wait(PAUSE_S)  # its TTL ends it
 
         for name in range(4):
             workers.add(contend, name)
         hurt(cluster, workers)
-        until("the lock has gone round", lambda: len(held) >= 50 or workers.stopping.is_set())
+        until("the lock has gone round", lambda: len(held) >= 50 or workers.stopping.is_set(), 90)
         workers.stop()
         cluster.wait_healthy()
         taken = [held[key] for key in sorted(held)]  # keys are in order of writing

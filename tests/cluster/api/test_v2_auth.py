@@ -14,7 +14,7 @@ DENIED = (401, 110)
 
 
 def flags(target):
-    return ["--enable-v2"] if target.is_etcd else []
+    return ["--enable-v2"] if target.is_etcd else ["--bcrypt-cost=4"]
 
 
 ANN = User("ann", "a")

@@ -12,8 +12,7 @@ import etcd3
 import grpc
 from etcd3.etcdrpc import rpc_pb2 as pb
 
-from tests.cluster.shared.watch_load import (PREFIX, PREFIX_END, Writers, changes, last_change, metric,
-                                             want_descriptors)
+from tests.cluster.shared.watch_load import PREFIX, PREFIX_END, Writers, changes, last_change, want_descriptors
 from tests.cluster.shared.workload import bulk_put
 from tests.lib import Failure, options, until
 from tests.lib.harness import WITHOUT_RETRIES, Cluster
@@ -258,8 +257,8 @@ def test_watch_through_a_snapshot(target):
             raise Failure("bulk events are doubled or out of order")
         stream.close()
         line = check_followers(cluster, followers)
-        if not target.is_etcd and "activated the received state" not in late.log():
-            raise Failure("there was no snapshot")
+        if not target.is_etcd:
+            late.wait_log("activated the received state")
         cluster.stop()
         return f"{line}, {len(revisions)} in bulk"
 
@@ -377,7 +376,7 @@ def test_watch_a_thousand_stalled_clients(target):
             if used > 200 << 20:  # nobody's queue is longer than a window; all of it is 600 MB
                 raise Failure(f"{used >> 20} MiB are in use")
             until("the stalled watchers are canceled",
-                  lambda: metric(member, "etcd_debugging_mvcc_watcher_total") == len(followers), 120)
+                  lambda: member.metric("etcd_debugging_mvcc_watcher_total") == len(followers), 120)
         line = check_followers(cluster, followers)
         upto = last_change(cluster)
         truth = history(member, upto)
@@ -414,8 +413,7 @@ def test_watch_large_revision_for_many(target):
             live.close()
             used = 0
             if not target.is_etcd:
-                until("everyone was sent the revision", lambda: metric(
-                    member, "etcd_debugging_mvcc_events_total") >= keys * (count + 1), 120)
+                member.wait_metric("etcd_debugging_mvcc_events_total", lambda n: n >= keys * (count + 1), timeout_s=120)
                 used = gateway_and_store(member) - before
                 if used > 100 << 20:  # a copy for each is 1 GB
                     raise Failure(f"{used >> 20} MiB are in use")

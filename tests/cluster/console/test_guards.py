@@ -135,7 +135,7 @@ def test_console_guards(target):
             expect("the config", {**config, "version": "." in config["version"]},
                    {"version": True, "label": 'a "b" <c>', "server": kind, "name": node.name, "read_only": "",
                     "certificate_user": "", "namespace": False})
-            expect("the address in the log", f"web console: {page.origin}/console/\n" in node.log(), True)
+            node.wait_log(f"web console: {page.origin}/console/\n")
             check_files(page)
             check_headers(page)
             check_other_origins(page)
@@ -180,15 +180,15 @@ def test_console_settings(target):
         for name in ("README.md", "eslint.config.js", ".hidden.js", "../outside.js", "%2e%2e/outside.js"):
             expect(name, page.get(f"/console/{name}").status in (400, 404), True)
         expect_text("a missing page", page.get("/console/"), 404, "CONCLAVE_CONSOLE_DIR")
-        expect("a warning about the variable", "unrecognized environment" in member.log(), False)
+        member.expect_not_logged("unrecognized environment")
 
         for node, why in ((off, "console: off"), (apart, "listen-console-urls")):
             expect_text("the page", Page(node.address).get("/console/"), 404, why)
             expect_text("the API", Page(node.address).call("/kv/put", PUT), 404, why)
             expect("/", Page(node.address).get("/", HTML).status, 404)
-        expect("the address of no console", "web console" in off.log(), False)
-        expect("the console's own address", f"web console: http://{own}/console/\n" in apart.log(), True)
-        expect("the address of a wildcard", exposed.log().count(f"web console: http://127.0.0.1:{wide}/console/\n"), 1)
+        off.expect_not_logged("web console")
+        apart.wait_log(f"web console: http://{own}/console/\n")
+        exposed.wait_log_exactly(f"web console: http://127.0.0.1:{wide}/console/\n")
         expect("its API", Page(own).call("/kv/range", RANGE).status, 200)
         expect("a reverse proxy in cors", Page(own).call("/kv/range", RANGE, headers={"Origin": "https://front.example"}).status, 200)
         for path in ("/v3/kv/range", "/v2/keys/", "/metrics", "/version"):
@@ -203,7 +203,7 @@ def test_console_settings(target):
         for flag, text in (("--console=yes", "read-only"), (f"--listen-console-urls={member.client_url}", "port of its own")):
             check = subprocess.run([*member.args(), flag, "--check-config"], capture_output=True, text=True, check=False)
             expect(f"{flag}: {check.stderr}", check.returncode != 0 and text in check.stderr, True)
-        proxies.stop()
+        proxies.stop(settle=False)
         cluster.stop()
     return "off, a port of its own, files from disk"
 
@@ -291,10 +291,9 @@ def test_console_with_client_certificates(target):
         expect("the key", "kvs" in inside.must("/kv/range", RANGE), False)
 
         inside.must("/auth/enable", {})
-        proxies.stop()
+        proxies.stop(settle=False)
         member.stop()
         set_flags(member).start()
-        member.wait_healthy()
         page = Page(member.address, holder)
         expect("the user of an unmanaged certificate", certificate_user(page), "")
         expect_text("the certificate of root", page.call("/kv/put", PUT), 400, "user name is empty")

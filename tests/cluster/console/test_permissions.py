@@ -170,6 +170,6 @@ def test_console_permits_what_the_api_permits(target, seed):
         permitted = sum(result == (0, "") for result in results["member"].values())
         if permitted < 30 or len(writes) < 100:
             raise Failure(f"the requests prove little: {permitted} are permitted, {len(writes)} are writes")
-        proxies.stop()
-        cluster.stop()
+        proxies.stop(settle=False)
+        cluster.stop(settle=False)
     return f"seed {seed}: {len(results['member'])} calls at 10 deployments; a member permits {permitted}"

@@ -63,7 +63,7 @@ def test_console_snapshot(target):
             expect("the checksum at the end", data[-32:], hashlib.sha256(data[:-32]).digest())
 
         restore(restored, str(path))
-        restored.members[0].start()
+        restored.members[0].launch()
         copy = Page(restored.members[0].address)
         until("the restored member is ready", lambda: "ready to serve" in restored.members[0].log())
         keys = copy.must("/kv/range", {"key": b64("k"), "range_end": b64("l"), "count_only": True}, copy.login("root"))

@@ -282,12 +282,11 @@ def test_activity_of_health_checks(target):
 
         def has_checks_of_proxy():
             """The proxy has the address of this test, whose own requests are all that may count for it."""
-            time.sleep(0.5)
             now = activity(member)
             counts = collections.Counter({r["name"]: counted(now, "clients", r["name"], "requests") for r in now["clients"]})
             expect(f"the clients {counts}", counts["127.0.0.1"] <= next(asked), True)
             return counts["(health checks)"] >= 16
-        until("the proxy's checks are counted", has_checks_of_proxy, WAIT_S)
+        until("the proxy's checks are counted", has_checks_of_proxy, WAIT_S, pause_s=0.5)
 
         def load(n):
             with Client(member, f"127.0.{n}.2") as monitor, Client(member, f"127.0.{n}.3") as flood:

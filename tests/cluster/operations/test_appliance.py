@@ -123,7 +123,7 @@ def test_state_directory_and_format(target):
             expect("the format", f.read(), "3\n")
             f.seek(0)
             f.write("5")
-        m.start()
+        m.launch()
         expect("a start on a newer format", (m.proc.wait(30), "has format 5" in m.log()), (1, True))
     return "both places"
 
@@ -234,5 +234,5 @@ def test_one_file_for_all_hosts(target):
         until("the spare votes", lambda: "is a voting member now" in hosts[3].log(), 90)
         hosts[1].stop()
         proxy.wait_healthy()
-        cluster.stop()
+        cluster.stop(settle=False)
     return "3 members, a spare and a proxy"

@@ -12,12 +12,8 @@ from tests.lib.harness import Cluster
 READY = "ready to serve client requests"
 
 
-def this_start(member):
-    return member.log().rsplit("==== start")[-1]
-
-
 def wait_for_line(member, text):
-    until(f"{member.name} logs {text}", lambda: text in this_start(member), pause_s=0.002)
+    until(f"{member.name} logs {text}", lambda: text in member.log(member.start_mark()), pause_s=0.002)
 
 
 def call_as(cluster, name, *words, **environment):
@@ -46,7 +42,7 @@ def test_automation_log_lines(target):
             for i in range(40):
                 client.put(f"key{i}", "x" * 1_000_000, timeout=30)
         missed = other.status()
-        late.start()
+        late.launch()
         wait_for_line(late, READY)
         if late.status().header.revision < missed.header.revision:
             raise Failure("the ready line came before the member had caught up")
@@ -54,12 +50,13 @@ def test_automation_log_lines(target):
                      "published local member to cluster through raft",
                      "serving client traffic insecurely; this is strongly discouraged!"):
             wait_for_line(late, text)
-        expect("ready lines", this_start(late).count(READY), 1)
+        late.wait_log_exactly(READY, since=late.start_mark())
         with proxy_of(cluster, []) as proxies:
             proxy = proxies.members[0]
             wait_for_line(proxy, "started gRPC proxy")
             for text in "member dir = ", "heartbeat = ", "advertise client URLs = ":
-                expect(f"{text} at a member and a proxy", (text in late.log(), text in proxy.log()), (True, False))
+                late.wait_log(text)
+                proxy.expect_not_logged(text)
             proxies.stop()
         cluster.stop()
     return "ready after 40 MB of missed writes"

@@ -83,7 +83,7 @@ def test_conclavectl_whose_reader_leaves(target):
             def put():
                 c.put("key", "x")
                 return p.poll() is not None
-            writer = threading.Timer(0.1, lambda: until("it ends", put))
+            writer = threading.Thread(target=until, args=("it ends", put))
             writer.start()
             if p.stdout.readline() != b"PUT\n":
                 raise Failure("the watch printed no event")

@@ -47,7 +47,7 @@ def test_container_read_only_root(target):
         expect(m.log, not list(data.glob("conclave-run-*")) and "invalid file" not in m.log())
 
         args.append(f"--data-dir={m.dir}/{'long' * 20}")
-        m.start()
+        m.launch()
         expect(m.log, m.proc.wait(30) == 1 and "in /dev/shm: Read-only file system;" in m.log())
         args.append("--runtime-dir=.")  # as the message advises
         cluster.start().stop()
@@ -97,13 +97,13 @@ def stop_as_process_1(member, args, is_waiting, status):
         pathlib.Path(member.log_path).write_text("")
         with socket.socket(type=socket.SOCK_DGRAM) as dns, socket.create_server(("127.0.0.1", 2379)) as server:
             dns.bind(("127.0.0.1", 53))  # Neither ever responds.
-            member.start()
+            member.launch()
             until(lambda: f"{args} waits: {member.log()}",
                   is_waiting or (lambda: select.select([dns, server], [], [], 0)[0]))
             os.kill(next(pid for pid, st in processes().items() if st["parent"] == member.proc.pid), signum)
             until(lambda: f"{args} exits: {member.log()}", lambda: member.proc.poll() is not None, 20)
         if member.proc.returncode != (128 + signum if status is None else status):
-            raise Failure(f"{args}: status {member.proc.returncode}: {member.log()}")
+            raise Failure(f"{args}: status {member.proc.returncode}: {member.log_tail()}")
 
 
 @options(not_on_etcd="etcd ignores other data")
@@ -121,27 +121,28 @@ def test_container_volumes(target):
         args = ["env", f"--chdir={own}", f"STATE_DIRECTORY={own}", f"CONCLAVE_IMAGE_VOLUMES={other}:{own}",
                 *args[:3], *args[5:]]  # without --data-dir
 
-        def start(*flags):
+        def launch(*flags):
             pathlib.Path(m.log_path).write_text("")
             m.args = lambda: [*args, *flags]
-            m.start()
+            m.launch()
 
         for place, flags in ((other / "n1.etcd", []), (other / "relative", ["--data-dir=relative"]), (other, [])):
             place.mkdir(exist_ok=True)
             os.rename(m.data_dir + "/member", place / "member")
             m.data_dir = str(place)
-            start(*flags)
+            launch(*flags)
             expect(m.log, m.proc.wait(30) == 1 and f"{place} holds a member's data, but" in m.log())
             expect(m.log, not os.listdir(own))
-        start(f"--data-dir={other}")
+        launch(f"--data-dir={other}")
         m.wait_healthy()
-        expect(m.log, len(m.contents()[0]) == 1 and "holds a member's data" not in m.log())
+        expect(m.log, len(m.contents()[0]) == 1)
+        m.expect_not_logged("holds a member's data")
         m.stop()
-        start(f"--data-dir={own}")
+        launch(f"--data-dir={own}")
         m.wait_healthy()
         m.stop()
         expect(m.log, f"{other} holds a member's data, which is not used" in m.log())
-        start()
+        launch()
         expect(m.log, m.proc.wait(30) == 1)  # Now both have data.
     return "4 refusals and a warning"
 

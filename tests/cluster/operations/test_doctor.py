@@ -162,7 +162,7 @@ def test_doctor_hot_prefix_and_alarm(target):
         done = threading.Event()
 
         def write():
-            while not done.is_set():
+            while not done.wait(0.005):
                 for key in (b"/app/\xff/a/1", b"/app/\xff/b", b"cold7", b"/app/\xff/c"):
                     put(m, key)
 

@@ -66,7 +66,7 @@ def test_status_through_failures(target):
         spare, app = Host(cluster, "spare", 51), Host(cluster, "app", 52, is_proxy=True)
         for host in cluster.members:
             host.configure(voters, [spare], "replace-after: 1h\n")
-            host.start()
+            host.launch()
         for host in voters + [app]:
             host.wait_healthy()
         enable_auth(voters[0].admin())
@@ -141,7 +141,7 @@ def test_status_learner_and_file(target):
         must(0, "", *first.admin("member", "add", "n2", "--learner", "--peer-urls", second.peer_url))
         finds(doctor, learners="warning: .*not started", config="warning: the file does not list the member")
         second.configure([first, second], more="initial-cluster-state: existing\nauto-compaction-retention: 168h\nmax-txn-ops: 9\n")
-        second.start()
+        second.launch()
         finds(doctor, learners="warning: n2 has caught up",
               settings="warning: auto-compaction-retention is 0 on n1, but 168h on n2\n.*max-txn-ops is 128 on n1, but 9 on n2 ->")
         finds(second.command("doctor"), quorum="ok", config="ok", learners="warning: n2")
@@ -201,7 +201,7 @@ def test_status_left_behind(target):
         n2.args = lambda: ["etcd", f"--data-dir={n2.dir}/etcd", "--name=n2", "--peer-auto-tls", f"--initial-cluster=n2={n2.peer_url}",
                            f"--listen-peer-urls={n2.peer_url}", f"--initial-advertise-peer-urls={n2.peer_url}",
                            f"--listen-client-urls={n2.client_url}", f"--advertise-client-urls={n2.client_url}"]
-        n2.start()
+        n2.launch()
         finds(n1.command("doctor", "--timeout=1s"), split=f"failed: {n2.client_url} is in cluster", open="ok: n1 .* or a login",
               quorum="failed: .* -> The cluster is split")
     return "etcd is not taken for a member"
@@ -255,14 +255,13 @@ def test_rescue_asks_added_members(target):
         n1, n2 = cluster.members[0], Host(cluster, "n2", 42)
         n1.configure_as_etcd(f"n1={n1.peer_url}")
         n1.start()
-        n1.wait_healthy()
         must(0, "", *n1.admin("member", "add", "n2", "--peer-urls", n2.peer_url))
         n2.configure([n1, n2], more="initial-cluster-state: existing\n")
         n2.start()
-        n2.wait_healthy()
         enable_auth(n1.admin())  # No member gives its view.
         peers = Path(n1.data_dir, "member/peers")
         until("n1 has recorded n2", lambda: peers.exists() and n2.peer_url in peers.read_text(encoding="utf-8"))
+        until("n2 has applied that", lambda: n2.http("/conclave/view")[0] == 401)
         n1.stop()
         until("n2 has no leader", lambda: report(n2.command("status"))[1]["members"] and
               all(m["state"] in ("no leader", "down") for m in report(n2.command("status"))[1]["members"]))
@@ -412,7 +411,7 @@ def test_status_missed_change(target):
         n1.wait_healthy()
         must(0, "", *n1.admin("member", "add", "n4", "--learner", "--peer-urls", f"https://127.0.0.44:{cluster.peer_port}"))
         n3.configure(hosts, more=f"listen-peer-urls: https://{n3.ip}:{free_port()}\n")
-        n3.start()
+        n3.launch()
         finds(n2.command("doctor", "--timeout=1s"), split="warning: .* another member list and no leader.*missed a change")
     return "it is not called a second cluster"
 
@@ -427,7 +426,7 @@ def test_status_during_an_upgrade(target):
             host.file.write_text(re.sub("backup-record:.*", "", host.file.read_text()))
             host.args = lambda h=host: [old.program, f"--config-file={h.file}"]
         for host in cluster.members:
-            host.start()
+            host.launch()
         n3.wait_healthy()
         enable_auth(n3.admin())
         for host in (n1, n3):

@@ -7,25 +7,24 @@ import socket
 import subprocess
 import threading
 
-from tests.lib import Failure, options, until
+from tests.lib import Failure, options
 from tests.lib.harness import Cluster
 
 QUICK = ["--heartbeat-interval", "50", "--election-timeout", "250"]
 
 
 def says(member, pattern):
-    until(lambda: f"{member.name} does not say {pattern}",
-          lambda: re.search(pattern, member.log()))
+    member.wait_log(re.compile(pattern))
 
 
 @options(not_on_etcd="in Conclave's words")
 def test_log_of_missing_members(target):
     with Cluster(target, 3, QUICK) as cluster:
         first, second, third = cluster.members
-        first.start()
+        first.launch()
         says(first, r"no leader for \d+ s; cannot reach member \w+ \(http://[^)]+\), \w+ \(http")
-        second.start()
-        third.start()
+        second.launch()
+        third.launch()
         cluster.wait_healthy()
         for m in (second, third):
             says(first, rf"connected to member \w+ \((\w+, )?{m.peer_url}\)")

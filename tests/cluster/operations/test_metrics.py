@@ -8,6 +8,7 @@ import subprocess
 import urllib.request
 
 from tests.lib import Failure, until
+from tests.lib.checks import require_awaited
 from tests.lib.harness import Cluster
 
 # What the alerts and dashboards of etcd's monitoring mixin ask for, and widespread others.
@@ -28,8 +29,9 @@ MIXIN = """etcd_server_has_leader etcd_server_is_leader etcd_server_leader_chang
 
 def scrape(member):
     """name -> [(labels, value)], each line checked for its form and each family for its TYPE."""
+    require_awaited("a metric")
     found, families = {}, set()
-    with urllib.request.urlopen(member.client_url + "/metrics", timeout=5) as r:
+    with urllib.request.urlopen(member.client_url + "/metrics", timeout=30) as r:
         for line in r.read().decode().splitlines():
             if line.startswith("# TYPE "):
                 name = line.split()[2]
@@ -54,6 +56,9 @@ def test_metrics_of_3(target):
         with leader.client() as c:
             for i in range(100):
                 c.put(f"key{i}", "x" * 100)
+        leader.wait_metric("etcd_mvcc_put_total", 100)
+        for name in "etcd_server_proposals_applied_total", "etcd_server_client_requests_total*":
+            leader.wait_metric(name, lambda n: n >= 100)
         found = until("round trips were measured", lambda: (
             lambda f: f if f.get("etcd_network_peer_round_trip_time_seconds_count", [("", 0)])[0][1]
             else None)(scrape(leader)))
@@ -75,21 +80,20 @@ def test_metrics_of_3(target):
         peers = {labels for labels, _ in found["etcd_network_peer_sent_bytes_total"]}
         if len(peers) != 2:
             raise Failure(f"sent bytes to {peers}")
-        with urllib.request.urlopen(leader.client_url + "/debug/vars", timeout=5) as r:
+        with urllib.request.urlopen(leader.client_url + "/debug/vars", timeout=30) as r:
             told = json.load(r)
         if told["raft.status"]["raftState"] != "StateLeader" or leader.name not in told["cmdline"]:
             raise Failure(f"/debug/vars of the leader: {told}")
         for path, method, status in (("/health", "HEAD", 405), ("/version", "HEAD", 405),
                                      ("/debug/vars", "POST", 405), ("/metrics", "HEAD", 200),
                                      ("/metrics", "POST", 200)):
-            asked = http.client.HTTPConnection("127.0.0.1", leader.client_port, timeout=5)
+            asked = http.client.HTTPConnection("127.0.0.1", leader.client_port, timeout=30)
             asked.request(method, path)
             if asked.getresponse().status != status:
                 raise Failure(f"{method} {path} is not answered with {status}, as by etcd")
             asked.close()
         for m in cluster.members:
-            if scrape(m)["etcd_server_leader_changes_seen_total"][0][1] < 1:
-                raise Failure(f"{m.name} has seen no leader")
+            until(f"{m.name} has seen a leader", lambda m=m: scrape(m)["etcd_server_leader_changes_seen_total"][0][1] >= 1)
         cluster.stop()
         return f"{len(found)} metrics"
 
@@ -109,14 +113,11 @@ def test_metrics_of_maintenance(target):
         for name in ("defrag", "snapshot"):
             count = f"etcd_disk_backend_{name}_duration_seconds_count"
             until(f"{count} is 1", lambda count=count: scrape(member)[count] == [("", 1)])
-        calls = dict(scrape(member)["etcd_server_client_requests_total"])
-        if calls.get('client_api_version="3.4",type="stream"') != 1:
-            raise Failure(f"calls by version: {calls}")
+        member.wait_metric('etcd_server_client_requests_total{client_api_version="3.4",type="stream"}', 1)
         if not target.is_etcd:  # 3.4, which has no such family
-            applied = dict(scrape(member)["etcd_server_apply_duration_seconds_count"])
             for op, success, count in (("Put", "true", 1), ("Compaction", "true", 2),
                                        ("Compaction", "false", 1)):
-                if applied.get(f'op="{op}",success="{success}",version="v3"') != count:
-                    raise Failure(f"not {count} {op}, success {success}: {applied}")
+                labels = f'op="{op}",success="{success}",version="v3"'
+                member.wait_metric(f"etcd_server_apply_duration_seconds_count{{{labels}}}", count)
         cluster.stop()
         return "one defragmentation, one snapshot"

@@ -33,7 +33,6 @@ def test_killed_as_one_process(target):
         until("the ports are free", lambda: is_free(m.client_port) and is_free(m.peer_port), 10)
         shutil.rmtree(m.data_dir)
         m.start()
-        m.wait_healthy()
         with m.client() as c:
             if c.get("a")[1] != 1:
                 raise Failure("it is not a new member")
@@ -47,7 +46,6 @@ def test_copy_of_a_data_directory(target):
         original, copy = cluster.members[0], copies.members[0]
         shutil.copytree(original.data_dir, copy.data_dir, copy_function=copy_while_it_changes)
         copy.start()
-        copy.wait_healthy()
         for role in DAEMONS:
             original.kill_and_recover(role)
         copy.wait_healthy()
@@ -89,8 +87,9 @@ def test_log_that_nobody_reads(target):
     """A log shipper behind a pipe gets stuck: daemons are served and restarted, and the end comes."""
     with Cluster(target, 1) as cluster:
         m = cluster.members[0]
-        os.mkfifo(m.log_path)
-        pipe = os.open(m.log_path, os.O_RDWR | os.O_NONBLOCK)
+        fifo = m.log_path  # The test plays the shipper, and reads it only inside until().
+        os.mkfifo(fifo)
+        pipe = os.open(fifo, os.O_RDWR | os.O_NONBLOCK)
         seen = bytearray()
 
         def fill():
@@ -115,7 +114,7 @@ def test_log_that_nobody_reads(target):
         fill()
         cluster.stop()
         os.close(pipe)
-        os.unlink(m.log_path)
+        os.unlink(fifo)
         return "nobody waits for it"
 
 

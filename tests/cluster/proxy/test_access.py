@@ -17,7 +17,7 @@ def showing(certs, name):
 
 def test_proxy_tls(target):
     """The proxy's certificate names root, and no client profits from that. Then all certificates change."""
-    with Certs() as certs, Cluster(target, 1, certs.flags, tls=certs) as cluster, \
+    with Certs() as certs, Cluster(target, 1, [*certs.flags, "--bcrypt-cost=4"], tls=certs) as cluster, \
             Cluster(target, 1, tls=certs) as proxies:
         certs.sign("server", "ca", "root")
         member, proxy = cluster.start().members[0], proxies.members[0]
@@ -63,13 +63,13 @@ def test_proxy_auto_tls(target):
     flags = ["--auto-tls", "--peer-auto-tls"]
     with Cluster(target, 1, flags, tls=True) as cluster, Cluster(target, 1, flags, tls=True) as proxies:
         member, proxy = cluster.members[0], before(cluster, proxies).members[0]
-        member.start()
-        proxy.start()
+        member.launch()
+        proxy.launch()
         until("the member is known and not trusted", lambda: f"{member.client_url} cannot be reached" in proxy.log())
-        expect("the log names the setting", "auto-tls need proxy-insecure-skip-tls-verify" in proxy.log(), True)
+        proxy.wait_log("auto-tls need proxy-insecure-skip-tls-verify")
         proxy.stop()
         proxies.flags.append("--proxy-insecure-skip-tls-verify")
-        proxy.start()
+        proxy.launch()
         health = ["curl", "-s", "--cacert", f"{proxy.data_dir}/fixtures/client/cert.pem", proxy.client_url + "/health"]
         until("the proxy serves with its own certificate", lambda: '"true"' in run(health).stdout)
         proxies.stop()
@@ -86,7 +86,7 @@ def test_proxy_at_a_wrong_port(target):
                     (f"--initial-cluster=a=http://127.0.0.1:{m.peer_port}", "Is its scheme http?"))
         for proxy, (flag, _) in zip(proxies.members, mistakes):
             proxy.own_way = ["--proxy=on", flag]
-            proxy.start()
+            proxy.launch()
         for proxy, (flag, hint) in zip(proxies.members, mistakes):
             until(f"a hint for {flag}", lambda proxy=proxy, hint=hint: hint in proxy.log())
     return "3 mistakes"

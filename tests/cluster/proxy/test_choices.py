@@ -68,7 +68,7 @@ def test_proxy_spares_learners(target):
     with Cluster(target, 1).start() as cluster, Cluster(target, 1) as proxies:
         voter = cluster.members[0]
         learner = add_member(cluster, voter, "learner", "--learner")
-        learner.start()
+        learner.launch()
         proxy = before(cluster, proxies).start().members[0]
         until("the proxy knows the learner", lambda: f"{learner.client_url} is a learner" in proxy.log())
         expect("the members in use", endpoints(proxy), [voter.client_url])

@@ -8,7 +8,7 @@ import os
 import grpc
 
 from tests.cluster.shared.gateway import proxy as grpc_proxy
-from tests.cluster.shared.json_websocket import TEXT, Socket, masked, metric
+from tests.cluster.shared.json_websocket import TEXT, Socket, masked
 from tests.cluster.shared.membership import ids
 from tests.cluster.shared.proxy import ask, before, endpoints
 from tests.cluster.shared.snapshots import ctl, run
@@ -69,7 +69,7 @@ def test_proxy_move_leader(target):
         by_name = ids(cluster.members[0])
         for turn in range(6):
             # A check that meets an election makes the proxy pass over that member until the next one.
-            until("the proxy uses all members", lambda: metric(proxy, "conclave_proxyd_endpoints_available") == 3)
+            proxy.wait_metric("conclave_proxyd_endpoints_available", 3)
             follower = cluster.pick("follower")
             args = ["move-leader", by_name[follower.name]]
             if turn % 2:
@@ -103,13 +103,12 @@ def test_proxy_finishes_a_transfer(target):
         with proxy.client() as client:
             for i in range(40):
                 client.put(f"k{i}", os.urandom(1 << 20), timeout=30)
-        for member in cluster.members:  # a snapshot has only what its member has applied
-            expect("the last key", ctl(member, "get", "k39", "--keys-only").strip(), "k39")
+        cluster.settle()
         # Without a fixed window, the client's library would take the whole snapshot at once.
         with grpc.insecure_channel(proxy.address, [("grpc.http2.bdp_probe", 0)]) as channel:
             chunks = stubs.MaintenanceStub(channel).Snapshot(pb.SnapshotRequest(), timeout=120)
             snapshot = next(chunks).blob
-            source = next(m for m in cluster.members if metric(m, started) > 0)
+            source = until("a member counts the call", lambda: next((m for m in cluster.members if m.metric(started)), None))
             paused = source.pause(["raftd"])
             reads = [stubs.KVStub(channel).Range.future(pb.RangeRequest(key=b"a"), timeout=60) for _ in range(6)]
             for read in reads:  # some went to that member, and end when the proxy takes its reads away

@@ -4,7 +4,6 @@ import base64
 import json
 import re
 import subprocess
-from threading import Event
 
 import grpc
 
@@ -12,7 +11,7 @@ from tests.cluster.shared.auth import login
 from tests.cluster.shared.bootstrap import name_server
 from tests.cluster.shared.gateway import ETCD, agrees, outcome, proxy
 from tests.cluster.shared.logins import enable_auth, must
-from tests.cluster.shared.proxy import ask
+from tests.cluster.shared.proxy import ask, left_open
 from tests.cluster.shared.snapshots import ctl
 from tests.lib import Failure, expect, options, until
 from tests.lib.certificates import Certs
@@ -41,7 +40,7 @@ class Script:
 
     def run(self, c):
         kv = c.kv
-        watches = iter(stubs.WatchStub(c.channel).Watch(iter_open(pb.WatchRequest(
+        watches = iter(stubs.WatchStub(c.channel).Watch(left_open(pb.WatchRequest(
             create_request=pb.WatchCreateRequest(key=b"a", range_end=b"\0", prev_kv=True))), timeout=20))
         next(watches)
         self.call(self.lease.LeaseGrant, pb.LeaseGrantRequest(TTL=600, ID=77))
@@ -71,12 +70,6 @@ class Script:
             events += next(watches).events
         self.answers += [f"event: {e}" for e in events]
         watches.cancel()
-
-
-def iter_open(request):
-    """The request stream of a watch: it never ends by itself."""
-    yield request
-    Event().wait()
 
 
 def must_be_alike(ours, theirs):
@@ -323,8 +316,7 @@ def test_grpc_proxy_by_dns(target):
                 cluster.tls = None  # the proxy's clients have none
                 with proxy(cluster, "--discovery-srv", "example.org", *flags, cwd="/proc") as p, Client(p) as c:
                     c.put("a", "1")
-                    if f"//n1.example.org:{port}" not in p.log():
-                        raise Failure(p.log())
+                    p.wait_log(f"//n1.example.org:{port}")
     return "2 kinds of records"
 
 

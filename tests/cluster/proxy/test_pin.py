@@ -20,7 +20,6 @@ QUICK = ["--proxy-failure-wait=200"]
 def replace(cluster: Cluster, member: Member) -> Member:
     successor = cluster.add_member()
     successor.start()
-    successor.wait_healthy()
     cluster.move_leader(successor)
     member.own_way = member.own_way or ["--initial-cluster", f"{member.name}={member.peer_url}"]
     cluster.remove_member(member)
@@ -33,7 +32,7 @@ def expect_refusal(proxy: Member, founder: Member) -> None:
     """The second cluster passes the revision of the first before the stopped proxy returns."""
     for _ in range(8):
         write(founder, "new")
-    proxy.start()
+    proxy.launch()
     until("the proxy decides", lambda: "it has bootstrapped again" in proxy.log() or has(proxy, "new"))
     expect("the key of the second cluster", has(proxy, "new"), False)
 
@@ -68,7 +67,7 @@ def test_configured_url_after_all_members_were_replaced() -> None:
         successor = replace(cluster, founder)
         for entry in peers, clients:
             entry.lead_to(successor)
-        stopped.start()
+        stopped.launch()
         paused.thaw()
         for proxy in stopped, paused:
             until(f"{proxy} finds {successor}", lambda p=proxy: has(p, "replaced"), pause_s=0.2)
@@ -85,10 +84,10 @@ def test_marks_come_with_an_upgrade() -> None:
         upgraded.stop()
         upgraded.target = cluster.target
         upgraded.start()
-        until("the proxy uses both", lambda: "endpoints_available 2" in proxy.http("/proxy/metrics")[1])
+        proxy.wait_metric("conclave_proxyd_endpoints_available", 2)
         until("it pins the marks", lambda: '"Marks"' in pathlib.Path(proxy.data_dir, "proxy/cluster").read_text(encoding="ascii"))
         write(proxy, "mixed")
-        expect("restores", "restores_total 0" in proxy.http("/proxy/metrics")[1])
+        proxy.expect_metric_at_most("conclave_proxyd_restores_total", 0)
         proxy.stop()
         wipe(old, upgraded)
         old.target = cluster.target
@@ -138,7 +137,6 @@ def test_joining_members_add_no_marks() -> None:
         for _ in range(3):
             joiner = cluster.add_member()
             joiner.start()
-            joiner.wait_healthy()
             expect(f"the marks of {joiner}", until(f"{joiner} has marks", lambda j=joiner: marks(j)), first)
             cluster.move_leader(joiner)
 
@@ -189,6 +187,7 @@ def test_forced_member_is_not_all_members_behind_a_balancer() -> None:
         proxy = cluster.add_proxy(QUICK, way=[f"--proxy-endpoints={entry.url}"])
         entry.lead_to(other)
         write(proxy, "old")
+        cluster.settle()
         forced.stop()
         forced.own_way = [*cluster.way(), "--force-new-cluster"]
         forced.start()
@@ -200,4 +199,4 @@ def test_forced_member_is_not_all_members_behind_a_balancer() -> None:
         write(other, "later")
         until("the proxy serves", lambda: has(proxy, "later") or has(proxy, "forced"))
         expect("the keys", (has(proxy, "later"), has(proxy, "forced")), (True, False))
-        expect("restores", "restores_total 0" in proxy.http("/proxy/metrics")[1])
+        proxy.expect_metric_at_most("conclave_proxyd_restores_total", 0)

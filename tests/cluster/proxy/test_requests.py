@@ -1,12 +1,10 @@
 """A proxy in front of three members: what clients see of their deaths, and what it refuses."""
 
-import threading
-
 import grpc
 
 from tests.cluster.shared.auth import login
 from tests.cluster.shared.membership import add_member, ctl as ctl_member, ids
-from tests.cluster.shared.proxy import END_S, Watch, ask, before, endpoints, watchers
+from tests.cluster.shared.proxy import END_S, Watch, ask, before, endpoints, left_open, watchers
 from tests.cluster.shared.snapshots import ctl
 from tests.lib import Failure, options, until
 from tests.lib.harness import Cluster, pb, stubs
@@ -15,13 +13,15 @@ from tests.lib.wire.calls import KV, OK, Caller, auth
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.lib.wire.watch_stream import WatchStream
 
+WATCH_REQUESTS = 'grpc_server_msg_received_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch"*'
+
 
 @options(not_on_etcd="its proxy speaks API 2 alone")
 def test_proxy_members_come_and_go(target):
     """Behind a proxy a member's stop or death fails nothing that only reads, and loses no write."""
     with Cluster(target, 3) as cluster, Cluster(target, 1) as proxies:
         proxy = before(cluster, proxies).members[0]
-        proxy.start()  # first, as on most hosts
+        proxy.launch()  # first, as on most hosts
         cluster.start()
 
         def all_known():
@@ -33,7 +33,6 @@ def test_proxy_members_come_and_go(target):
             for m in cluster.members:
                 m.stop()
                 m.start()
-                m.wait_healthy()
                 all_known()
             if load.failed_reads:
                 raise Failure(f"while members were stopped in order: {dict(load.errors)}")
@@ -91,7 +90,6 @@ def test_proxy_members_replaced(target):
             for i, old in enumerate(first):
                 new = add_member(cluster, old, f"later{i}")
                 new.start()
-                new.wait_healthy()
                 ctl_member(new, "member", "remove", ids(new)[old.name])
                 until("the old one ends", lambda old=old: old.proc.poll() is not None)
                 old.proc = None
@@ -139,7 +137,7 @@ def test_proxy_read_only(target):
             except grpc.RpcError as e:
                 if e.code() != grpc.StatusCode.UNIMPLEMENTED or "read-only" not in e.details():
                     raise Failure(f"a write: {e.code()} {e.details()}") from e
-            renewals = stubs.LeaseStub(c.channel).LeaseKeepAlive(endless(pb.LeaseKeepAliveRequest(ID=1)))
+            renewals = stubs.LeaseStub(c.channel).LeaseKeepAlive(left_open(pb.LeaseKeepAliveRequest(ID=1)))
             try:
                 next(renewals)
                 raise Failure("a renewal passed")
@@ -171,9 +169,9 @@ def test_proxy_of_itself(target):
         args = liar.args()
         args[args.index("--listen-client-urls") + 1] = honest
         liar.args = lambda: args
-        proxy.start()
+        proxy.launch()
         for m in cluster.members:
-            m.start()
+            m.launch()
         cluster.members[0].wait_healthy()
         until("the loop is told", lambda: "leads back to this proxy" in proxy.log())
         proxy.wait_healthy()
@@ -182,17 +180,6 @@ def test_proxy_of_itself(target):
         proxies.stop()
         cluster.stop()
     return "10 writes"
-
-
-def endless(request):
-    """A stream whose client does not say that it was all."""
-    yield request
-    threading.Event().wait()
-
-
-def watch_requests(member):
-    return sum(float(line.split()[-1]) for line in ask(member, "/metrics")[1].splitlines()
-               if line.startswith("grpc_server_msg_received_total") and "etcdserverpb.Watch" in line)
 
 
 @options(not_on_etcd="its proxy speaks API 2 alone")
@@ -262,9 +249,9 @@ def test_proxy_watches_apart(target):
             late.create(key=b"quiet")
             late.next()
             c.kv.Compact(pb.CompactionRequest(revision=revision, physical=True), timeout=10)
-            asked = watch_requests(cluster.members[0])
+            asked = cluster.members[0].metric_mark(WATCH_REQUESTS)
             until("the proxy asks for the progress of quiet watches",
-                  lambda: watch_requests(cluster.members[0]) > asked + watchers(cluster))
+                  lambda: cluster.members[0].metric(WATCH_REQUESTS) > asked + watchers(cluster))
             late.progress()  # with this answer, the proxy has had those to its own questions
             late.next()
             cluster.members[0].kill("gatewayd")
@@ -280,7 +267,7 @@ def test_proxy_watches_apart(target):
 @options(not_on_etcd="its proxy speaks API 2 alone")
 def test_proxy_watch_of_an_old_token(target):
     """A token that has ended is refused as at a member; a watch that it has begun goes on, as at a member."""
-    with Cluster(target, 1) as cluster, Cluster(target, 1) as proxies:
+    with Cluster(target, 1, ["--bcrypt-cost=4"]) as cluster, Cluster(target, 1) as proxies:
         cluster.start()
         proxy = before(cluster, proxies).members[0]
         proxy.start()

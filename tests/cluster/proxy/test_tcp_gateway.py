@@ -226,10 +226,10 @@ def test_gateway_by_dns(target):
                 raise Failure("the lowest priority does not count")
         with Gateway(cluster, ["127.0.0.1:1"], *flags, "--trusted-ca-file", certs.path("ca.pem")) as gateway:
             if {name_of(gateway) for _ in range(4)} != {"domain"}:
-                raise Failure(f"not the best of those that are genuine: {gateway.log()}")
+                raise Failure(f"not the best of those that are genuine: {gateway.log_tail()}")
             servers["domain"].stop()
             if {name_of(gateway) for _ in range(4)} != {"host"}:
-                raise Failure(f"not the next one: {gateway.log()}")
+                raise Failure(f"not the next one: {gateway.log_tail()}")
             servers["domain"] = Server(certs, "domain", ports["domain"], "127.0.0.2")
             tell("127.0.0.2", *records)
             until("it is found where it is now", lambda: name_of(gateway) == "domain")

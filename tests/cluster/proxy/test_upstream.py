@@ -3,7 +3,6 @@
 import json
 import os
 import queue
-import re
 import resource
 import shutil
 import socket
@@ -14,17 +13,16 @@ from tests.cluster.shared.gateway import Gateway
 from tests.cluster.shared.membership import add_member, ctl, ids
 from tests.cluster.shared.proxy import ask, before, endpoints
 from tests.cluster.shared.snapshots import ROOT, protect, restore, save
-from tests.lib import Skip, expect, options, until, wire
+from tests.lib import Skip, expect, options, start_together, throughout, until, wire
 from tests.lib.harness import Cluster, Member, Target
 from tests.lib.ports import free_port
-from tests.lib.wire import sample
 from tests.lib.wire.calls import KV, LEASE, Caller, auth, rng
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.lib.wire.watch_stream import WatchStream
 
-
-def metric(proxy, name):
-    return int(sample(ask(proxy, "/proxy/metrics")[1], f"conclave_proxyd_{name}"))
+RESTORES, FOREIGN = "conclave_proxyd_restores_total", "conclave_proxyd_endpoints_foreign"
+CONNECTIONS = "conclave_proxyd_member_connections"
+KEEP_ALIVES, RANGES = (f'grpc_server_started_total{{grpc_method="{method}"*' for method in ("LeaseKeepAlive", "Range"))
 
 
 def put(caller, key, value="v"):
@@ -43,11 +41,6 @@ def careless(proxy, path, message, count, ends):
     s.sendall(wire.PREFACE + wire.frame(wire.SETTINGS, 0, 0) +
               b"".join(wire.grpc_frames(2 * i + 1, path, message, end=ends) for i in range(count)))
     return s
-
-
-def started(member, method):
-    found = re.search(rf'^grpc_server_started_total{{[^}}]*"{method}"[^}}]*}} (\d+)$', ask(member, "/metrics")[1], re.M)
-    return int(found[1]) if found else 0
 
 
 class KeepAlive:
@@ -78,20 +71,20 @@ def test_proxy_isolates_careless_clients(target):
             expect("the events", [e.kv.value for e in watch.next().events], [value])
 
         for n in range(2):
-            goal = started(member, "LeaseKeepAlive") + 1500
+            goal = member.metric_mark(KEEP_ALIVES) + 1500
             with careless(proxy, LEASE + "LeaseKeepAlive", lease.request, 1500, 0):
-                until("the streams reach the member", lambda g=goal: started(member, "LeaseKeepAlive") >= g)
+                member.wait_metric(KEEP_ALIVES, lambda count, g=goal: count >= g)
             for i in range(20):
                 orderly(b"%d/%d" % (n, i))
         for i in range(10):
             put(c, f"big/{i}", os.urandom(1000000))
         for _ in range(16):
-            goal = started(member, "Range") + 1
+            goal = member.metric_mark(RANGES) + 1
             stack.enter_context(careless(proxy, KV + "Range", rng("big/", "big0"), 1, 1))
-            until("the list reaches the member", lambda g=goal: started(member, "Range") >= g)
+            member.wait_metric(RANGES, lambda count, g=goal: count >= g)
             orderly(b"beside paused readers")
         expect("another client's list", len(values(c, "big/", "big0")), 10)
-        expect("losses of the member", proxy.log().count("cannot be reached"), 0)
+        proxy.expect_not_logged("cannot be reached")
         watch.close()
     return "3,000 cancellations, 16 paused readers"
 
@@ -107,12 +100,12 @@ def test_proxy_adds_and_closes_connections(target):
             for lease in leases:
                 lease.renew()
             expect("a request under the member's name", ask(p, "/version")[0], 200)
-            expect("connections for 20 streams", metric(p, "member_connections") >= 6, True)
+            p.wait_metric(CONNECTIONS, lambda n: n >= 6)
             for lease in leases[1:]:
                 lease.call.cancel()
-            until("idle connections are closed", lambda: metric(p, "member_connections") == 3, pause_s=0.5)
+            until("idle connections are closed", lambda: p.metric(CONNECTIONS) == 3, 60, pause_s=0.5)
             leases[0].renew()
-            expect("streams at the member", started(p, "LeaseKeepAlive"), 20)
+            p.wait_metric(KEEP_ALIVES, 20)
     return "20 streams, 4 on a connection"
 
 
@@ -151,7 +144,7 @@ def wipe(member, place):
 def stays(target, member_target, is_fixed):
     if target.is_etcd:
         raise Skip("its proxy speaks API 2 alone")
-    with Cluster(member_target, 3).start() as cluster, Cluster(member_target, 0) as place, \
+    with Cluster(member_target, 3, ["--bcrypt-cost=4"]).start() as cluster, Cluster(member_target, 0) as place, \
             Cluster(target, 1) as proxies:
         proxy = before(cluster, proxies).members[0]
         if is_fixed:
@@ -159,13 +152,13 @@ def stays(target, member_target, is_fixed):
         protect(cluster.members[0])
         with Caller(cluster.members[0]) as anonymous:
             root = login(anonymous, *ROOT.split(":"))
-        proxy.start()
+        proxy.launch()
         until("the proxy uses all members", lambda: len(endpoints(proxy, root)) == 3)
         first, others = min(cluster.members, key=lambda m: m.peer_url), cluster.members[:]
         others.remove(first)  # the first peer is the one that a proxy asks first
         stranger = wipe(first, place)
         until("the host is named", lambda: f"refusing the member at {stranger.client_url}" in proxy.log())
-        expect("foreign endpoints", metric(proxy, "endpoints_foreign"), 1)
+        proxy.wait_metric(FOREIGN, 1)
         for step in "running", "restarted", "new":
             until(f"the {step} proxy uses the other two",
                   lambda: set(endpoints(proxy, root)) == {m.client_url for m in others})
@@ -182,11 +175,12 @@ def stays(target, member_target, is_fixed):
             if step == "new":
                 for m in others:
                     m.destroy()
-            proxy.start()
-        until("the outage is logged", lambda: "no member is available" in proxy.log().rsplit("==== start")[-1])
+            proxy.launch()
+        proxy.wait_log("no member is available", proxy.start_mark())
         expect("a put with only the wiped host left", ask(proxy, "/v3/kv/put", "POST", b'{"key":"YQ=="}')[0], 503)
         expect("the wiped host's revision", stranger.status().header.revision, 1)
-        expect("warnings about the proxy's checks", [m.name for m in others if "sent no token" in m.log()], [])
+        for m in others:
+            m.expect_not_logged("sent no token")
     return "18 writes, none at the wiped host"
 
 
@@ -220,7 +214,7 @@ def test_proxy_refuses_a_second_bootstrap(target):
         cluster.start()
         proxy.wait_healthy()
         expect("the value", ctl(proxy, "get", "c"), "c\nv")
-        expect("restores", metric(proxy, "restores_total"), 0)
+        proxy.expect_metric_at_most(RESTORES, 0)
     return "refused while empty and after a write, served with its data"
 
 
@@ -236,7 +230,7 @@ def follows(target, member_target):
         member.stop()
         cluster.start()
         proxy.wait_healthy()
-        expect("restores after a restart", metric(proxy, "restores_total"), 0)
+        proxy.expect_metric_at_most(RESTORES, 0)
         with Caller(proxy) as c:
             put(c, "a", "lost")  # too late for a health check to see it
         for count, flags in enumerate([[], ["--initial-cluster-token", "another"]], 1):
@@ -244,11 +238,11 @@ def follows(target, member_target):
             shutil.rmtree(member.data_dir)
             restore(cluster, backup, *flags)
             cluster.start()
-            until("the restore is followed", lambda n=count: metric(proxy, "restores_total") == n)
+            proxy.wait_metric(RESTORES, count)
             proxy.wait_healthy()
             expect("the restored value", ctl(proxy, "get", "a"), "a\nsaved")
         stranger = wipe(member, place)
-        until("an empty cluster is refused", lambda: metric(proxy, "endpoints_foreign") == 1)
+        proxy.wait_metric(FOREIGN, 1)
         expect("a put", ask(proxy, "/v3/kv/put", "POST", b'{"key":"YQ=="}')[0], 503)
         expect("the wiped host's revision", stranger.status().header.revision, 1)
     return "with the same ID and with a new one"
@@ -281,10 +275,10 @@ def test_proxy_serves_one_incarnation(target):
                 expect(f"{step}: the writes", len(values(c, f"{step}/", f"{step}0")), 12)
 
         only_at(cluster.members, "whole")
+        cluster.settle()
         forced.stop()
         forced.own_way = [*cluster.way(), "--force-new-cluster"]
         forced.start()
-        forced.wait_healthy()
         for proxy in proxies:
             until("the forced member is named",
                   lambda p=proxy: f"ignoring the member at {forced.client_url}" in p.log())
@@ -292,16 +286,13 @@ def test_proxy_serves_one_incarnation(target):
         for m in majority:
             m.stop()
         only_at([forced], "rescued")
-        expect("restores", [metric(p, "restores_total") for p in proxies], [1, 1])
-        for m in proxies:
-            m.stop()
-        for m in majority:
-            m.start()
-        cluster.wait_healthy()
-        for m in proxies:
-            m.start()
-        proxies[1].wait_healthy()
-        until("the former peers are refused", lambda: metric(proxies[1], "endpoints_foreign") == 2)
+        for proxy in proxies:
+            proxy.wait_metric(RESTORES, 1)
+            proxy.stop()
+        start_together(majority)
+        forced.wait_healthy()
+        start_together(proxies)
+        proxies[1].wait_metric(FOREIGN, 2)
         only_at([forced], "restarted")
     return "48 writes, each in the pinned incarnation"
 
@@ -314,7 +305,6 @@ def test_proxy_finds_a_second_rescue(target):
         def rescue(member):
             member.own_way = [*cluster.way(), "--force-new-cluster"]
             member.start()
-            member.wait_healthy()
 
         def stored_peers():
             with open(os.path.join(proxy.data_dir, "proxy/cluster"), encoding="utf-8") as f:
@@ -356,12 +346,12 @@ def test_proxy_prefers_changed_settings(target):
         manager.bind(os.path.join(proxy.dir, "notify"))
         manager.settimeout(60)
         proxy.environment = {"NOTIFY_SOCKET": manager.getsockname()}
-        proxy.start()
+        proxy.launch()
         outage = f"no member is available; peer {new.members[0].peer_url}: Connection refused"
         while outage.encode() not in manager.recv(4096):
             pass
         until("the log has the cause", lambda: outage in proxy.log())
-        expect("available endpoints", metric(proxy, "endpoints_available"), 0)
+        throughout("no endpoint is available", lambda: proxy.metric("conclave_proxyd_endpoints_available") == 0, 0.1)
         new.start()
         while b"1 of 1 endpoints" not in manager.recv(4096):
             pass
@@ -389,7 +379,7 @@ def test_proxy_repeats_changed_discovery(target):
 def test_proxy_verifies_http_ports_and_proxies(target):
     """With authentication on, an HTTP-only port and another proxy report the cluster ID too."""
     address = f"127.0.0.1:{free_port()}"
-    with Cluster(target, 1, ["--listen-client-http-urls", f"http://{address}"]).start() as cluster:
+    with Cluster(target, 1, ["--bcrypt-cost=4", "--listen-client-http-urls", f"http://{address}"]).start() as cluster:
         member = cluster.members[0]
         pinned = f"serving cluster {member.status().header.cluster_id:x}"
         protect(member)
@@ -399,7 +389,7 @@ def test_proxy_verifies_http_ports_and_proxies(target):
             for endpoint in address, inner.address:
                 with Gateway(cluster, [endpoint], command="grpc-proxy") as p:
                     until("the endpoint is used", lambda p=p: endpoints(p, root))
-                    expect("the cluster is pinned", pinned in p.log(), True)
+                    p.wait_log(pinned)
                     if endpoint == address:  # A grpc-proxy gives anybody a member list that names only itself.
                         expect("the list, without a login", ask(p, "/v2/config/local/proxy")[0], 401)
     return "2 kinds of endpoints"
@@ -415,7 +405,7 @@ def test_grpc_proxy_syncs_endpoints(target):
             second.start()
             until("the proxy uses the new member", lambda: second.client_url in endpoints(p))
             ctl(second, "member", "remove", ids(second)[first.name])
-            until("the proxy drops the first one", lambda: metric(p, "endpoints") == 1)
+            p.wait_metric("conclave_proxyd_endpoints", 1)
             second.wait_healthy()
             put(c, "a")
     return "1 member replaced"

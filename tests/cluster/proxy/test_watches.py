@@ -13,11 +13,11 @@ import grpc
 
 from tests.cluster.shared.auth import login
 from tests.cluster.shared.gateway import ETCD, proxy as grpc_proxy
-from tests.cluster.shared.limits import hits, settles
+from tests.cluster.shared.limits import USED, hits, settles
 from tests.cluster.shared.proxy import ELECTION, LOCK, ask, before, endpoints, queue_up, watchers
 from tests.cluster.shared.snapshots import ctl, run
 from tests.cluster.shared.watch_load import PREFIX, PREFIX_END, Writers, last_change
-from tests.lib import Failure, Skip, expect, options, until
+from tests.lib import Failure, Skip, expect, options, throughout, until
 from tests.lib.harness import Cluster, Target, pb
 from tests.lib.processes import resident
 from tests.lib.wire.calls import KV, LEASE, OK, Caller, auth
@@ -231,9 +231,8 @@ def test_proxy_watch_waits_for_the_budget(target):
             s.next()
         until("the stalled clients share a watch", lambda: watchers(cluster) == len(streams) + 1)
         c.kv.DeleteRange(pb.DeleteRangeRequest(key=b"s/", range_end=b"s0"))
-        until("their response is charged", lambda: any(
-            line.startswith("conclave_response_budget_used_bytes ") and int(line.split()[1]) > 9_000_000
-            for line in ask(proxy, "/proxy/metrics")[1].splitlines()) or "limit response-budget" in proxy.log())
+        until("their response is charged",
+              lambda: proxy.metric(USED, "/proxy/metrics") > 9_000_000 or "limit response-budget" in proxy.log())
         c.kv.DeleteRange(pb.DeleteRangeRequest(**ALL))
         expect("the deletions", [len(s.next(60).events) for s in streams], [2] * len(streams))
     return f"{len(streams)} watches waited"
@@ -249,9 +248,11 @@ def test_proxy_watch_evicted_by_the_member(target):
         stalled.next()
         revisions = [c.put(b"w/9", bytes(300_000)).header.revision]
         revisions += [c.kv.DeleteRange(pb.DeleteRangeRequest(**ALL)).header.revision] * 10
-        until("the member evicts the proxy's stream", lambda: hits(member, "response-budget"))
+        until("the member evicts the proxy's stream", lambda: member.metric(hits("response-budget")))
         settles(member)
-        expect("the member's watches", watchers(cluster), 0)
+        until("the member has no watch", lambda: watchers(cluster) == 0)
+        throughout("the proxy does not watch again", lambda: watchers(cluster) == 0, 0.2)
+        member.expect_metric_at_most(hits("response-budget"), 1)
         stalled.open_window(1 << 30)
         expect("the events", [e.revision for e in events_until(stalled, revisions[-1])], revisions)
         stalled.close()
@@ -373,7 +374,7 @@ def rolled_back(target, keeps_id, with_auth):
         if keeps_id:
             member.stop()
             shutil.copytree(member.data_dir, backup, ignore=shutil.ignore_patterns("*.sock"))
-            member.start()
+            member.launch()
         else:
             ctl(member, "snapshot", "save", backup, user="root:pw" if with_auth else None)
         caller = stack.enter_context(Caller(proxy))
@@ -408,7 +409,7 @@ def rolled_back(target, keeps_id, with_auth):
                 json.dump({"name": member.name, "data-dir": member.data_dir, "initial-cluster": cluster.way()[1],
                            "initial-advertise-peer-urls": member.peer_url}, f)
             run([target.program, "restore", backup, "--config-file", f.name])
-        member.start()
+        member.launch()
         for s in streams:
             r = s.next(60)
             expect(f"a watch is canceled as compacted: {r.all()}", (r.created, r.canceled, r.compact_revision > 0),

@@ -68,7 +68,7 @@ def test_admin_socket_refuses(target):
                                    "-Hcontent-type: application/grpc", wrapper=nobody)[1], True)
         m.stop()
         cluster.flags.append("--admin-socket=none")
-        m.start()
+        m.launch()
         until("the member is back", lambda: subprocess.run([*ctl(m), "--user=root:secret", "get", "k"],
                                                            capture_output=True, check=False).returncode == 0)
         expect("the socket with admin-socket: none", os.path.exists(m.socket), False)
@@ -81,7 +81,7 @@ def test_admin_socket_in_every_role(target):
     with Cluster(Target("conclave", released_build("6b6ebc0")), 1, ["--bcrypt-cost=4"]).start() as cluster:
         first, cluster.target = cluster.members[0], target
         learner = give_socket(add_member(cluster, first, "n2", "--learner"))
-        learner.start()
+        learner.launch()
         until("the learner has joined", lambda: "n2" in ids(first), pause_s=0.2)
         own_id = ids(first)["n2"]
         must(0, "n2", *admin(learner), "member", "list")

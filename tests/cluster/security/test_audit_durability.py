@@ -98,7 +98,7 @@ def test_clients_leave_a_failing_log() -> None:
                 status, body = failing.http(path)
                 expect(f"{path} says {body!r}", (status, REASON in str(body)), (503, True))
             expect("/livez", failing.http("/livez")[0], 200)
-            expect("the metric", failing.metric("conclave_audit_refusing"), 1)
+            failing.wait_metric("conclave_audit_refusing", 1)
             for _ in range(4):
                 both.put("k")
             for program in programs * 2:
@@ -188,7 +188,7 @@ def test_anonymous_requests_leave_room_on_the_disk() -> None:
                 for _ in range(30):  # Each write waits until the queue is empty.
                     flood_anonymously(m, 10, leaves=False)
                     client.put("k")
-            expect("denials were dropped", m.metric(DROPPED) > 0)
+            m.wait_metric(DROPPED, lambda n: n > 0)
             wait_line(os.path.join(small, "audit.log"), kind="dropped")
         finally:
             subprocess.run(["umount", "--lazy", small], check=True)

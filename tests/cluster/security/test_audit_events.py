@@ -79,7 +79,7 @@ def check_passwords(m):
     wait_line(m, route="/conclave/activity", kind="read", user="ann", result="denied")
     request(m, "POST", "/v3/kv/put", {"key": b64("basic")}, basic("ann:a"), "127.0.0.6")  # v3 takes only tokens
     wait_line(m, kind="write", key="basic", client="127.0.0.6", result="denied")
-    expect("failed logins with a correct password", re.findall(r'failed login: user="(?:root|ann)"', m.log()), [])
+    m.expect_not_logged(re.compile(r'failed login: user="(?:root|ann)"'))
 
 
 def check_false_probes(m):
@@ -244,7 +244,7 @@ def test_audit_client_addresses(target):
                       result="denied")
         request(m, "POST", "/console/v3/kv/put", {}, {"Origin": "http://other.example"})
         wait_line(m, console=True, result="denied", status=403)
-        proxies.stop()
+        proxies.stop(settle=False)
         cluster.stop()
         expect("the member's lines about /refused", "/refused" in str(read(path_of(m))), False)
     return "direct, through a proxy and through two"

@@ -8,7 +8,7 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.cluster.shared.audit_lines import FLAGS, WAIT_S, metric, parse, path_of, read, request, wait_line
+from tests.cluster.shared.audit_lines import FLAGS, WAIT_S, parse, path_of, read, request, wait_line
 from tests.cluster.shared.console_client import start_proxy
 from tests.cluster.shared.logins import wait_serving
 from tests.lib import Failure, expect, options, until
@@ -37,15 +37,15 @@ def test_audit_blocked_log(target):
         m = cluster.members[0]
         os.mkfifo(path_of(m))
         cluster.start()
-        sent, data = 0, bytearray()
+        sent, dropped, data = 0, 0, bytearray()
         with Caller(m) as c:
-            while metric(m, DROPPED) == 0:
+            while dropped == 0:
                 if sent > 1000:
                     raise Failure("the queue is not bounded")
                 write_long_lines(c, 20)
                 sent += 20
-        dropped = metric(m, DROPPED)
-        expect("the lines produced", metric(m, "conclave_audit_lines_total"), sent)
+                m.wait_metric("conclave_audit_lines_total", sent)
+                dropped = int(m.metric_mark(DROPPED))  # It is final, because all lines are counted.
         with open(path_of(m), "rb", buffering=0) as pipe:
             while b'"kind":"dropped"' not in data[-200:]:
                 data += pipe.read(1 << 20)

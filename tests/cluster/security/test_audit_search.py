@@ -172,7 +172,7 @@ def test_audit_search(target, seed, steps=300):
                        tuple(done[1]), done[2] if changes else None, "ok" if done[2] else "denied"] += 1
         wait_line(first, kind="login", user="bob", result="ok")
         proxies.stop()
-        cluster.stop()  # which must write the queues
+        cluster.stop(settle=False)  # which must write the queues
         found = collections.Counter()
         for node in nodes:
             with open(path_of(node), "rb") as f:

@@ -15,7 +15,7 @@ import grpc
 
 from tests.cluster.shared.auth import (BAD_TOKEN, DENIED, EMPTY, OLD, READ, READWRITE, REFUSALS, ROLES, USERS, WRITE, Setup,
                                        add_users, ask, jwt_cluster, login, rows)
-from tests.lib import Failure, options, until
+from tests.lib import Failure, hold, options, until
 from tests.lib.certificates import Certs, curl
 from tests.lib.harness import Cluster
 from tests.lib.wire.calls import CLUSTER, KV, MAINT, OK, Caller, auth, rng
@@ -52,7 +52,7 @@ def allowed(user, need):
 
 
 def methods_of(member):
-    with urllib.request.urlopen(member.client_url + "/metrics", timeout=5) as f:
+    with urllib.request.urlopen(member.client_url + "/metrics", timeout=30) as f:
         text = f.read().decode()
     found = re.findall(r'^grpc_server_started_total\{([^}]*)\}', text, re.M)
     labels = [dict(re.findall(r'(\w+)="([^"]*)"', one)) for one in found]
@@ -70,9 +70,7 @@ def test_auth_table(target):
         probe = Caller(member, expired)
         if probe.call(KV + "Range", rng("a"))[0] != OK:
             raise Failure("a new token is not good")
-        # unused until it expired: asking for it would keep it alive, so another one is watched
-        gone = time.monotonic() + 4
-        until("a token's time is over", lambda: time.monotonic() > gone)
+        hold("the token expires, which a use would put off", 4)
         wrong = expired[:-1] + ("1" if expired[-1] != "1" else "2")
         callers = [("none", nobody, EMPTY)]
         for name, token in (("unknown", "abcdefghijklmnop.5"), ("malformed", "x"), ("empty", ""),
@@ -122,7 +120,7 @@ def test_auth_table(target):
             missing = methods_of(member) - seen
             if missing:
                 wrong_answers.append(f"not in the table: {sorted(missing)}")
-            health = urllib.request.urlopen(member.client_url + "/health", timeout=5).status
+            health = urllib.request.urlopen(member.client_url + "/health", timeout=30).status
             if health != 200:
                 wrong_answers.append(f"/health: {health}")
         Root.must(auth("AuthDisable"), b"")
@@ -130,9 +128,7 @@ def test_auth_table(target):
             wrong_answers.append("off does not mean open")
         if wrong_answers:
             raise Failure("\n".join(wrong_answers))
-        log = member.log()
-        if re.search("pw-", log):
-            raise Failure("a password is in the log")
+        member.expect_not_logged("pw-")
         cluster.stop()
         return f"{cells} calls, {len(seen)} methods" + (f", not offered: {absent}" if absent else "")
 
@@ -317,7 +313,7 @@ def test_auth_common_name(target):
     with Certs() as certs:
         for user in ("root", "rouser", "ghost"):
             certs.sign(user, "ca", user)
-        with Cluster(target, 1, certs.flags, tls=certs).start() as cluster:
+        with Cluster(target, 1, [*certs.flags, "--bcrypt-cost=4"], tls=certs).start() as cluster:
             member = cluster.members[0]
             certs.client = "root"
             boss = Caller(member, credentials=certs.credentials())

@@ -32,6 +32,7 @@ OTHER_WRITES = [("PUT", "auth/users/root", {"user": "root", "password": "mine"})
                 ("PUT", "auth/roles/r", {"role": "r"}), ("POST", "members", {"peerURLs": ["http://127.0.0.1:1"]})]
 # A running gatewayd would declare the member failed after a few seconds, and the supervisor would replace a paused one.
 RAFTD_AND_MONITORS = ["supervisor", "gatewayd", "raftd"]
+CHEAP_HASHES = "--bcrypt-cost=4"
 WARNING = "anonymous clients can use v2 keys"
 
 
@@ -60,7 +61,7 @@ def doctor_says(member):
 @options(not_on_etcd="etcd has no such rule")
 def test_closed_v2_api(target):
     """Closed at members and proxies, also after restarts; root opens it without ever admitting a stranger."""
-    with Cluster(target, 1).start() as cluster, proxy_of(cluster) as proxies:
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster, proxy_of(cluster) as proxies:
         m, proxy = cluster.members[0], proxies.members[0]
         expect("a failed write", NOBODY.ask(m, "DELETE", "keys/absent"), (404, 100))
         enable_auth(m)
@@ -86,7 +87,7 @@ def test_closed_v2_api(target):
         ROOT.must(proxy, "PUT", "keys/a", "1")
         expect("members, which v2 clients read before they log in", response(NOBODY, proxy, "GET", "members")[0], 200)
         expect("a guest", NOBODY.ask(m, "PUT", "keys/a", "2"), (401, 110))
-        expect("a warning", WARNING in m.log(), False)
+        m.expect_not_logged(WARNING)
         must(m, "--username=root:pw", "role", "grant", "guest", "--path=/*", "--rw", ETCDCTL_API="2")
         until("a warning that fits", lambda: "is in use: revoke the permissions of the role guest" in m.log())
         proxies.stop()
@@ -114,7 +115,7 @@ def expect_event(waits, value):
 
 @options(not_on_etcd="etcd checks a wait only when it begins")
 def test_anonymous_v2_waits_end_with_their_access(target):
-    with Cluster(target, 1, ["--bcrypt-cost=4"]).start() as cluster, proxy_of(cluster) as proxies:
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster, proxy_of(cluster) as proxies:
         m = cluster.members[0]
         nodes = m, proxies.members[0]
         anonymous = open_waits(NOBODY, nodes, "a")
@@ -158,14 +159,13 @@ def test_anonymous_v2_waits_end_with_their_access(target):
 
 @options(not_on_etcd="etcd gives no such advice")
 def test_a_proxy_causes_no_advice_to_open_cluster_info(target):
-    with Cluster(target, 1, ["--bcrypt-cost=4"]).start() as cluster:
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster:
         m, advice = cluster.members[0], "auth-open-cluster-info"
         enable_auth(m)
         with proxy_of(cluster) as proxies, Caller(proxies.members[0]) as nobody:
             must(proxies.members[0], "--user=root:pw", "get", "k")
             expect("MemberList", nobody.call(CLUSTER + "MemberList", b"")[0], auth.EMPTY)
-            until("the advice for a client", lambda: advice in m.log())
-            expect("what caused it", re.findall(r"(\w+) was refused to", m.log()), ["MemberList"])
+            expect("what caused it", re.findall(r"(\w+) was refused to", m.wait_log(advice)), ["MemberList"])
             proxies.stop()
         cluster.stop()
     return "only its clients do"
@@ -184,15 +184,11 @@ def answered_write(member):
 @options(not_on_etcd="etcd has no such rule")
 def test_member_change_at_a_member_without_a_leader(target):
     """raftd holds a proposal until it finds a leader, who may have enabled auth long before."""
-    with Cluster(target, 3, ["--strict-reconfig-check=false", "--bcrypt-cost=4"]).start() as cluster:
+    with Cluster(target, 3, ["--strict-reconfig-check=false", CHEAP_HASHES]).start() as cluster:
         m = cluster.pick("follower")
         others = [(other, other.pause(["raftd"])) for other in cluster.members if other is not m]
 
-        def has_no_leader():
-            with urllib.request.urlopen(f"{m.client_url}/metrics", timeout=WAIT_S) as r:
-                return b"\netcd_server_has_leader 0" in r.read()
-
-        until("the member has no leader", has_no_leader)
+        m.wait_metric("etcd_server_has_leader", 0)
         paused = m.pause(RAFTD_AND_MONITORS)
         for other, stopped in others:
             other.resume(stopped)
@@ -207,7 +203,7 @@ def test_member_change_at_a_member_without_a_leader(target):
             text = s.makefile("rb").read()
         expect(f"{text} is a refusal or a timeout", b"user name is empty" in text or b"timed out" in text, True)
         expect("members", len(must(others[0][0], "--user=root:pw", "member", "list").splitlines()), 3)
-        cluster.stop()
+        cluster.stop(settle=False)
     return "refused"
 
 
@@ -215,7 +211,7 @@ def test_member_change_at_a_member_without_a_leader(target):
 def test_closed_v2_api_at_a_lagging_member(target):
     """A member that has not applied `auth enable` must propose neither the write that would open the cluster
     nor a new member."""
-    with Cluster(target, 3).start() as cluster:
+    with Cluster(target, 3, [CHEAP_HASHES]).start() as cluster:
         leader, follower = cluster.pick("leader"), cluster.pick("follower")
         paused = follower.pause(RAFTD_AND_MONITORS)
         enable_auth(leader)
@@ -232,7 +228,7 @@ def test_closed_v2_api_at_a_lagging_member(target):
         expect(f"status {status} is a refusal or a timeout", status in (b"401", b"500"), True)
         for m in cluster.members:
             check_closed(m)
-        cluster.stop()
+        cluster.stop(settle=False)
     return "the write waited for the read index"
 
 
@@ -244,7 +240,7 @@ def socket_to(member):
 def test_open_v2_api_warns(target):
     """A store whose only key has expired is in use, also after a restart and a restore."""
     for flags, reason in ([], "the v2 store is in use"), (["--enable-v2"], "enable-v2 is set"):
-        with Cluster(target, 1, flags).start() as cluster:
+        with Cluster(target, 1, [*flags, CHEAP_HASHES]).start() as cluster:
             m = cluster.members[0]
             if not flags:
                 NOBODY.must(m, "PUT", "keys/lock?ttl=1", "1")
@@ -260,7 +256,7 @@ def test_open_v2_api_warns(target):
             shutil.rmtree(m.data_dir)
             must(m, "snapshot", "restore", f"{cluster.dir}/s.db", f"--data-dir={m.data_dir}", f"--name={m.name}",
                  f"--initial-advertise-peer-urls={m.peer_url}", *cluster.way())
-            m.start()
+            m.launch()
             wait_serving(m)
             NOBODY.must(m, "PUT", "keys/lock", "2")
             cluster.stop()
@@ -278,7 +274,7 @@ def test_closed_v2_api_after_a_migration(target):
             enable_auth(m, program=target.program)
             m.stop()
             cluster.target, cluster.flags = target, []
-            m.start()
+            m.launch()
             wait_serving(m)
             for method, path, body in [("GET", path, None) for path in READS] + KEY_WRITES + OTHER_WRITES:
                 expect(f"{method} {path}", [response(user, m, method, path, body)[0] for user in (NOBODY, ROOT)], [404, 404])
@@ -288,7 +284,7 @@ def test_closed_v2_api_after_a_migration(target):
 
 @options(not_on_etcd="etcd has no such rule")
 def test_closed_v2_api_and_certificates(target):
-    with Certs() as certs, Cluster(target, 1, certs.flags, tls=certs).start() as cluster:
+    with Certs() as certs, Cluster(target, 1, [*certs.flags, CHEAP_HASHES], tls=certs).start() as cluster:
         m = cluster.members[0]
         certs.sign("ann", "ca", "ann")
         enable_auth(m, f"--cacert={certs.path('bundle.pem')}", f"--cert={certs.path('client.pem')}",
@@ -304,7 +300,7 @@ def test_closed_v2_api_and_certificates(target):
 @options(not_on_etcd="etcd proposes them")
 def test_anonymous_requests_stay_out_of_the_log(target):
     """Refused only when applied, they would still cost every member a write and an fsync."""
-    with Cluster(target, 1, ["--bcrypt-cost=4"]).start() as cluster, Caller(cluster.members[0]) as nobody:
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster, Caller(cluster.members[0]) as nobody:
         m = cluster.members[0]
         auth.add_users(nobody)
         with Caller(m, auth.login(nobody, "root", "pw-root")) as root:
@@ -342,7 +338,7 @@ def test_anonymous_requests_stay_out_of_the_log(target):
 
 @options(not_on_etcd="its snapshots have no v2 keys")
 def test_snapshot_of_protected_v2_keys(target):
-    with Cluster(target, 1).start() as cluster, proxy_of(cluster) as proxies:
+    with Cluster(target, 1, [CHEAP_HASHES]).start() as cluster, proxy_of(cluster) as proxies:
         m, path = cluster.members[0], f"{cluster.dir}/s.db"
         NOBODY.must(m, "PUT", "keys/password", "sesame42")
         NOBODY.must(m, "PUT", "auth/users/root", {"user": "root", "password": "v2"})
@@ -377,7 +373,7 @@ def test_snapshot_of_protected_v2_keys(target):
 
 @options(not_on_etcd="its snapshots have no v2 keys")
 def test_backup_of_protected_v2_keys_without_a_password(target):
-    with tempfile.TemporaryDirectory() as run, Cluster(target, 2, [f"--runtime-dir={run}"]).start() as cluster, \
+    with tempfile.TemporaryDirectory() as run, Cluster(target, 2, [CHEAP_HASHES, f"--runtime-dir={run}"]).start() as cluster, \
             proxy_of(cluster) as proxies:
         m = cluster.members[0]
         backup = ["snapshot", "backup", f"{cluster.dir}/backups", "--min-free-mib=0"]
@@ -427,5 +423,5 @@ def test_backup_of_protected_v2_keys_without_a_password(target):
         enable_auth(m, "--user=root:new")
         until("v3 authentication removes the token", lambda: not files())
         expect("the token with v3 authentication", status(renewed), 401)
-        cluster.stop()
+        cluster.stop(settle=False)
     return "at members and through a proxy"

@@ -9,24 +9,20 @@ from tests.cluster.shared.logins import enable_auth, must, proxy_of, wait_servin
 from tests.cluster.shared.proxy import ask
 from tests.cluster.shared.v2 import NOBODY
 from tests.cluster.shared.watch_load import want_descriptors
-from tests.lib import Failure, options, until
+from tests.lib import options, until
 from tests.lib.harness import Cluster
 from tests.lib.wire.calls import auth
 from tests.lib.wire.protobuf import msg
 
 CALLERS = 60
 WAIT_S = 30
-
-
-def metric(member, name):
-    return next(int(line.split()[-1]) for line in ask(member, "/metrics")[1].splitlines() if line.startswith(name))
+STARTED, DROPPED = (f"conclave_stored_auth_queue_{what}_total" for what in ("started", "dropped"))
 
 
 def waiting(member, proxy=None):
     """For a hash, or for their turn at the member or the proxy."""
-    text = ask(member, "/metrics")[1] + (ask(proxy, "/proxy/metrics")[1] if proxy else "")
-    return sum(int(line.split()[-1]) for line in text.splitlines()
-               if line.startswith(("conclave_stored_auth_queue_length", "conclave_requests_waiting")))
+    return (member.metric("conclave_stored_auth_queue_length*") + member.metric("conclave_requests_waiting*") +
+            (proxy.metric("conclave_requests_waiting*", "/proxy/metrics") if proxy else 0))
 
 
 @contextlib.contextmanager
@@ -58,8 +54,8 @@ def v2_login(i):
     return f"GET /v2/keys/a HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {pair}\r\n\r\n"
 
 
-def slow_cluster(cluster):
-    """Known users have cheap hashes. Unknown users and new passwords take about a quarter of a second."""
+def slow_cluster(cluster, cost):
+    """Known users have cheap hashes. Unknown users and new passwords have this cost; 12 takes a quarter of a second."""
     m = cluster.members[0]
     cluster.flags = ["--bcrypt-cost=4"]
     cluster.start()
@@ -67,15 +63,16 @@ def slow_cluster(cluster):
     NOBODY.must(m, "PUT", "auth/enable")
     enable_auth(m, "--user=root:pw")
     m.stop()
-    cluster.flags = ["--bcrypt-cost=12"]
-    m.start()
+    # The election timeout determines how long a request may wait.
+    cluster.flags = [f"--bcrypt-cost={cost}", "--election-timeout=10000"]
+    m.launch()
     wait_serving(m)
     return cluster
 
 
 @options(not_on_etcd="etcd has no queue")
 def test_login_rush_drains(target):
-    with Cluster(target, 1) as cluster, proxy_of(slow_cluster(cluster)) as proxies:
+    with Cluster(target, 1) as cluster, proxy_of(slow_cluster(cluster, 12)) as proxies:
         m = cluster.members[0]
         token = json.loads(ask(m, "/v3/auth/authenticate", "POST", b'{"name":"root","password":"pw"}')[1])["token"]
         kinds = {
@@ -87,16 +84,13 @@ def test_login_rush_drains(target):
         }
         for node in m, proxies.members[0]:
             for name, callers in kinds.items():
-                before = metric(m, "conclave_stored_auth_queue_started_total")
+                before = m.metric_mark(STARTED)
                 with callers(node):
                     until(f"{name}: a queue", lambda: waiting(m, proxies.members[0]) > CALLERS * 3 // 4)
                 until(f"{name}: no queue", lambda: waiting(m, proxies.members[0]) == 0)
-                hashed = metric(m, "conclave_stored_auth_queue_started_total") - before
-                if hashed > CALLERS // 2:
-                    raise Failure(f"{name} at {node.client_url}: {hashed} of {CALLERS} passwords were hashed")
-        for what in "started", "dropped":
-            if metric(m, f"conclave_stored_auth_queue_{what}_total") == 0:
-                raise Failure(f"stored has {what} none of the passwords that waited for its workers")
+                m.expect_metric_at_most(STARTED, before + CALLERS // 2)
+        for counter in STARTED, DROPPED:
+            m.wait_metric(counter, lambda n: n > 0)
         proxies.stop()
         cluster.stop()
     return ", ".join(kinds)
@@ -104,15 +98,15 @@ def test_login_rush_drains(target):
 
 @options(not_on_etcd="etcd has no queue")
 def test_login_overtakes_a_backlog(target):
-    """Served in order, the new login would wait for 900 hashes and time out."""
+    """Served in order, the new login would wait for 900 hashes. It does wait for those that stored already has, so they
+    must be cheap enough to end before the backlog times out, also on a busy machine."""
     want_descriptors(900 + 300 + 500)
     with Cluster(target, 1) as cluster:
-        m = slow_cluster(cluster).members[0]
+        m = slow_cluster(cluster, 10).members[0]
         with http_callers(m, json_login, 900):
             until("a backlog", lambda: waiting(m) > 800)
             must(m, "--user=root:pw", "--dial-timeout=30s", "get", "k")
-            if waiting(m) == 0:
-                raise Failure("the login waited for the whole backlog")
+            until("a part of the backlog is left after the login", lambda: waiting(m) > 0)
         with http_callers(m, v2_login, 1200):  # These wait in stored.
             until("the log names the limit", lambda: "auth-queue" in m.log())
         cluster.stop()

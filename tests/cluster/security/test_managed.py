@@ -8,12 +8,12 @@ import shutil
 import ssl
 import subprocess
 import threading
-import time
 
 import grpc
 
 from tests.cluster.shared.managed_hosts import Authority, Site, new_key, replace
-from tests.lib import Failure, expect, options, until
+from tests.lib import Failure, expect, options, throughout, until
+from tests.lib.checks import require_awaited
 
 GATE = "use `conclave join` and `conclave remove`"
 
@@ -63,18 +63,18 @@ def test_managed_roles(target):
         joiner.certify("proxy", serves=True)
         joiner.flags = ["--initial-cluster-state", "existing"]
         add_learner(n1, joiner)
-        joiner.start()
+        joiner.launch()
         n1.wait_log("its certificate is a proxy's, not a member's")
         joiner.destroy()
         shutil.rmtree(joiner.data_dir)
         expect("members after a proxy's attempt", started(n1), ["n1"])
         joiner.certify("standby")
-        joiner.start()
+        joiner.launch()
         until("the same host joins with a standby's certificate", lambda: started(n1) == ["n1", "n2"])
 
         joiner.stop()
         joiner.certify("proxy", serves=True)
-        joiner.start()
+        joiner.launch()
         until("the joiner serves", lambda: joiner.ctl("endpoint", "status")[0] == 0)
         proxy.stop()  # It logs only the first failure of each member.
         proxy.start()
@@ -142,6 +142,7 @@ def open_watch(site, caller, member):
 
 
 def has_peer(site, caller, member):
+    require_awaited("a metric")
     return re.search(r"^etcd_network_active_peers\S* 1$", caller.request(member, site.client_port, "/metrics").text, re.M)
 
 
@@ -297,14 +298,14 @@ def test_managed_revocation_reaches_a_stale_member(target):
         stale.stop()
         dave = site.add("dave", "client")
         three.revoke(dave)
-        stale.start()
+        stale.launch()
         until("the member that was down serves", lambda: dave.request(stale, port, "/v2/keys/dave?value=1", "PUT") is None
               and three.bob.request(stale, port, "/version") and stale.healthy())
         for client in three.revoked:
             three.expect_refused(client)
 
         site.stop()
-        stale.start()
+        stale.launch()
         until("the member serves its own data", lambda: getattr(three.bob.request(stale, port, "/v2/keys/bob"), "status", 0) == 200)
         for client in three.revoked:
             expect(f"a read of {client.name} after a restart without peers", client.request(stale, port, "/v2/keys/bob"), None)
@@ -344,7 +345,7 @@ def test_managed_renewal_and_rotation(target):
 
         threading.Thread(target=write, daemon=True).start()
         check(proxy, "the start")
-        logged = [len(h.log()) for h in hosts]
+        logged = [h.log_mark() for h in hosts]
         site.list_keys(*hosts)
         old, new = site.ca, Authority(site.dir, "second")
         site.ca = new
@@ -359,10 +360,9 @@ def test_managed_renewal_and_rotation(target):
         alice.write("ca.pem", new.pem)
         done.set()
         expect("failed writes", errors, [])
-        expect("log lines",
-               [line for h, at in zip(hosts, logged) for line in h.log()[at:].splitlines() if re.search("TLS|certificate", line)],
-               [])
-        expect("warnings about short certificates", [h.name for h in hosts if "expires on" in h.log()], [])
+        for host, mark in zip(hosts, logged):
+            host.expect_not_logged(re.compile("TLS|certificate"), mark)
+            host.expect_not_logged("expires on")
         expect("a client of the former authority", alice.request(site.founders[0], site.client_port, "/version"), None)
         site.stop()
     return f"{len(written)} writes, none failed"
@@ -378,23 +378,22 @@ def follow_survivor(target, recover, checks_split=False):
         proxy.stop()
         add_learner(n1, n2)
         n2.flags = ["--initial-cluster-state", "existing"]
-        n2.start()
+        n2.launch()
         until("n2 has the key", lambda: "kept" in n2.ctl("get", "a", "--consistency", "s")[1])
         member = re.search(r"(\w+), \w+, n2,", until("n2 is listed", lambda: started(n1) == ["n1", "n2"] and must(n1.ctl("member", "list"))))[1]
         until("n2 is promoted", lambda: n1.ctl("member", "promote", member)[0] == 0)
+        n2.wait_healthy()  # It has applied its promotion.
         must(n2.ctl("snapshot", "save", site.dir + "/backup"))
         n2.stop()
         n1.stop()
         recover(site, n2)
         site.run(n2)
-        proxy.start()
+        proxy.launch()
         proxy.wait_log("no member is available")
         proxy.write("split", b"")
         proxy.write("members", f"n2={n2.ip}\n".encode())
-        end = time.monotonic() + 8 * checks_split  # An outage lasts five seconds before a proxy leaves its cluster.
-        while time.monotonic() < end:
-            expect("whether it follows during a split", proxy.healthy(), False)
-            time.sleep(0.5)
+        if checks_split:  # An outage lasts five seconds before a proxy leaves its cluster.
+            throughout("it does not follow during a split", lambda: not proxy.healthy(), 8, pause_s=0.5)
         os.unlink(proxy.trust + "/split")
         proxy.wait_healthy()
         expect("the key", must(proxy.ctl("get", "a", "--print-value-only")), "kept\n")

@@ -76,6 +76,8 @@ def split(site: Site, proxy: Host) -> tuple[Host, Host, Host]:
     proxy.write("members", "".join(f"{h.name}={h.ip}\n" for h in site.founders).encode())
     site.run(n1, n2, n3, proxy)
     until("a write", lambda: proxy.ctl("put", "side", "real")[0] == 0)
+    for host in site.founders:  # Each has applied the write.
+        host.wait_healthy()
     listed = json.loads(n1.ctl("member", "list", "-w", "json")[1])["members"]
     for host in proxy, n2:
         host.stop()
@@ -95,10 +97,10 @@ def test_captured_proxy_returns(case: str, target: Target) -> None:
         n1, n2, n3 = split(site, proxy)
         if case == "member":
             proxy.write("host.json", json.dumps({"role": "member", "address": n3.ip}).encode())
-        proxy.start()
+        proxy.launch()
         until("the proxy follows the only side that runs", lambda: value_at(proxy) == "rescued")
         if case == "member":
-            n3.start()
+            n3.launch()
             until("the proxy returns to its member, which has no quorum", lambda: value_at(proxy) == "real")
             throughout("it stays there", lambda: value_at(proxy) != "rescued", 7)
         else:
@@ -119,7 +121,7 @@ def test_proxy_does_not_follow_a_member_that_its_host_no_longer_lists(case: str,
         if case == "reset":
             (pin,) = glob.glob(f"{proxy.dir}/**/proxy/cluster", recursive=True)
             os.unlink(pin)
-        proxy.start()
+        proxy.launch()
         proxy.wait_log("incarnation")
         throughout("it does not follow", lambda: value_at(proxy) != "rescued", 8)  # An outage lasts five seconds.
         site.run(n1, n3)
@@ -159,7 +161,7 @@ def test_contested_proxy_serves_nothing(target: Target) -> None:
             expect("the rest of a v2 wait", wait.read(), b"")
         app.wait_log(remedy)
         app.stop()
-        app.start()
+        app.launch()
         until("it refuses after a restart", lambda: remedy in app.ctl("put", "a", "b", "--command-timeout=1s")[1])
         for path in ("/readyz", "/v2/keys/a"):
             try:
@@ -178,7 +180,7 @@ def test_contested_standby_is_not_promoted(target: Target) -> None:
         n1, standby = site.founders[0], site.add("s1", "standby")
         site.run(n1)
         standby.write("contested", b"")
-        standby.start()
+        standby.launch()
         standby.wait_log("connected to the member")
         throughout("it does not offer itself", lambda: "a standby is available" not in n1.log(), 2)
         os.unlink(standby.trust + "/contested")
@@ -274,8 +276,8 @@ def test_revocations_of_a_removed_member_neither_last_nor_spread(case: str, targ
             replace(absent.data_dir + "/member/revoked-keys", alice.key_id.encode() + b"\n")
         else:
             removed.revoke(alice)
-            removed.start()
-        absent.start()
+            removed.launch()
+        absent.launch()
         if case == "sent":
             until("the absent member has had a Raft message", lambda: serves(site, absent, bob) and re.search(
                 r"^etcd_network_peer_received_bytes_total\S* [1-9]", bob.request(absent, site.client_port, "/metrics").text, re.M))

@@ -126,14 +126,14 @@ def leave_none(cluster, certs=None):
 @options(not_on_etcd="not of etcd")
 def test_passwords_in_memory(target):
     """Over plain connections and over TLS, by gRPC and JSON, right ones and wrong ones."""
-    with Cluster(target, 1).start() as cluster:
+    with Cluster(target, 1, ["--bcrypt-cost=4"]).start() as cluster:
         count = leave_none(cluster)
         cluster.stop()
     with Certs() as certs:
         flags = ["--cert-file", certs.path("server.pem"), "--key-file", certs.path("server.key"),
                  "--peer-cert-file", certs.path("server.pem"), "--peer-key-file",
                  certs.path("server.key"), "--peer-trusted-ca-file", certs.path("bundle.pem")]
-        with Cluster(target, 1, flags, tls=certs).start() as cluster:
+        with Cluster(target, 1, [*flags, "--bcrypt-cost=4"], tls=certs).start() as cluster:
             count += leave_none(cluster, certs)
             cluster.stop()
     return f"{count} passwords, none left"

@@ -8,7 +8,7 @@ import urllib.request
 from tests.cluster.shared.auth import login
 from tests.cluster.shared.logins import enable_auth, proxy_of
 from tests.cluster.shared.v2 import NOBODY, User
-from tests.lib import Failure, options, until
+from tests.lib import Failure, options
 from tests.lib.certificates import Certs
 from tests.lib.harness import Cluster
 from tests.lib.wire.calls import KV, LEASE, Caller, auth, rng
@@ -20,11 +20,11 @@ DEBUG = ["--log-level=debug", "--bcrypt-cost=4"]
 
 def expect_user(nodes, user, method, action):
     """Runs the action; on each node, the next finished request of that method must be this user's."""
-    offsets = [len(node.log()) for node in nodes]
+    offsets = [node.log_mark() for node in nodes]
     action()
     pattern = re.compile(rf"request finished: client=\S+ user=(\S+) protocol=\S+ method=\S*{method} ")
     for node, offset in zip(nodes, offsets, strict=True):
-        found = until(f"{method} in the log", lambda n=node, at=offset: pattern.search(n.log(), at))
+        found = pattern.search(node.wait_log(pattern, offset))
         if found[1] != user:
             raise Failure(f"at {node.client_url}, expected the user {user}: {found[0]}")
 

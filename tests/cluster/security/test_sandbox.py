@@ -38,7 +38,6 @@ def start_with_log_file(member):
     args = member.args
     member.args = lambda: [*args(), f"--log-outputs=stderr,{member.dir}/logs/file"]
     member.start()
-    member.wait_healthy()
 
 
 @options(not_on_etcd="etcd has no sandbox")
@@ -52,6 +51,6 @@ def test_sandbox_confines_the_daemons(target):
         if of_threads(stored, "Seccomp") != {2} or of_threads(stored, "Seccomp_filters") != {n + 1 for n in inherited}:
             raise Failure("a thread of stored runs without its filter")
         until("proxyd saves its list of members", lambda: glob.glob(proxy.dir + "/*/proxy/cluster"))
-        if "does not offer Landlock" in member.log():
+        if "does not offer Landlock" in member.wait_log("ready to serve client requests"):
             raise Skip("this system has no Landlock")
         return f"{refuses_to_write(member, 'gatewayd')}; {refuses_to_write(proxy, 'proxyd')}"

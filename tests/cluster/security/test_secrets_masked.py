@@ -24,7 +24,7 @@ def test_secrets_of_a_running_member(target):
     flags = ["--log-level=debug", "--warning-unary-request-duration=1ns", "--discovery-password", SECRET,
              f"-discovery-password={SECRET}", f"--discovery-user=ann:{SECRET}", "--socket-reuse-port",
              "--discovery-proxy", f"http://ann:{SECRET}@127.0.0.1:1", f"--discovery-proxy=ann:{SECRET}@127.0.0.1:1"]
-    with Cluster(target, 1, flags) as cluster:
+    with Cluster(target, 1, [*flags, "--bcrypt-cost=4"]) as cluster:
         m = cluster.members[0]
         m.environment = {"ETCD_ROOT_PASSWORD": SECRET, "CONCLAVE_UPSTREAM": f"https://ann:{SECRET}@example.org",
                          "ETCD_AUTH_TOKEN": f"simple,priv-key={SECRET},ttl=5m"}

@@ -110,7 +110,7 @@ def test_auto_tls_of_3(target):
     """Certificates that sign themselves: encryption, and whoever wants may connect."""
     with Cluster(target, 3, ["--auto-tls", "--peer-auto-tls"], tls=True) as cluster:
         for m in cluster.members:
-            m.start()
+            m.launch()
         for m in cluster.members:
             def works(m=m):
                 return run(["etcdctl", "--endpoints", m.client_url, "--insecure-skip-tls-verify",
@@ -120,5 +120,5 @@ def test_auto_tls_of_3(target):
                 key = os.path.join(m.data_dir, "fixtures", side, "key.pem")
                 if os.stat(key).st_mode & 0o777 != 0o600:
                     raise Failure(f"{key} is not private")
-        cluster.stop()
+        cluster.stop(settle=False)
         return "three puts"

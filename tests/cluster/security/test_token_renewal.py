@@ -118,7 +118,7 @@ def outlive(target, uses_jwt):
             must(m, ROOT, "user", "add", "bob:b")
             check("after-an-auth-change")
         m.stop()
-        m.start()
+        m.launch()
         wait_serving(m)
         wait_serving(proxy)
         check("after-a-restart")
@@ -184,7 +184,7 @@ def test_watch_reports_a_refused_login(target):
         watch.wait_for("first")
         must(m, ROOT, "user", "delete", "ann")
         m.stop()
-        m.start()
+        m.launch()
         expect("the exit status", watch.process.wait(WAIT_S), 5)
         expect(f"the cause in {watch.output()!r}", watch.output().count("watch was canceled"), 1)
     return "with its cause"

@@ -1,6 +1,7 @@
 """Puts proxies in front of a cluster, and queries or uses them."""
 
 import json
+import queue
 import threading
 import urllib.error
 import urllib.request
@@ -41,6 +42,13 @@ def endpoints(proxy, token=None):
             return json.load(r)["endpoints"]
     except OSError:
         return []
+
+
+def left_open(request):
+    """The requests of a stream that its client never ends."""
+    requests = queue.SimpleQueue()
+    requests.put(request)
+    return iter(requests.get, None)
 
 
 class Watch(threading.Thread):
