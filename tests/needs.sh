@@ -66,11 +66,13 @@ need_asan() { # TARGET...
     make_in build/check-asan "$@"
 }
 
-# Nothing of this build is run, and clang's warnings do not depend on its optimizer.
-need_clang() {
-    configure_in "$top/build/check-clang" "$(compiler clang)" "-O0" --enable-werror
-    make_in build/check-clang all check-programs
+# Nothing of these builds is run. clang's warnings do not depend on its optimizer, and gcc has some only without one.
+need_unoptimized() { # COMPILER
+    configure_in "$top/build/check-$1-O0" "$(compiler "$1")" "-O0" --enable-werror
+    make_in "build/check-$1-O0" all check-programs
 }
+
+need_clang() { need_unoptimized clang; }
 
 need_released() { # COMMIT...
     local commit

@@ -140,7 +140,7 @@ void websocket_send_fragment(struct http_req *req, enum websocket_opcode opcode,
                              struct bytes payload, bool is_last)
 {
     uint8_t header[WEBSOCKET_HEADER_BYTES];
-    struct bytes pieces[2] = {bytes_of(header, 0), payload};
+    struct bytes pieces[2] = {{header, 0}, payload};
 
     pieces[0].len = websocket_put_header(header, opcode, payload.len);
     if (!is_last)

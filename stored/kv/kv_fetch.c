@@ -32,7 +32,7 @@ int kv_fetch_seek(struct kv_engine *engine, struct kv_engine_iter *it, const str
 {
     const struct kv_engine_ops *ops = engine->ops;
     uint8_t encoded[KV_RECORD_KEY_BYTES];
-    struct bytes key = bytes_of(encoded, sizeof(encoded));
+    struct bytes key = {encoded, sizeof(encoded)};
     bool is_found;
     int r = -1;
 

@@ -26,9 +26,14 @@ def test_linters_find_planted_faults():
     succeeds(LINT / "run.sh", "--self-test")
 
 
-@options(name="clang", needs=["packages:clang"], when="long", timeout_s=1800)
+@options(name="clang", needs=["packages:clang"], timeout_s=1800)
 def test_clang():
     succeeds(TESTS / "needs.sh", "clang")
+
+
+@options(name="unoptimized", needs=(), timeout_s=1800)
+def test_unoptimized():
+    succeeds(TESTS / "needs.sh", "unoptimized", "gcc")
 
 
 @options(name="dependencies", needs=["gcc:all"])
