@@ -32,6 +32,8 @@ PKG_CHECK_MODULES([ZLIB], [zlib])
 PKG_CHECK_MODULES([ZSTD], [libzstd >= 1.4])
 PKG_CHECK_MODULES([SECCOMP], [libseccomp >= 2.5])
 PKG_CHECK_MODULES([CRITERION], [criterion], [have_criterion=yes], [have_criterion=no])
+dnl For tests/unit/criterion_support.c.
+CRITERION_LIBS="$CRITERION_LIBS -Wl,--wrap=criterion_internal_test_main,--wrap=_exit,--wrap=_Exit"
 AM_CONDITIONAL([HAVE_CRITERION], [test "x$have_criterion" = xyes])
 
 conclave_save_LIBS=$LIBS

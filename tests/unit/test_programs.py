@@ -37,6 +37,7 @@ EXHAUSTIVE = {
 }
 NEEDS_REAL_MEMORY = re.compile(r"mallinfo|ru_minflt|SHADOWED|__SANITIZE_ADDRESS__")
 IGNORED_BY_CRITERION = re.compile(r"ERROR: \w+Sanitizer|runtime error:|during its setup or teardown")
+PLANTED = "tests/unit/planted/exits"
 PROGRESS = re.compile(r"^\[(RUN |PASS|FAIL|SKIP)\] (\w+::\w+)", re.M)
 TAP_LINE = re.compile(r"^(ok|not ok) - (\w+)::(\w+)(.*)((?:\n  .*)*)", re.M)
 
@@ -82,11 +83,11 @@ def is_chosen(name, pattern):
     return not pattern or (name not in pattern[2:-1].split("|") if pattern.startswith("!") else name == pattern)
 
 
-def run(build, program, pattern):
+def run(build, program, pattern, path=None):
     """The results by name as (passed, seconds, text), the reasons of skipped tests, and any failure of the program."""
     with tempfile.NamedTemporaryFile("r", errors="replace") as tap, tempfile.TemporaryFile("a+", errors="replace") as log:
         try:
-            status = subprocess.call([f"tests/unit/test_{program}", "--verbose", f"--tap={tap.name}",
+            status = subprocess.call([path or f"tests/unit/test_{program}", "--verbose", f"--tap={tap.name}",
                                       *[f"--filter={pattern}"] * bool(pattern)], cwd=build, stdout=log, stderr=log)
         except Timeout as e:
             log.seek(0)
@@ -129,3 +130,11 @@ def test_program(program, parts=None, *, in_both=False):
         report_skipped_part(name, reasons[name])
     if errors:
         raise Failure("\n".join(errors))
+
+
+@options(name="early-exit-is-a-failure", needs=[f"asan:{PLANTED}"], covers=["tests/unit/criterion_support.c"])
+def test_early_exit_is_a_failure():
+    for name, may_pass in {"in_the_body": False, "in_the_setup": False, "without_handlers": False, "in_a_child": True}.items():
+        results, _, error = run(ASAN_BUILD, "exits", f"exits/{name}", PLANTED)
+        expect(f"whether {name} has passed", name in results and results[name][0], may_pass)
+        expect(f"whether its program has passed: {error}", not error, may_pass)

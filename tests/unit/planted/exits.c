@@ -1,0 +1,35 @@
+/* Tests that end in various ways. ../test_programs.py knows which of them may pass. */
+#include <criterion/criterion.h>
+#include <stdlib.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+static void leave(void)
+{
+    exit(0);
+}
+
+Test(exits, in_the_body)
+{
+    leave();
+}
+
+Test(exits, in_the_setup, .init = leave)
+{
+    cr_assert(true);
+}
+
+Test(exits, without_handlers)
+{
+    _exit(0);
+}
+
+Test(exits, in_a_child)
+{
+    int status = -1;
+
+    if (fork() == 0)
+        _exit(0);
+    wait(&status);
+    cr_assert_eq(status, 0);
+}
