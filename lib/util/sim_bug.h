@@ -48,10 +48,13 @@ enum sim_bug {
     SIM_BUG_COUNT
 };
 
+extern enum sim_bug sim_bug_active; /* Only the simulator has it. */
+
 #ifdef CONCLAVE_SIM_BUGS
-extern enum sim_bug sim_bug_active;
+#define HAS_SIM_BUGS 1
 #define SIM_BUG(name) (sim_bug_active == SIM_BUG_##name)
 #else
+#define HAS_SIM_BUGS 0
 #define SIM_BUG(name) 0
 #endif
 

@@ -249,6 +249,10 @@ int main(int argc, char **argv)
             return usage();
         }
     }
+    if (!HAS_SIM_BUGS && (test_limit != 0 || sim_bug_active != SIM_BUG_NONE)) {
+        fputs("only conclave-sim-bugs has the planted bugs\n", stderr);
+        return 2;
+    }
     if (test_limit != 0)
         return self_test(test_limit);
     if (last != 0)
@@ -258,5 +262,5 @@ int main(int argc, char **argv)
     if (argc > 1)
         return usage();
     o.quiet = true;
-    return range(1, CHECK_SEEDS, &o) != 0 || self_test(SELF_TEST_SEEDS) != 0;
+    return range(1, CHECK_SEEDS, &o) != 0 || (HAS_SIM_BUGS && self_test(SELF_TEST_SEEDS) != 0);
 }

@@ -26,6 +26,6 @@ def test_sanitized(seeds):
     return simulate(ASAN_BUILD, seeds)
 
 
-@options(name="finds-planted-bugs", when="long", needs=[f"gcc:{PROGRAM}"], timeout_s=900)
+@options(name="finds-planted-bugs", needs=[f"gcc:{PROGRAM}-bugs"], timeout_s=900)
 def test_finds_planted_bugs():
-    return succeeds(GCC_BUILD / PROGRAM, "--self-test")
+    return succeeds(GCC_BUILD / f"{PROGRAM}-bugs", "--self-test")
