@@ -14,7 +14,7 @@ from tests.hosts.isolation import isolated
 from tests.hosts.machines import Host, at_once
 from tests.hosts.workspace import DEBS, SCRATCH, WORK, fresh, locked, run, shell
 from tests.lib import BUILD, TESTS, TOP, Failure
-from tests.lib.places import GCC_BUILD
+from tests.lib.places import GCC_BUILD, objects_of_usual_build
 
 SKIP_STATUS = 77
 CHECKOUT, MANIFEST = WORK / "checkout", WORK / "checkout.json"
@@ -44,12 +44,7 @@ def inputs():
     """The sources, and what the usual build has compiled or generated from them, by their names in CHECKOUT."""
     names = shell('git -c safe.directory="$PWD" ls-files -z --cached --others --exclude-standard').split("\0")
     files = {name: TOP / name for name in names if is_input(name) and (TOP / name).is_file()}
-    for path in GCC_BUILD.glob("*/**/*"):
-        name = path.relative_to(GCC_BUILD)
-        # An object that is older than its folder's .dirstamp would be compiled again.
-        if (path.suffix in (".o", ".c", ".h") or path.name == ".dirstamp") and name.parts[0] != "tests":
-            files[f"{OBJECTS}/{name}"] = path
-    return files
+    return files | {f"{OBJECTS}/{path.relative_to(GCC_BUILD)}": path for path in objects_of_usual_build()}
 
 
 def update_checkout(files, times, before):

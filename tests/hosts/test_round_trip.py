@@ -105,10 +105,15 @@ def return_is_killed(s):
     return move_despite_kills(s, RETURN)
 
 
-STEPS = [etcd_has_data_and_clients, adoption_goes_unnoticed, return_goes_unnoticed, patroni_and_the_lock_end,
-         adoption_is_killed, return_is_killed]
+UNDISTURBED = [etcd_has_data_and_clients, adoption_goes_unnoticed, return_goes_unnoticed, patroni_and_the_lock_end]
+STEPS = [*UNDISTURBED, adoption_is_killed, return_is_killed]
 
 
-@scenario(STEPS, when="long", seeds=[1], long_seeds=[2])
+@scenario(UNDISTURBED, name="adoption")
+def test_adoption():
+    live("adoption", partial(moves.Site, megabytes=1), UNDISTURBED)
+
+
+@scenario(STEPS, seeds=[1], long_seeds=[2])
 def test_round_trip(seed, megabytes=10, etcd=""):
     live(f"round-trip-{seed}", partial(Site, seed=seed, megabytes=megabytes, etcd=etcd), STEPS)

@@ -18,3 +18,10 @@ def released_build(commit):
     if commit not in os.environ.get("CONCLAVE_RELEASED", "").split():
         raise Failure(f'the test lacks the need "released:{commit}"')
     return str(BUILD / "released" / commit)
+
+
+def objects_of_usual_build():
+    """What it has compiled or generated for the product. Another build takes copies if they are made in the order of
+    their age. An object that is older than its folder's .dirstamp would be compiled again."""
+    return [path for path in GCC_BUILD.glob("*/**/*")
+            if (path.suffix in (".o", ".c", ".h") or path.name == ".dirstamp") and not path.is_relative_to(GCC_BUILD / "tests")]
