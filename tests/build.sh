@@ -22,12 +22,12 @@ become_root() {
 
 # install_packages KIND... : installs what packages.txt lists under these kinds and is missing
 install_packages() {
-    local kind package missing=() policy=/usr/sbin/policy-rc.d made_policy=
+    local kind package missing=() policy=/usr/sbin/policy-rc.d made_policy='' states
+    states=$(dpkg-query -W -f ' ${Package}=${db:Status-Status} ')
     while read -r kind package _; do
         case "$kind" in '' | '#'*) continue ;; esac
         [[ " $* " == *" $kind "* ]] || continue
-        [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] ||
-            missing+=("$package")
+        [[ $states == *" $package=installed "* ]] || missing+=("$package")
     done <"$top/packages.txt"
     [ ${#missing[@]} -gt 0 ] || return 0
     become_root "apt-get update && apt-get install -y --no-install-recommends ${missing[*]}" || return 1

@@ -62,17 +62,17 @@ def test_has_flags_of(version, ctl=""):
     return verdict(len(lines), "commands", differences)
 
 
-@options(cases=SCRIPTS, name="etcd35/conclavectl-{}", when="named", namespaces=True)
+@options(cases=SCRIPTS, name="etcd35/conclavectl-{}", namespaces=True)
 def test_on_etcd35(script, ctl="", verbose=False):
     return compare_script(script, CtlSide, etcd_target(program_of_35("etcd")), program_of_35("etcdctl"), conclavectl(ctl),
                           {"35"}, verbose)
 
 
-@options(cases=SCRIPTS, name="etcd35/recording-ctl-{}", when="named", namespaces=True)
+@options(cases=SCRIPTS, name="etcd35/recording-ctl-{}", namespaces=True)
 def test_recorded_script(script, record=False):
     expect_recorded(f"ctl-{script.stem}", transcript_on_conclave(script, program_of_35("etcdctl")), record)
 
 
-@options(name="etcd35/recording-ctl-flags", when="named", needs=[])
+@options(name="etcd35/recording-ctl-flags", needs=[])
 def test_recorded_flags(record=False):
     expect_recorded("ctl-flags", flags_of(program_of_35("etcdctl")), record)

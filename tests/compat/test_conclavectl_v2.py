@@ -98,7 +98,6 @@ def test_on_etcd(script, ctl="", verbose=False):
     return compare_script(script, Ctl2Side, etcd_target(), ETCDCTL, conclavectl(ctl), verbose=verbose)
 
 
-# global.txt is about the programs' own options, for which one kind of server is enough.
-@options(cases=scripts("ctl2"), namespaces=True, when=lambda script: "named" if script.stem == "global" else "always")
+@options(cases=scripts("ctl2"), namespaces=True)
 def test_on_conclave(script, ctl="", verbose=False):
     return compare_script(script, Ctl2Side, conclave_target(), ETCDCTL, conclavectl(ctl), verbose=verbose)

@@ -172,6 +172,6 @@ def test_metrics(target, etcd=("",), show=False):
     return collect(target, ["--metrics=extensive"], judge)
 
 
-@options(name="etcd35/recording-metrics", when="named", needs=[])
+@options(name="etcd35/recording-metrics", needs=[])
 def test_recorded_metrics(record=False):
     expect_recorded("metrics", families_of_etcd(program_of_35("etcd")), record)

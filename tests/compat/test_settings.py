@@ -117,6 +117,6 @@ def test_section(rows, target, words=(), verbose=False):
     return check(rows, target.program, False, words, verbose)
 
 
-@options(cases=read_sections(), name="etcd35/settings-{}", when="named", namespaces=True, needs=[])
+@options(cases=read_sections(), name="etcd35/settings-{}", namespaces=True, needs=[])
 def test_section_is_right_about_etcd(rows, etcd="", words=(), verbose=False):
     return check(rows, etcd or program_of_35("etcd"), True, words, verbose)

@@ -111,7 +111,7 @@ def test_srv_discovery(target):
         return verdict(len(COMMANDS), "commands", [f"etcdctl {b}conclavectl {a}" for a, b in zip(ours, theirs) if a != b])
 
 
-@options(name="etcd35/recording-srv-discovery", when="named", namespaces=True)
+@options(name="etcd35/recording-srv-discovery", namespaces=True)
 def test_recorded_srv_discovery(target, record=False):
     etcdctl = program_of_35("etcdctl")
     with discoverable_members(target) as run:

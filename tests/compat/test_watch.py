@@ -163,6 +163,6 @@ def test_scenario(case, target, etcd=""):
     return compare(steps, target, etcd)
 
 
-@options(cases=CASES, name="etcd35/watch-{}", when="named")
+@options(cases=CASES, name="etcd35/watch-{}")
 def test_scenario_on_etcd35(steps, target):
     return compare(steps, target, program_of_35("etcd"))

@@ -128,7 +128,7 @@ def test_matrix(fixture, target, seeds, shape=tuple(SHAPES), file="", repeat=1, 
     return matrix.summary()
 
 
-@options(cases={"-".join(kind): kind for kind in IO_CALLS}, name="sweep/{}", when="named", timeout_s=3600)
+@options(cases={"-".join(kind): kind for kind in IO_CALLS}, name="sweep/{}", timeout_s=3600)
 def test_sweep(kind, target, calls=(), repeat=1, patience=40.0, dir="", failures="", keep_data=False):
     """An I/O error at each call of one kind, or at those with the numbers `calls`."""
     def replay(name):

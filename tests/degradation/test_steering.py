@@ -74,7 +74,7 @@ def has_ended(sock: socket.socket) -> bool:
     return True
 
 
-@options(network=True, cases=list(STATES), not_on_etcd=ONLY_OURS, when=lambda name: "long" if name == "stored-hangs" else "always")
+@options(network=True, cases=list(STATES), not_on_etcd=ONLY_OURS)
 def test_member_gets_no_clients(name: str) -> None:
     with OnePortCluster(3, ["--enable-v2", "--child-watchdog-timeout=10m"]) as cluster:
         member = cluster.start().followers()[0]

@@ -87,7 +87,7 @@ def test_search(seed, target, etcd="", rounds=1, steps=60, episodes="usual", wit
     return _search(seed, target, etcd, rounds, steps, episodes, without)
 
 
-@options(seeds=[1, 2, 3], when="named", timeout_s=900)
+@options(seeds=[1, 2, 3], timeout_s=900)
 def test_etcd35(seed, target, rounds=1, steps=100, episodes="long", without=""):
     return _search(seed, target, program_of_35("etcd"), rounds, steps, episodes, without)
 

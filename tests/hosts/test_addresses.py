@@ -272,6 +272,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_addresses():
     live("addresses", Site, STEPS)

@@ -419,6 +419,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_adopt():
     live("adopt", Site, STEPS)

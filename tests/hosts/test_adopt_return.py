@@ -462,6 +462,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_adopt_return():
     live("adopt-return", Site, STEPS)

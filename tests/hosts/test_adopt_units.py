@@ -195,6 +195,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_adopt_units():
     live("adopt-units", Site, STEPS)

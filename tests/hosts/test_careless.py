@@ -293,7 +293,7 @@ def search(seed, names, version, groups):
         (WORK / f"careless-{seed}.log").write_text("\n".join(s.story) + "\n")
 
 
-@on_hosts(when="long", seeds=SEEDS, long_seeds=[1, 2])
+@on_hosts(seeds=SEEDS, long_seeds=[1, 2])
 def test_careless(seed, only=(), revision=""):
     """Each step begins with one of the conditions in `only`. `revision` replaces the packages with those of a commit."""
     expect(f"the conditions are {', '.join(CONDITIONS)}", set(only) <= set(CONDITIONS))

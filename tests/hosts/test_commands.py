@@ -368,6 +368,6 @@ def test_commands():
     live("commands", Site, STEPS)
 
 
-@scenario(STEPS_AFTER_SETUP, name="commands-after-setup", when="long")
+@scenario(STEPS_AFTER_SETUP, name="commands-after-setup")
 def test_after_setup():
     live("commands-after-setup", Site, STEPS_AFTER_SETUP)

@@ -103,6 +103,6 @@ STEPS = [hosts_boot, init_is_interrupted, concurrent_joins_are_interrupted, leav
          restore_and_return_are_interrupted]
 
 
-@scenario(STEPS, when="long", seeds=[1], long_seeds=[2])
+@scenario(STEPS, seeds=[1], long_seeds=[2])
 def test_interrupt(seed, stride=8):
     live(f"interrupt-{seed}", partial(Site, seed=seed, stride=stride), STEPS)

@@ -283,6 +283,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_life():
     live("life", Site, STEPS)

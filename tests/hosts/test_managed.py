@@ -329,6 +329,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_managed():
     live("managed", Site, STEPS)

@@ -13,7 +13,7 @@ def test_lintian():
     run(["lintian", "--fail-on", "error,warning", *debs], timeout=900)
 
 
-@options(name="reproducible", when="named", root=True, needs=["packages:hosts"], timeout_s=7200)
+@options(name="reproducible", root=True, needs=["packages:hosts"], timeout_s=7200)
 def test_reproducible():
     """A clone of HEAD and its `make dist` give identical packages. The two builds differ in directory, time and time zone,
     and share no compiler cache."""

@@ -116,6 +116,6 @@ STEPS = [open_cluster_runs, first_member_begins, other_hosts_follow, cluster_fin
          cluster_is_as_after_join]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_secure():
     live("secure", Site, STEPS)

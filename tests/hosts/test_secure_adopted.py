@@ -258,11 +258,11 @@ STEPS_PLAIN = [plain_cluster_is_adopted, members_get_certificates, plain_clients
                member_joins_with_the_clusters_settings, disk_is_replaced, no_write_was_lost, promoted_standby_makes_a_backup]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_secure_adopted():
     live("secure-adopted", Site, STEPS)
 
 
-@scenario(STEPS_PLAIN, name="secure-adopted-plain", when="long")
+@scenario(STEPS_PLAIN, name="secure-adopted-plain")
 def test_plain():
     live("secure-adopted-plain", Site, STEPS_PLAIN)

@@ -278,6 +278,6 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="long")
+@scenario(STEPS)
 def test_status():
     live("status", Site, STEPS)

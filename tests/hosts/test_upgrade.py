@@ -175,7 +175,7 @@ STEPS = [
 ]
 
 
-@scenario(STEPS, when="named", timeout_s=3600)
+@scenario(STEPS, timeout_s=3600)
 def test_managed(revision=REVISION):
     packages.build_revision(revision)
     if not packages.revision_has_trustd():
@@ -228,7 +228,7 @@ def earlier_revision_is_upgraded(s):
 STATIC_STEPS = [hosts_boot, earlier_revision_runs, earlier_revision_is_upgraded, no_write_was_lost]
 
 
-@scenario(STATIC_STEPS, when="named", timeout_s=3600)
+@scenario(STATIC_STEPS, timeout_s=3600)
 def test_static(revision=REVISION):
     packages.build_revision(revision)
     live("upgrade-static", StaticSite, STATIC_STEPS)

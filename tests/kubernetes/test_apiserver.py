@@ -194,7 +194,7 @@ def exercise(cluster, api):
             f"{cached:.0f} consistent lists from the cache, {fallbacks:.0f} from the store; {compared:.0f} caches equal the store")
 
 
-@options(cases=["direct", "proxy", "migration"], name="{}", when="named", timeout_s=1800)
+@options(cases=["direct", "proxy", "migration"], name="{}", timeout_s=1800)
 def test_apiserver(mode, programs=""):
     expect("--with programs=DIRECTORY names the directory of kube-apiserver",
            programs and os.access(f"{programs}/kube-apiserver", os.X_OK))

@@ -30,6 +30,7 @@ import http.client
 import http.server
 import json
 import re
+import signal
 import secrets
 import socket
 import ssl
@@ -386,7 +387,7 @@ def main():
     with Bucket(args.address, args.port, name=args.bucket, tls=args.tls) as bucket:
         bucket.is_standalone = True
         print(*(f"{name}={value}" for name, value in bucket.environment().items() if value), sep="\n", flush=True)
-        threading.Event().wait()
+        signal.pause()
 
 
 if __name__ == "__main__":

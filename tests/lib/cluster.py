@@ -63,10 +63,6 @@ class Member(harness.Member):
         for path in glob.glob(f"{self.data_dir}/member/wal/*.wal"):
             os.remove(path)
 
-    def examine(self):
-        if os.environ.get("CLUSTER_STACKS"):
-            super().examine()
-
     def client(self, **settings):
         """Its calls fail at once while this member takes no connection."""
         return self.cluster.client(self, **{"wait_for_ready": False, **settings})

@@ -11,7 +11,6 @@ from .checks import Failure, Skip
 
 # The needs that are built, in their order: first what lets the most waiting begin.
 BUILDS = ["install", "node", "debs", "released", "gcc", "asan"]
-USUAL_RELEASES = {"a17ae81", "6f6fbf4"}  # 0.2.0 and 0.3.0. The usual run builds no other earlier release.
 
 
 @dataclass
@@ -24,7 +23,6 @@ class Test:
     timeout_s: float = 300
     needs: tuple = ("install",)
     long_needs: tuple = ()
-    when: str = "always"
     in_long: dict = field(default_factory=dict)
     not_on_etcd: str = ""
     namespaces: bool = False
@@ -37,12 +35,8 @@ class Test:
     is_broken: bool = False  # it stands for tests that cannot be found
 
     def __post_init__(self):
-        if self.when not in ("always", "long", "named"):
-            raise Failure(f"{self.name}: when={self.when!r} is not always, long or named")
         if unknown := {need.partition(":")[0] for need in [*(self.needs or ()), *self.long_needs]} - {*BUILDS, "packages"}:
             raise Failure(f"{self.name}: there is no need {unknown.pop()!r}")
-        if self.when == "always" and self.releases - USUAL_RELEASES:
-            self.when = "long"
 
     @property
     def releases(self):

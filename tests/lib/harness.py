@@ -12,6 +12,7 @@ A Cluster that ends with an unplanned crash in a log fails its test; see crashes
 Waiting is always for something that can be seen, with a deadline; see until().
 """
 
+import copy
 import glob
 import http.client
 import os
@@ -38,6 +39,7 @@ from tests.lib.wire.protobuf import fields_of
 DAEMONS = ("raftd", "stored", "gatewayd")
 START_S = 60  # a member is up within this, on a busy machine too
 HEAL_S = 30   # and back within this after a kill
+CALL_S = 20   # for a call that has to succeed
 
 become_subreaper()
 
@@ -135,10 +137,10 @@ class Client:
     def __exit__(self, *_):
         self.close()
 
-    def put(self, key, value, timeout=5):
+    def put(self, key, value, timeout=CALL_S):
         return self.kv.Put(pb.PutRequest(key=as_bytes(key), value=as_bytes(value)), timeout=timeout)
 
-    def get(self, key, serializable=False, timeout=5):
+    def get(self, key, serializable=False, timeout=CALL_S):
         """The key's record, or None, and the header's revision."""
         r = self.kv.Range(pb.RangeRequest(key=as_bytes(key), serializable=serializable), timeout=timeout)
         return (r.kvs[0] if r.kvs else None), r.header.revision
@@ -342,6 +344,12 @@ class Member(Log, Metrics):
         finally:
             connection.close()
 
+    def _scrape(self, path):
+        """Its own metrics, even if its clients use a proxy."""
+        direct = copy.copy(self)
+        direct.address = self.own_url.partition("://")[2] if self.own_url else self.address
+        return direct.http(path)
+
     def healthy(self):
         """Serves a linearizable read on a new connection."""
         try:
@@ -408,7 +416,7 @@ class Cluster:
     def __exit__(self, kind, value, trace):
         crashed, passed = "", False
         try:
-            if kind is not None:
+            if kind is not None and os.environ.get("CLUSTER_STACKS"):  # gdb may provoke the watchdog.
                 for m in self.members:
                     m.examine()
             for m in self.members:

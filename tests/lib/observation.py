@@ -62,6 +62,7 @@ class Log:
 
     def expect_not_logged(self, wanted, since=0, more_than=0):
         """Delay cannot make this fail, and the flush keeps it from passing too early."""
+        expect(f"{self} has a log", Path(self.log_path).exists())
         self.flush_log()
         text = self._read_log()[since:]
         if (count := _count(wanted, text)) > more_than:
@@ -75,16 +76,15 @@ class Log:
 
 class Metrics:
     """For a class with `http(path)`, which returns a status and a text. `name` includes the labels. If it ends with `*`, it
-    stands for the sum of all samples that begin like it, which may be none."""
+    stands for the sum of all samples that begin like it, which may be none. A grpc-proxy has its own at the `path` /proxy/metrics."""
 
-    def metrics_path(self, name):
-        """A proxy forwards /metrics to a member."""
-        return "/proxy/metrics" if name.startswith("conclave_proxyd_") else "/metrics"
+    def _scrape(self, path):
+        return self.http(path)
 
     def metric(self, name, path=None):
         """None if the server does not respond or lacks it."""
         require_awaited("a metric")
-        status, text = self.http(path or self.metrics_path(name))
+        status, text = self._scrape(path or "/proxy" * name.startswith("conclave_proxyd_") + "/metrics")
         samples = [line.rpartition(" ") for line in text.splitlines()]
         if status == 200 and name.endswith("*"):
             return sum(float(value) for key, _, value in samples if key.startswith(name[:-1]))

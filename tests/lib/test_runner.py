@@ -3,6 +3,7 @@
 import contextlib
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -11,7 +12,7 @@ import textwrap
 
 from tests.lib import TESTS, expect, expect_in, options, processes, until
 
-HEAD = "import os, random, subprocess, time\nfrom tests.lib import Skip, expect, options, part\n"
+HEAD = "import os, random, subprocess, time\nfrom tests.lib import Skip, expect, options, part, until\n"
 LEAVES_A_DAEMON = """
     def test_stays():
         child = subprocess.Popen(["sleep", "600"], start_new_session=True)
@@ -19,7 +20,7 @@ LEAVES_A_DAEMON = """
         os.rename("pid.new", "pid")
         while True:
             try:
-                time.sleep(1)
+                until(lambda: "the moon rises", lambda: False, 600)
             except Exception:
                 pass
 """
@@ -35,6 +36,7 @@ class Project:
         for name in "run.py", "__init__.py":
             shutil.copy(TESTS / name, top / "tests")
         self.write("tests/sets.txt", "")
+        self.write("tests/ranks.txt", "")
         self.write("tests/needs.sh", f'#!/bin/sh\ncd {top}; echo "$*" >>calls; echo "about $1"; exit $(cat "$1.status" || echo 0)\n')
         (top / "tests/needs.sh").chmod(0o755)
 
@@ -94,7 +96,7 @@ def test_fails_for_what_would_not_run():
         p.write("tests/a/test_twice.py", "def test_one(): assert False\ndef test_one(): pass")
         p.write("tests/a/test_typo.py", "@options(timout_s=1)\ndef test_one(): pass")
         p.write("tests/a/test_need.py", "@options(needs=['instal'])\ndef test_one(): pass")
-        p.write("tests/a/test_tier.py", "@options(when='lnog')\ndef test_one(): pass")
+        p.write("tests/a/test_tier.py", "@options(when='long')\ndef test_one(): pass")
         p.write("tests/a/test_class.py", "def test_one(): pass\nclass TestMore:\n    def test_two(self): pass")
         p.write("tests/a/test_async.py", "async def test_one(): pass")
         p.write("tests/a/test_no_cases.py", "@options(cases=[])\ndef test_one(case): pass")
@@ -108,7 +110,8 @@ def test_fails_for_what_would_not_run():
 def test_timeout_ends_the_test_and_its_processes():
     with project() as p:
         p.write("tests/a/test_b.py", LEAVES_A_DAEMON)
-        expect_in("did not end within 5 s", p.check("--timeout", "5", status=1, last="0 passed, 1 failed"))
+        expect_in("did not end within 5 s\n     it was waiting for: the moon rises",
+                  p.check("--timeout", "5", status=1, last="0 passed, 1 failed"))
         expect("the daemon lives", p.daemon_lives(), False)
 
 
@@ -135,12 +138,12 @@ def test_chooses_by_folder_file_and_name():
     with project() as p:
         p.write("src/kv/kv.c", "")
         p.write("src/wal/wal.c", "")
-        p.write("tests/sets.txt", "src/kv: api/keys/put\n api/other\nquick: put-twice\nslow: put-twice\n")
+        p.write("tests/sets.txt", "src/kv: api/keys/put\n api/other\nquick: put-twice\n")
+        p.write("tests/ranks.txt", "# Why.\nslow api/keys put-twice\nlong api keys/r*\n")
         p.write("tests/api/helper.py", "")
         p.write("tests/api/test_keys.py", """
             def test_put(): pass
             def test_put_twice(): pass
-            @options(when="long")
             def test_rare(): pass
             """)
         p.write("tests/api/test_other.py", "@options(covers=['src/wal/wal.h'])\ndef test_other(): pass")
@@ -155,6 +158,31 @@ def test_chooses_by_folder_file_and_name():
         for words, text in [(["put", "otherr"], "did you mean other"), ([""], "neither a folder"), (["-j0"], "positive"),
                             (["--seeds=3"], "takes a seed"), (["--seeds=9..1"], "FIRST..LAST"), (["--with=a=1"], "no parameters")]:
             expect_in(text, p.check(*words, status=2, last="0 passed, 1 failed"))
+        p.write("tests/ranks.txt", "lnog api other\n")
+        expect_in("is not one of slow", p.check(status=2, last="0 passed, 1 failed"))
+
+
+@alone
+def test_resumes_only_with_the_same_sources():
+    with project() as p:
+        p.write(".gitignore", "build\ncalls\n")
+        p.write("tests/a/test_b.py", """
+            @options(cases=["x", "y"], in_long={"steps": 2})
+            def test_one(case, steps=1): expect("it works", not os.path.exists(f"build/{case}"))
+            """)
+
+        def ran(*words, **expected):
+            return sorted(set(re.findall(r"(?:ok  |FAIL) a/b/one-(.)", p.check(*words, **expected))))
+        expect_in("git checkout", p.check("--resume", status=2))
+        subprocess.run(["git", "init", "-q"], cwd=p.top, check=True)
+        p.check(last="2 passed, 0 failed")
+        p.write("build/y", "")
+        p.check(status=1, last="1 passed, 1 failed")
+        (p.top / "build/y").unlink()
+        expect("after a failure", ran("--resume", last="2 passed, 0 failed"), ["y"])
+        expect("with other arguments", ran("long", "--resume"), ["x", "y"])
+        p.write("new.c", "")
+        expect("after a change", ran("--resume"), ["x", "y"])
 
 
 @alone
@@ -206,8 +234,7 @@ def test_builds_once_and_only_what_is_needed():
             @options(needs=["released:c14bcbf"])
             def test_older(): pass
             """)
-        expect("an older release is left to the long run", ["a/b/older" in p.names(*long) for long in ([], ["long"])],
-               [False, True])
+        expect("no need changes a rank", {"a/b/upgrade", "a/b/older"} <= set(p.names()))
         p.check("unit", last="2 passed, 0 failed")
         expect("the calls", (p.top / "calls").read_text().splitlines(), ["packages", "gcc x y"])
         p.write("gcc.status", "2")

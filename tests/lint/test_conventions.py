@@ -3,7 +3,7 @@
 import ast
 
 from tests.lib import TESTS, TOP, expect, options
-from tests.lib.runner import selection
+from tests.lib.runner import ranks, selection
 from tests.lib.runner.discovery import discover
 
 OF_THE_LIBRARY = {"expect", "until", "throughout", "b64", "Failure", "Skip"}
@@ -34,10 +34,17 @@ def test_one_library():
 def test_sets_name_tests_and_cover_all_sources():
     tests, sets = discover(TESTS), selection.read_sets()
     expect("names that choose no test", [name for names in sets.values() for name in names if not selection.by_name(tests, name)], [])
-    expect("slow names that choose tests of several files",
-           [name for name in sets["slow"] if len({test.file for test, _ in selection.by_name(tests, name)}) > 1], [])
     expect("folders that do not exist", [key for key in sets if "/" in key and not (TOP / key).exists()], [])
     folders = {path.parent.relative_to(TOP) for top in TOP.iterdir() if not top.name.startswith(("build", ".", "tests"))
                for path in top.rglob("*") if path.suffix in (".c", ".js")}
     expect("source folders without a line", sorted(str(folder) for folder in folders
                                                    if not any(str(key) in sets for key in (folder, *folder.parents))), [])
+
+
+@options(needs=())
+def test_ranks():
+    tests = discover(TESTS)
+    expect("patterns of ranks.txt that match no test",
+           [pattern for _, pattern in ranks.patterns() if not any(ranks.matches(test.name, pattern) for test in tests)], [])
+    expect("tests that make the usual run build an earlier release; rank them as slow",
+           [test.name for test in tests if test.releases and ranks.of(test) == "usual"], [])

@@ -35,7 +35,7 @@ def test_sanitized(seed, steps=0, seconds=0.0, only=()):
     return search("sanitized", harness.Target("conclave", ASAN_PREFIX), seed, steps, seconds, only)
 
 
-@options(seeds=[7, 10], when="long", namespaces=True, timeout_s=600)
+@options(seeds=[7, 10], namespaces=True, timeout_s=600)
 def test_installed(target, seed, steps=ALL_STEPS, seconds=0.0, only=(), valgrind=False):
     """Without sanitizers, the daemons' memory is checked too."""
     return search("installed", target, seed, steps, seconds, only, valgrind)

@@ -129,7 +129,7 @@ class Soak:
                                     if seconds - usage.RECLAIM_S <= row["seconds"] <= seconds))
 
 
-@options(seeds=[1], long_seeds=[2, 3], when="long", timeout_s=1200)
+@options(seeds=[1], long_seeds=[2, 3], timeout_s=1200)
 def test_churn(target, seed, minutes=1.0, rate=0.0, keys=2000, samples=""):
     """`rate` is in puts per second: by default 1000, or 300 in a long run. A short run uses fewer keys."""
     expect("minutes and rate are positive", minutes > 0 and rate >= 0)

@@ -1,6 +1,5 @@
 """The quota, early compaction and slow readers: the promises of docs/storage.md."""
 
-import copy
 import math
 import os
 import re
@@ -220,16 +219,15 @@ def test_quota_stalled_readers(target):
                 urllib.request.urlopen(request, timeout=30).close()
             listing = Reader(m, "listing", 0)
             readers = [Reader(m, kind, rate) for kind in ("range", "snapshot") for rate in (0, 500000)]
-            direct = copy.copy(m)  # m gets the address of its proxy, which has other metrics.
             cluster.start_proxies()
             readers += [Reader(m, kind, 0) for kind in ("range", "snapshot")]
             compact(c)
-            direct.wait_metric("conclave_stored_slow_reads_canceled_total", 7)
+            m.wait_metric("conclave_stored_slow_reads_canceled_total", 7)
         for reader in readers:
             reader.expect_canceled("too slow" if readers.index(reader) in (2, 3, 5) else "")
         listing.relay.rate = 1 << 30
         expect("the end of the listing", type(listing.future.exception(60)).__name__, "IncompleteRead")
-        direct.wait_metric("etcd_mvcc_db_open_read_transactions", 0)
+        m.wait_metric("etcd_mvcc_db_open_read_transactions", 0)
     return "paused and trickling readers end with Unavailable, also through a proxy"
 
 

@@ -1,6 +1,7 @@
 """The command line of ./check. Its help is at the top of that script."""
 
 import argparse
+import gc
 import json
 import os
 import signal
@@ -8,9 +9,10 @@ import sys
 
 from ..definition import BUILDS
 from ..places import LOGS, OWN_PREFIX, TESTS, TOP
-from . import needs, selection
+from . import needs, ranks, selection
 from .discovery import discover
 from .process import end_with_input, run_here
+from .progress import Progress
 from .report import Report
 from .schedule import Schedule
 from .selection import UsageError
@@ -47,11 +49,16 @@ def parse_arguments():
     parser.add_argument("--seeds", type=seed_list)
     parser.add_argument("--with", action="append", default=[], dest="assignments")
     parser.add_argument("--timeout", type=positive)
+    parser.add_argument("--resume", action="store_true")
     parser.add_argument("--job", type=json.loads)
     return parser.parse_intermixed_args()
 
 
 def choose(args):
+    try:
+        ranks.patterns()
+    except ValueError as e:
+        raise UsageError(e) from None
     long, words = "long" in args.words, [word for word in args.words if word != "long"]
     tests = selection.select(discover(TESTS, long, args.seeds), words, long)
     if args.seeds and not (tests := [test for test in tests if test.is_seeded or test.is_broken]):
@@ -75,9 +82,13 @@ def run_job(job):
     os._exit(run_here(test))
 
 
-def run(tests, jobs):
+def run(tests, jobs, resumes):
     LOGS.mkdir(parents=True, exist_ok=True)
-    report = Report()
+    report = Report(Progress())
+    if resumes:
+        if not report.progress.sources or os.environ["CONCLAVE_PREFIX"] != str(OWN_PREFIX):
+            raise UsageError("--resume can only tell that nothing has changed in a git checkout, and without CONCLAVE_PREFIX")
+        tests = report.resume(tests)
     if os.environ["CONCLAVE_PREFIX"] != str(OWN_PREFIX):
         if not os.access(f"{os.environ['CONCLAVE_PREFIX']}/bin/conclave", os.X_OK):
             raise UsageError(f"CONCLAVE_PREFIX is {os.environ['CONCLAVE_PREFIX']}, which has no bin/conclave")
@@ -91,6 +102,7 @@ def run(tests, jobs):
         print("0 passed, 1 failed")
         return 1
     os.chdir(TOP)
+    gc.freeze()  # Else the collector of each test would walk through all modules, and copy their pages.
     Schedule(tests, jobs, report).run()
     return report.finish()
 
@@ -110,7 +122,7 @@ def main():
             run_job(args.job)
         tests = choose(args)
         if not args.list:
-            return run(tests, args.jobs)
+            return run(tests, args.jobs, args.resume)
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         for test in tests:
             print(*([f"{test.name}/{part}" for part in test.parts or ()] or [test.name]), sep="\n")

@@ -65,8 +65,8 @@ def results_of(child):
 
 
 class Report:
-    def __init__(self):
-        self.start, self.results, self.jobs = time.monotonic(), [], []
+    def __init__(self, progress):
+        self.start, self.results, self.jobs, self.progress = time.monotonic(), [], [], progress
         TIMES.write_text("")
 
     def _print(self, text):
@@ -80,6 +80,7 @@ class Report:
         if child.test.needs is not None or results[0].verdict == FAILED:
             self.results += results
         passed = sum(result.verdict == PASSED for result in results)
+        self.progress.record(child.test, passed if passed == len(results) else 0)
         for result in results:
             if result.verdict == FAILED:
                 result.lines.append(f"its output is in {child.log.relative_to(TOP)}")
@@ -87,6 +88,13 @@ class Report:
                 self._print(result.text(SHOWN_LINES))
         if passed > 1:
             self._print(f"{PASSED} {child.test.name} ({child.seconds:.1f} s): {passed} tests")
+
+    def resume(self, tests):
+        """Counts the tests that have passed before, and returns the others."""
+        passed = self.progress.passed(tests)
+        self.results += [Result(name, PASSED) for name, count in passed.items() for _ in range(count)]
+        print(f"{sum(passed.values())} tests have passed earlier with the same sources, and are not run again", flush=True)
+        return [test for test in tests if test.name not in passed]
 
     def add_without(self, test, build):
         """Records a test that cannot start, because this build has failed or was skipped."""

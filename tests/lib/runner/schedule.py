@@ -1,8 +1,8 @@
 """Decides when each build and test starts.
 
-Most tests wait most of the time, and a few keep a core busy. So no fixed number of them runs at once: one per core always
-does, and more start while the cores have idle time. A crowd would only cost time, because many tests keep up a load for as
-long as they run.
+Most tests wait most of the time, and a few keep a core busy. So no fixed number of them runs at once: two per core always
+do, or one beside a build, and more start while the cores have idle time. A crowd would only cost time, because many tests
+keep up a load for as long as they run.
 """
 
 import os
@@ -14,7 +14,7 @@ from .. import processes
 from . import needs
 from .process import Child
 
-FEWEST_PER_CORE, MOST_PER_CORE = 1, 6
+FEWEST_PER_CORE, MOST_PER_CORE = 2, 6
 SAMPLE_S = 0.2
 IDLE_ENOUGH = 0.1
 SUDO_REFRESH_S = 60
@@ -92,7 +92,8 @@ class Schedule:
         tests = len(self.running) - builds
         if not builds:  # Each uses all cores.
             self._start(self.builds)
-        if tests < self.fewest or (tests < self.most and self.cores.have_room()):
+        fewest = len(self.cores.names) if builds and self.fewest < self.most else self.fewest
+        if tests < fewest or (tests < self.most and self.cores.have_room()):
             self._start(self.tests)
         time.sleep(0.05)
         for child in [child for child in self.running if child.has_ended()]:

@@ -3,9 +3,11 @@
 import difflib
 import inspect
 import os
+import re
 from pathlib import Path
 
 from ..places import TESTS, TOP
+from . import ranks
 from .discovery import name_of
 
 SETS = TESTS / "sets.txt"
@@ -38,11 +40,11 @@ def _matching(tests, accepts):
 
 
 def by_name(tests, word):
-    """A whole name or its folder, else its end, else any piece of it."""
+    """A whole name, perhaps without its seed, or its folder, else its end, else any piece of it."""
     word = word.replace("_", "-").replace("::", "/")
     bare = word.removeprefix("test-")
-    for accepts in (lambda name: _is_below(name, word), lambda name: name.endswith((f"/{word}", f"/{bare}")),
-                    lambda name: bare in name):
+    for accepts in (lambda name: _is_below(name, word) or word == re.sub(r"-\d+$", "", name),
+                    lambda name: name.endswith((f"/{word}", f"/{bare}")), lambda name: bare in name):
         if found := _matching(tests, lambda name, accepts=accepts: accepts(name.replace("_", "-"))):
             return found
     return []
@@ -77,6 +79,8 @@ def _by_word(tests, word, sets):
                 return _by_test_path(tests, place.relative_to(TESTS))
             if found := _by_source(tests, place.relative_to(TOP), sets):
                 return found
+    if word == "slow":
+        return [(test, None) for test in tests if ranks.of(test) == word]
     if word in sets:
         return [pair for name in sets[word] for pair in by_name(tests, name)]
     return by_name(tests, word.removeprefix("tests/").rstrip("/"))
@@ -93,25 +97,21 @@ def _unknown(tests, word, sets):
 
 
 def select(tests, words, long=False):
-    """The chosen tests in their order. A word that matches only tests outside the usual run chooses them anyway. A broken
-    file is always chosen, because nobody knows the names of its tests. Only the usual run omits the set "slow"."""
+    """The chosen tests in their order. A word that matches only tests of the ranks long or named chooses them anyway.
+    A broken file is always chosen, because nobody knows the names of its tests."""
     sets, chosen = read_sets(), {test.name: None for test in tests if test.is_broken}
-    tiers = [{"always", "long"} if long else {"always"}, {"long"}, {"named"}]
+    tiers = [ranks.ALL[:3 if long else 2 if words else 1], ["slow"], ["long"], ["named"]]
     for word in words or [str(TOP)]:
         found = _by_word(tests, word, sets) if word.strip() else []
         if not found and any(test.is_broken for test in tests):
             continue
         if not found:
             raise _unknown(tests, word, sets)
-        tier = next(tier for tier in tiers if any(test.when in tier for test, _ in found))
+        tier = next(tier for tier in tiers if any(ranks.of(test) in tier for test, _ in found))
         for test, parts in found:
-            if test.when in tier:
+            if ranks.of(test) in tier:
                 before = chosen.get(test.name, [])
                 chosen[test.name] = None if parts is None or before is None else [*before, *parts]
-    if not (words or long):
-        for test, parts in (pair for name in sets.get("slow", ()) for pair in by_name(tests, name)):
-            if parts is None and not test.is_broken:
-                chosen.pop(test.name, None)
     tests = [test for test in tests if test.name in chosen]
     for test in tests:
         if "parts" in inspect.signature(test.function).parameters and chosen[test.name]:
