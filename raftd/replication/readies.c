@@ -7,6 +7,7 @@
  */
 #include "raftd/replication/readies.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -88,6 +89,9 @@ static void on_wal_done(void *user, uint64_t sequence)
 {
     struct readies *q = user;
 
+    /* Votes and acknowledgements are sent once this number covers their write. */
+    assert(sequence >= q->wal_durable);
+    assert(sequence <= q->wal_submitted);
     q->wal_durable = sequence;
     consensus_arm(q->args.consensus);
 }
@@ -316,6 +320,8 @@ static void drop_entries(struct readies *q, uint64_t bytes)
     index = MIN(index, limit_for_large_keyspace(q, index));
     if (index <= q->dropped_index)
         return;
+    /* A restart needs every entry after the WAL's last snapshot record. */
+    assert(index <= wal_info(disk_wal(q->args.disk))->snapshot.index);
     q->dropped_index = index;
     raft_compact(consensus_raft(q->args.consensus), index);
     wal_thread_trim(q->wal_thread, index);
@@ -379,8 +385,8 @@ void readies_shorten_log(struct readies *q)
     uint64_t bytes = log_bytes_max(every, keep);
     uint64_t excess_index =
         MAX(MIN(find_excess(q, bytes), index), q->wanted_index <= index ? q->wanted_index : 0);
-    bool due = index >= q->marker_index + every ||
-               (index >= q->marker_index && excess_index > q->drop_index);
+    bool due = index >= q->marker_index &&
+               (index - q->marker_index >= every || excess_index > q->drop_index);
     CLEANUP(buf_fini) struct buf conf = BUF_INIT;
     struct wal_snapshot marker = {.index = index};
     struct wal_batch batch = {.snapshot = &marker};
