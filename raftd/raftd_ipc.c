@@ -142,6 +142,10 @@ static void stored_on_hello(void *user, const struct proto_hello *hello)
     if (e == -ENODATA) /* The WAL has the entries that the core has let go of. */
         daemon_exit(r->self.daemon, DAEMON_EXIT_RESTART,
                     "the keyspace has applied only %" PRIu64 " entries", hello->applied_index);
+    if (e == -ESTALE) /* A new core takes its members from the keyspace. */
+        daemon_exit(r->self.daemon, DAEMON_EXIT_RESTART,
+                    "the keyspace's members at index %" PRIu64 " differ from Raft's",
+                    hello->applied_index);
     if (e != 0)
         daemon_fatal(r->self.daemon, "the keyspace does not match the log: %s", strerror(-e));
     stored_link_accept(r->stored);

@@ -4,6 +4,7 @@
  */
 #include "raftd/keyspace/feed.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -130,6 +131,7 @@ void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t coun
     size_t frame_bytes = 0; /* b->len is that of the whole batch */
     struct buf *b = NULL;
 
+    assert(count == 0 || entries[count - 1]->index <= state_now(f).commit_index);
     if (consensus_is_leader(f->args.consensus)) {
         struct commit_time_state state = state_now(f);
 
@@ -148,6 +150,8 @@ void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t coun
                                   commit_time_bound_ms(&f->commit_time, e->index - 1, e->term));
         if (b == NULL)
             return; /* The link broke. The next link begins at its own applied index. */
+        /* The core's cursor and this one are set together, by a new link or a snapshot. */
+        assert(e->index == f->sent_index + 1);
         proto_entry_encode(b, &out);
         note_entry(f, e, &payload);
         observer->on_entry(observer->user, e, &payload);
@@ -212,6 +216,8 @@ int feed_resume(struct feed *f, const struct proto_hello *hello)
         load_members(f, hello->conf_state, index);
     if (e == 0)
         e = raft_deliver_resume(consensus_raft(f->args.consensus), index);
+    if (e == 0 && !roster_matches_core(f->args.roster))
+        e = -ESTALE;
     consensus_refresh(f->args.consensus);
     if (e == 0)
         hashes_note_chain(f->args.hashes, index, hello->chain_hash);

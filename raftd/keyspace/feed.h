@@ -49,7 +49,8 @@ void feed_on_message(struct feed *f, const struct raft_msg *m);
 void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t count,
                   const struct feed_observer *observer);
 /* Goes on from the HELLO of a new link. Returns 0, -ENODATA if the log no longer reaches back
- * that far, or another negative errno if keyspace and log contradict each other. */
+ * that far, -ESTALE if the keyspace has other members than the core,
+ * or another negative errno if keyspace and log contradict each other. */
 int feed_resume(struct feed *f, const struct proto_hello *hello);
 /* Goes on from a snapshot that stored has activated. */
 void feed_on_snapshot(struct feed *f, const struct proto_snap_meta *meta);

@@ -1,8 +1,10 @@
 /* Keeps the member table and the core's configuration in step with the executed entries. */
 #include "raftd/members/roster.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
@@ -70,6 +72,17 @@ void roster_note_applied(struct roster *ro, uint64_t index)
     ro->applied_index = MAX(ro->applied_index, index);
 }
 
+bool roster_matches_core(const struct roster *ro)
+{
+    const struct raft_conf *core = raft_get_conf(consensus_raft(ro->args.consensus));
+    struct raft_conf own;
+
+    raftd_members_conf(&ro->members, &own);
+    return own.voter_count == core->voter_count && own.learner_count == core->learner_count &&
+           memcmp(own.voters, core->voters, own.voter_count * sizeof(raft_id)) == 0 &&
+           memcmp(own.learners, core->learners, own.learner_count * sizeof(raft_id)) == 0;
+}
+
 /* ---- changes ---- */
 
 int roster_load(struct roster *ro, struct bytes list, uint64_t index)
@@ -112,6 +125,7 @@ void roster_execute(struct roster *ro, uint64_t index, struct bytes data)
 {
     struct raft_conf_change change = {.op = RAFT_CONF_NONE};
     struct proto_conf_change c;
+    struct raft_status status;
     int out = 0;
 
     if (index > ro->members_index) {
@@ -131,9 +145,10 @@ void roster_execute(struct roster *ro, uint64_t index, struct bytes data)
         }
     }
     out = raft_apply_conf_change(consensus_raft(ro->args.consensus), index, &change);
-    if (out != 0)
-        log_error("Raft rejects the membership change at index %" PRIu64 ": %s", index,
-                  outcome_name(out));
+    assert(out == 0); /* The table rejects every change that the core would. */
+    raft_get_status(consensus_raft(ro->args.consensus), &status);
+    /* The core is ahead of the table while stored has yet to activate a snapshot. */
+    assert(status.conf_index > ro->members_index || roster_matches_core(ro));
 }
 
 /* ---- this member's own row ---- */

@@ -32,6 +32,8 @@ uint64_t roster_index(const struct roster *ro);
 /* No entry after roster_index and up to this one has changed the table. */
 uint64_t roster_applied(const struct roster *ro);
 void roster_note_applied(struct roster *ro, uint64_t index);
+/* Whether the table and the core have the same voters and learners. */
+bool roster_matches_core(const struct roster *ro);
 
 /* Replaces the table with a proto_member list from stored. Returns 0, or -EBADMSG after logging. */
 int roster_load(struct roster *ro, struct bytes list, uint64_t index);

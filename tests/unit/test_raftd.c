@@ -657,6 +657,26 @@ Test(raftd, refuses_a_foreign_keyspace)
     cluster_free(c);
 }
 
+Test(raftd, restarts_for_a_keyspace_with_other_members)
+{
+    struct cluster *c = cluster_new(1, NULL);
+    struct node *n = &c->nodes[0];
+    const struct proto_conf_change unlogged = {
+        .op = PROTO_CONF_ADD_LEARNER,
+        .member = {.id = 4711, .peer_urls = BYTES_LIT("http://127.0.0.1:1")}};
+
+    start_all(c);
+    put_many(n, 10);
+    node_barrier(n); /* Its response follows the last APPLIED. */
+    WAIT(c, n->barrier_done == n->barrier_sent);
+    node_stored_stop(n);
+    cr_assert_eq(raftd_members_apply(&n->state.members, &unlogged), 0);
+    node_stored_start(n);
+    WAIT(c, node_exited(n));
+    cr_expect(WIFEXITED(n->exit_status) && WEXITSTATUS(n->exit_status) == DAEMON_EXIT_RESTART);
+    cluster_free(c);
+}
+
 /* The one that was paused finds in its sockets that it is to stand, and may take over while a
  * request is on its way; what is executed after that comes after it. */
 static void put_until_done(struct node *n)
