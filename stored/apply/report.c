@@ -1,6 +1,7 @@
 /* Remembers the last report to raftd, and sends APPLIED, MEMBERS, V2_BEGUN and FINGERPRINT. */
 #include "stored/apply/report.h"
 
+#include <assert.h>
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -73,6 +74,7 @@ static void send_applied(struct stored_report *report)
         return;
     kv_get_state(kv_of(report), &state);
     durable = kv_durable_index(kv_of(report));
+    assert(durable <= state.applied_index); /* raftd compacts its log up to the durable index. */
     if (state.applied_index == report->reported_index && durable == report->reported_durable)
         return;
     b = ipc_link_begin(stored_raftd_link(report->args.raftd), PROTO_APPLIED, 0);

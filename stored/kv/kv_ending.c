@@ -371,6 +371,7 @@ static void delete_key(struct kv *kv, struct ending *ending, struct kv_entry *e,
     size_t size = kv_record_size(&record);
     uint8_t place[KV_RECORD_KEY_BYTES];
 
+    assert(at.sub < ending->end_sub); /* Later changes of the revision have the next ones. */
     if (precedes(e->mod_revision, e->mod_sub, ending->first))
         delete_entry(kv, ending, e, at.sub);
     else

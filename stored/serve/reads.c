@@ -103,6 +103,8 @@ static void serve_waiting(struct stored_read *read)
         list_push_back(&lane->reads->postponed, &read->node);
         return;
     }
+    /* This also holds if a snapshot has replaced the keyspace while the read was blocked. */
+    assert(read->read_index <= kv_applied_index(kv_of(lane->reads)));
     hmap_remove(&lane->by_id, read->id); /* an answer in parts takes the id over */
     is_over = stored_read_serve(
         lane, read->id,
@@ -406,6 +408,7 @@ static void serve_barriers(struct stored_reads *reads)
             struct stored_read *read = LIST_ENTRY(b->reads.next, struct stored_read, node);
 
             read->ready_ns = now_ns;
+            read->read_index = b->index;
             if (can_serve(read->lane)) {
                 serve_waiting(read);
             } else {

@@ -64,6 +64,7 @@ struct stored_read {
     uint64_t debt_ms, paid_bytes, blocking_ms, idle_ms; /* reads_stall.c */
     /* A waiting read keeps its request. */
     enum proto_read_kind kind;
+    uint64_t read_index;         /* 0: it has none, or not yet */
     uint64_t taken_ns, ready_ns; /* as in proto_stages */
     size_t stamp_len, body_len;
     uint8_t bytes[]; /* stamp, body */
