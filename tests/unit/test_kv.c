@@ -5,10 +5,12 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/proto/freeze.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
+#include "stored/kv/kv_freeze.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/store_alarms.h"
@@ -501,6 +503,24 @@ static int conf_entry(enum proto_conf_op op, uint64_t id, const char *peer_urls)
     proto_conf_change_encode(&b, &(struct proto_conf_change){
                                      .op = op, .member = {.id = id, .peer_urls = KEY(peer_urls)}});
     return harness_apply(&h, PROTO_KIND_CONF_CHANGE, buf_bytes(&b));
+}
+
+/* An earlier release stores a client's alarm of any type. */
+Test(kv, no_final_state_with_two_receipts)
+{
+    const uint64_t receipt = freeze_receipt(9, 1);
+    const struct store_alarm stray = {receipt + 1, FREEZE_RECEIPT}, final = {0, FREEZE_FINAL};
+
+    cr_assert_eq(conf_entry(PROTO_CONF_ADD_VOTER, 5, "http://a:1"), OUT_OK);
+    store_alarms_add(&h.kv->alarms, (struct store_alarm){receipt, FREEZE_RECEIPT});
+    store_alarms_add(&h.kv->alarms, stray);
+    for (int is_canceled = 0; is_canceled < 2; is_canceled++) {
+        kv_freeze_apply(h.kv, 8, 5, true, (struct store_alarm){0, FREEZE_READY});
+        kv_freeze_apply(h.kv, 9, 5, true, (struct store_alarm){0, FREEZE_FROZEN});
+        kv_freeze_apply(h.kv, 10, 5, true, (struct store_alarm){receipt, FREEZE_EXPORTED});
+        cr_assert_eq(store_alarms_has(kv_alarms(h.kv), final), is_canceled);
+        kv_freeze_cancel(h.kv);
+    }
 }
 
 Test(kv, members)
