@@ -219,6 +219,8 @@ static void give(struct chunk *chunk, struct watch_cohort *c, size_t skip, size_
     struct watch_hub *hub = chunk->hub;
     size_t list_bytes = c->count * sizeof(c->ids[0]);
 
+    /* gatewayd relies on a watcher's revisions never going back. */
+    assert(hit_revision(chunk, c->group, skip) >= MAX(c->next, hub->head + 1));
     if (!chunk->only_fall && watch_stream_has_credit(hub, c->stream) &&
         (c->count == 1 || bytes * c->count <= COHORT_BYTES_MAX) &&
         hub->table.len + hub->slice.len + hub->ids.len + list_bytes <= MESSAGE_BYTES_MAX) {
@@ -293,6 +295,7 @@ static void give_all(struct chunk *chunk)
 
         watch_cohort_fall_behind(hub, c, c->next);
     }
+    assert(chunk->last > hub->head);
     hub->head = chunk->last;
 }
 
@@ -362,6 +365,8 @@ static int dispatch_chunk(struct watch_hub *hub, uint64_t from, bool only_fall)
     assert(!c.only_fall || watch_log_at(hub->args.log, from).main == c.last);
     if (c.result == 0)
         give_all(&c);
+    else
+        watch_hub_forget_hits(hub); /* They refer to c.places. */
     free(c.places);
     return c.result;
 }

@@ -270,12 +270,15 @@ int watch_history_step(struct watch_hub *hub, struct watch_cohort *c)
         watch_cohort_cancel(hub, c, OUT_COMPACTED);
         return 1;
     }
+    if (c->next > hub->head)
+        return 0; /* A snapshot has replaced a divergent keyspace that had more revisions. */
     buf_clear(&hub->slice);
     r = read_slice(&s);
     if (r < 0)
         return r;
     if (s.next == c->next && s.next_sub == c->next_sub && hub->slice.len == 0)
-        return 0; /* what comes next is not written yet */
+        return 0;              /* what comes next is not written yet */
+    assert(s.next >= c->next); /* gatewayd resumes the watch from there. */
     more = s.next_sub > 0;
     if (c->count > 1 && hub->slice.len * c->count > COHORT_BYTES_MAX)
         watch_cohort_split(hub, c, (uint32_t)MAX(COHORT_BYTES_MAX / hub->slice.len, (size_t)1));

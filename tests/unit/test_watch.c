@@ -803,6 +803,28 @@ static void put_and_dispatch(struct world *w, unsigned int key)
     cr_assert_eq(watch_hub_dispatch(w->hub, UINT64_MAX, w->now_ms), 0);
 }
 
+Test(watch, a_keyspace_with_fewer_revisions_takes_no_watcher_back)
+{
+    struct world *w = small_world();
+
+    w->counting = true;
+    for (int i = 0; i < 5; i++)
+        harness_put(&w->h, "k", "old");
+    w->revision = 6;
+    create_as(w, 0, &(struct client){.key = "k", .start = 5});
+    watch_log_attach(w->log, NULL);
+    harness_fini(&w->h);
+    harness_init(&w->h, true);
+    watch_log_attach(w->log, w->h.kv);
+    watch_hub_restart(w->hub, 0);
+    cr_assert_eq(watch_hub_work(w->hub, UINT64_MAX, 0), 0);
+    for (int i = 0; i < 5; i++)
+        harness_put(&w->h, "k", "new");
+    settle(w);
+    cr_assert_eq(w->clients[0].got, 2);
+    end_world(w);
+}
+
 Test(watch, events_and_progress_beside_an_ending_lease)
 {
     struct world *w = small_world();
