@@ -4,6 +4,7 @@
  */
 #include "proxyd/forward/forward_call.h"
 
+#include <assert.h>
 #include <errno.h>
 
 #include "lib/etcd/fields.h"
@@ -34,6 +35,7 @@ struct forward_call {
     uint64_t revision_min;               /* for serializable ordering */
     struct namespace_stream translation; /* of a unary response, into `response` */
     size_t passed_on;                    /* of a large one that is complete; otherwise 0 */
+    bool may_be_applied; /* The latest attempt was sent, and is not known to be refused. */
 };
 
 static struct proxyd *proxy_of(const struct forward_call *f)
@@ -281,6 +283,18 @@ static void reply(struct forward_call *f)
     }
 }
 
+/* Whether the end of an attempt proves that its request was not applied. */
+static bool was_refused(const struct http_call *upstream, int error)
+{
+    struct bytes text;
+
+    if (error != 0)
+        return http_call_reset_code(upstream) == HTTP_RESET_REFUSED_STREAM;
+    text = grpc_message_of_call(upstream);
+    return call_came_back(upstream) || refusal_is_harmless(text) ||
+           refusal_is_of_one_member(text) || grpc_outcome_of_text(text) == OUT_NOT_LEADER;
+}
+
 /* ---- the end of an attempt; these functions return true if another one is to follow ---- */
 
 /* Clients call MoveLeader only at an endpoint whose Status says that it leads. */
@@ -367,6 +381,8 @@ static void on_closed(void *user, struct http_call *upstream, int error)
     if (error == -ECANCELED)
         return; /* f may be gone */
     again = !f->call->ended && (error == 0 ? take_response(f) : take_loss(f));
+    if (again && was_refused(upstream, error))
+        f->may_be_applied = false;
     f->upstream = NULL;
     f->unconsumed = 0;
     if (f->passed_on != 0)
@@ -394,6 +410,7 @@ static bool send_to_member(struct attempts *a)
         server_call_fail(f->call, OUT_TIMEOUT);
     if (f->call->ended)
         return true;
+    assert(!f->may_be_applied || reads(f)); /* A write must not be applied twice. */
     grpc_put_prefix(prefix, f->request.len);
     prefix[0] = f->call->is_compressed && !lists_proxies(f);
     fields = forward_fields_of_call(a->p, f->call);
@@ -414,6 +431,7 @@ static bool send_to_member(struct attempts *a)
             .state = {bytes_of(f->call, HOT_BYTES), bytes_of(a->request, sizeof(*a->request)),
                       http_req_extent(a->request->http)},
         });
+    f->may_be_applied = f->upstream != NULL;
     return f->upstream != NULL;
 }
 
