@@ -33,7 +33,8 @@ size_t exchange_count_heard(const struct exchange *x, const struct trustd *t); /
 /* Whether this host or one that has responded knows that the visited one is no keeper. */
 bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v);
 
-/* Acts on the keepers that have refused this host. Does not return if it gives up the CA. */
+/* Acts on the keepers that have refused this host. Does not return if it gives up the CA.
+ * With `takes_over`, `is_confirmed` must be false. */
 void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
                          bool is_confirmed);
 

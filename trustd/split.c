@@ -11,6 +11,7 @@
  * Without a quorum, the word may be that of a host whose removal this one has missed. So the files are
  * only set aside, and are taken back once a keeper accepts this host and has removed the informant.
  */
+#include <assert.h>
 #include <time.h>
 #include <unistd.h>
 #include "lib/log/log.h"
@@ -165,8 +166,10 @@ void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_
         (informant != NULL && !has_taken_over(t, informant) && 2 * (heard + refusals) >= voters);
     if (informant != NULL && (takes_over || (is_confirmed && !has_quorum) ||
                               (!has_quorum && is_certain &&
-                               (2 * heard <= voters || !cluster_counts(t, t->self.key_id)))))
+                               (2 * heard <= voters || !cluster_counts(t, t->self.key_id))))) {
+        assert(!has_quorum); /* During a takeover, the caller counts no confirmation by Raft. */
         give_way(t, informant);
+    }
     for (size_t i = 0; i < x->count; i++)
         if (has_taken_over(t, &x->visits[i]) && !exchange_is_disowned(x, t, &x->visits[i]))
             /* An only member may be in the middle of a rescue of its own. */

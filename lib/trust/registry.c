@@ -1,6 +1,7 @@
 /* The records of the registry, and how two copies merge. */
 #include "lib/trust/registry.h"
 
+#include <assert.h>
 #include <stdlib.h>
 #include "lib/util/xmalloc.h"
 
@@ -41,6 +42,15 @@ static void copy_flags(json_t *to, const json_t *from)
     for (size_t i = 0; i < ARRAY_LEN(flags); i++)
         if (field_flag(from, flags[i]))
             registry_mark(to, flags[i]);
+}
+
+static unsigned int flag_bits(const json_t *record)
+{
+    unsigned int bits = 0;
+
+    for (size_t i = 0; i < ARRAY_LEN(flags); i++)
+        bits |= (unsigned int)field_flag(record, flags[i]) << i;
+    return bits;
 }
 
 void registry_put(json_t *registry, const char *table, const char *id, json_t *record, int64_t now)
@@ -86,14 +96,18 @@ void registry_merge(json_t *registry, json_t *other)
         json_object_foreach(table, id, record) {
             json_t *own = registry_get(registry, name, id);
             json_auto_t *copy = NULL;
+            unsigned int had;
 
             if (!json_is_object(record) || json_equal(own, record))
                 continue;
+            had = flag_bits(own);
             copy = json_deep_copy(record);
             copy_flags(copy, own);
             copy_flags(own, copy);
             if (own == NULL || is_newer(copy, own))
                 json_object_set(make_table(registry, name), id, copy);
+            /* A revocation is a flag, and trustd_has_spread only counts them. */
+            assert((flag_bits(registry_get(registry, name, id)) & had) == had);
         }
     }
 }
