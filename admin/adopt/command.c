@@ -128,6 +128,20 @@ static int take_over(struct adoption *a)
     return r == 0 ? admin_fail("the adoption has just been undone") : r;
 }
 
+static int refuse_while_keeping(void)
+{
+    return admin_fail("this host is returning to etcd with its writes: continue with `conclave "
+                      "adopt --undo --keep-writes`, or cancel with `conclave adopt`");
+}
+
+/* Another command may have begun the way back with the writes since the record was first read. */
+static int take_over_unless_keeping(struct adoption *a)
+{
+    if (take_over(a) < 0)
+        return -1;
+    return a->keeping != NULL ? refuse_while_keeping() : 0;
+}
+
 static int check_same_request(const struct ctl_args *args, const struct adoption *a)
 {
     const char *unit = ctl_args_string(args, "unit");
@@ -169,7 +183,7 @@ static int repeat(const struct ctl_args *args, struct adoption *a)
                             "%s is already adopted.", a->unit);
     if (ctl_args_bool(args, "dry-run"))
         return show_plan(a);
-    if (take_over(a) < 0)
+    if (take_over_unless_keeping(a) < 0)
         return -1;
     if (a->step == ADOPT_RETURN)
         return admin_fail("the way back to etcd is half done: finish it with "
@@ -233,8 +247,8 @@ static int undo(const struct ctl_args *args, struct adoption *a)
         return admin_result(json_pack("{s:s, s:s, s:b}", "state", "planned", "unit", a->unit,
                                       "loses_writes", is_loss),
                             "%s\nNothing was changed.", effect);
-    if ((a->step <= ADOPT_DONE && admin_confirm(is_yes, "%s", effect) < 0) || take_over(a) < 0 ||
-        check_way_back(a) < 0)
+    if ((a->step <= ADOPT_DONE && admin_confirm(is_yes, "%s", effect) < 0) ||
+        take_over_unless_keeping(a) < 0 || check_way_back(a) < 0)
         return -1;
     if (!is_yes && !is_loss && loses_writes(a))
         return admin_fail(
@@ -288,8 +302,7 @@ static int run_keeping(const struct ctl_args *args, struct adoption *a)
     if (ctl_args_bool(args, "keep-writes"))
         return keep_writes(args, a);
     if (ctl_args_bool(args, "undo") || ctl_args_bool(args, "dry-run"))
-        return admin_fail("this host is returning to etcd with its writes: continue with `conclave "
-                          "adopt --undo --keep-writes`, or cancel with `conclave adopt`");
+        return refuse_while_keeping();
     if (take_over(a) < 0 || (a->keeping != NULL && return_cancel(a) < 0))
         return -1;
     return adopt_continue(a, wait_of(args));
@@ -372,8 +385,9 @@ static int run(const struct ctl_args *args)
         return adopt_continue(&a, ADOPT_WAIT_HERE);
     /* A host that follows the others from a plain --undo has no configuration any more. */
     is_following = a.keeping != NULL && ctl_args_given(args, "from") && !admin_config_exists();
-    if (check_same_request(args, &a) < 0 || (a.step == ADOPT_DONE && !return_is_decided(&a) &&
-                                             !is_following && check_still_adopted(&a) < 0))
+    if (check_same_request(args, &a) < 0 ||
+        (a.step == ADOPT_DONE && !adoption_return_is_decided(&a) && !is_following &&
+         check_still_adopted(&a) < 0))
         return -1;
     if (a.keeping != NULL || ctl_args_bool(args, "keep-writes"))
         return run_keeping(args, &a);

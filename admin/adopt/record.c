@@ -1,10 +1,12 @@
 #include "admin/adopt/record.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "admin/adopt/return_vote.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/util/json_fields.h"
@@ -21,6 +23,17 @@ static const char *const step_names[] = {
     [ADOPT_DONE] = "done",
     [ADOPT_AWAIT_CONCLAVE] = "await-conclave",
     [ADOPT_RETURN] = "return",
+};
+
+#define TO(step) (1U << ADOPT_##step)
+static const unsigned int moves[] = {
+    [ADOPT_COPY] = TO(COPY) | TO(INSTALL),
+    [ADOPT_INSTALL] = TO(AWAIT_ETCD) | TO(AWAIT_CONCLAVE),
+    [ADOPT_AWAIT_ETCD] = TO(START) | TO(AWAIT_CONCLAVE),
+    [ADOPT_START] = TO(DONE) | TO(AWAIT_CONCLAVE),
+    [ADOPT_DONE] = TO(DONE) | TO(AWAIT_CONCLAVE) | TO(RETURN),
+    [ADOPT_AWAIT_CONCLAVE] = TO(INSTALL) | TO(START) | TO(DONE) | TO(RETURN),
+    [ADOPT_RETURN] = 0,
 };
 
 #define TEXT(field) #field, offsetof(struct adoption, field)
@@ -78,6 +91,23 @@ static bool decode(json_t *json, struct adoption *a)
     return false;
 }
 
+bool adoption_return_is_decided(const struct adoption *a)
+{
+    return *field_text(a->keeping, "aside") != '\0';
+}
+
+/* Whether a->keeping is possible at this step. */
+static bool is_consistent(const struct adoption *a, enum adopt_step step)
+{
+    bool needs_export = adoption_return_is_decided(a) || vote_field(a->keeping, "receipt") != 0;
+
+    if (a->keeping == NULL)
+        return true;
+    if (!json_is_object(a->keeping) || (needs_export && vote_field(a->keeping, "cluster_id") == 0))
+        return false;
+    return step == ADOPT_DONE || (step == ADOPT_RETURN && adoption_return_is_decided(a));
+}
+
 int adoption_load(struct adoption *ret)
 {
     const char *path = admin_path(ADOPT_RECORD);
@@ -93,7 +123,13 @@ int adoption_load(struct adoption *ret)
         return admin_fail("cannot read %s: %s", path, error.text);
     is_complete = decode(json, ret);
     json_decref(json);
-    return is_complete ? 1 : admin_fail("%s is not a complete record of an adoption", path);
+    if (!is_complete)
+        return admin_fail("%s is not a complete record of an adoption", path);
+    if (!is_consistent(ret, ret->step))
+        return admin_fail(
+            "%s is inconsistent: its field \"keeping\" is not valid at the step \"%s\"", path,
+            step_names[ret->step]);
+    return 1;
 }
 
 int adoption_save(struct adoption *a, enum adopt_step step)
@@ -104,6 +140,8 @@ int adoption_save(struct adoption *a, enum adopt_step step)
     CLEANUP(freep) char *text = NULL;
     int r = 0;
 
+    assert((moves[a->step] & (1U << step)) != 0);
+    assert(is_consistent(a, step)); /* Otherwise the record could not be loaded again. */
     for (size_t i = 0; i < ARRAY_LEN(texts); i++)
         r |= json_object_set_new(json, texts[i].name, json_string(*text_at(a, i)));
     r |= json_object_set_new(json, "is_live", json_boolean(a->is_live));

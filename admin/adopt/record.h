@@ -27,6 +27,9 @@
  *     |        |           |          ^  |     |      --undo
  *     |        |           |          |  v     v
  *     +--------+-----------+------- AWAIT_CONCLAVE -> RETURN -> no record
+ *
+ * A canceled undo continues at INSTALL if Conclave has not used the data. The way back with the writes
+ * goes from DONE to RETURN, and with --from it may first go from AWAIT_CONCLAVE to DONE.
  */
 enum adopt_step {
     ADOPT_COPY,
@@ -68,6 +71,8 @@ int adoption_load(struct adoption *ret);
 /* The same for a reader that may lack access. Reports nothing. */
 bool adoption_peek(struct adoption *ret);
 int adoption_save(struct adoption *a, enum adopt_step step);
+/* Whether this host has begun to replace Conclave, on the way back with the writes. */
+bool adoption_return_is_decided(const struct adoption *a);
 /* A sentence that names the command to repeat, or NULL if no adoption is under way. */
 const char *adoption_next_command(const struct adoption *a);
 /* The same for this host's record. Reports nothing. */

@@ -100,11 +100,6 @@ static double rehearsal_s(const struct job *j)
     return (double)kept(j, "rehearsal_ms") / 1000;
 }
 
-bool return_is_decided(const struct adoption *a)
-{
-    return *field_text(a->keeping, "aside") != '\0';
-}
-
 /* The cluster has yet to hear of a failure. */
 static bool is_giving_up(const struct job *j)
 {
@@ -174,7 +169,8 @@ static int forget(struct job *j)
 {
     struct adoption *a = j->a;
 
-    (void)forget_export(j); /* The record may fit only when the files are gone. */
+    assert(!adoption_return_is_decided(a)); /* The other hosts may run etcd already. */
+    (void)forget_export(j);                 /* The record may fit only when the files are gone. */
     return_data_discard(a);
     json_decref(TAKE(a->keeping));
     return adoption_save(a, ADOPT_DONE) < 0 ? -1 : admin_systemctl("disable", UNIT_ADOPT);
@@ -182,7 +178,7 @@ static int forget(struct job *j)
 
 static int cancel(struct job *j)
 {
-    bool is_decided = return_is_decided(j->a);
+    bool is_decided = adoption_return_is_decided(j->a);
     bool is_heard = !is_decided && vote_read(&j->vote) &&
                     (is_final(j) || vote_send(&j->vote, VOTE_DEACTIVATE, FREEZE_STATE, 0));
 
@@ -483,7 +479,7 @@ static int switch_to_etcd(struct job *j)
     struct adoption *a = j->a;
 
     assert(kept(j, "cluster_id") != 0);
-    if (!return_is_decided(a)) {
+    if (!adoption_return_is_decided(a)) {
         json_object_set_new(a->keeping, "aside",
                             json_sprintf(DATA_SET_ASIDE "%" PRIx64, kept(j, "cluster_id")));
         json_object_del(a->keeping, "gives_up");
@@ -658,7 +654,7 @@ int return_continue(struct adoption *a, const struct return_request *request)
     j.must_join = request->wait != ADOPT_WAIT_HERE;
     if (a->step == ADOPT_RETURN)
         return standby_start() < 0 ? -1 : adopt_finish_undo(a);
-    if (return_is_decided(a))
+    if (adoption_return_is_decided(a))
         return standby_start() < 0 ? -1 : switch_to_etcd(&j);
     if (is_new && (a->keeping = return_check_etcd(a)) == NULL)
         return -1;

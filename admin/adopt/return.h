@@ -26,8 +26,6 @@ struct return_request {
 
 /* Begins or continues, and prints the result. The caller holds the host's lock. */
 int return_continue(struct adoption *a, const struct return_request *request);
-/* Whether this host has begun to replace Conclave. */
-bool return_is_decided(const struct adoption *a);
 /* Cancels it for all hosts, unless the state is final. */
 int return_cancel(struct adoption *a);
 /* The same on a host that takes no part in it, if writes are paused or the others count on it. */

@@ -1,0 +1,44 @@
+"""`conclave adopt` refuses a record that was edited, or that another command has changed meanwhile."""
+
+import json
+import subprocess
+import tempfile
+from pathlib import Path
+
+from tests.lib import Target, expect, options
+
+DECIDED = {"aside": "set-aside-7", "cluster_id": "7", "receipt": "7"}
+
+
+def refusal(words: list[str], first: dict[str, object], later: dict[str, object]) -> str:
+    """The record has the fields of `first`, and those of `later` once the command has called systemctl."""
+    with tempfile.TemporaryDirectory() as root:
+        record, systemctl = Path(root, "etc/conclave/adoption.json"), Path(root, "systemctl")
+        common = {"unit": "etcd.service", "was_running": True, "is_converted": False, "copies": {}, "members": {},
+                  **{name: f"{root}/{name}" for name in ("old_data_dir", "old_wal_dir", "data_dir")},
+                  **dict.fromkeys(("wal_dir", "config", "drop_in", "election_ms", "peer_url", "peer_cert", "peer_key"), "")}
+        record.parent.mkdir(parents=True)
+        Path(root, "run").mkdir()
+        record.write_text(json.dumps(common | first))
+        systemctl.write_text(f"#!/bin/sh\necho '{json.dumps(common | later)}' >{record}\n")
+        systemctl.chmod(0o755)
+        done = subprocess.run([Target.from_environment().program, "adopt", *words], env={"PATH": root, "CONCLAVE_ROOT": root},
+                              capture_output=True, text=True, timeout=60, check=False)
+        expect(f"the status after {done.stderr!r}", done.returncode, 1)
+        return done.stderr
+
+
+@options(not_on_etcd="it tests the move from etcd")
+def test_edited_adoption_record() -> None:
+    for step, keeping in [("start", {}), ("await-conclave", DECIDED), ("return", {}), ("done", None),
+                          ("done", {"aside": "set-aside-7"}), ("done", {"receipt": "7"})]:
+        fields: dict[str, object] = {"step": step, "keeping": keeping}
+        said = refusal(["--resume"], fields, fields)
+        expect(f"the reason for {fields} in {said!r}", "is inconsistent" in said)
+
+
+@options(not_on_etcd="it tests the move from etcd")
+def test_return_that_is_decided_before_the_lock() -> None:
+    for words in ([], ["--undo", "--yes"]):
+        said = refusal(words, {"step": "copy"}, {"step": "done", "keeping": DECIDED})
+        expect(f"the reason for {words} in {said!r}", "is returning to etcd with its writes" in said)
