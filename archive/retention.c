@@ -6,6 +6,8 @@
  */
 #include "archive/retention.h"
 
+#include <assert.h>
+
 /* Returns 1 if the object has the size that was verified, 0 if not, or -1. */
 static int is_intact(struct store *store, const struct backup *b, struct manifest *ret,
                      struct io_error *e)
@@ -38,6 +40,9 @@ static int remove_leases(struct store *store, struct timeline *t, int64_t raft_i
 static int remove_before(struct store *store, struct timeline *t, const struct backup *oldest,
                          struct io_error *e)
 {
+    /* A verified scheduled backup of this history remains. */
+    assert(oldest->reason == REASON_SCHEDULE && oldest->bytes > 0);
+    assert(oldest->number > t->fence.number);
     for (const struct backup *b = t->backups; b < oldest; b++)
         if (b->number > t->fence.number && remove_backup(store, b, e) != 0)
             return -1;
@@ -96,6 +101,7 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
     int64_t counted = 0;
     size_t oldest;
 
+    assert(keep >= 1); /* The settings refuse less. */
     if (timeline_load_backups(store, &t, e) != 0)
         return -1;
     for (oldest = t.backup_count; oldest > 0 && counted < keep;) {
