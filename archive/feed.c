@@ -356,6 +356,7 @@ static void on_response(void *user, struct bytes message)
     f->has_doubt = f->has_doubt || (compacted != 0 && !f->is_confirmed);
     if (compacted > f->open->last + 1)
         f->state.lost = compacted - 1;
+    f->state.compact_revision = MAX(f->state.compact_revision, compacted);
     f->state.is_compacted = f->state.is_compacted || compacted > f->open->last;
     ask_leases(f);
     if (has_events)

@@ -21,6 +21,7 @@ struct feed_state {
     uint32_t tail;     /* its fingerprint; 0: unknown */
     uint64_t bytes;    /* of the open segment */
     int64_t lost;      /* nonzero: the revisions after the open segment up to this were compacted */
+    int64_t compact_revision; /* with `lost`: the first revision that the member still has */
 };
 
 struct sealed {

@@ -206,17 +206,35 @@ static bool is_overdue(struct uploader *u, const struct site *s)
     return o->is_current && now - u->changed_ms >= (SILENT_PERIODS + o->rank) * period;
 }
 
-/* Segments begin again after a backup that is at least as new as `lost`, or one that is yet to come. */
-static void begin_chain(struct site *s, int64_t lost)
+/* The first segment follows the newest backup, or one that is yet to come. */
+static int64_t first_base(const struct site *s)
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
+
+    return b != NULL && b->number > s->timeline.fence.number ? b->revision
+                                                             : s->member.seen.revision;
+}
+
+/* A gap ends at the first backup since the compaction. If none is listed, one may be in flight at any
+ * of those revisions, so all are uploaded, unless they could continue a backup of another history. */
+static int64_t base_after_gap(const struct site *s, int64_t compact_revision)
+{
+    const struct timeline *t = &s->timeline;
+
+    for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)
+        if (b->bytes > 0 && b->number > t->fence.number &&
+            b->revision >= MAX(compact_revision, t->fence.revision))
+            return b->revision;
+    return compact_revision > t->fence.revision ? compact_revision
+                                                : MAX(s->member.seen.revision, compact_revision);
+}
+
+static void begin_chain(struct site *s, int64_t base)
+{
     const struct observation *o = &s->member.seen;
     struct head *head = &s->timeline.head;
 
-    head->base = b != NULL && b->revision >= lost && b->number > s->timeline.fence.number
-                     ? b->revision
-                     : MAX(o->revision, lost);
-    head->revision = head->base;
+    head->revision = head->base = base;
     head->until_ms = o->is_current && o->revision <= head->base ? o->confirmed_ms : 0;
     head->tail = 0;
     head->made_ms = 0;
@@ -244,7 +262,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     if (continuity_ensure(s, e) != 0)
         return -1;
     if (head->revision == 0) {
-        begin_chain(s, 0);
+        begin_chain(s, first_base(s));
         head->until_ms = 0; /* No time is restorable before the leases have been read. */
     }
     head->uploader = s->member.seen.member_id;
@@ -408,7 +426,7 @@ static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct i
     head->gap_ms = member_now_ms(&s->member);
     head->gap_first = head->revision + 1;
     head->gap_last = lost;
-    begin_chain(s, lost);
+    begin_chain(s, base_after_gap(s, feed_state(u->feed).compact_revision));
     feed_free(u->feed);
     u->feed = feed_new(&s->member, s->args->state, head);
     return publish(u, s, e);

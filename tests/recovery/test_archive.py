@@ -237,6 +237,39 @@ def test_gaps_compactions_and_a_large_revision(deletions=3000):
         expect("the new chain", site.fetch()["revision"], last + 1)
 
 
+@options(cases=["finished", "unfinished"])
+def test_a_gap_ends_at_the_first_backup(state):
+    with running() as (site, archiver, client):
+        kept = put(client, "kept")
+        archiver.reach(kept)
+        site.set(archive=False)
+        archiver.wait("the archive is off", lambda status: not status["archive"] and status["backup_ms"])
+        compact(client, [put(client, "key") for _ in range(3)][-1])
+        for _ in range(2):
+            back_up(archiver)
+            last = [put(client, "key") for _ in range(3)][-1]
+        archiver.stop()
+        site.set(archive=True)
+        manifests = site.files("*/backups/0*.json")[1:]
+        expect("the manifests since the compaction", len(manifests), 2)
+        with altered(dict.fromkeys(manifests if state == "unfinished" else [])):
+            (head,) = site.files("*/head.json")
+            archiver.start().reach(last)
+            until("the segments reach the last revision", lambda: json.loads(read(head))["revision"] == last)
+            archiver.stop()
+        expect("the gaps", site.timelines()[0]["gaps"], [{"first_revision": kept + 1, "last_revision": kept + 2}])
+        expect("a revision between the backups", site.fetch(kept + 4)["revision"], kept + 4)
+
+
+def test_settings_that_keep_no_backup():
+    with Cluster(1) as cluster, Site(cluster) as site:
+        for keep in (0, -1, "7"):
+            site.set(keep=keep)
+            said = archive("backup", "--settings", site.path, "--state", site.dir, "--endpoints", f"unix://{site.dir}/unused.sock",
+                           "--timeline", "0001-380fa501d145e7dc-0/1/1", "--reason", "schedule", status=1).stderr
+            expect(f"the reason in {said}", "at least one backup must be kept" in said)
+
+
 def test_an_older_location_and_a_slow_backup():
     with running() as (site, archiver, client):
         archiver.reach(put(client, "kept"))
