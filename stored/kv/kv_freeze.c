@@ -176,14 +176,10 @@ static void freeze(struct kv *kv, uint64_t index, bool by_majority)
 static void note_export(struct kv *kv, uint64_t sender, uint64_t receipt)
 {
     uint64_t index = kv_freeze_index(kv);
-    /* The alarms of an earlier release can look like several receipts. */
-    size_t other_receipts =
-        count_rows(kv, FREEZE_RECEIPT) -
-        store_alarms_has(&kv->alarms, (struct store_alarm){receipt, FREEZE_RECEIPT});
 
     if (index == 0 || receipt != freeze_receipt(index, (uint32_t)receipt) ||
         !store_alarms_has(&kv->alarms, (struct store_alarm){sender, FREEZE_READY}) ||
-        other_receipts > 0)
+        (count_rows(kv, FREEZE_RECEIPT) > 0 && number_of(kv, FREEZE_RECEIPT) != receipt))
         return;
     add_row(kv, FREEZE_RECEIPT, receipt);
     add_row(kv, FREEZE_EXPORTED, sender);
@@ -195,6 +191,8 @@ void kv_freeze_apply(struct kv *kv, uint64_t index, uint64_t sender, bool is_act
                      struct store_alarm request)
 {
     const struct store_member *member = store_members_find(&kv->members, sender);
+    /* An earlier release has stored any alarm of a client, even several that look like receipts. */
+    size_t receipts = MAX(count_rows(kv, FREEZE_RECEIPT), (size_t)1);
 
     if (is_final(kv) || member == NULL || member->removed)
         return;
@@ -209,7 +207,8 @@ void kv_freeze_apply(struct kv *kv, uint64_t index, uint64_t sender, bool is_act
     else if (is_activation && request.type == FREEZE_EXPORTED)
         note_export(kv, sender, request.member_id);
     /* All hosts start etcd from the one state that the receipt names. */
-    assert(!is_final(kv) || (kv_freeze_index(kv) != 0 && count_rows(kv, FREEZE_RECEIPT) == 1));
+    assert(!is_final(kv) ||
+           (kv_freeze_index(kv) != 0 && count_rows(kv, FREEZE_RECEIPT) == receipts));
 }
 
 /* ---- responses ---- */

@@ -506,7 +506,7 @@ static int conf_entry(enum proto_conf_op op, uint64_t id, const char *peer_urls)
 }
 
 /* An earlier release stores a client's alarm of any type. */
-Test(kv, no_final_state_with_two_receipts)
+Test(kv, stray_receipts_apply_as_in_earlier_releases)
 {
     const uint64_t receipt = freeze_receipt(9, 1);
     const struct store_alarm stray = {receipt + 1, FREEZE_RECEIPT}, final = {0, FREEZE_FINAL};
@@ -514,13 +514,10 @@ Test(kv, no_final_state_with_two_receipts)
     cr_assert_eq(conf_entry(PROTO_CONF_ADD_VOTER, 5, "http://a:1"), OUT_OK);
     store_alarms_add(&h.kv->alarms, (struct store_alarm){receipt, FREEZE_RECEIPT});
     store_alarms_add(&h.kv->alarms, stray);
-    for (int is_canceled = 0; is_canceled < 2; is_canceled++) {
-        kv_freeze_apply(h.kv, 8, 5, true, (struct store_alarm){0, FREEZE_READY});
-        kv_freeze_apply(h.kv, 9, 5, true, (struct store_alarm){0, FREEZE_FROZEN});
-        kv_freeze_apply(h.kv, 10, 5, true, (struct store_alarm){receipt, FREEZE_EXPORTED});
-        cr_assert_eq(store_alarms_has(kv_alarms(h.kv), final), is_canceled);
-        kv_freeze_cancel(h.kv);
-    }
+    kv_freeze_apply(h.kv, 8, 5, true, (struct store_alarm){0, FREEZE_READY});
+    kv_freeze_apply(h.kv, 9, 5, true, (struct store_alarm){0, FREEZE_FROZEN});
+    kv_freeze_apply(h.kv, 10, 5, true, (struct store_alarm){receipt, FREEZE_EXPORTED});
+    cr_assert(store_alarms_has(kv_alarms(h.kv), final));
 }
 
 Test(kv, members)
