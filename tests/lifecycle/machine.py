@@ -77,9 +77,6 @@ class Machine(Member):
         lines = self.said().splitlines()
         return next((line for line in reversed(lines) if " E | " in line or " W | conclave" in line), lines[-1])
 
-    def examine(self):
-        """The logs explain these tests' failures, and stack traces of every process take a minute."""
-
     # ---- the disks ----
 
     def disks(self):

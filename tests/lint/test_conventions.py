@@ -13,9 +13,9 @@ def departures(source):
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, (ast.FunctionDef, ast.ClassDef)) and node.name in OF_THE_LIBRARY:
             yield node.lineno, f"it defines its own {node.name}"
-        elif isinstance(node, ast.Attribute) and ast.unparse(node) == "sys.path":
+        elif isinstance(node, ast.Attribute) and node.attr == "path" and ast.unparse(node) == "sys.path":
             yield node.lineno, "it uses sys.path"
-        elif (isinstance(node, ast.Call) and ast.unparse(node.func) == "expect" and len(node.args) == 2 and
+        elif (isinstance(node, ast.Call) and getattr(node.func, "id", "") == "expect" and len(node.args) == 2 and
               (isinstance(node.args[1], (ast.JoinedStr, ast.Lambda)) or
                isinstance(node.args[1], ast.Constant) and node.args[1].value)):
             yield node.lineno, "this expect() cannot fail; the description comes first"

@@ -4,8 +4,8 @@ import ast
 
 from tests.lib import TESTS, TOP, expect, options
 
-# These implement the waits.
-EXEMPT = {"lib/checks.py", "lib/observation.py", "lib/processes.py", "lib/runner/schedule.py"}
+# These implement the waits, or stand in for the product.
+EXEMPT = {"lib/checks.py", "lib/observation.py", "lib/processes.py", "lib/runner/schedule.py", "supervisor/fake_daemon.py"}
 OF_THE_LIBRARY = {"hold", "log", "wait_log", "metric", "wait_metric"}
 PLANTED = """\
 time.sleep(1)
@@ -24,7 +24,7 @@ open(member.log_path, "ab")
 
 
 def called(node):
-    return ast.unparse(node.func).rpartition(".")[2] if isinstance(node, ast.Call) else ""
+    return getattr(node.func, "attr", None) or getattr(node.func, "id", "") if isinstance(node, ast.Call) else ""
 
 
 def is_sleep(node):

@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import sys
+import time
 
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -52,11 +53,8 @@ def modes():
 
 def stay_in(word):
     """The polling uses CPU time, which the watchdog takes for progress."""
-    if word in modes():
-        sys.dont_write_bytecode = True
-        sys.path.append(os.environ["FAKE_LIB"])
-        from checks import until  # Most lives do not need it, and start faster without it.
-        until(f"the mode {word} ends", lambda: word not in modes(), float("inf"), 0.01)
+    while word in modes():
+        time.sleep(0.01)
 
 
 mode = modes()

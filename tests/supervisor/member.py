@@ -86,7 +86,7 @@ class Member(Log):
                 f"--listen-peer-urls={self.peer_url}", *flags]
         environ = {k: v for k, v in os.environ.items()
                    if not k.startswith(("ETCD_", "CONCLAVE_", "NOTIFY_", "WATCHDOG_"))}
-        environ.update(CONCLAVE_LIBEXECDIR=self.libexec, FAKE_DIR=self.fake, FAKE_LIB=str(TESTS / "lib"), **(env or {}))
+        environ.update(CONCLAVE_LIBEXECDIR=self.libexec, FAKE_DIR=self.fake, **(env or {}))
         with open(self.log_path, "ab") as log:
             self.proc = subprocess.Popen(args, env=environ, cwd=self.where, stdin=stdin, stdout=subprocess.DEVNULL, stderr=log)
         self.started.append(self.proc)
