@@ -10,6 +10,17 @@ from pathlib import Path
 from tests.hosts.workspace import WORK, fresh, locked, run, shell
 from tests.lib import TOP
 
+# Runs in the new root. The scenarios install etcd often, and reload systemd more than a thousand times, which runs every
+# generator and parses every wanted unit. The timers of apt would also compete with a test for its lock.
+SLIM = """
+    for deb in opt/etcd/*.deb; do dpkg-deb -R $deb tree; dpkg-deb -Znone -b tree $deb; rm -r tree; done
+    rm -rf etc/systemd/system/{getty,sysinit,timers}.target.wants
+    cd lib/systemd
+    find system-generators -type f ! -name systemd-fstab-generator -delete
+    find system/{sysinit,multi-user,sockets,timers}.target.wants -type l \\
+        ! -name '*journal*' ! -name '*tmpfiles-setup*' ! -name '*sysusers*' ! -name '*user-sessions*' ! -name 'dbus*' -delete
+"""
+
 
 @functools.cache
 def root_packages():
@@ -22,8 +33,8 @@ def root_packages():
 
 
 def root():
-    """Is named after its packages, so that checkouts can share the directory CONCLAVE_HOSTS_ROOTS."""
-    digest = hashlib.sha256(root_packages().encode()).hexdigest()[:8]
+    """Is named after its contents, so that checkouts can share the directory CONCLAVE_HOSTS_ROOTS."""
+    digest = hashlib.sha256((root_packages() + SLIM).encode()).hexdigest()[:8]
     return Path(os.environ.get("CONCLAVE_HOSTS_ROOTS", WORK)) / f"root-{digest}"
 
 
@@ -45,4 +56,5 @@ def make_root():
         run(["unshare", "--mount", "mmdebstrap", "--variant=apt", f"--include={root_packages()}",
              f"--aptopt={settings}", f"--customize-hook={fetch_etcd}", "--dpkgopt=force-unsafe-io", release,
              partial, *sources], timeout=1800)
+        shell(SLIM, cwd=partial)
         partial.rename(target)

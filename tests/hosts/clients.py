@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import http.client
 import json
+import random
 import select
 import threading
 import time
@@ -23,7 +24,7 @@ class Client(threading.Thread):
         self.number, self.host, self.login, self.headers = number, host, login, {}
         self.connections = [http.client.HTTPConnection(address, 2379, timeout=60) for address in addresses]
         self.stopping = threading.Event()
-        self.pause = 0.1 if login else 0.04  # The scenarios with a login have more hosts to keep busy.
+        self.pause = 0.2  # on average; it varies, so that the clients do not pause together
         self.written, self.failures, self.stale = [], [], []
         self.requests = self.repeated = 0
 
@@ -68,7 +69,7 @@ class Client(threading.Thread):
     def run(self):
         with open(self.host.network) as network:
             expect("cannot enter the host's network", ctypes.CDLL(None).setns(network.fileno(), 0) == 0)
-        while not self.stopping.wait(self.pause):
+        while not self.stopping.wait(self.pause * random.uniform(0.5, 1.5)):
             key = f"{PREFIX}{self.number}/{self.requests}"
             if self.call("put", key):
                 answer = self.call("range", key)

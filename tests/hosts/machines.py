@@ -92,9 +92,7 @@ class Host:
         return path.read_text(errors="replace") if path.exists() else ""
 
     def boot(self, target="multi-user.target"):
-        # The timers of apt would compete with the test for its lock.
-        self.spawn(f"--bind-ro={DEBS}:/debs", "--boot", "systemd.mask=apt-daily.timer",
-                   "systemd.mask=apt-daily-upgrade.timer", "systemd.mask=console-getty.service")
+        self.spawn(f"--bind-ro={DEBS}:/debs", "--boot")
         self.wait(f"systemctl is-active {target}")
 
     def power_off(self):
