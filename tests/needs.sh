@@ -74,6 +74,11 @@ need_unoptimized() { # COMPILER
 
 need_clang() { need_unoptimized clang; }
 
+need_libfuzzer() { # TARGET...
+    configure_in "$top/build/check-libfuzzer" "$(compiler clang)" "-O1 -g1 -fsanitize=fuzzer-no-link" --enable-asan --enable-ubsan
+    make_in build/check-libfuzzer "$@"
+}
+
 need_released() { # COMMIT...
     local commit
     for commit in "$@"; do
