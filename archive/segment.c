@@ -199,9 +199,12 @@ int segment_parse(struct bytes content, const struct timeline *t, const struct s
     if (!bytes_eq(pb_find_bytes(body, TIMELINE), bytes_str(t->id.text)))
         return io_fail(e, IO_CORRUPT, "it belongs to another cluster or timeline");
     r = pb_reader(body);
-    while (segment_next_event(&r, &event, &c) &&
-           (c.revision == revision + 1 || (c.revision == revision && revision >= s->first)))
+    /* An event that is out of order stays in `r`, where parse_lists refuses it. */
+    for (struct pb_reader ahead = r; segment_next_event(&ahead, &event, &c); r = ahead) {
+        if (c.revision != revision + 1 && (c.revision != revision || revision < s->first))
+            break;
         revision = c.revision;
+    }
     ret->events = bytes_of(body.data, (size_t)(r.pos - body.data));
     rest = bytes_of(r.pos, body.len - ret->events.len);
     wal = pb_find_u64(rest, WAL);
