@@ -21,6 +21,12 @@ void lease_change_put(struct buf *out, uint32_t field, const struct lease_change
     out->data[start - 1] = (uint8_t)(out->len - start);
 }
 
+/* Readers add and subtract times, which must not overflow. */
+static bool is_time(int64_t ms)
+{
+    return ms >= -(INT64_C(1) << 60) && ms <= INT64_C(1) << 60;
+}
+
 static bool decode(struct bytes message, struct lease_change *ret)
 {
     uint64_t values[PB_LEASE_CHANGE__LATEST_MS + 1] = {0};
@@ -40,6 +46,8 @@ static bool decode(struct bytes message, struct lease_change *ret)
                                  .revision = (int64_t)values[PB_LEASE_CHANGE__REVISION],
                                  .earliest_ms = (int64_t)values[PB_LEASE_CHANGE__EARLIEST_MS],
                                  .latest_ms = (int64_t)values[PB_LEASE_CHANGE__LATEST_MS]};
+    if (!is_time(ret->earliest_ms) || !is_time(ret->latest_ms) || ret->revision == INT64_MAX)
+        return false;
     return ret->kind == LEASE_RECORD_BREAKS || ret->kind == LEASE_RECORD_BEGINS ||
            (ret->id != 0 && ret->ttl > 0);
 }
