@@ -85,6 +85,10 @@ static int read_ids(const char *path, struct buf *ret, char **ret_error)
 
     if (r < 0)
         return r;
+    if (text.len > 0 && memchr(text.data, '\0', text.len) != NULL) {
+        *ret_error = xasprintf("%s: expected key IDs, but it has a NUL byte", path);
+        return -EINVAL;
+    }
     buf_append_u8(&text, '\0');
     for (rest = (char *)text.data; (line = strsep(&rest, "\n")) != NULL;) {
         number++;
