@@ -156,32 +156,52 @@ static void edit(struct editor *e, const yaml_node_t *root, const char *key, con
         add_entry(e, map, entry);
 }
 
-int yaml_splice(char **text, const char *key, const char *value, char **ret_why)
+/* Returns NULL, or why the text is no configuration (free()); there is no document then. */
+static char *load(const char *text, yaml_document_t *ret)
 {
-    struct editor e = {.text = text};
     const yaml_node_t *root;
     yaml_parser_t parser;
-    int r = 0;
+    char *why = NULL;
 
     if (!yaml_parser_initialize(&parser))
         PANIC("out of memory");
-    yaml_parser_set_input_string(&parser, (const unsigned char *)*text, strlen(*text));
-    if (!yaml_parser_load(&parser, &e.document)) {
-        *ret_why = xasprintf("line %zu: %s", parser.problem_mark.line + 1, parser.problem);
-        r = -EINVAL;
-    }
+    yaml_parser_set_input_string(&parser, (const unsigned char *)text, strlen(text));
+    if (!yaml_parser_load(&parser, ret))
+        why = xasprintf("line %zu: %s", parser.problem_mark.line + 1, parser.problem);
     yaml_parser_delete(&parser);
-    if (r < 0)
-        return r;
-    root = yaml_document_get_root_node(&e.document);
-    if (root == NULL || root->type == YAML_MAPPING_NODE) {
-        edit(&e, root, key, value);
-    } else {
-        *ret_why = xstrdup("it is not a mapping of keys to values");
-        r = -EINVAL;
+    if (why != NULL)
+        return why;
+    root = yaml_document_get_root_node(ret);
+    if (root == NULL || root->type == YAML_MAPPING_NODE)
+        return NULL;
+    yaml_document_delete(ret);
+    return xstrdup("it is not a mapping of keys to values");
+}
+
+int yaml_splice(char **text, const char *key, const char *value, char **ret_why)
+{
+    CLEANUP(freep) char *edited = xstrdup(*text);
+    struct editor e = {.text = &edited};
+    CLEANUP(freep) char *why = load(edited, &e.document);
+
+    if (why != NULL) {
+        *ret_why = TAKE(why);
+        return -EINVAL;
+    }
+    edit(&e, yaml_document_get_root_node(&e.document), key, value);
+    yaml_document_delete(&e.document);
+    /* Not every layout survives a splice: the old value may have an anchor that is used later. */
+    why = load(edited, &e.document);
+    if (why != NULL) {
+        *ret_why = xasprintf("changing %s would make it invalid (%s); write it with one key on "
+                             "each line and without anchors",
+                             key, why);
+        return -EINVAL;
     }
     yaml_document_delete(&e.document);
-    return r;
+    free(*text);
+    *text = TAKE(edited);
+    return 0;
 }
 
 char *yaml_quote(const char *text)
