@@ -52,6 +52,7 @@ static int load_children(struct etcd_view *v, int fd, struct bytes page, bool is
                          unsigned int depth)
 {
     uint32_t count = bbolt_page_count(page);
+    const uint8_t *unread = page.data;
     int r = 0;
 
     if (depth > BBOLT_CURSOR_DEPTH || BBOLT_HEADER_BYTES + count * BBOLT_ELEMENT_BYTES > page.len)
@@ -70,9 +71,13 @@ static int load_children(struct etcd_view *v, int fd, struct bytes page, bool is
             continue;
         }
         r = bbolt_leaf_item(page, i, &item);
-        if (r == 0 && item.is_bucket)
+        /* pages_left does not count inline buckets, so shared ones would take exponential time. */
+        if (r != 0 || item.key.data < unread)
+            return -EBADMSG;
+        unread = bytes_end(item.value);
+        if (item.is_bucket)
             r = load_bucket(v, fd, &item, depth + 1);
-        else if (r == 0 && is_keys && item.key.len >= sizeof(uint64_t))
+        else if (is_keys && item.key.len >= sizeof(uint64_t))
             v->revision = (int64_t)wire_load_be64(item.key.data);
     }
     return r;
