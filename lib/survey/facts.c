@@ -27,6 +27,8 @@ bool facts_next(const struct facts *f, enum metric m, struct sample *s)
         if (strncmp(p, names[m], len) != 0 || (p[len] != ' ' && p[len] != '{'))
             continue;
         blank = memrchr(p, ' ', strcspn(p, "\n"));
+        if (blank != NULL && (uint8_t)blank[1] < ' ')
+            blank = NULL; /* strtod would skip to the next line. */
         *s = (struct sample){.labels = p + len, .value = blank != NULL ? strtod(blank, NULL) : NAN};
         return true;
     }
