@@ -596,7 +596,7 @@ bool auth_jwt_verify(const struct auth_jwt *j, struct bytes token, uint64_t now_
                      struct auth_jwt_claims *ret_claims)
 {
     CLEANUP(buf_fini) struct buf signature = BUF_INIT;
-    const uint8_t *end = token.data + token.len, *first, *second;
+    const uint8_t *end = bytes_end(token), *first, *second;
     json_t *claims;
     bool valid;
 

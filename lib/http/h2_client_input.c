@@ -164,7 +164,7 @@ static uint32_t on_settings(struct h2c *h2, const struct h2_frame *f)
     if (is_first)
         h2->streams_max = UINT32_MAX;
     h2->has_settings = true;
-    for (const uint8_t *p = f->payload.data; p < f->payload.data + f->payload.len; p += 6) {
+    for (const uint8_t *p = f->payload.data; p < bytes_end(f->payload); p += 6) {
         unsigned int id = (unsigned int)p[0] << 8 | p[1];
         uint32_t value = wire_load_be32(p + 2);
 

@@ -136,7 +136,7 @@ void http_pieces_copy(uint8_t *to, const struct bytes *pieces, size_t count);
 static inline void http_prefetch(const void *data, size_t len)
 {
     for (size_t at = 0; at < len + 63; at += 64) {
-        __builtin_prefetch((const char *)data + at, 1);
+        __builtin_prefetch((const void *)((uintptr_t)data + at), 1); /* data may be NULL */
         __asm__ volatile(""); /* or gcc drops the loop as one without effect */
     }
 }

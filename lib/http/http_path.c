@@ -24,7 +24,7 @@ static size_t copy_plain(uint8_t *to, const uint8_t *from, size_t len, bool plus
 
 int http_unescape(struct buf *out, struct bytes text, bool plus_is_blank, struct bytes *ret_bad)
 {
-    const uint8_t *end = text.data + text.len;
+    const uint8_t *end = bytes_end(text);
     uint8_t *to = buf_reserve(out, text.len);
 
     for (const uint8_t *p = text.data; p < end; p++) {
@@ -118,7 +118,7 @@ struct bytes http_path_only(struct bytes path)
 static bool find_value(struct bytes path, const char *name, const char *want, struct bytes *ret)
 {
     struct bytes only = http_path_only(path);
-    const uint8_t *pos = path.data + only.len, *end = path.data + path.len;
+    const uint8_t *pos = bytes_end(only), *end = bytes_end(path);
     size_t name_len = strlen(name);
 
     while (pos < end) {

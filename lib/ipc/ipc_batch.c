@@ -38,7 +38,7 @@ int ipc_batch_check(struct bytes batch, struct ipc_batch_header *ret)
         return -EBADMSG;
     memcpy(&h, batch.data, sizeof(h));
     pos = batch.data + sizeof(h);
-    end = batch.data + batch.len;
+    end = bytes_end(batch);
     for (uint32_t i = 0; i < h.frame_count; i++) {
         struct ipc_frame_header f;
 

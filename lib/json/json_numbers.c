@@ -54,7 +54,7 @@ static bool parse_exponent(const uint8_t *p, const uint8_t *end, int64_t *ret)
 /* The number without its sign. */
 static bool parse_whole(struct bytes text, uint64_t *ret)
 {
-    const uint8_t *p = text.data, *end = text.data + text.len;
+    const uint8_t *p = text.data, *end = bytes_end(text);
     size_t whole = count_digits(p, end), fraction = 0;
     int64_t zeros = 0, exponent = 0;
 

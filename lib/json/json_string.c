@@ -34,7 +34,7 @@ static const uint8_t *put_escaped_code(struct buf *out, const uint8_t *p, const 
 void json_unescape(struct buf *out, struct bytes raw)
 {
     static const char letters[] = "bfnrt", codes[] = "\b\f\n\r\t";
-    const uint8_t *p = raw.data, *end = raw.data + raw.len;
+    const uint8_t *p = raw.data, *end = bytes_end(raw);
 
     while (p < end) {
         const uint8_t *backslash = memchr(p, '\\', (size_t)(end - p));

@@ -86,7 +86,7 @@ void json_call_run(struct server_call *call)
 static int next_object(struct server_call *call, size_t *at, char **ret_error)
 {
     struct json_call *j = call->writer_state;
-    struct bytes text = bytes_of(j->input.data + *at, j->input.len - *at);
+    struct bytes text = bytes_after(buf_bytes(&j->input), *at);
     int r = json_scan(&j->scan, text, ret_error);
 
     buf_clear(&j->message);

@@ -206,7 +206,7 @@ static char *find_fault(struct bytes above, struct bytes line, size_t *ret_at)
 
 bool settings_text_explain(struct bytes text, size_t line, struct text_fault *ret_fault)
 {
-    const uint8_t *p = text.data, *end = text.data + text.len;
+    const uint8_t *p = text.data, *end = bytes_end(text);
     struct bytes above = {0};
     bool found = false;
 

@@ -38,10 +38,10 @@ static inline void buf_clear(struct buf *b)
     b->len = 0;
 }
 
-/* Makes room for `extra` bytes and returns where they go; the caller then adds to b->len. */
+/* Makes room for `extra` bytes and returns where they go, never NULL; the caller adds to b->len. */
 static inline uint8_t *buf_reserve(struct buf *b, size_t extra)
 {
-    if (UNLIKELY(b->cap - b->len < extra))
+    if (UNLIKELY(b->cap - b->len < extra || b->data == NULL))
         buf_grow(b, extra);
     return b->data + b->len;
 }

@@ -27,6 +27,18 @@ static inline struct bytes bytes_str(const char *s)
     return (struct bytes){(const uint8_t *)s, strlen(s)};
 }
 
+/* What follows the first n bytes; n <= v.len. C does not allow adding even 0 to a null pointer, so use
+ * this and bytes_end on a run that may be empty. */
+static inline struct bytes bytes_after(struct bytes v, size_t n)
+{
+    return (struct bytes){n > 0 ? v.data + n : v.data, v.len - n};
+}
+
+static inline const uint8_t *bytes_end(struct bytes v)
+{
+    return bytes_after(v, v.len).data;
+}
+
 /* Byte order, shorter first on a common prefix: etcd's key order. */
 static inline int bytes_cmp(struct bytes a, struct bytes b)
 {

@@ -128,7 +128,7 @@ static void put_json_text(struct buf *b, struct bytes text)
 /* "a,b" as ["a","b"]. */
 static void put_json_urls(struct buf *b, struct bytes list)
 {
-    const uint8_t *p = list.data, *end = list.data + list.len;
+    const uint8_t *p = list.data, *end = bytes_end(list);
 
     buf_append_u8(b, '[');
     while (p < end) {

@@ -461,6 +461,8 @@ static void keep_cold(struct kv_range *g, const uint8_t *base)
 {
     struct kv_cache *cache = &g->kv->cache;
 
+    if (g->cold_count == 0)
+        return;
     for (const struct kv_hole *c = g->cold; c < g->cold + g->cold_count; c++)
         /* what a long range reads is not what the next request wants */
         if (g->size.answered * (c->size + 16u) <= cache->budget_bytes / 4 &&

@@ -218,7 +218,7 @@ bool time_record_merge(struct time_record *r, const struct time_mark *marks, siz
                        bool prefers_new)
 {
     CLEANUP(freep) struct time_mark *merged = NULL;
-    struct run old = {NULL, NULL}, new;
+    struct run old = {marks, marks}, new;
     size_t from, to, total;
 
     if (count == 0)
