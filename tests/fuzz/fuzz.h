@@ -21,7 +21,8 @@ void fuzz_corpus_fini(struct fuzz_corpus *c);
 
 struct fuzz_target {
     const char *name;
-    unsigned int runs; /* in ./check: about a second */
+    unsigned int runs;      /* in ./check: at most about 1.5 CPU seconds under the sanitizers */
+    unsigned int long_runs; /* in ./check long */
     /* Valid input, made by the project's own encoders, for the drivers to change. */
     void (*seed)(struct fuzz_corpus *c);
     /* Must end, stay inside the input, and free everything; asserts what has to hold. The input is a
@@ -32,6 +33,9 @@ struct fuzz_target {
 extern const struct fuzz_target *const fuzz_targets[];
 extern const size_t fuzz_target_count;
 const struct fuzz_target *fuzz_find(const char *name); /* NULL: there is none */
+
+/* Each driver calls this first. It silences the log, and ignores SIGPIPE as the daemons do. */
+void fuzz_prepare(void);
 
 /* Reads every byte, so that a sanitizer sees a run that goes on behind its memory. */
 void fuzz_touch(struct bytes v);

@@ -9,13 +9,17 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "archive/base.h"
 #include "lib/bbolt/bbolt_format.h"
+#include "lib/bbolt/etcd_release.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
+#include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "restore/etcd_live_db.h"
 #include "stored/engine/engine_mem.h"
-#include "tests/fuzz/fuzz.h"
+#include "tests/fuzz/fuzz_input.h"
 #include "tests/fuzz/fuzz_stores.h"
 #include "tests/unit/kv_backup.h"
 
@@ -67,6 +71,34 @@ static void make_file(struct bytes input, struct buf *ret)
         memcpy(ret->data + id * PAGE, &id, sizeof(id));
 }
 
+/* A migration reads the file of a running etcd, whose structure nothing has checked. */
+static void read_live(struct bytes file)
+{
+    CLEANUP(etcd_view_fini) struct etcd_view view = {0};
+
+    if (etcd_view_take(&view, fuzz_file("db", file)) != 0)
+        return;
+    etcd_view_lacks_deletion(&view, view.revision, 0);
+    etcd_view_lacks_deletion(&view, view.revision / 2, 0);
+    etcd_db_is_3_5_or_later(&view.db);
+    etcd_db_is_3_6_or_later(&view.db);
+}
+
+/* The archive first verifies the hash at the end. */
+static void read_as_backup(struct bytes file)
+{
+    CLEANUP(buf_fini) struct buf backup = BUF_INIT;
+    uint8_t hash[SHA256_BYTES];
+    struct io_error e;
+    struct base base;
+
+    sha256_of(file, hash);
+    buf_append_bytes(&backup, file);
+    buf_append(&backup, hash, sizeof(hash));
+    if (base_open(fuzz_fit(&backup), &base, &e) == 0)
+        base_unversioned_digest(&base, false);
+}
+
 static void run(struct bytes input)
 {
     CLEANUP(buf_fini) struct buf file = BUF_INIT;
@@ -81,6 +113,8 @@ static void run(struct bytes input)
     if (input.len < 2)
         return;
     make_file(input, &file);
+    read_live(buf_bytes(&file));
+    read_as_backup(buf_bytes(&file));
     r = snapshot_file_of(buf_bytes(&file), &f, &error);
     if (r == 0)
         r = bbolt_check(&f.db, &error);
@@ -124,4 +158,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_database = {
-    .name = "database", .runs = 20000, .seed = seed, .run = run};
+    .name = "database", .runs = 600, .long_runs = 20000, .seed = seed, .run = run};

@@ -245,4 +245,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_entries = {
-    .name = "entries", .runs = 20000, .seed = seed, .run = run};
+    .name = "entries", .runs = 800, .long_runs = 20000, .seed = seed, .run = run};

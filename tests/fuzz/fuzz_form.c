@@ -71,4 +71,5 @@ static void seed(struct fuzz_corpus *c)
         fuzz_add(c, bytes_str(texts[i]));
 }
 
-const struct fuzz_target fuzz_form = {.name = "form", .runs = 100000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_form = {
+    .name = "form", .runs = 20000, .long_runs = 100000, .seed = seed, .run = run};

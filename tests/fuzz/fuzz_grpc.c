@@ -72,4 +72,5 @@ static void seed(struct fuzz_corpus *c)
                             "\xf4\xff\x40\1a\1b")); /* RFC 7541 C.4.1, and a: b */
 }
 
-const struct fuzz_target fuzz_grpc = {.name = "grpc", .runs = 50000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_grpc = {
+    .name = "grpc", .runs = 20000, .long_runs = 50000, .seed = seed, .run = run};

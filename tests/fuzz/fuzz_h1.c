@@ -107,4 +107,5 @@ static void seed(struct fuzz_corpus *c)
         fuzz_add_kind(c, messages[i].kind, bytes_str(messages[i].text));
 }
 
-const struct fuzz_target fuzz_h1 = {.name = "h1", .runs = 100000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_h1 = {
+    .name = "h1", .runs = 10000, .long_runs = 100000, .seed = seed, .run = run};

@@ -118,4 +118,5 @@ static void seed(struct fuzz_corpus *c)
     }
 }
 
-const struct fuzz_target fuzz_json = {.name = "json", .runs = 50000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_json = {
+    .name = "json", .runs = 10000, .long_runs = 50000, .seed = seed, .run = run};

@@ -92,4 +92,5 @@ static void seed(struct fuzz_corpus *c)
     fuzz_add_kind(c, 1, BYTES_LIT("eyJhbGciOiJIUzI1NiJ9.e30.AAAA"));
 }
 
-const struct fuzz_target fuzz_jwt = {.name = "jwt", .runs = 20000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_jwt = {
+    .name = "jwt", .runs = 7000, .long_runs = 20000, .seed = seed, .run = run};

@@ -5,6 +5,7 @@
  * usage: fuzz                          each target as often as ./check does
  *        fuzz TARGET [FIRST [COUNT]]   these runs of one target
  *        fuzz TARGET FILE...           the target on the bytes of files
+ *        fuzz --long TARGET            as many runs as ./check long makes
  *        fuzz --corpus TARGET DIR      writes the target's valid inputs, for libFuzzer to begin with
  *
  * The inputs are the target's seeds, the files in regressions/TARGET, and changes of either. A process of
@@ -121,7 +122,7 @@ static void insert(struct buf *b, size_t at, struct bytes run)
 {
     CLEANUP(buf_fini) struct buf rest = BUF_INIT;
 
-    buf_append(&rest, b->data + at, b->len - at);
+    buf_append_bytes(&rest, bytes_after(buf_bytes(b), at));
     b->len = at;
     buf_append_bytes(b, run);
     buf_append_bytes(b, buf_bytes(&rest));
@@ -306,6 +307,7 @@ int main(int argc, char **argv)
     uint64_t first = 0, count = 0;
     bool ok = true;
 
+    fuzz_prepare();
     setvbuf(stdout, NULL, _IOLBF, 0);
     if (argc == 1) {
         for (size_t i = 0; i < fuzz_target_count; i++)
@@ -314,6 +316,10 @@ int main(int argc, char **argv)
     }
     if (argc == 4 && strcmp(argv[1], "--corpus") == 0)
         return write_corpus(find(argv[2]), argv[3]);
+    if (argc == 3 && strcmp(argv[1], "--long") == 0) {
+        t = find(argv[2]);
+        return run_target(t, 0, t->long_runs) ? EXIT_SUCCESS : EXIT_FAILURE;
+    }
     t = find(argv[1]);
     if (argc > 2 && !read_number(argv[2], &first))
         return run_files(t, argv + 2);

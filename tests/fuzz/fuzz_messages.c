@@ -126,4 +126,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_messages = {
-    .name = "messages", .runs = 100000, .seed = seed, .run = run};
+    .name = "messages", .runs = 50000, .long_runs = 100000, .seed = seed, .run = run};

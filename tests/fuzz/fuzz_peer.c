@@ -203,4 +203,5 @@ static void seed(struct fuzz_corpus *c)
     end(c, &b, at);
 }
 
-const struct fuzz_target fuzz_peer = {.name = "peer", .runs = 100000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_peer = {
+    .name = "peer", .runs = 40000, .long_runs = 100000, .seed = seed, .run = run};

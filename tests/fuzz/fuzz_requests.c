@@ -119,4 +119,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_requests = {
-    .name = "requests", .runs = 100000, .seed = seed, .run = run};
+    .name = "requests", .runs = 50000, .long_runs = 100000, .seed = seed, .run = run};

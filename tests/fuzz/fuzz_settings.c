@@ -95,4 +95,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_settings = {
-    .name = "settings", .runs = 20000, .seed = seed, .run = run};
+    .name = "settings", .runs = 1000, .long_runs = 20000, .seed = seed, .run = run};

@@ -128,4 +128,5 @@ static void seed(struct fuzz_corpus *c)
     }
 }
 
-const struct fuzz_target fuzz_state = {.name = "state", .runs = 20000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_state = {
+    .name = "state", .runs = 3000, .long_runs = 20000, .seed = seed, .run = run};

@@ -196,4 +196,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_takeover = {
-    .name = "takeover", .runs = 10000, .seed = seed, .run = run};
+    .name = "takeover", .runs = 5000, .long_runs = 10000, .seed = seed, .run = run};

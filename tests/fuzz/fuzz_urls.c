@@ -53,4 +53,5 @@ static void seed(struct fuzz_corpus *c)
         fuzz_add(c, bytes_str(texts[i]));
 }
 
-const struct fuzz_target fuzz_urls = {.name = "urls", .runs = 100000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_urls = {
+    .name = "urls", .runs = 30000, .long_runs = 100000, .seed = seed, .run = run};

@@ -61,4 +61,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_websocket = {
-    .name = "websocket", .runs = 100000, .seed = seed, .run = run};
+    .name = "websocket", .runs = 40000, .long_runs = 100000, .seed = seed, .run = run};

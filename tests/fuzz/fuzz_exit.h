@@ -1,0 +1,10 @@
+/* Runs a parser of conclavectl, which exits on bad input and leaves its memory to the exit. */
+#ifndef CONCLAVE_TESTS_FUZZ_EXIT_H
+#define CONCLAVE_TESTS_FUZZ_EXIT_H
+
+#include "tests/fuzz/fuzz_input.h"
+
+/* Returns false if `parse` has called ctl_die. In both cases, all that it has allocated is freed. */
+bool fuzz_survives(fuzz_part *parse, struct bytes input);
+
+#endif
