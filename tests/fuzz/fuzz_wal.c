@@ -130,4 +130,5 @@ static void seed(struct fuzz_corpus *c)
     }
 }
 
-const struct fuzz_target fuzz_wal = {.name = "wal", .runs = 1000, .long_runs = 10000, .seed = seed, .run = run};
+const struct fuzz_target fuzz_wal = {
+    .name = "wal", .runs = 1000, .long_runs = 10000, .seed = seed, .run = run};
