@@ -26,7 +26,7 @@ def test_target(name, *, is_long=False):
     return succeeds(ASAN_BUILD / PROGRAM, "--long", name)
 
 
-@options(cases=list(SOURCES), name="guided/{}", when="long", timeout_s=600, covers=includes,
+@options(cases=list(SOURCES), name="guided/{}", timeout_s=600, covers=includes,
          needs=["packages:clang", f"libfuzzer:{PROGRAM}", f"libfuzzer:{SEARCH}"])
 def test_guided(name, seconds=30):
     """`seconds` is CPU time. The corpus stays, so each search continues the previous one."""
