@@ -63,6 +63,9 @@ static bool is_value(const char *value)
     CLEANUP(freep) char *copy = xstrdup(value);
     char *rest = copy, *pair;
 
+    /* The supervisor would take a second line for another result. */
+    if (strchr(value, '\n') != NULL)
+        return false;
     while ((pair = strsep(&rest, ",")) != NULL) {
         CLEANUP(freep) char *why = NULL;
         char *eq = strchr(pair, '=');

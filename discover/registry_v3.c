@@ -82,6 +82,8 @@ static void list(void *user, struct registry_list *ret)
     for (size_t i = 0; i < answer->n_kvs; i++) {
         const Mvccpb__KeyValue *kv = answer->kvs[i];
 
+        if (!bytes_has_prefix(bytes_of(kv->key.data, kv->key.len), bytes_str(r->members)))
+            continue;
         registry_list_add(ret, bytes_of(kv->key.data + prefix, kv->key.len - prefix),
                           bytes_of(kv->value.data, kv->value.len), (uint64_t)kv->create_revision);
     }
