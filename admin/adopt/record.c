@@ -61,6 +61,18 @@ void adoption_fini(struct adoption *a)
     *a = (struct adoption){0};
 }
 
+static bool has_only_texts(json_t *object)
+{
+    const char *name;
+    json_t *value;
+
+    json_object_foreach(object, name, value) {
+        if (!json_is_string(value))
+            return false;
+    }
+    return json_is_object(object);
+}
+
 static bool decode(json_t *json, struct adoption *a)
 {
     int was_running, is_converted;
@@ -69,7 +81,8 @@ static bool decode(json_t *json, struct adoption *a)
 
     if (json_unpack(json, "{s:s, s:b, s:b, s:o, s:o, s?s}", "step", &step, "was_running",
                     &was_running, "is_converted", &is_converted, "copies", &copies, "members",
-                    &members, "etcd_version", &version) < 0)
+                    &members, "etcd_version", &version) < 0 ||
+        !has_only_texts(copies))
         return false;
     snprintf(a->etcd_version, sizeof(a->etcd_version), "%s", version);
     a->was_running = was_running;
