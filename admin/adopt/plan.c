@@ -71,32 +71,6 @@ static char *absolute(const struct planner *p, const char *path)
 
 /* ---- etcd's settings ---- */
 
-/* `lead` is the name and its equals sign. */
-static const char *variable_of(const struct etcd_unit *u, const char *lead)
-{
-    const char *value = "";
-
-    for (const char *word = NULL; (word = words_next(&u->env, word)) != NULL;)
-        if (starts_with(word, lead))
-            value = word + strlen(lead);
-    return value;
-}
-
-static const char *config_file_of(const struct etcd_unit *u)
-{
-    const char *file = variable_of(u, "ETCD_CONFIG_FILE="), *word = NULL;
-
-    while ((word = words_next(&u->argv, word)) != NULL) {
-        const char *name = word + strspn(word, "-");
-
-        if (starts_with(name, "config-file="))
-            file = strchr(name, '=') + 1;
-        else if (strcmp(name, "config-file") == 0 && words_next(&u->argv, word) != NULL)
-            file = words_next(&u->argv, word);
-    }
-    return file;
-}
-
 /* The supervisor would print its whole usage after such an error. */
 static int check_flags(const struct etcd_unit *u, const char **argv)
 {
@@ -118,7 +92,7 @@ static int check_flags(const struct etcd_unit *u, const char **argv)
 static int run_supervisor(const struct etcd_unit *u, const char *action, struct buf *out,
                           struct buf *err)
 {
-    const char *file = config_file_of(u), *word = words_next(&u->argv, NULL);
+    const char *file = etcd_unit_config_file(u), *word = words_next(&u->argv, NULL);
     CLEANUP(freep) const char **argv = xcalloc(u->argv.len + 5, sizeof(*argv));
     CLEANUP(freep) const char **env = xcalloc(u->env.len + 1, sizeof(*env));
     size_t argc = 0, env_count = 0;
@@ -513,14 +487,14 @@ static struct etcd_settings etcd_settings_of(const struct planner *p)
                                   .dir = p->unit.dir,
                                   .data_dir = p->adoption->old_data_dir,
                                   .version = p->adoption->etcd_version,
-                                  .ssl_cert_file = variable_of(&p->unit, "SSL_CERT_FILE="),
-                                  .ssl_cert_dir = variable_of(&p->unit, "SSL_CERT_DIR="),
+                                  .ssl_cert_file = etcd_unit_variable(&p->unit, "SSL_CERT_FILE="),
+                                  .ssl_cert_dir = etcd_unit_variable(&p->unit, "SSL_CERT_DIR="),
                                   .loses_variables = true};
 }
 
 static int check_nothing_opens(const struct planner *p)
 {
-    const char *file = config_file_of(&p->unit);
+    const char *file = etcd_unit_config_file(&p->unit);
     CLEANUP(freep) char *path = *file != '\0' ? absolute(p, file) : NULL;
     CLEANUP(freep) char *misplaced = path != NULL ? settings_misplaced_key(path) : NULL;
     const char *obstacle = closed_settings_obstacle((struct closed_settings){
@@ -664,7 +638,8 @@ static bool has_json_off_by_default(const struct planner *p, const char *version
 {
     if (p->unit.runs_conclave || p->adoption->is_converted)
         return false;
-    return (*version == '\0' || starts_with(version, "3.4.")) && *config_file_of(&p->unit) != '\0';
+    return (*version == '\0' || starts_with(version, "3.4.")) &&
+           *etcd_unit_config_file(&p->unit) != '\0';
 }
 
 static void keep_json_closed(const struct planner *p, const char *version)

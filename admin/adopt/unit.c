@@ -15,6 +15,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/util/small_file.h"
+#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 const char *words_next(const struct buf *words, const char *word)
@@ -23,6 +24,31 @@ const char *words_next(const struct buf *words, const char *word)
     size_t at = word == NULL ? 0 : (size_t)(word - start) + strlen(word) + 1;
 
     return at < words->len ? start + at : NULL;
+}
+
+const char *etcd_unit_variable(const struct etcd_unit *u, const char *lead)
+{
+    const char *value = "";
+
+    for (const char *word = NULL; (word = words_next(&u->env, word)) != NULL;)
+        if (starts_with(word, lead))
+            value = word + strlen(lead);
+    return value;
+}
+
+const char *etcd_unit_config_file(const struct etcd_unit *u)
+{
+    const char *file = etcd_unit_variable(u, "ETCD_CONFIG_FILE="), *word = NULL;
+
+    while ((word = words_next(&u->argv, word)) != NULL) {
+        const char *name = word + strspn(word, "-");
+
+        if (starts_with(name, "config-file="))
+            file = strchr(name, '=') + 1;
+        else if (strcmp(name, "config-file") == 0 && words_next(&u->argv, word) != NULL)
+            file = words_next(&u->argv, word);
+    }
+    return file;
 }
 
 static bool is_server(const char *path, bool *ret_conclave)

@@ -24,6 +24,9 @@ void etcd_unit_fini(struct etcd_unit *u);
 char *etcd_unit_server(const char *name);
 /* The word after `word`, or the first one for NULL. Returns NULL after the last. */
 const char *words_next(const struct buf *words, const char *word);
+/* Both return "" if there is none. `lead` is the name and its equals sign. */
+const char *etcd_unit_variable(const struct etcd_unit *u, const char *lead);
+const char *etcd_unit_config_file(const struct etcd_unit *u);
 
 /* Stops the unit, and keeps reboots, package upgrades and people from starting it. */
 int etcd_unit_block(const char *name);
