@@ -11,6 +11,7 @@
  */
 #include <time.h>
 #include "lib/log/log.h"
+#include "lib/trust/numbers.h"
 #include "lib/trust/renumber.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
@@ -104,7 +105,7 @@ int absences_check_removal(const struct trustd *t, const char *id, struct trust_
     json_object_foreach(registry_table(t->registry, "absences"), key, record) {
         const char *host = field_text(record, "host");
         const char *name = field_text(registry_get(t->registry, "hosts", host), "name");
-        int64_t missed = former_keepers - field_number(record, "former_keepers") + 1;
+        int64_t missed = former_keepers - bounded_field(record, "former_keepers") + 1;
 
         if (field_flag(record, "settled") || !cluster_counts(t, host) ||
             2 * (missed + 1 + absent) <= count_voters_known_to(t, host) + missed)

@@ -8,6 +8,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/trust/files.h"
+#include "lib/trust/numbers.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -306,7 +307,7 @@ void removal_finish_handovers(struct trustd *t)
         json_t *predecessor = registry_get(t->registry, "hosts", field_text(host, "predecessor"));
 
         /* A concurrent change of the predecessor's record may have overwritten `leaves`. */
-        if (predecessor != NULL && field_number(host, "created") + TRUST_HANDOVER_S <= time(NULL))
+        if (predecessor != NULL && bounded_field(host, "created") + TRUST_HANDOVER_S <= time(NULL))
             revoke_key(t, field_text(host, "predecessor"));
         if (field_number(host, "leaves") != 0 && field_number(host, "leaves") <= time(NULL))
             revoke_key(t, id);

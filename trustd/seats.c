@@ -5,6 +5,7 @@
  */
 #include <time.h>
 #include "lib/log/log.h"
+#include "lib/trust/numbers.h"
 #include "trustd/trustd.h"
 
 enum {
@@ -37,7 +38,7 @@ static bool has_passed(const struct trustd *t, int64_t deadline)
 
 static bool keeps_key(const struct trustd *t, const json_t *seat)
 {
-    return !has_passed(t, field_number(seat, "keeps_key_until"));
+    return !has_passed(t, bounded_field(seat, "keeps_key_until"));
 }
 
 static bool rejoins(const struct trustd *t, const json_t *seat)
@@ -90,9 +91,8 @@ static void set_dismissed(json_t *host, bool is_dismissed)
 {
     json_object_set_new(host, "dismissed", json_boolean(is_dismissed));
     json_object_set_new(host, "dismissals",
-                        json_integer(field_number(host, "dismissals") + is_dismissed));
-    json_object_set_new(host, "version",
-                        json_integer(MAX(time(NULL), field_number(host, "version") + 1)));
+                        json_integer(bounded_field(host, "dismissals") + is_dismissed));
+    json_object_set_new(host, "version", json_integer(MAX(time(NULL), next_version(host))));
 }
 
 void seats_appoint_keepers(struct trustd *t)
@@ -199,7 +199,7 @@ void seats_end_postponement(struct trustd *t, const char *id)
 {
     json_t *seat;
 
-    if (has_passed(t, field_number(seat_of(t, id), "revoke_at")))
+    if (has_passed(t, bounded_field(seat_of(t, id), "revoke_at")))
         return;
     seat = json_deep_copy(seat_of(t, id));
     json_object_set_new(seat, "revoke_at", json_integer(1));
@@ -243,7 +243,7 @@ enum departure seats_departure(const struct trustd *t, const char *id, const cha
     if (rejoins(t, seat))
         return DEPARTURE_REJOINS;
     if (field_number(seat, "revoke_at") != 0)
-        return has_passed(t, field_number(seat, "revoke_at")) ? DEPARTURE_FINAL : DEPARTURE_NONE;
+        return has_passed(t, bounded_field(seat, "revoke_at")) ? DEPARTURE_FINAL : DEPARTURE_NONE;
     if (keeps_key(t, seat))
         return DEPARTURE_LEAVES;
     /* An only member may have been forced by mistake, beside a cluster that needs its CA. */

@@ -9,6 +9,7 @@
 
 #include <assert.h>
 #include <stdlib.h>
+#include "lib/trust/numbers.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
@@ -54,9 +55,9 @@ bool registry_is_usable(const json_t *registry, const char *id)
 
 int64_t registry_count_departures(const json_t *host)
 {
-    return field_number(host, "dismissals") + (field_flag(host, "keeper") &&
-                                               !registry_is_live(host) &&
-                                               !field_flag(host, "dismissed"));
+    return bounded_field(host, "dismissals") + (field_flag(host, "keeper") &&
+                                                !registry_is_live(host) &&
+                                                !field_flag(host, "dismissed"));
 }
 
 int64_t registry_count_former_keepers(const json_t *registry)
@@ -97,7 +98,7 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
 {
     const char *parent = registry_signer(registry);
     struct pki_issuer issuer = signing_issuer(registry);
-    int64_t generation = field_number(authority_of(registry, parent), "generation") + 1;
+    int64_t generation = bounded_field(authority_of(registry, parent), "generation") + 1;
     const char *cluster = json_string_value(registry_setting(registry, "cluster"));
     CLEANUP(freep) char *key = pki_key_new();
     CLEANUP(freep) char *certificate =
@@ -105,6 +106,8 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
     CLEANUP(freep) char *cross = NULL;
     struct pki_facts facts;
 
+    if (generation > BOUNDED_MAX)
+        return trust_fail(e, TRUST_INVALID, "the generation of the CA in the registry is corrupt");
     if (certificate == NULL || !pki_read(certificate, &facts) ||
         (parent != NULL && (cross = pki_cross_sign(certificate, &issuer)) == NULL))
         return trust_fail(e, TRUST_FAILED, "OpenSSL cannot make the certificate of a new CA");
@@ -308,7 +311,7 @@ int registry_report(json_t *registry, const char *id, const char *certificate, i
         return trust_fail(e, TRUST_BUSY,
                           "this member does not know the CA of that certificate yet");
     if (!field_is(old, "authority", authority) || field_number(old, "expires") != facts.expires ||
-        field_number(old, "seen") + SEEN_STEP_S <= now)
+        bounded_field(old, "seen") + SEEN_STEP_S <= now)
         registry_put(registry, "reports", id,
                      json_pack("{ss sI sI sI}", "authority", authority, "issued",
                                (json_int_t)facts.issued, "expires", (json_int_t)facts.expires,
@@ -357,7 +360,7 @@ static bool is_due(const struct pki_facts *facts, int64_t lifetime_s, int64_t no
 
 int64_t registry_refresh_ms(const json_t *registry)
 {
-    int64_t lifetime_s = json_integer_value(registry_setting(registry, "lifetime"));
+    int64_t lifetime_s = bounded_value(registry_setting(registry, "lifetime"));
     int64_t steps = 1 + (int64_t)json_object_size(registry_table(registry, "hosts")) *
                             REFRESH_MS_PER_HOST / REFRESH_MS;
 
@@ -368,13 +371,13 @@ int64_t registry_refresh_ms(const json_t *registry)
 bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,
                         int64_t now)
 {
-    int64_t age_s = now - field_number(registry_get(registry, "hosts", id), "created");
+    int64_t age_s = now - bounded_field(registry_get(registry, "hosts", id), "created");
 
     /* A clock that was ahead at the join must not hide an absence. */
     if (age_s >= 0 && age_s < quiet_ms / 1000)
         quiet_ms = age_s * 1000;
     return quiet_ms > SILENT_ROUNDS * (int64_t)members * registry_refresh_ms(registry) ||
-           field_number(registry_get(registry, "reports", id), "seen") + 2 * SEEN_STEP_S < now;
+           bounded_field(registry_get(registry, "reports", id), "seen") + 2 * SEEN_STEP_S < now;
 }
 
 /* The CAs whose keys a member has that Raft has removed; NULL if there is none. A rescue may be a
@@ -448,7 +451,7 @@ static json_t *list_removal_ages(const json_t *registry, int64_t now)
     const char *id;
 
     json_object_foreach(registry_table(registry, "removals"), id, record) {
-        json_object_set_new(ages, id, json_integer(now - field_number(record, "version")));
+        json_object_set_new(ages, id, json_integer(now - bounded_field(record, "version")));
     }
     return ages;
 }
@@ -456,7 +459,7 @@ static json_t *list_removal_ages(const json_t *registry, int64_t now)
 json_t *registry_bundle(json_t *registry, const char *id, const char *certificate, bool renew,
                         const json_t *members, int64_t now, struct trust_error *e)
 {
-    int64_t lifetime_s = json_integer_value(registry_setting(registry, "lifetime"));
+    int64_t lifetime_s = bounded_value(registry_setting(registry, "lifetime"));
     struct pki_subject subject = subject_of(registry, id);
     struct pki_facts facts;
     bool has_one = pki_read(certificate, &facts) && strcmp(facts.key_id, id) == 0;
@@ -485,7 +488,7 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
 int registry_certify_proxy(const json_t *registry, const char *id, const char *certificate,
                            int64_t now, json_t *bundle, struct trust_error *e)
 {
-    int64_t lifetime_s = json_integer_value(registry_setting(registry, "lifetime"));
+    int64_t lifetime_s = bounded_value(registry_setting(registry, "lifetime"));
     json_auto_t *keys = registry_keys_of(registry, id);
     const char *key = json_string_value(json_array_get(keys, 1));
     struct pki_issuer issuer = signing_issuer(registry);

@@ -47,7 +47,7 @@ const char *trust_bundle_find_removed(const json_t *bundle, json_t *keys)
     json_t *key;
 
     json_object_foreach(keys, name, key) {
-        if (trust_bundle_removes(bundle, json_string_value(key)))
+        if (trust_bundle_removes(bundle, field_text(keys, name)))
             return name;
     }
     return NULL;

@@ -3,6 +3,7 @@
 
 #include <assert.h>
 #include <stdlib.h>
+#include "lib/trust/numbers.h"
 #include "lib/util/xmalloc.h"
 
 /* Until then, a late joiner is told that its token has expired rather than that it is unknown. */
@@ -57,8 +58,7 @@ void registry_put(json_t *registry, const char *table, const char *id, json_t *r
 {
     const json_t *old = registry_get(registry, table, id);
 
-    json_object_set_new(record, "version",
-                        json_integer(MAX(now, field_number(old, "version") + 1)));
+    json_object_set_new(record, "version", json_integer(MAX(now, next_version(old))));
     copy_flags(record, old);
     json_object_set_new(make_table(registry, table), id, record);
 }
@@ -120,7 +120,8 @@ const char *registry_signer(const json_t *registry)
 
     json_object_foreach(registry_table(registry, "authorities"), id, authority) {
         /* After concurrent rotations, hosts may trust only the one that was finished. */
-        int64_t rank = 2 * field_number(authority, "generation") + field_flag(authority, "settled");
+        int64_t rank =
+            2 * bounded_field(authority, "generation") + field_flag(authority, "settled");
 
         if (best == NULL || rank > highest || (rank == highest && strcmp(id, best) > 0)) {
             best = id;
@@ -148,7 +149,7 @@ static bool is_obsolete(const json_t *registry, const char *table, const char *i
         return !registry_trusts(registry, field_text(record, "from")) ||
                !registry_trusts(registry, field_text(record, "to"));
     if (strcmp(table, "tokens") == 0)
-        return field_number(record, "expires") + TOKEN_KEEP_S < now;
+        return bounded_field(record, "expires") + TOKEN_KEEP_S < now;
     return registry_get(registry, "tokens", field_text(record, "token")) == NULL;
 }
 

@@ -3,6 +3,7 @@
 
 #include <time.h>
 #include "lib/trust/call.h"
+#include "lib/trust/numbers.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/trust/member_keys.h"
@@ -64,7 +65,7 @@ static bool has_doubted_for_long(const char *dir, const json_t *bundle)
     struct trust_error ignored;
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
     json_auto_t *doubt = trust_file_read_json(dir, TRUST_DOUBT_FILE, NULL);
-    int64_t waited_s = time(NULL) - field_number(doubt, "since");
+    int64_t waited_s = time(NULL) - bounded_field(doubt, "since");
     char rival[PKI_ID_BYTES];
 
     pki_hash_hex(bytes_str(field_text(bundle, "ca")), rival);

@@ -10,6 +10,7 @@
 #include <time.h>
 #include "lib/trust/files.h"
 #include "lib/trust/member_keys.h"
+#include "lib/trust/numbers.h"
 #include "lib/util/buf.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/macros.h"
@@ -192,9 +193,9 @@ static const char *find_removed_first(const json_t *bundle, json_t *keys, int64_
 
     json_object_foreach(keys, name, key) {
         const json_t *age_s =
-            json_object_get(json_object_get(bundle, "removal_ages"), json_string_value(key));
+            json_object_get(json_object_get(bundle, "removal_ages"), field_text(keys, name));
 
-        if (trust_bundle_removes(bundle, json_string_value(key)) && age_s != NULL &&
+        if (trust_bundle_removes(bundle, field_text(keys, name)) && age_s != NULL &&
             json_integer_value(age_s) >= followed_s)
             return name;
     }
@@ -295,7 +296,7 @@ static void forget_side(const char *dir, const json_t *former, bool with_later_o
 static json_t *hear_side(const char *dir, const char *key, const json_t *request,
                          const struct trust_host *host, json_t *former, bool is_last)
 {
-    int64_t left_at = field_number(former, "left_at");
+    int64_t left_at = bounded_field(former, "left_at");
     json_auto_t *bundle = ask_former(former, key, request, host->trust_port);
     json_auto_t *keys = trust_read_member_keys(dir);
     json_t *followed = json_object_get(former, "followed");
