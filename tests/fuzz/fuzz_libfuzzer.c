@@ -6,7 +6,8 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <time.h>
+#include <sys/times.h>
+#include <unistd.h>
 
 #include "tests/fuzz/fuzz_input.h"
 
@@ -29,10 +30,20 @@ int LLVMFuzzerInitialize(int *argc, char ***argv)
     exit(2);
 }
 
+/* After each run that keeps memory, as for a cache, a child process looks for leaks. */
+static double cpu_seconds(void)
+{
+    struct tms t;
+
+    times(&t);
+    return (double)(t.tms_utime + t.tms_stime + t.tms_cutime + t.tms_cstime) /
+           (double)sysconf(_SC_CLK_TCK);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     target->run(bytes_of(data, size));
-    if (seconds_max > 0 && (double)clock() / CLOCKS_PER_SEC >= seconds_max) {
+    if (seconds_max > 0 && cpu_seconds() >= seconds_max) {
         fuzz_remove_dir();
         raise(SIGUSR1); /* libFuzzer then ends with status 0, and runs no exit handlers. */
     }
