@@ -1,11 +1,13 @@
 /* What users type: command lines, the lines of a txn, join tokens, moments, S3 locations and values. */
 #include <assert.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "admin/cli/duration.h"
 #include "archive/store/s3_target.h"
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
+#include "ctl/v2/v2.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/cli/moment.h"
 #include "lib/conf/conf.h"
@@ -16,7 +18,7 @@
 #include "raftd/members/boot_cluster.h"
 #include "tests/fuzz/fuzz_exit.h"
 
-enum part { COMMAND, TXN, TOKEN, MOMENT, LOCATION, NUMBER, ADDRESS };
+enum part { COMMAND, TXN, TOKEN, MOMENT, LOCATION, NUMBER, ADDRESS, V2_COMMAND };
 
 /* The command is never run. */
 static void read_command(struct bytes input)
@@ -35,6 +37,31 @@ static void read_command(struct bytes input)
         ctl_args_fini(&args);
     }
     ctl_words_free(words, count);
+}
+
+static void parse_v2_command(struct bytes input)
+{
+    char **words = xcalloc(input.len + 1, sizeof(*words));
+    struct ctl_args args;
+    int count = 0;
+
+    while (input.len > 0)
+        words[count++] = fuzz_text(fuzz_take_until(&input, " "));
+    v2_args_parse(&v2_help, count, words, &args);
+    for (size_t i = 0; i < args.argc; i++)
+        fuzz_touch(bytes_str(args.argv[i]));
+}
+
+/* The parser prints help. The descriptors stay as they are, for the sanitizers' reports. */
+static void read_v2_command(struct bytes input)
+{
+    FILE *out = stdout, *err = stderr, *nowhere = fopen("/dev/null", "we");
+
+    stdout = stderr = nowhere;
+    fuzz_survives(parse_v2_command, input);
+    stdout = out;
+    stderr = err;
+    fclose(nowhere);
 }
 
 static void parse_txn_line(struct bytes input)
@@ -144,10 +171,10 @@ static void read_address(struct bytes input)
 
 static void run(struct bytes input)
 {
-    static fuzz_part *const parts[] = {
-        [COMMAND] = read_command, [TXN] = read_txn,           [TOKEN] = read_token,
-        [MOMENT] = read_moment,   [LOCATION] = read_location, [NUMBER] = read_number,
-        [ADDRESS] = read_address};
+    static fuzz_part *const parts[] = {[COMMAND] = read_command,   [TXN] = read_txn,
+                                       [TOKEN] = read_token,       [MOMENT] = read_moment,
+                                       [LOCATION] = read_location, [NUMBER] = read_number,
+                                       [ADDRESS] = read_address,   [V2_COMMAND] = read_v2_command};
 
     fuzz_run_part(parts, ARRAY_LEN(parts), input);
 }
@@ -160,6 +187,10 @@ static void seed(struct fuzz_corpus *c)
     } seeds[] = {
         {COMMAND, "--endpoints=a:1,b:2 get -wjson --limit 0x1_0 --prefix=true -- \"k\\n\" 'z'"},
         {COMMAND, "mem add a --peer-urls http://a:1 --dial-timeout=1m2.5s -h"},
+        {V2_COMMAND, "ctl -o json --timeout=1s set k --ttl 5 -- -v"},
+        {V2_COMMAND, "ctl exec-watch -r k --after-index=3 -- sh -c x"},
+        {V2_COMMAND, "ctl role grant r --path /a -rw"},
+        {V2_COMMAND, "ctl member help add"},
         {TXN, "mod(\"k\\x41\\u20ac\\101\") > \"5\""},
         {TXN, "value(`k`) != \"v\""},
         {TXN, "lease(\"k\") = \"1f\""},

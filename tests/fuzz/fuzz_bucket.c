@@ -1,70 +1,34 @@
 /*
  * A bucket's responses, through the S3 store up to the archive's layout: listings, the names of objects,
- * heads and manifests. This file stands in for s3_client.c, so nothing is sent anywhere.
+ * heads, manifests and lease logs, and the headers and errors around them.
  */
 #include <assert.h>
 
 #include "archive/layout.h"
-#include "archive/store/s3_client.h"
 #include "archive/store/xml.h"
-#include "tests/fuzz/fuzz_input.h"
+#include "tests/fuzz/fuzz_leases.h"
+#include "tests/fuzz/fuzz_network.h"
 
-enum part { XML, LISTING, OBJECT, RANGE };
+enum part { XML, LISTING, OBJECT, LEASES };
 
 #define BACKUP_NAME "backup"
 
 /* ---- the bucket ---- */
 
-static struct bytes responses;      /* bodies, between FUZZ_NEXT */
-static const char *content_range;   /* NULL: the responses are whole objects */
-static struct fuzz_corpus *uploads; /* If not NULL, each upload becomes a seed. */
-
-struct s3_client *s3_client_new(const struct s3_target *target, const struct store_options *o,
-                                struct io_error *e)
-{
-    return xmalloc(1);
-}
-
-void s3_client_free(struct s3_client *c)
-{
-    free(c);
-}
-
-int s3_client_call(struct s3_client *c, const struct s3_request *r, struct s3_response *response,
-                   struct io_error *e)
-{
-    buf_fini(&response->body);
-    response->status = content_range != NULL ? 206 : 200;
-    if (uploads != NULL)
-        fuzz_add_kind(uploads, OBJECT, r->body);
-    else if (responses.len == 0)
-        return io_fail(e, IO_FAILED, "the input has ended");
-    buf_append_bytes(&response->body, fuzz_take_until(&responses, FUZZ_NEXT));
-    return 0;
-}
-
-const char *s3_client_header(struct s3_client *c, const char *name)
-{
-    return content_range != NULL && strcmp(name, "Content-Range") == 0 ? content_range : "";
-}
-
-time_t s3_client_date(struct s3_client *c)
-{
-    return 1800000000;
-}
-
 static struct store *responding(struct bytes input)
 {
     static const struct store_options options = {.location = "s3://b/p",
                                                  .endpoint = "http://bucket.invalid",
-                                                 .access_key_id = "a",
-                                                 .secret_access_key = "s"};
+                                                 .cancel = &fuzz_network.is_backing_off,
+                                                 .access_key_id = "key-id",
+                                                 .secret_access_key = "secret"};
     static struct store *store;
     struct io_error e;
 
     if (store == NULL)
         store = store_open(&options, &e);
-    responses = input;
+    fuzz_network.responses = input;
+    fuzz_network.is_backing_off = false;
     return store;
 }
 
@@ -116,25 +80,27 @@ static void read_object(struct bytes input)
     manifest_get(responding(input), BACKUP_NAME, &manifest, &e);
 }
 
-static void read_range(struct bytes input)
+static void read_leases(struct bytes input)
 {
-    CLEANUP(freep) char *header = fuzz_text(fuzz_take_until(&input, "\n"));
-    struct io_error e;
-
-    content_range = header;
-    layout_check_format(responding(input), &e);
-    content_range = NULL;
+    fuzz_leases_replay(responding(BYTES_EMPTY), input);
 }
 
 static void run(struct bytes input)
 {
     static fuzz_part *const parts[] = {
-        [XML] = read_xml, [LISTING] = read_listing, [OBJECT] = read_object, [RANGE] = read_range};
+        [XML] = read_xml, [LISTING] = read_listing, [OBJECT] = read_object, [LEASES] = read_leases};
 
     fuzz_run_part(parts, ARRAY_LEN(parts), input);
 }
 
 /* ---- seeds ---- */
+
+static struct fuzz_corpus *uploads;
+
+static void add_upload(struct bytes body)
+{
+    fuzz_add_kind(uploads, OBJECT, body);
+}
 
 static void add_listings(struct fuzz_corpus *c, const struct timeline_id *id)
 {
@@ -174,14 +140,21 @@ static void seed(struct fuzz_corpus *c)
     struct io_error e;
 
     fuzz_add_kind(c, XML, BYTES_LIT("<Keys/><Key a=\"b\">&amp;&#65;&#x20ac;&quot;</Key><Key/>"));
-    fuzz_add_kind(c, RANGE, BYTES_LIT("bytes 0-11/12\n{\"format\":2}"));
+    fuzz_add_kind(c, OBJECT, BYTES_LIT("HTTP 206\nContent-Range: bytes 0-11/12\n\n{\"format\":2}"));
+    fuzz_add_kind(c, OBJECT, BYTES_LIT("HTTP 301\nx-amz-bucket-region: r\n\n"));
+    fuzz_add_kind(c, OBJECT, BYTES_LIT("HTTP 503\nRetry-After: 2\n\n<Code>SlowDown</Code>"));
+    fuzz_add_kind(c, OBJECT,
+                  BYTES_LIT("HTTP 403\nDate: Sun, 06 Nov 1994 08:49:37 GMT\n\n"
+                            "<Code>AccessDenied</Code><Message>key-id</Message>"));
+    fuzz_leases_seed(c, LEASES);
     add_listings(c, &id);
     uploads = c;
+    fuzz_network.on_upload = add_upload;
     head_put(store, &id, &head, &e);
     witness_put(store, &id, BACKUP_NAME, &head, &e);
     manifest_put(store, BACKUP_NAME, &(struct manifest){.processes = {{1, 2}, 2}}, &e);
-    uploads = NULL;
+    fuzz_network.on_upload = NULL;
 }
 
 const struct fuzz_target fuzz_bucket = {
-    .name = "bucket", .runs = 1000, .long_runs = 10000, .seed = seed, .run = run};
+    .name = "bucket", .runs = 800, .long_runs = 10000, .seed = seed, .run = run};

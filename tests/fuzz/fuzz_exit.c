@@ -10,19 +10,21 @@
 
 #include "ctl/ctl.h"
 #include "lib/util/hmap.h"
+#include "tests/fuzz/fuzz_wrap.h"
 
-#define WRAP(name) __typeof__(name) __real_##name, __wrap_##name
-WRAP(malloc);
-WRAP(calloc);
-WRAP(realloc);
-WRAP(xasprintf);
-WRAP(free);
-WRAP(fopen);
+FUZZ_WRAP(malloc);
+FUZZ_WRAP(calloc);
+FUZZ_WRAP(realloc);
+FUZZ_WRAP(xasprintf);
+FUZZ_WRAP(free);
+FUZZ_WRAP(fopen);
+FUZZ_WRAP(fclose);
+NORETURN void __wrap_ctl_exit(int code);
 NORETURN void __wrap_ctl_die(enum ctl_exit code, const char *format, ...) PRINTF_LIKE(2, 3);
 
 static _Thread_local bool is_tracking;
 static struct hmap blocks;
-static FILE *file; /* A parser opens at most one, and closes it only if it succeeds. */
+static FILE *file; /* A parser has at most one open. */
 static jmp_buf way_out;
 
 static void *track(void *block, bool is_allocated)
@@ -82,6 +84,13 @@ FILE *__wrap_fopen(const char *path, const char *mode)
     return opened;
 }
 
+int __wrap_fclose(FILE *closed)
+{
+    if (is_tracking && closed == file)
+        file = NULL;
+    return __real_fclose(closed);
+}
+
 void __wrap_ctl_die(enum ctl_exit code, const char *format, ...)
 {
     char message[1024];
@@ -95,6 +104,11 @@ void __wrap_ctl_die(enum ctl_exit code, const char *format, ...)
     if (file != NULL)
         fclose(file);
     longjmp(way_out, 1);
+}
+
+void __wrap_ctl_exit(int code)
+{
+    __wrap_ctl_die(CTL_EXIT_ERROR, "status %d", code);
 }
 
 static void free_blocks(void)

@@ -4,7 +4,7 @@
 
 #include "tests/fuzz/fuzz_input.h"
 
-/* Returns false if `parse` has called ctl_die. In both cases, all that it has allocated is freed. */
+/* Returns false if `parse` has called ctl_die or ctl_exit. All that it has allocated is freed. */
 bool fuzz_survives(fuzz_part *parse, struct bytes input);
 
 #endif
