@@ -43,6 +43,7 @@ MASKS = [
     (re.compile(r'^\{"level":.*\n', re.M), ""),
     (re.compile(r"^Deprecated: Use `etcdutl .*\n\n", re.M), ""),
     (re.compile(r"^In etcd v3.6, the operation will be suspended .*\n", re.M), ""),
+    (re.compile(r'(":|" : )\d{12,20}\b'), r"\1DEC"),  # A small one would look hexadecimal.
     (re.compile(r" +[0-9a-f]{12,16}\b"), " HEX"),  # short ones are padded
     (re.compile(r"\b[0-9a-f]{12,16}\b"), "HEX"),
     (re.compile(r"\b\d{15,20}\b"), "DEC"),
