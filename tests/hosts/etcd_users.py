@@ -233,6 +233,10 @@ class Patroni(Log):
         self.wait_log("the leader with the lock", self.log_mark(), count=2, timeout_s=120)
         urllib.request.urlopen(self.url, timeout=30).close()
 
+    def demotions(self):
+        """For bench/migration.py."""
+        return self.wait_log(DEMOTION, count=0).count(DEMOTION)
+
     def expect_no_demotion(self):
         self.flush_log()
         throughout(lambda: f"Patroni has not demoted:\n{self.log().partition(DEMOTION)[0][-5000:]}", lambda: DEMOTION not in self.log(), 0)

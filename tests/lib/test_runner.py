@@ -12,7 +12,7 @@ import textwrap
 
 from tests.lib import TESTS, expect, expect_in, options, processes, until
 
-HEAD = "import os, random, subprocess, time\nfrom tests.lib import Skip, expect, options, part, until\n"
+HEAD = "import os, random, subprocess, threading\nfrom tests.lib import Skip, expect, options, part, until\n"
 LEAVES_A_DAEMON = """
     def test_stays():
         child = subprocess.Popen(["sleep", "600"], start_new_session=True)
@@ -80,8 +80,12 @@ def test_finds_new_files_and_counts_each_test_once():
             def test_returns_false(): return False
             def test_yields(): yield
             def test_declines(): raise Skip("no moon")
+            def test_fails_in_a_thread():
+                thread = threading.Thread(target=expect, args=("a check", False))
+                thread.start()
+                thread.join()
             """)
-        output = p.check(status=1, last="1 passed, 5 failed")
+        output = p.check(status=1, last="1 passed, 6 failed")
         for text in ("test_some_thing.py:5: the sum: got 2, wanted 3", "skip new/deep/some-thing/declines: no moon",
                      "ended by SIGABRT", "The slowest"):
             expect_in(text, output)

@@ -257,6 +257,7 @@ class Host(Log):
         self.dir = self.root / "var/lib/conclave_trust"
         self.log_path = self.root / "log"
         self.root.mkdir()
+        self.log_path.touch()
         self.files = tuple(self.dir / name for name in ("ca.pem", "host.pem", "host.key"))
         self.prefix, self.server, self.starts = estate.prefix, None, 0
         self.has_real_member = False
@@ -273,16 +274,13 @@ class Host(Log):
     def __repr__(self):
         return self.name
 
-    def drive(self, *args, attempts=2):
+    def drive(self, *args):
         driver = DRIVER if self.prefix == PREFIX else self.estate.earlier_driver
         done = subprocess.run([driver, self.dir, *map(str, args)], capture_output=True, timeout=120, check=False,
                               env=self.environment)
         response = json.loads(done.stdout or '{"code": "crashed", "message": ""}')
         if done.returncode == 0:
             return response
-        if attempts > 1 and re.search("timed? ?out|no response in time", response["message"], re.I):
-            print(f"{self}: repeating {args[:2]}, in case the machine has stalled: {response['message']}", flush=True)
-            return self.drive(*args, attempts=attempts - 1)
         raise error_for(response)
 
     def ask(self, operation, **request):

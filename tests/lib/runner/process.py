@@ -17,7 +17,7 @@ import time
 import traceback
 
 from .. import network, processes
-from ..checks import Failure, Skip, current_waits
+from ..checks import Failure, Race, Skip, current_waits
 from ..definition import describe, lines_of_tests
 from ..places import LOGS, TESTS
 
@@ -70,6 +70,12 @@ def run_here(test):
         raise Timeout("\n".join([f"the test did not end within {test.timeout_s:g} s",
                                  *(f"it was waiting for: {text}" for text in current_waits()), *_places_of_threads()]))
 
+    def on_exception_in_thread(event):
+        threading.__excepthook__(event)
+        if issubclass(event.exc_type, (Failure, Race, AssertionError)):
+            failures_in_threads.append(event.exc_value)
+
+    failures_in_threads, threading.excepthook = [], on_exception_in_thread
     processes.become_subreaper()
     # Linux shares the CPU between sessions, and each member has its own. A leader of a group cannot start one.
     with contextlib.suppress(PermissionError):
@@ -82,6 +88,8 @@ def run_here(test):
     signal.setitimer(signal.ITIMER_REAL, test.timeout_s)
     try:
         remark = test.function(**_prepare(test))
+        if failures_in_threads:
+            raise failures_in_threads[0]
         if inspect.isgenerator(remark) or remark is False:
             raise Failure(f"the test returned {remark!r}; it has to raise Failure or Skip")
         print(f"\n{remark or ''}")

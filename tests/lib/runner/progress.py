@@ -32,6 +32,8 @@ class Progress:
 
     def record(self, test, count):
         """A count of 0 cancels an earlier pass."""
+        if test.needs is None and self.sources != _digest_of_sources():
+            self.sources = None  # Nobody knows what this build was made of.
         with PASSED.open("a") as file:
             print(f"{self._key(test)}\t{count}", file=file)
 
