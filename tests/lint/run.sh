@@ -140,7 +140,7 @@ install_packages lint || exit 2
 case "${1:-}" in
 --self-test) self_test ;;
 '')
-    mapfile -t files < <(new_files)
+    mapfile -t files < <(new_files | grep -v '\.h$') # cppcheck reads them with the files that include them
     lint "${files[@]}"
     ;;
 *)

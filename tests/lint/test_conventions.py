@@ -46,5 +46,9 @@ def test_ranks():
     tests = discover(TESTS)
     expect("patterns of ranks.txt that match no test",
            [pattern for _, pattern in ranks.patterns() if not any(ranks.matches(test.name, pattern) for test in tests)], [])
+    expect("tests with two ranks",
+           [test.name for test in tests if len({rank for rank, pattern in ranks.patterns() if ranks.matches(test.name, pattern)}) > 1], [])
+    expect("tests of the README that the usual run omits", [test.name for name in selection.read_sets()["README.md"]
+                                                            for test, _ in selection.by_name(tests, name) if ranks.of(test) != "usual"], [])
     expect("tests that make the usual run build an earlier release; rank them as slow",
            [test.name for test in tests if test.releases and ranks.of(test) == "usual"], [])
