@@ -140,7 +140,8 @@ install_packages lint || exit 2
 case "${1:-}" in
 --self-test) self_test ;;
 '')
-    mapfile -t files < <(new_files | grep -v '\.h$') # cppcheck reads them with the files that include them
+    # cppcheck reads a header with the source of the same name.
+    mapfile -t files < <(new_files | grep -vxFf <(new_files | sed -n 's/\.c$/.h/p'))
     lint "${files[@]}"
     ;;
 *)
