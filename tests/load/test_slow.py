@@ -1,17 +1,17 @@
 """The log line of a slow request says who sent it, what it was about, and where its time went."""
 
 import contextlib
-import http.client
-import json
 import re
 import socket
 import time
-from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib import Cluster, error_of, expect, hold, pb, until, wire
+from tests.lib import Cluster, expect, hold, pb, until, wire
+from tests.load.clock import ClockedCluster, short_hang
 
-HOLD_S = 0.9  # for which a fault holds a request; far longer than its other stages take on a busy machine
-BLAMED_MS = 210  # the least of that which the member must see, because the request may arrive late
+HOLD_S = 0.9  # for which a fault holds a request
+BLAMED = 0.7  # the least share of that, and of the total, which the line must give to the stage
+DEADLINE = {"grpc-timeout": f"{round(HOLD_S * 1000)}m"}
+SLACK_S = 0.15  # for its other stages, after which the clock crawls
 QUEUED_S = 0.3  # short, because a stall of a few seconds empties the queue
 FLAGS = ["--warning-unary-request-duration=100ms", "--enable-v2"]
 WRITE = ["prepare", "queued", "handover", "wal", "replication", "apply", "respond"]
@@ -30,10 +30,10 @@ def lines(text):
     return found
 
 
-def explained(member, stage, attempt, stuck=False):
+def explained(member, stage, attempt, stuck=False, held_s=HOLD_S):
     """Returns the line of attempt(), which must blame the stage."""
     def blames(line):
-        return (line["stages"].get(stage, 0) >= max(sum(line["stages"].values()) * 0.7, BLAMED_MS)
+        return (line["stages"].get(stage, 0) >= BLAMED * max(sum(line["stages"].values()), held_s * 1000)
                 and line.get("stuck") == (stage if stuck else None))
 
     since = member.log_mark()
@@ -43,14 +43,21 @@ def explained(member, stage, attempt, stuck=False):
 
 
 def held(begin, end, request):
-    """An attempt in which a fault holds the request, and then lets it go."""
+    """An attempt in which a fault holds the request from its arrival on, and then lets it go."""
     def attempt():
-        with ThreadPoolExecutor(1) as pool:
-            begin()
-            done = pool.submit(request)
-            hold("the request is slow", HOLD_S)
+        begin()
+        with request as clock:
+            clock.run_for(HOLD_S)
             end()
-            done.result()
+    return attempt
+
+
+def given_up(begin, request):
+    """An attempt in which the fault outlasts the request. The caller ends it."""
+    def attempt():
+        begin()
+        with request as clock:
+            clock.run_for(HOLD_S)
     return attempt
 
 
@@ -62,57 +69,65 @@ def paused(member, daemon):
     return lambda: member.pause([daemon]), lambda: member.resume([member.pid(daemon)])
 
 
-def grpc(member, method, key, **fields):
-    """On a new connection, which gets a line of its own."""
-    def request():
-        with member.client() as client:
-            error_of(getattr(client, method), key, **fields)
-    return request
+@contextlib.contextmanager
+def grpc(member, path, message, headers=()):
+    """On a new connection, which gets a line of its own. The block runs between the arrival and the response."""
+    with member.cluster.clock.within(HOLD_S + SLACK_S), wire.Http2(member.endpoint()) as connection:
+        with member.cluster.clock.within(0):
+            call = connection.start(path, message, headers, end=True)
+            connection.ping()
+        yield member.cluster.clock
+        connection.finish(call)
 
 
-def plain(member, verb, path, body=None, source="127.0.0.1", timeout_s=20):
-    def request():
-        with contextlib.closing(http.client.HTTPConnection(member.address, timeout=timeout_s, source_address=(source, 0))) as c:
-            c.request(verb, path, body, {"Content-Type": "application/x-www-form-urlencoded"} if verb == "PUT" else {})
-            with contextlib.suppress(TimeoutError):
-                c.getresponse().read()
-    return request
+def put(member, key, headers=()):
+    return grpc(member, wire.PUT, wire.msg((1, key)), headers)
 
 
-def json_put(member, key, **settings):
-    return plain(member, "POST", "/v3/kv/put", json.dumps({"key": wire.b64(key)}), **settings)
+def get(member, key, headers=()):
+    return grpc(member, wire.RANGE, wire.msg((1, key)), headers)
+
+
+@contextlib.contextmanager
+def plain(member, *request, leaves=False):
+    with member.cluster.clock.within(HOLD_S + SLACK_S), member.endpoint().send(wire.http_request(*request)) as sock:
+        with member.cluster.clock.within(0):
+            until("the request is read", lambda: member.unread_bytes() == 0)
+        yield member.cluster.clock
+        if not leaves:
+            wire.http_response(sock).read()
+
+
+def json_put(member, key):
+    return plain(member, "POST", "/v3/kv/put", {"key": wire.b64(key)})
 
 
 def test_one_member():
-    with Cluster(1, [*FLAGS, "--election-timeout=5000", "--bcrypt-cost=4"], disks=True).start() as cluster:
+    with ClockedCluster(1, [*FLAGS, "--election-timeout=5000", "--bcrypt-cost=4"], disks=True).start() as cluster:
         member = cluster.members[0]
         line = explained(member, "wal", held(*disks(member), json_put(member, b'a "b"\n\xff\\' + b"c" * 300)))
         expect("the stages", list(line["stages"]), WRITE)
         expect("the key", line["key"], r'"a\x20\x22b\x22\x0a\xff\x5c' + "c" * 248 + '"...')
         expect("the rest", (line["what"], line["client"], line["result"]), ("etcdserverpb.KV/Put", "127.0.0.1", "OK"))
 
-        line = explained(member, "apply", held(*paused(member, "stored"), plain(member, "PUT", "/v2/keys/d%20e", "value=hidden")))
+        line = explained(member, "apply", held(*paused(member, "stored"), plain(member, "PUT", "/v2/keys/d%20e", b"value=hidden")))
         expect("v2", (line["what"], line["key"], line["result"][:2]), ("PUT /v2/keys", r'"/d\x20e"', "20"))
-        line = explained(member, "handover", held(*paused(member, "stored"), grpc(member, "range", "f", prefix=True)))
+        line = explained(member, "handover", held(*paused(member, "stored"), grpc(member, wire.RANGE, wire.msg((1, "f"), (2, "g")))))
         expect("a read", (line["key"], line["range_end"], list(line["stages"])), ('"f"', '"g"', READ))
 
-        pids = member.pause(["stored"])
-        line = explained(member, "apply", grpc(member, "put", "h", timeout=HOLD_S), stuck=True)
+        pause, resume = paused(member, "stored")
+        line = explained(member, "apply", given_up(pause, put(member, "h", DEADLINE)), stuck=True)
         expect("a write that timed out", line["result"] in ("Canceled", "DeadlineExceeded"))
-        line = explained(member, "stored", plain(member, "GET", "/v2/keys/i", timeout_s=HOLD_S), stuck=True)
+        line = explained(member, "stored", given_up(pause, plain(member, "GET", "/v2/keys/i", leaves=True)), stuck=True)
         expect("a read that was given up", (line["key"], line["result"]), ('"/i"', "Canceled"))
-        member.resume(pids)
+        resume()
 
         cluster.enable_auth()
         with member.client() as client:
             client.get("j")
 
-            def put():
-                with member.client() as other:
-                    other.token = client.token
-                    other.call("KV/Txn", pb.TxnRequest(compare=[{"key": b"compared"}],
-                                                       success=[{"request_put": {"key": b"j", "value": b"hidden"}}]))
-            line = explained(member, "wal", held(*disks(member), put))
+            txn = pb.TxnRequest(compare=[{"key": b"compared"}], success=[{"request_put": {"key": b"j", "value": b"hidden"}}])
+            line = explained(member, "wal", held(*disks(member), grpc(member, wire.TXN, txn.SerializeToString(), {"token": client.token})))
             expect("the user and the written key", (line["user"], line["key"]), ('"root"', '"j"'))
 
             with wire.Http2(member.endpoint()) as flooder:
@@ -122,63 +137,61 @@ def test_one_member():
                 def give_up():
                     call = put_large("k")
                     flooder.ping()
-                    hold("the request waits for its turn", QUEUED_S)
+                    cluster.clock.run_for(QUEUED_S)
                     flooder.cancel(call)
-                member.disk.hang()
-                flood = [put_large("flood") for _ in range(100)]
-                until("writes wait", lambda: member.metric('conclave_requests_waiting{kind="write"}'))
-                line = explained(member, "queued", give_up, stuck=True)
-                member.disk.heal()
+                with short_hang(member):
+                    flood = [put_large("flood") for _ in range(100)]
+                    until("writes wait", lambda: member.metric('conclave_requests_waiting{kind="write"}'))
+                    line = explained(member, "queued", give_up, stuck=True, held_s=QUEUED_S)
                 flooder.finish(flood[-1])
             expect("a request that never had its turn", (line["user"], line["key"]), ('"root"', '"k"'))
             member.expect_not_logged(re.compile(f"hidden|secret|{re.escape(client.token)}"))
 
 
 def test_a_v2_request_that_never_had_its_turn():
-    with Cluster(1, [*FLAGS, "--bcrypt-cost=4"], disks=True).start() as cluster, contextlib.ExitStack() as stack:
+    with ClockedCluster(1, [*FLAGS, "--bcrypt-cost=4"], disks=True).start() as cluster, contextlib.ExitStack() as stack:
         member = cluster.members[0]
         endpoint, login = member.endpoint(), {"Authorization": "Basic " + wire.b64("root:secret")}
         for path, body in (("auth/users/root", {"user": "root", "password": "secret"}), ("auth/enable", b""), ("keys/a", b"")):
             expect(path, wire.http_call(endpoint, "PUT", "/v2/" + path, body, login)[0] // 100, 2)
-        put = wire.http_request("PUT", "/v2/keys/a", b"value=" + b"v" * 100_000, login)
+        request = wire.http_request("PUT", "/v2/keys/a", b"value=" + b"v" * 100_000, login)
 
         def enqueue(count):
-            socks = [stack.enter_context(endpoint.send(put)) for _ in range(count)]
-            until("the requests are read", lambda: member.unread_bytes() == 0, pause_s=0)
+            socks = [stack.enter_context(endpoint.send(request)) for _ in range(count)]
+            until("the requests are read", lambda: member.unread_bytes() == 0)
             return socks
 
         def give_up():
             sock, = enqueue(1)  # Alone, it is read quickly.
             enqueue(30)  # The newest may get the next turns too.
-            hold("the request waits for its turn", QUEUED_S)
+            cluster.clock.run_for(QUEUED_S)
             wire.reset(sock)
-        member.disk.hang()
-        enqueue(60)
-        member.wait_metric('conclave_requests_waiting{kind="v2-user"}', bool)
-        expect("the user", explained(member, "queued", give_up, stuck=True).get("user"), '"root"')
-        member.disk.heal()
+        with short_hang(member):
+            enqueue(60)
+            member.wait_metric('conclave_requests_waiting{kind="v2-user"}', bool)
+            expect("the user", explained(member, "queued", give_up, stuck=True, held_s=QUEUED_S).get("user"), '"root"')
 
 
 def test_three_members_and_a_proxy():
     """With this election timeout, a leader keeps its role through its pauses on a busy machine too."""
-    with Cluster(3, [*FLAGS, "--election-timeout=5000"], disks=True).start() as cluster:
+    with ClockedCluster(3, [*FLAGS, "--election-timeout=5000"], disks=True).start() as cluster:
         proxy = cluster.add_proxy()
         leader, (follower, other) = cluster.wait_leader(), cluster.followers()
-        explained(leader, "replication", held(*disks(follower, other), grpc(leader, "put", "a")))
-        explained(follower, "wal", held(*disks(follower, other), grpc(follower, "put", "b")))
-        explained(follower, "replication", held(*paused(leader, "raftd"), grpc(follower, "put", "c")))
-        explained(follower, "read_index", held(*paused(leader, "raftd"), grpc(follower, "get", "d")))
-        explained(follower, "handover", held(*paused(follower, "raftd"), grpc(follower, "put", "e")))
+        explained(leader, "replication", held(*disks(follower, other), put(leader, "a")))
+        explained(follower, "wal", held(*disks(follower, other), put(follower, "b")))
+        explained(follower, "replication", held(*paused(leader, "raftd"), put(follower, "c")))
+        explained(follower, "read_index", held(*paused(leader, "raftd"), get(follower, "d")))
+        explained(follower, "handover", held(*paused(follower, "raftd"), put(follower, "e")))
 
-        def given_up(fault, member, method):
-            return held(*fault, grpc(member, method, "f", timeout=HOLD_S * 0.85))
-        explained(follower, "read_index", given_up(paused(leader, "raftd"), follower, "get"), stuck=True)
-        explained(leader, "replication", given_up(disks(follower, other), leader, "put"), stuck=True)
-        explained(leader, "wal", given_up(disks(*cluster.members), leader, "put"), stuck=True)
+        for member, stage, (begin, end), request in ((follower, "read_index", paused(leader, "raftd"), get),
+                                                     (leader, "replication", disks(follower, other), put),
+                                                     (leader, "wal", disks(*cluster.members), put)):
+            explained(member, stage, given_up(begin, request(member, "f", DEADLINE)), stuck=True)
+            end()
 
-        line = explained(proxy, "member", held(*disks(*cluster.members), grpc(proxy, "put", "g")))
+        line = explained(proxy, "member", held(*disks(*cluster.members), put(proxy, "g")))
         expect("the proxy's line", (line["key"], line["endpoint"] in [m.client_url for m in cluster.members]), ('"g"', True))
-        explained(leader, "wal", held(*disks(leader, other), grpc(leader, "put", "h")))
+        explained(leader, "wal", held(*disks(leader, other), put(leader, "h")))
 
 
 def test_flooder_hides_nobody():
@@ -208,7 +221,7 @@ def test_flooder_hides_nobody():
         expect("the others are counted", any(line["others"] for line in logged))
 
         def add_user():
-            with member.client() as client:
-                error_of(client.call, "Auth/UserAdd", pb.AuthUserAddRequest(name="u", password="hidden"), timeout=HOLD_S)
+            with wire.Http2(member.endpoint()) as connection:
+                connection.call("/etcdserverpb.Auth/UserAdd", wire.msg((1, "u"), (2, "hidden")), DEADLINE)
         explained(member, "execute", add_user, stuck=True)  # It waits for the hash.
         member.expect_not_logged("hidden")

@@ -6,7 +6,8 @@ import random
 import subprocess
 from fractions import Fraction
 
-from tests.lib import Cluster, Skip, expect, expect_in, pb, until
+from tests.lib import Cluster, expect, expect_in, pb, until
+from tests.load.clock import ClockedCluster
 from tests.parity.commands import BIN, command_line, must
 
 WIDE = ["ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA", "IS LEADER",
@@ -109,16 +110,17 @@ def test_negative_lease_id_has_two_forms():
 
 
 def test_keep_alive_succeeds_only_if_the_lease_has_ended():
-    with Cluster(1) as cluster:
+    with ClockedCluster(1) as cluster:
         member = cluster.start().members[0]
         expect("an unknown lease", must(member, "lease", "keep-alive", "12"), "lease 0000000000000012 expired or revoked.\n")
         for outage in member.freeze, member.crash:
             member.wait_healthy()
-            lease = must(member, "lease", "grant", "4").split()[1]
-            with subprocess.Popen(command_line(member, "--dial-timeout=60s", "lease", "keep-alive", lease), text=True,
-                                  stdout=subprocess.PIPE, stderr=subprocess.PIPE) as keeper:
-                if "keepalived" not in keeper.stdout.readline():
-                    raise Skip("the lease has expired before its first keep-alive")
+            with cluster.clock.within(2):  # The lease has to last until its first keep-alive.
+                lease = must(member, "lease", "grant", "4").split()[1]
+                keeper = subprocess.Popen(command_line(member, "--dial-timeout=60s", "lease", "keep-alive", lease), text=True,
+                                          stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+                expect_in("keepalived", keeper.stdout.readline())
+            with keeper:
                 outage()
                 errors = keeper.communicate(timeout=60)[1]
             expect(f"after {outage.__name__}: {errors}", (keeper.returncode, "cannot renew the lease" in errors), (2, True))

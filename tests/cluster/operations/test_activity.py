@@ -1,26 +1,25 @@
 """/conclave/activity and /conclave/space against known load."""
 
 import collections
+import contextlib
 import itertools
 import json
 import queue
 import random
-import time
 
 from tests.cluster.shared.activity import ROUTES, WAIT_S, Client, fetch, latin_b64
 from tests.cluster.shared.backups import ctl, must
-from tests.cluster.shared.logins import enable_auth, proxy_of
+from tests.cluster.shared.logins import enable_auth, wait_serving
 from tests.cluster.shared.v2 import NOBODY
-from tests.lib import Failure, Skip, expect, options, until
+from tests.lib import Failure, expect, options, until
 from tests.lib.harness import Cluster
 from tests.lib.wire import basic
 from tests.lib.wire.calls import KV, MAINT, PUT, Caller, compare, op, rng, txn
 from tests.lib.wire.protobuf import fields_of, msg
+from tests.load.clock import Clock
 
 CACHE_S = 60
-WINDOW_S = 9  # Load that is older may have left the window, and is then repeated.
-ATTEMPTS = range(1, 5)
-TOO_BUSY = "the machine is too busy to send the load within one window"
+LOAD_S = 7  # Load that is older than ten seconds may have left the window.
 COLUMNS = ("requests", "writes", "bytes_in", "bytes_out")
 
 ROOT = basic("root:pw")
@@ -39,23 +38,27 @@ def activity(node, headers=None, missing=()):
     return until(f"activity without {missing}", attempt, WAIT_S)
 
 
-def measure(node, load, headers=None):
-    """Runs load(number), which uses names with that number. Returns its result and the report that covers it,
-    or None if this machine is too busy to send the load within one window."""
-    too_slow = 0
-    for number in ATTEMPTS:
-        activity(node, headers)
-        began = time.monotonic()
-        result = load(number)
-        took = time.monotonic() - began
+@contextlib.contextmanager
+def cluster_and_proxy(target, size, flags=()):
+    with Clock() as clock, Cluster(target, size, flags) as cluster, Cluster(target, 1) as proxies:
+        for node in cluster.members + proxies.members:
+            node.environment |= clock.environment
+        proxies.discovery = ["--proxy=on", *cluster.start().way()]
+        proxies.members[0].launch()
+        wait_serving(proxies.members[0])
+        yield cluster, proxies, clock
+
+
+def measure(clock, node, load, headers=None):
+    """Returns the result of load() and the report that covers it."""
+    activity(node, headers)
+    with clock.within(LOAD_S):
+        began = clock.read()
+        result = load()
+        took = clock.read() - began
         found = activity(node, headers)
-        if time.monotonic() - began >= WINDOW_S:
-            too_slow += 1
-        elif found["window_seconds"] + 0.005 >= took:
-            return result, found
-    if too_slow == 0:
-        raise Failure(f"the window never covered a load of {took:.3f} s: {found}")
-    return None
+    expect(f"the window covers a load of {took:.3f} s: {found}", found["window_seconds"] + 0.005 >= took)
+    return result, found
 
 
 def row(found, field, name):
@@ -81,15 +84,15 @@ def expect_counts(found, field, name, **counts):
     expect(f"{field} {name}", {column: counted(found, field, name, column) for column in counts}, counts)
 
 
-def random_load(cluster, tokens, number, seed):
+def random_load(cluster, tokens, seed):
     """Returns what each client has sent: {address: {(list, name): Counter}}."""
     chance, sent = random.Random(seed), {}
     for i, member in enumerate(cluster.members * 2):
         user = chance.choice(sorted(tokens))
-        with Client(member, f"127.0.{number}.{i + 2}", {"Authorization": tokens[user]}) as client:
+        with Client(member, f"127.0.1.{i + 2}", {"Authorization": tokens[user]}) as client:
             mine = sent[client.source] = collections.defaultdict(collections.Counter)
             for _ in range(chance.randrange(8, 16)):
-                prefix = f"/load{number}/{chance.choice('abcd')}/"
+                prefix = f"/load/{chance.choice('abcd')}/"
                 key, value = f"{prefix}k/{chance.randrange(99)}", "v" * chance.randrange(1, 3000)
                 if is_write := chance.random() < 0.4:
                     client.v3("kv/put", key=latin_b64(key), value=latin_b64(value))
@@ -118,17 +121,17 @@ def check_sums(sent, found):
 
 
 def add_writers(member):
-    """Returns tokens by name for each attempt. Call it before the counting starts, or the logins count too."""
-    names = {number: (f"web{number}", f"job{number}") for number in ATTEMPTS}
+    """Returns tokens by name. Call it before the counting starts, or the logins count too."""
+    names = "web", "job"
     with Client(member) as client:
         def login(name, password):
             return client.v3("auth/authenticate", name=name, password=password)["token"]
 
         client.headers = {"Authorization": login("root", "pw")}
-        for name in itertools.chain(*names.values()):
+        for name in names:
             client.v3("auth/user/add", name=name, password="p")
             client.v3("auth/user/grant", user=name, role="root")
-        return {number: {name: login(name, "p") for name in names[number]} for number in ATTEMPTS}
+        return {name: login(name, "p") for name in names}
 
 
 def check_refusals(nodes):
@@ -140,15 +143,13 @@ def check_refusals(nodes):
 
 @options(not_on_etcd="etcd has no such route", seeds=[1], long_seeds=range(1, 6))
 def test_activity_of_a_cluster(target, seed):
-    with Cluster(target, 3, ["--bcrypt-cost=4", "--gateway-count=2"]).start() as cluster, proxy_of(cluster) as proxies:
+    with cluster_and_proxy(target, 3, ["--bcrypt-cost=4", "--gateway-count=2"]) as (cluster, proxies, clock):
         first, proxy = cluster.members[0], proxies.members[0]
         enable_auth(first)
         for member in cluster.members:
             until("auth is enabled", lambda m=member: fetch(m, ROUTES[1])[0] == 401, WAIT_S)
         tokens = add_writers(first)
-        if not (measured := measure(proxy, lambda n: random_load(cluster, tokens[n], n, seed), ROOT)):
-            raise Skip(TOO_BUSY)
-        sent, found = measured
+        sent, found = measure(clock, proxy, lambda: random_load(cluster, tokens, seed), ROOT)
         expect("the members", sorted(found["members"]), ["n1", "n2", "n3"])
         check_sums(sent, found)
         check_refusals([first, proxy])
@@ -180,7 +181,7 @@ class Streams:
         self.client.http.close()
 
 
-def v3_load(caller, streams, n):
+def v3_load(caller, streams):
     """Returns the counts that each prefix should have."""
     wanted = collections.defaultdict(collections.Counter)
 
@@ -189,39 +190,38 @@ def v3_load(caller, streams, n):
         wanted[prefix].update(requests=1, writes=writes, bytes_in=len(request), bytes_out=size)
 
     for i in range(5):
-        call(f"/big{n}/", KV + "Put", msg((1, f"/big{n}/{i}"), (2, "x" * 500_000)), 1)
-    call(f"/big{n}/", KV + "Range", rng(f"/big{n}/", f"/big{n}0"), 0)
-    call(f"/txn{n}/", KV + "Txn", txn([compare("/guard/k")], [op(PUT, msg((1, f"/txn{n}/k")))]), 1)
-    call(f"/guard{n}/", KV + "Txn", txn([compare(f"/guard{n}/k")]), 0)
-    call(f"/locks/l{n}/", "/v3lockpb.Lock/Lock", msg((1, f"/locks/l{n}")), 1)
-    call(f"/\\x1b[{n}m\\xff\\\\/", KV + "Put", msg((1, f"/\x1b[{n}m\xff\\/k".encode("latin-1"))), 1)
-    refused = msg((1, f"/refused{n}/k"), (3, 77))
+        call("/big/", KV + "Put", msg((1, f"/big/{i}"), (2, "x" * 500_000)), 1)
+    call("/big/", KV + "Range", rng("/big/", "/big0"), 0)
+    call("/txn/", KV + "Txn", txn([compare("/guard/k")], [op(PUT, msg((1, "/txn/k")))]), 1)
+    call("/guard/", KV + "Txn", txn([compare("/guard/k")]), 0)
+    call("/locks/l/", "/v3lockpb.Lock/Lock", msg((1, "/locks/l")), 1)
+    call("/\\x1b[1m\\xff\\\\/", KV + "Put", msg((1, "/\x1b[1m\xff\\/k".encode("latin-1"))), 1)
+    refused = msg((1, "/refused/k"), (3, 77))
     caller.call(KV + "Put", refused)
-    wanted[f"/refused{n}/"].update(requests=1, writes=1, bytes_in=len(refused), bytes_out=0)
+    wanted["/refused/"].update(requests=1, writes=1, bytes_in=len(refused), bytes_out=0)
 
-    streams.watch(f"/w{n}/")
-    caller.must(KV + "Put", msg((1, f"/w{n}/deep/k"), (2, "x" * 40_000)))
+    streams.watch("/w/")
+    caller.must(KV + "Put", msg((1, "/w/deep/k"), (2, "x" * 40_000)))
     events = msg((11, fields_of(next(streams.v3))[11]))
-    wanted[f"/w{n}/"].update(requests=1, writes=0, bytes_out=len(events))
+    wanted["/w/"].update(requests=1, writes=0, bytes_out=len(events))
     return wanted
 
 
-def v2_load(member, streams, n):
+def v2_load(member, streams):
     wanted = collections.defaultdict(collections.Counter)
     form = {"Content-Type": "application/x-www-form-urlencoded"}
     with Client(member, headers=form) as client:
         for method, key, body in [("PUT", f"k{i}", "value=" + "x" * 100_000) for i in range(3)] + [("GET", "", "")]:
-            path = f"/v2/keys/two{n}/%61/{key}"
+            path = f"/v2/keys/two/%61/{key}"
             size = len(client.ask(method, path, body)[1])
-            wanted[f"/two{n}/a/ (v2)"].update(requests=1, writes=int(method == "PUT"), bytes_in=len(path + body),
-                                             bytes_out=size)
+            wanted["/two/a/ (v2)"].update(requests=1, writes=int(method == "PUT"), bytes_in=len(path + body), bytes_out=size)
         client.ask("PUT", "/v2/keys/old/events/k", "value=" + "x" * 9000)
     return wanted, len(streams.v2.readline())
 
 
-def proxied_load(member, proxy, n):
+def proxied_load(member, proxy):
     claim = {"X-Forwarded-For": "192.0.2.1"}
-    with Client(proxy, f"127.0.{n}.7", claim) as behind, Client(member, f"127.0.{n}.8", claim) as direct:
+    with Client(proxy, "127.0.1.7", claim) as behind, Client(member, "127.0.1.8", claim) as direct:
         for client in behind, behind, direct:
             client.v3("kv/put", key=latin_b64("p"))
             client.ask("GET", "/v2/keys/p")
@@ -233,9 +233,9 @@ def probe_load(caller):
     caller.must(KV + "Range", rng("\0"))
 
 
-def keep_alive_load(member, n):
+def keep_alive_load(member):
     """One write, and three messages to one stream."""
-    with Client(member, f"127.0.{n}.9") as client:
+    with Client(member, "127.0.1.9") as client:
         message = json.dumps({"ID": client.v3("lease/grant", TTL=600)["ID"]})
         status, body = client.ask("POST", "/v3/lease/keepalive", message * 3)
     expect(f"keep-alives: {body}", (status, body.count(b'"TTL"')), (200, 3))
@@ -243,31 +243,28 @@ def keep_alive_load(member, n):
 
 @options(not_on_etcd="etcd has no such route")
 def test_activity_of_all_protocols(target):
-    with Cluster(target, 1, ["--trusted-proxies=127.0.0.1"]).start() as cluster, proxy_of(cluster) as proxies:
+    with cluster_and_proxy(target, 1, ["--trusted-proxies=127.0.0.1"]) as (cluster, proxies, clock):
         member = cluster.members[0]
         with Caller(member) as caller:
             streams = Streams(member, caller)
             expect("before anybody has asked", activity(member)["prefixes"], [])
 
-            def load(n):
-                proxied_load(member, proxies.members[0], n)
+            def load():
+                proxied_load(member, proxies.members[0])
                 probe_load(caller)
-                keep_alive_load(member, n)
-                v2, event_bytes = v2_load(member, streams, n)
-                return n, event_bytes, {**v3_load(caller, streams, n), **v2}
-            measured = measure(member, load)
+                keep_alive_load(member)
+                v2, event_bytes = v2_load(member, streams)
+                return event_bytes, {**v3_load(caller, streams), **v2}
+            (event_bytes, wanted), found = measure(clock, member, load)
             streams.close()
-        if not measured:
-            raise Skip(TOO_BUSY)
-        (n, event_bytes, wanted), found = measured
         for prefix, counts in wanted.items():
             expect_counts(found, "prefixes", prefix, **counts)
-        expect_counts(found, "clients", f"127.0.{n}.7", requests=4, writes=2)
-        expect_counts(found, "clients", f"127.0.{n}.8", requests=2, writes=1)
-        expect_counts(found, "clients", f"127.0.{n}.9", requests=4, writes=1)
+        expect_counts(found, "clients", "127.0.1.7", requests=4, writes=2)
+        expect_counts(found, "clients", "127.0.1.8", requests=2, writes=1)
+        expect_counts(found, "clients", "127.0.1.9", requests=4, writes=1)
         expect_counts(found, "clients", "127.0.0.3", requests=0)
         expect("the prefixes of probes", {r["name"] for r in found["prefixes"]} & {"b", "\\x00"}, set())
-        if not event_bytes <= counted(found, "clients", "127.0.0.3", "bytes_out") <= n * (event_bytes + 9500):
+        if not event_bytes <= counted(found, "clients", "127.0.0.3", "bytes_out") <= event_bytes + 9500:
             raise Failure(f"a v2 event has {event_bytes} bytes: {found['clients']}")
         expect("the users", found["users"], [])
         proxies.stop()
@@ -277,7 +274,7 @@ def test_activity_of_all_protocols(target):
 
 @options(not_on_etcd="etcd has no such route")
 def test_activity_of_health_checks(target):
-    with Cluster(target, 1).start() as cluster, proxy_of(cluster) as proxies:
+    with cluster_and_proxy(target, 1) as (cluster, proxies, clock):
         member, asked = cluster.members[0], itertools.count(1)
 
         def has_checks_of_proxy():
@@ -288,21 +285,18 @@ def test_activity_of_health_checks(target):
             return counts["(health checks)"] >= 16
         until("the proxy's checks are counted", has_checks_of_proxy, WAIT_S, pause_s=0.5)
 
-        def load(n):
-            with Client(member, f"127.0.{n}.2") as monitor, Client(member, f"127.0.{n}.3") as flood:
+        def load():
+            with Client(member, "127.0.1.2") as monitor, Client(member, "127.0.1.3") as flood:
                 for path in "/health", "/livez", "/readyz/linearizable_read", "/version", "/health?" + "x" * 300:
                     monitor.ask("GET", path)
-                began = time.monotonic()
-                for _ in range(400):
-                    flood.ask("GET", "/livez")
-            return n, time.monotonic() - began
+                with clock.within(1):  # It then spans at most two periods, of which one may pass for routine.
+                    for _ in range(400):
+                        flood.ask("GET", "/livez")
 
-        if not (measured := measure(member, load)) or measured[0][1] > 2:
-            raise Skip(TOO_BUSY)
-        (n, _), found = measured
-        expect_counts(found, "clients", f"127.0.{n}.2", requests=2)
-        expect(f"the flood in {found}", counted(found, "clients", f"127.0.{n}.3 (health checks)", "requests") >= 280, True)
-        expect("a row for routine checks", f"127.0.{n}.2 (health checks)" in str(found), False)
+        _, found = measure(clock, member, load)
+        expect_counts(found, "clients", "127.0.1.2", requests=2)
+        expect(f"the flood in {found}", counted(found, "clients", "127.0.1.3 (health checks)", "requests") >= 280, True)
+        expect("a row for routine checks", "127.0.1.2 (health checks)" in str(found), False)
         must(0, "(health checks)", *ctl(member), "top", "--interval=1s")
         proxies.stop()
         cluster.stop()
