@@ -278,14 +278,33 @@ def test_one_of_two_gatewayds_hangs() -> None:
         member.wait_log("has not responded for 3 s")
 
 
-def put_without_deadline(member: Member) -> str | None:
-    """It is recognized if it follows the handshake at once, which a busy machine can prevent."""
-    with member.client() as client:
-        put = client.channel.unary_unary("/etcdserverpb.KV/Put")
-        for _ in range(4):
-            if (error := error_of(put, wire.msg((1, "patient")), wait_for_ready=True)) is None:
-                break
-        return error
+class PatientPut(wire.Http2):
+    """A put without a deadline is recognized if it follows the handshake at once, so both go in one write."""
+
+    def __init__(self, member: Member) -> None:
+        self.unsent: bytes | None = b""
+        super().__init__(member.endpoint(120))
+        self.put = self.start(wire.PUT, wire.msg((1, "patient")), {":authority": member.address}, end=True)
+        super().send(self.unsent)
+        self.unsent = None
+
+    def send(self, data: bytes) -> None:
+        if self.unsent is None:
+            super().send(data)
+        else:
+            self.unsent += data
+
+    def error(self) -> str | None:
+        with self:
+            return None if self.finish(self.put).code == 0 else repr(self.put)
+
+
+def put_without_deadline(member: Member) -> PatientPut:
+    """Like gRPC, it comes back once after it was sent away."""
+    with PatientPut(member) as first:
+        first.wait(lambda: first.goaway)
+        expect(f"the put is sent away without a response: {first.put}", first.goaway and not first.put.headers)
+    return PatientPut(member)
 
 
 @options(network=True, not_on_etcd=ONLY_OURS)
@@ -299,9 +318,10 @@ def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
             member.stop()
             other.put("missed")
         start_and_keep_behind(cluster, member)
+        patient = put_without_deadline(member)  # First, or another connection of this host could be taken for its return.
         with member.client() as client:
             puts = [pool.submit(error_of, client.put, f"key{i}", timeout=90) for i in range(3)]
-            puts.append(pool.submit(put_without_deadline, member))
+            puts.append(pool.submit(patient.error))
             tool_puts = [pool.submit(Entry(cluster, member.address, []).put, "key", 90, program)
                          for program in ("etcdctl", cluster.target.program + "ctl")]
             try:

@@ -143,10 +143,14 @@ class Run:
         node.state = "existing"
         node.own_way = ["--initial-cluster", ",".join(f"{n.name}={n.peer_url}" for n in [*self.nodes, node])]
         ident = self.add(node.peer_url, True)
+        for other in self.nodes:  # etcd exits if the member that it asks has not heard of it.
+            until(f"{other.name} lists {node.name}", lambda api=other.api: any(
+                m["ID"] == ident for m in api.must("cluster/member/list")["members"]), despite=Unavailable)
+        node.launch()
 
         def promoted():
-            if node.proc is None or node.proc.poll() is not None:  # it asked a member that had not heard of it yet
-                node.launch()
+            if node.proc.poll() is not None:
+                raise Failure(f"{node.name} exited: {node.log_tail()}")
             self.work.call("cluster/member/promote", ID=ident)
             return not any(m.get("isLearner") for m in self.members())
         until(f"{node.name} is promoted", promoted, pause_s=0.1)

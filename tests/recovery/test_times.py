@@ -48,7 +48,7 @@ def test_one_member():
 
         member.stop()
         down = pause_and_note()
-        member.start()
+        member.launch()
         third = model.put(client)
         size = os.path.getsize(path := f"{member.data_dir}/member/times")
         pause_and_note()
@@ -77,7 +77,7 @@ def test_one_member():
 
         member.stop()
         member.flags = ["--force-new-cluster"]
-        member.start()
+        member.launch()
         got = ask(cluster.client(member), [second, third], [down])
         expect("what another history knows", (got.times_ms, got.revisions), ([0, 0], [0]))
 

@@ -2,21 +2,26 @@
 
 import contextlib
 import json
+import re
 import shutil
 import subprocess
 
 from tests.lib import Failure, expect, options
-from tests.lib.observation import Log
+from tests.lib.observation import START_LINE, Log
 from tests.lib.ports import free_port
 from tests.trust.estate import NEEDS, Estate, Host, Refused, insist, needs_driver, refuses, until
 from tests.trust.returns import at, records
 from tests.trust.scenes import entry
+
+# A joiner exits, for its service manager to restart it, unless it gets a list with its own entry within a fixed time.
+NO_LIST_IN_TIME = re.compile("cannot fetch cluster info from peer urls|no member of the cluster has the peer URLs")
 
 
 class Member(Log):
     def __init__(self, host: Host) -> None:
         self.log_path = host.root / "member.log"
         with open(self.log_path, "a") as log:
+            print(START_LINE, file=log, flush=True)
             self.proc = subprocess.Popen(
                 ["setpriv", "--pdeathsig=TERM", host.prefix / "bin/conclave", "--config-file", host.root / "conclave.yml"],
                 stdout=log, stderr=log, env=host.environment)
@@ -62,7 +67,8 @@ class Members:
         self.boot(host)
 
         def promote() -> None:
-            if self.running[host].proc.poll() is not None:  # On a busy machine, it may not get the member list in time.
+            if (member := self.running[host]).proc.poll() is not None:
+                member.wait_log(NO_LIST_IN_TIME, member.start_mark(), timeout_s=0)
                 self.boot(host)
             host.ask("promote")
 
