@@ -229,19 +229,21 @@ def test_keep_alive_does_not_wait_for_another_clients(role):
 
 def test_pipelined_keep_alives_while_auth_changes():
     """Each change makes gatewayd check the token again, while responses and further keep-alives arrive.
-    The changes bound the work, because a busy machine serves fewer keep-alives between two of them."""
+    A busy machine serves few keep-alives between two changes, so after 400 the changes keep pace with them."""
     with Cluster(3, ["--bcrypt-cost=4"]) as cluster:
         cluster.start()
         cluster.enable_auth()
         with cluster.followers()[0].client() as client, cluster.client() as admin:
-            request, roles = pb.LeaseKeepAliveRequest(ID=client.grant(600)), []
+            request, roles, ttls = pb.LeaseKeepAliveRequest(ID=client.grant(600)), [], []
 
             def add_role():
-                roles.append(admin.call("Auth/RoleAdd", msg((1, f"role{len(roles)}"))))
+                if len(roles) < 400 + len(ttls) // 25:
+                    roles.append(admin.call("Auth/RoleAdd", msg((1, f"role{len(roles)}"))))
 
             def renew():
                 stream.send(request)
-                return expect("the TTL", next(stream).TTL, 600)
+                ttls.append(expect("the TTL", next(stream).TTL, 600))
+                return len(ttls)
 
             with client.stream("Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse) as stream:
                 for _ in range(50):
@@ -249,6 +251,8 @@ def test_pipelined_keep_alives_while_auth_changes():
                 with repeating(add_role, 0.01):
                     for goal in range(10, 401, 10):
                         until(f"keep-alives are served until change {goal}", lambda goal=goal: renew() and len(roles) >= goal, pause_s=0)
+                    for goal in range(100, 10_001, 100):
+                        until(f"{goal} keep-alives are served", lambda goal=goal: renew() >= goal, pause_s=0)
                 expect("the last TTLs", {next(stream).TTL for _ in range(50)}, {600})
 
 

@@ -306,7 +306,8 @@ def test_lease_100000_at_once(target):
             held = _grant_with_keys(pipe, ids[:MANY // 20], began + 3)
             took = time.monotonic() - began
             # as long as it seems to take, and a third of it more
-            held += _grant_with_keys(pipe, ids[MANY // 20:], time.monotonic() + 3 + 26 * took)
+            ends = time.monotonic() + 3 + 26 * took
+            held += _grant_with_keys(pipe, ids[MANY // 20:], ends)
         cluster.wait_healthy()
         putters = [Putter(m, f"put-by-{m.name}") for m in cluster.members]
         with Client(follower) as client:
@@ -319,7 +320,10 @@ def test_lease_100000_at_once(target):
                                        timeout=20).count
 
             began = time.monotonic()
-            until(lambda: f"no key is left, {count()} are", lambda: count() == 0, 240, 0.2)
+            while left := count():
+                goal = max(left - MANY // 20, 0)
+                until(lambda: f"the keys go from {left} to {goal}, {count()} are left", lambda: count() <= goal,
+                      max(ends - time.monotonic(), 0) + 30, 0.2)
             took = time.monotonic() - began
             until("every lease is gone",
                   lambda: not lease.LeaseLeases(pb.LeaseLeasesRequest(), timeout=20).leases, 30)
