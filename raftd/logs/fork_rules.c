@@ -18,6 +18,27 @@ enum {
 
 /* ---- making a claim ---- */
 
+void fork_log_get_status(const struct fork_log *log, struct raft_status *ret)
+{
+    const struct wal_info *info;
+
+    if (log->raft != NULL) {
+        raft_get_status(log->raft, ret);
+        return;
+    }
+    info = wal_info(log->wal);
+    *ret = (struct raft_status){.term = info->hard_state.term,
+                                .first_index = info->first_index,
+                                .last_index = info->last_index,
+                                .commit_index = info->hard_state.commit};
+}
+
+int fork_log_term(const struct fork_log *log, raft_index index, raft_term *ret)
+{
+    return log->raft != NULL ? raft_log_term(log->raft, index, ret)
+                             : wal_entry_term(log->wal, index, ret);
+}
+
 void fork_claim_fini(struct fork_claim *c)
 {
     free(c->removed);
@@ -37,13 +58,13 @@ static bool is_from_etcd(struct bytes data)
 static bool take_sample(const struct fork_log *log, raft_index index, struct fork_sample *ret)
 {
     CLEANUP(wal_entries_fini) struct wal_entries chunk = WAL_ENTRIES_INIT;
-    const struct raft_entry *entry = raft_log_entry(log->raft, index);
+    const struct raft_entry *entry = log->raft != NULL ? raft_log_entry(log->raft, index) : NULL;
     struct bytes data = BYTES_EMPTY;
     struct raft_status status;
     raft_term term;
 
-    raft_get_status(log->raft, &status);
-    if (index < status.first_index || raft_log_term(log->raft, index, &term) != 0 || term <= 1)
+    fork_log_get_status(log, &status);
+    if (index < status.first_index || fork_log_term(log, index, &term) != 0 || term <= 1)
         return false;
     if (entry != NULL)
         data = raft_entry_bytes(entry);
@@ -58,14 +79,14 @@ static bool take_sample(const struct fork_log *log, raft_index index, struct for
 }
 
 /* The first index in low..high with the term of `high`. */
-static raft_index find_first(const struct raft *raft, raft_index low, raft_index high,
+static raft_index find_first(const struct fork_log *log, raft_index low, raft_index high,
                              raft_term term)
 {
     while (low < high) {
         raft_index middle = low + (high - low) / 2;
         raft_term there;
 
-        if (raft_log_term(raft, middle, &there) == 0 && there == term)
+        if (fork_log_term(log, middle, &there) == 0 && there == term)
             high = middle;
         else
             low = middle + 1;
@@ -79,14 +100,13 @@ void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_t
     raft_index oldest, end;
     raft_term term;
 
-    raft_get_status(log->raft, &status);
+    fork_log_get_status(log, &status);
     c->last = end = status.last_index;
     c->commit = status.commit_index;
     c->committed_by = committed_by;
     oldest = MAX(status.first_index - 1, (raft_index)1);
-    while (c->term_count < FORK_TERMS_MAX && end >= oldest &&
-           raft_log_term(log->raft, end, &term) == 0) {
-        end = find_first(log->raft, oldest, end, term);
+    while (c->term_count < FORK_TERMS_MAX && end >= oldest && fork_log_term(log, end, &term) == 0) {
+        end = find_first(log, oldest, end, term);
         c->terms[c->term_count++] = (struct fork_term){end--, term};
     }
     for (raft_index back = 0; back < MIN(c->last, (raft_index)SAMPLE_REACH); back++)

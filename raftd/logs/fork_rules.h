@@ -38,9 +38,13 @@ struct fork_claim {
 };
 
 struct fork_log {
-    const struct raft *raft;
-    struct wal *wal; /* NULL: only the entries in memory are compared */
+    const struct raft *raft; /* NULL: the core has not started */
+    struct wal *wal;         /* NULL: only the entries in memory are compared */
 };
+
+/* Without a core these read the WAL, and the status has only the term and the log's indexes. */
+void fork_log_get_status(const struct fork_log *log, struct raft_status *ret);
+int fork_log_term(const struct fork_log *log, raft_index index, raft_term *ret);
 
 void fork_claim_fini(struct fork_claim *c);
 /* These two fill an all-zero claim. */

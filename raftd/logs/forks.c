@@ -114,17 +114,17 @@ static struct fork_log own_log(const struct forks *f)
 
 void forks_refresh(struct forks *f)
 {
-    const struct raft *raft = consensus_raft(f->args.consensus);
+    const struct fork_log log = own_log(f);
     struct raft_status status;
     struct position now;
 
-    raft_get_status(raft, &status);
+    fork_log_get_status(&log, &status);
     now = (struct position){.term = status.term,
                             .table_from = roster_index(f->args.roster),
                             .table_to = roster_applied(f->args.roster),
                             .last = status.last_index,
                             .commit = status.commit_index};
-    (void)raft_log_term(raft, now.last, &now.last_term);
+    (void)fork_log_term(&log, now.last, &now.last_term);
     if (now.commit != f->seen.commit)
         f->commit_seen_in = now.term;
     f->edition += now.term != f->seen.term || now.last_term != f->seen.last_term ||
@@ -210,7 +210,7 @@ static void judge(struct forks *f, struct other *o)
     const struct fork_log log = own_log(f);
     const struct fork_claim *own;
 
-    if (log.raft == NULL || o->sequence == 0)
+    if (o->sequence == 0)
         return;
     own = own_claim(f);
     o->is_proven_here =
@@ -245,7 +245,8 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
     o->process = process;
     o->sequence = sequence;
     o->is_proven_there = refused == f->args.self->process;
-    judge(f, o);
+    if (consensus_raft(f->args.consensus) != NULL)
+        judge(f, o);
     return 0;
 }
 
@@ -278,17 +279,21 @@ static char *advise_replacement(const struct forks *f)
 
 /* Both sides may have acknowledged writes, and a fork can make the same removals as the cluster. So
  * nothing proves which side is right, and no file is given up. */
-NORETURN static void stop(const struct forks *f)
+NORETURN static void stop(const struct forks *f, bool is_older_copy)
 {
     const char *dir = disk_member_dir(f->args.disk);
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORKED, dir);
     CLEANUP(freep) char *mark = advice_path(path);
     CLEANUP(freep) char *advice = advise_replacement(f);
     CLEANUP(freep) char *text = xasprintf(
-        "this member has stopped, because its log has forked from that of members with removals "
-        "that it lacks. Each side may have the only copy of some writes. To keep this side, stop "
-        "the members of the other, run `rm %s` and start again. %s",
-        mark, advice);
+        "this member has stopped, because its log has forked from that of %s. "
+        "Each side may have the only copy of some writes. To keep this side, stop "
+        "the members of the other, run `rm %s` and start again. %s%s",
+        is_older_copy ? "other members" : "members with removals that it lacks", mark,
+        is_older_copy ? "Its log stems from an older copy, so it then needs a repair by a quorum "
+                        "of this side, or else --force-new-cluster. "
+                      : "",
+        advice);
     int e = finding_write(dir, DATA_FORKED, text, !f->args.self->conf->unsafe_no_fsync);
 
     if (e != 0)
@@ -300,7 +305,22 @@ void forks_check_accusers(const struct forks *f, const struct notices *notices)
 {
     for (const struct other *o = f->others; o != f->others + f->count; o++)
         if (is_refused(o) && notices_have_sender(notices, o->id))
-            stop(f);
+            stop(f, false);
+}
+
+bool forks_check_older_copy(struct forks *f, uint64_t accuser)
+{
+    bool is_compared = false;
+
+    for (struct other *o = f->others; o != f->others + f->count; o++) {
+        judge(f, o);
+        if (is_refused(o))
+            stop(f, true);
+        if (accuser == 0 || o->id == accuser)
+            is_compared |= peers_lacks(f->args.peers, o->id, PEER_HEADER_KNOWS_FORKS) ||
+                           (o->sequence != 0 && o->process == peers_process(f->args.peers, o->id));
+    }
+    return is_compared;
 }
 
 static bool must_stop(struct forks *f)
@@ -336,5 +356,5 @@ void forks_tick(struct forks *f)
     }
     f->must_stop = must_stop(f);
     if (f->must_stop && had_to_stop)
-        stop(f);
+        stop(f, false);
 }

@@ -43,5 +43,9 @@ void forks_tick(struct forks *f);
 /* To be called before the notices of this member's removal are believed, which may set the files
  * aside. Ends the process instead if one of them is of another history. */
 void forks_check_accusers(const struct forks *f, const struct notices *notices);
+/* To be called before an older copy is given up for a repair. Ends the process instead if it has forked
+ * from any member. Returns false while the claim of `accuser` (0: of anybody) is still to come. Needs
+ * the member table, but no core. */
+bool forks_check_older_copy(struct forks *f, uint64_t accuser);
 
 #endif

@@ -14,6 +14,7 @@
 
 struct consensus;
 struct disk;
+struct forks;
 struct log_claim;
 struct log_notes;
 struct own_log;
@@ -28,6 +29,7 @@ struct own_log_args {
     struct disk *disk;
     const struct raftd_members *members;
     struct log_notes *notes;
+    struct forks *forks;
 };
 
 /* The log must be open. */

@@ -115,6 +115,7 @@ void peer_logs_start(struct peer_logs *l)
         .disk = l->args.disk,
         .members = l->args.members,
         .notes = l->notes,
+        .forks = l->args.forks,
     });
     log_notes_skip_moves(l->notes);
 }

@@ -20,7 +20,7 @@ STOPPED = "this member has stopped, because its log has forked"
 
 
 @contextlib.contextmanager
-def fork(real_writes: int, forked_writes: int, size: int = 5,
+def fork(real_writes: int, forked_writes: int, size: int = 5, absent_is_older: bool = False,
          flags: Sequence[str] = ()) -> Iterator[tuple[list[Member], list[Member], list[Member]]]:
     """Yields the real members, which are stopped, and the running fork: the absent members and the two removed ones."""
     with Cluster(size, ["--strict-reconfig-check=false", *flags]) as cluster:
@@ -30,6 +30,15 @@ def fork(real_writes: int, forked_writes: int, size: int = 5,
             member.stop()
         for member in removed:
             shutil.copytree(member.data_dir, member.data_dir + ".copy")
+        for member in absent if absent_is_older else []:
+            shutil.copytree(member.data_dir, member.data_dir + ".copy")
+            member.start()
+            cluster.move_leader(real[0])  # The leader hears of its progress with each acknowledgement.
+            for _ in range(50):  # The copy must not outgrow that in the fork.
+                write(real[0], "lost")
+            member.stop()
+            shutil.rmtree(member.data_dir)
+            os.rename(member.data_dir + ".copy", member.data_dir)
         start_together(removed)
         for member in removed:
             cluster.remove_member(member)
@@ -110,6 +119,36 @@ def test_late_report_of_a_removal_keeps_the_fork() -> None:
         removed.wait_log("too few others confirm")
         second.launch()
         expect_stop(removed)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_older_copy_keeps_its_fork() -> None:
+    """It knows of no fork when it is accused. It is not a removed member, because the notes on those are soon dropped."""
+    def expect_stop_without_repair() -> None:
+        until(f"{older} gives up", lambda: not older.is_running or "repairing-wal" in older.log())
+        older.expect_not_logged("repairing-wal")
+        expect_stop(older)
+
+    with fork(1, 1, absent_is_older=True) as ((accuser, _), (older,), removed):
+        for member in (older, *removed):
+            member.stop()
+        older.launch()
+        older.wait_state("no-quorum")
+        accuser.launch()
+        expect_stop_without_repair()
+        keep_its_side(older)  # It remembers the accusation, so its core does not start.
+        expect_stop_without_repair()
+        accuser.stop()
+        for member in removed:
+            member.launch()
+        keep_its_side(older)
+        older.wait_log("waiting for a quorum of the other voters")
+        older.expect_not_logged("takes part", older.start_mark())
+        for member in (older, *removed):
+            member.stop()
+        older.own_way = [*older.cluster.way(), *FORCE]
+        older.start()
+        holds(older, "forked")
 
 
 @options(not_on_etcd=NOT_ETCD)
