@@ -78,10 +78,36 @@ void raftd_state_before_delivery(struct raftd *r)
         daemon_fatal(r->self.daemon, "cannot remove %s: %s", served->path, strerror(-e));
 }
 
+/* The core may know of a commit that no ready has carried to the WAL. The next process would need a
+ * quorum to apply as much as this one may have served. */
+static void store_commit(struct raftd *r)
+{
+    const struct raft_status *status = consensus_status(r->consensus);
+    struct wal *wal = disk_wal(r->disk);
+    const struct wal_hard_state hs = {.term = status->term,
+                                      .vote = status->vote,
+                                      .commit =
+                                          MIN(status->commit_index, wal_info(wal)->last_index)};
+    uint64_t in_wal, in_core;
+    int e;
+
+    /* The WAL may still have entries that the core has replaced. */
+    if (hs.commit <= wal_info(wal)->hard_state.commit ||
+        wal_entry_term(wal, hs.commit, &in_wal) != 0 ||
+        raft_log_term(consensus_raft(r->consensus), hs.commit, &in_core) != 0 || in_wal != in_core)
+        return;
+    e = wal_append(wal, &(struct wal_batch){.hard_state = &hs}, true);
+    if (e != 0)
+        log_warn(
+            "cannot write the commit index: %s; after a restart this member may need a quorum to serve",
+            strerror(-e));
+}
+
 void raftd_state_close(struct raftd *r)
 {
     if (r->consensus != NULL && consensus_raft(r->consensus) != NULL) {
         note_served(r);
+        store_commit(r);
         served_write(&r->state.served, wal_info(disk_wal(r->disk))->last_index, true);
     }
     served_fini(&r->state.served);

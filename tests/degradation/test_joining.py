@@ -195,6 +195,38 @@ def test_restart_without_quorum_serves(how):
 
 
 @options(network=True)
+def test_commit_that_arrives_with_the_stop_leaves_no_doubt():
+    """raftd is paused, so that it finds the commit of its last entry and the order to stop in one turn of its loop."""
+    def has_entry():
+        return any(b"last-entry" in path.read_bytes() for path in pathlib.Path(member.data_dir, "member/wal").glob("*.wal"))
+
+    with Cluster(3, ["--election-timeout=4000"], disks=True) as cluster, ThreadPoolExecutor(1) as pool:
+        leader, (member, other) = cluster.start().wait_leader(), cluster.followers()
+        with leader.client() as client:
+            client.put("first")
+            cluster.check_equal()
+            for each in leader, other:
+                each.disk.hang()
+            put = pool.submit(client.put, "secret", "last-entry")
+            until(f"{member} has the entry", has_entry)
+            paused = member.pause(["raftd"])
+            for each in leader, other:
+                each.disk.heal()
+            put.result()
+        with other.client() as client:
+            client.get("secret")  # The leader tells both followers of the commit at once.
+        cluster.links.cut(member)
+        member.terminate()
+        until("raftd is the next to stop", lambda: "stored stopped" in member.log())
+        throughout("the supervisor waits for it", lambda: member.is_running, 0.2)
+        member.resume(paused)
+        member.stop()
+        member.launch()
+        member.wait_state("catching-up", "in-doubt")
+        member.expect_not_logged("in-doubt")
+
+
+@options(network=True)
 def test_watch_at_a_cut_off_member_ends_with_auth():
     with Cluster(3, CHEAP_LOGINS) as cluster:
         cluster.start()
