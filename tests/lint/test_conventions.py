@@ -50,5 +50,6 @@ def test_ranks():
            [test.name for test in tests if len({rank for rank, pattern in ranks.patterns() if ranks.matches(test.name, pattern)}) > 1], [])
     expect("tests of the README that the usual run omits", [test.name for name in selection.read_sets()["README.md"]
                                                             for test, _ in selection.by_name(tests, name) if ranks.of(test) != "usual"], [])
-    expect("tests that make the usual run build an earlier release; rank them as slow",
-           [test.name for test in tests if test.releases and ranks.of(test) == "usual"], [])
+    expect("tests that make the usual run compile the product again; rank them as slow",
+           [test.name for test in tests if ranks.of(test) == "usual" and
+            any(need.startswith(("released", "asan", "libfuzzer")) for need in test.needs)], [])

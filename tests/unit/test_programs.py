@@ -1,11 +1,10 @@
-"""Runs each Criterion program of the build under the address and undefined-behavior sanitizers.
+"""Runs each Criterion program in the optimized build, and as unit/sanitized/NAME under ASan and UBSan.
 
-They make a test about five times as slow, so the few exhaustive tests run in the optimized build instead, as do those that
-examine the real allocator. A long run has each test in both builds. It then passes if it passes in both, and is skipped
-only if both skip it.
+The sanitizers make a test about five times as slow, so they get the few exhaustive tests only in a long run. The same holds
+for those that examine the real allocator.
 """
 
-import collections
+import functools
 import re
 import subprocess
 import tempfile
@@ -52,31 +51,19 @@ def declared(program):
 
 
 def optimized(program):
-    """The tests that the usual run takes from the optimized build."""
+    """The tests that only a long run repeats under the sanitizers."""
     tests = re.findall(r"^Test\((\w+),\s*(\w+)(.*?)^}", SOURCES[program], re.M | re.S)
     return [*EXHAUSTIVE.get(program, ()),
             *(part_name(program, suite, name) for suite, name, body in tests if NEEDS_REAL_MEMORY.search(body))]
 
 
-def builds(program, name, in_both):
-    return [GCC_BUILD, ASAN_BUILD] if in_both else [GCC_BUILD] if name in optimized(program) else [ASAN_BUILD]
+def pattern_of(program, name):
+    """A filter of Criterion."""
+    return name if "/" in name else f"{program}/{name}"
 
 
-def plan(program, parts, in_both):
-    """Pairs of a build and a filter of Criterion."""
-    def pattern(name):
-        return name if "/" in name else f"{program}/{name}"
-    if parts:
-        return [(build, pattern(name)) for name in parts for build in builds(program, name, in_both)]
-    if in_both or not optimized(program):
-        return [(build, None) for build in builds(program, None, in_both)]
-    patterns = [pattern(name) for name in optimized(program)]
-    return [(ASAN_BUILD, f"!({'|'.join(patterns)})"), *((GCC_BUILD, pattern) for pattern in patterns)]
-
-
-def needs(program, in_both=False):
-    return [f"{build}:tests/unit/test_{program}" for build in ("asan", "gcc")
-            if program not in FORGOTTEN and (build == "asan" or in_both or optimized(program))]
+def needs(build, program):
+    return [] if program in FORGOTTEN else [f"{build}:tests/unit/test_{program}"]
 
 
 def is_chosen(name, pattern):
@@ -109,32 +96,43 @@ def run(build, program, pattern, path=None):
     return results, skipped, f"status {status} in {build.name}:\n{output}" * has_failed
 
 
-@options(cases={program.replace("_", "-"): program for program in SOURCES}, name="{}", parts=declared, timeout_s=600,
-         needs=needs, long_needs=lambda program: needs(program, True), in_long={"in_both": True},
-         covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
-def test_program(program, parts=None, *, in_both=False):
+def report(build, program, parts, omitted=()):
     if program in FORGOTTEN:
         raise Failure(f"no program has {FILES[program][0]}; add one to tests/subdir.am, as tests/lib/README.md shows")
     expect("names in EXHAUSTIVE without a test", set(EXHAUSTIVE.get(program, ())) - set(declared(program)), set())
-    runs, reasons, errors = collections.defaultdict(list), {}, []
-    for build, pattern in plan(program, parts, in_both):
+    whole, errors = f"!({'|'.join(pattern_of(program, name) for name in omitted)})" if omitted else None, []
+    for pattern in [pattern_of(program, name) for name in parts or ()] or [whole]:
         results, skipped, error = run(build, program, pattern)
-        for name, result in results.items():
-            runs[name].append(result)
-        reasons |= skipped
+        for name, (passed, seconds, text) in results.items():
+            report_part(name, passed, seconds, "" if passed else text)
+        for name, reason in skipped.items():
+            report_skipped_part(name, reason)
+        expect(f"tests that match {pattern}: {error}", results or skipped or set(declared(program)) == set(omitted))
         errors += [error] * bool(error)
-    for name, results in runs.items():
-        failures = [text for passed, _, text in results if not passed]
-        report_part(name, not failures, sum(seconds for _, seconds, _ in results), "\n".join(failures))
-    for name in reasons.keys() - runs.keys():
-        report_skipped_part(name, reasons[name])
     if errors:
         raise Failure("\n".join(errors))
 
 
-@options(name="early-exit-is-a-failure", needs=[f"asan:{PLANTED}"], covers=["tests/unit/criterion_support.c"])
+each_program = options(cases={program.replace("_", "-"): program for program in SOURCES}, timeout_s=600,
+                       covers=lambda program: FILES[program] + re.findall(r'^#include "(.*)"', SOURCES[program], re.M))
+
+
+@each_program
+@options(name="{}", parts=declared, needs=functools.partial(needs, "gcc"))
+def test_program(program, parts=None):
+    report(GCC_BUILD, program, parts)
+
+
+@each_program
+@options(name="sanitized/{}", needs=functools.partial(needs, "asan"), in_long={"is_whole": True})
+def test_sanitized(program, only=(), *, is_whole=False):
+    """The program counts as one test, because each of its tests is counted in the other build."""
+    report(ASAN_BUILD, program, only, () if is_whole else optimized(program))
+
+
+@options(name="early-exit-is-a-failure", needs=[f"gcc:{PLANTED}"], covers=["tests/unit/criterion_support.c"])
 def test_early_exit_is_a_failure():
     for name, may_pass in {"in_the_body": False, "in_the_setup": False, "without_handlers": False, "in_a_child": True}.items():
-        results, _, error = run(ASAN_BUILD, "exits", f"exits/{name}", PLANTED)
+        results, _, error = run(GCC_BUILD, "exits", f"exits/{name}", PLANTED)
         expect(f"whether {name} has passed", name in results and results[name][0], may_pass)
         expect(f"whether its program has passed: {error}", not error, may_pass)

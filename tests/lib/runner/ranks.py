@@ -24,7 +24,7 @@ def _of_name(name):
 
 
 def matches(name, pattern):
-    return name == pattern or "*" in pattern and fnmatch.fnmatchcase(name, pattern)
+    return name == pattern or "*" in pattern and name.count("/") == pattern.count("/") and fnmatch.fnmatchcase(name, pattern)
 
 
 def of(test):
