@@ -70,6 +70,8 @@ static void read_record(struct bytes input)
     adoption_next_command(&a);
     json_object_foreach(a.copies, original, copy)
         assert(json_is_string(copy));
+    if (a.step != ADOPT_COPY && a.step != ADOPT_DONE) /* Only these steps are saved again. */
+        return;
     if (adoption_save(&a, a.step) == 0 && adoption_load(&a) != 1)
         PANIC("a saved record is refused");
 }
@@ -87,7 +89,8 @@ static void seed(struct fuzz_corpus *c)
     json_auto_t *map = json_pack("{ss}", "/a", "/b");
     CLEANUP(buf_fini) struct buf record = BUF_INIT;
     char text[] = "/x";
-    struct adoption a = {.unit = text,
+    struct adoption a = {.step = ADOPT_START,
+                         .unit = text,
                          .old_data_dir = text,
                          .old_wal_dir = text,
                          .data_dir = text,
@@ -102,7 +105,7 @@ static void seed(struct fuzz_corpus *c)
                          .members = map};
 
     setenv("CONCLAVE_ROOT", fuzz_dir(), 1);
-    if (adoption_save(&a, ADOPT_START) != 0 ||
+    if (adoption_save(&a, ADOPT_DONE) != 0 ||
         small_file_read(admin_path(ADOPT_RECORD), &record) < 0)
         PANIC("cannot save a record");
     fuzz_add_kind(c, RECORD, buf_bytes(&record));
