@@ -1,7 +1,9 @@
 /* The records of the registry, and how two copies merge. */
 #include "lib/trust/registry.h"
 
+#include <assert.h>
 #include <stdlib.h>
+#include "lib/trust/numbers.h"
 #include "lib/util/xmalloc.h"
 
 /* Until then, a late joiner is told that its token has expired rather than that it is unknown. */
@@ -43,12 +45,20 @@ static void copy_flags(json_t *to, const json_t *from)
             registry_mark(to, flags[i]);
 }
 
+static unsigned int flag_bits(const json_t *record)
+{
+    unsigned int bits = 0;
+
+    for (size_t i = 0; i < ARRAY_LEN(flags); i++)
+        bits |= (unsigned int)field_flag(record, flags[i]) << i;
+    return bits;
+}
+
 void registry_put(json_t *registry, const char *table, const char *id, json_t *record, int64_t now)
 {
     const json_t *old = registry_get(registry, table, id);
 
-    json_object_set_new(record, "version",
-                        json_integer(MAX(now, field_number(old, "version") + 1)));
+    json_object_set_new(record, "version", json_integer(MAX(now, next_version(old))));
     copy_flags(record, old);
     json_object_set_new(make_table(registry, table), id, record);
 }
@@ -86,14 +96,18 @@ void registry_merge(json_t *registry, json_t *other)
         json_object_foreach(table, id, record) {
             json_t *own = registry_get(registry, name, id);
             json_auto_t *copy = NULL;
+            unsigned int had;
 
             if (!json_is_object(record) || json_equal(own, record))
                 continue;
+            had = flag_bits(own);
             copy = json_deep_copy(record);
             copy_flags(copy, own);
             copy_flags(own, copy);
             if (own == NULL || is_newer(copy, own))
                 json_object_set(make_table(registry, name), id, copy);
+            /* A revocation is a flag, and trustd_has_spread only counts them. */
+            assert((flag_bits(registry_get(registry, name, id)) & had) == had);
         }
     }
 }
@@ -106,7 +120,8 @@ const char *registry_signer(const json_t *registry)
 
     json_object_foreach(registry_table(registry, "authorities"), id, authority) {
         /* After concurrent rotations, hosts may trust only the one that was finished. */
-        int64_t rank = 2 * field_number(authority, "generation") + field_flag(authority, "settled");
+        int64_t rank =
+            2 * bounded_field(authority, "generation") + field_flag(authority, "settled");
 
         if (best == NULL || rank > highest || (rank == highest && strcmp(id, best) > 0)) {
             best = id;
@@ -134,7 +149,7 @@ static bool is_obsolete(const json_t *registry, const char *table, const char *i
         return !registry_trusts(registry, field_text(record, "from")) ||
                !registry_trusts(registry, field_text(record, "to"));
     if (strcmp(table, "tokens") == 0)
-        return field_number(record, "expires") + TOKEN_KEEP_S < now;
+        return bounded_field(record, "expires") + TOKEN_KEEP_S < now;
     return registry_get(registry, "tokens", field_text(record, "token")) == NULL;
 }
 

@@ -191,6 +191,8 @@ void kv_freeze_apply(struct kv *kv, uint64_t index, uint64_t sender, bool is_act
                      struct store_alarm request)
 {
     const struct store_member *member = store_members_find(&kv->members, sender);
+    /* An earlier release has stored any alarm of a client, even several that look like receipts. */
+    size_t receipts = MAX(count_rows(kv, FREEZE_RECEIPT), (size_t)1);
 
     if (is_final(kv) || member == NULL || member->removed)
         return;
@@ -204,6 +206,9 @@ void kv_freeze_apply(struct kv *kv, uint64_t index, uint64_t sender, bool is_act
         freeze(kv, index, request.member_id == FREEZE_BY_MAJORITY);
     else if (is_activation && request.type == FREEZE_EXPORTED)
         note_export(kv, sender, request.member_id);
+    /* All hosts start etcd from the one state that the receipt names. */
+    assert(!is_final(kv) ||
+           (kv_freeze_index(kv) != 0 && count_rows(kv, FREEZE_RECEIPT) == receipts));
 }
 
 /* ---- responses ---- */

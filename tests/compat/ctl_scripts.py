@@ -43,6 +43,7 @@ MASKS = [
     (re.compile(r'^\{"level":.*\n', re.M), ""),
     (re.compile(r"^Deprecated: Use `etcdutl .*\n\n", re.M), ""),
     (re.compile(r"^In etcd v3.6, the operation will be suspended .*\n", re.M), ""),
+    (re.compile(r'(":|" : )\d{12,20}\b'), r"\1DEC"),  # A small one would look hexadecimal.
     (re.compile(r" +[0-9a-f]{12,16}\b"), " HEX"),  # short ones are padded
     (re.compile(r"\b[0-9a-f]{12,16}\b"), "HEX"),
     (re.compile(r"\b\d{15,20}\b"), "DEC"),
@@ -138,7 +139,7 @@ class CtlSide(Side):
         member.peer_port, member.state = self.port, "existing"
         member.peer_url = f"http://127.0.0.1:{self.port}"
         self.cluster.members.append(member)
-        member.start()
+        member.launch()
         return 0, "", ""
 
     def do(self, command, stdin):
@@ -259,5 +260,5 @@ def compare_script(script, side_class, target, etcdctl, ctl, have=(), verbose=Fa
                                                    for what, x, y in zip(("status", "stdout", "stderr"), a, b) if x != y))
         remark = verdict(len(commands), "commands", differences)
         for side in (ours, theirs):
-            side.cluster.stop()
+            side.cluster.stop(settle=False)  # A script may enable auth or remove members.
     return remark

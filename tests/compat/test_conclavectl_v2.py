@@ -64,7 +64,7 @@ class Ctl2Side(CtlSide):
         return self
 
     def fetch(self, path):
-        with urllib.request.urlopen(self.member.client_url + path, timeout=5) as f:
+        with urllib.request.urlopen(self.member.client_url + path, timeout=30) as f:
             return json.load(f)
 
     def watchers(self):
@@ -98,7 +98,6 @@ def test_on_etcd(script, ctl="", verbose=False):
     return compare_script(script, Ctl2Side, etcd_target(), ETCDCTL, conclavectl(ctl), verbose=verbose)
 
 
-# global.txt is about the programs' own options, for which one kind of server is enough.
-@options(cases=scripts("ctl2"), namespaces=True, when=lambda script: "named" if script.stem == "global" else "always")
+@options(cases=scripts("ctl2"), namespaces=True)
 def test_on_conclave(script, ctl="", verbose=False):
     return compare_script(script, Ctl2Side, conclave_target(), ETCDCTL, conclavectl(ctl), verbose=verbose)

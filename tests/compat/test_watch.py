@@ -135,7 +135,6 @@ class Side:
         got = []
         with Cluster(self.target, 1).start() as cluster:
             member = cluster.members[0]
-            cluster.wait_healthy()
             with WatchStream(member.address) as stream, member.client() as client:
                 for act, count in steps:
                     act(stream, client)
@@ -164,6 +163,6 @@ def test_scenario(case, target, etcd=""):
     return compare(steps, target, etcd)
 
 
-@options(cases=CASES, name="etcd35/watch-{}", when="named")
+@options(cases=CASES, name="etcd35/watch-{}")
 def test_scenario_on_etcd35(steps, target):
     return compare(steps, target, program_of_35("etcd"))

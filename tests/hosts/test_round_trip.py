@@ -4,7 +4,6 @@ Patroni and a lock, and then with the commands and their unit killed at seeded p
 `--with megabytes=N` gives more data, and `--with etcd=DIR` names a directory with the programs of another release."""
 
 import random
-import re
 from functools import partial
 
 from tests.hosts import moves
@@ -58,7 +57,7 @@ def move_unnoticed(s, command):
     s.n2.wait("systemctl show -p LoadState bound | grep not-found")
     s.lock.expect_held()
     s.patroni.await_leading()
-    expect(lambda: f"Patroni has demoted:\n{s.patroni.log_until_demotion()}", not s.patroni.demotions())
+    s.patroni.expect_no_demotion()
     return f"{s.verify()} writes; {describe(pauses)}"
 
 
@@ -69,8 +68,9 @@ def adoption_goes_unnoticed(s):
     watchers.expect_event("after the adoption")
     watchers.end()
     for host in s.hosts:
-        expect(f"{host.name}'s etcd got SIGTERM", not re.search("received (terminated )?signal", host.sh("journalctl -u etcd")))
-        expect(f"{host.name} converted during the pause", "the pause grows" not in host.sh("cat log") + host.journal())
+        host.expect_not_logged("received (terminated )?signal", "-u", "etcd")
+        expect(f"{host.name} converted during the pause", "the pause grows" not in host.sh("cat log"))
+        host.expect_not_logged("the pause grows")
     return remark
 
 
@@ -105,10 +105,15 @@ def return_is_killed(s):
     return move_despite_kills(s, RETURN)
 
 
-STEPS = [etcd_has_data_and_clients, adoption_goes_unnoticed, return_goes_unnoticed, patroni_and_the_lock_end,
-         adoption_is_killed, return_is_killed]
+UNDISTURBED = [etcd_has_data_and_clients, adoption_goes_unnoticed, return_goes_unnoticed, patroni_and_the_lock_end]
+STEPS = [*UNDISTURBED, adoption_is_killed, return_is_killed]
 
 
-@scenario(STEPS, when="long", seeds=[1], long_seeds=[2])
+@scenario(UNDISTURBED, name="adoption")
+def test_adoption():
+    live("adoption", partial(moves.Site, megabytes=1), UNDISTURBED)
+
+
+@scenario(STEPS, seeds=[1], long_seeds=[2])
 def test_round_trip(seed, megabytes=10, etcd=""):
     live(f"round-trip-{seed}", partial(Site, seed=seed, megabytes=megabytes, etcd=etcd), STEPS)

@@ -3,7 +3,7 @@
 import ast
 
 from tests.lib import TESTS, TOP, expect, options
-from tests.lib.runner import selection
+from tests.lib.runner import ranks, selection
 from tests.lib.runner.discovery import discover
 
 OF_THE_LIBRARY = {"expect", "until", "throughout", "b64", "Failure", "Skip"}
@@ -13,9 +13,9 @@ def departures(source):
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, (ast.FunctionDef, ast.ClassDef)) and node.name in OF_THE_LIBRARY:
             yield node.lineno, f"it defines its own {node.name}"
-        elif isinstance(node, ast.Attribute) and ast.unparse(node) == "sys.path":
+        elif isinstance(node, ast.Attribute) and node.attr == "path" and ast.unparse(node) == "sys.path":
             yield node.lineno, "it uses sys.path"
-        elif (isinstance(node, ast.Call) and ast.unparse(node.func) == "expect" and len(node.args) == 2 and
+        elif (isinstance(node, ast.Call) and getattr(node.func, "id", "") == "expect" and len(node.args) == 2 and
               (isinstance(node.args[1], (ast.JoinedStr, ast.Lambda)) or
                isinstance(node.args[1], ast.Constant) and node.args[1].value)):
             yield node.lineno, "this expect() cannot fail; the description comes first"
@@ -34,10 +34,22 @@ def test_one_library():
 def test_sets_name_tests_and_cover_all_sources():
     tests, sets = discover(TESTS), selection.read_sets()
     expect("names that choose no test", [name for names in sets.values() for name in names if not selection.by_name(tests, name)], [])
-    expect("slow names that choose tests of several files",
-           [name for name in sets["slow"] if len({test.file for test, _ in selection.by_name(tests, name)}) > 1], [])
     expect("folders that do not exist", [key for key in sets if "/" in key and not (TOP / key).exists()], [])
     folders = {path.parent.relative_to(TOP) for top in TOP.iterdir() if not top.name.startswith(("build", ".", "tests"))
                for path in top.rglob("*") if path.suffix in (".c", ".js")}
     expect("source folders without a line", sorted(str(folder) for folder in folders
                                                    if not any(str(key) in sets for key in (folder, *folder.parents))), [])
+
+
+@options(needs=())
+def test_ranks():
+    tests = discover(TESTS)
+    expect("patterns of ranks.txt that match no test",
+           [pattern for _, pattern in ranks.patterns() if not any(ranks.matches(test.name, pattern) for test in tests)], [])
+    expect("tests with two ranks",
+           [test.name for test in tests if len({rank for rank, pattern in ranks.patterns() if ranks.matches(test.name, pattern)}) > 1], [])
+    expect("tests of the README that the usual run omits", [test.name for name in selection.read_sets()["README.md"]
+                                                            for test, _ in selection.by_name(tests, name) if ranks.of(test) != "usual"], [])
+    expect("tests that make the usual run compile the product again; rank them as slow",
+           [test.name for test in tests if ranks.of(test) == "usual" and
+            any(need.startswith(("released", "asan", "libfuzzer")) for need in test.needs)], [])

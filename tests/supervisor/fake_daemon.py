@@ -51,6 +51,12 @@ def modes():
         return []
 
 
+def stay_in(word):
+    """The polling uses CPU time, which the watchdog takes for progress."""
+    while word in modes():
+        time.sleep(0.01)
+
+
 mode = modes()
 with open(f"{where}/{name}.{os.getpid()}", "w") as f:
     f.write("".join(f"{k}={v}\n" for k, v in conf.items()))
@@ -93,8 +99,7 @@ if "wordy" in mode:
 if "stuck" in mode:
     signal.pause()
 if "slow" in mode:
-    while "slow" in modes():
-        time.sleep(0.01)
+    stay_in("slow")
 if "nonsense" in mode:
     for text in (b"", b"READY now", b"PONG", b"PONG x", b"PONG 99999999999999999999", b"\xff\x00\n",
                  b"x" * 5000, b"STATUS " + b"%s%n" * 2000, b"READY", b"READY", b"HANDED-OVER"):
@@ -108,7 +113,7 @@ elif "unready" not in mode:
 if "close" in mode:
     control.close()
     while True:
-        time.sleep(1)
+        signal.pause()
 say(f"STATUS {name} is fine".encode())
 
 while True:
@@ -122,20 +127,17 @@ while True:
             fds.frombytes(cdata[:4])
     if not data:
         event("end-of-file")
-        while "cling" in modes():
-            time.sleep(0.01)
+        stay_in("cling")
         sys.exit(0)
     text = data.decode()
     if text.startswith("PING "):
         if "busy" in mode:
             say(b"BUSY")
-            while "busy" in modes():
-                time.sleep(0.01)
+            stay_in("busy")
             say(b"PONG " + text[5:].encode())
             mode = modes()
         elif "working" in mode:  # It uses CPU time, and says nothing.
-            while "working" in modes():
-                time.sleep(0.01)
+            stay_in("working")
         elif "stuck-busy" in mode:
             say(b"BUSY")
             signal.pause()

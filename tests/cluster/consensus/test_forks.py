@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from tests.cluster.shared.identity import FORCE, holds, write
 from tests.cluster.shared.membership import etcdctl
-from tests.lib import Cluster, expect, options, throughout, until
+from tests.lib import Cluster, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd does not detect a fork"
@@ -20,7 +20,7 @@ STOPPED = "this member has stopped, because its log has forked"
 
 
 @contextlib.contextmanager
-def fork(real_writes: int, forked_writes: int, size: int = 5,
+def fork(real_writes: int, forked_writes: int, size: int = 5, absent_is_older: bool = False,
          flags: Sequence[str] = ()) -> Iterator[tuple[list[Member], list[Member], list[Member]]]:
     """Yields the real members, which are stopped, and the running fork: the absent members and the two removed ones."""
     with Cluster(size, ["--strict-reconfig-check=false", *flags]) as cluster:
@@ -30,8 +30,16 @@ def fork(real_writes: int, forked_writes: int, size: int = 5,
             member.stop()
         for member in removed:
             shutil.copytree(member.data_dir, member.data_dir + ".copy")
-        for member in removed:
+        for member in absent if absent_is_older else []:
+            shutil.copytree(member.data_dir, member.data_dir + ".copy")
             member.start()
+            cluster.move_leader(real[0])  # The leader hears of its progress with each acknowledgement.
+            for _ in range(50):  # The copy must not outgrow that in the fork.
+                write(real[0], "lost")
+            member.stop()
+            shutil.rmtree(member.data_dir)
+            os.rename(member.data_dir + ".copy", member.data_dir)
+        start_together(removed)
         for member in removed:
             cluster.remove_member(member)
         for _ in range(real_writes):
@@ -44,8 +52,7 @@ def fork(real_writes: int, forked_writes: int, size: int = 5,
             holds(member, "real")
         for member in real:
             member.stop()
-        for member in (*absent, *removed):
-            member.start()
+        start_together([*absent, *removed])
         for _ in range(forked_writes):
             write(absent[0], "forked")
         yield real, absent, removed
@@ -68,12 +75,12 @@ def expect_unharmed(real: list[Member]) -> None:
 def expect_stop(member: Member) -> None:
     until(f"{member} stops", lambda: not member.is_running or glob.glob(member.data_dir + "/member/db.corrupt*"))
     expect(f"the files that {member} has set aside", glob.glob(member.data_dir + "/**/*corrupt*", recursive=True), [])
-    expect(f"{member} says why", STOPPED in member.log().split("==== start")[-1])
+    member.wait_log(STOPPED, member.start_mark())
 
 
 def keep_its_side(member: Member) -> None:
     subprocess.run(re.findall(r"To keep this side, .*? run `(.*?)`", member.log())[-1], shell=True, check=True)
-    member.start()
+    member.launch()
 
 
 @options(cases=("longer-and-running", "shorter-and-stopped"), not_on_etcd=NOT_ETCD)
@@ -83,7 +90,7 @@ def test_absent_member_stops_and_keeps_its_fork(case: str) -> None:
         for member in [] if is_longer else removed:
             member.stop()
         for member in real:
-            member.start()
+            member.launch()
         for member in (*real, absent):
             member.wait_log(FORKED)
         expect_stop(absent)
@@ -94,7 +101,7 @@ def test_absent_member_stops_and_keeps_its_fork(case: str) -> None:
             expect_stop(member)
         for member in real:
             member.stop()
-        absent.start()
+        absent.launch()
         expect_stop(absent)
         absent.own_way = [*absent.cluster.way(), *FORCE]
         absent.start()
@@ -108,10 +115,40 @@ def test_late_report_of_a_removal_keeps_the_fork() -> None:
         holds(removed, "forked")
         for member in absent, other:
             member.stop()
-        first.start()
+        first.launch()
         removed.wait_log("too few others confirm")
-        second.start()
+        second.launch()
         expect_stop(removed)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_older_copy_keeps_its_fork() -> None:
+    """It knows of no fork when it is accused. It is not a removed member, because the notes on those are soon dropped."""
+    def expect_stop_without_repair() -> None:
+        until(f"{older} gives up", lambda: not older.is_running or "repairing-wal" in older.log())
+        older.expect_not_logged("repairing-wal")
+        expect_stop(older)
+
+    with fork(1, 1, absent_is_older=True) as ((accuser, _), (older,), removed):
+        for member in (older, *removed):
+            member.stop()
+        older.launch()
+        older.wait_state("no-quorum")
+        accuser.launch()
+        expect_stop_without_repair()
+        keep_its_side(older)  # It remembers the accusation, so its core does not start.
+        expect_stop_without_repair()
+        accuser.stop()
+        for member in removed:
+            member.launch()
+        keep_its_side(older)
+        older.wait_log("waiting for a quorum of the other voters")
+        older.expect_not_logged("takes part", older.start_mark())
+        for member in (older, *removed):
+            member.stop()
+        older.own_way = [*older.cluster.way(), *FORCE]
+        older.start()
+        holds(older, "forked")
 
 
 @options(not_on_etcd=NOT_ETCD)
@@ -119,7 +156,7 @@ def test_fork_that_removes_a_real_member_does_not_end_it() -> None:
     with fork(1, 1) as (real, (absent,), _):
         victim, other = real
         remove(absent, victim)
-        victim.start()
+        victim.launch()
         victim.wait_log(FORKED)
         throughout(f"{victim} runs without a quorum", lambda: victim.is_running, 5)
         other.start()
@@ -133,7 +170,7 @@ def test_fork_that_looks_like_the_cluster_destroys_nothing() -> None:
         for member in (*real[1:], *removed):
             remove(absent[0], member)
         for member in real[:2]:
-            member.start()
+            member.launch()
         for member in real[:2]:
             expect_stop(member)
         for member in absent:
@@ -151,15 +188,13 @@ def test_fork_that_a_snapshot_replaces_is_kept() -> None:
         for member in (absent, *removed):
             member.stop()
         fork_term = max(int(term) for term in re.findall(r"\bterm (\d+)", absent.log()))
-        for member in real:
-            member.start()
+        start_together(real)
         # A later term than the cluster's would prove the fork.
         write(real[0], "real")
         while real[0].status().raftTerm < fork_term:
             for member in real:
                 member.stop()
-            for member in real:
-                member.start()
+            start_together(real)
             write(real[0], "real")
         settled = real[0].status().raftIndex
         for _ in range(30):
@@ -169,7 +204,7 @@ def test_fork_that_a_snapshot_replaces_is_kept() -> None:
                 int(first) > settled for first in re.findall(r"the log begins at (\d+)", m.log())))
         for member in real:  # Until then, its claim has the terms of the dropped entries.
             write(member, "real")
-        absent.start()
+        absent.launch()
         absent.wait_log("the former keyspace is kept in")
         expect_unharmed([*real, absent])
         kept, = glob.glob(absent.data_dir + "/member/db.kept-*")

@@ -1,6 +1,7 @@
 """Puts proxies in front of a cluster, and queries or uses them."""
 
 import json
+import queue
 import threading
 import urllib.error
 import urllib.request
@@ -8,6 +9,7 @@ import urllib.request
 import grpc
 
 from tests.lib import until
+from tests.lib.checks import require_awaited
 from tests.lib.harness import pb, stubs
 from tests.lib.wire.calls import KV, rng
 from tests.lib.wire.protobuf import fields_of, msg
@@ -40,6 +42,13 @@ def endpoints(proxy, token=None):
             return json.load(r)["endpoints"]
     except OSError:
         return []
+
+
+def left_open(request):
+    """The requests of a stream that its client never ends."""
+    requests = queue.SimpleQueue()
+    requests.put(request)
+    return iter(requests.get, None)
 
 
 class Watch(threading.Thread):
@@ -76,9 +85,8 @@ class Watch(threading.Thread):
 
 def watchers(cluster):
     """How many watches the members have, all together."""
-    name = "etcd_debugging_mvcc_watcher_total"
-    return sum(float(line.split()[1]) for m in cluster.members
-               for line in ask(m, "/metrics")[1].splitlines() if line.startswith(name + " "))
+    require_awaited("the number of watches")
+    return sum(m.metric_mark("etcd_debugging_mvcc_watcher_total") for m in cluster.members)
 
 
 WAIT_S = 200
