@@ -542,6 +542,7 @@ static void make_repair(struct raftd *r)
         .roster = r->roster,
         .contacts = r->contacts,
         .logs = r->logs,
+        .forks = r->forks,
         .history = &r->history,
         .condition = r->condition,
     });

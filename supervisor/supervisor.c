@@ -729,6 +729,7 @@ static void on_role_timer(void *user)
     if (sv->next_role != ROLE_MEMBER) { /* The findings are about files that are set aside now. */
         finding_remove(sv->args.rundir->path, FINDING_KEYSPACE);
         finding_remove(sv->args.rundir->path, FINDING_WAL);
+        finding_remove(sv->args.rundir->path, FINDING_WAL_CLAIM);
     }
     if (standby_enter(sv->args.settings, sv->args.datadir, sv->next_role, sv->next_cluster) == 0) {
         sv->role = sv->next_role;

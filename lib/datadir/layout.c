@@ -62,6 +62,7 @@ const struct datadir_entry datadir_entries[] = {
     {IN_DB(DATA_TORN), .writer = "stored"},
     {IN_DB(DATA_CHECKPOINT), .writer = "stored"},
     {IN_DB(DATA_CORRUPT_MARK), .writer = "stored, raftd"},
+    {IN_DB(DATA_KEEP_MARK), .writer = "raftd"},
     {IN_MEMBER(DATA_DB_ID), "stored", .kind = DATADIR_DATA},
     {IN_MEMBER(DATA_DB_LOCK), .writer = "stored"},
     {IN_MEMBER(DATA_DB_RECV), .writer = "stored"},

@@ -21,6 +21,7 @@
 
 #define FINDING_KEYSPACE "keyspace-corrupt"
 #define FINDING_WAL "wal-corrupt"
+#define FINDING_WAL_CLAIM "wal-claim" /* describes that WAL, if it is intact (raftd/logs/forks.h) */
 
 struct db_id {
     uint64_t cluster_id, member_id;

@@ -67,6 +67,7 @@
 #define DATA_SYNCED "SYNCED"
 #define DATA_TORN "TORN"
 #define DATA_CORRUPT_MARK "CORRUPT"
+#define DATA_KEEP_MARK "KEEP"
 #define DATA_CLUSTER "cluster"
 #define DATA_SPARE "spare"
 #define DATA_CALLS "calls"

@@ -276,6 +276,7 @@ struct wal_options disk_set_log_aside(struct disk *d, bool keep_earlier)
         daemon_fatal(d->args.self->daemon, "cannot move the corrupt WAL to %s: %s", d->aside_dir,
                      strerror(-e));
     identity_release_log(d->identity);
+    finding_remove(run_dir(d), FINDING_WAL_CLAIM);
     finding_remove(run_dir(d), FINDING_WAL);
     return d->wal_options;
 }

@@ -33,6 +33,7 @@
 #include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/links/stored_link.h"
+#include "raftd/logs/fork_rules.h"
 #include "raftd/members/revocations.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -261,23 +262,6 @@ void snap_receiver_on_stored_cancel(struct snap_receiver *in, const struct ipc_f
 
 /* ---- activating ---- */
 
-/* A fork whose entries the leader has compacted cannot be proven (raftd/logs/README.md). It needs a
- * removal, and two sides that have chosen their voters apart. */
-static bool may_have_forked(const struct snap_receiver *in, const struct raftd_members *theirs,
-                            const struct raft_conf *their_conf)
-{
-    const struct raftd_members none = {0};
-    struct raft_conf conf;
-    bool differs;
-
-    raftd_members_conf(in->args.members, &conf);
-    differs = conf.voter_count != their_conf->voter_count;
-    for (uint32_t i = 0; i < conf.voter_count; i++)
-        differs |= !raft_conf_has_voter(their_conf, conf.voters[i]);
-    return differs && raft_conf_has_voter(&conf, in->args.self->member_id) &&
-           raftd_members_has_further_removal(theirs, &none);
-}
-
 /* The keyspace is complete, verified and durable, so the core may hear of it. */
 int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
 {
@@ -309,7 +293,7 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
     in->state = SNAP_IN_STAGED;
     snapshot = (struct raft_snapshot){.index = meta.index, .term = meta.term};
     raftd_members_conf(&members, &snapshot.conf);
-    in->may_have_forked = may_have_forked(in, &members, &snapshot.conf);
+    in->may_have_forked = fork_is_possible(in->args.self->member_id, in->args.members, &members);
     for (size_t i = 0; i < members.count; i++)
         if (members.list[i].removed)
             revocations_note_removal(in->args.revocations, members.list[i].id);
@@ -347,8 +331,7 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
 static const char *why_keep_former(const struct snap_receiver *in)
 {
     if (in->may_have_forked)
-        return "the voters have changed while this member was behind. If removed members have run with old "
-               "data meanwhile, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
+        return FORK_IS_POSSIBLE_TEXT;
     if (stored_link_is_repairing(in->args.stored))
         return "";
     if (differences_exist(in->args.differences))

@@ -114,6 +114,14 @@ void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_t
             break;
 }
 
+void fork_claim_set_applied(struct fork_claim *c, raft_index index, raft_term term)
+{
+    c->last = c->commit = index;
+    c->committed_by = UINT64_MAX; /* Only the log knew. */
+    if (index != 0)
+        c->terms[c->term_count++] = (struct fork_term){index, term};
+}
+
 static int compare_ids(const void *a, const void *b)
 {
     const raft_id *x = a, *y = b;
@@ -239,6 +247,22 @@ bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
     return contradicts_committed(own, theirs) || contradicts_committed(theirs, own) ||
            (take_sample(log, theirs->sample.index, &here) && here.term == theirs->sample.term &&
             here.checksum != theirs->sample.checksum);
+}
+
+bool fork_is_possible(raft_id self, const struct raftd_members *own,
+                      const struct raftd_members *theirs)
+{
+    const struct raftd_members none = {0};
+    struct raft_conf conf, their_conf;
+    bool differs;
+
+    raftd_members_conf(own, &conf);
+    raftd_members_conf(theirs, &their_conf);
+    differs = conf.voter_count != their_conf.voter_count;
+    for (uint32_t i = 0; i < conf.voter_count; i++)
+        differs |= !raft_conf_has_voter(&their_conf, conf.voters[i]);
+    return differs && raft_conf_has_voter(&conf, self) &&
+           raftd_members_has_further_removal(theirs, &none);
 }
 
 static bool outranks(const struct fork_claim *c, raft_id self, const struct fork_claim *own)

@@ -47,8 +47,9 @@ void fork_log_get_status(const struct fork_log *log, struct raft_status *ret);
 int fork_log_term(const struct fork_log *log, raft_index index, raft_term *ret);
 
 void fork_claim_fini(struct fork_claim *c);
-/* These two fill an all-zero claim. */
+/* These fill an all-zero claim: one of the first two, and the third. */
 void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_term committed_by);
+void fork_claim_set_applied(struct fork_claim *c, raft_index index, raft_term term);
 void fork_claim_set_table(struct fork_claim *c, const struct raftd_members *members,
                           raft_index from, raft_index to);
 void fork_claim_encode(struct buf *b, const struct fork_claim *c);
@@ -59,6 +60,15 @@ bool fork_claim_has_removed(const struct fork_claim *c, raft_id id);
 /* Whether no Raft history has both. `own` describes `log`. */
 bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
                     const struct fork_claim *theirs);
+
+/* Whether a fork that nothing proves may lie between two member tables. It needs a removal, and two
+ * sides that have chosen their voters apart. */
+bool fork_is_possible(raft_id self, const struct raftd_members *own,
+                      const struct raftd_members *theirs);
+/* Why the keyspace is kept then. */
+#define FORK_IS_POSSIBLE_TEXT                                                                      \
+    "the voters have changed while this member was behind. If removed members have run with old "  \
+    "data meanwhile, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it"
 
 /* A member whose log is proven to be of another history. */
 struct fork_rival {

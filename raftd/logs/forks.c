@@ -5,6 +5,7 @@
  */
 #include "raftd/logs/forks.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
@@ -13,7 +14,9 @@
 #include "lib/datadir/member_files.h"
 #include "lib/log/log.h"
 #include "lib/util/advice.h"
+#include "lib/util/atomic_file.h"
 #include "lib/util/macros.h"
+#include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/advice.h"
@@ -53,6 +56,7 @@ struct forks {
     raft_term commit_seen_in; /* the term in which its commit index was first seen */
     struct fork_claim own;
     struct position claimed; /* by `own` */
+    bool is_in_repair; /* There is no log, and `own` describes what the repair would discard. */
     uint64_t tell_at_ms;
     bool must_stop; /* at the last tick, whose claims let the others log the fork too */
 };
@@ -155,14 +159,14 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane)
     const struct fork_claim *own;
     struct buf *b;
 
-    if (consensus_raft(f->args.consensus) == NULL)
+    if (consensus_raft(f->args.consensus) == NULL && !f->is_in_repair)
         return;
     if (!peers_is_up(f->args.peers, o->id) ||
         peers_lacks(f->args.peers, o->id, PEER_HEADER_KNOWS_FORKS)) {
         o->told_edition[lane] = f->edition; /* until forks_on_up */
         return;
     }
-    own = own_claim(f);
+    own = f->is_in_repair ? &f->own : own_claim(f);
     b = peers_begin(f->args.peers, o->id, lane, PEER_FORK_CLAIM);
     if (b == NULL)
         return;
@@ -279,20 +283,22 @@ static char *advise_replacement(const struct forks *f)
 
 /* Both sides may have acknowledged writes, and a fork can make the same removals as the cluster. So
  * nothing proves which side is right, and no file is given up. */
-NORETURN static void stop(const struct forks *f, bool is_older_copy)
+NORETURN static void stop(const struct forks *f, const struct other *rival)
 {
     const char *dir = disk_member_dir(f->args.disk);
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORKED, dir);
     CLEANUP(freep) char *mark = advice_path(path);
     CLEANUP(freep) char *advice = advise_replacement(f);
+    CLEANUP(freep) char *side = rival != NULL ? xasprintf("member %016" PRIx64, rival->id)
+                                              : xstrdup("members with removals that it lacks");
     CLEANUP(freep) char *text = xasprintf(
         "this member has stopped, because its log has forked from that of %s. "
         "Each side may have the only copy of some writes. To keep this side, stop "
         "the members of the other, run `rm %s` and start again. %s%s",
-        is_older_copy ? "other members" : "members with removals that it lacks", mark,
-        is_older_copy ? "Its log stems from an older copy, so it then needs a repair by a quorum "
-                        "of this side, or else --force-new-cluster. "
-                      : "",
+        side, mark,
+        f->is_in_repair ? "Its WAL is corrupt or an older copy, so it then needs a repair by a "
+                          "quorum of this side, or else --force-new-cluster. "
+                        : "",
         advice);
     int e = finding_write(dir, DATA_FORKED, text, !f->args.self->conf->unsafe_no_fsync);
 
@@ -305,22 +311,7 @@ void forks_check_accusers(const struct forks *f, const struct notices *notices)
 {
     for (const struct other *o = f->others; o != f->others + f->count; o++)
         if (is_refused(o) && notices_have_sender(notices, o->id))
-            stop(f, false);
-}
-
-bool forks_check_older_copy(struct forks *f, uint64_t accuser)
-{
-    bool is_compared = false;
-
-    for (struct other *o = f->others; o != f->others + f->count; o++) {
-        judge(f, o);
-        if (is_refused(o))
-            stop(f, true);
-        if (accuser == 0 || o->id == accuser)
-            is_compared |= peers_lacks(f->args.peers, o->id, PEER_HEADER_KNOWS_FORKS) ||
-                           (o->sequence != 0 && o->process == peers_process(f->args.peers, o->id));
-    }
-    return is_compared;
+            stop(f, NULL);
 }
 
 static bool must_stop(struct forks *f)
@@ -356,5 +347,56 @@ void forks_tick(struct forks *f)
     }
     f->must_stop = must_stop(f);
     if (f->must_stop && had_to_stop)
-        stop(f, false);
+        stop(f, NULL);
+}
+
+/* ---- a repair of the WAL ---- */
+
+static char *saved_claim_path(const struct forks *f)
+{
+    return xasprintf("%s/" FINDING_WAL_CLAIM, daemon_common(f->args.self->daemon)->run_dir);
+}
+
+void forks_save_claim(struct forks *f)
+{
+    CLEANUP(freep) char *path = saved_claim_path(f);
+    CLEANUP(buf_fini) struct buf claim = BUF_INIT;
+    int e;
+
+    fork_claim_encode(&claim, own_claim(f));
+    e = atomic_file_write(path, buf_bytes(&claim), 0600, false);
+    if (e != 0)
+        daemon_fatal(f->args.self->daemon, "no repair can begin: cannot write %s: %s", path,
+                     strerror(-e));
+}
+
+void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term)
+{
+    CLEANUP(freep) char *path = saved_claim_path(f);
+    CLEANUP(buf_fini) struct buf saved = BUF_INIT;
+    int e = small_file_read_up_to(path, SIZE_MAX, &saved);
+
+    f->is_in_repair = true;
+    fork_claim_fini(&f->own);
+    if (e == -ENOENT) {
+        fork_claim_set_applied(&f->own, applied, applied_term);
+        fork_claim_set_table(&f->own, roster_members(f->args.roster), applied, applied);
+        return;
+    }
+    if (e == 0)
+        e = fork_claim_decode(buf_bytes(&saved), &f->own);
+    if (e != 0)
+        daemon_fatal(f->args.self->daemon, "no repair can begin: cannot read %s: %s", path,
+                     strerror(-e));
+}
+
+void forks_check_before_repair(struct forks *f, uint64_t id)
+{
+    struct other *o = get_other(f, id);
+
+    assert(f->is_in_repair);
+    if (is_refused(o))
+        stop(f, o);
+    if (o != NULL)
+        tell(f, o, PEER_LANE_MAIN);
 }

@@ -43,9 +43,14 @@ void forks_tick(struct forks *f);
 /* To be called before the notices of this member's removal are believed, which may set the files
  * aside. Ends the process instead if one of them is of another history. */
 void forks_check_accusers(const struct forks *f, const struct notices *notices);
-/* To be called before an older copy is given up for a repair. Ends the process instead if it has forked
- * from any member. Returns false while the claim of `accuser` (0: of anybody) is still to come. Needs
- * the member table, but no core. */
-bool forks_check_older_copy(struct forks *f, uint64_t accuser);
+
+/* Leaves the claim of an intact log to the process that will repair it, which opens no log. Needs the
+ * member table, but no core. */
+void forks_save_claim(struct forks *f);
+/* From now on the claim is the saved one, or else that of the keyspace, which has applied so far. */
+void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term);
+/* To be called before each request for a new log. Sends the claim, or ends the process if that member
+ * has found a fork. */
+void forks_check_before_repair(struct forks *f, uint64_t id);
 
 #endif

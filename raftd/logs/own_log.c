@@ -31,7 +31,6 @@
 
 enum {
     LAST_WORDS_MS = 1000, /* gives the other members time to log the refusal too */
-    FORK_CLAIM_MS = 5000, /* An accuser that is refused itself never sends one. */
     OVERRULED_LOG_MS = 60000,
     UNDER_WAY = 2 * RAFTD_READIES_MAX, /* more batches than the core may still have written */
 };
@@ -44,7 +43,6 @@ struct own_log {
     uint64_t accuser; /* the first member to refuse it; 0: an earlier process noted the refusal */
     struct log_claim accuser_knows;
     uint64_t end_at_ms;
-    uint64_t repair_at_ms;  /* at the latest; 0: no repair is due */
     uint64_t noted_changes; /* of the notes, when the refusal was added to them */
     bool learner_logged;
     struct log_pace overruled_pace;
@@ -250,17 +248,11 @@ static bool is_repairable(const struct own_log *o)
            !is_sole_voter(o);
 }
 
-/* The copy may have acknowledged writes in a fork, and the claim that shows it follows the accusation. */
-static void repair_unless_forked(struct own_log *o)
+static void begin_repair(struct own_log *o)
 {
-    uint64_t now = self_now_ms(o->args.self);
-
-    if (o->repair_at_ms == 0)
-        o->repair_at_ms = now + self_scaled_ms(o->args.self, FORK_CLAIM_MS);
-    if (forks_check_older_copy(o->args.forks, o->accuser) || now >= o->repair_at_ms)
-        disk_report_corruption(o->args.disk,
-                               "it is an older copy or has lost its end, as other members know "
-                               "of writes that it lacks");
+    forks_save_claim(o->args.forks); /* The copy may have acknowledged writes in a fork. */
+    disk_report_corruption(o->args.disk, "it is an older copy or has lost its end, as other "
+                                         "members know of writes that it lacks");
 }
 
 void own_log_tick(struct own_log *o)
@@ -270,7 +262,7 @@ void own_log_tick(struct own_log *o)
     /* The next process must know of the refusal. */
     assert(log_notes_are_durable(o->args.notes, o->noted_changes));
     if (is_repairable(o))
-        repair_unless_forked(o);
+        begin_repair(o);
     else if (self_now_ms(o->args.self) >= o->end_at_ms)
         own_log_end_member(o->args.self, o->args.members,
                            o->verdict == LOG_IS_OTHER ? "has lost its log"

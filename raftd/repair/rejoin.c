@@ -16,6 +16,8 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/identity/identity.h"
+#include "raftd/logs/fork_rules.h"
+#include "raftd/logs/forks.h"
 #include "raftd/logs/known_logs.h"
 #include "raftd/logs/known_logs_file.h"
 #include "raftd/logs/own_log.h"
@@ -204,6 +206,7 @@ void rejoin_on_hello(struct rejoin *j, const struct proto_hello *hello)
     contacts_sync(j->args.contacts);
     for (size_t i = 0; i < members->count; i++)
         rejoin_on_caller(j, members->list[i].id);
+    forks_begin_repair(j->args.forks, hello->applied_index, hello->applied_term);
     j->has_hello = true;
     j->keyspace_index = hello->applied_index;
     j->keyspace_term = hello->applied_term;
@@ -227,6 +230,7 @@ static void ask(struct rejoin *j)
             outdated += peers_is_up(j->args.peers, j->others[i]);
             continue;
         }
+        forks_check_before_repair(j->args.forks, j->others[i]);
         b = peers_begin(j->args.peers, j->others[i], PEER_LANE_MAIN, PEER_REJOIN);
         if (b == NULL)
             continue;
@@ -287,19 +291,14 @@ static void check_same_history(const struct rejoin *j, uint64_t leader, uint64_t
                 loss(j), proof, replace);
 }
 
-/* An intact keyspace is out of the new log's reach, so refetch.c discards it. The index of a corrupt
- * one is unknown, and the next start may not repeat the finding. */
-static void mark_corrupt_keyspace(const struct rejoin *j)
+static void mark_keyspace(const struct rejoin *j, const char *mark, const char *text)
 {
     const struct raftd_self *self = j->args.self;
     CLEANUP(freep) char *db = xasprintf("%s/" DATA_DB, disk_member_dir(j->args.disk));
-    int e;
+    int e = finding_write(db, mark, text, !self->conf->unsafe_no_fsync);
 
-    if (j->keyspace_finding == NULL)
-        return;
-    e = finding_write(db, DATA_CORRUPT_MARK, j->keyspace_finding, !self->conf->unsafe_no_fsync);
     if (e != 0 && e != -ENOENT && e != -ENOTDIR)
-        daemon_fatal(self->daemon, "cannot write %s/" DATA_CORRUPT_MARK ": %s", db, strerror(-e));
+        daemon_fatal(self->daemon, "cannot write %s/%s: %s", db, mark, strerror(-e));
 }
 
 int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
@@ -317,7 +316,12 @@ int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
     if (!rejoin_can_succeed(peer_logs_former(j->args.logs)))
         own_log_end_member(j->args.self, &members, "has lost a log of which two copies were used");
     assert(j->keyspace_index < grant.index); /* The new log cannot continue the keyspace. */
-    mark_corrupt_keyspace(j);
+    /* An intact keyspace is out of the new log's reach, so refetch.c discards it. The index of a
+     * corrupt one is unknown, and the next start may not repeat the finding. */
+    if (j->keyspace_finding != NULL)
+        mark_keyspace(j, DATA_CORRUPT_MARK, j->keyspace_finding);
+    if (fork_is_possible(j->args.self->member_id, roster_members(j->args.roster), &members))
+        mark_keyspace(j, DATA_KEEP_MARK, FORK_IS_POSSIBLE_TEXT);
     /* In this order, is_wal implies that the set-aside copy belongs to the open repair. */
     options = disk_set_log_aside(j->args.disk, j->args.history->is_wal);
     repair_history_replace_wal(j->args.history, (uint64_t)time(NULL));
@@ -338,7 +342,7 @@ int rejoin_on_request(struct rejoin *j, uint64_t from, const struct peer_frame *
 
     if (wire_reader_done(&r) != 0)
         return -EBADMSG;
-    if (raft == NULL || peer_logs_is_out(j->args.logs) ||
+    if (raft == NULL || peer_logs_is_out(j->args.logs) || forks_refuses(j->args.forks, from) ||
         !peer_logs_on_lost(j->args.logs, from, process, f->connection))
         return 0;
     assert(peer_logs_refuses(j->args.logs, from)); /* It is no part of the fence's quorum. */

@@ -12,6 +12,7 @@ struct condition;
 struct consensus;
 struct contacts;
 struct disk;
+struct forks;
 struct peer_frame;
 struct peer_logs;
 struct peers;
@@ -29,6 +30,7 @@ struct rejoin_args {
     struct roster *roster;
     struct contacts *contacts;
     struct peer_logs *logs;
+    struct forks *forks;
     struct repair_history *history;
     struct condition *condition;
 };

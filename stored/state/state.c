@@ -142,12 +142,19 @@ void stored_state_mark_corrupt(struct stored_state *state)
 /* The mark leaves with the directory, so one rename ends the repair. */
 int stored_state_replace_corrupt(struct stored_state *state)
 {
+    CLEANUP(freep) char *why_keep = finding_read(state->dir.db, DATA_KEEP_MARK), *kept = NULL;
     int r = state->identity_is_saved ? 0 : identity_save(state);
 
     if (r < 0)
         return r;
     finding_remove(state->args.run_dir, FINDING_KEYSPACE);
-    return stored_dir_replace_corrupt(&state->dir);
+    if (why_keep == NULL)
+        return stored_dir_replace_corrupt(&state->dir);
+    r = stored_dir_activate_keeping(&state->dir, &kept);
+    if (r == 0)
+        log_warn("the former keyspace is kept in %s instead of " DATA_DB_CORRUPT ", because %s",
+                 kept, why_keep);
+    return r;
 }
 
 static int adopt_identity(struct stored_state *state, uint64_t cluster_id, uint64_t member_id)

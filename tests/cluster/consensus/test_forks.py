@@ -78,6 +78,18 @@ def expect_stop(member: Member) -> None:
     member.wait_log(STOPPED, member.start_mark())
 
 
+def expect_kept_fork(absent: Member) -> None:
+    kept, = glob.glob(absent.data_dir + "/member/db.kept-*")
+    reader = Member(absent.cluster, "reader")
+    absent.cluster.members.append(reader)
+    shutil.copytree(kept, reader.data_dir + "/member/db")
+    pathlib.Path(reader.data_dir, "member/db/CORRUPT").unlink(missing_ok=True)
+    shutil.copy(absent.data_dir + "/member/db.id", reader.data_dir + "/member")
+    reader.own_way = ["--initial-cluster", f"reader={reader.peer_url}", *FORCE]
+    reader.start()
+    holds(reader, "forked")
+
+
 def keep_its_side(member: Member) -> None:
     subprocess.run(re.findall(r"To keep this side, .*? run `(.*?)`", member.log())[-1], shell=True, check=True)
     member.launch()
@@ -124,31 +136,45 @@ def test_late_report_of_a_removal_keeps_the_fork() -> None:
 @options(not_on_etcd=NOT_ETCD)
 def test_older_copy_keeps_its_fork() -> None:
     """It knows of no fork when it is accused. It is not a removed member, because the notes on those are soon dropped."""
-    def expect_stop_without_repair() -> None:
-        until(f"{older} gives up", lambda: not older.is_running or "repairing-wal" in older.log())
-        older.expect_not_logged("repairing-wal")
-        expect_stop(older)
-
-    with fork(1, 1, absent_is_older=True) as ((accuser, _), (older,), removed):
+    with fork(1, 1, absent_is_older=True) as (real, (older,), removed):
         for member in (older, *removed):
             member.stop()
         older.launch()
         older.wait_state("no-quorum")
-        accuser.launch()
-        expect_stop_without_repair()
-        keep_its_side(older)  # It remembers the accusation, so its core does not start.
-        expect_stop_without_repair()
-        accuser.stop()
-        for member in removed:
-            member.launch()
-        keep_its_side(older)
-        older.wait_log("waiting for a quorum of the other voters")
+        real[0].launch()
+        expect_stop(older)
+        real[0].stop()
+        removed[0].launch()
+        keep_its_side(older)  # It remembers the accusation, and its repair begins before it meets a rival again.
+        older.wait_log("waiting for a quorum of the other voters", older.start_mark())
+        removed[0].stop()
+        older.freeze()
+        start_together(real)
+        older.thaw()
+        expect_stop(older)
+        expect_unharmed(real)
         older.expect_not_logged("takes part", older.start_mark())
-        for member in (older, *removed):
+        for member in real:
             member.stop()
         older.own_way = [*older.cluster.way(), *FORCE]
         older.start()
         holds(older, "forked")
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_member_without_wal_keeps_its_fork() -> None:
+    """The fork is longer than the cluster's log was at its restart, so the member tables prove it."""
+    with fork(1, 30) as (real, (absent,), removed):
+        holds(absent, "forked")
+        for member in (absent, *removed):
+            member.stop()
+        absent.lose_wal()
+        start_together(real)
+        for _ in range(60):  # A keyspace that is ahead of the leader is never repaired.
+            write(real[0], "real")
+        absent.launch()
+        expect_stop(absent)
+        expect_unharmed(real)
 
 
 @options(not_on_etcd=NOT_ETCD)
@@ -181,8 +207,8 @@ def test_fork_that_looks_like_the_cluster_destroys_nothing() -> None:
         expect_unharmed(real)
 
 
-@options(not_on_etcd=NOT_ETCD)
-def test_fork_that_a_snapshot_replaces_is_kept() -> None:
+@options(cases=("snapshot", "repair"), name="forks/fork-that-a-{}-replaces-is-kept", not_on_etcd=NOT_ETCD)
+def test_replaced_fork_is_kept(case: str) -> None:
     with fork(30, 1, flags=["--snapshot-count=10", "--snapshot-catchup-entries=5"]) as (real, (absent,), removed):
         holds(absent, "forked")
         for member in (absent, *removed):
@@ -204,14 +230,9 @@ def test_fork_that_a_snapshot_replaces_is_kept() -> None:
                 int(first) > settled for first in re.findall(r"the log begins at (\d+)", m.log())))
         for member in real:  # Until then, its claim has the terms of the dropped entries.
             write(member, "real")
+        if case == "repair":
+            absent.lose_wal()
         absent.launch()
         absent.wait_log("the former keyspace is kept in")
         expect_unharmed([*real, absent])
-        kept, = glob.glob(absent.data_dir + "/member/db.kept-*")
-        reader = Member(absent.cluster, "reader")
-        absent.cluster.members.append(reader)
-        shutil.copytree(kept, reader.data_dir + "/member/db")
-        shutil.copy(absent.data_dir + "/member/db.id", reader.data_dir + "/member")
-        reader.own_way = ["--initial-cluster", f"reader={reader.peer_url}", *FORCE]
-        reader.start()
-        holds(reader, "forked")
+        expect_kept_fork(absent)
