@@ -71,16 +71,43 @@ static const char *hash_field(int64_t uses)
     return uses != 0 ? "limited_hash" : "hash";
 }
 
+/* Completes `token`, which has its role and port, and gives its record to a majority. */
+static int record_token(struct trustd *t, struct request *r, struct trust_token *token, int64_t now)
+{
+    int64_t ttl_s = field_number(r->in, "ttl_s"), uses = field_number(r->in, "uses");
+    json_auto_t *addresses = NULL;
+    char hash[PKI_ID_BYTES];
+    const char *name;
+    json_t *address;
+
+    if (certificates_rotate_if_exposed(t, &r->error) < 0)
+        return -1;
+    do
+        pki_random_hex(token->id, sizeof(token->id));
+    while (registry_get(t->registry, "tokens", token->id) != NULL);
+    pki_random_hex(token->secret, sizeof(token->secret));
+    pki_hash_hex(bytes_str(token->secret), hash);
+    snprintf(token->authority, sizeof(token->authority), "%s", registry_signer(t->registry));
+    addresses = cluster_addresses(t);
+    token->address_count = 0;
+    add_address(token, t->self.address);
+    json_object_foreach(addresses, name, address)
+        add_address(token, json_string_value(address));
+    registry_put(t->registry, "tokens", token->id,
+                 json_pack("{ss ss ss ss sI sI sI}", "authority", token->authority, "by", r->caller,
+                           "role", trust_role_name(token->role), hash_field(uses), hash, "uses",
+                           (json_int_t)uses, "created", (json_int_t)now, "expires",
+                           (json_int_t)(now + ttl_s)),
+                 now);
+    return sync_after(t, r);
+}
+
 int op_token_create(struct trustd *t, struct request *r)
 {
     struct trust_token token = {.port = t->self.trust_port};
     int64_t now = time(NULL), ttl_s = field_number(r->in, "ttl_s");
     int64_t uses = field_number(r->in, "uses");
-    json_auto_t *addresses = NULL;
     CLEANUP(freep) char *text = NULL;
-    char hash[PKI_ID_BYTES];
-    const char *name;
-    json_t *address;
 
     if (!trust_role_parse(field_text(r->in, "role"), &token.role) || token.role == TRUST_CLIENT)
         return trust_fail(&r->error, TRUST_INVALID, "a token's role is member, standby or proxy");
@@ -93,26 +120,14 @@ int op_token_create(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_INVALID,
                           "there are %d tokens, and each is kept for a week after it expires",
                           TOKENS_MAX);
-    if (certificates_rotate_if_exposed(t, &r->error) < 0)
+    if (record_token(t, r, &token, now) < 0)
         return -1;
-    do
-        pki_random_hex(token.id, sizeof(token.id));
-    while (registry_get(t->registry, "tokens", token.id) != NULL);
-    pki_random_hex(token.secret, sizeof(token.secret));
-    pki_hash_hex(bytes_str(token.secret), hash);
-    snprintf(token.authority, sizeof(token.authority), "%s", registry_signer(t->registry));
-    addresses = cluster_addresses(t);
-    add_address(&token, t->self.address);
-    json_object_foreach(addresses, name, address)
-        add_address(&token, json_string_value(address));
-    registry_put(t->registry, "tokens", token.id,
-                 json_pack("{ss ss ss ss sI sI sI}", "authority", token.authority, "by", r->caller,
-                           "role", trust_role_name(token.role), hash_field(uses), hash, "uses",
-                           (json_int_t)uses, "created", (json_int_t)now, "expires",
-                           (json_int_t)(now + ttl_s)),
-                 now);
-    if (sync_after(t, r) < 0)
-        return -1;
+    /* Another member has rotated meanwhile, so the token's CA is about to be dropped. */
+    while (strcmp(token.authority, registry_signer(t->registry)) != 0) {
+        tokens_revoke(t, token.id);
+        if (record_token(t, r, &token, now) < 0)
+            return -1;
+    }
     log_info("created the %s token %s", trust_role_name(token.role), token.id);
     text = trust_token_format(&token);
     json_object_update_new(r->out, json_pack("{ss ss ss sI sI}", "token", text, "id", token.id,

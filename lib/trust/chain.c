@@ -202,23 +202,47 @@ static const char *link_between(const json_t *registry, const char *from, const 
     return field_text(registry_get(registry, "links", id), "cross");
 }
 
+/* The newest trusted authority that has lost to `from` in concurrent rotations, or else the parent of
+ * `from`. A token may name such a loser. */
+static const char *predecessor_of(const json_t *registry, const char *from)
+{
+    const char *parent = field_text(authority_of(registry, from), "parent"), *best = parent, *id;
+    json_t *authority;
+
+    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
+        if (field_is(authority, "parent", parent) && registry_trusts(registry, id) &&
+            is_older(registry, id, from) && is_older(registry, best, id))
+            best = id;
+    }
+    return best;
+}
+
+static void add_link(json_t *registry, const char *from, const char *to, int64_t now)
+{
+    const struct pki_issuer issuer = {field_text(authority_of(registry, to), "certificate"),
+                                      field_text(registry_get(registry, "keys", to), "key")};
+    CLEANUP(freep) char *id = xasprintf("%s:%s", from, to);
+    CLEANUP(freep) char *cross = NULL;
+
+    if (*link_between(registry, from, to) != '\0' || *issuer.key == '\0')
+        return;
+    cross = pki_cross_sign(field_text(authority_of(registry, from), "certificate"), &issuer);
+    if (cross != NULL)
+        registry_put(registry, "links", id,
+                     json_pack("{ss ss ss}", "from", from, "to", to, "cross", cross), now);
+}
+
 void chain_add_links(json_t *registry, int64_t now)
 {
     json_auto_t *anchors = find_waypoints(registry);
     const char *from = registry_signer(registry), *to;
+    json_t *authority;
 
-    for (; from != NULL && (to = next_anchor(registry, anchors, from)) != NULL; from = to) {
-        const struct pki_issuer issuer = {field_text(authority_of(registry, to), "certificate"),
-                                          field_text(registry_get(registry, "keys", to), "key")};
-        CLEANUP(freep) char *id = xasprintf("%s:%s", from, to);
-        CLEANUP(freep) char *cross = NULL;
-
-        if (*link_between(registry, from, to) != '\0' || *issuer.key == '\0')
-            continue;
-        cross = pki_cross_sign(field_text(authority_of(registry, from), "certificate"), &issuer);
-        if (cross != NULL)
-            registry_put(registry, "links", id,
-                         json_pack("{ss ss ss}", "from", from, "to", to, "cross", cross), now);
+    for (; from != NULL && (to = next_anchor(registry, anchors, from)) != NULL; from = to)
+        add_link(registry, from, to, now);
+    json_object_foreach(registry_table(registry, "authorities"), from, authority) {
+        if (registry_trusts(registry, from))
+            add_link(registry, from, predecessor_of(registry, from), now);
     }
 }
 
@@ -232,7 +256,8 @@ char *registry_chain(const json_t *registry, const char *certificate, bool to_re
     buf_appendf(&text, "%s", first != NULL ? first : "");
     for (size_t i = 0; from != NULL && i < CHAIN_MAX; i++) {
         const char *parent = field_text(authority_of(registry, from), "parent");
-        const char *to = to_retired ? parent : next_anchor(registry, anchors, from);
+        const char *to =
+            to_retired ? predecessor_of(registry, from) : next_anchor(registry, anchors, from);
 
         if (to != NULL && *link_between(registry, from, to) == '\0')
             to = parent;

@@ -1,10 +1,11 @@
 """The chain on the trust port, and what the commands say of a member that misses a rotation, with given API responses."""
 
 import json
+import shutil
 import subprocess
 
 from tests.lib import expect, expect_in
-from tests.trust.estate import PATIENCE_S, PINNED_NAME, Estate, needs_driver, until
+from tests.trust.estate import PATIENCE_S, PINNED_NAME, Estate, insist, needs_driver, until
 from tests.trust.scenes import prepare
 from tests.trust.stand_ins import serves
 
@@ -82,3 +83,56 @@ def test_only_a_caller_that_pins_the_key_gets_no_chain():
         n1 = e.first
         n1.ask("rotate")
         expect("certificates sent", [count_sent(name) for name in ("n1", PINNED_NAME, "n1")], [2, 1, 2])
+
+
+def rotate_concurrently(e):
+    """Makes two successors of one CA. The only member runs with the loser, and the winner's registry is returned."""
+    n1, outcomes = e.first, {}
+    e.join("absent", "proxy").stop()  # It keeps the rotation from ending.
+    e.token()  # This saves the record of its certificate.
+    n1.stop()
+    before, earlier = shutil.copytree(n1.dir, n1.root / "before"), set(n1.registry()["authorities"])
+
+    def start_from(folder):
+        shutil.rmtree(n1.dir)
+        shutil.copytree(folder, n1.dir)
+        n1.start()
+
+    for _ in range(2):
+        start_from(before)
+        n1.ask("rotate")
+        n1.stop()
+        authority, = set(n1.registry()["authorities"]) - earlier
+        outcomes[authority] = shutil.copytree(n1.dir, n1.root / authority)
+    since = n1.log_mark()
+    start_from(outcomes[min(outcomes)])
+    n1.wait_log("certificate is valid until", since, timeout_s=PATIENCE_S)  # Its first round of periodic work has saved.
+    return (outcomes[max(outcomes)] / "authority/registry.json").read_text()
+
+
+def merge_at_next_save(host, registry):
+    with host.locked():
+        (host.dir / "authority/received.json").write_text(registry)
+
+
+@needs_driver
+def test_token_names_the_ca_that_wins_while_it_is_made():
+    with Estate() as e:
+        merge_at_next_save(e.first, rotate_concurrently(e))
+        valid = len(e.first.registry()["tokens"])
+        token = e.token("proxy")
+        expect("the valid tokens", len(e.first.ask("token-list")["tokens"]), valid + 1)
+        expect("the trusted CAs", e.first.authorities(), 3)
+        insist(lambda: e.first.ask("rotate", finish=True))
+        e.join("app", "proxy", token).reaches(e.first)
+
+
+@needs_driver
+def test_token_works_after_its_ca_has_lost():
+    with Estate() as e:
+        winner, token = rotate_concurrently(e), e.token("proxy")
+        merge_at_next_save(e.first, winner)
+        later = e.token("proxy")
+        expect("the trusted CAs", e.first.authorities(), 3)
+        for name, each in ("of-the-loser", token), ("of-the-winner", later):
+            e.join(name, "proxy", each).reaches(e.first)
