@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import re
 import shutil
 import subprocess
 
@@ -13,8 +12,8 @@ from tests.trust.estate import NEEDS, Estate, Host, Refused, insist, needs_drive
 from tests.trust.returns import at, records
 from tests.trust.scenes import entry
 
-# A joiner exits, for its service manager to restart it, unless it gets a list with its own entry within a fixed time.
-NO_LIST_IN_TIME = re.compile("cannot fetch cluster info from peer urls|no member of the cluster has the peer URLs")
+# A joiner exits, for its service manager to restart it, if no member responds within six seconds.
+NO_LIST_IN_TIME = "cannot fetch cluster info from peer urls"
 
 
 class Member(Log):
@@ -64,6 +63,8 @@ class Members:
         host, token = Host(self.e, name), self.e.token()
         insist(lambda: host.enroll(token))
         insist(lambda: host.ask("add"))
+        for other in self.running:
+            until(f"{other} has applied the addition", lambda o=other: has_quorum(o))
         self.boot(host)
 
         def promote() -> None:
