@@ -19,6 +19,7 @@ from tests.degradation.test_search import SEEDS
 from tests.lib import Cluster, Failure, error_of, expect, hold, options, pb, throughout, until, wire
 from tests.lib.client import Stream
 from tests.lib.cluster import SHARED_NAME, Member
+from tests.load.clock import ClockedCluster
 
 SERVING, NOT_SERVING = wire.msg((1, 1)), wire.msg((1, 2))
 LIKE_GO = {"user-agent": "grpc-go/1", "client-api-version": "3.5"}
@@ -333,8 +334,8 @@ def test_puts_wait_while_the_only_endpoint_catches_up() -> None:
 
 
 @contextlib.contextmanager
-def catching_up() -> Iterator[Member]:
-    with Cluster(3, disks=True) as cluster:
+def catching_up(kind: type[Cluster] = Cluster) -> Iterator[Member]:
+    with kind(3, disks=True) as cluster:
         member = cluster.start().followers()[0]
         member.stop()
         with cluster.wait_leader().client() as other:
@@ -408,30 +409,19 @@ def test_port_refuses_whenever_go_is_stuck_at_a_name() -> None:
 def test_libraries_behind_one_balancer_are_told_apart() -> None:
     """Neither Go's client nor any number of neighbors may end the closing that gets another library to the next member."""
     shared, put = {":authority": "192.0.2.1:2379"}, wire.msg((1, "key"))
-    with catching_up() as member:
-        endpoint = member.endpoint()
+    with catching_up(ClockedCluster) as member, contextlib.ExitStack() as stack:
+        endpoint, clock = member.endpoint(), member.cluster.clock
         like_go = types.SimpleNamespace(send=lambda *_: endpoint.send(wire.PREFACE + wire.frame(wire.SETTINGS, 0, 0)))
-
-        def connect() -> wire.Http2:
-            return until("a connection opens", lambda: wire.Http2(endpoint), despite=ConnectionResetError)
-
-        def is_closed() -> bool:
-            try:
-                wire.Http2(endpoint).close()
-            except ConnectionResetError:
-                return True
-            return False
-
-        def next_connections_are_closed() -> bool:
-            with wire.Http2(like_go) as go, connect() as first, connect() as second, connect() as direct:
-                for other in (first, second):
-                    other.call("/etcdserverpb.KV/Put", put, {**shared, "grpc-timeout": f"{next(timeouts)}S"})
-                direct.call("/etcdserverpb.KV/Put", put, {"grpc-timeout": f"{next(timeouts)}S"})
-                declined = go.call("/etcdserverpb.KV/Put", put, {**shared, **LIKE_GO})
-                expect("Go's error", declined.text, "there is no connection available")
-            return all(is_closed() for _ in range(40))
-        timeouts = itertools.count(60, 60)  # Each call is a new one.
-        until("the next connections are closed", next_connections_are_closed)
+        go, first, second, direct = (stack.enter_context(wire.Http2(each)) for each in (like_go, endpoint, endpoint, endpoint))
+        with clock.within(0):  # The closing lasts for 10 s.
+            first.call("/etcdserverpb.KV/Put", put, {**shared, "grpc-timeout": "60S"})  # The timeout makes each call a new one.
+            second.call("/etcdserverpb.KV/Put", put, {**shared, "grpc-timeout": "120S"})
+            direct.call("/etcdserverpb.KV/Put", put, {"grpc-timeout": "180S"})
+            declined = go.call("/etcdserverpb.KV/Put", put, {**shared, **LIKE_GO})
+            expect("Go's error", declined.text, "there is no connection available")
+            for number in range(40):
+                with endpoint.send(wire.h2_preface()) as sock, clock.within(0.15), contextlib.suppress(ConnectionResetError):
+                    expect(f"what connection {number} gets before it is closed", sock.recv(1), b"")
 
 
 @options(cases=("quick-restarts", "paused-machine"), not_on_etcd=ONLY_OURS)
