@@ -94,12 +94,10 @@ def leader_reboots_and_nobody_takes_a_turn_meanwhile(s):
     leader.power_off()
     other.wait_for_status(f"cannot reach {leader.name}")
     before = other.show("MainPID")
-    reason = f"cannot reach {leader.name}. Once that is corrected:"
-    for _ in range(3):  # A stall changes the reason. Each attempt has to fail, and restarts the proxy.
-        said = other.sh(f"systemctl reset-failed conclave-proxy; {RESTART_IN_TURN} --patience 1", status=1)
-        if reason in said:
-            break
-    expect_in(reason, said)
+    said = other.sh(f"systemctl reset-failed conclave-proxy; {RESTART_IN_TURN} --patience 1", status=1)
+    # The two that are left may have another election at any time.
+    reason = rf"(cannot reach|no leader: waiting for) [^.]*{leader.name}[^.]*\. Once that is corrected:"
+    expect(f"the reason names {leader.name}: {said}", re.search(reason, said))
     expect("the member was restarted", other.show("MainPID") == before)
     # Its address comes only after the boot has ended.
     shell("ip -n $1 address flush dev eth0", leader.name)
