@@ -8,6 +8,7 @@ from tests.lib import expect, until
 
 WAIT_S = 60
 ROUTES = ("/conclave/activity", "/conclave/space")
+LATE = (b"of this member does not respond.\n", b"No member has reported in time.\n")
 
 
 def latin_b64(text):
@@ -43,9 +44,9 @@ class Client:
 
 
 def fetch(node, path, headers=None):
-    """Returns the status and the body. A busy machine may cause a 503, which is retried."""
+    """Returns the status and the body. gatewayd waits at most a second for a daemon, and this waits longer."""
     def attempt():
         with Client(node, headers=headers) as client:
             status, body = client.ask("GET", path)
-        return status != 503 and (status, body)
+        return not (status == 503 and body.endswith(LATE)) and (status, body)
     return until(f"a response to {path}", attempt, WAIT_S)
