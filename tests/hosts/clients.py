@@ -24,7 +24,8 @@ class Client(threading.Thread):
         self.number, self.host, self.login, self.headers = number, host, login, {}
         self.connections = [http.client.HTTPConnection(address, 2379, timeout=60) for address in addresses]
         self.stopping = threading.Event()
-        self.pause = 0.2  # on average; it varies, so that the clients do not pause together
+        # An average. A shorter outage can go unnoticed, but the scenarios with a login have more hosts to keep busy.
+        self.pause = 0.1 if login else 0.04
         self.written, self.failures, self.stale = [], [], []
         self.requests = self.repeated = 0
 

@@ -291,7 +291,7 @@ def test_a_stop_sends_the_queue_elsewhere():
         member, proxy = cluster.members[0], cluster.add_proxy()
         flooder = stack.enter_context(wire.Http2(proxy.endpoint()))
         with short_hang(member):
-            flood = [put(flooder, f"k/{number}") for number in range(FLOOD // 3)]
+            flood = [put(flooder, f"k/{number}") for number in range(FLOOD)]
             post = wire.http_request("POST", "/v3/kv/put", {"key": wire.b64("json"), "value": wire.b64(VALUE)})
             posts = [stack.enter_context(proxy.endpoint().send(post)) for _ in range(80)]
             until("all have arrived", lambda: proxy.unread_bytes() == 0)
