@@ -84,7 +84,8 @@ class Metrics:
     def metric(self, name, path=None):
         """None if the server does not respond or lacks it."""
         require_awaited("a metric")
-        status, text = self._scrape(path or "/proxy" * name.startswith("conclave_proxyd_") + "/metrics")
+        usual_path = "/proxy/metrics" if name.startswith("conclave_proxyd_") else "/metrics"
+        status, text = self._scrape(path or usual_path)
         samples = [line.rpartition(" ") for line in text.splitlines()]
         if status == 200 and name.endswith("*"):
             return sum(float(value) for key, _, value in samples if key.startswith(name[:-1]))
