@@ -33,7 +33,7 @@ void raftd_state_before_delivery(struct raftd *r);
 bool raftd_state_update(struct raftd *r);
 /* Renews the facts that are costly to gather. raftd_state_update has to follow. */
 void raftd_state_tick(struct raftd *r);
-/* To be called when nothing more is delivered, and the WAL's thread has ended. */
+/* To be called when nothing more is delivered, and the WAL's thread has exited. */
 void raftd_state_close(struct raftd *r);
 
 #endif

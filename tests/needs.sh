@@ -72,8 +72,6 @@ need_unoptimized() { # COMPILER
     make_in "build/check-$1-O0" all check-programs
 }
 
-need_clang() { need_unoptimized clang; }
-
 need_libfuzzer() { # TARGET...
     configure_in "$top/build/check-libfuzzer" "$(compiler clang)" "-O1 -g1 -fsanitize=fuzzer-no-link" --enable-asan --enable-ubsan
     make_in build/check-libfuzzer "$@"

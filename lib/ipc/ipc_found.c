@@ -110,24 +110,22 @@ static int accept_caller(struct ipc_maker *m, nng_stream **ret)
     return r;
 }
 
-/* -ECONNREFUSED if nobody is at the path, or 0. A listener does not notice a datagram socket, which
- * gets another error from it. */
-static int absence(const struct sockaddr_un *address)
+/* A listener does not notice a datagram socket, which gets another error from it. */
+static bool is_absent(const struct sockaddr_un *address)
 {
     CLEANUP(closep) int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
 
-    if (fd < 0 || connect(fd, (const struct sockaddr *)address, sizeof(*address)) == 0)
-        return 0;
-    return errno == ENOENT || errno == ECONNREFUSED ? -ECONNREFUSED : 0;
+    return fd >= 0 && connect(fd, (const struct sockaddr *)address, sizeof(*address)) != 0 &&
+           (errno == ENOENT || errno == ECONNREFUSED);
 }
 
 static int dial(struct ipc_maker *m, nng_stream **ret)
 {
-    /* After a failed dial, nng's poller spins until another thread has closed the socket. */
-    int r = absence(&m->args.address);
+    int r;
 
-    if (r != 0)
-        return r;
+    /* After a failed dial, nng's poller spins until another thread has closed the socket. */
+    if (is_absent(&m->args.address))
+        return -ECONNREFUSED;
     nng_stream_dialer_dial(m->dialer, m->args.trying->nng);
     r = ipc_aio_tried(m->args.trying);
     if (r == 0)

@@ -161,14 +161,15 @@ class Cluster(harness.Cluster):
         self.others.append(Member(self, f"{letter}{len(self.members) + len(self.others) + 1}"))
         return self.others[-1]
 
-    def _change(self, what, attempt, timeout_s):
-        """A change of membership is refused until the members have been connected for a while."""
+    def _change(self, what, attempt, timeout_s, already=()):
+        """A change of membership is refused until the members have been connected for a while. `already` is the error that
+        follows an attempt which has committed without a response."""
         errors = []
 
         def accepted():
             with self.client(*(m for m in self.members if m.is_running)) as client:
                 errors.append(error_of(attempt, client))
-            return errors[-1] is None
+            return errors[-1] is None or (errors[-1].endswith(already) and not errors[0].endswith(already))
         until(lambda: f"{what}: {errors[-1]}", accepted, timeout_s, pause_s=0.3)
 
     def add_member(self, learner=False, timeout_s=harness.HEAL_S):
@@ -187,10 +188,12 @@ class Cluster(harness.Cluster):
         return member
 
     def promote(self, member, timeout_s=harness.HEAL_S):
-        self._change(f"{member} is promoted", lambda c: c.call("Cluster/MemberPromote", msg((1, member.id))), timeout_s)
+        self._change(f"{member} is promoted", lambda c: c.call("Cluster/MemberPromote", msg((1, member.id))), timeout_s,
+                     "can only promote a learner member")
 
     def remove_member(self, member, timeout_s=harness.HEAL_S):
-        self._change(f"{member} is removed", lambda c: c.call("Cluster/MemberRemove", msg((1, member.id))), timeout_s)
+        self._change(f"{member} is removed", lambda c: c.call("Cluster/MemberRemove", msg((1, member.id))), timeout_s,
+                     "member not found")
         self.members.remove(member)
         self.others.append(member)
 

@@ -28,7 +28,7 @@ def test_linters_find_planted_faults():
 
 @options(name="clang", needs=["packages:clang"], timeout_s=1800)
 def test_clang():
-    succeeds(TESTS / "needs.sh", "clang")
+    succeeds(TESTS / "needs.sh", "unoptimized", "clang")
 
 
 @options(name="unoptimized", needs=(), timeout_s=1800)

@@ -169,7 +169,7 @@ def write_times(member, cluster_id, marks):
 
 
 def saved_revisions(member, revisions):
-    """Those of them for which the member's own file has a precise mark. A request would be answered by the leader."""
+    """Those of them for which the member's own file has a precise mark. A request would be served by the leader."""
     with open(f"{member.data_dir}/member/times", "rb") as file:
         content = file.read()
     marks = [struct.unpack_from("<2q16xI", content, at) for at in range(SLOT_BYTES, len(content) - SLOT_BYTES + 1, SLOT_BYTES)]
