@@ -55,11 +55,21 @@ json_t *chain_client_certificates(const json_t *registry)
     return list;
 }
 
+/* The number of former members that never had the authority's key. */
+static int64_t excludes_of(const json_t *registry, const char *id)
+{
+    return field_number(authority_of(registry, id), "excludes");
+}
+
 static bool is_older(const json_t *registry, const char *a, const char *b)
 {
     int64_t of_a = field_number(authority_of(registry, a), "generation");
     int64_t of_b = field_number(authority_of(registry, b), "generation");
 
+    if (of_a == of_b) {
+        of_a = excludes_of(registry, a);
+        of_b = excludes_of(registry, b);
+    }
     return of_a != of_b ? of_a < of_b : strcmp(a, b) < 0;
 }
 
@@ -225,6 +235,9 @@ static void add_link(json_t *registry, const char *from, const char *to, int64_t
     CLEANUP(freep) char *cross = NULL;
 
     if (*link_between(registry, from, to) != '\0' || *issuer.key == '\0')
+        return;
+    /* After concurrent rotations, a former member may have the key of `from` but not that of `to`. */
+    if (excludes_of(registry, from) < excludes_of(registry, to))
         return;
     cross = pki_cross_sign(field_text(authority_of(registry, from), "certificate"), &issuer);
     if (cross != NULL)

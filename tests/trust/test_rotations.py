@@ -136,3 +136,16 @@ def test_token_works_after_its_ca_has_lost():
         expect("the trusted CAs", e.first.authorities(), 3)
         for name, each in ("of-the-loser", token), ("of-the-winner", later):
             e.join(name, "proxy", each).reaches(e.first)
+
+
+@needs_driver
+def test_loser_does_not_certify_a_winner_that_is_exposed():
+    with Estate() as e:
+        theirs, own = json.loads(rotate_concurrently(e)), set(e.first.registry()["authorities"])
+        (winner,), (loser,) = set(theirs["authorities"]) - own, own - set(theirs["authorities"])
+        theirs["authorities"][winner]["excludes"] -= 1
+        merge_at_next_save(e.first, json.dumps(theirs))
+        e.token("proxy")
+        registry = e.first.registry()
+        expect("the registries are merged", winner in registry["authorities"])
+        expect("the loser has signed no link to the winner", f"{winner}:{loser}" not in registry.get("links", {}))
