@@ -76,14 +76,14 @@ static void on_down(void *user)
     stored_transfer_down(s->transfer);
 }
 
-static void activate(struct stored *s, uint64_t id)
+static void activate(struct stored *s, uint64_t id, struct bytes why_keep)
 {
     CLEANUP(freep) char *text = NULL;
     int r;
 
     if (!stored_transfer_take_staged(s->transfer, id))
         return;
-    r = stored_state_replace_corrupt(s->state);
+    r = stored_state_replace_corrupt(s->state, why_keep);
     if (r == 0) {
         s->args.repaired(s->args.user);
         return;
@@ -106,7 +106,7 @@ static void on_frame(void *user, const struct ipc_frame *f)
         s->malformed_count += stored_transfer_frame(s->transfer, f->type, f->id, f->body) != 0;
         break;
     case PROTO_SNAP_ACTIVATE:
-        activate(s, f->id);
+        activate(s, f->id, f->body);
         break;
     default:
         s->malformed_count++;

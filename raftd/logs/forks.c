@@ -182,7 +182,7 @@ void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane)
 {
     struct other *o = get_other(f, id);
 
-    if (o != NULL && o->told_edition[lane] != f->edition)
+    if (o != NULL && (f->is_in_repair || o->told_edition[lane] != f->edition))
         tell(f, o, lane);
 }
 
@@ -390,13 +390,10 @@ void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term
                      strerror(-e));
 }
 
-void forks_check_before_repair(struct forks *f, uint64_t id)
+void forks_check_before_repair(const struct forks *f)
 {
-    struct other *o = get_other(f, id);
-
     assert(f->is_in_repair);
-    if (is_refused(o))
-        stop(f, o);
-    if (o != NULL)
-        tell(f, o, PEER_LANE_MAIN);
+    for (const struct other *o = f->others; o != f->others + f->count; o++)
+        if (is_refused(o) && !fork_claim_has_removed(&f->own, o->id))
+            stop(f, o);
 }

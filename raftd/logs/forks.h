@@ -31,7 +31,7 @@ void forks_free(struct forks *f);
 void forks_on_up(struct forks *f, uint64_t id);
 /* To be called after each ready is taken, and before its messages are sent. */
 void forks_refresh(struct forks *f);
-/* To be called before each Raft message to the member, with the lane of that message. */
+/* To be called before each Raft message or request for a new log, with the lane of that message. */
 void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane);
 int forks_on_claim(struct forks *f, uint64_t from, struct bytes body); /* 0 or -EBADMSG */
 /* Judges the claims that came before the core has started. */
@@ -49,8 +49,7 @@ void forks_check_accusers(const struct forks *f, const struct notices *notices);
 void forks_save_claim(struct forks *f);
 /* From now on the claim is the saved one, or else that of the keyspace, which has applied so far. */
 void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term);
-/* To be called before each request for a new log. Sends the claim, or ends the process if that member
- * has found a fork. */
-void forks_check_before_repair(struct forks *f, uint64_t id);
+/* Exits if a member that this one has not removed has found a fork. */
+void forks_check_before_repair(const struct forks *f);
 
 #endif

@@ -135,9 +135,8 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello)
     if (!f->args.history->is_open)
         return;
     repair_history_complete(f->args.history, f->args.self->loop, (uint64_t)time(NULL));
-    log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
-             "; the former keyspace is kept in %s/" DATA_DB_CORRUPT,
-             f->args.history->repairs, hello->applied_index, disk_member_dir(f->args.disk));
+    log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64,
+             f->args.history->repairs, hello->applied_index);
 }
 
 /* ---- fetching ---- */

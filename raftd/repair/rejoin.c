@@ -230,7 +230,7 @@ static void ask(struct rejoin *j)
             outdated += peers_is_up(j->args.peers, j->others[i]);
             continue;
         }
-        forks_check_before_repair(j->args.forks, j->others[i]);
+        forks_tell(j->args.forks, j->others[i], PEER_LANE_MAIN);
         b = peers_begin(j->args.peers, j->others[i], PEER_LANE_MAIN, PEER_REJOIN);
         if (b == NULL)
             continue;
@@ -256,6 +256,7 @@ void rejoin_tick(struct rejoin *j)
 {
     if (!j->has_hello)
         return; /* stored has not reported the members yet. */
+    forks_check_before_repair(j->args.forks);
     if (j->other_count == 0 && self_now_ms(j->args.self) >= j->give_up_at_ms)
         give_up(j, loss(j), 0);
     if (j->ticks ==
@@ -312,6 +313,7 @@ int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
     if (!j->has_hello || grant.process != j->args.self->process)
         return 0;
     assert_is_out(j);
+    forks_check_before_repair(j->args.forks);
     check_same_history(j, from, grant.index);
     if (!rejoin_can_succeed(peer_logs_former(j->args.logs)))
         own_log_end_member(j->args.self, &members, "has lost a log of which two copies were used");

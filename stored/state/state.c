@@ -140,20 +140,23 @@ void stored_state_mark_corrupt(struct stored_state *state)
 }
 
 /* The mark leaves with the directory, so one rename ends the repair. */
-int stored_state_replace_corrupt(struct stored_state *state)
+int stored_state_replace_corrupt(struct stored_state *state, struct bytes why_keep)
 {
-    CLEANUP(freep) char *why_keep = finding_read(state->dir.db, DATA_KEEP_MARK), *kept = NULL;
+    CLEANUP(freep) char *mark = finding_read(state->dir.db, DATA_KEEP_MARK), *kept = NULL;
     int r = state->identity_is_saved ? 0 : identity_save(state);
 
     if (r < 0)
         return r;
     finding_remove(state->args.run_dir, FINDING_KEYSPACE);
-    if (why_keep == NULL)
-        return stored_dir_replace_corrupt(&state->dir);
-    r = stored_dir_activate_keeping(&state->dir, &kept);
-    if (r == 0)
-        log_warn("the former keyspace is kept in %s instead of " DATA_DB_CORRUPT ", because %s",
-                 kept, why_keep);
+    if (mark != NULL)
+        why_keep = bytes_str(mark);
+    r = why_keep.len != 0 ? stored_dir_activate_keeping(&state->dir, &kept)
+                          : stored_dir_replace_corrupt(&state->dir);
+    if (r == 0 && kept != NULL)
+        log_warn("the former keyspace is kept in %s, because %.*s", kept, (int)why_keep.len,
+                 (const char *)why_keep.data);
+    else if (r == 0)
+        log_warn("the former keyspace is kept in %s/" DATA_DB_CORRUPT, state->dir.path);
     return r;
 }
 
