@@ -4,7 +4,7 @@
 
 /* Replaces *text (free()). `key` is "name" or "block.name"; a missing key or block is appended.
  * `value` is YAML on one line, indented lines after a newline, or NULL to remove the key.
- * Returns 0, or -EINVAL with *ret_why (free()). */
+ * Returns 0, or -EINVAL with *ret_why (free()), also if another key would change, as through an alias. */
 int yaml_splice(char **text, const char *key, const char *value, char **ret_why);
 
 /* `text` as a YAML string, quoted only if necessary; free(). */

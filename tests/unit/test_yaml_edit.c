@@ -34,6 +34,13 @@ Test(yaml_edit, changes_only_the_key)
         {"{\"a\": 1, \"b\": 2}", "b", NULL, "{\"a\": 1, }"},
         {"{\"a\": 1}", "c.x", "2", "{c: {x: 2}, \"a\": 1}"},
         {"c: {x: 1}\n", "c.y", "2", "c: {y: 2, x: 1}\n"},
+        {"c:\n  x: 1\n", "c.x", NULL, "c:\n"},
+        {"c:\n  m: 1\n", "c.m", "\n    n: h", "c:\n  m:\n    n: h\n"},
+        {"c: &t\n  x: 1\n", "c.x", "2", "c: &t\n  x: 2\n"},
+        {"c: &t\n  x: 1\nd: *t\n", "d.y", NULL, "c: &t\n  x: 1\nd: *t\n"},
+        {"c: &t\n  x: 1\nd: *t\n", "d", NULL, "c: &t\n  x: 1\n"},
+        {"a: 1\nb: 2\nA: 1\na: 1\n", "a", NULL, "b: 2\n"},
+        {"c:\n  x: 1\n  x: 1\nx: 1\n", "c.x", "2", "c:\n  x: 2\nx: 1\n"},
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
@@ -55,5 +62,32 @@ Test(yaml_edit, refuses_what_is_no_mapping)
         cr_expect_lt(yaml_edit(&text, "a", "1"), 0);
         cr_expect_str_eq(text, rows[i]);
         free(text);
+    }
+}
+
+Test(yaml_edit, refuses_an_edit_with_another_effect)
+{
+    static const char shared[] = "c: &t\n  x: 1\n  y: 1\nd: *t\n";
+    static const struct {
+        const char *before, *key, *value;
+    } rows[] = {
+        {shared, "c.x", "2"},
+        {shared, "c.x", NULL},
+        {shared, "c.z", "2"},
+        {shared, "d.x", "2"},
+        {shared, "d.x", NULL},
+        {shared, "d.z", "2"},
+        {"c: &t {x: 1}\nd: [*t]\n", "c.x", "2"},
+        {"&t\nc: *t\nx: 1\n", "c.x", "2"},
+        {"  a: 1\n", "c.x", "2"},
+        {"c:\n    m: 1\n", "c.m", "\n    n: h"},
+        {"{a: 1, a: 1}", "a", NULL},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        CLEANUP(freep) char *text = xstrdup(rows[i].before);
+
+        cr_expect_lt(yaml_edit(&text, rows[i].key, rows[i].value), 0, "row %zu", i);
+        cr_expect_str_eq(text, rows[i].before, "row %zu: %s", i, text);
     }
 }
