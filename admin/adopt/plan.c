@@ -123,6 +123,20 @@ static int run_supervisor(const struct etcd_unit *u, const char *action, struct 
     return 0;
 }
 
+/* JSON cannot hold other text, and the setting would count as empty. */
+static int check_utf8(const struct planner *p)
+{
+    const json_t *values = json_object_get(p->settings.json, "settings");
+
+    for (size_t i = 0; i < setting_count; i++) {
+        const char *name = setting_defs[i].name;
+
+        if (admin_setting_is_given(&p->settings, name) && json_object_get(values, name) == NULL)
+            return admin_fail("the setting %s of %s is not valid UTF-8", name, p->unit.name);
+    }
+    return 0;
+}
+
 static int load_settings(struct planner *p)
 {
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
@@ -131,7 +145,8 @@ static int load_settings(struct planner *p)
     if (run_supervisor(&p->unit, "--print-config", &out, &err) < 0)
         return -1;
     p->settings.json = json_loads((const char *)out.data, 0, NULL);
-    return p->settings.json != NULL ? 0 : admin_fail("%s does not run a server", p->unit.name);
+    return p->settings.json != NULL ? check_utf8(p)
+                                    : admin_fail("%s does not run a server", p->unit.name);
 }
 
 /* Loads the certificates as a start would, and shows where Conclave reads a setting differently. */
