@@ -99,12 +99,14 @@ static const uint8_t *skip(const uint8_t *at, const uint8_t *end, size_t fixed)
 bool peer_reverse_in_answer(const uint8_t *answer, size_t len, peer_name_test is_it,
                             const void *user)
 {
-    const uint8_t *at = answer + NS_HFIXEDSZ, *end = answer + len;
+    const uint8_t *at, *end;
     char name[NS_MAXDNAME];
     size_t questions, records;
 
     if (len < NS_HFIXEDSZ)
         return false;
+    at = answer + NS_HFIXEDSZ;
+    end = answer + len;
     questions = number_at(answer + 4);
     records = number_at(answer + 6);
     for (size_t i = 0; i < questions && at != NULL; i++)

@@ -36,7 +36,8 @@ static uint32_t allowed_by_mask(void)
 
 static uint32_t quota_of(int64_t quota_us, int64_t period_us)
 {
-    if (quota_us <= 0 || period_us <= 0 || quota_us / period_us >= PROCESSORS_NO_QUOTA / 1000)
+    if (quota_us <= 0 || period_us <= 0 || quota_us > INT64_MAX / 1000 ||
+        quota_us / period_us >= PROCESSORS_NO_QUOTA / 1000)
         return PROCESSORS_NO_QUOTA;
     return (uint32_t)MAX(quota_us * 1000 / period_us, (int64_t)1);
 }
@@ -105,7 +106,7 @@ static void unescape(char *s)
     while (*s != '\0') {
         unsigned int c;
 
-        if (*s == '\\' && sscanf(s + 1, "%3o", &c) == 1) {
+        if (*s == '\\' && strspn(s + 1, "01234567") >= 3 && sscanf(s + 1, "%3o", &c) == 1) {
             *out++ = (char)c;
             s += 4;
         } else {
