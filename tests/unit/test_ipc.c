@@ -15,6 +15,7 @@
 #include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
+#include <nng/nng.h>
 #include "lib/ipc/ipc.h"
 #include "lib/ipc/ipc_internal.h"
 #include "lib/ipc/ipc_ring.h"
@@ -460,6 +461,46 @@ static int unix_socket(struct sockaddr_un *addr)
     cr_assert(strlen(url) - strlen("ipc://") < sizeof(addr->sun_path));
     strcpy(addr->sun_path, url + strlen("ipc://"));
     return fd;
+}
+
+static int nng_dials;
+
+__typeof__(nng_stream_dialer_dial) __real_nng_stream_dialer_dial, __wrap_nng_stream_dialer_dial;
+
+void __wrap_nng_stream_dialer_dial(nng_stream_dialer *dialer, nng_aio *aio)
+{
+    nng_dials++;
+    __real_nng_stream_dialer_dial(dialer, aio);
+}
+
+static void fail_to_dial(void)
+{
+    struct end e = {.loop = loop_new(), .hello = "dialer"};
+    struct ipc_link_args args = {
+        .loop = e.loop, .name = "link", .url = url, .late_ms = 1, .ops = &ops, .user = &e};
+    CLEANUP(freep) char *log = xasprintf("%s/log", dir);
+
+    cr_assert_eq(log_open("test", LOG_LEVEL_INFO, LOG_FORMAT_TEXT, log), 0);
+    cr_assert_eq(ipc_link_start(&args, &e.link), 0);
+    until_logged(e.loop, log, "nobody listens");
+    ipc_link_stop(e.link, 0);
+    log_close();
+    unlink(log);
+    loop_free(e.loop);
+}
+
+/* Its poller would spin on the failed socket. */
+Test(ipc, nng_does_not_dial_where_nobody_listens)
+{
+    struct sockaddr_un addr;
+    int fd = unix_socket(&addr);
+
+    fail_to_dial();
+    cr_assert_eq(nng_dials, 0, "without a file");
+    cr_assert_eq(bind(fd, (struct sockaddr *)&addr, sizeof(addr)), 0);
+    close(fd);
+    fail_to_dial();
+    cr_assert_eq(nng_dials, 0, "with the file of a dead listener");
 }
 
 static int call(void)

@@ -452,6 +452,34 @@ Test(raftd, log_trimmed_under_load)
     cluster_free(c);
 }
 
+Test(raftd, a_huge_snapshot_count_is_never_reached)
+{
+    struct cluster *c = cluster_new(2, NULL);
+    struct node *n = &c->nodes[0], *other = &c->nodes[1];
+    uint64_t marker;
+
+    strcpy(n->extra_conf, "snapshot-count=1\n");
+    start_all(c);
+    WAIT(c, newest_marker(n) != 0);
+    node_kill(other, SIGKILL);
+    node_kill(n, SIGTERM);
+    WAIT(c, !n->stored_up && !n->gateway_up && !other->stored_up);
+    marker = newest_marker(n);
+    n->status.leader_id = 0;
+
+    strcpy(n->extra_conf, "snapshot-count=18446744073709551615\n");
+    node_start(n);
+    node_start(other);
+    WAIT(c, n->stored_up && n->status.leader_id != 0 && n->state.applied > marker);
+    /* A marker is written at a tick, and it takes several to miss a frozen member. */
+    node_kill(other, SIGSTOP);
+    WAIT(c, n->status.leader_id == 0);
+    node_kill(other, SIGKILL);
+    node_kill(n, SIGTERM);
+    cr_expect_eq(newest_marker(n), marker);
+    cluster_free(c);
+}
+
 /* Killed between stored's activation and the log's marker: stored is ahead of the log. */
 Test(raftd, killed_while_activating)
 {
