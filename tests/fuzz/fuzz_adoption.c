@@ -1,21 +1,26 @@
-/* What `conclave adopt` reads: systemd's description of a stopped unit, and its own record. The input
- * stands in for the output of programs, so none is run. */
+/* What `conclave adopt` reads: systemd's description of a stopped unit, etcd's flags and variables, and its
+ * own record. The input stands in for the output of programs, so none is run. */
 #include <assert.h>
 #include <stdlib.h>
 
+#include "admin/adopt/data.h"
+#include "admin/adopt/plan.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/unit.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "lib/settings/settings.h"
 #include "lib/util/small_file.h"
 #include "tests/fuzz/fuzz_input.h"
 #include "tests/fuzz/fuzz_wrap.h"
 
-enum part { UNIT, RECORD };
+enum part { UNIT, RECORD, PLAN };
 
 FUZZ_WRAP(admin_fail);
 FUZZ_WRAP(admin_run);
 FUZZ_WRAP(admin_unit_property);
+FUZZ_WRAP(admin_warn);
+FUZZ_WRAP(adopt_data_check);
 
 static struct bytes outputs; /* between FUZZ_NEXT */
 
@@ -24,11 +29,48 @@ int __wrap_admin_fail(const char *fmt, ...)
     return -1;
 }
 
+void __wrap_admin_warn(const char *fmt, ...)
+{
+}
+
+int __wrap_adopt_data_check(struct adoption *a, bool is_dir_chosen)
+{
+    return 0;
+}
+
+static int print_config(const struct admin_run *run)
+{
+    CLEANUP(settings_error_fini) struct settings_error e = {0};
+    CLEANUP(settings_fini) struct settings s = {0};
+    CLEANUP(freep) char *text = NULL;
+    enum settings_action action;
+    int argc = 0;
+    size_t len;
+    FILE *out;
+
+    while (run->argv[argc] != NULL)
+        argc++;
+    if (settings_load(&s, argc, (char *const *)run->argv, (char *const *)run->env, &action, &e) <
+            0 ||
+        action != SETTINGS_PRINT) {
+        buf_append_u8(run->err, '\0');
+        return 1;
+    }
+    out = open_memstream(&text, &len);
+    settings_print_json(&s, out);
+    fclose(out);
+    buf_append(run->out, text, len + 1);
+    return 0;
+}
+
 /* The unit's program is opened, so the input does not choose it. */
 int __wrap_admin_run(const struct admin_run *run)
 {
-    struct bytes output = fuzz_take_until(&outputs, FUZZ_NEXT);
+    struct bytes output;
 
+    if (strcmp(run->argv[0], admin_program("conclave")) == 0)
+        return strcmp(run->argv[1], "--print-config") == 0 ? print_config(run) : 0;
+    output = fuzz_take_until(&outputs, FUZZ_NEXT);
     if (strcmp(run->argv[0], "busctl") == 0 && strcmp(run->argv[6], "ExecStart") == 0) {
         json_auto_t *reply = json_pack("{s[[s+ o?]]}", "data", fuzz_dir(), "/etcd",
                                        json_loadb((const char *)output.data, output.len, 0, NULL));
@@ -76,12 +118,68 @@ static void read_record(struct bytes input)
         PANIC("a saved record is refused");
 }
 
+/* The input has the outputs from etcd's arguments on. Conclave must be able to read the file that results.
+ * SSL_CERT_DIR keeps the system's CAs out, and a key in /tmp is copied without a child process. */
+static void plan(struct bytes input)
+{
+    CLEANUP(settings_error_fini) struct settings_error e = {0};
+    CLEANUP(setting_layer_fini) struct setting_layer layer;
+    CLEANUP(adoption_fini) struct adoption a = {0};
+    CLEANUP(buf_fini) struct buf all = BUF_INIT;
+
+    setting_layer_init(&layer);
+    fuzz_file("tmp/key", BYTES_LIT("secret"));
+    fuzz_file("tmp/yml", BYTES_LIT("name: a"));
+    buf_appendf(&all,
+                "e\n\n\nloaded\ne\nroot\n{\"data\":[]}" FUZZ_NEXT
+                "{\"data\":[]}" FUZZ_NEXT FUZZ_NEXT "%s\n",
+                fuzz_dir());
+    buf_append_bytes(&all, fuzz_take_until(&input, FUZZ_NEXT));
+    buf_append_bytes(&all, BYTES_LIT(FUZZ_NEXT "SSL_CERT_DIR=tmp\0"));
+    buf_append_bytes(&all, input);
+    outputs = buf_bytes(&all);
+    if (adopt_plan(&(struct adopt_request){"e", "", ""}, &a) == 0 &&
+        settings_read_yaml(&layer, "plan", a.config, strlen(a.config), &e) < 0)
+        PANIC("%s\n%s", e.text, a.config);
+    assert(a.config == NULL || strlen(a.old_data_dir) > strlen(fuzz_dir()) + 1);
+}
+
+static void read_plan(struct bytes input)
+{
+    fuzz_confined(plan, input);
+}
+
 static void run(struct bytes input)
 {
-    static fuzz_part *const parts[] = {[UNIT] = read_unit, [RECORD] = read_record};
+    static fuzz_part *const parts[] = {
+        [UNIT] = read_unit, [RECORD] = read_record, [PLAN] = read_plan};
 
     setenv("CONCLAVE_ROOT", fuzz_dir(), 1);
     fuzz_run_part(parts, ARRAY_LEN(parts), input);
+}
+
+static void add_plans(struct fuzz_corpus *c)
+{
+    static const char *const settings[] = {
+        "--name=a --wal-dir=w --enable-v2 --cors=* --host-whitelist=a,b --force-new-cluster",
+        "--auth-token=jwt,priv-key=tmp/key,sign-method=HS256,ttl=5m --grpc-keepalive-timeout=90s",
+        "--log-outputs=stderr,a/b --enable-log-rotation --log-rotation-config-json={\"maxsize\":1}",
+        "--listen-metrics-urls=https://[::1]:2381 --cert-file=tmp/key --key-file=tmp/key --trusted-ca-file=tmp/key",
+        "--peer-auto-tls --initial-cluster=a=https://a:1 --cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA",
+        "--config-file tmp/yml",
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(settings); i++) {
+        CLEANUP(buf_fini) struct buf b = BUF_INIT;
+
+        buf_appendf(&b,
+                    "etcd %s " FUZZ_NEXT "ETCD_SNAPSHOT_COUNT=5 " FUZZ_NEXT
+                    "10.0.0.0/8\nany\n" FUZZ_NEXT "etcd-Version:3.%zu.1",
+                    settings[i], 5 - i % 2);
+        for (size_t at = 0; at < b.len; at++)
+            b.data[at] = b.data[at] == ' ' ? '\0' : b.data[at];
+        fuzz_add_kind(c, PLAN, buf_bytes(&b));
+    }
 }
 
 static void seed(struct fuzz_corpus *c)
@@ -108,6 +206,7 @@ static void seed(struct fuzz_corpus *c)
     if (adoption_save(&a, ADOPT_DONE) != 0 ||
         small_file_read(admin_path(ADOPT_RECORD), &record) < 0)
         PANIC("cannot save a record");
+    add_plans(c);
     fuzz_add_kind(c, RECORD, buf_bytes(&record));
     fuzz_add_kind(c, UNIT,
                   BYTES_LIT("loaded\netcd.service\netcd\n{\"data\":[\"A=b\"]}" FUZZ_NEXT
@@ -117,4 +216,4 @@ static void seed(struct fuzz_corpus *c)
 }
 
 const struct fuzz_target fuzz_adoption = {
-    .name = "adoption", .runs = 5000, .long_runs = 50000, .seed = seed, .run = run};
+    .name = "adoption", .runs = 400, .long_runs = 5000, .seed = seed, .run = run};

@@ -1,6 +1,5 @@
 /* What users type: command lines, the lines of a txn, join tokens, moments, S3 locations and values. */
 #include <assert.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "admin/cli/duration.h"
@@ -52,16 +51,9 @@ static void parse_v2_command(struct bytes input)
         fuzz_touch(bytes_str(args.argv[i]));
 }
 
-/* The parser prints help. The descriptors stay as they are, for the sanitizers' reports. */
 static void read_v2_command(struct bytes input)
 {
-    FILE *out = stdout, *err = stderr, *nowhere = fopen("/dev/null", "we");
-
-    stdout = stderr = nowhere;
-    fuzz_survives(parse_v2_command, input);
-    stdout = out;
-    stderr = err;
-    fclose(nowhere);
+    fuzz_survives_quietly(parse_v2_command, input);
 }
 
 static void parse_txn_line(struct bytes input)

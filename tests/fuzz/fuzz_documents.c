@@ -1,13 +1,18 @@
-/* Text files that users give to the tools: exports, audit logs, and configuration files to be edited. */
+/* Text files that users give to the tools: exports, etcd 0.4 snapshots, audit logs and configurations. */
 #include <assert.h>
 #include <stdlib.h>
 
 #include "ctl/audit/entries.h"
 #include "ctl/export_file.h"
+#include "ctl/v2/v2.h"
 #include "lib/conf/yaml_splice.h"
+#include "lib/util/go_text.h"
 #include "tests/fuzz/fuzz_exit.h"
+#include "tests/fuzz/fuzz_wrap.h"
 
-enum part { EXPORT, EXPORTED_KEY, AUDIT_LOG, YAML };
+enum part { EXPORT, EXPORTED_KEY, AUDIT_LOG, YAML, V2_SNAPSHOT };
+
+FUZZ_WRAP(v2_connect);
 
 /* ---- exports ---- */
 
@@ -53,6 +58,33 @@ static void read_exported_key(struct bytes input)
     assert(is_accepted == (input.len > 0));
 }
 
+/* ---- snapshots of etcd 0.4 ---- */
+
+/* The import checks the whole file before it connects. Only the times are read later. */
+struct v2_client *__wrap_v2_connect(struct ctl *c)
+{
+    ctl_exit(CTL_EXIT_SUCCESS);
+}
+
+static void import_v2(struct bytes input)
+{
+    char *words[] = {xstrdup("ctl"), xstrdup("import"), xstrdup("--hidden=/_h"),
+                     xasprintf("--snap=%s", export_path), NULL};
+    struct ctl_args args;
+
+    v2_args_parse(&v2_help, ARRAY_LEN(words) - 1, words, &args);
+    args.command->run(&(struct ctl){.args = &args}, &args);
+}
+
+static void read_v2_snapshot(struct bytes input)
+{
+    CLEANUP(freep) char *expiry = fuzz_text(fuzz_take_until(&input, "\n"));
+
+    go_text_read_time(expiry);
+    export_path = fuzz_file("export", input);
+    fuzz_survives_quietly(import_v2, BYTES_EMPTY);
+}
+
 /* ---- others ---- */
 
 static void read_audit_log(struct bytes input)
@@ -94,7 +126,8 @@ static void run(struct bytes input)
     static fuzz_part *const parts[] = {[EXPORT] = read_export,
                                        [EXPORTED_KEY] = read_exported_key,
                                        [AUDIT_LOG] = read_audit_log,
-                                       [YAML] = read_yaml};
+                                       [YAML] = read_yaml,
+                                       [V2_SNAPSHOT] = read_v2_snapshot};
 
     fuzz_run_part(parts, ARRAY_LEN(parts), input);
 }
@@ -148,6 +181,11 @@ static void seed(struct fuzz_corpus *c)
 {
     add_exports(c);
     add_audit_logs(c);
+    fuzz_add_kind(
+        c, V2_SNAPSHOT,
+        BYTES_LIT("2262-04-11T23:47:16.9+01:00\n{\"Root\":{\"Children\":{\"a\":{\"Value\":\"\"},"
+                  "\"_h\":{\"Children\":{\"b\":{\"Value\":\"c\"}}}}}}"));
+    fuzz_add_kind(c, YAML, BYTES_LIT("\11a: &a\n  members: b\n  members: b\ncluster: *a\n"));
     fuzz_add_kind(
         c, YAML,
         BYTES_LIT("\0# \xc3\xa4\nname: 'a' # b\ncluster:\n  members:\n    a: b\n  x: |\n    y\n"));

@@ -75,9 +75,18 @@ void __wrap_free(void *block)
     __real_free(track(block, false));
 }
 
+struct bytes *fuzz_opened_files;
+
+static FILE *open_piece(void)
+{
+    struct bytes piece = fuzz_take_until(fuzz_opened_files, FUZZ_NEXT);
+
+    return piece.len > 0 ? fmemopen((void *)(uintptr_t)piece.data, piece.len, "r") : NULL;
+}
+
 FILE *__wrap_fopen(const char *path, const char *mode)
 {
-    FILE *opened = __real_fopen(path, mode);
+    FILE *opened = fuzz_opened_files != NULL ? open_piece() : __real_fopen(path, mode);
 
     if (is_tracking)
         file = opened;
@@ -134,4 +143,16 @@ bool fuzz_survives(fuzz_part *parse, struct bytes input)
     parse(input);
     free_blocks();
     return true;
+}
+
+/* The descriptors stay as they are, for the sanitizers' reports. */
+void fuzz_survives_quietly(fuzz_part *parse, struct bytes input)
+{
+    FILE *out = stdout, *err = stderr, *nowhere = fopen("/dev/null", "we");
+
+    stdout = stderr = nowhere;
+    fuzz_survives(parse, input);
+    stdout = out;
+    stderr = err;
+    fclose(nowhere);
 }

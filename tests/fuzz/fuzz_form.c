@@ -5,6 +5,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#include "gatewayd/v2/auth_json.h"
 #include "lib/http/http_path.h"
 #include "gatewayd/v2/form.h"
 #include "lib/util/macros.h"
@@ -49,6 +50,14 @@ static void read_path(struct bytes input)
     assert(bytes_eq(buf_bytes(&clean), buf_bytes(&back)));
 }
 
+static void read_user_and_role(struct bytes input)
+{
+    CLEANUP(auth_json_fini) struct auth_json user = {0}, role = {0};
+
+    auth_json_read_user(input, &user);
+    auth_json_read_role(input, &role);
+}
+
 static void run(struct bytes input)
 {
     const char *error = NULL;
@@ -58,13 +67,18 @@ static void run(struct bytes input)
     assert((r == 0) == (error == NULL));
     read_form(input);
     read_path(input);
+    read_user_and_role(input);
 }
 
 static void seed(struct fuzz_corpus *c)
 {
     static const char *const texts[] = {
-        "value=a+b%2Bc&ttl=5&prevExist=true", "dir=1;value=%zz&&=&recursive",
-        "/v2//keys/a/../b%2F%2e%2e/./c/", "application/x-www-form-urlencoded; charset=\"a\\\"b\"",
+        "value=a+b%2Bc&ttl=5&prevExist=true",
+        "dir=1;value=%zz&&=&recursive",
+        "/v2//keys/a/../b%2F%2e%2e/./c/",
+        "application/x-www-form-urlencoded; charset=\"a\\\"b\"",
+        "{\"user\":\"u\",\"Password\":\"\\u0000\",\"roles\":[\"a\",null],\"grant\":[],\"revoke\":null}",
+        "{\"role\":\"r\",\"permissions\":{\"kv\":{\"read\":[\"/*\"],\"write\":[]}},\"grant\":{}}",
         "wait=true&waitIndex=18446744073709551616&prevValue=%"};
 
     for (size_t i = 0; i < ARRAY_LEN(texts); i++)

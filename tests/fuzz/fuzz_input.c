@@ -1,6 +1,8 @@
 /* See fuzz_input.h. */
 #include "tests/fuzz/fuzz_input.h"
 
+#include <ctype.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -91,4 +93,28 @@ const char *fuzz_file(const char *name, struct bytes content)
     if (tree_make_parents(path, 0700) != 0 || atomic_file_write(path, content, 0600, false) != 0)
         PANIC("cannot write %s", path);
     return path;
+}
+
+static bool may_lead_out(struct bytes input)
+{
+    uint8_t last = 0;
+
+    for (size_t i = 0; i < input.len; last = input.data[i++])
+        if ((input.data[i] == '.' && last == '.') ||
+            (input.data[i] == '/' && !isalnum(last) && last != ':' && last != '/'))
+            return true;
+    return false;
+}
+
+void fuzz_confined(fuzz_part *parse, struct bytes input)
+{
+    CLEANUP(closep) int before = open(".", O_PATH | O_CLOEXEC);
+
+    if (may_lead_out(input))
+        return;
+    if (chdir(fuzz_dir()) != 0)
+        PANIC("cannot enter %s", fuzz_dir());
+    parse(input);
+    if (fchdir(before) != 0)
+        PANIC("cannot leave %s", fuzz_dir());
 }

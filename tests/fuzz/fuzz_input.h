@@ -27,5 +27,7 @@ const char *fuzz_dir(void); /* private, and removed at the exit */
 void fuzz_remove_dir(void);
 /* Replaces a file below that directory. Its path is valid until the next call. */
 const char *fuzz_file(const char *name, struct bytes content);
+/* For a parser that opens the paths in its input: runs it in that directory, unless one could lead out. */
+void fuzz_confined(fuzz_part *parse, struct bytes input);
 
 #endif

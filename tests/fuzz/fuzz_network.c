@@ -2,6 +2,7 @@
 #include "tests/fuzz/fuzz_network.h"
 
 #include <curl/curl.h>
+#include <errno.h>
 #include <netdb.h>
 #include <resolv.h>
 #include <stdarg.h>
@@ -17,6 +18,7 @@ FUZZ_WRAP(curl_easy_getinfo);
 FUZZ_WRAP(curl_easy_header);
 FUZZ_WRAP(getaddrinfo);
 FUZZ_WRAP(res_query);
+FUZZ_WRAP(socket);
 
 struct fuzz_network fuzz_network;
 
@@ -125,4 +127,13 @@ int __wrap_res_query(const char *name, int class, int type, unsigned char *answe
         return -1;
     memcpy(answer, response.data, MIN(response.len, (size_t)size));
     return (int)response.len;
+}
+
+/* A datagram socket serves to find a route, on which no run may depend. */
+int __wrap_socket(int domain, int type, int protocol)
+{
+    if (domain == AF_UNIX || (type & ~(SOCK_CLOEXEC | SOCK_NONBLOCK)) != SOCK_DGRAM)
+        return __real_socket(domain, type, protocol);
+    errno = EAFNOSUPPORT;
+    return -1;
 }

@@ -2,6 +2,7 @@
 #include <assert.h>
 
 #include "lib/datadir/format.h"
+#include "lib/datadir/member_files.h"
 #include "lib/datadir/names.h"
 #include "lib/datadir/predecessors.h"
 #include "lib/daemon/run_files.h"
@@ -9,12 +10,13 @@
 #include "lib/offsite/status.h"
 #include "lib/trust/member_keys.h"
 #include "lib/util/small_file.h"
+#include "raftd/identity/record.h"
 #include "raftd/members/known_tables.h"
 #include "stored/auth_store/auth_store.h"
 #include "stored/state/user_ages.h"
 #include "tests/fuzz/fuzz_socket.h"
 
-enum part { USER_AGES, NUMBERS, MEMBER_KEYS, OFFSITE };
+enum part { USER_AGES, NUMBERS, MEMBER_KEYS, OFFSITE, IDENTITY };
 
 static void make_users(struct auth_store *a)
 {
@@ -74,12 +76,24 @@ static void read_offsite(struct bytes input)
         PANIC("%s", why);
 }
 
+/* Each compares its checksum only after it has parsed everything. */
+static void read_identity(struct bytes input)
+{
+    fuzz_file(DATA_IDENTITY, input);
+    identity_record_read(fuzz_dir(), &(struct identity_record){0});
+    fuzz_file(DATA_DB_ID, input);
+    db_id_read(fuzz_dir(), &(struct db_id){0});
+    fuzz_file(DATA_SELF, input);
+    member_self_read(fuzz_dir(), &(struct member_self){0});
+}
+
 static void run(struct bytes input)
 {
     static fuzz_part *const parts[] = {[USER_AGES] = read_user_ages,
                                        [NUMBERS] = read_numbers,
                                        [MEMBER_KEYS] = read_member_keys,
-                                       [OFFSITE] = read_offsite};
+                                       [OFFSITE] = read_offsite,
+                                       [IDENTITY] = read_identity};
 
     fuzz_run_part(parts, ARRAY_LEN(parts), input);
 }
@@ -90,6 +104,19 @@ static void add_offsite(struct fuzz_corpus *c, json_t *taken)
 
     fuzz_add_kind(c, OFFSITE, bytes_str(text));
     json_decref(taken);
+}
+
+static void add_identities(struct fuzz_corpus *c)
+{
+    const struct identity_record record = {
+        .cluster_id = 1, .member_id = 2, .former_count = IDENTITY_FORMER_MAX};
+    const char *path = fuzz_file(DATA_IDENTITY, BYTES_EMPTY);
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+
+    identity_record_write(fuzz_dir(), &record, false);
+    small_file_read(path, &text);
+    fuzz_add_kind(c, IDENTITY, buf_bytes(&text));
+    fuzz_add_kind(c, IDENTITY, BYTES_LIT("name=a\npeer-url=b\nhas-peers=1\nconfigured-urls=c\n"));
 }
 
 static void seed(struct fuzz_corpus *c)
@@ -104,6 +131,7 @@ static void seed(struct fuzz_corpus *c)
     auth_store_fini(&a);
     small_file_read(path, &ages);
     fuzz_add_kind(c, USER_AGES, buf_bytes(&ages));
+    add_identities(c);
     fuzz_add_kind(c, NUMBERS, BYTES_LIT("4 3\n8e9e05c52164694d 5\n"));
     fuzz_add_kind(c, MEMBER_KEYS, bytes_str(keys));
     add_offsite(

@@ -10,7 +10,7 @@
 
 extern const struct fuzz_target fuzz_adoption, fuzz_archive, fuzz_arguments, fuzz_bucket,
     fuzz_calls, fuzz_certificates, fuzz_claims, fuzz_database, fuzz_discovery, fuzz_documents,
-    fuzz_entries, fuzz_form, fuzz_grpc, fuzz_h1, fuzz_h2, fuzz_json, fuzz_jwt, fuzz_keys,
+    fuzz_entries, fuzz_form, fuzz_grpc, fuzz_h1, fuzz_h2, fuzz_host, fuzz_json, fuzz_jwt, fuzz_keys,
     fuzz_leveldb, fuzz_membership, fuzz_messages, fuzz_peer, fuzz_pem, fuzz_records, fuzz_reports,
     fuzz_requests, fuzz_settings, fuzz_state, fuzz_takeover, fuzz_times, fuzz_trust, fuzz_urls,
     fuzz_wal, fuzz_websocket;
@@ -19,10 +19,10 @@ const struct fuzz_target *const fuzz_targets[] = {
     &fuzz_adoption,     &fuzz_archive,  &fuzz_arguments, &fuzz_bucket,    &fuzz_calls,
     &fuzz_certificates, &fuzz_claims,   &fuzz_database,  &fuzz_discovery, &fuzz_documents,
     &fuzz_entries,      &fuzz_form,     &fuzz_grpc,      &fuzz_h1,        &fuzz_h2,
-    &fuzz_json,         &fuzz_jwt,      &fuzz_keys,      &fuzz_leveldb,   &fuzz_membership,
-    &fuzz_messages,     &fuzz_peer,     &fuzz_pem,       &fuzz_records,   &fuzz_reports,
-    &fuzz_requests,     &fuzz_settings, &fuzz_state,     &fuzz_takeover,  &fuzz_times,
-    &fuzz_trust,        &fuzz_urls,     &fuzz_wal,       &fuzz_websocket};
+    &fuzz_host,         &fuzz_json,     &fuzz_jwt,       &fuzz_keys,      &fuzz_leveldb,
+    &fuzz_membership,   &fuzz_messages, &fuzz_peer,      &fuzz_pem,       &fuzz_records,
+    &fuzz_reports,      &fuzz_requests, &fuzz_settings,  &fuzz_state,     &fuzz_takeover,
+    &fuzz_times,        &fuzz_trust,    &fuzz_urls,      &fuzz_wal,       &fuzz_websocket};
 const size_t fuzz_target_count = ARRAY_LEN(fuzz_targets);
 
 const struct fuzz_target *fuzz_find(const char *name)

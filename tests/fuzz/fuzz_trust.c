@@ -3,7 +3,8 @@
  *
  * Keys and times differ in each process, and few mutations of JSON are valid. So an input is a line
  * "OPERATION CALLER", and then lines "PATH=VALUE" that edit the documents of a working cluster. A word such
- * as $a stands for its entry in `words`. This file stands in for trustd/identity.c and for request_send.
+ * as $a stands for its entry in `words`. This file stands in for request_send.
+ * The first line can also be "upkeep", or "http" and a request as in fuzz_trustd.h.
  */
 #include <assert.h>
 #include <openssl/err.h>
@@ -13,6 +14,7 @@
 #include "lib/trust/way_back.h"
 #include "lib/util/tree.h"
 #include "tests/fuzz/fuzz_chain.h"
+#include "tests/fuzz/fuzz_trustd.h"
 #include "tests/fuzz/fuzz_wrap.h"
 #include "trustd/trustd.h"
 
@@ -27,15 +29,6 @@ static const char *const files[] = {TRUST_KEY_FILE,     TRUST_CERT_FILE,      TR
                                     TRUST_FORMER_FILE,  TRUST_EXPELLED_FILE,  TRUST_RECEIVED_FILE};
 static char *dir;
 static json_t *words, *original, *documents;
-
-void identity_follow(struct trustd *t)
-{
-}
-
-void identity_restart(struct trustd *t)
-{
-    PANIC("a request has restarted trustd");
-}
 
 bool __wrap_request_send(const struct request_args *args, struct reply *ret)
 {
@@ -160,8 +153,9 @@ static void write_files(void)
 
 /* ---- their readers ---- */
 
-static void serve(const struct operation *operation, const char *caller)
+static void serve(struct bytes name, struct bytes rest)
 {
+    char caller[] = {'$', rest.len > 0 ? (char)rest.data[0] : 'a', '\0'};
     CLEANUP(freep) char *socket = xasprintf("%s/admin.sock", dir);
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, NULL);
     CLEANUP(freep) char *public_key = xstrdup(expand("$nkey"));
@@ -171,7 +165,7 @@ static void serve(const struct operation *operation, const char *caller)
                        .key = key,
                        .lock = PTHREAD_MUTEX_INITIALIZER,
                        .registry = json_object_get(documents, "registry")};
-    struct request r = {.operation = operation,
+    struct request r = {.operation = operations_find(name),
                         .public_key = public_key,
                         .peer = peer,
                         .in = json_object_get(documents, "in")};
@@ -186,8 +180,13 @@ static void serve(const struct operation *operation, const char *caller)
     json_incref(t.registry);
     for (size_t i = 0; i < ARRAY_LEN(objects); i++)
         *objects[i] = json_object();
-    snprintf(r.caller, sizeof(r.caller), "%s", caller);
-    operations_run(&t, &r, false);
+    snprintf(r.caller, sizeof(r.caller), "%s", expand(field_is(words, caller, "") ? "$a" : caller));
+    if (r.operation != NULL)
+        operations_run(&t, &r, false);
+    else if (bytes_eq(name, BYTES_LIT("http")))
+        fuzz_trustd_request(&t, rest);
+    else if (!t.self.is_removed)
+        fuzz_trustd_round(&t);
     if (r.error.code == TRUST_OK && r.needs_turn)
         operations_run(&t, &r, true);
     for (size_t i = 0; i < ARRAY_LEN(objects); i++)
@@ -222,8 +221,7 @@ static void check_admitted(void)
 static void run(struct bytes input)
 {
     struct bytes line = fuzz_take_until(&input, "\n");
-    const struct operation *operation = operations_find(fuzz_take_until(&line, " "));
-    char caller[] = {'$', (char)fuzz_take_byte(&line), '\0'};
+    struct bytes name = fuzz_take_until(&line, " ");
     struct trust_error e = {0};
 
     if (original == NULL)
@@ -231,8 +229,9 @@ static void run(struct bytes input)
     documents = json_deep_copy(original);
     edit(documents, input);
     write_files();
-    if (operation != NULL) {
-        serve(operation, expand(field_is(words, caller, "") ? "$a" : caller));
+    if (operations_find(name) != NULL || bytes_eq(name, BYTES_LIT("http")) ||
+        bytes_eq(name, BYTES_LIT("upkeep"))) {
+        serve(name, line);
     } else {
         check_admitted();
         trust_refresh(dir, false, &e);
@@ -277,6 +276,8 @@ static void seed(struct fuzz_corpus *c)
         "lifetime a\nin lifetime_s=60",
         "offsite a\nin settings location=s3://b/p",
         "finish-securing a",
+        "upkeep\nregistry settings lifetime value=60\nregistry authorities $ca created=1",
+        ("upkeep\n" B_VOTES),
         (REFRESH "admitted=beef member a;f00d client u;\nunverified=true"),
         (REFRESH "admitted=$cas\nrevoked=beef;\nresponse revoked=[\"f00d\"]\nhost.json role=proxy"),
         (REFRESH "members=x=x.invalid;y=y.invalid;\nauthority/doubt.json since=1"),
@@ -289,6 +290,12 @@ static void seed(struct fuzz_corpus *c)
 
     for (size_t i = 0; i < ARRAY_LEN(seeds); i++)
         fuzz_add(c, bytes_str(seeds[i]));
+    /* The key is the generator of P-256. */
+    fuzz_add(c, BYTES_LIT("http POST /v1/sync {\"registry\":{}}" FUZZ_NEXT
+                          "\x30\x39\x30\x13\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86"
+                          "\x48\xce\x3d\x03\x01\x07\x03\x22\x00\x03\x6b\x17\xd1\xf2\xe1\x2c\x42"
+                          "\x47\xf8\xbc\xe6\xe5\x63\xa4\x40\xf2\x77\x03\x7d\x81\x2d\xeb\x33\xa0"
+                          "\xf4\xa1\x39\x45\xd8\x98\xc2\x96"));
 }
 
 const struct fuzz_target fuzz_trust = {
