@@ -178,6 +178,8 @@ def roll_back_all(e):
     order, images = e.rng.sample(e.members, len(e.members)), {}
     is_staggered = coin(e, 0.7)
     e.say(f"roll all disks back to images of {order}{', with restarts between them' * is_staggered}")
+    for host in order:  # Unconfirmed copies outvote nobody, so they would end in a dispute (cluster/storage/copies).
+        e.insist(f"the keyspace of {host} is confirmed", lambda host=host: not os.path.exists(f"{host.data_dir}/member/copied"))
     for host in order:
         if is_staggered:  # An orderly stop saves what a member knows of the others, as ten seconds of uptime do.
             host.halt()
