@@ -14,6 +14,7 @@
 #include "install_dirs.h"
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
+#include "lib/tls/tls_relay.h"
 #include "lib/util/clock.h"
 #include "lib/util/process_one.h"
 #include "lib/util/tree.h"
@@ -261,6 +262,18 @@ static enum host_role first_role(const struct settings *s, const struct datadir 
                : ROLE_PROXY;
 }
 
+/* gatewayd may serve before raftd has started, and must refuse these keys from its first request on. */
+static int restore_revoked_keys(const struct supervisor_args *args, char **ret_why)
+{
+    const char *trust_dir = settings_text(args->settings, "cluster-trust-dir");
+    CLEANUP(freep) char *saved = NULL;
+
+    if (*trust_dir == '\0' || args->datadir->path == NULL)
+        return 0;
+    saved = xasprintf("%s/" DATA_MEMBER "/" DATA_REVOKED, args->datadir->path);
+    return tls_restore_relayed(trust_dir, args->rundir->path, saved, ret_why);
+}
+
 static struct supervisor_end serve(struct supervisor_args args)
 {
     CLEANUP(settings_error_fini) struct settings_error error = {0};
@@ -278,6 +291,8 @@ static struct supervisor_end serve(struct supervisor_args args)
     args.rundir = &rundir;
     if (data_dir != NULL && (errno = -datadir_note(args.datadir)) != 0)
         log_error("cannot write %s/" DATA_LOCK ": %s", data_dir, strerror(errno));
+    else if (restore_revoked_keys(&args, &why) < 0)
+        log_refusal(why);
     else if ((sv = supervisor_new(&args)) != NULL)
         end = supervisor_run(sv);
     supervisor_free(sv);

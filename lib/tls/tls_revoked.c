@@ -211,6 +211,25 @@ int tls_context_add_revoked_file(struct tls_context *ctx, const char *path, char
     return r < 0 ? r : tls_context_add_revoked(ctx, buf_bytes(&ids), ret_error);
 }
 
+int tls_restore_relayed(const char *trust_dir, const char *run_dir, const char *saved,
+                        char **ret_error)
+{
+    CLEANUP(buf_fini) struct buf ids = BUF_INIT, missing = BUF_INIT;
+    CLEANUP(freep) char *unreadable = NULL;
+    struct tls_trust *t;
+    int r;
+
+    if (read_ids(saved, &ids, &unreadable) < 0)
+        return 0;
+    t = tls_trust_new(trust_dir, run_dir);
+    r = tls_trust_load(t, &t->own, ret_error);
+    tls_keys_subtract(buf_bytes(&ids), buf_bytes(&t->revoked), &missing);
+    if (r == 0 && missing.len != 0)
+        r = write_ids(t->relayed.path, buf_bytes(&missing), ret_error);
+    tls_trust_free(t);
+    return r;
+}
+
 /* ---- queries ---- */
 
 void tls_context_print_relayed(const struct tls_context *ctx, struct buf *ret)

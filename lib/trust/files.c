@@ -77,6 +77,14 @@ static int open_parent(const char *dir, const char **name)
     return open(path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
 }
 
+/* A zeroed part of a list of revoked keys must not hide the keys after it. */
+static void break_lines_at_nuls(char *text, size_t size)
+{
+    for (size_t i = 0; i < size; i++)
+        if (text[i] == '\0')
+            text[i] = '\n';
+}
+
 char *trust_file_read(const char *dir, const char *name, struct trust_error *e)
 {
     CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
@@ -90,8 +98,11 @@ char *trust_file_read(const char *dir, const char *name, struct trust_error *e)
     if (fd >= 0 && fstat(fd, &st) == 0) {
         errno = st.st_size > FILE_BYTES_MAX ? EFBIG : EIO;
         text = st.st_size <= FILE_BYTES_MAX ? xcalloc(1, (size_t)st.st_size + 1) : NULL;
-        if (text != NULL && read(fd, text, (size_t)st.st_size) == st.st_size)
+        if (text != NULL && read(fd, text, (size_t)st.st_size) == st.st_size) {
+            if (strncmp(name, TRUST_REVOKED_FILE, strlen(TRUST_REVOKED_FILE)) == 0)
+                break_lines_at_nuls(text, (size_t)st.st_size);
             return TAKE(text);
+        }
     }
     if (e != NULL)
         trust_fail_at(e, path, errno);

@@ -466,3 +466,13 @@ def test_member_that_stays_down_is_tried_less_often():
                 port.accept()[0].close()
                 return False
             until("n1 pauses for longer than during a change", is_left_alone)
+
+
+@needs_driver
+def test_revoked_key_outlasts_a_zeroed_part_of_its_file():
+    with Estate() as e:
+        key, path = "ab" * 32, e.first.dir / "revoked"
+        with e.first.locked():
+            path.write_text(f"\n\0{key}\n")
+        e.token()
+        expect("the keys after the next save", path.read_text().split(), [key])

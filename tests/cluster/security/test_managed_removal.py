@@ -1,6 +1,7 @@
 """What a removed host has forged or rescued keeps no connection and no proxy. The tests play the trust daemon."""
 
 import contextlib
+import fcntl
 import glob
 import http.client
 import json
@@ -274,17 +275,18 @@ def test_revocations_of_a_removed_member_neither_last_nor_spread(case: str, targ
         shutil.move(removed.dir + "/old", removed.data_dir)
         if case == "taken":
             replace(absent.data_dir + "/member/revoked-keys", alice.key_id.encode() + b"\n")
+            with open(absent.data_dir + "/member/raftd.lock") as lock:
+                fcntl.flock(lock, fcntl.LOCK_EX)  # raftd waits for it.
+                absent.launch()
+                until("the absent member runs", lambda: serves(site, absent, bob))
+                expect("whether it serves alice before raftd runs", serves(site, absent, alice), False)
         else:
             removed.revoke(alice)
             removed.launch()
-        absent.launch()
-        if case == "sent":
+            absent.launch()
             until("the absent member has had a Raft message", lambda: serves(site, absent, bob) and re.search(
                 r"^etcd_network_peer_received_bytes_total\S* [1-9]", bob.request(absent, site.client_port, "/metrics").text, re.M))
             removed.stop()
-        else:
-            until("the absent member runs", lambda: serves(site, absent, bob))
-            expect("whether it serves alice at first", serves(site, absent, alice), False)
         site.run(n1, n2)
         until("the absent member has the removal", lambda: absent.healthy() and removed.name not in absent.ctl("member", "list")[1])
         for member in n1, n2, absent:
