@@ -202,6 +202,7 @@ void raftd_tick(void *user)
         return;
     if (disk_loss(r->disk, NULL) != NULL) {
         rejoin_tick(r->rejoin);
+        judge_removal_notice(r);
         return;
     }
     peer_logs_tick(r->logs);

@@ -418,9 +418,6 @@ int birth_on_members(struct birth *bi, uint64_t from, struct bytes body)
         if (raftd_members_has_further_removal(bi->args.members, &members))
             return 0;
         notices_hear(bi->args.notices, from, m.members);
-        /* Without a WAL it has no leader to wait for. */
-        if (disk_wal(bi->args.disk) == NULL && notices_are_confirmed(bi->args.notices))
-            notices_end_member(bi->args.notices);
     } else if (!bi->joins) {
         hear_new_cluster(bi, from, m.cluster_id, &members);
     } else if (m.cluster_id != 0 && members.count != 0) {

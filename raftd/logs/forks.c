@@ -246,6 +246,7 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
     fork_claim_fini(&o->claim);
     o->claim = claim;
     claim.removed = NULL;
+    o->is_logged &= process == o->process; /* A new process has to be told at once. */
     o->process = process;
     o->sequence = sequence;
     o->is_proven_there = refused == f->args.self->process;
@@ -363,7 +364,10 @@ void forks_save_claim(struct forks *f)
     CLEANUP(buf_fini) struct buf claim = BUF_INIT;
     int e;
 
+    forks_start(f);
     fork_claim_encode(&claim, own_claim(f));
+    f->is_in_repair = true;
+    forks_check_before_repair(f);
     e = atomic_file_write(path, buf_bytes(&claim), 0600, false);
     if (e != 0)
         daemon_fatal(f->args.self->daemon, "no repair can begin: cannot write %s: %s", path,

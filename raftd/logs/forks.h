@@ -44,8 +44,8 @@ void forks_tick(struct forks *f);
  * aside. Ends the process instead if one of them is of another history. */
 void forks_check_accusers(const struct forks *f, const struct notices *notices);
 
-/* Leaves the claim of an intact log to the process that will repair it, which opens no log. Needs the
- * member table, but no core. */
+/* Leaves the claim of an intact log to the process that will repair it, which opens no log. Exits
+ * instead if a fork is known already. Needs the member table, but no core. */
 void forks_save_claim(struct forks *f);
 /* From now on the claim is the saved one, or else that of the keyspace, which has applied so far. */
 void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term);

@@ -27,7 +27,7 @@ struct notices {
     struct notices_args args;
     struct raftd_members table; /* of the newest notice */
     uint64_t from;              /* its sender; 0: none is pending */
-    uint64_t due_ms;            /* 0: no tick of the core has seen the last new sender yet */
+    uint64_t due_ms;            /* 0: no tick has seen the last new sender yet */
     struct sender senders[PEERS_MAX];
     bool is_wait_logged, is_overruling_logged;
 };
@@ -104,7 +104,8 @@ static bool responds_as_voter(const struct notices *n, const struct raft_conf *c
     return false;
 }
 
-bool notices_are_confirmed(const struct notices *n)
+/* Whether enough members have lately sent a notice. */
+static bool are_confirmed(const struct notices *n)
 {
     const struct raftd_members *members = roster_members(n->args.roster);
     uint64_t leaving = find_leaving(n);
@@ -155,7 +156,8 @@ static void overrule(struct notices *n)
 bool notices_judge(struct notices *n)
 {
     uint64_t now = self_now_ms(n->args.self);
-    uint64_t leader = raft_leader(consensus_raft(n->args.consensus));
+    const struct raft *raft = consensus_raft(n->args.consensus);
+    uint64_t leader = raft != NULL ? raft_leader(raft) : 0;
 
     /* The notice of a fork may have arrived before the table that exposes it. */
     if (n->from != 0 &&
@@ -166,14 +168,14 @@ bool notices_judge(struct notices *n)
     if (n->due_ms == 0)
         n->due_ms = now + NOTICE_TIMEOUTS * n->args.self->conf->election_ms;
     if (notices_have_sender(n, leader))
-        return notices_are_confirmed(n);
+        return are_confirmed(n);
     /* Meanwhile they compare their logs, which may show a fork. */
     if (now < n->due_ms)
         return false;
     if (leader != 0) {
         overrule(n);
-    } else if (consensus_lacks_quorum(n->args.consensus)) {
-        if (notices_are_confirmed(n))
+    } else if (raft == NULL || consensus_lacks_quorum(n->args.consensus)) {
+        if (are_confirmed(n))
             return true;
         log_wait(n);
     }

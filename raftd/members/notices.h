@@ -31,9 +31,7 @@ void notices_free(struct notices *n);
 
 /* `list` is the sender's table, which shows this member as removed. */
 void notices_hear(struct notices *n, uint64_t from, struct bytes list);
-/* Whether enough members have lately sent one. */
-bool notices_are_confirmed(const struct notices *n);
-/* Whether the notices count now. To be called at each tick of the core. */
+/* Whether the notices count now. To be called at each tick of the core, or of a WAL repair. */
 bool notices_judge(struct notices *n);
 NORETURN void notices_end_member(struct notices *n);
 /* Whether that member has lately sent one. */

@@ -178,6 +178,18 @@ def test_member_without_wal_keeps_its_fork() -> None:
 
 
 @options(not_on_etcd=NOT_ETCD)
+def test_removed_member_without_wal_keeps_its_fork() -> None:
+    with fork(1, 30) as (real, (absent,), (removed, other)):
+        holds(removed, "forked")
+        for member in absent, removed, other:
+            member.stop()
+        removed.lose_wal()
+        start_together(real)
+        removed.launch()
+        expect_stop(removed)
+
+
+@options(not_on_etcd=NOT_ETCD)
 def test_fork_that_removes_a_real_member_does_not_end_it() -> None:
     with fork(1, 1) as (real, (absent,), _):
         victim, other = real
