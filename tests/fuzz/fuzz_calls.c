@@ -103,7 +103,7 @@ static int connect_to(struct server *s)
     if (bind(listener, (struct sockaddr *)&address, len) != 0 || listen(listener, 1) != 0 ||
         getsockname(listener, (struct sockaddr *)&address, &len) != 0 ||
         server_listen(s, listener, "http://") != 0 ||
-        connect(fd, (struct sockaddr *)&address, len) != 0)
+        TEMP_FAILURE_RETRY(connect(fd, (struct sockaddr *)&address, len)) != 0)
         PANIC("cannot connect to the server: %s", strerror(errno));
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     setsockopt(fd, SOL_SOCKET, SO_LINGER, &(struct linger){.l_onoff = 1}, sizeof(struct linger));
