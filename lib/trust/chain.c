@@ -55,7 +55,7 @@ json_t *chain_client_certificates(const json_t *registry)
     return list;
 }
 
-/* The number of former members that never had the authority's key. */
+/* The number of former members that never had the CA's key. */
 static int64_t excludes_of(const json_t *registry, const char *id)
 {
     return field_number(authority_of(registry, id), "excludes");

@@ -202,7 +202,7 @@ bool fork_claim_has_removed(const struct fork_claim *c, raft_id id)
            bsearch(&id, c->removed, c->removed_count, sizeof(id), compare_ids) != NULL;
 }
 
-static bool lacks_a_removal(const struct fork_claim *c, const struct fork_claim *of)
+bool fork_lacks_a_removal(const struct fork_claim *c, const struct fork_claim *of)
 {
     for (size_t i = 0; i < of->removed_count; i++)
         if (!fork_claim_has_removed(c, of->removed[i]))
@@ -228,7 +228,7 @@ static raft_term committed_term_bound(const struct fork_claim *c, raft_index ind
  * one was committed later still: every leader has what earlier terms have committed. */
 static bool contradicts_committed(const struct fork_claim *c, const struct fork_claim *of)
 {
-    if (c->table_to >= of->table_from && lacks_a_removal(c, of))
+    if (c->table_to >= of->table_from && fork_lacks_a_removal(c, of))
         return true;
     for (const struct fork_term *t = c->terms; t != c->terms + c->term_count; t++) {
         if (t->first <= of->commit &&
@@ -267,7 +267,8 @@ bool fork_is_possible(raft_id self, const struct raftd_members *own,
 
 static bool outranks(const struct fork_claim *c, raft_id self, const struct fork_claim *own)
 {
-    return lacks_a_removal(own, c) && !lacks_a_removal(c, own) && !fork_claim_has_removed(c, self);
+    return fork_lacks_a_removal(own, c) && !fork_lacks_a_removal(c, own) &&
+           !fork_claim_has_removed(c, self);
 }
 
 /* A fork can remove members too. So one rival is not enough: those that outrank this member must be a

@@ -57,6 +57,7 @@ void fork_claim_encode(struct buf *b, const struct fork_claim *c);
 int fork_claim_decode(struct bytes in, struct fork_claim *ret);
 
 bool fork_claim_has_removed(const struct fork_claim *c, raft_id id);
+bool fork_lacks_a_removal(const struct fork_claim *c, const struct fork_claim *of);
 /* Whether no Raft history has both. `own` describes `log`. */
 bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
                     const struct fork_claim *theirs);

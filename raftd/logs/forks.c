@@ -398,6 +398,6 @@ void forks_check_before_repair(const struct forks *f)
 {
     assert(f->is_in_repair);
     for (const struct other *o = f->others; o != f->others + f->count; o++)
-        if (is_refused(o) && !fork_claim_has_removed(&f->own, o->id))
+        if (is_refused(o) && !fork_lacks_a_removal(&o->claim, &f->own))
             stop(f, o);
 }

@@ -49,7 +49,7 @@ void forks_check_accusers(const struct forks *f, const struct notices *notices);
 void forks_save_claim(struct forks *f);
 /* From now on the claim is the saved one, or else that of the keyspace, which has applied so far. */
 void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term);
-/* Exits if a member that this one has not removed has found a fork. */
+/* Exits if this member has forked from one that has all of its removals. */
 void forks_check_before_repair(const struct forks *f);
 
 #endif

@@ -196,7 +196,9 @@ int stored_dir_activate_keeping(struct stored_dir *d, char **ret_path)
     int r;
 
     *ret_path = xasprintf("%s/" DATA_DB_KEPT "XXXXXX", d->path);
-    r = mkdtemp(*ret_path) != NULL ? rename_synced(d, d->db, *ret_path) : -errno;
+    /* Only the name is needed: a corrupt db need not be a directory. */
+    r = mkdtemp(*ret_path) != NULL && rmdir(*ret_path) == 0 ? rename_synced(d, d->db, *ret_path)
+                                                            : -errno;
     return r < 0 ? r : rename_synced(d, d->staged, d->db);
 }
 
