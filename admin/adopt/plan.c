@@ -722,6 +722,8 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
         adopt_members_read(ret);
     if (!ret->is_converted) {
         version = etcd_version(ret);
+        /* It becomes part of the configuration file and of the record. */
+        version[strspn(version, "0123456789.+-abcdefghijklmnopqrstuvwxyz")] = '\0';
         snprintf(ret->etcd_version, sizeof(ret->etcd_version), "%s", version);
         carry_open_member_list(ret, version);
         ret->is_live = ret->was_running && can_convert_live(version);
