@@ -277,7 +277,7 @@ static void write_pieces(struct server_call *call, const struct bytes *pieces, s
 
 void server_call_send(struct server_call *call, struct bytes message)
 {
-    uint8_t prefix[GRPC_PREFIX_BYTES];
+    uint8_t prefix[GRPC_PREFIX_BYTES] = {0};
     const struct bytes pieces[] = {bytes_of(prefix, sizeof(prefix)), message};
 
     if (call->ended)

@@ -79,7 +79,7 @@ static void write_reply(struct server_call *call, struct bytes message)
 {
     static const struct http_header ok = HTTP_HEADER("grpc-status", "0");
     CLEANUP(fields_fini) struct fields f = {0};
-    uint8_t prefix[GRPC_PREFIX_BYTES];
+    uint8_t prefix[GRPC_PREFIX_BYTES] = {0};
     const struct bytes body[] = {bytes_of(prefix, sizeof(prefix)), message};
 
     add_headers(&f, call->request);

@@ -402,7 +402,7 @@ static bool send_to_member(struct attempts *a)
     static const struct http_call_handler handler = {
         .on_headers = on_headers, .on_data = on_data, .on_closed = on_closed};
     struct forward_call *f = CONTAINER_OF(a, struct forward_call, attempts);
-    uint8_t prefix[GRPC_PREFIX_BYTES];
+    uint8_t prefix[GRPC_PREFIX_BYTES] = {0};
     const struct bytes body[] = {bytes_of(prefix, sizeof(prefix)), f->request};
     struct forward_fields fields;
 
