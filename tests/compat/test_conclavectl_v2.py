@@ -71,6 +71,7 @@ class Ctl2Side(CtlSide):
         return self.fetch("/v2/stats/store")["watchers"]
 
     def run_once(self, command, stdin):
+        self.cluster.settle()  # The program asks a random member, which responds from its own list of members.
         if command.later is not None:
             until("the watchers before it are gone", lambda: self.watchers() == 0)
         return super().run_once(command, stdin)

@@ -19,8 +19,9 @@ WRITER = ("writer", "secret")
 NOSPACE = 1
 
 
-def etcd():
-    return Cluster(1, QUICK, target=Target("etcd"))
+def etcd(size=1):
+    """Several members keep the default timeouts, or a stall would change their leader."""
+    return Cluster(size, QUICK if size == 1 else ["--bcrypt-cost=4"], target=Target("etcd"))
 
 
 def switch(cluster, target=None, flags=()):
@@ -419,7 +420,7 @@ def test_members_that_differ_serve_only_the_contents_of_a_majority(case):
             client.call("Maintenance/Hash")
         return found
 
-    with Cluster(3, QUICK, target=Target("etcd")) as cluster:
+    with etcd(3) as cluster:
         first, second, odd = cluster.members
         replaying = [first, second] if case == "key-deleted" else [odd]
         file_with_orphans(f"{cluster.dir}/file", [lease])
@@ -488,8 +489,8 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
             read = pb.RangeRequest(key=b"key", serializable=True)
             return client.call("KV/Range", read, pb.RangeResponse, timeout=timeout).kvs[0].value
 
-    with Cluster(3, QUICK, target=Target("etcd")) as cluster:
-        source = cluster.start().leader()
+    with etcd(3) as cluster:
+        source = cluster.start().wait_leader()
         other, lagging = cluster.followers()
         with cluster.client(source) as client:
             client.call("Auth/RoleAdd", msg((1, "reader")))
@@ -557,7 +558,7 @@ def test_copy_of_a_migrated_member_is_no_second_vote(case):
 
 @options(cases=["voter", "learner"], not_on_etcd="it only opens its own")
 def test_migration_needs_no_absent_member(case):
-    with Cluster(3 if case == "voter" else 1, QUICK, target=Target("etcd")) as cluster:
+    with etcd(3 if case == "voter" else 1) as cluster:
         cluster.start()
         if case == "learner":
             cluster.add_member(learner=True).launch()
