@@ -724,6 +724,7 @@ scene("three")(standing(3))
 def one_away(target):
     with Cluster(target, 3).start() as cluster:
         s = Scene(cluster, cluster.wait_leader())
+        cluster.settle()  # An absent member counts as started only if the leader has applied its name.
         next(m for m in cluster.members if m is not s.member).stop()
         yield s
 

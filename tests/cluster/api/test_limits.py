@@ -203,9 +203,11 @@ def test_limits_budget_of_a_member(target):
                 member.wait_metric(WAITS, lambda n: n > 0)
                 costs_a_window_each(member, "reads and writes", 7)
                 waits = member.metric_mark(WAITS)
-                for i in range(4):  # If an idle client is evicted first, a new connection may take the last eighth.
-                    reads[f"delayed read {i}"] = pool.submit(read_slowly, Call(member, RANGE, read))
-                member.wait_metric(WAITS, lambda n: n > waits)
+                delayed = [Call(member, RANGE, read) for _ in range(4)]
+                for i, call in enumerate(delayed):
+                    reads[f"delayed read {i}"] = pool.submit(read_slowly, call)
+                # If an idle client is evicted first, a new connection may take the last eighth. All others wait.
+                member.wait_metric(WAITS, lambda n: n - waits >= max(sum(not call.stream.data for call in delayed), 1))
                 serves_small_requests(member)
                 expect("idle read", idle_read.end(), REFUSED_STREAM)
                 expect("idle write", idle_write.end(), INTERNAL_ERROR)

@@ -28,6 +28,7 @@ def test_log_of_missing_members(target):
         cluster.wait_healthy()
         for m in (second, third):
             says(first, rf"connected to member \w+ \((\w+, )?{m.peer_url}\)")
+        cluster.settle()  # The first knows the name of the third only once it has applied it.
         third.stop()
         says(first, rf"lost the connection to member \w+ \({third.name}, {third.peer_url}\)")
         cluster.stop()
