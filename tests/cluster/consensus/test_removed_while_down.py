@@ -80,6 +80,7 @@ def test_exits_once_enough_members_report_it() -> None:
         _, second, *others, removed = cluster.start().members
         removed.stop()
         cluster.remove_member(removed)
+        cluster.settle()  # Without a quorum, no member could learn of the removal later.
         for member in second, *others:
             member.stop()
         removed.launch()

@@ -207,7 +207,8 @@ def test_comparison_gives_way_to_a_compaction(case: str) -> None:
 
             fill(client)
             until("a hash is given up", compact, 60)
-        leader.wait_log("compared what 2 of 2", leader.log_mark(), timeout_s=60)
+        marks = {m: m.log_mark() for m in cluster.members}  # The load may have moved the leadership.
+        until("a comparison is complete", lambda: any("compared what 2 of 2" in m.log(mark) for m, mark in marks.items()), 60)
         expect("the alarms", ctl(leader, "alarm", "list"), "")
 
 

@@ -367,11 +367,14 @@ def test_repair_tls(target):
         for count, harm in enumerate((break_keyspace, break_wal), 1):
             victim.stop()
             harm(victim)
-            fill(cluster.wait_leader(others))
+            leader = cluster.wait_leader(others)
+            before = until("a status", leader.status).raftIndex
+            fill(leader)
             cluster.stop()  # This makes the keyspaces durable, for which the compaction waits.
             start_together(others)
-            for m in others:
-                until(f"{m.name} compacts its log", lambda m=m: "(snapshot index" in m.log(m.start_mark()))
+            for m in others:  # After a periodic sync, it has done so before the stop.
+                until(f"{m.name} compacts its log", lambda m=m, before=before: any(
+                    int(index) > before + 20 for index in re.findall(r"\(snapshot index (\d+)", m.log())))
             victim.launch()
             wait_repaired(victim, count)
             cluster.wait_healthy()
