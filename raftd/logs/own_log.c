@@ -280,27 +280,40 @@ NORETURN void own_log_end_member(const struct raftd_self *self, const struct raf
 }
 
 /* Terms only grow along a log, so no leader has a later term at or below the commit index, unless a
- * majority has forgotten what it acknowledged. The core would take such an append for a repeated
- * one, and this member would serve reads from a history that the others do not have. */
-void own_log_check_append(const struct raftd_self *self, const struct raftd_members *members,
+ * majority has forgotten what it acknowledged. */
+static bool contradicts(const struct raft_msg *m, raft_index commit, raft_term committed)
+{
+    raft_term theirs;
+    size_t count;
+
+    if (m->log_index > commit)
+        return false;
+    if (m->type == RAFT_MSG_READ_INDEX_RESP)
+        return m->term > committed; /* A read index is an entry of the leader's own term. */
+    count = MIN(m->entry_count, commit - m->log_index);
+    theirs = count != 0 ? m->entries[count - 1]->term : m->log_term;
+    return m->log_index + count == commit ? theirs != committed : theirs > committed;
+}
+
+/* The core would take such an append for a repeated one, and this member would serve reads from a
+ * history that the others do not have. */
+void own_log_check_leader(const struct raftd_self *self, const struct raftd_members *members,
                           const struct raft *raft, const struct raft_msg *m)
 {
     const struct raftd_member *sender;
     struct raft_status status;
-    raft_term committed, theirs;
+    raft_term committed;
     char *advice;
-    size_t count;
 
-    if (m->type != RAFT_MSG_APPEND || m->term < raft_get_term(raft))
+    if ((m->type != RAFT_MSG_APPEND && m->type != RAFT_MSG_READ_INDEX_RESP) ||
+        m->term < raft_get_term(raft))
         return;
     raft_get_status(raft, &status);
-    if (m->log_index > status.commit_index || status.commit_index == 0 ||
-        raft_log_term(raft, status.commit_index, &committed) != 0)
+    if (status.commit_index == 0 || raft_log_term(raft, status.commit_index, &committed) != 0 ||
+        !contradicts(m, status.commit_index, committed))
         return;
-    count = MIN(m->entry_count, status.commit_index - m->log_index);
-    theirs = count != 0 ? m->entries[count - 1]->term : m->log_term;
     sender = raftd_members_find(members, m->from);
-    if (theirs <= committed || sender == NULL || sender->removed)
+    if (sender == NULL || sender->removed)
         return;
     advice = raftd_advice_replace(self, members);
     daemon_exit(self->daemon, DAEMON_EXIT_CORRUPT,

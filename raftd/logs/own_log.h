@@ -50,8 +50,8 @@ void own_log_tick(struct own_log *o);
 /* Ends a member that lacks the log it took part with. `what` continues "member ID ...". */
 NORETURN void own_log_end_member(const struct raftd_self *self, const struct raftd_members *members,
                                  const char *what);
-/* Ends the member if `m` is a leader's append that contradicts the entries committed here. */
-void own_log_check_append(const struct raftd_self *self, const struct raftd_members *members,
+/* Ends the member if `m` shows that a leader's log contradicts the entries committed here. */
+void own_log_check_leader(const struct raftd_self *self, const struct raftd_members *members,
                           const struct raft *raft, const struct raft_msg *m);
 
 #endif

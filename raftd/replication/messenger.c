@@ -91,7 +91,7 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
         raft_msg_fini(&m);
         return 0;
     }
-    own_log_check_append(ms->args.self, roster_members(ms->args.roster), raft, &m);
+    own_log_check_leader(ms->args.self, roster_members(ms->args.roster), raft, &m);
     count_append(ms, &m, f->body.len);
     feed_on_message(ms->args.feed, &m);
     out = raft_step(raft, &m);

@@ -443,18 +443,19 @@ def test_majority_rolled_back(s):
         os.unlink(member_path(other, "known-logs"))
         other.launch()
 
-    def is_two_terms_ahead():
+    def is_a_term_ahead():
         """Within one term, only the hashes tell two histories apart."""
-        if term_of(older[0]) > last_term + 1:
+        if term_of(older[0]) > last_term:
             return True
         for other in older:
             other.halt()
         for other in older:
             other.launch()
         return False
-    until("restarts raise the term", is_two_terms_ahead, 4 * TIMEOUT_S)
+    until("restarts raise the term", is_a_term_ahead, 4 * TIMEOUT_S)
     expect_keys(*older)
     line = s.restart_to_hear(m, "may have the last copy")
+    expect("it has served from its own history", "ready to serve" in m.said(), False)
     m.save_disks(f"{m.dir}/image")
     rejoin(m, commands(line))
     for other in members:
