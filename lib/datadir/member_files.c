@@ -1,6 +1,7 @@
-/* Reads and writes db.id and findings. */
+/* Reads and writes what the processes of a member share in its directories. */
 #include "lib/datadir/member_files.h"
 
+#include <dirent.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
@@ -153,4 +154,18 @@ void finding_remove(const char *dir, const char *name)
     CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
 
     (void)unlink(path);
+}
+
+size_t member_count_kept_keyspaces(const char *member_dir)
+{
+    const struct dirent *entry;
+    DIR *dir = opendir(member_dir);
+    size_t count = 0;
+
+    if (dir == NULL)
+        return 0;
+    while ((entry = readdir(dir)) != NULL)
+        count += bytes_has_prefix(bytes_str(entry->d_name), BYTES_LIT(DATA_DB_KEPT));
+    closedir(dir);
+    return count;
 }

@@ -16,6 +16,7 @@
 #define CONCLAVE_DATADIR_MEMBER_FILES_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 #include "lib/datadir/layout.h"
 
@@ -46,6 +47,9 @@ int member_self_write(const char *member_dir, const struct member_self *self);
 /* Returns the text of member/peers (free()), or NULL if it cannot be read. */
 char *member_peers_read(const char *member_dir);
 int member_peers_write(const char *member_dir, const char *urls);
+
+/* The number of db.kept-* now, which only the operator deletes. */
+size_t member_count_kept_keyspaces(const char *member_dir);
 
 /* Returns the text (free()), or NULL if there is no such finding. */
 char *finding_read(const char *dir, const char *name);

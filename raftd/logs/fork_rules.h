@@ -68,8 +68,10 @@ bool fork_is_possible(raft_id self, const struct raftd_members *own,
                       const struct raftd_members *theirs);
 /* Why the keyspace is kept then. */
 #define FORK_IS_POSSIBLE_TEXT                                                                      \
-    "the voters have changed while this member was behind. If removed members have run with old "  \
-    "data meanwhile, it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it"
+    "the voters have changed while this member was behind. " FORK_ADVICE_TEXT
+#define FORK_ADVICE_TEXT                                                                           \
+    "If removed members have run with old data meanwhile, it may have writes that the cluster "    \
+    "lacks (docs/repair.md). Otherwise delete it"
 
 /* A member whose log is proven to be of another history. */
 struct fork_rival {

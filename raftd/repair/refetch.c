@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/daemon/daemon.h"
+#include "lib/datadir/member_files.h"
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
 #include "lib/metrics/metrics.h"
@@ -129,14 +130,18 @@ void refetch_begin(struct refetch *f, const struct proto_hello *hello)
 
 void refetch_end(struct refetch *f, const struct proto_hello *hello)
 {
+    const char *dir = disk_member_dir(f->args.disk);
+
     assert(hello->corruption.len == 0);
     f->attempts = f->retry_at_ms = 0;
     condition_clear_repair(f->args.condition);
     if (!f->args.history->is_open)
         return;
     repair_history_complete(f->args.history, f->args.self->loop, (uint64_t)time(NULL));
-    log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64,
-             f->args.history->repairs, hello->applied_index);
+    log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
+             "; the former keyspace is kept in %s/" DATA_DB_CORRUPT "%s",
+             f->args.history->repairs, hello->applied_index, dir,
+             member_count_kept_keyspaces(dir) != 0 ? " or in the newest " DATA_DB_KEPT "*" : "");
 }
 
 /* ---- fetching ---- */

@@ -324,6 +324,9 @@ int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
         mark_keyspace(j, DATA_CORRUPT_MARK, j->keyspace_finding);
     if (fork_is_possible(j->args.self->member_id, roster_members(j->args.roster), &members))
         mark_keyspace(j, DATA_KEEP_MARK, FORK_IS_POSSIBLE_TEXT);
+    else if (j->keyspace_finding != NULL &&
+             raftd_members_has_further_removal(&members, roster_members(j->args.roster)))
+        mark_keyspace(j, DATA_KEEP_MARK, "its voters are unknown. " FORK_ADVICE_TEXT);
     /* In this order, is_wal implies that the set-aside copy belongs to the open repair. */
     options = disk_set_log_aside(j->args.disk, j->args.history->is_wal);
     repair_history_replace_wal(j->args.history, (uint64_t)time(NULL));

@@ -114,20 +114,6 @@ static int rename_synced(struct stored_dir *d, const char *from, const char *to)
     return sync_member(d);
 }
 
-size_t stored_dir_count_kept(const struct stored_dir *d)
-{
-    const struct dirent *entry;
-    DIR *dir = opendir(d->path);
-    size_t count = 0;
-
-    if (dir == NULL)
-        return 0;
-    while ((entry = readdir(dir)) != NULL)
-        count += bytes_has_prefix(bytes_str(entry->d_name), BYTES_LIT(DATA_DB_KEPT));
-    closedir(dir);
-    return count;
-}
-
 int stored_dir_recover(struct stored_dir *d)
 {
     int r = 0;

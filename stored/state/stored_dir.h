@@ -59,8 +59,6 @@ int stored_dir_activate(struct stored_dir *d);
 int stored_dir_replace_corrupt(struct stored_dir *d);
 /* Likewise, but db becomes a new db.kept-*, whose path is *ret_path (free(), also after a failure). */
 int stored_dir_activate_keeping(struct stored_dir *d, char **ret_path);
-/* The number of db.kept-* now, which only the operator deletes. */
-size_t stored_dir_count_kept(const struct stored_dir *d);
 /* For tests: does only the first `steps` steps of an activation, like a process that crashes. */
 int stored_dir_activate_steps(struct stored_dir *d, int steps);
 

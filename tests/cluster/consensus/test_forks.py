@@ -219,7 +219,7 @@ def test_fork_that_looks_like_the_cluster_destroys_nothing() -> None:
         expect_unharmed(real)
 
 
-@options(cases=("snapshot", "wal-repair", "keyspace-repair"), name="forks/fork-that-a-{}-replaces-is-kept", not_on_etcd=NOT_ETCD)
+@options(cases=("snapshot", "wal-repair", "keyspace-repair", "double-repair"), name="forks/fork-that-a-{}-replaces-is-kept", not_on_etcd=NOT_ETCD)
 def test_replaced_fork_is_kept(case: str) -> None:
     with fork(30, 1, flags=["--snapshot-count=10", "--snapshot-catchup-entries=5"]) as (real, (absent,), removed):
         holds(absent, "forked")
@@ -242,9 +242,9 @@ def test_replaced_fork_is_kept(case: str) -> None:
                 int(first) > settled for first in re.findall(r"the log begins at (\d+)", m.log())))
         for member in real:  # Until then, its claim has the terms of the dropped entries.
             write(member, "real")
-        if case == "wal-repair":
+        if case in ("wal-repair", "double-repair"):
             absent.lose_wal()
-        if case == "keyspace-repair":
+        if case in ("keyspace-repair", "double-repair"):
             pathlib.Path(absent.data_dir, "member/db/CORRUPT").write_text("the test says so")
         absent.launch()
         absent.wait_log("the former keyspace is kept in")
