@@ -333,10 +333,10 @@ class Search:
                 all(made for revision, made in zip(revisions, responses[0].times_ms) if revision in self.remembered)
         with self.pause:
             until("the members agree, and know what they knew", agree, 30, 0.2)
-            known = {revision: made for revision, made in zip(revisions, responses[0].times_ms) if made}
-            for member in self.cluster.members:
-                until(f"{member} has saved the last marks", lambda m=member: saved_revisions(m, known) == known.keys(),
-                      pause_s=0.1, despite=FileNotFoundError)
+        known = {revision: made for revision, made in zip(revisions, responses[0].times_ms) if made}
+        for member in self.cluster.members:  # A follower compares its marks with the leader's only while there are writes.
+            until(f"{member} has saved the last marks", lambda m=member: saved_revisions(m, known) == known.keys(),
+                  pause_s=0.1, despite=FileNotFoundError)
         self.resolved += [revision != 0 for revision in responses[0].revisions]
         self.remembered |= known
         return len(revisions)
