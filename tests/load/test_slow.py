@@ -5,7 +5,7 @@ import re
 import socket
 import time
 
-from tests.lib import Cluster, expect, hold, pb, until, wire
+from tests.lib import Cluster, disk, expect, hold, pb, processes, until, wire
 from tests.load.clock import ClockedCluster, short_hang
 
 HOLD_S = 0.9  # for which a fault holds a request
@@ -69,6 +69,16 @@ def paused(member, daemon):
     return lambda: member.pause([daemon]), lambda: member.resume([member.pid(daemon)])
 
 
+def wait_at_fault(member):
+    """Follows a request that has arrived to the leader and back, until each thread on its way has been seen waiting.
+    The metrics would not do, because they wait for a paused daemon."""
+    for each in member, *member.cluster.members, member:
+        pids = {process["name"]: process["pid"] for process in each.processes()}
+        for pid in filter(None, map(pids.get, ("gatewayd", "stored", "raftd", disk.HELPER))):
+            until(f"process {pid} of {each} is idle", lambda pid=pid: processes.stat(pid)["state"] not in "RD", pause_s=0.001)
+            processes.wait_helper_threads_idle(pid)
+
+
 @contextlib.contextmanager
 def grpc(member, path, message, headers=()):
     """On a new connection, which gets a line of its own. The block runs between the arrival and the response."""
@@ -76,6 +86,7 @@ def grpc(member, path, message, headers=()):
         with member.cluster.clock.within(0):
             call = connection.start(path, message, headers, end=True)
             connection.ping()
+            wait_at_fault(member)
         yield member.cluster.clock
         connection.finish(call)
 
@@ -93,6 +104,7 @@ def plain(member, *request, leaves=False):
     with member.cluster.clock.within(HOLD_S + SLACK_S), member.endpoint().send(wire.http_request(*request)) as sock:
         with member.cluster.clock.within(0):
             until("the request is read", lambda: member.unread_bytes() == 0)
+            wait_at_fault(member)
         yield member.cluster.clock
         if not leaves:
             wire.http_response(sock).read()
