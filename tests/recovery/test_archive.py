@@ -312,10 +312,10 @@ def test_retention():
         archiver.reach(put(client, "key"))
         before = set(bucket.keys())
         for fault, match in (("deny", r"^PUT .*\.db\.zst$"), ("rot", r"^GET .*\.db\.zst$")):
-            injected = bucket.inject(fault, match)
+            injected, since = bucket.inject(fault, match), archiver.log_mark()
             archiver.proc.send_signal(signal.SIGUSR1)
-            archiver.wait("the failure is reported",
-                          lambda s, f=injected: f.hits and "backup failed" in s["error"] and not s["error"].count("\n"))
+            archiver.wait_log("backup failed", since, timeout_s=60)  # No backup is due, so the status soon drops the error.
+            expect("the fault was the cause", injected.hits)
             until("the attempt has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
             bucket.heal()
             expect("a failed upload removes and leaves nothing", set(bucket.keys()), before)
@@ -348,6 +348,9 @@ def test_retention():
 
         site.set(archive=False, interval_s=1)
         archiver.wait("the new settings", lambda s: not s["archive"])
+        bucket.inject("deny", r"^PUT .*\.db\.zst$")
+        archiver.wait("the failure is reported", lambda s: "backup failed" in s["error"] and not s["error"].count("\n"))
+        bucket.heal()
         revision = put(client, "unarchived")
         until("the schedule replaces all backups", lambda: {b["revision"] for b in site.backups()} == {revision}, pause_s=POLL_S)
         until("no segment is left", lambda: not bucket.keys(f"prod/{timeline}/segments/00"))
