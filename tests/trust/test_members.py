@@ -122,6 +122,7 @@ def test_removed_members_with_old_files_do_not_vote_again() -> None:
                 shutil.copytree(host.root / "old" / folder, host.root / folder)
         for host in (n3, *removed):
             site.boot(host)
+        until("the log of n3 has forked", lambda: has_quorum(n3))
         known, tokens = records(n3) | records(removed[0]), []
         for _ in range(3):
             with contextlib.suppress(Refused):

@@ -101,6 +101,7 @@ def test_host_that_reaches_only_the_departing_member_is_absent():
         n1, n2, n3 = e.three()
         app = e.join("app", "proxy")
         app.cut(n1, n2)
+        app.wait_log("certificate is valid until")  # Its first request, which may have passed before the cut, has ended.
         refuses("conflict", "would go on trusting it: app.", remove(e, n3))
         # This member learns of the host only from the other one that stays.
         (app.root / "cuts" / f"{n2.address}:{e.port}").unlink()
