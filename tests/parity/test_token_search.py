@@ -9,7 +9,7 @@ import random
 import threading
 import time
 
-from tests.lib import Cluster, Failure, hold
+from tests.lib import Cluster, Failure, hold, until
 from tests.parity.tokens import MARGIN_S, SCALE, flags, log_in, log_out, paced, show, verdict
 
 TTL_S = 6
@@ -147,6 +147,7 @@ class Search:
                     fault(member)
                     self.cluster.wait_healthy()
                     self.history.append((now(), member, "healthy"))
+                until("a token has ended", lambda: self.counts[False] or any(client.done() for client in clients), 10 * self.ttl_s, 0.2)
             finally:
                 self.done.set()
             for client in clients:
