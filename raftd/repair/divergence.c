@@ -165,6 +165,19 @@ void divergence_on_committed(struct divergence *d, struct raft_entry *const *ent
     }
 }
 
+/* Until then, the logs may be what differs, and this member may have the last copy of its writes. */
+static bool has_committed_with_the_leader(const struct divergence *d)
+{
+    const struct raft *raft = consensus_raft(d->args.consensus);
+    struct raft_status status;
+    raft_term term;
+
+    if (raft == NULL || raft_leader(raft) == 0)
+        return false;
+    raft_get_status(raft, &status);
+    return raft_log_term(raft, status.commit_index, &term) == 0 && term == raft_get_term(raft);
+}
+
 void divergence_tick(struct divergence *d)
 {
     if (!stored_link_is_up(d->args.stored)) {
@@ -172,6 +185,8 @@ void divergence_tick(struct divergence *d)
         return;
     }
     judge_tie(d);
+    if (chain_is_outvoted(d) && !has_committed_with_the_leader(d))
+        return;
     if (chain_is_outvoted(d))
         refetch_discard(d->args.refetch, "its chain hash differs from that of the majority");
     else if (comparison_is_lost(d->args.comparison))
