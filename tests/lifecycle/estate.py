@@ -108,9 +108,9 @@ class Estate:
                 return done and re.search(done, error)
         return until(lambda: what + error, once, TIMEOUT_S, 0.05)
 
-    def write(self, count=2, without=None):
-        """Puts and deletes keys at the voters, which must be a working quorum without that member."""
-        voters = self.voters(without)
+    def write(self, count=2, without=None, at=None):
+        """Puts and deletes keys at one voter, or at all, which must be a working quorum without that member."""
+        voters = [at] if at else self.voters(without)
 
         def attempt():
             is_delete = self.serial % 4 == 0 and len(self.ledger.present) > 2
@@ -133,8 +133,8 @@ class Estate:
         if differences := ledger.differences(versions):
             raise Failure(f"data: at {host}, {differences}")
 
-    def has_caught_up(self, host):
-        versions = host.versions(serializable=True, login_at=self.voters()[0]) if host.is_learner else host.versions()
+    def has_caught_up(self, host, login_at=None):
+        versions = host.versions(serializable=True, login_at=login_at or self.voters()[0]) if host.is_learner else host.versions()
         if differences := self.ledger.differences(versions):
             raise Refused(f"at {host}, {differences}")
         return host.is_learner or host.members().keys() == self.urls()
@@ -179,10 +179,12 @@ class Estate:
             return is_done(member) or others[0].call(f"cluster/member/{path}", **(body or {"ID": member["ID"]}))
         self.insist(f"member {path} of {host}", attempt, others)
 
-    def remove(self, host):
-        self.change_members("remove", host, lambda member: member is None)
-        self.members.remove(host)
-        self.strays.append(host)
+    def remove(self, *hosts):
+        for host in hosts:
+            self.members.remove(host)
+            self.strays.append(host)
+        for host in hosts:
+            self.change_members("remove", host, lambda member: member is None)
 
     def announce(self, host, as_learner):
         """If the response to adding a second voter is lost, no quorum is left to ask, so the request is repeated."""
@@ -218,11 +220,13 @@ class Estate:
         if is_staged and not as_learner:
             self.promote(host)
 
-    def replace(self, host):
-        self.say(f"  replace {host}")
-        host.halt(is_crash=True)
-        self.remove(host)
-        self.add(host, host.is_learner)
+    def replace(self, *hosts):
+        for host in hosts:
+            self.say(f"  replace {host}")
+            host.halt(is_crash=True)
+        self.remove(*hosts)
+        for host in hosts:
+            self.add(host, host.is_learner)
 
     def force(self, host):
         host.halt()

@@ -198,14 +198,14 @@ def roll_back_all(e):
     def outcome():
         for host in e.voters():
             try:
-                return host.members() and "serves"
+                return host.members() and (host, True)
             except Refused:
                 pass
-        return advised_survivor(order)
-    result = e.insist("silent: the cluster serves, or a log names a recovery", outcome)
-    if result == "serves":
-        e.say("  it serves")
-        repair_all(e)
+        return (host := advised_survivor(order)) and (host, False)
+    result, serves = e.insist("silent: the cluster serves, or a log names a recovery", outcome)
+    if serves:
+        e.say(f"  {result} serves")
+        repair_all(e, result)
     else:
         e.say(f"  the log says to force {result}")
         e.force(result)
@@ -223,15 +223,18 @@ def advised_survivor(hosts):
     return None
 
 
-def repair_all(e):
-    """Waits for members that repair themselves, and replaces those that exit or refuse the quorum."""
+def repair_all(e, server):
+    """Waits for members that repair themselves, and replaces those that exit, refuse the quorum or are refused by it."""
+    listed = e.insist(f"{server} lists the members", server.members)
+    e.write(2, at=server)  # Without it, a learner of another history would seem to have caught up.
+
     def outcome(host):
-        if not host.runs() or re.search(f"{FORCE_THIS}|may have the last copy", host.said()):
+        forked = f"the logs of member {int(listed[host.peer_url]['ID']):016x} and of this member have forked"
+        if not host.runs() or re.search(f"{FORCE_THIS}|may have the last copy", host.said()) or forked in server.said():
             return "is out"
-        return e.has_caught_up(host)
-    for host in list(e.members):
-        if e.insist(f"silent: {host} catches up or exits", lambda host=host: outcome(host)) == "is out":
-            e.replace(host)
+        return e.has_caught_up(host, login_at=server)
+    out = [host for host in e.members if e.insist(f"silent: {host} catches up or exits", lambda host=host: outcome(host)) == "is out"]
+    e.replace(*out)
 
 
 def take_backup(e):

@@ -434,9 +434,10 @@ def test_majority_rolled_back(s):
         other.launch()
     for i in range(10):
         insist(lambda i=i: m.call("kv/put", key=b64(f"late{i}")), m)
-    last_term = term_of(m)
-    for other in reversed(members):
+    for other in older:
         other.halt(is_crash=True)
+    m.halt()
+    last_term = int(re.findall(r"leader of term (\d+)", m.said())[-1])
     os.unlink(member_path(m, "known-logs"))  # Its notes would refuse the leader, unless they were not saved yet.
     for other in older:
         other.load_disks(f"{other.dir}/image")
