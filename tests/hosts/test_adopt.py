@@ -102,12 +102,12 @@ class Site(machines.Site):
 
     def expect_everything(self, unit):
         def check(host):
-            eventually(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
-            keys = ctl("get", "--prefix", "load/", "--keys-only", urls=[f"https://{host.address}:2379"]).split()
-            expect(f"{host.name} has lost acknowledged writes", set(self.acknowledged) <= set(keys))
             other = "etcd" if unit == "conclave" else "conclave"
             host.wait(f"systemctl is-active {unit} && ! systemctl is-active {other} && "
                       "! systemctl is-active conclave-adopt && ! systemctl is-enabled conclave-adopt")
+            eventually(f"the data on {host.name}", lambda: expect("another state", self.read_state(host) == self.state))
+            keys = ctl("get", "--prefix", "load/", "--keys-only", urls=[f"https://{host.address}:2379"]).split()
+            expect(f"{host.name} has lost acknowledged writes", set(self.acknowledged) <= set(keys))
         at_once(self.hosts, check)
         expect_in("permission denied", ctl("--user=alice:secret", "get", "other", status=1))
 

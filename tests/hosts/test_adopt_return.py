@@ -116,10 +116,12 @@ def cluster_is_adopted_and_changed(s):
         host.sh(DEBIAN_ETCD.format(address=host.address, more="ETCD_WAL_DIR=/srv/etcd/wal" if host is s.n2 else ""))
 
     at_once(s.hosts, prepare)
+    at_once(s.hosts, lambda host: host.wait("systemctl is-active etcd"))
     eventually("etcd", lambda: "OK" in ctl(s.hosts, "put", "app/a", "1", user=None))
     for words in ("user add root:secret", "user grant-role root root"):  # Each member of 3.4 has its own salt.
         ctl(s.hosts, *words.split(), user=None)
     at_once(s.hosts, lambda host: adopt(host, "--data-dir /var/lib/conclave"))
+    at_once(s.hosts, lambda host: host.wait("systemctl is-active conclave"))  # The commands may leave the switch to their units.
     eventually("Conclave", lambda: "is healthy" in ctl(s.hosts, "endpoint", "health", user=None))
     lease = ctl(s.hosts, "lease", "grant", "3600", user=None).split()[1]
     for words in ("put app/a 2", f"put app/b 3 --lease={lease}", "user add alice:secret", "role add app",
@@ -182,7 +184,7 @@ def waiting_hosts_serve_and_can_cancel(s):
     expect("the member to wait for", waits_for(adopt(s.n2, BACK)) == ["n3"])
     s.write()
     s.n1.sh("conclavectl --endpoints 10.0.0.1:2379 --user root:secret endpoint health")
-    for command, status in (("status", 1), ("doctor --sample=0", None)):
+    for command, status in (("status --timeout=30s", 1), ("doctor --sample=0", None)):
         expect_in("--undo --keep-writes` again", s.n1.sh(f"conclave {command}", status=status))
     expect_in("cancel with `conclave adopt`", s.n1.sh("conclave adopt --undo --yes", status=1))
     expect("the cancellation", adopt(s.n2)["state"] == "adopted")

@@ -6,7 +6,7 @@ import re
 import time
 
 from tests.hosts import machines
-from tests.hosts.admin import CONFIG
+from tests.hosts.admin import CONFIG, PATIENT
 from tests.hosts.machines import at_once, eventually
 from tests.hosts.scenario import live, scenario
 from tests.hosts.workspace import run
@@ -104,7 +104,7 @@ def missing_data_disk_is_named(s):
 
 def only_root_uses_the_socket(s):
     s.n2.sh("echo found | conclave reset-password")
-    s.app.sh("conclavectl --user root:found get k")
+    s.app.sh(f"conclavectl {PATIENT} --user root:found get k")
     as_nobody = "setpriv --reuid=nobody --regid=nogroup --clear-groups"
     expect_in("Permission denied", s.n2.sh(f"{as_nobody} conclavectl --admin get k", status=2))
     # In the unit's user namespace, every other user is nobody.
@@ -197,7 +197,7 @@ def standby_is_listed_and_skips_its_backup(s):
     for host in (s.n1, s.app):
         host.wait("conclave status | grep -x 'Standbys: *app'")
     s.app.sh("systemctl start conclave-backup.service; ! ls /var/lib/conclave-backup/*.db")
-    s.app.sh("""echo ETCDCTL_USER=root:found >/etc/conclave/backup.env
+    s.app.sh("""printf '%s\\n' ETCDCTL_USER=root:found ETCDCTL_DIAL_TIMEOUT=60s >/etc/conclave/backup.env
                 systemctl start conclave-backup.service; ls /var/lib/conclave-backup/*.db; systemctl stop conclave""")
 
 
