@@ -133,7 +133,7 @@ def test_minority_of_wrong_clocks():
         until("the leader is outvoted", lambda: abs(ask(client).now_ms - now_ms()) < 60_000)
         moments = []
         for offset_s in HOUR_S, YEAR_S:
-            moments.append(pause_and_note())
+            moments.append(pause_and_note() - 2 * SKEW_MS)  # The leader may date the next write early.
             set_clock(bad, offset_s)
             model.put(client)
         wanted = model.check(bad, client, moments)
