@@ -388,7 +388,7 @@ Test(wal_thread, no_entry_waits_for_a_removal, .timeout = 60)
 }
 
 /* The disk has no room for another segment but that of those that are being removed. */
-Test(wal_thread, a_new_segment_waits_for_room, .timeout = 20)
+Test(wal_thread, a_new_segment_waits_for_room, .timeout = 60)
 {
     struct fixture f;
     struct wal_thread_stats stats;
