@@ -437,7 +437,7 @@ def test_majority_rolled_back(s):
     for other in older:
         other.halt(is_crash=True)
     m.halt()
-    last_term = int(re.findall(r"leader of term (\d+)", m.said())[-1])
+    last_term = max(int(term) for other in members for term in re.findall(r"leader of term (\d+)", other.said()))
     os.unlink(member_path(m, "known-logs"))  # Its notes would refuse the leader, unless they were not saved yet.
     for other in older:
         other.load_disks(f"{other.dir}/image")
