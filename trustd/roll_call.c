@@ -79,6 +79,8 @@ static int collect(struct trustd *t, const char *departing, bool *ret_is_whole,
         if (!exchange_was_heard(t, &x.visits[i]))
             continue;
         *ret_is_whole &= quiet != NULL;
+        if (strcmp(x.visits[i].id, departing) == 0)
+            continue; /* It is asked only so that it declines. */
         json_object_foreach(quiet, id, value) {
             int64_t at_ms = asked_ms - MAX(json_integer_value(value), (json_int_t)0);
 

@@ -109,6 +109,21 @@ def test_host_that_reaches_only_the_departing_member_is_absent():
         expect("the members", members(e), ["n1", "n2"])
 
 
+@needs_driver
+def test_request_to_the_departing_member_does_not_count():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        app, token = Host(e, "app"), e.token("proxy")
+        insist(lambda: app.enroll(token))  # It runs no trustd, which would ask the others.
+        until("n3 knows the host", lambda: app.call(n3, "refresh"))
+        n1.cut(n3)  # So n3 does not decline yet.
+        until("the roll call begins", lambda: refuses(
+            "busy", "have been in contact", lambda: n1.ask("remove", name="n3", check_absent=True)) or True)
+        insist(lambda: app.call(n3, "refresh"))
+        e.heal()
+        refuses("conflict", "would go on trusting it: app.", remove(e, n3))
+
+
 @options(needs=[*NEEDS, "released:a17ae81"])
 def test_host_that_asks_a_member_of_an_earlier_release_is_not_absent():
     with Estate(prefix=Path(released_build("a17ae81")).resolve()) as e:
