@@ -53,9 +53,10 @@ void roll_call_respond(struct trustd *t, struct request *r)
     json_object_set_new(r->out, "quiet_ms", quiet);
 }
 
-/* Takes when each host last asked another voter. *ret_is_whole is false if one of release 0.3.0 has
- * responded, which does not say. Waits. */
-static int collect(struct trustd *t, const char *departing, bool *ret_is_whole,
+/* Notes in `heard` when each host last asked a voter that stays. That is not kept, because another roll
+ * call may be for one of those voters. *ret_is_whole is false if one of release 0.3.0 has responded,
+ * which does not say. Waits. */
+static int collect(struct trustd *t, const char *departing, json_t *heard, bool *ret_is_whole,
                    struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
@@ -72,6 +73,7 @@ static int collect(struct trustd *t, const char *departing, bool *ret_is_whole,
     }
     if (exchange_run(&x, t, e) < 0)
         return -1;
+    json_object_update(heard, t->refreshes);
     *ret_is_whole = true;
     for (size_t i = 0; i < x.count; i++) {
         json_t *quiet = json_object_get(x.visits[i].response, "quiet_ms");
@@ -84,9 +86,8 @@ static int collect(struct trustd *t, const char *departing, bool *ret_is_whole,
         json_object_foreach(quiet, id, value) {
             int64_t at_ms = asked_ms - MAX(json_integer_value(value), (json_int_t)0);
 
-            if (registry_get(t->registry, "hosts", id) != NULL &&
-                at_ms > field_number(t->refreshes, id))
-                json_object_set_new(t->refreshes, id, json_integer(at_ms));
+            if (registry_get(t->registry, "hosts", id) != NULL && at_ms > field_number(heard, id))
+                json_object_set_new(heard, id, json_integer(at_ms));
         }
     }
     return 0;
@@ -101,14 +102,15 @@ bool roll_call_is_silent(const struct trustd *t, const char *id)
 }
 
 /* Without all voters' word, only a long silence at this one shows that a host is absent. */
-static size_t list_missing(const struct trustd *t, int64_t since_ms, bool is_whole, struct buf *ret)
+static size_t list_missing(const struct trustd *t, const json_t *heard, int64_t since_ms,
+                           bool is_whole, struct buf *ret)
 {
     size_t count = 0;
     const char *id;
     json_t *host;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (!is_called(host) || field_number(t->refreshes, id) >= MAX(since_ms, (int64_t)1) ||
+        if (!is_called(host) || field_number(heard, id) >= MAX(since_ms, (int64_t)1) ||
             (!is_whole && !roll_call_is_silent(t, id)))
             continue;
         if (count++ < NAMES_SHOWN)
@@ -153,7 +155,7 @@ int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error
     const json_t *host = registry_get(t->registry, "hosts", id);
     int64_t period_ms = MAX(registry_refresh_ms(t->registry), (int64_t)WAIT_MS);
     CLEANUP(buf_fini) struct buf missing = BUF_INIT;
-    json_auto_t *call = NULL;
+    json_auto_t *call = NULL, *heard = json_object();
     int64_t since_ms, overdue_ms;
     const char *name;
     bool is_whole;
@@ -162,12 +164,12 @@ int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error
     if (!registry_is_keeper(host) || cluster_member_of(t, host) == NULL || !has_called_hosts(t))
         return 0;
     call = continue_call(t, id, host);
-    if (collect(t, id, &is_whole, e) < 0)
+    if (collect(t, id, heard, &is_whole, e) < 0)
         return -1;
     /* Raft may go on refusing the removal, so an answer counts for a limited time. */
     overdue_ms = now_ms() - period_ms - LATENESS_MS;
     since_ms = MAX(field_number(call, "began") - (period_ms - WAIT_MS), overdue_ms);
-    if (list_missing(t, since_ms, is_whole, &missing) == 0)
+    if (list_missing(t, heard, since_ms, is_whole, &missing) == 0)
         return 0;
     name = field_text(registry_get(t->registry, "hosts", id), "name");
     if (field_number(call, "waits_since") > overdue_ms)

@@ -37,7 +37,7 @@ struct trustd {
     json_t *relayed;           /* key ID: true if the member has its revocation only from Raft */
     json_t *introductions;     /* key ID: the request with which a keeper has made itself known */
     json_t *sightings;         /* key ID: what copies.c knows of the machines that use it */
-    json_t *refreshes;         /* key ID: when (ms) it last asked for a refresh */
+    json_t *refreshes;         /* key ID: when (ms) it last asked this host for a refresh */
     json_t *roll_calls;        /* key ID of a departing member: the times (ms) of roll_call.c */
     int64_t declines_until_ms; /* This host is such a member, and sends hosts to the others. */
     uint64_t started_ms;

@@ -6,7 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.lib import expect, options, released_build
-from tests.trust.estate import NEEDS, Estate, Host, NotYet, insist, needs_driver, refuses, until
+from tests.trust.estate import NEEDS, Estate, Host, NotYet, Refused, insist, needs_driver, refuses, until
 
 SHORT_LIFETIME_S = 30  # Hosts then ask every 1.5 s.
 
@@ -122,6 +122,29 @@ def test_request_to_the_departing_member_does_not_count():
         insist(lambda: app.call(n3, "refresh"))
         e.heal()
         refuses("conflict", "would go on trusting it: app.", remove(e, n3))
+
+
+@needs_driver
+def test_request_that_another_roll_call_has_seen_does_not_count():
+    def expect_refusal(member):
+        try:
+            n1.call(n1, "remove", name=member.name, check_absent=True)
+        except Refused as refusal:  # On a slow machine, the wait is over and the refusal is final.
+            expect(f"whether the host is named in {refusal}", ": app" in str(refusal), True)
+        expect("the members", members(e), ["n1", "n2", "n3"])
+
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        app, token = Host(e, "app"), e.token("proxy")
+        insist(lambda: app.enroll(token))  # It runs no trustd, which would ask the others.
+        until("n3 knows the host", lambda: app.key_id() in n3.registry()["hosts"])
+        n1.cut(n3)  # So n3 does not decline yet.
+        expect_refusal(n3)
+        app.call(n3, "refresh")
+        e.heal()
+        until("n1 reaches n3", lambda: not n1.call(n1, "overview")["unreached"])
+        expect_refusal(n2)
+        expect_refusal(n3)
 
 
 @options(needs=[*NEEDS, "released:a17ae81"])
