@@ -427,10 +427,10 @@ int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const 
 /* The file also has the keys that the member had only from its peers (trust_add_revoked). */
 static int record_revoked_file(struct trustd *t, struct trust_error *e)
 {
-    CLEANUP(freep) char *text = trust_file_read(t->dir, TRUST_REVOKED_FILE, e);
+    CLEANUP(freep) char *text = trust_read_revoked(t->dir, e);
 
     if (text == NULL)
-        return e->code == TRUST_NOT_FOUND ? 0 : -1;
+        return -1;
     for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;)
         exchange_take_revocation(t, id);
     return 0;

@@ -174,9 +174,11 @@ struct trust_peer trust_peer_read(const char *dir, struct trust_error *e)
 {
     struct trust_peer peer = {0};
 
+    peer.revoked = peer.owned[2] = trust_read_revoked(dir, e);
+    if (peer.revoked == NULL)
+        return peer;
     peer.own_key = peer.owned[0] = trust_file_read(dir, TRUST_KEY_FILE, e);
     peer.authorities = peer.owned[1] = trust_file_read(dir, TRUST_CA_FILE, e);
-    peer.revoked = peer.owned[2] = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
     peer.admitted = peer.owned[3] = trust_read_admitted(dir);
     return peer;
 }

@@ -34,7 +34,7 @@ struct trust_peer {
 };
 
 /* A peer that gets the key of `dir`, and is verified by its files. `own_key` and `authorities` are NULL
- * if they cannot be read. `e` may be NULL. */
+ * if they or the revoked keys cannot be read. `e` may be NULL. */
 struct trust_peer trust_peer_read(const char *dir, struct trust_error *e);
 void trust_peer_fini(struct trust_peer *peer);
 

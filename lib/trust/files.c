@@ -23,6 +23,8 @@
 
 #define SERVICE_USER "conclave"
 #define PRIVATE_DIR "authority"
+#define REVOKED_ADVICE                                                                             \
+    "Replace it with the file `revoked` of an intact member; an empty list could admit removed hosts"
 
 enum { FILE_BYTES_MAX = 32 << 20 };
 
@@ -77,15 +79,32 @@ static int open_parent(const char *dir, const char **name)
     return open(path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
 }
 
-/* A zeroed part of a list of revoked keys must not hide the keys after it. */
-static void break_lines_at_nuls(char *text, size_t size)
+static bool is_key_id(const char *text, size_t size)
 {
-    for (size_t i = 0; i < size; i++)
-        if (text[i] == '\0')
-            text[i] = '\n';
+    return size == PKI_ID_BYTES - 1 && strspn(text, "0123456789abcdef") == size;
 }
 
-char *trust_file_read(const char *dir, const char *name, struct trust_error *e)
+/* Turns NUL bytes into line ends. False if a key may be lost: a line is no key ID, or there are enough
+ * NUL bytes to have overwritten one. */
+static bool recover_keys(char *text, size_t size)
+{
+    size_t nuls = 0;
+
+    for (size_t at = 0; at < size; at++) {
+        size_t length = strcspn(text + at, "\n");
+
+        if (length > 0 && !is_key_id(text + at, length))
+            return false;
+        at += length;
+        if (at < size && text[at] == '\0') {
+            text[at] = '\n';
+            nuls++;
+        }
+    }
+    return nuls < PKI_ID_BYTES - 1;
+}
+
+static char *read_whole(const char *dir, const char *name, size_t *ret_size, struct trust_error *e)
 {
     CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
     CLEANUP(closep) int parent = open_parent(dir, &name);
@@ -99,13 +118,41 @@ char *trust_file_read(const char *dir, const char *name, struct trust_error *e)
         errno = st.st_size > FILE_BYTES_MAX ? EFBIG : EIO;
         text = st.st_size <= FILE_BYTES_MAX ? xcalloc(1, (size_t)st.st_size + 1) : NULL;
         if (text != NULL && read(fd, text, (size_t)st.st_size) == st.st_size) {
-            if (strncmp(name, TRUST_REVOKED_FILE, strlen(TRUST_REVOKED_FILE)) == 0)
-                break_lines_at_nuls(text, (size_t)st.st_size);
+            *ret_size = (size_t)st.st_size;
             return TAKE(text);
         }
     }
     if (e != NULL)
         trust_fail_at(e, path, errno);
+    return NULL;
+}
+
+char *trust_file_read(const char *dir, const char *name, struct trust_error *e)
+{
+    size_t size = 0;
+    CLEANUP(freep) char *text = read_whole(dir, name, &size, e);
+
+    if (text == NULL || strstr(name, TRUST_REVOKED_FILE) == NULL || recover_keys(text, size))
+        return TAKE(text);
+    if (e != NULL)
+        trust_fail(e, TRUST_FAILED, "%s/%s is corrupt. " REVOKED_ADVICE, dir, name);
+    return NULL;
+}
+
+char *trust_read_revoked(const char *dir, struct trust_error *e)
+{
+    struct trust_error why;
+    char *text = trust_file_read(dir, TRUST_REVOKED_FILE, &why);
+
+    if (text != NULL)
+        return text;
+    if (why.code == TRUST_NOT_FOUND && !trust_file_exists(dir, TRUST_HOST_FILE))
+        return xstrdup("");
+    if (why.code == TRUST_NOT_FOUND)
+        trust_fail(&why, TRUST_FAILED, "%s/" TRUST_REVOKED_FILE " is missing. " REVOKED_ADVICE,
+                   dir);
+    if (e != NULL)
+        *e = why;
     return NULL;
 }
 
@@ -150,12 +197,13 @@ static int replace_at(int parent, const char *name, const char *text, mode_t mod
 
 int trust_file_write(const char *dir, const char *name, const char *text, struct trust_error *e)
 {
-    CLEANUP(freep) char *old = trust_file_read(dir, name, NULL);
+    size_t size = 0;
+    CLEANUP(freep) char *old = read_whole(dir, name, &size, NULL);
     const char *base = name;
     CLEANUP(closep) int parent = open_parent(dir, &base);
     int r = parent < 0 ? -errno : 0;
 
-    if (r == 0 && (old == NULL || strcmp(old, text) != 0))
+    if (r == 0 && (old == NULL || size != strlen(text) || strcmp(old, text) != 0))
         r = replace_at(parent, base, text,
                        base != name || strcmp(name, TRUST_KEY_FILE) == 0 ? 0600 : 0640);
     if (r < 0)
@@ -352,17 +400,15 @@ static int write_revoked(const char *dir, const json_t *response, struct trust_e
     const char *id;
     json_t *key;
     size_t i;
-    struct trust_error why;
 
-    old = trust_file_read(dir, TRUST_REVOKED_FILE, &why);
-    if (old == NULL && why.code != TRUST_NOT_FOUND)
-        return trust_fail(e, why.code, "%s", why.text);
-    for (char *rest = replaces ? NULL : old; (id = strsep(&rest, "\n")) != NULL;)
+    if (!replaces && (old = trust_read_revoked(dir, e)) == NULL)
+        return -1;
+    for (char *rest = old; (id = strsep(&rest, "\n")) != NULL;)
         json_object_set(all, id, json_true());
     json_array_foreach(json_object_get(response, "revoked"), i, key)
         json_object_set(all, json_string_value(key), json_true());
     json_object_foreach(all, id, key) {
-        if (strlen(id) == PKI_ID_BYTES - 1 && id[strspn(id, "0123456789abcdef")] == '\0')
+        if (is_key_id(id, strlen(id)))
             buf_appendf(&text, "%s\n", id);
     }
     buf_append_u8(&text, '\0');
@@ -510,6 +556,13 @@ int trust_take_back(const char *dir, const char *key, struct trust_error *e)
         return -1;
     if (!still_has(dir, key))
         return 0;
+    /* The CA key must not return without the revoked keys. */
+    for (size_t i = 0; i < ARRAY_LEN(aside); i++) {
+        CLEANUP(freep) char *text = trust_file_read(dir, aside[i].copy, e);
+
+        if (text == NULL)
+            return -1;
+    }
     for (size_t i = 0; i < ARRAY_LEN(aside); i++) {
         CLEANUP(freep) char *text = trust_file_read(dir, aside[i].copy, e);
 
@@ -531,7 +584,11 @@ void trust_note_outcome(const char *dir, const char *key, const struct trust_err
         return;
     json_object_set_new(host, "error", json_string(outcome->text));
     if (outcome->code == TRUST_REMOVED) {
-        if (copy_aside(dir, &ignored) < 0 || write_revoked(dir, response, &ignored) < 0 ||
+        CLEANUP(freep) char *revoked = trust_read_revoked(dir, NULL);
+
+        /* A corrupt list must not keep the CA key in use. */
+        if (copy_aside(dir, &ignored) < 0 ||
+            (revoked != NULL && write_revoked(dir, response, &ignored) < 0) ||
             remove_registry_in_use(dir, &ignored) < 0)
             return;
         json_object_set(host, "removed", json_true());

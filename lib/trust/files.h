@@ -36,7 +36,8 @@ int trust_dir_make(const char *dir, struct trust_error *e);
 /* Returns a descriptor whose close releases the lock, which every writer holds. */
 int trust_dir_lock(const char *dir, struct trust_error *e);
 
-/* NULL on failure; TRUST_NOT_FOUND if there is no such file. `e` may be NULL. */
+/* NULL on failure; TRUST_NOT_FOUND if there is no such file. `e` may be NULL. A file with "revoked" in its
+ * name is a list of key IDs, and reading it fails if it is corrupt. */
 char *trust_file_read(const char *dir, const char *name, struct trust_error *e);
 json_t *trust_file_read_json(const char *dir, const char *name, struct trust_error *e);
 bool trust_file_exists(const char *dir, const char *name);
@@ -49,6 +50,9 @@ int trust_file_remove(const char *dir, const char *name, struct trust_error *e);
 /* Whether a {NAME: ADDRESS}, which may be NULL, has the address. */
 bool trust_lists_address(json_t *members, const char *address);
 
+/* "" before the host is enrolled. NULL if keys may be lost, so that the host cannot tell a member from
+ * a removed one. `e` may be NULL. free() */
+char *trust_read_revoked(const char *dir, struct trust_error *e);
 /* For trust_peer; NULL: no limit applies. free() */
 char *trust_read_admitted(const char *dir);
 

@@ -54,7 +54,7 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
                      struct trust_error *e)
 {
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, e);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *revoked = trust_read_revoked(dir, e);
     CLEANUP(freep) char *admitted = trust_read_admitted(dir);
     json_auto_t *owned = members;
     json_auto_t *addresses = json_array();
@@ -63,7 +63,7 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
     json_t *address;
     size_t count, first;
 
-    if (authorities == NULL)
+    if (authorities == NULL || revoked == NULL)
         return -1;
     json_object_foreach(owned, name, address)
         json_array_append(addresses, address);

@@ -66,7 +66,9 @@ int trust_call_by_token(const char *dir, struct trust_peer peer, const struct tr
         peer.authorities = authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
         if (authorities == NULL)
             return fail_void(token, TRUST_INVALID, e);
-        peer.revoked = revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+        peer.revoked = revoked = trust_read_revoked(dir, e);
+        if (revoked == NULL)
+            return -1;
         peer.admitted = admitted = trust_read_admitted(dir);
     }
     if (trust_call(&peer, operation, request, timeout_ms, ret, e) == 0)

@@ -167,19 +167,18 @@ void trust_doubt_removal(const char *dir, const char *key)
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
     CLEANUP(freep) char *present = trust_file_read(dir, TRUST_KEY_FILE, NULL);
     CLEANUP(freep) char *authorities = trust_file_read(dir, TRUST_CA_FILE, NULL);
-    CLEANUP(freep) char *revoked = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *revoked = trust_read_revoked(dir, NULL);
     CLEANUP(freep) char *admitted = trust_read_admitted(dir);
     json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
     json_auto_t *former = trust_file_read_json(dir, TRUST_FORMER_FILE, NULL);
 
     if (lock < 0 || present == NULL || strcmp(present, key) != 0 || authorities == NULL ||
-        field_flag(host, "removed") ||
+        revoked == NULL || field_flag(host, "removed") ||
         (field_flag(former, "open") && trusts_former_ca(dir, former)))
         return;
     json_decref(former);
-    former =
-        json_pack("{so ss ss ss* sb}", "members", trust_host_members(dir), "ca", authorities,
-                  "revoked", revoked != NULL ? revoked : "", "admitted", admitted, "open", true);
+    former = json_pack("{so ss ss ss* sb}", "members", trust_host_members(dir), "ca", authorities,
+                       "revoked", revoked, "admitted", admitted, "open", true);
     add_side(dir, former);
 }
 

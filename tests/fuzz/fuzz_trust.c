@@ -279,7 +279,7 @@ static void seed(struct fuzz_corpus *c)
         "upkeep\nregistry settings lifetime value=60\nregistry authorities $ca created=1",
         ("upkeep\n" B_VOTES),
         (REFRESH "admitted=beef member a;f00d client u;\nunverified=true"),
-        (REFRESH "admitted=$cas\nrevoked=beef;\nresponse revoked=[\"f00d\"]\nhost.json role=proxy"),
+        (REFRESH "admitted=$cas\nrevoked=$n\nresponse revoked=[\"f00d\"]\nhost.json role=proxy"),
         (REFRESH "members=x=x.invalid;y=y.invalid;\nauthority/doubt.json since=1"),
         (REFRESH
          "authority/former.json={\"open\":true,\"left_at\":1}\nauthority/former.json ca=$cas\n"

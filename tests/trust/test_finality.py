@@ -8,8 +8,8 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib import expect
-from tests.trust.estate import Estate, Host, insist, key_id_in, leads_to, needs_driver, new_public_key, refuses, until
+from tests.lib import expect, options
+from tests.trust.estate import NEEDS, Estate, Host, insist, key_id_in, leads_to, needs_driver, new_public_key, refuses, until
 from tests.trust.scenes import HOST_OPERATIONS, KEEPER_OPERATIONS, PLANTED, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
 
@@ -476,3 +476,41 @@ def test_revoked_key_outlasts_a_zeroed_part_of_its_file():
             path.write_text(f"\n\0{key}\n")
         e.token()
         expect("the keys after the next save", path.read_text().split(), [key])
+        with e.first.locked():
+            path.write_text(f"{key}\0")
+        e.token()
+        expect("the file whose line end was zeroed", path.read_text(), f"{key}\n")
+
+
+@options(needs=NEEDS, cases={"zeroed": "\0" * 64 + "\n", "cut": "ab" * 20, "garbled": "ab" * 31 + "a?\n", "missing": None})
+def test_list_that_has_lost_a_key_is_not_rewritten(text):
+    with Estate() as e:
+        n1, app, key = e.first, e.join("app", "proxy"), "ab" * 32
+        app.stop()
+        reason = "revoked is corrupt" if text else "revoked is missing"
+        for host, request in (app, lambda: app.ask("overview")), (n1, e.token):
+            path = host.dir / "revoked"
+            with host.locked():
+                path.unlink()
+                if text:
+                    path.write_text(text)
+            refuses("failed", reason, request)
+            expect(f"whether {host} refuses to renew", reason in host.conclave("cert", "renew", status=1), True)
+            expect(f"the file of {host}", path.read_text() if path.exists() else None, text)
+            with host.locked():
+                path.write_text(f"{key}\n")
+            request()
+        expect("the key that the registry lacks", n1.revoked(), {key})
+
+
+@needs_driver
+def test_removed_member_with_a_corrupt_list_gives_up_the_ca():
+    with Estate() as e:
+        n1, _, n3 = e.three()
+        n3.stop()
+        insist(lambda: n1.ask("remove", name="n3"))
+        (n3.dir / "revoked").write_text("cut")
+        n3.start()
+        n3.wait_log("revoked is corrupt")
+        until("n3 gives way", lambda: not n3.has_authority())
+        expect("its list", n3.read("revoked"), "cut")
