@@ -372,6 +372,7 @@ static void make_keyspace(struct raftd *r)
         .members = roster_members(r->roster),
         .differences = r->differences,
         .hashes = r->hashes,
+        .forks = r->forks,
         .on_staged = on_snapshot_staged,
         .began_with_original = began_with_original,
         .user = r,

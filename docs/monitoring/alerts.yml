@@ -129,7 +129,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} keeps a copy of a former keyspace"
-      description: Delete member/db.kept-* in its data directory, unless removed members have run with old data or the members have differed.
+      description: Delete member/db.kept-* in its data directory, unless removed members have run with old data, disks were rolled back, or the members have differed.
   - alert: ConclaveUnconfirmedKeyspace
     expr: conclave_raftd_keyspace_unconfirmed{job=~"conclave.*"} > 0
     for: 1h

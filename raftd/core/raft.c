@@ -765,6 +765,13 @@ enum raft_state raft_get_state(const struct raft *r)
     return r->state;
 }
 
+bool raft_has_committed_in_term(const struct raft *r)
+{
+    raft_term term = 0;
+
+    return log_term(&r->log, r->log.commit, &term) == 0 && term == r->term;
+}
+
 raft_term raft_get_term(const struct raft *r)
 {
     return r->term;

@@ -373,7 +373,8 @@ const struct raft_conf *raft_get_conf(const struct raft *r); /* borrowed until t
 raft_id raft_leader(const struct raft *r);
 enum raft_state raft_get_state(const struct raft *r);
 raft_term raft_get_term(const struct raft *r);
-raft_id raft_transferee(const struct raft *r); /* 0: no transfer under way */
+bool raft_has_committed_in_term(const struct raft *r); /* an entry of the current one */
+raft_id raft_transferee(const struct raft *r);         /* 0: no transfer under way */
 /* 0 or -ENOENT (compacted, or beyond the end). */
 int raft_log_term(const struct raft *r, raft_index index, raft_term *ret_term);
 /* NULL unless the entry is in memory. Borrowed until the next input. */

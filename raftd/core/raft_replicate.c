@@ -609,9 +609,7 @@ void raft_on_append(struct raft *r, const struct raft_msg *m)
     if (m->log_index < l->commit) {
         /* Disks that were rolled back can elect a leader without the committed entries of earlier
          * terms. It has to send those, so that the caller can compare them. */
-        bool is_leaders = log_term(l, l->commit, &term) == 0 && term == r->term;
-
-        accept_to(r, m->from, is_leaders ? l->commit : MIN(l->commit, last));
+        accept_to(r, m->from, raft_has_committed_in_term(r) ? l->commit : MIN(l->commit, last));
         return;
     }
     if (m->log_index > l->last || log_term(l, m->log_index, &term) != 0 || term != m->log_term) {

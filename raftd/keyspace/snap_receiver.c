@@ -34,6 +34,7 @@
 #include "raftd/keyspace/transfers.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/logs/fork_rules.h"
+#include "raftd/logs/forks.h"
 #include "raftd/members/revocations.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -61,6 +62,7 @@ struct snap_receiver {
         struct buf body;
     } report; /* the newest SNAP_ACK or SNAP_END, which supersedes the earlier ones */
     uint64_t snapshots_received;
+    uint64_t source_process; /* of the last of those */
 };
 
 struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args)
@@ -319,12 +321,22 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
     log_info("the keyspace is now at index %" PRIu64 ", received from member %016" PRIx64,
              meta.index, in->from);
     in->snapshots_received++;
+    in->source_process = peers_process(in->args.peers, in->from);
     tell_end(in, in->from, in->remote_id, meta.index, OUT_OK);
     hashes_reset(in->args.hashes);
     differences_settle_all(in->args.differences, UINT64_MAX);
     feed_on_snapshot(in->args.feed, &meta);
     in_clear(in, true); /* `meta` points into the buffer that this clears. */
     return true;
+}
+
+static bool sender_may_lack_writes(const struct snap_receiver *in)
+{
+    bool is_repeat =
+        in->source_process != 0 && in->source_process == peers_process(in->args.peers, in->from);
+
+    return !is_repeat && feed_applied_index(in->args.feed) != 0 &&
+           forks_may_lack_own_writes(in->args.forks, in->from);
 }
 
 /* Returns "" if the former keyspace may be deleted. A repair keeps it anyway. */
@@ -341,6 +353,9 @@ static const char *why_keep_former(const struct snap_receiver *in)
         in->args.began_with_original(in->args.user))
         return "neither it nor the received one has been compared since the upgrade. If the members differed "
                "before, it may be the right one (docs/repair.md). Otherwise delete it";
+    if (sender_may_lack_writes(in))
+        return "the other members have restarted while this one was behind. If their disks were rolled back, "
+               "it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
     return "";
 }
 

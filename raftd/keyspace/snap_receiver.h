@@ -15,6 +15,7 @@
 struct consensus;
 struct differences;
 struct feed;
+struct forks;
 struct hashes;
 struct ipc_frame;
 struct peers;
@@ -35,6 +36,7 @@ struct snap_receiver_args {
     struct transfers *transfers;
     struct differences *differences;
     struct hashes *hashes;
+    const struct forks *forks;
     struct revocations *revocations;
     const struct raftd_members *members;
     /* Called before a keyspace can be activated. A negative errno drops it. */

@@ -12,7 +12,7 @@
 #include "raftd/wal/wal.h"
 
 enum {
-    SAMPLE_REACH = 8,   /* entries from the end of the log */
+    SAMPLE_REACH = 8,   /* entries from the end of a term */
     SAMPLE_BYTES = 256, /* An entry begins with the ID of its request. */
 };
 
@@ -73,8 +73,7 @@ static bool take_sample(const struct fork_log *log, raft_index index, struct for
         data = chunk.entries[0].data;
     if (data.len == 0 || is_from_etcd(data))
         return false;
-    *ret = (struct fork_sample){index, term,
-                                crc32c(0, data.data, MIN(data.len, (size_t)SAMPLE_BYTES))};
+    *ret = (struct fork_sample){index, crc32c(0, data.data, MIN(data.len, (size_t)SAMPLE_BYTES))};
     return true;
 }
 
@@ -94,7 +93,35 @@ static raft_index find_first(const struct fork_log *log, raft_index low, raft_in
     return high;
 }
 
-void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_term committed_by)
+static const struct fork_term *find_term(const struct fork_claim *c, raft_term term)
+{
+    for (const struct fork_term *t = c->terms; t != c->terms + c->term_count; t++)
+        if (t->term == term)
+            return t;
+    return NULL;
+}
+
+static raft_index end_of_term(const struct fork_claim *c, const struct fork_term *t)
+{
+    return t == c->terms ? c->last : t[-1].first - 1;
+}
+
+static void sample_term(struct fork_term *t, raft_index end, const struct fork_log *log,
+                        const struct fork_claim *earlier)
+{
+    const struct fork_term *known = find_term(earlier, t->term);
+
+    if (known != NULL && end_of_term(earlier, known) == end) {
+        t->sample = known->sample;
+        return;
+    }
+    for (raft_index index = end; index >= t->first && end - index < SAMPLE_REACH; index--)
+        if (take_sample(log, index, &t->sample))
+            return;
+}
+
+void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_term committed_by,
+                        const struct fork_claim *earlier)
 {
     struct raft_status status;
     raft_index oldest, end;
@@ -106,12 +133,12 @@ void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_t
     c->committed_by = committed_by;
     oldest = MAX(status.first_index - 1, (raft_index)1);
     while (c->term_count < FORK_TERMS_MAX && end >= oldest && fork_log_term(log, end, &term) == 0) {
-        end = find_first(log, oldest, end, term);
-        c->terms[c->term_count++] = (struct fork_term){end--, term};
+        struct fork_term *t = &c->terms[c->term_count++];
+
+        *t = (struct fork_term){.first = find_first(log, oldest, end, term), .term = term};
+        sample_term(t, end, log, earlier);
+        end = t->first - 1;
     }
-    for (raft_index back = 0; back < MIN(c->last, (raft_index)SAMPLE_REACH); back++)
-        if (take_sample(log, c->last - back, &c->sample))
-            break;
 }
 
 void fork_claim_set_applied(struct fork_claim *c, raft_index index, raft_term term)
@@ -119,7 +146,7 @@ void fork_claim_set_applied(struct fork_claim *c, raft_index index, raft_term te
     c->last = c->commit = index;
     c->committed_by = UINT64_MAX; /* Only the log knew. */
     if (index != 0)
-        c->terms[c->term_count++] = (struct fork_term){index, term};
+        c->terms[c->term_count++] = (struct fork_term){.first = index, .term = term};
 }
 
 static int compare_ids(const void *a, const void *b)
@@ -148,15 +175,14 @@ void fork_claim_encode(struct buf *b, const struct fork_claim *c)
     wire_put_u64(b, c->last);
     wire_put_u64(b, c->commit);
     wire_put_u64(b, c->committed_by);
-    wire_put_u64(b, c->sample.index);
-    wire_put_u64(b, c->sample.term);
-    wire_put_u32(b, c->sample.checksum);
     wire_put_u64(b, c->table_from);
     wire_put_u64(b, c->table_to);
     wire_put_u8(b, (uint8_t)c->term_count);
     for (size_t i = 0; i < c->term_count; i++) {
         wire_put_u64(b, c->terms[i].first);
         wire_put_u64(b, c->terms[i].term);
+        wire_put_u64(b, c->terms[i].sample.index);
+        wire_put_u32(b, c->terms[i].sample.checksum);
     }
     for (size_t i = 0; i < c->removed_count; i++)
         wire_put_u64(b, c->removed[i]);
@@ -170,9 +196,6 @@ int fork_claim_decode(struct bytes in, struct fork_claim *ret)
     ret->last = wire_get_u64(&r);
     ret->commit = wire_get_u64(&r);
     ret->committed_by = wire_get_u64(&r);
-    ret->sample.index = wire_get_u64(&r);
-    ret->sample.term = wire_get_u64(&r);
-    ret->sample.checksum = wire_get_u32(&r);
     ret->table_from = wire_get_u64(&r);
     ret->table_to = wire_get_u64(&r);
     ret->term_count = wire_get_u8(&r);
@@ -181,6 +204,8 @@ int fork_claim_decode(struct bytes in, struct fork_claim *ret)
     for (size_t i = 0; i < ret->term_count; i++) {
         ret->terms[i].first = wire_get_u64(&r);
         ret->terms[i].term = wire_get_u64(&r);
+        ret->terms[i].sample.index = wire_get_u64(&r);
+        ret->terms[i].sample.checksum = wire_get_u32(&r);
     }
     if (r.bad)
         return -EBADMSG;
@@ -215,12 +240,9 @@ static raft_term committed_term_bound(const struct fork_claim *c, raft_index ind
 {
     raft_term bound = c->committed_by;
 
-    for (size_t i = 0; i < c->term_count; i++) {
-        raft_index end = i == 0 ? c->last : c->terms[i - 1].first - 1;
-
-        if (c->terms[i].first <= c->commit && index <= end)
-            bound = c->terms[i].term;
-    }
+    for (const struct fork_term *t = c->terms; t != c->terms + c->term_count; t++)
+        if (t->first <= c->commit && index <= end_of_term(c, t))
+            bound = t->term;
     return bound;
 }
 
@@ -239,14 +261,77 @@ static bool contradicts_committed(const struct fork_claim *c, const struct fork_
     return false;
 }
 
-bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
-                    const struct fork_claim *theirs)
+bool fork_contradicts_a_commit(const struct fork_claim *own, const struct fork_claim *theirs)
 {
-    struct fork_sample here;
+    return contradicts_committed(own, theirs) || contradicts_committed(theirs, own);
+}
 
-    return contradicts_committed(own, theirs) || contradicts_committed(theirs, own) ||
-           (take_sample(log, theirs->sample.index, &here) && here.term == theirs->sample.term &&
-            here.checksum != theirs->sample.checksum);
+/* A leader has all entries of its term. */
+static bool is_ahead_of_leader(const struct fork_log *log, const struct fork_claim *theirs)
+{
+    const struct fork_term *t;
+    struct raft_status status;
+
+    fork_log_get_status(log, &status);
+    t = find_term(theirs, status.term);
+    return status.state == RAFT_LEADER && t != NULL && end_of_term(theirs, t) > status.last_index;
+}
+
+/* Of two samples of a term, the earlier one is in both logs, so the other's owner compares it. */
+static bool samples_differ(const struct fork_log *log, const struct fork_term *own,
+                           const struct fork_sample *theirs)
+{
+    struct fork_sample here = own->sample;
+
+    if (theirs->index < here.index)
+        (void)take_sample(log, theirs->index, &here);
+    return here.index == theirs->index && here.checksum != theirs->checksum;
+}
+
+/* Whether Raft would take both logs for one, at an entry of this term. Otherwise the terms of their
+ * committed entries differ. */
+static bool can_join(const struct fork_claim *a, const struct fork_term *of_a,
+                     const struct fork_claim *b, const struct fork_term *of_b)
+{
+    raft_index a_end = end_of_term(a, of_a), b_end = end_of_term(b, of_b), end = MIN(a_end, b_end);
+
+    return end >= MAX(of_a->first, of_b->first) && end >= MIN(a->commit, b->commit);
+}
+
+/* The oldest term of a claim may have lost entries to a compaction. */
+static bool begins_later(const struct fork_claim *c, const struct fork_term *t, raft_index than)
+{
+    return t + 1 != c->terms + c->term_count && t->first > than;
+}
+
+bool fork_has_two_leaders_in_a_term(const struct fork_log *log, const struct fork_claim *own,
+                                    const struct fork_claim *theirs)
+{
+    bool joins = false;
+
+    if (is_ahead_of_leader(log, theirs))
+        return true;
+    for (const struct fork_term *t = own->terms; t != own->terms + own->term_count; t++) {
+        const struct fork_term *same = find_term(theirs, t->term);
+
+        if (same == NULL || (!joins && !can_join(own, t, theirs, same)))
+            continue;
+        joins = true;
+        if (begins_later(own, t, same->first) || begins_later(theirs, same, t->first))
+            return true;
+        if (same->sample.index >= t->first && t->sample.index >= same->first)
+            return samples_differ(log, t, &same->sample);
+    }
+    return false;
+}
+
+bool fork_log_continues(const struct fork_log *log, const struct fork_claim *theirs)
+{
+    raft_term term;
+
+    if (theirs->term_count == 0 || theirs->terms[0].term <= 1)
+        return true; /* No leader has written to that log. */
+    return fork_log_term(log, theirs->last, &term) == 0 && term == theirs->terms[0].term;
 }
 
 bool fork_is_possible(raft_id self, const struct raftd_members *own,

@@ -25,13 +25,12 @@ struct fork_claim {
     struct fork_term {
         raft_index first; /* of the entries that the log still has */
         raft_term term;
-    } terms[FORK_TERMS_MAX]; /* the newest first */
-    /* A late entry with data, which tells two leaders of the same term apart. Index 0: none. */
-    struct fork_sample {
-        raft_index index;
-        raft_term term;
-        uint32_t checksum;
-    } sample;
+        /* Its last entry with data, which tells two leaders of the term apart. Index 0: none. */
+        struct fork_sample {
+            raft_index index;
+            uint32_t checksum;
+        } sample;
+    } terms[FORK_TERMS_MAX];         /* the newest first */
     raft_index table_from, table_to; /* The table is that of each index in this range. */
     size_t removed_count;
     raft_id *removed; /* ascending */
@@ -47,8 +46,10 @@ void fork_log_get_status(const struct fork_log *log, struct raft_status *ret);
 int fork_log_term(const struct fork_log *log, raft_index index, raft_term *ret);
 
 void fork_claim_fini(struct fork_claim *c);
-/* These fill an all-zero claim: one of the first two, and the third. */
-void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_term committed_by);
+/* These fill an all-zero claim: one of the first two, and the third. `earlier` is an earlier claim
+ * of the same log, or all zero. It saves reading the samples again. */
+void fork_claim_set_log(struct fork_claim *c, const struct fork_log *log, raft_term committed_by,
+                        const struct fork_claim *earlier);
 void fork_claim_set_applied(struct fork_claim *c, raft_index index, raft_term term);
 void fork_claim_set_table(struct fork_claim *c, const struct raftd_members *members,
                           raft_index from, raft_index to);
@@ -58,9 +59,12 @@ int fork_claim_decode(struct bytes in, struct fork_claim *ret);
 
 bool fork_claim_has_removed(const struct fork_claim *c, raft_id id);
 bool fork_lacks_a_removal(const struct fork_claim *c, const struct fork_claim *of);
-/* Whether no Raft history has both. `own` describes `log`. */
-bool fork_is_proven(const struct fork_log *log, const struct fork_claim *own,
-                    const struct fork_claim *theirs);
+/* Each of these two proves that no Raft history has both claims. `own` describes `log`. */
+bool fork_contradicts_a_commit(const struct fork_claim *own, const struct fork_claim *theirs);
+bool fork_has_two_leaders_in_a_term(const struct fork_log *log, const struct fork_claim *own,
+                                    const struct fork_claim *theirs);
+/* Whether `log` continues the log of a claim that proves no fork. False if it is compacted beyond. */
+bool fork_log_continues(const struct fork_log *log, const struct fork_claim *theirs);
 
 /* Whether a fork that nothing proves may lie between two member tables. It needs a removal, and two
  * sides that have chosen their voters apart. */

@@ -1,7 +1,7 @@
 /*
  * Exchanges the claims of fork_rules.h. A member sends its claim once a second, and ahead of a Raft
  * message if a term or the table has changed. Only one of two members may still have the entries that
- * prove a fork, so each also says whether it has found one.
+ * prove a fork, so each also says whether it has found one, and for whose logs it vouches.
  */
 #include "raftd/logs/forks.h"
 
@@ -42,6 +42,9 @@ struct other {
     uint64_t process, sequence; /* of `claim`; 0: there is none */
     struct fork_claim claim;
     bool is_proven_here, is_proven_there;
+    bool is_vouched_for;                 /* README.md, "A rollback of a majority" */
+    uint64_t vouches_for[PEERS_MAX + 1]; /* as of `claim`; ends with 0 */
+    bool may_be_ahead;                   /* of `claim`, in a time that this member has missed */
     bool is_logged;
     uint64_t told_edition[PEER_LANE_COUNT];
 };
@@ -54,6 +57,7 @@ struct forks {
     struct position seen;     /* by the last forks_refresh */
     uint64_t edition;         /* counts the changes of its terms and its table */
     raft_term commit_seen_in; /* the term in which its commit index was first seen */
+    raft_index commit_at_start;
     struct fork_claim own;
     struct position claimed; /* by `own` */
     bool is_in_repair; /* There is no log, and `own` describes what the repair would discard. */
@@ -140,15 +144,17 @@ void forks_refresh(struct forks *f)
 static const struct fork_claim *own_claim(struct forks *f)
 {
     const struct fork_log log = own_log(f);
+    struct fork_claim fresh = {0};
 
     forks_refresh(f);
     if (memcmp(&f->seen, &f->claimed, sizeof(f->seen)) == 0)
         return &f->own;
     f->claimed = f->seen;
-    fork_claim_fini(&f->own);
-    fork_claim_set_log(&f->own, &log, f->commit_seen_in);
-    fork_claim_set_table(&f->own, roster_members(f->args.roster), f->seen.table_from,
+    fork_claim_set_log(&fresh, &log, f->commit_seen_in, &f->own);
+    fork_claim_set_table(&fresh, roster_members(f->args.roster), f->seen.table_from,
                          f->seen.table_to);
+    fork_claim_fini(&f->own);
+    f->own = fresh;
     return &f->own;
 }
 
@@ -173,17 +179,13 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane)
     wire_put_u64(b, f->args.self->process);
     wire_put_u64(b, ++f->sequence);
     wire_put_u64(b, o->is_proven_here ? o->process : 0);
+    for (size_t i = 0; i < f->count; i++)
+        if (f->others[i].is_vouched_for)
+            wire_put_u64(b, f->others[i].id);
+    wire_put_u64(b, 0);
     fork_claim_encode(b, own);
     peers_end(f->args.peers);
     o->told_edition[lane] = f->edition;
-}
-
-void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane)
-{
-    struct other *o = get_other(f, id);
-
-    if (o != NULL && (f->is_in_repair || o->told_edition[lane] != f->edition))
-        tell(f, o, lane);
 }
 
 void forks_on_up(struct forks *f, uint64_t id)
@@ -208,7 +210,33 @@ static bool is_refused(const struct other *o)
     return o != NULL && (o->is_proven_here || o->is_proven_there);
 }
 
-/* Without a removal, only members that have lost their promises can fork, and own_log.c ends those. */
+static void vouch(struct forks *f, struct other *o)
+{
+    if (!o->is_vouched_for) {
+        o->is_vouched_for = true;
+        tell(f, o, PEER_LANE_MAIN); /* A snapshot may follow. */
+    }
+    if (o->claim.last < f->commit_at_start)
+        return; /* It was cut off before this member stopped. */
+    for (const uint64_t *id = o->vouches_for; *id != 0; id++) {
+        struct other *third = peers_has(f->args.peers, *id) ? get_other(f, *id) : NULL;
+
+        if (third != NULL && !is_refused(third))
+            third->is_vouched_for = true;
+    }
+}
+
+/* A member that was cut off before another one restarted cannot tell what that one has lost. */
+static void withdraw_vouches(struct forks *f)
+{
+    for (struct other *o = f->others; o != f->others + f->count; o++) {
+        o->is_vouched_for = false;
+        o->may_be_ahead = true;
+    }
+}
+
+/* Without a removal, only members that have lost their promises can contradict a commit, and own_log.c
+ * has better advice for that. */
 static void judge(struct forks *f, struct other *o)
 {
     const struct fork_log log = own_log(f);
@@ -217,16 +245,40 @@ static void judge(struct forks *f, struct other *o)
     if (o->sequence == 0)
         return;
     own = own_claim(f);
-    o->is_proven_here =
-        own->removed_count + o->claim.removed_count != 0 && fork_is_proven(&log, own, &o->claim);
+    o->is_proven_here = fork_has_two_leaders_in_a_term(&log, own, &o->claim) ||
+                        (own->removed_count + o->claim.removed_count != 0 &&
+                         fork_contradicts_a_commit(own, &o->claim));
+    if (is_refused(o))
+        o->is_vouched_for = false;
+    else if (!o->may_be_ahead && (o->is_vouched_for || fork_log_continues(&log, &o->claim)))
+        vouch(f, o);
     if (is_refused(o) && !o->is_logged) {
-        log_error("the logs of member %016" PRIx64 " and of this member have forked, as when "
-                  "removed members return with old data. They ignore each other. Keep the side "
-                  "that has the right data, and replace the members of the other side",
-                  o->id);
+        log_error(
+            "the logs of member %016" PRIx64 " and of this member have forked, as when "
+            "removed members return with old data, or disks are rolled back. They ignore each other. Keep the side "
+            "that has the right data, and replace the members of the other side",
+            o->id);
         tell(f, o, PEER_LANE_MAIN); /* It may be about to believe a notice of its removal. */
     }
     o->is_logged = is_refused(o);
+}
+
+void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane)
+{
+    const struct fork_log log = own_log(f);
+    struct other *o = get_other(f, id);
+    bool has_news;
+
+    if (o == NULL)
+        return;
+    has_news = f->is_in_repair || o->told_edition[lane] != f->edition;
+    /* Since the other's claim, this member may have become the leader, or have caught up with it. */
+    if (log.raft != NULL && !is_refused(o) &&
+        (has_news ||
+         (!o->is_vouched_for && !o->may_be_ahead && fork_log_continues(&log, &o->claim))))
+        judge(f, o);
+    if (has_news)
+        tell(f, o, lane);
 }
 
 int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
@@ -236,19 +288,27 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
     uint64_t process = wire_get_u64(&r);
     uint64_t sequence = wire_get_u64(&r);
     uint64_t refused = wire_get_u64(&r);
+    uint64_t vouched[PEERS_MAX + 1] = {0};
     struct other *o;
 
+    for (size_t i = 0; (vouched[i] = wire_get_u64(&r)) != 0; i++)
+        if (i == PEERS_MAX)
+            return -EBADMSG;
     if (r.bad || sequence == 0 || fork_claim_decode(wire_rest(&r), &claim) != 0)
         return -EBADMSG;
     o = get_other(f, from);
     if (o == NULL || (process == o->process && sequence < o->sequence))
         return 0;
+    if (o->sequence != 0 && process != o->process && claim.commit > f->seen.last)
+        withdraw_vouches(f);
+    o->may_be_ahead = false;
     fork_claim_fini(&o->claim);
     o->claim = claim;
     claim.removed = NULL;
     o->is_logged &= process == o->process; /* A new process has to be told at once. */
     o->process = process;
     o->sequence = sequence;
+    memcpy(o->vouches_for, vouched, sizeof(vouched));
     o->is_proven_there = refused == f->args.self->process;
     if (consensus_raft(f->args.consensus) != NULL)
         judge(f, o);
@@ -257,6 +317,7 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
 
 void forks_start(struct forks *f)
 {
+    f->commit_at_start = own_claim(f)->commit;
     for (size_t i = 0; i < f->count; i++)
         judge(f, &f->others[i]);
 }
@@ -264,6 +325,18 @@ void forks_start(struct forks *f)
 bool forks_refuses(const struct forks *f, uint64_t id)
 {
     return is_refused(find_other(f, id));
+}
+
+bool forks_may_lack_own_writes(const struct forks *f, uint64_t id)
+{
+    const struct other *o = find_other(f, id);
+
+    if (o == NULL || o->sequence == 0)
+        return false; /* an earlier release */
+    for (const uint64_t *vouched = o->vouches_for; *vouched != 0; vouched++)
+        if (*vouched == f->args.self->member_id)
+            return false;
+    return true;
 }
 
 /* ---- stopping ---- */

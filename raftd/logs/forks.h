@@ -38,6 +38,8 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body); /* 0 or -
 void forks_start(struct forks *f);
 /* Whether nothing but introductions may pass between this member and that one. */
 bool forks_refuses(const struct forks *f, uint64_t id);
+/* Whether that member cannot vouch that its history includes this member's. */
+bool forks_may_lack_own_writes(const struct forks *f, uint64_t id);
 /* Needs the core. May end the process. */
 void forks_tick(struct forks *f);
 /* To be called before the notices of this member's removal are believed, which may set the files

@@ -286,8 +286,6 @@ static bool contradicts(const struct raft_msg *m, raft_index commit, raft_term c
     raft_term theirs;
     size_t count;
 
-    if (m->log_index > commit)
-        return false;
     if (m->type == RAFT_MSG_READ_INDEX_RESP)
         return m->term > committed; /* A read index is an entry of the leader's own term. */
     count = MIN(m->entry_count, commit - m->log_index);
@@ -309,7 +307,8 @@ void own_log_check_leader(const struct raftd_self *self, const struct raftd_memb
         m->term < raft_get_term(raft))
         return;
     raft_get_status(raft, &status);
-    if (status.commit_index == 0 || raft_log_term(raft, status.commit_index, &committed) != 0 ||
+    if (status.commit_index == 0 || m->log_index > status.commit_index ||
+        raft_log_term(raft, status.commit_index, &committed) != 0 ||
         !contradicts(m, status.commit_index, committed))
         return;
     sender = raftd_members_find(members, m->from);

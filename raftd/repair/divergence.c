@@ -169,13 +169,8 @@ void divergence_on_committed(struct divergence *d, struct raft_entry *const *ent
 static bool has_committed_with_the_leader(const struct divergence *d)
 {
     const struct raft *raft = consensus_raft(d->args.consensus);
-    struct raft_status status;
-    raft_term term;
 
-    if (raft == NULL || raft_leader(raft) == 0)
-        return false;
-    raft_get_status(raft, &status);
-    return raft_log_term(raft, status.commit_index, &term) == 0 && term == raft_get_term(raft);
+    return raft != NULL && raft_leader(raft) != 0 && raft_has_committed_in_term(raft);
 }
 
 void divergence_tick(struct divergence *d)

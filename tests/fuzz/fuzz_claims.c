@@ -124,7 +124,7 @@ static void seed(struct fuzz_corpus *c)
     fork_claim_encode(&fork, &(struct fork_claim){.last = 9,
                                                   .commit = 8,
                                                   .term_count = 2,
-                                                  .terms = {{5, 2}, {1, 1}},
+                                                  .terms = {{5, 2, {9, 7}}, {1, 1, {0, 0}}},
                                                   .removed_count = 2,
                                                   .removed = (raft_id[]){3, 4}});
     fuzz_add_kind(c, FORK, buf_bytes(&fork));

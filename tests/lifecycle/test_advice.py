@@ -445,7 +445,7 @@ def test_majority_rolled_back(s):
         other.launch()
 
     def is_a_term_ahead():
-        """Within one term, only the hashes tell two histories apart."""
+        """Two histories that end in one term are a fork (cluster/consensus/rollback)."""
         if term_of(older[0]) > last_term:
             return True
         for other in older:

@@ -192,7 +192,8 @@ static struct fork_claim claim_of(const struct sim_node *n)
 
     raft_get_status(n->raft, &st);
     fork_claim_set_log(&c, &(struct fork_log){n->raft, NULL},
-                       st.commit_index == n->seen_commit ? n->commit_seen_in : st.term);
+                       st.commit_index == n->seen_commit ? n->commit_seen_in : st.term,
+                       &(struct fork_claim){0});
     return c;
 }
 
@@ -206,7 +207,9 @@ static void check_no_fork(struct sim *s, const struct sim_node *n)
         if (o == n || o->raft == NULL)
             continue;
         theirs = claim_of(o);
-        CHECK(s, !fork_is_proven(&(struct fork_log){n->raft, NULL}, &own, &theirs),
+        CHECK(s,
+              !fork_contradicts_a_commit(&own, &theirs) &&
+                  !fork_has_two_leaders_in_a_term(&(struct fork_log){n->raft, NULL}, &own, &theirs),
               "nodes %" PRIu64 " and %" PRIu64 " are said to have forked", n->id, o->id);
     }
 }

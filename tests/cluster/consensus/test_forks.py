@@ -9,13 +9,13 @@ import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
 
+from tests.cluster.shared.forks import FORKED, expect_kept
 from tests.cluster.shared.identity import FORCE, holds, write
 from tests.cluster.shared.membership import etcdctl
 from tests.lib import Cluster, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd does not detect a fork"
-FORKED = "and of this member have forked"
 STOPPED = "this member has stopped, because its log has forked"
 
 
@@ -76,18 +76,6 @@ def expect_stop(member: Member) -> None:
     until(f"{member} stops", lambda: not member.is_running or glob.glob(member.data_dir + "/member/db.corrupt*"))
     expect(f"the files that {member} has set aside", glob.glob(member.data_dir + "/**/*corrupt*", recursive=True), [])
     member.wait_log(STOPPED, member.start_mark())
-
-
-def expect_kept_fork(absent: Member) -> None:
-    kept, = glob.glob(absent.data_dir + "/member/db.kept-*")
-    reader = Member(absent.cluster, "reader")
-    absent.cluster.members.append(reader)
-    shutil.copytree(kept, reader.data_dir + "/member/db")
-    pathlib.Path(reader.data_dir, "member/db/CORRUPT").unlink(missing_ok=True)
-    shutil.copy(absent.data_dir + "/member/db.id", reader.data_dir + "/member")
-    reader.own_way = ["--initial-cluster", f"reader={reader.peer_url}", *FORCE]
-    reader.start()
-    holds(reader, "forked")
 
 
 def keep_its_side(member: Member) -> None:
@@ -249,4 +237,4 @@ def test_replaced_fork_is_kept(case: str) -> None:
         absent.launch()
         absent.wait_log("the former keyspace is kept in")
         expect_unharmed([*real, absent])
-        expect_kept_fork(absent)
+        expect_kept(absent, "forked")

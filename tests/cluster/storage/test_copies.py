@@ -6,27 +6,11 @@ import re
 from pathlib import Path
 
 from tests import lib
-from tests.cluster.shared.divergence import COPIED, SHORT_LOG, change_on_disk, has_mark, make_chains_differ, refuses_reads
+from tests.cluster.shared.divergence import COPIED, SHORT_LOG, change_on_disk, has_mark, leave_behind, make_chains_differ, refuses_reads
 from tests.cluster.shared.membership import ctl
 from tests.cluster.shared.v2 import Keys
 from tests.lib import expect, options, until
 from tests.lib.wire.protobuf import msg
-
-
-def leave_behind(lagging, *others):
-    """Stops it, and writes until it needs a snapshot, whichever of the others leads."""
-    def log_start(member):
-        return max(map(int, re.findall(r"the log begins at (\d+)", member.log())), default=0)
-
-    if lagging.is_running:
-        lagging.stop()
-    with others[0].client(wait_for_ready=True) as client:
-        def write():
-            for _ in range(20):
-                client.put("filler")
-            return all(log_start(member) > 60 for member in others)
-
-        until("the logs are compacted", write, 60, despite=lib.RpcError)
 
 
 def wait_withheld(*senders):

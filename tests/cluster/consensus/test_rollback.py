@@ -1,0 +1,99 @@
+"""Two of three members return with older disks, and elect a leader before the newest member starts."""
+
+import contextlib
+import glob
+import os
+import re
+import shutil
+from collections.abc import Iterator, Sequence
+
+from tests.cluster.shared.divergence import COPIED, SHORT_LOG, leave_behind
+from tests.cluster.shared.forks import FORKED, expect_kept
+from tests.cluster.shared.identity import FORCE, holds, write
+from tests.lib import Cluster, expect, options, start_together, until
+from tests.lib.cluster import Member
+
+NOT_ETCD = "etcd does not detect a rollback"
+NO_CAMPAIGN = ["--election-timeout=50000", "--initial-election-tick-advance=false"]
+READY = "ready to serve"
+LOST_WRITES = 10
+
+
+@contextlib.contextmanager
+def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False) -> Iterator[tuple[Member, Member, Member]]:
+    """Yields the running leader and follower, and the stopped newest member. Both histories end in the same term."""
+    with Cluster(3, list(flags)) as cluster:
+        cluster.start()
+        leader, (follower, newest) = cluster.leader(), cluster.followers()
+        if cuts_off_a_learner:
+            learner = cluster.add_member(learner=True)
+            learner.start()
+            cluster.links.cut(learner)
+            write(leader, "missed")
+        for member in (follower, newest, leader):
+            member.stop()
+            shutil.copytree(member.data_dir, member.data_dir + ".copy")
+            member.flags = ["--election-timeout=3000"] if member is leader else NO_CAMPAIGN
+        start_together([leader, follower, newest])
+        for _ in range(LOST_WRITES):
+            write(newest, "lost")
+        term = leader.status().raftTerm
+        for member in (follower, newest, leader):
+            member.stop()
+        for member in (leader, follower):
+            shutil.rmtree(member.data_dir)
+            os.rename(member.data_dir + ".copy", member.data_dir)
+        # Later notes would refuse the older disks until those have outgrown them.
+        shutil.copy(newest.data_dir + ".copy/member/known-logs", newest.data_dir + "/member")
+        start_together([leader, follower])
+        expect("the term of the second history", leader.status().raftTerm, term)
+        yield leader, follower, newest
+
+
+@options(cases=("idle", "shorter", "longer", "longer-with-a-later-term"), not_on_etcd=NOT_ETCD)
+def test_second_leader_of_a_term(case: str) -> None:
+    with rollback() as (leader, follower, newest):
+        for _ in range({"idle": 0, "shorter": 1}.get(case, 2 * LOST_WRITES)):
+            write(leader, "new")
+        if case == "longer-with-a-later-term":
+            leader.cluster.move_leader(follower)
+            write(leader, "new")
+        mark = len(newest.log())
+        newest.launch()
+        until(f"{newest} finds the fork or serves", lambda: re.search(f"{FORKED}|{READY}", newest.log(mark)))
+        write(leader, "later")
+        holds(follower, "lost", False)
+        newest.stop()
+        expect("it has served from its own history", READY in newest.log(mark), False)
+        newest.flags = FORCE
+        newest.start()
+        holds(newest, "lost")
+
+
+def catch_up_by_snapshot(absent: Member, *others: Member) -> None:
+    leave_behind(absent, *others)
+    absent.start()
+    absent.wait_log(COPIED, absent.start_mark())
+
+
+@options(cases=("plain", "beside-a-learner-that-kept-running"), network=True, not_on_etcd=NOT_ETCD)
+def test_snapshot_keeps_the_last_copy(case: str) -> None:
+    with rollback(SHORT_LOG, cuts_off_a_learner=case != "plain") as (leader, follower, newest):
+        leader.cluster.heal()
+        catch_up_by_snapshot(newest, leader, follower)
+        holds(newest, "lost", False)
+        expect_kept(newest, "lost")
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_rolling_restart_leaves_no_copy() -> None:
+    with Cluster(3, SHORT_LOG) as cluster:
+        cluster.start()
+        absent, *others = cluster.members
+        write(absent, "old")
+        absent.stop()
+        for member in others:
+            member.stop()
+            member.start()
+        catch_up_by_snapshot(absent, *others)
+        expect("the kept keyspaces", glob.glob(absent.data_dir + "/member/db.kept-*"), [])
