@@ -27,7 +27,8 @@ def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False) -> Ite
         leader, (follower, newest) = cluster.leader(), cluster.followers()
         if cuts_off_a_learner:
             learner = cluster.add_member(learner=True)
-            learner.start()
+            learner.launch()
+            learner.wait_state("learner")
             cluster.links.cut(learner)
             write(leader, "missed")
         for member in (follower, newest, leader):
@@ -79,7 +80,10 @@ def catch_up_by_snapshot(absent: Member, *others: Member) -> None:
 @options(cases=("plain", "beside-a-learner-that-kept-running"), network=True, not_on_etcd=NOT_ETCD)
 def test_snapshot_keeps_the_last_copy(case: str) -> None:
     with rollback(SHORT_LOG, cuts_off_a_learner=case != "plain") as (leader, follower, newest):
-        leader.cluster.heal()
+        index = leader.status().raftIndex
+        leader.cluster.end_faults()
+        for learner in leader.cluster.members[3:]:
+            until(f"{learner} catches up", lambda m=learner: (seen := m.status()) and seen.raftIndex >= index)
         catch_up_by_snapshot(newest, leader, follower)
         holds(newest, "lost", False)
         expect_kept(newest, "lost")
