@@ -50,6 +50,16 @@ int managed_open(struct managed *m, const struct ctl_args *args)
     return 0;
 }
 
+int managed_check_revoked(const struct managed *m)
+{
+    CLEANUP(freep) char *revoked = NULL;
+    struct trust_error e;
+
+    if (m->is_enrolled && (revoked = trust_read_revoked(m->trust_dir, &e)) == NULL)
+        return admin_fail("%s", e.text);
+    return 0;
+}
+
 void managed_fini(struct managed *m)
 {
     admin_settings_fini(&m->settings);

@@ -38,6 +38,8 @@ struct managed {
 
 /* Reads the host's files; `m` is zeroed and needs managed_fini either way. */
 int managed_open(struct managed *m, const struct ctl_args *args);
+/* Fails if the host cannot tell which keys are revoked. Its checks could then ask no other host. */
+int managed_check_revoked(const struct managed *m);
 void managed_fini(struct managed *m);
 /* Fails if the host has a configuration that is not managed. */
 int managed_refuse_other_config(const struct managed *m);

@@ -465,7 +465,8 @@ static int run(const struct ctl_args *args)
     bool yes = ctl_args_bool(args, "yes");
     struct trust_error e;
 
-    if (managed_open(m, args) < 0 || check_host(m) < 0 || read_plan(&r, args) < 0 ||
+    if (managed_open(m, args) < 0 || check_host(m) < 0 || managed_check_revoked(m) < 0 ||
+        read_plan(&r, args) < 0 ||
         check_standing(&r, ctl_args_bool(args, "original-is-gone")) < 0 ||
         (m->host.has_authority && prepare_member(&r) < 0) ||
         (!moves_as_member(&r) && find_members(&r) < 0) || check_original(&r) < 0)

@@ -65,6 +65,8 @@ int revocations_save(const struct managed *m, const char *expel)
     CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, m->data_dir);
     struct trust_error e;
 
+    if (managed_check_revoked(m) < 0)
+        return -1;
     if (m->is_enrolled && trust_add_revoked(m->trust_dir, dir, DATA_REVOKED, &e) < 0)
         return admin_fail("cannot save the member's revoked keys: %s", e.text);
     return note_expelled(m, expel);

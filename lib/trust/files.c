@@ -550,19 +550,18 @@ int trust_bundle_update(const char *dir, const char *key, const json_t *bundle,
 /* host.json comes last, so that an interrupted attempt is repeated. */
 int trust_take_back(const char *dir, const char *key, struct trust_error *e)
 {
+    CLEANUP(freep) char *revoked = NULL;
     CLEANUP(closep) int lock = trust_dir_lock(dir, e);
 
     if (lock < 0)
         return -1;
     if (!still_has(dir, key))
         return 0;
-    /* The CA key must not return without the revoked keys. */
-    for (size_t i = 0; i < ARRAY_LEN(aside); i++) {
-        CLEANUP(freep) char *text = trust_file_read(dir, aside[i].copy, e);
-
-        if (text == NULL)
-            return -1;
-    }
+    /* The CA key must not return without the revoked keys. A corrupt list was not set aside. */
+    revoked = trust_file_exists(dir, aside[1].copy) ? trust_file_read(dir, aside[1].copy, e)
+                                                    : trust_read_revoked(dir, e);
+    if (revoked == NULL || trust_file_write(dir, aside[1].copy, revoked, e) < 0)
+        return -1;
     for (size_t i = 0; i < ARRAY_LEN(aside); i++) {
         CLEANUP(freep) char *text = trust_file_read(dir, aside[i].copy, e);
 

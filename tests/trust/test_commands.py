@@ -461,6 +461,25 @@ def test_resumed_command_remembers_the_expelled(command):
 
 
 @needs_driver
+def test_recovery_refuses_a_corrupt_list_of_revoked_keys():
+    with Estate() as e:
+        n1 = e.first
+        prepare(n1)
+        prepare_restore(n1)
+        (n1.root / "data/member/wal").mkdir(parents=True)
+        (n1.root / "data/member/wal/0000000000000000-0000000000000000.wal").touch()
+        (n1.root / "systemctl").write_text("#!/bin/sh\necho active\n")
+        for path, more in (n1.root / "data/member/revoked-keys", []), (n1.dir / "revoked", [("renumber", "127.0.22.1")]):
+            with n1.locked():
+                path.write_text("cut")
+            with member_responds(n1, {"/conclave/view": {}}):
+                for command in ("rescue", "--force"), ("restore", "backup.db"), *more:
+                    expect_in(f"{path.name} is corrupt", n1.conclave(*command, "--yes", "--timeout=1s", status=1))
+            expect(f"the file {path.name}", path.read_text(), "cut")
+            path.unlink()
+
+
+@needs_driver
 def test_replaced_member_gets_advice_that_works():
     with Estate(lifetime_s=600) as e:
         (n1, _, n3), spare = e.three(), e.join("spare", "standby")
