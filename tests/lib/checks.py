@@ -66,6 +66,8 @@ def expect(what, got, wanted=_TRUE):
     if wanted is _TRUE:
         if not (isinstance(what, str) or callable(what)):  # Swapped arguments would always pass.
             raise TypeError("the first argument of expect() is the description")
+        if callable(got):
+            raise TypeError("expect() takes a value, and a function is always true; use until()")
         if not got:
             raise Failure(f"{_text(what)}: got {_shown(got)}")
     elif got != wanted:
