@@ -236,7 +236,7 @@ static void withdraw_vouches(struct forks *f)
 }
 
 /* Without a removal, only members that have lost their promises can contradict a commit, and own_log.c
- * has better advice for that. */
+ * has better advice for that. But a fork that a leader has found must outlast its leadership. */
 static void judge(struct forks *f, struct other *o)
 {
     const struct fork_log log = own_log(f);
@@ -246,7 +246,7 @@ static void judge(struct forks *f, struct other *o)
         return;
     own = own_claim(f);
     o->is_proven_here = fork_has_two_leaders_in_a_term(&log, own, &o->claim) ||
-                        (own->removed_count + o->claim.removed_count != 0 &&
+                        ((o->is_proven_here || own->removed_count + o->claim.removed_count != 0) &&
                          fork_contradicts_a_commit(own, &o->claim));
     if (is_refused(o))
         o->is_vouched_for = false;

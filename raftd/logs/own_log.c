@@ -315,11 +315,11 @@ void own_log_check_leader(const struct raftd_self *self, const struct raftd_memb
     if (sender == NULL || sender->removed)
         return;
     advice = raftd_advice_replace(self, members);
-    daemon_exit(self->daemon, DAEMON_EXIT_CORRUPT,
-                "the leader %" PRIx64 " lacks entries up to %" PRIu64
-                " that were committed here, as "
-                "after a rollback of the other members' disks. This member may have the last copy "
-                "of those writes. To keep them, and lose what the others have accepted since, stop "
-                "the others and start this member with --force-new-cluster. %s",
-                m->from, status.commit_index, advice);
+    daemon_exit(
+        self->daemon, DAEMON_EXIT_CORRUPT,
+        "the leader %" PRIx64 " lacks entries up to %" PRIu64 " that were committed here, as "
+        "after a rollback of the other members' disks, or of this one's. This member may have the last copy "
+        "of those writes. To keep them, and lose what the others have accepted since, stop "
+        "the others and start this member with --force-new-cluster. %s",
+        m->from, status.commit_index, advice);
 }

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from tests.cluster.shared.divergence import COPIED, SHORT_LOG, leave_behind
 from tests.cluster.shared.forks import FORKED, expect_kept
 from tests.cluster.shared.identity import FORCE, holds, write
-from tests.lib import Cluster, expect, options, start_together, until
+from tests.lib import Cluster, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd does not detect a rollback"
@@ -19,8 +19,16 @@ READY = "ready to serve"
 LOST_WRITES = 10
 
 
+def begin_a_term(*members: Member) -> None:
+    """The leader comes last, so that it hands over to nobody."""
+    for member in members:
+        member.stop()
+    start_together(list(members))
+
+
 @contextlib.contextmanager
-def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False) -> Iterator[tuple[Member, Member, Member]]:
+def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False,
+             more_terms: int = 0) -> Iterator[tuple[Member, Member, Member]]:
     """Yields the running leader and follower, and the stopped newest member. Both histories end in the same term."""
     with Cluster(3, list(flags)) as cluster:
         cluster.start()
@@ -38,6 +46,8 @@ def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False) -> Ite
         start_together([leader, follower, newest])
         for _ in range(LOST_WRITES):
             write(newest, "lost")
+        for _ in range(more_terms):
+            begin_a_term(follower, newest, leader)
         term = leader.status().raftTerm
         for member in (follower, newest, leader):
             member.stop()
@@ -47,6 +57,8 @@ def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False) -> Ite
         # Later notes would refuse the older disks until those have outgrown them.
         shutil.copy(newest.data_dir + ".copy/member/known-logs", newest.data_dir + "/member")
         start_together([leader, follower])
+        for _ in range(more_terms):
+            begin_a_term(follower, leader)
         expect("the term of the second history", leader.status().raftTerm, term)
         yield leader, follower, newest
 
@@ -69,6 +81,17 @@ def test_second_leader_of_a_term(case: str) -> None:
         newest.flags = FORCE
         newest.start()
         holds(newest, "lost")
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_fork_outlasts_the_leader_that_found_it() -> None:
+    with rollback(more_terms=1) as (leader, follower, newest):
+        newest.flags = []
+        newest.launch()
+        newest.wait_log(FORKED)
+        follower.stop()
+        leader.wait_log("no leader at term", leader.start_mark())
+        throughout("the two sides elect nobody", lambda: "leader of term" not in newest.log(newest.start_mark()), 5)
 
 
 def catch_up_by_snapshot(absent: Member, *others: Member) -> None:
