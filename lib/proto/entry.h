@@ -71,7 +71,7 @@ struct proto_payload {
      * generation; any other stored executes the entry and answers nobody */
     uint64_t origin_member;
     uint64_t origin_generation; /* 0: nobody waits */
-    uint64_t request_id;
+    uint64_t request_id;   /* in raftd's own entries its process, which tells two histories apart */
     struct bytes identity; /* stamp of the authenticated user; empty while auth is off */
     struct bytes body;     /* the rest of the payload */
 };

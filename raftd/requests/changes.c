@@ -384,7 +384,8 @@ bool changes_append_own(void *user, const struct proto_conf_change *change)
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
     struct proto_payload payload = {.kind = PROTO_KIND_CONF_CHANGE,
-                                    .origin_member = ch->args.self->member_id};
+                                    .origin_member = ch->args.self->member_id,
+                                    .request_id = ch->args.self->process};
     struct raft_proposed place;
 
     /* A replacement changes the quorum, and members that seem to be there may be unable to form it. */

@@ -235,8 +235,10 @@ int proposer_hand_over(struct proposer *p, uint64_t key_tag, struct bytes payloa
 int proposer_propose_own(struct proposer *p, enum proto_kind kind, struct bytes body)
 {
     CLEANUP(buf_fini) struct buf b = BUF_INIT;
-    struct proto_payload payload = {
-        .kind = kind, .origin_member = p->args.self->member_id, .body = body};
+    struct proto_payload payload = {.kind = kind,
+                                    .origin_member = p->args.self->member_id,
+                                    .request_id = p->args.self->process,
+                                    .body = body};
     int out;
 
     proto_payload_encode(&b, &payload);
