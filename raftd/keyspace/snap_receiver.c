@@ -354,7 +354,7 @@ static const char *why_keep_former(const struct snap_receiver *in)
         return "neither it nor the received one has been compared since the upgrade. If the members differed "
                "before, it may be the right one (docs/repair.md). Otherwise delete it";
     if (sender_may_lack_writes(in))
-        return "the other members have restarted while this one was behind. If their disks were rolled back, "
+        return "other members have restarted while this one was behind. If their disks were rolled back, "
                "it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
     return "";
 }

@@ -40,6 +40,7 @@ struct position {
 struct other {
     uint64_t id;
     uint64_t process, sequence; /* of `claim`; 0: there is none */
+    uint64_t dialled_process;
     struct fork_claim claim;
     bool is_proven_here, is_proven_there;
     bool is_vouched_for;                 /* README.md, "A rollback of a majority" */
@@ -57,7 +58,6 @@ struct forks {
     struct position seen;     /* by the last forks_refresh */
     uint64_t edition;         /* counts the changes of its terms and its table */
     raft_term commit_seen_in; /* the term in which its commit index was first seen */
-    raft_index commit_at_start;
     struct fork_claim own;
     struct position claimed; /* by `own` */
     bool is_in_repair; /* There is no log, and `own` describes what the repair would discard. */
@@ -188,12 +188,34 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane)
     o->told_edition[lane] = f->edition;
 }
 
+/* A restart may have been a rollback. That loses nothing if each quorum has a voter that ran meanwhile. */
+static void note_restart(struct forks *f, uint64_t id)
+{
+    struct raft_conf conf;
+    size_t running = 0;
+
+    raftd_members_conf(roster_members(f->args.roster), &conf);
+    for (const raft_id *voter = conf.voters; voter != conf.voters + conf.voter_count; voter++)
+        running += *voter == f->args.self->member_id ||
+                   (*voter != id && peers_is_up(f->args.peers, *voter));
+    if (2 * running >= conf.voter_count || !raft_conf_has_voter(&conf, id))
+        return;
+    for (struct other *o = f->others; o != f->others + f->count; o++) {
+        o->may_be_ahead =
+            o->process != peers_process(f->args.peers, o->id) || !peers_is_up(f->args.peers, o->id);
+        o->is_vouched_for &= o->id == id || !o->may_be_ahead;
+    }
+}
+
 void forks_on_up(struct forks *f, uint64_t id)
 {
     struct other *o = get_other(f, id);
 
     if (o == NULL)
         return;
+    if (o->dialled_process != peers_process(f->args.peers, id))
+        note_restart(f, id);
+    o->dialled_process = peers_process(f->args.peers, id);
     memset(o->told_edition, 0, sizeof(o->told_edition));
     /* A process of an earlier release would never take its predecessor's claim back. */
     if (peers_lacks(f->args.peers, id, PEER_HEADER_KNOWS_FORKS)) {
@@ -216,22 +238,12 @@ static void vouch(struct forks *f, struct other *o)
         o->is_vouched_for = true;
         tell(f, o, PEER_LANE_MAIN); /* A snapshot may follow. */
     }
-    if (o->claim.last < f->commit_at_start)
-        return; /* It was cut off before this member stopped. */
     for (const uint64_t *id = o->vouches_for; *id != 0; id++) {
         struct other *third = peers_has(f->args.peers, *id) ? get_other(f, *id) : NULL;
 
-        if (third != NULL && !is_refused(third))
+        /* Two members that were cut off together would otherwise convince each other again. */
+        if (third != NULL && !is_refused(third) && !(third->may_be_ahead && third->sequence != 0))
             third->is_vouched_for = true;
-    }
-}
-
-/* A member that was cut off before another one restarted cannot tell what that one has lost. */
-static void withdraw_vouches(struct forks *f)
-{
-    for (struct other *o = f->others; o != f->others + f->count; o++) {
-        o->is_vouched_for = false;
-        o->may_be_ahead = true;
     }
 }
 
@@ -299,8 +311,6 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
     o = get_other(f, from);
     if (o == NULL || (process == o->process && sequence < o->sequence))
         return 0;
-    if (o->sequence != 0 && process != o->process && claim.commit > f->seen.last)
-        withdraw_vouches(f);
     o->may_be_ahead = false;
     fork_claim_fini(&o->claim);
     o->claim = claim;
@@ -317,7 +327,6 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
 
 void forks_start(struct forks *f)
 {
-    f->commit_at_start = own_claim(f)->commit;
     for (size_t i = 0; i < f->count; i++)
         judge(f, &f->others[i]);
 }

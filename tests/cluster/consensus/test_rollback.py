@@ -38,7 +38,6 @@ def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False,
             learner.launch()
             learner.wait_state("learner")
             cluster.links.cut(learner)
-            write(leader, "missed")
         for member in (follower, newest, leader):
             member.stop()
             shutil.copytree(member.data_dir, member.data_dir + ".copy")
@@ -100,7 +99,7 @@ def catch_up_by_snapshot(absent: Member, *others: Member) -> None:
     absent.wait_log(COPIED, absent.start_mark())
 
 
-@options(cases=("plain", "beside-a-learner-that-kept-running"), network=True, not_on_etcd=NOT_ETCD)
+@options(cases=("plain", "with-a-learner-that-kept-running"), network=True, not_on_etcd=NOT_ETCD)
 def test_snapshot_keeps_the_last_copy(case: str) -> None:
     with rollback(SHORT_LOG, cuts_off_a_learner=case != "plain") as (leader, follower, newest):
         index = leader.status().raftIndex
@@ -114,7 +113,7 @@ def test_snapshot_keeps_the_last_copy(case: str) -> None:
 
 @options(not_on_etcd=NOT_ETCD)
 def test_rolling_restart_leaves_no_copy() -> None:
-    with Cluster(3, SHORT_LOG) as cluster:
+    with Cluster(5, SHORT_LOG) as cluster:
         cluster.start()
         absent, *others = cluster.members
         write(absent, "old")
