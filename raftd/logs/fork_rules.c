@@ -327,11 +327,29 @@ bool fork_has_two_leaders_in_a_term(const struct fork_log *log, const struct for
 
 bool fork_log_continues(const struct fork_log *log, const struct fork_claim *theirs)
 {
+    struct raft_status status;
     raft_term term;
 
     if (theirs->term_count == 0 || theirs->terms[0].term <= 1)
         return true; /* No leader has written to that log. */
-    return fork_log_term(log, theirs->last, &term) == 0 && term == theirs->terms[0].term;
+    fork_log_get_status(log, &status);
+    return theirs->last >= status.first_index && fork_log_term(log, theirs->last, &term) == 0 &&
+           term == theirs->terms[0].term;
+}
+
+raft_index fork_find_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
+                                const struct raft_msg *append)
+{
+    const struct fork_term *t = find_term(theirs, append->log_term);
+    struct raft_status status;
+    raft_index beyond;
+
+    fork_log_get_status(log, &status);
+    if (append->log_index >= status.first_index || t == NULL || t->sample.index == 0 ||
+        append->log_index > end_of_term(theirs, t))
+        return 0;
+    beyond = end_of_term(theirs, t) + 2; /* A log still knows the term before its first entry. */
+    return beyond <= status.commit_index ? beyond : 0;
 }
 
 bool fork_is_possible(raft_id self, const struct raftd_members *own,

@@ -65,6 +65,10 @@ bool fork_has_two_leaders_in_a_term(const struct fork_log *log, const struct for
                                     const struct fork_claim *theirs);
 /* Whether `log` continues the log of a claim that proves no fork. False if it is compacted beyond. */
 bool fork_log_continues(const struct fork_log *log, const struct fork_claim *theirs);
+/* An append that follows the last compacted entry may join two logs by a term alone. If so, and a snapshot
+ * can replace it, returns the index at which `log` must begin for that. Otherwise 0. */
+raft_index fork_find_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
+                                const struct raft_msg *append);
 
 /* Whether a fork that nothing proves may lie between two member tables. It needs a removal, and two
  * sides that have chosen their voters apart. */

@@ -24,6 +24,7 @@
 #include "raftd/consensus/disk.h"
 #include "raftd/identity/identity.h"
 #include "raftd/logs/fork_rules.h"
+#include "raftd/logs/vouches.h"
 #include "raftd/members/notices.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
@@ -40,12 +41,8 @@ struct position {
 struct other {
     uint64_t id;
     uint64_t process, sequence; /* of `claim`; 0: there is none */
-    uint64_t dialled_process;
     struct fork_claim claim;
     bool is_proven_here, is_proven_there;
-    bool is_vouched_for;                 /* README.md, "A rollback of a majority" */
-    uint64_t vouches_for[PEERS_MAX + 1]; /* as of `claim`; ends with 0 */
-    bool may_be_ahead;                   /* of `claim`, in a time that this member has missed */
     bool is_logged;
     uint64_t told_edition[PEER_LANE_COUNT];
 };
@@ -54,6 +51,7 @@ struct forks {
     struct forks_args args;
     struct other others[PEERS_MAX];
     size_t count;
+    struct vouches *vouches;
     uint64_t sequence;        /* The lanes overtake each other. */
     struct position seen;     /* by the last forks_refresh */
     uint64_t edition;         /* counts the changes of its terms and its table */
@@ -82,6 +80,7 @@ struct forks *forks_new(const struct forks_args *args)
     struct forks *f = xcalloc(1, sizeof(*f));
 
     f->args = *args;
+    f->vouches = vouches_new(args->self, args->peers, args->roster);
     check_mark(f);
     return f;
 }
@@ -93,6 +92,7 @@ void forks_free(struct forks *f)
     for (size_t i = 0; i < f->count; i++)
         fork_claim_fini(&f->others[i].claim);
     fork_claim_fini(&f->own);
+    vouches_free(f->vouches);
     free(f);
 }
 
@@ -179,32 +179,10 @@ static void tell(struct forks *f, struct other *o, enum peer_lane lane)
     wire_put_u64(b, f->args.self->process);
     wire_put_u64(b, ++f->sequence);
     wire_put_u64(b, o->is_proven_here ? o->process : 0);
-    for (size_t i = 0; i < f->count; i++)
-        if (f->others[i].is_vouched_for)
-            wire_put_u64(b, f->others[i].id);
-    wire_put_u64(b, 0);
+    vouches_encode(f->vouches, b);
     fork_claim_encode(b, own);
     peers_end(f->args.peers);
     o->told_edition[lane] = f->edition;
-}
-
-/* A restart may have been a rollback. That loses nothing if each quorum has a voter that ran meanwhile. */
-static void note_restart(struct forks *f, uint64_t id)
-{
-    struct raft_conf conf;
-    size_t running = 0;
-
-    raftd_members_conf(roster_members(f->args.roster), &conf);
-    for (const raft_id *voter = conf.voters; voter != conf.voters + conf.voter_count; voter++)
-        running += *voter == f->args.self->member_id ||
-                   (*voter != id && peers_is_up(f->args.peers, *voter));
-    if (2 * running >= conf.voter_count || !raft_conf_has_voter(&conf, id))
-        return;
-    for (struct other *o = f->others; o != f->others + f->count; o++) {
-        o->may_be_ahead =
-            o->process != peers_process(f->args.peers, o->id) || !peers_is_up(f->args.peers, o->id);
-        o->is_vouched_for &= o->id == id || !o->may_be_ahead;
-    }
 }
 
 void forks_on_up(struct forks *f, uint64_t id)
@@ -213,9 +191,7 @@ void forks_on_up(struct forks *f, uint64_t id)
 
     if (o == NULL)
         return;
-    if (o->dialled_process != peers_process(f->args.peers, id))
-        note_restart(f, id);
-    o->dialled_process = peers_process(f->args.peers, id);
+    vouches_on_up(f->vouches, id);
     memset(o->told_edition, 0, sizeof(o->told_edition));
     /* A process of an earlier release would never take its predecessor's claim back. */
     if (peers_lacks(f->args.peers, id, PEER_HEADER_KNOWS_FORKS)) {
@@ -232,27 +208,13 @@ static bool is_refused(const struct other *o)
     return o != NULL && (o->is_proven_here || o->is_proven_there);
 }
 
-static void vouch(struct forks *f, struct other *o)
-{
-    if (!o->is_vouched_for) {
-        o->is_vouched_for = true;
-        tell(f, o, PEER_LANE_MAIN); /* A snapshot may follow. */
-    }
-    for (const uint64_t *id = o->vouches_for; *id != 0; id++) {
-        struct other *third = peers_has(f->args.peers, *id) ? get_other(f, *id) : NULL;
-
-        /* Two members that were cut off together would otherwise convince each other again. */
-        if (third != NULL && !is_refused(third) && !(third->may_be_ahead && third->sequence != 0))
-            third->is_vouched_for = true;
-    }
-}
-
 /* Without a removal, only members that have lost their promises can contradict a commit, and own_log.c
  * has better advice for that. But a fork that a leader has found must outlast its leadership. */
 static void judge(struct forks *f, struct other *o)
 {
     const struct fork_log log = own_log(f);
     const struct fork_claim *own;
+    bool was_vouched_for = vouches_is_given(f->vouches, o->id);
 
     if (o->sequence == 0)
         return;
@@ -260,10 +222,9 @@ static void judge(struct forks *f, struct other *o)
     o->is_proven_here = fork_has_two_leaders_in_a_term(&log, own, &o->claim) ||
                         ((o->is_proven_here || own->removed_count + o->claim.removed_count != 0) &&
                          fork_contradicts_a_commit(own, &o->claim));
-    if (is_refused(o))
-        o->is_vouched_for = false;
-    else if (!o->may_be_ahead && (o->is_vouched_for || fork_log_continues(&log, &o->claim)))
-        vouch(f, o);
+    vouches_on_verdict(f->vouches, o->id, is_refused(o), fork_log_continues(&log, &o->claim));
+    if (!was_vouched_for && vouches_is_given(f->vouches, o->id))
+        tell(f, o, PEER_LANE_MAIN); /* A snapshot may follow. */
     if (is_refused(o) && !o->is_logged) {
         log_error(
             "the logs of member %016" PRIx64 " and of this member have forked, as when "
@@ -286,8 +247,7 @@ void forks_tell(struct forks *f, uint64_t id, enum peer_lane lane)
     has_news = f->is_in_repair || o->told_edition[lane] != f->edition;
     /* Since the other's claim, this member may have become the leader, or have caught up with it. */
     if (log.raft != NULL && !is_refused(o) &&
-        (has_news ||
-         (!o->is_vouched_for && !o->may_be_ahead && fork_log_continues(&log, &o->claim))))
+        (has_news || (vouches_is_pending(f->vouches, id) && fork_log_continues(&log, &o->claim))))
         judge(f, o);
     if (has_news)
         tell(f, o, lane);
@@ -300,25 +260,22 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
     uint64_t process = wire_get_u64(&r);
     uint64_t sequence = wire_get_u64(&r);
     uint64_t refused = wire_get_u64(&r);
-    uint64_t vouched[PEERS_MAX + 1] = {0};
+    struct vouched_list vouched;
     struct other *o;
 
-    for (size_t i = 0; (vouched[i] = wire_get_u64(&r)) != 0; i++)
-        if (i == PEERS_MAX)
-            return -EBADMSG;
-    if (r.bad || sequence == 0 || fork_claim_decode(wire_rest(&r), &claim) != 0)
+    if (vouched_list_decode(&r, &vouched) != 0 || sequence == 0 ||
+        fork_claim_decode(wire_rest(&r), &claim) != 0)
         return -EBADMSG;
     o = get_other(f, from);
     if (o == NULL || (process == o->process && sequence < o->sequence))
         return 0;
-    o->may_be_ahead = false;
+    vouches_on_claim(f->vouches, from, process, &vouched);
     fork_claim_fini(&o->claim);
     o->claim = claim;
     claim.removed = NULL;
     o->is_logged &= process == o->process; /* A new process has to be told at once. */
     o->process = process;
     o->sequence = sequence;
-    memcpy(o->vouches_for, vouched, sizeof(vouched));
     o->is_proven_there = refused == f->args.self->process;
     if (consensus_raft(f->args.consensus) != NULL)
         judge(f, o);
@@ -338,14 +295,17 @@ bool forks_refuses(const struct forks *f, uint64_t id)
 
 bool forks_may_lack_own_writes(const struct forks *f, uint64_t id)
 {
-    const struct other *o = find_other(f, id);
+    return vouches_is_withheld(f->vouches, id);
+}
 
-    if (o == NULL || o->sequence == 0)
-        return false; /* an earlier release */
-    for (const uint64_t *vouched = o->vouches_for; *vouched != 0; vouched++)
-        if (*vouched == f->args.self->member_id)
-            return false;
-    return true;
+uint64_t forks_find_blind_join(const struct forks *f, const struct raft_msg *m)
+{
+    const struct other *o = m->type == RAFT_MSG_APPEND ? find_other(f, m->to) : NULL;
+    const struct fork_log log = own_log(f);
+
+    return o != NULL && !vouches_is_given(f->vouches, o->id)
+               ? fork_find_blind_join(&log, &o->claim, m)
+               : 0;
 }
 
 /* ---- stopping ---- */

@@ -9,6 +9,7 @@
 #include "lib/wire/wire.h"
 #include "raftd/logs/fork_rules.h"
 #include "raftd/logs/known_logs.h"
+#include "raftd/logs/vouches.h"
 #include "raftd/logs/repair_rules.h"
 #include "stored/auth/token_page.h"
 #include "tests/fuzz/fuzz_input.h"
@@ -72,7 +73,11 @@ static void read_fork(struct bytes input)
 {
     CLEANUP(fork_claim_fini) struct fork_claim claim = {0};
     CLEANUP(buf_fini) struct buf again = BUF_INIT;
+    struct wire_reader r = wire_reader(input);
+    struct vouched_list vouched;
 
+    if (vouched_list_decode(&r, &vouched) == 0)
+        assert(vouched.ids[PEERS_MAX] == 0);
     if (fork_claim_decode(input, &claim) != 0)
         return;
     for (size_t i = 0; i < claim.removed_count; i++)

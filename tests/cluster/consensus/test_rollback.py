@@ -38,6 +38,7 @@ def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False,
             learner.launch()
             learner.wait_state("learner")
             cluster.links.cut(learner)
+            learner.wait_state("cut-off")
         for member in (follower, newest, leader):
             member.stop()
             shutil.copytree(member.data_dir, member.data_dir + ".copy")
@@ -93,6 +94,14 @@ def test_fork_outlasts_the_leader_that_found_it() -> None:
         throughout("the two sides elect nobody", lambda: "leader of term" not in newest.log(newest.start_mark()), 5)
 
 
+def last_index(stopped: Member) -> int:
+    mark = len(stopped.log())
+    stopped.launch()
+    said = stopped.wait_log("takes part at term", mark)
+    stopped.stop()
+    return int(re.findall(r"log \d+\.\.(\d+)", said)[0])
+
+
 def catch_up_by_snapshot(absent: Member, *others: Member) -> None:
     leave_behind(absent, *others)
     absent.start()
@@ -107,6 +116,24 @@ def test_snapshot_keeps_the_last_copy(case: str) -> None:
         for learner in leader.cluster.members[3:]:
             until(f"{learner} catches up", lambda m=learner: (seen := m.status()) and seen.raftIndex >= index)
         catch_up_by_snapshot(newest, leader, follower)
+        holds(newest, "lost", False)
+        expect_kept(newest, "lost")
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_logs_that_meet_at_the_last_compacted_entry() -> None:
+    with rollback() as (leader, follower, newest):
+        for _ in range(3 * LOST_WRITES):
+            write(leader, "new")
+        for member in (follower, leader):
+            member.stop()
+        end, length = last_index(newest), last_index(leader)
+        leader.flags = [*leader.flags, f"--snapshot-count={length}", f"--snapshot-catchup-entries={length - end - 1}"]
+        leader.launch()
+        leader.wait_log(f"the log begins at {end + 1} ")
+        follower.flags = [*follower.flags, "--snapshot-count=1", "--snapshot-catchup-entries=1"]
+        follower.start()
+        newest.start()
         holds(newest, "lost", False)
         expect_kept(newest, "lost")
 
