@@ -199,7 +199,8 @@ class Watchers:
 
 
 class Patroni(Log):
-    """A primary, which looks at its leader key every second."""
+    """A primary, which looks at its leader key every second. Without `use_proxies`, it ignores `retry_timeout` if another
+    of its threads has just found no member to ask for the member list."""
 
     def __init__(self, retry_timeout):
         self.directory = SCRATCH / "patroni"
@@ -208,7 +209,7 @@ class Patroni(Log):
         (self.directory / "patroni.yml").write_text(json.dumps({
             "scope": "db", "name": "a", "namespace": "/patroni/", "restapi": {"listen": api, "connect_address": api},
             "etcd3": {"hosts": [f"{address}:2379" for address in ADDRESSES], "protocol": "https", "cacert": "ca.pem",
-                      "cert": "client.pem", "key": "client.key", "username": APP[0], "password": APP[1]},
+                      "cert": "client.pem", "key": "client.key", "username": APP[0], "password": APP[1], "use_proxies": True},
             "bootstrap": {"dcs": {"ttl": 3 * retry_timeout, "loop_wait": 1, "retry_timeout": retry_timeout},
                           "initdb": ["no-sync", {"auth": "trust"}]},
             "postgresql": {"listen": database, "connect_address": database, "data_dir": f"{self.directory}/data",

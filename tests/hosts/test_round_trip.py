@@ -7,7 +7,7 @@ import random
 from functools import partial
 
 from tests.hosts import moves
-from tests.hosts.etcd_users import Watchers
+from tests.hosts.etcd_users import ADDRESSES, Client, Watchers
 from tests.hosts.machines import eventually
 from tests.hosts.moves import ADOPT, IS_FINISHED, RETURN, UNIT_IS_IDLE, complete, etcd_has_data_and_clients, holds
 from tests.hosts.scenario import live, scenario
@@ -64,7 +64,9 @@ def move_unnoticed(s, command):
 def adoption_goes_unnoticed(s):
     watchers = Watchers()
     watchers.expect_event("before the adoption")
+    status, _ = Client(ADDRESSES[0]).post("cluster/member/list", {})
     remark = move_unnoticed(s, ADOPT)
+    expect("the member list without a login, for Patroni", Client(ADDRESSES[0]).post("cluster/member/list", {})[0], status)
     watchers.expect_event("after the adoption")
     watchers.end()
     for host in s.hosts:
