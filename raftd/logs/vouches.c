@@ -12,7 +12,7 @@
 
 enum {
     SILENCE_MS = 2500, /* Claims come once a second. */
-    /* After a silence, claims may still arrive from a process that has ended. */
+    /* After a silence, claims may still arrive from a process that has exited. */
     BACKLOG_MS = 30000,
 };
 
@@ -108,6 +108,7 @@ static void note_restart(struct vouches *v, uint64_t id)
 {
     struct raft_conf conf;
     size_t running = 0;
+    bool is_voter;
 
     raftd_members_conf(roster_members(v->roster), &conf);
     for (const raft_id *voter = conf.voters; voter != conf.voters + conf.voter_count; voter++)
@@ -115,9 +116,11 @@ static void note_restart(struct vouches *v, uint64_t id)
                    (*voter != id && has_kept_running(v, find_other(v, *voter)));
     if (2 * running >= conf.voter_count || !raft_conf_has_voter(&conf, id))
         return;
+    /* A voter's return alone must not cost it a copy of its keyspace. */
+    is_voter = raft_conf_has_voter(&conf, v->self->member_id);
     for (struct other *o = v->others; o != v->others + v->count; o++) {
         o->may_be_ahead = !has_kept_running(v, o);
-        o->is_vouched_for &= o->id == id || !o->may_be_ahead;
+        o->is_vouched_for &= (o->id == id && is_voter) || !o->may_be_ahead;
     }
 }
 

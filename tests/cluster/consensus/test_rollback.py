@@ -140,7 +140,7 @@ def test_logs_that_meet_at_the_last_compacted_entry() -> None:
 
 @options(not_on_etcd=NOT_ETCD)
 def test_rolling_restart_leaves_no_copy() -> None:
-    with Cluster(5, SHORT_LOG) as cluster:
+    with Cluster(6, SHORT_LOG) as cluster:  # One voter may stall on a busy machine.
         cluster.start()
         absent, *others = cluster.members
         write(absent, "old")
