@@ -13,6 +13,7 @@ export class View {
   #problem = h('div', {class: 'problem'});
   #pollProblem = h('div', {class: 'problem'});
   #pending = 0;
+  #hash = location.hash;
   /** The screen fills this. */
   root = h('div', {class: 'screen'});
   element = h('div', {}, this.#problem, this.#pollProblem, this.root);
@@ -31,6 +32,18 @@ export class View {
 
   close() {
     this.#controller.abort();
+  }
+
+  /** The address changes some time before `hashchange` closes the view. @returns {boolean} */
+  isCurrent() {
+    return !this.signal.aborted && location.hash === this.#hash;
+  }
+
+  /** Changes the address without drawing the screen again, unless the user is leaving. @param {string} hash */
+  replaceAddress(hash) {
+    if (!this.isCurrent()) return;
+    history.replaceState(null, '', hash);
+    this.#hash = location.hash;
   }
 
   /**

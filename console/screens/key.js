@@ -39,7 +39,7 @@ function bindEditor(view, editor) {
 function renderNew(view, store, prefix) {
   const editor = new Editor(store, prefix, null, (key) => {
     bindEditor(view, undefined);
-    if (!view.signal.aborted) location.replace(key ? keyAddress(store, key) : addressIn('keys', store, {prefix: show(prefix)}));
+    if (view.isCurrent()) location.replace(key ? keyAddress(store, key) : addressIn('keys', store, {prefix: show(prefix)}));
   });
   view.setTitle('New key');
   fill(view.root, heading(store.api === 'v2' ? 'New v2 key' : 'New key'), editor.element);

@@ -106,7 +106,7 @@ class KeysScreen {
     const prefix = parse(this.store.api === 'v2' && typed ? `/${typed}/`.replace(/\/+/g, '/') : typed);
     const needle = parse(this.#searchInput.value);
     this.#hash = this.#addressOf(prefix, {search: show(needle), values: needle.length && this.#inValues.checked ? '1' : ''});
-    history.replaceState(null, '', this.#hash);
+    this.view.replaceAddress(this.#hash);
     const isDifference = this.#layout.value === 'difference' && !needle.length;
     const compare = !isDifference && h('a', {class: 'button', href: this.#addressOf(prefix, {view: 'difference'})}, 'Difference to now');
     if (this.store.at) fill(this.#past, pastNotice(this.store.at, 'keys', new URLSearchParams(this.#hash.split('?')[1]), compare));

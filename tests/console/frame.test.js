@@ -194,3 +194,13 @@ test('redraw-loses-no-click', async (t) => {
   await see(page, 'second');
   assert.equal(await page.evaluate(() => window.clicked), true);
 });
+
+test('screen-that-loads-does-not-undo-a-navigation', async (t) => {
+  const page = await t.open('#/keys');
+  await page.getByRole('button', {name: 'Refresh'}).evaluate((refresh) => {
+    location.hash = '#/leases';
+    refresh.click();
+  });
+  assert.equal(await page.evaluate(() => location.hash), '#/leases');
+  await page.locator('h1', {hasText: 'Leases'}).waitFor();
+});
