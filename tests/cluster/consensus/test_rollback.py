@@ -88,10 +88,10 @@ def test_fork_outlasts_the_leader_that_found_it() -> None:
     with rollback(more_terms=1) as (leader, follower, newest):
         newest.flags = []
         newest.launch()
-        newest.wait_log(FORKED)
+        mark = len(newest.wait_log(FORKED))  # A heartbeat may have named the leader before.
         follower.stop()
         leader.wait_log("no leader at term", leader.start_mark())
-        throughout("the two sides elect nobody", lambda: "leader of term" not in newest.log(newest.start_mark()), 5)
+        throughout("the two sides elect nobody", lambda: "leader of term" not in newest.log(mark), 5)
 
 
 def last_index(stopped: Member) -> int:
