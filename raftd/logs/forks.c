@@ -208,6 +208,11 @@ static bool is_refused(const struct other *o)
     return o != NULL && (o->is_proven_here || o->is_proven_there);
 }
 
+static bool knows_a_removal(const struct forks *f, const struct other *o)
+{
+    return f->own.removed_count + o->claim.removed_count != 0;
+}
+
 /* Without a removal, only members that have lost their promises can contradict a commit, and own_log.c
  * has better advice for that. But a fork that a leader has found must outlast its leadership. */
 static void judge(struct forks *f, struct other *o)
@@ -219,9 +224,9 @@ static void judge(struct forks *f, struct other *o)
     if (o->sequence == 0)
         return;
     own = own_claim(f);
-    o->is_proven_here = fork_has_two_leaders_in_a_term(&log, own, &o->claim) ||
-                        ((o->is_proven_here || own->removed_count + o->claim.removed_count != 0) &&
-                         fork_contradicts_a_commit(own, &o->claim));
+    o->is_proven_here =
+        fork_has_two_leaders_in_a_term(&log, own, &o->claim) ||
+        ((o->is_proven_here || knows_a_removal(f, o)) && fork_contradicts_a_commit(own, &o->claim));
     vouches_on_verdict(f->vouches, o->id, is_refused(o), fork_log_continues(&log, &o->claim));
     if (!was_vouched_for && vouches_is_given(f->vouches, o->id))
         tell(f, o, PEER_LANE_MAIN); /* A snapshot may follow. */
@@ -436,10 +441,18 @@ void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term
                      strerror(-e));
 }
 
+/* Without a removal, the notes on the logs show which side has lost writes, and rejoin.c acts on them. */
+bool forks_forbids_repair(const struct forks *f, uint64_t id)
+{
+    const struct other *o = find_other(f, id);
+
+    return is_refused(o) && knows_a_removal(f, o);
+}
+
 void forks_check_before_repair(const struct forks *f)
 {
     assert(f->is_in_repair);
     for (const struct other *o = f->others; o != f->others + f->count; o++)
-        if (is_refused(o) && !fork_lacks_a_removal(&o->claim, &f->own))
+        if (forks_forbids_repair(f, o->id) && !fork_lacks_a_removal(&o->claim, &f->own))
             stop(f, o);
 }

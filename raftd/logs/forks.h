@@ -54,6 +54,8 @@ void forks_check_accusers(const struct forks *f, const struct notices *notices);
 void forks_save_claim(struct forks *f);
 /* From now on the claim is the saved one, or else that of the keyspace, which has applied so far. */
 void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term);
+/* Whether neither this member nor that one may get a new log from the other. */
+bool forks_forbids_repair(const struct forks *f, uint64_t id);
 /* Exits if this member has forked from one that has all of its removals. */
 void forks_check_before_repair(const struct forks *f);
 

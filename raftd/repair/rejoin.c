@@ -347,7 +347,8 @@ int rejoin_on_request(struct rejoin *j, uint64_t from, const struct peer_frame *
 
     if (wire_reader_done(&r) != 0)
         return -EBADMSG;
-    if (raft == NULL || peer_logs_is_out(j->args.logs) || forks_refuses(j->args.forks, from) ||
+    if (raft == NULL || peer_logs_is_out(j->args.logs) ||
+        forks_forbids_repair(j->args.forks, from) ||
         !peer_logs_on_lost(j->args.logs, from, process, f->connection))
         return 0;
     assert(peer_logs_refuses(j->args.logs, from)); /* It is no part of the fence's quorum. */
