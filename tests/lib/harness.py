@@ -366,6 +366,13 @@ class Member(Log, Metrics):
             return self.healthy()
         until(f"{self.name} is healthy", look, timeout_s)
 
+    def wait_published(self):
+        """A member that restarts may serve before the member list has its new name or client URLs."""
+        def look():
+            said = self.log(self.start_mark())
+            return "raftd: restarting member" not in said or "raftd: published name" in said
+        until(f"{self.name} has published its name", look, START_S)
+
     def status(self):
         try:
             with Client(self) as c:
@@ -383,12 +390,14 @@ class Member(Log, Metrics):
 
 
 def start_together(members):
-    """Returns when all of them serve."""
+    """Returns when all of them serve, and are listed as they are configured."""
     members = list(members)
     for m in members:
         m.launch()
     for m in members:
         m.wait_healthy(START_S)
+    for m in members:
+        m.wait_published()
 
 
 class Cluster:
