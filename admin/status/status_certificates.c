@@ -6,6 +6,7 @@
 #include <unistd.h>
 #include "admin/cluster/removal.h"
 #include "admin/status/status_problems.h"
+#include "lib/survey/causes.h"
 #include "lib/tls/tls.h"
 #include "lib/util/json_fields.h"
 #include "lib/trust/way_back.h"
@@ -137,7 +138,7 @@ static void read_split(struct host_survey *s)
                           : "%s (%s) still serves the cluster that this side has declared lost",
                 name, address),
             .advice =
-                "Both sides accept writes. Decide which one has the right data, and join the members of the other to it (docs/managed-clusters.md, rescue).",
+                "Both sides accept writes. Decide which one has the right data, and join the members of the other to it (docs/managed-clusters.md, rescue). " ADVICE_KEEP_DATA,
         };
     }
 }

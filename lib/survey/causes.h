@@ -27,6 +27,10 @@ enum cause {
     CAUSE_SPLIT,
 };
 
+/* For advice that gives up a member. One that has exited cannot tell a survey what it holds. */
+#define ADVICE_KEEP_DATA                                                                           \
+    "Before you replace or remove a member, read its journal and keep a copy of its data directory: it may have the only copy of some writes."
+
 /* Below this, a member's state is disk-full. */
 enum { DISK_FULL_BYTES = 16 << 20 };
 

@@ -230,14 +230,14 @@ const struct check checks_of_cluster[] = {
     {"quorum", .run = check_quorum},
     {"split", .run = check_split,
      .advice =
-         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md)."},
+         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md). " ADVICE_KEEP_DATA},
     {"members", check_member, .run = count_members},
     {"redundancy", .run = check_redundancy,
      .advice =
-         "Bring the missing members back, or replace them (docs/operations.md). Under a CORRUPT alarm, replace none yet: a missing one may have the right data."},
+         "Bring the missing members back, or replace them (docs/operations.md). Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " ADVICE_KEEP_DATA},
     {"learners", check_learner, count_learners,
      .advice =
-         "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md)."},
+         "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md). " ADVICE_KEEP_DATA},
     {"access", .run = check_access,
      .advice = "Give --user and the TLS flags; /metrics must be at the client URL."},
     {"open", check_open, .advice = ADVICE_OPEN},

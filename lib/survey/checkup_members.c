@@ -258,7 +258,7 @@ const struct check checks_of_members[] = {
     {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes."},
     {"kept-data", check_kept,
      OF_METRICS =
-         "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. Delete member/db.kept-* in its data directory; it can keep running. But if removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md)."},
+         "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. If removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md). Otherwise delete member/db.kept-* in its data directory; it can keep running."},
     {"certificates", check_member_certificates, check_other_certificates,
      OF_METRICS = "Renew the certificate or its authority; no restart is needed."},
     {"versions", .run = check_versions, OF_METRICS = "Finish the upgrade, one member at a time."},

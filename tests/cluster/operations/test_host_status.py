@@ -90,7 +90,8 @@ def test_status_through_failures(target):
         if status.get("leader") == leader.name:  # A later leader has never heard from the hung member.
             expect("the lag of a hung member", next(m["lag"] for m in status["members"] if m["name"] == hung.name) >= 3, True)
         shows(app, "degraded", states={hung.name: "voter down"}, failures_tolerated=0)  # by the leader's metrics
-        finds(leader.command("doctor", "--timeout=1s"), quorum="ok", redundancy="warning: voters: 2 of 3.*can take 0")
+        finds(leader.command("doctor", "--timeout=1s"), quorum="ok",
+              redundancy="warning: voters: 2 of 3.*can take 0.* -> .*read its journal and keep a copy")
         other.pause(("supervisor", *DAEMONS))
         for host in (leader, app):
             shows(host, "failed", states={leader.name: "no leader", hung.name: "down"}, quorum=False)
@@ -180,7 +181,7 @@ def test_status_split(target):
         shutil.rmtree(n3.data_dir)
         n3.configure([n3], cluster_name="other")
         n3.start()
-        finds(n2.command("doctor"), split=f"failed: {n3.client_url} is in cluster")
+        finds(n2.command("doctor"), split=f"failed: {n3.client_url} is in cluster.* -> .*keep a copy")
         finds(n3.command("doctor"), backup="warning: none")  # Its files are of the former cluster.
         shows(n1, "failed", "--timeout=30s", states={"n3": "foreign"}, quorum=True)  # Both sides accept writes.
         must(0, "", *n3.admin("member", "add", "n4", "--peer-urls", f"https://127.0.0.44:{cluster.peer_port}"))
