@@ -5,6 +5,7 @@
  */
 #include "proxyd/forward/forward_http.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <string.h>
 
@@ -34,6 +35,7 @@ struct forward {
     struct buf partial_event;    /* of a wait */
     struct v2_position position; /* of a wait */
     bool reads, waits, begun;
+    bool may_be_applied; /* The latest attempt was sent, and is not known to be refused. */
 };
 
 /* ---- the response ---- */
@@ -204,25 +206,15 @@ static void on_member_data(void *user, struct http_call *upstream, struct bytes 
         attempts_relay_progress(&f->attempts, &f->upstream);
 }
 
-/* ---- the end of an attempt; these functions return true if another one is to follow ---- */
-
-static bool may_retry(struct forward *f)
+static struct bytes error_text_of(const struct forward *f)
 {
-    struct bytes body = buf_bytes(&f->response), text;
+    struct bytes body = buf_bytes(&f->response);
 
-    if (http_call_status(f->upstream) < 400)
-        return false;
     if (peek_starts_with(body, BYTES_LIT("{\"errorCode\":300,"))) /* v2: Raft's error */
-        text = peek_after(body, "\"cause\":\"");
-    else if (http_call_status(f->upstream) == 429 && !peek_starts_with(body, BYTES_LIT("{")))
-        text = body;
-    else
-        text = peek_after(body, "\"message\":\"");
-    if (attempts_note_failure(&f->attempts, text))
-        return true;
-    if (refusal_is_of_learner(text) && endpoint_is_learner(f->attempts.at))
-        return attempts_await_voter(&f->attempts);
-    return f->reads ? refusal_is_temporary(GRPC_UNKNOWN, text) : refusal_is_harmless(text);
+        return peek_after(body, "\"cause\":\"");
+    if (http_call_status(f->upstream) == 429 && !peek_starts_with(body, BYTES_LIT("{")))
+        return body;
+    return peek_after(body, "\"message\":\"");
 }
 
 /* Members of 0.2.0 and earlier lack the route, and any other member can revoke the token. */
@@ -230,6 +222,34 @@ static bool is_unknown_logout(const struct forward *f)
 {
     return !f->begun && http_call_status(f->upstream) == 404 &&
            server_request_is_logout(f->request);
+}
+
+/* Whether the end of an attempt proves that its request was not applied. */
+static bool was_refused(const struct forward *f, int error)
+{
+    struct bytes text;
+
+    if (error != 0)
+        return http_call_reset_code(f->upstream) == HTTP_RESET_REFUSED_STREAM;
+    text = error_text_of(f);
+    return call_came_back(f->upstream) || is_unknown_logout(f) || refusal_is_harmless(text) ||
+           refusal_is_of_one_member(text);
+}
+
+/* ---- the end of an attempt; these functions return true if another one is to follow ---- */
+
+static bool may_retry(struct forward *f)
+{
+    struct bytes text;
+
+    if (http_call_status(f->upstream) < 400)
+        return false;
+    text = error_text_of(f);
+    if (attempts_note_failure(&f->attempts, text))
+        return true;
+    if (refusal_is_of_learner(text) && endpoint_is_learner(f->attempts.at))
+        return attempts_await_voter(&f->attempts);
+    return f->reads ? refusal_is_temporary(GRPC_UNKNOWN, text) : refusal_is_harmless(text);
 }
 
 static bool take_response(struct forward *f)
@@ -270,6 +290,8 @@ static void on_member_closed(void *user, struct http_call *upstream, int error)
     if (error == -ECANCELED)
         return; /* f may be gone */
     again = error == 0 ? take_response(f) : take_loss(f);
+    if (again && was_refused(f, error))
+        f->may_be_applied = false;
     forget_attempt(f);
     budget_release(&f->attempts.claim);
     if (again)
@@ -299,6 +321,7 @@ static bool send_to_member(struct attempts *a)
     struct bytes body = http_req_body(f->req), path = http_req_path(f->req);
     CLEANUP(buf_fini) struct buf resumed = BUF_INIT;
 
+    assert(!f->may_be_applied || f->reads); /* A write must not be applied twice. */
     if (bytes_eq(path, BYTES_LIT("/proxy/health")))
         path = BYTES_LIT("/health");
     if (f->waits && f->begun) {
@@ -319,6 +342,7 @@ static bool send_to_member(struct attempts *a)
                                       .handler = &handler,
                                       .user = f,
                                   });
+    f->may_be_applied = f->upstream != NULL;
     return f->upstream != NULL;
 }
 
