@@ -148,6 +148,12 @@ static void put_peers(struct raftd *r, struct buf *b)
     for (size_t i = 0; i < n; i++)
         metrics_sample(b, "conclave_raftd_peer_responsive", label(text, "Remote", list[i].id),
                        raftd_view_hears(r, list[i].id));
+    metrics_family(
+        b, "conclave_raftd_peer_ignored", "gauge",
+        "1 if that member is ignored, because its log or this member's is lost, outdated or forked.");
+    for (size_t i = 0; i < n; i++)
+        metrics_sample(b, "conclave_raftd_peer_ignored", label(text, "Remote", list[i].id),
+                       peer_logs_refuses(r->logs, list[i].id));
     metrics_family(b, "etcd_network_disconnected_peers_total", "counter",
                    "The total number of disconnected peers.");
     for (size_t i = 0; i < n; i++)

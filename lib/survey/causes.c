@@ -8,6 +8,8 @@ const char *cause_advice(enum cause cause)
         [CAUSE_UNWELL] = "See `systemctl status conclave` there.",
         [CAUSE_NO_LEADER] =
             "It needs the peer ports of a majority. See `systemctl status conclave` there, and check the firewall.",
+        [CAUSE_LOG_CONFLICT] =
+            "Members ignore each other because of their logs, and their journals say why. After a fork or a rollback of disks, decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA,
         [CAUSE_NOT_STARTED] = "Start it, or remove it (docs/membership.md).",
         [CAUSE_UNREACHABLE] =
             "Check that its host is on, and the network and the firewall on both sides.",
@@ -105,6 +107,8 @@ enum cause cause_of_member(const struct survey_member *m)
         return client == REACH_NONE     ? CAUSE_UNREACHABLE
                : client == REACH_CLOSED ? CAUSE_STOPPED
                                         : CAUSE_SILENT;
+    if (m->rival != NULL)
+        return CAUSE_LOG_CONFLICT;
     if (m->state == STATE_NOT_STARTED || m->state == STATE_NO_LEADER)
         return m->state == STATE_NO_LEADER ? CAUSE_NO_LEADER : CAUSE_NOT_STARTED;
     return m->is_available && m->rpc_error == NULL ? CAUSE_NONE : CAUSE_UNWELL;

@@ -9,6 +9,7 @@ enum cause {
     CAUSE_NONE,
     CAUSE_UNWELL,
     CAUSE_NO_LEADER,
+    CAUSE_LOG_CONFLICT,
     CAUSE_NOT_STARTED,
     CAUSE_UNREACHABLE,
     CAUSE_STOPPED,
@@ -30,6 +31,9 @@ enum cause {
 /* For advice that gives up a member. One that has exited cannot tell a survey what it holds. */
 #define ADVICE_KEEP_DATA                                                                           \
     "Before you replace or remove a member, read its journal and keep a copy of its data directory: it may have the only copy of some writes."
+
+/* Takes the names of a member and of its rival. */
+#define LOG_CONFLICT_FORMAT "%s: its log or that of %s is lost, outdated or forked"
 
 /* Below this, a member's state is disk-full. */
 enum { DISK_FULL_BYTES = 16 << 20 };

@@ -18,7 +18,7 @@ static const char *advise_on_quorum(const struct checkup *d)
 {
     enum cause cause = cause_of_cluster(d->survey);
 
-    if (cause > CAUSE_SILENT)
+    if (cause > CAUSE_SILENT || cause == CAUSE_LOG_CONFLICT)
         return cause_advice(cause);
     if (d->visit != NULL && d->host == NULL)
         return "Check --endpoints, and start a majority of the members. If they run, their logs say why they do not serve.";
@@ -92,6 +92,10 @@ static void check_member(struct checkup *d, const struct survey_member *m)
     const char *absence = absence_of(d, m);
     enum cause cause = MAX(cause_of_member(m), CAUSE_UNWELL);
 
+    if (m->rival != NULL) /* It comes first, so that it is shown unless a cause weighs more. */
+        checkup_add(d, GRADE_WARNING, MIN(cause, CAUSE_STOPPED), LOG_CONFLICT_FORMAT, m->name,
+                    m->rival)
+            ->advice = cause_advice(CAUSE_LOG_CONFLICT);
     if (absence != NULL)
         checkup_add(d, GRADE_WARNING, cause, "%s: %s", m->name, absence)->advice =
             cause_advice(cause);

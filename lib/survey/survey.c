@@ -5,6 +5,7 @@
 #include "lib/survey/survey.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <string.h>
 #include "lib/survey/conflicts.h"
 #include "lib/survey/offsite.h"
@@ -208,6 +209,25 @@ static void add_member(struct survey *s, const struct subject *subject, const st
                                                : facts_certificate_expiry(m->facts)});
 }
 
+static bool ignores(const struct survey_member *m, const struct survey_member *other)
+{
+    char labels[32];
+
+    snprintf(labels, sizeof(labels), "Remote=\"%" PRIx64 "\"", other->id);
+    return fact_at(m->facts, M_PEER_IGNORED, labels) > 0;
+}
+
+/* A member under repair is ignored too, but that ends without the operator. */
+static const char *find_rival(const struct survey *s, const struct survey_member *m)
+{
+    if (m->is_available || m->state == STATE_UNDER_REPAIR)
+        return NULL;
+    FOR_EACH(other, s->members, s->member_count)
+        if (ignores(m, other) || ignores(other, m))
+            return other->name;
+    return NULL;
+}
+
 /* ---- the cluster ---- */
 
 static void conclude_quorum(struct survey *s, const struct subject *subject)
@@ -290,6 +310,8 @@ void survey_conclude(struct survey *s, const struct view *given)
 
     FOR_EACH(listed, s->list.members, s->list.count)
         add_member(s, &subject, listed);
+    FOR_EACH(m, s->members, s->member_count)
+        m->rival = find_rival(s, m);
     conclude_quorum(s, &subject);
     conclude_replicated(s, &subject);
     subject_list_conflicts(&subject);

@@ -32,6 +32,8 @@ struct survey_member {
     const struct source *ports[PORT_COUNT];
     int64_t lag;         /* -1: unknown */
     int64_t last_backup; /* Unix time; -1: none */
+    /* Of an unavailable member: one that ignores it for its log, or that it ignores. NULL: none. */
+    const char *rival;
     /* From visit.h: */
     const char *rpc_error, *alarm; /* NULL: none */
     bool has_status;
