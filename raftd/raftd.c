@@ -33,6 +33,7 @@
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/logs/forks.h"
+#include "raftd/logs/leader_guard.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/contacts.h"
@@ -373,6 +374,7 @@ static void make_keyspace(struct raftd *r)
         .differences = r->differences,
         .hashes = r->hashes,
         .forks = r->forks,
+        .disk = r->disk,
         .on_staged = on_snapshot_staged,
         .began_with_original = began_with_original,
         .user = r,
@@ -461,9 +463,27 @@ static void make_requests(struct raftd *r)
     };
 }
 
+static bool is_keyspace_safe(void *user, uint64_t leader)
+{
+    const struct raftd *r = user;
+
+    return stored_link_is_repairing(r->stored) || comparison_is_awaited(r->comparison) ||
+           snap_receiver_has_keyspace_of(r->snap_receiver, leader);
+}
+
 static void make_replication(struct raftd *r)
 {
+    r->leader_guard = leader_guard_new(&(struct leader_guard_args){
+        .self = &r->self,
+        .consensus = r->consensus,
+        .disk = r->disk,
+        .forks = r->forks,
+        .hashes = r->hashes,
+        .is_keyspace_safe = is_keyspace_safe,
+        .user = r,
+    });
     r->messenger = messenger_new(&(struct messenger_args){
+        .guard = r->leader_guard,
         .self = &r->self,
         .feed = r->feed,
         .roster = r->roster,
@@ -713,6 +733,7 @@ static void free_objects(struct raftd *r)
     corruption_free(r->corruption);
     readies_free(r->readies);
     messenger_free(r->messenger);
+    leader_guard_free(r->leader_guard);
     questions_free(r->questions);
     moves_free(r->moves);
     reads_free(r->reads);

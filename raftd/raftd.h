@@ -78,6 +78,7 @@ struct raftd {
     struct reports reports;
 
     /* replication/ */
+    struct leader_guard *leader_guard;
     struct messenger *messenger;
     struct readies *readies;
 

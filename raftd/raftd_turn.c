@@ -18,6 +18,7 @@
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/logs/forks.h"
+#include "raftd/logs/leader_guard.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
@@ -55,7 +56,7 @@ void raftd_flush_proposals(struct raftd *r)
 
 static void send_now(struct raftd *r, const struct raft_msg *m)
 {
-    uint64_t first_index = forks_find_blind_join(r->forks, m);
+    uint64_t first_index = forks_avoid_blind_join(r->forks, m);
 
     if (first_index != 0)
         readies_drop_before(r->readies, first_index); /* The next probe then leads to a snapshot. */
@@ -240,6 +241,7 @@ void raftd_tick(void *user)
     leadership_tick(r->leadership);
     moves_settle(r->moves);
     hashes_tick(r->hashes);
+    leader_guard_tick(r->leader_guard);
     corruption_tick(r->corruption);
     comparison_run(r->comparison, publisher_start_index(r->publisher));
     divergence_tick(r->divergence);

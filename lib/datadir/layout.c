@@ -88,6 +88,7 @@ const struct datadir_entry datadir_entries[] = {
     {DATA_WAL_CORRUPT, WAL, "raftd", DATADIR_OLD_DATA, COMMANDS},
     {IN_MEMBER(DATA_DB_CORRUPT "*"), "stored", .kind = DATADIR_OLD_DATA},
     {IN_MEMBER(DATA_DB_KEPT "*"), "stored", .kind = DATADIR_OLD_DATA},
+    {IN_MEMBER(DATA_ENTRIES_KEPT "*"), "raftd", .kind = DATADIR_OLD_DATA},
     {DATA_REPLACED, TOP | WAL, "supervisor", DATADIR_OLD_DATA, UNDO},
     {DATA_FORMER_LEARNER, TOP | WAL, "supervisor", DATADIR_OLD_DATA, UNDO},
     {DATA_BEFORE_RESTORE "*", TOP | WAL, "admin", DATADIR_OLD_DATA, UNDO},

@@ -56,6 +56,7 @@
 #define DATA_DB_OLD "db.old"
 #define DATA_DB_CORRUPT "db.corrupt"
 #define DATA_DB_KEPT "db.kept-"
+#define DATA_ENTRIES_KEPT "entries.kept-"
 
 /* In the WAL's directory, snap/, db/ and proxy/. */
 #define DATA_SEGMENT_SUFFIX ".wal"

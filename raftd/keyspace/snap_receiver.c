@@ -17,6 +17,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/daemon/daemon.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
@@ -35,6 +36,7 @@
 #include "raftd/links/stored_link.h"
 #include "raftd/logs/fork_rules.h"
 #include "raftd/logs/forks.h"
+#include "raftd/logs/kept_entries.h"
 #include "raftd/members/revocations.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -264,6 +266,26 @@ void snap_receiver_on_stored_cancel(struct snap_receiver *in, const struct ipc_f
 
 /* ---- activating ---- */
 
+static bool has_copy_from(const struct snap_receiver *in, uint64_t id)
+{
+    return in->source_process != 0 && in->source_process == peers_process(in->args.peers, id);
+}
+
+static bool sender_may_lack_writes(const struct snap_receiver *in)
+{
+    return hashes_is_in_doubt(in->args.hashes) ||
+           (!has_copy_from(in, in->from) && feed_applied_index(in->args.feed) != 0 &&
+            forks_may_lack_own_writes(in->args.forks, in->from));
+}
+
+/* A leader's snapshot replaces the log too, and the former keyspace lacks the log's end. */
+static int keep_unapplied_entries(const struct snap_receiver *in)
+{
+    if (in->term == 0 || (!in->may_have_forked && !sender_may_lack_writes(in)))
+        return 0;
+    return kept_entries_save(in->args.disk, feed_applied_index(in->args.feed) + 1);
+}
+
 /* The keyspace is complete, verified and durable, so the core may hear of it. */
 int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
 {
@@ -276,6 +298,7 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
                            .to = in->args.self->member_id,
                            .term = in->term,
                            .snapshot = &snapshot};
+    int e;
 
     if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
         return 0;
@@ -292,7 +315,6 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         in_fail(in, OUT_MALFORMED, "malformed meta data");
         return 0;
     }
-    in->state = SNAP_IN_STAGED;
     snapshot = (struct raft_snapshot){.index = meta.index, .term = meta.term};
     raftd_members_conf(&members, &snapshot.conf);
     in->may_have_forked = fork_is_possible(in->args.self->member_id, in->args.members, &members);
@@ -300,6 +322,14 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         if (members.list[i].removed)
             revocations_note_removal(in->args.revocations, members.list[i].id);
     raftd_members_fini(&members);
+    e = keep_unapplied_entries(in);
+    if (e != 0) {
+        CLEANUP(freep) char *why = xasprintf("cannot keep the end of the log: %s", strerror(-e));
+
+        in_fail(in, OUT_INTERNAL, why);
+        return 0;
+    }
+    in->state = SNAP_IN_STAGED;
     consensus_arm(in->args.consensus);
     if (stored_link_is_repairing(in->args.stored))
         tell_end(in, in->from, in->remote_id, in->index, OUT_OK);
@@ -324,19 +354,11 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
     in->source_process = peers_process(in->args.peers, in->from);
     tell_end(in, in->from, in->remote_id, meta.index, OUT_OK);
     hashes_reset(in->args.hashes);
+    hashes_doubt(in->args.hashes, 0);
     differences_settle_all(in->args.differences, UINT64_MAX);
     feed_on_snapshot(in->args.feed, &meta);
     in_clear(in, true); /* `meta` points into the buffer that this clears. */
     return true;
-}
-
-static bool sender_may_lack_writes(const struct snap_receiver *in)
-{
-    bool is_repeat =
-        in->source_process != 0 && in->source_process == peers_process(in->args.peers, in->from);
-
-    return !is_repeat && feed_applied_index(in->args.feed) != 0 &&
-           forks_may_lack_own_writes(in->args.forks, in->from);
 }
 
 /* Returns "" if the former keyspace may be deleted. A repair keeps it anyway. */
@@ -391,6 +413,11 @@ void snap_receiver_settle(struct snap_receiver *in)
 uint64_t snap_receiver_source(const struct snap_receiver *in)
 {
     return in->state != SNAP_IN_NONE ? in->from : 0;
+}
+
+bool snap_receiver_has_keyspace_of(const struct snap_receiver *in, uint64_t id)
+{
+    return has_copy_from(in, id) || (in->state >= SNAP_IN_STAGED && in->from == id);
 }
 
 uint64_t snap_receiver_held_index(const struct snap_receiver *in)

@@ -14,6 +14,7 @@
 
 struct consensus;
 struct differences;
+struct disk;
 struct feed;
 struct forks;
 struct hashes;
@@ -30,6 +31,7 @@ struct transfers;
 struct snap_receiver_args {
     const struct raftd_self *self;
     struct consensus *consensus;
+    struct disk *disk;
     struct peers *peers;
     struct stored_link *stored;
     struct feed *feed;
@@ -68,6 +70,8 @@ void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot
 void snap_receiver_settle(struct snap_receiver *in);
 /* The sender of the keyspace that is on its way or staged; 0: none. */
 uint64_t snap_receiver_source(const struct snap_receiver *in);
+/* Whether the running process of that member has sent the keyspace that is active or staged. */
+bool snap_receiver_has_keyspace_of(const struct snap_receiver *in, uint64_t id);
 /* A member under repair holds such a snapshot instead. Returns its index, or 0. */
 uint64_t snap_receiver_held_index(const struct snap_receiver *in);
 /* Activates or drops the held snapshot. */

@@ -325,6 +325,12 @@ bool fork_has_two_leaders_in_a_term(const struct fork_log *log, const struct for
     return false;
 }
 
+/* A claim begins with the last compacted entry, of which only the term is known. */
+static raft_index oldest_index(const struct fork_claim *c)
+{
+    return c->terms[c->term_count - 1].first;
+}
+
 bool fork_log_continues(const struct fork_log *log, const struct fork_claim *theirs)
 {
     struct raft_status status;
@@ -333,12 +339,26 @@ bool fork_log_continues(const struct fork_log *log, const struct fork_claim *the
     if (theirs->term_count == 0 || theirs->terms[0].term <= 1)
         return true; /* No leader has written to that log. */
     fork_log_get_status(log, &status);
-    return theirs->last >= status.first_index && fork_log_term(log, theirs->last, &term) == 0 &&
-           term == theirs->terms[0].term;
+    return theirs->last >= status.first_index && theirs->last > oldest_index(theirs) &&
+           fork_log_term(log, theirs->last, &term) == 0 && term == theirs->terms[0].term;
 }
 
-raft_index fork_find_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
-                                const struct raft_msg *append)
+raft_index fork_find_blind_join(const struct fork_claim *own, const struct fork_claim *theirs)
+{
+    for (const struct fork_term *t = own->terms; t != own->terms + own->term_count; t++) {
+        const struct fork_term *same = find_term(theirs, t->term);
+        raft_index end;
+
+        if (same == NULL || t->term <= 1)
+            continue;
+        end = MIN(end_of_term(own, t), end_of_term(theirs, same));
+        return end == MAX(oldest_index(own), oldest_index(theirs)) ? end : 0;
+    }
+    return 0;
+}
+
+raft_index fork_avoid_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
+                                 const struct raft_msg *append)
 {
     const struct fork_term *t = find_term(theirs, append->log_term);
     struct raft_status status;

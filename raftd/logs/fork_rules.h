@@ -63,12 +63,15 @@ bool fork_lacks_a_removal(const struct fork_claim *c, const struct fork_claim *o
 bool fork_contradicts_a_commit(const struct fork_claim *own, const struct fork_claim *theirs);
 bool fork_has_two_leaders_in_a_term(const struct fork_log *log, const struct fork_claim *own,
                                     const struct fork_claim *theirs);
-/* Whether `log` continues the log of a claim that proves no fork. False if it is compacted beyond. */
+/* Whether `log` continues the log of a claim that proves no fork. False if either lacks its end. */
 bool fork_log_continues(const struct fork_log *log, const struct fork_claim *theirs);
-/* An append that follows the last compacted entry may join two logs by a term alone. If so, and a snapshot
- * can replace it, returns the index at which `log` must begin for that. Otherwise 0. */
-raft_index fork_find_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
-                                const struct raft_msg *append);
+/* Raft joins two logs blindly if they meet only at the last compacted entry of one, because nothing but its
+ * term can be compared. Returns that index, or else 0. */
+raft_index fork_find_blind_join(const struct fork_claim *own, const struct fork_claim *theirs);
+/* If the append may join blindly, and a snapshot can replace it, returns the index at which `log` must
+ * begin for that. Otherwise 0. */
+raft_index fork_avoid_blind_join(const struct fork_log *log, const struct fork_claim *theirs,
+                                 const struct raft_msg *append);
 
 /* Whether a fork that nothing proves may lie between two member tables. It needs a removal, and two
  * sides that have chosen their voters apart. */

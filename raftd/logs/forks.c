@@ -1,6 +1,6 @@
 /*
  * Exchanges the claims of fork_rules.h. A member sends its claim once a second, and ahead of a Raft
- * message if a term or the table has changed. Only one of two members may still have the entries that
+ * message if a term, the table or the log's start has changed. Only one of two members may still have the entries that
  * prove a fork, so each also says whether it has found one, and for whose logs it vouches.
  */
 #include "raftd/logs/forks.h"
@@ -35,7 +35,7 @@ enum { TELL_MS = 1000 };
 /* What a claim is made of. */
 struct position {
     raft_term term, last_term;
-    raft_index table_from, table_to, last, commit;
+    raft_index table_from, table_to, first, last, commit;
 };
 
 struct other {
@@ -43,6 +43,7 @@ struct other {
     uint64_t process, sequence; /* of `claim`; 0: there is none */
     struct fork_claim claim;
     bool is_proven_here, is_proven_there;
+    raft_index blind_join;
     bool is_logged;
     uint64_t told_edition[PEER_LANE_COUNT];
 };
@@ -54,7 +55,7 @@ struct forks {
     struct vouches *vouches;
     uint64_t sequence;        /* The lanes overtake each other. */
     struct position seen;     /* by the last forks_refresh */
-    uint64_t edition;         /* counts the changes of its terms and its table */
+    uint64_t edition;         /* counts the changes of its terms, its table and its first index */
     raft_term commit_seen_in; /* the term in which its commit index was first seen */
     struct fork_claim own;
     struct position claimed; /* by `own` */
@@ -130,13 +131,14 @@ void forks_refresh(struct forks *f)
     now = (struct position){.term = status.term,
                             .table_from = roster_index(f->args.roster),
                             .table_to = roster_applied(f->args.roster),
+                            .first = status.first_index,
                             .last = status.last_index,
                             .commit = status.commit_index};
     (void)fork_log_term(&log, now.last, &now.last_term);
     if (now.commit != f->seen.commit)
         f->commit_seen_in = now.term;
     f->edition += now.term != f->seen.term || now.last_term != f->seen.last_term ||
-                  now.table_from != f->seen.table_from;
+                  now.table_from != f->seen.table_from || now.first != f->seen.first;
     f->seen = now;
 }
 
@@ -191,7 +193,7 @@ void forks_on_up(struct forks *f, uint64_t id)
 
     if (o == NULL)
         return;
-    vouches_on_up(f->vouches, id);
+    vouches_on_up(f->vouches, id, f->seen.commit);
     memset(o->told_edition, 0, sizeof(o->told_edition));
     /* A process of an earlier release would never take its predecessor's claim back. */
     if (peers_lacks(f->args.peers, id, PEER_HEADER_KNOWS_FORKS)) {
@@ -227,14 +229,16 @@ static void judge(struct forks *f, struct other *o)
     o->is_proven_here =
         fork_has_two_leaders_in_a_term(&log, own, &o->claim) ||
         ((o->is_proven_here || knows_a_removal(f, o)) && fork_contradicts_a_commit(own, &o->claim));
-    vouches_on_verdict(f->vouches, o->id, is_refused(o), fork_log_continues(&log, &o->claim));
+    o->blind_join = fork_find_blind_join(own, &o->claim);
+    vouches_on_verdict(f->vouches, o->id, is_refused(o), fork_log_continues(&log, &o->claim),
+                       o->claim.last);
     if (!was_vouched_for && vouches_is_given(f->vouches, o->id))
         tell(f, o, PEER_LANE_MAIN); /* A snapshot may follow. */
     if (is_refused(o) && !o->is_logged) {
         log_error(
             "the logs of member %016" PRIx64 " and of this member have forked, as when "
             "removed members return with old data, or disks are rolled back. They ignore each other. Keep the side "
-            "that has the right data, and replace the members of the other side",
+            "that has the right data, and replace the members of the other side. Copy their data first",
             o->id);
         tell(f, o, PEER_LANE_MAIN); /* It may be about to believe a notice of its removal. */
     }
@@ -274,7 +278,7 @@ int forks_on_claim(struct forks *f, uint64_t from, struct bytes body)
     o = get_other(f, from);
     if (o == NULL || (process == o->process && sequence < o->sequence))
         return 0;
-    vouches_on_claim(f->vouches, from, process, &vouched);
+    vouches_on_claim(f->vouches, from, process, &vouched, f->seen.commit);
     fork_claim_fini(&o->claim);
     o->claim = claim;
     claim.removed = NULL;
@@ -303,13 +307,20 @@ bool forks_may_lack_own_writes(const struct forks *f, uint64_t id)
     return vouches_is_withheld(f->vouches, id);
 }
 
-uint64_t forks_find_blind_join(const struct forks *f, const struct raft_msg *m)
+uint64_t forks_find_blind_join(const struct forks *f, uint64_t id)
+{
+    const struct other *o = find_other(f, id);
+
+    return o != NULL && o->blind_join != 0 && forks_may_lack_own_writes(f, id) ? o->blind_join : 0;
+}
+
+uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m)
 {
     const struct other *o = m->type == RAFT_MSG_APPEND ? find_other(f, m->to) : NULL;
     const struct fork_log log = own_log(f);
 
     return o != NULL && !vouches_is_given(f->vouches, o->id)
-               ? fork_find_blind_join(&log, &o->claim, m)
+               ? fork_avoid_blind_join(&log, &o->claim, m)
                : 0;
 }
 

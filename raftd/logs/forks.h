@@ -41,8 +41,10 @@ void forks_start(struct forks *f);
 bool forks_refuses(const struct forks *f, uint64_t id);
 /* Whether that member cannot vouch that its history includes this member's. */
 bool forks_may_lack_own_writes(const struct forks *f, uint64_t id);
-/* fork_find_blind_join, for any message and unless this member vouches for its receiver. */
-uint64_t forks_find_blind_join(const struct forks *f, const struct raft_msg *m);
+/* fork_find_blind_join, unless that member vouches for this one. */
+uint64_t forks_find_blind_join(const struct forks *f, uint64_t id);
+/* fork_avoid_blind_join, for any message and unless this member vouches for its receiver. */
+uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m);
 /* Needs the core. May end the process. */
 void forks_tick(struct forks *f);
 /* To be called before the notices of this member's removal are believed, which may set the files

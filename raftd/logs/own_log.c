@@ -211,7 +211,7 @@ bool own_log_hear(struct own_log *o, const struct log_claim *known, uint64_t fro
         if (log_pace_every(&o->overruled_pace, OVERRULED_LOG_MS, self_now_ms(o->args.self), NULL))
             log_error("member %016" PRIx64 " knows another log of this member, but %s. They ignore "
                       "each other. Keep the side that has the right data, and replace the members "
-                      "of the other side",
+                      "of the other side. Copy their data first",
                       from, why);
         return false;
     }

@@ -22,7 +22,8 @@ struct other {
     uint64_t process;         /* of its last claim; 0: there is none */
     struct vouched_list list; /* likewise */
     uint64_t heard_ms, backlog_until_ms;
-    bool may_be_ahead; /* of that claim, since a time that this member has missed */
+    uint64_t withdrawn_at; /* The vouch still holds for a log that ends by this index. */
+    bool may_be_ahead;     /* of that claim, since a time that this member has missed */
     bool has_forked, is_vouched_for;
 };
 
@@ -103,28 +104,35 @@ static bool has_kept_running(const struct vouches *v, const struct other *o)
                                now >= o->backlog_until_ms);
 }
 
-/* A restart may have been a rollback. That loses nothing if each quorum has a voter that ran meanwhile. */
-static void note_restart(struct vouches *v, uint64_t id)
+static void withdraw(struct other *o, uint64_t commit)
+{
+    if (o->is_vouched_for)
+        o->withdrawn_at = commit;
+    o->is_vouched_for = false;
+}
+
+/* A restart may have been a rollback. That loses nothing if each quorum has a voter that ran meanwhile.
+ * Returns whether one may have none. */
+static bool note_restart(struct vouches *v, uint64_t id, uint64_t commit)
 {
     struct raft_conf conf;
     size_t running = 0;
-    bool is_voter;
 
     raftd_members_conf(roster_members(v->roster), &conf);
     for (const raft_id *voter = conf.voters; voter != conf.voters + conf.voter_count; voter++)
         running += *voter == v->self->member_id ||
                    (*voter != id && has_kept_running(v, find_other(v, *voter)));
     if (2 * running >= conf.voter_count || !raft_conf_has_voter(&conf, id))
-        return;
-    /* A voter's return alone must not cost it a copy of its keyspace. */
-    is_voter = raft_conf_has_voter(&conf, v->self->member_id);
+        return false;
     for (struct other *o = v->others; o != v->others + v->count; o++) {
         o->may_be_ahead = !has_kept_running(v, o);
-        o->is_vouched_for &= (o->id == id && is_voter) || !o->may_be_ahead;
+        if (o->may_be_ahead)
+            withdraw(o, commit);
     }
+    return true;
 }
 
-void vouches_on_up(struct vouches *v, uint64_t id)
+void vouches_on_up(struct vouches *v, uint64_t id, uint64_t commit)
 {
     struct other *o = get_other(v, id);
     uint64_t process = peers_process(v->peers, id);
@@ -134,34 +142,42 @@ void vouches_on_up(struct vouches *v, uint64_t id)
     if (peers_lacks(v->peers, id, PEER_HEADER_KNOWS_FORKS))
         *o = (struct other){.id = id};
     o->dialled_process = process;
-    note_restart(v, id);
+    note_restart(v, id, commit);
 }
 
 void vouches_on_claim(struct vouches *v, uint64_t id, uint64_t process,
-                      const struct vouched_list *list)
+                      const struct vouched_list *list, uint64_t commit)
 {
     struct other *o = get_other(v, id);
     uint64_t now = self_now_ms(v->self);
 
     if (o == NULL)
         return;
-    if (process != o->process)
+    if (process != o->process) {
+        /* A claim can come before this member has dialled the new process. */
+        if (note_restart(v, id, commit))
+            withdraw(o, commit);
         o->backlog_until_ms = 0;
-    else if (now - o->heard_ms >= SILENCE_MS)
+    } else if (now - o->heard_ms >= SILENCE_MS) {
         o->backlog_until_ms = now + BACKLOG_MS;
+    }
     o->may_be_ahead &= now < o->backlog_until_ms;
     o->heard_ms = now;
     o->process = process;
     o->list = *list;
 }
 
-void vouches_on_verdict(struct vouches *v, uint64_t id, bool has_forked, bool is_continued)
+void vouches_on_verdict(struct vouches *v, uint64_t id, bool has_forked, bool is_continued,
+                        uint64_t last)
 {
     struct other *o = find_other(v, id);
 
     if (o == NULL)
         return;
     o->has_forked = has_forked;
+    if (has_forked)
+        o->withdrawn_at = 0;
+    is_continued |= last <= o->withdrawn_at;
     o->is_vouched_for = !has_forked && (o->is_vouched_for || (is_continued && !o->may_be_ahead));
     if (!o->is_vouched_for || o->may_be_ahead)
         return;

@@ -25,11 +25,13 @@ void vouches_free(struct vouches *v);
 void vouches_encode(const struct vouches *v, struct buf *b);
 int vouched_list_decode(struct wire_reader *r, struct vouched_list *ret); /* 0 or -EBADMSG */
 
-void vouches_on_up(struct vouches *v, uint64_t id);
+/* `commit` is the own commit index. */
+void vouches_on_up(struct vouches *v, uint64_t id, uint64_t commit);
 void vouches_on_claim(struct vouches *v, uint64_t id, uint64_t process,
-                      const struct vouched_list *list);
-/* Takes the result of comparing the own log with that member's last claim. */
-void vouches_on_verdict(struct vouches *v, uint64_t id, bool has_forked, bool is_continued);
+                      const struct vouched_list *list, uint64_t commit);
+/* Takes the result of comparing the own log with that member's last claim, and the claim's last index. */
+void vouches_on_verdict(struct vouches *v, uint64_t id, bool has_forked, bool is_continued,
+                        uint64_t last);
 
 bool vouches_is_given(const struct vouches *v, uint64_t to);
 /* Whether a verdict on the member's last claim could still give it. */

@@ -8,6 +8,7 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
+#include "raftd/logs/leader_guard.h"
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/notices.h"
@@ -92,6 +93,10 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
         return 0;
     }
     own_log_check_leader(ms->args.self, roster_members(ms->args.roster), raft, &m);
+    if (!leader_guard_admits(ms->args.guard, &m)) {
+        raft_msg_fini(&m);
+        return 0;
+    }
     count_append(ms, &m, f->body.len);
     feed_on_message(ms->args.feed, &m);
     out = raft_step(raft, &m);

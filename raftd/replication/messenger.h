@@ -8,6 +8,7 @@ struct appends;
 struct consensus;
 struct messenger;
 struct feed;
+struct leader_guard;
 struct notices;
 struct peer_frame;
 struct peer_header;
@@ -25,6 +26,7 @@ struct messenger_args {
     struct consensus *consensus;
     struct peers *peers;
     struct peer_logs *logs;
+    struct leader_guard *guard;
 };
 
 struct messenger *messenger_new(const struct messenger_args *args);

@@ -193,6 +193,11 @@ static bool needs_right_keys(enum proto_kind kind)
            kind == PROTO_KIND_COMPACT;
 }
 
+static bool lacks_right_keys(const struct proposals *p, struct bytes payload)
+{
+    return hashes_forbid_reads(p->args.hashes) && needs_right_keys(proto_payload_kind(payload));
+}
+
 /* Returns 0, or the outcome with which the proposal is refused. */
 static int admit(struct proposals *p, const struct gateway_call *call, struct bytes payload,
                  struct proto_payload *ret)
@@ -203,7 +208,7 @@ static int admit(struct proposals *p, const struct gateway_call *call, struct by
         return OUT_MALFORMED;
     if (proposer_is_too_large(p->args.proposer, ret->body))
         return OUT_REQUEST_TOO_LARGE;
-    if (hashes_forbid_reads(p->args.hashes) && needs_right_keys(ret->kind))
+    if (lacks_right_keys(p, payload))
         return OUT_CORRUPT;
     if (records_count(p->records) >= PENDING_MAX) {
         limit_hit(LIMIT_PENDING_PROPOSALS, PENDING_MAX, NULL);
@@ -230,12 +235,16 @@ static bool queue_is_full(const struct proposals *p, size_t more_bytes)
            (p->queued_count >= QUEUED_MAX && !proposer_is_overloaded(p->args.proposer));
 }
 
+static bool is_held(const struct proposals *p)
+{
+    return !roster_is_named(p->args.roster) || hashes_hold_requests(p->args.hashes);
+}
+
 /* A new proposal does not overtake those that are queued, except that writes pass a membership
  * change: it can wait for a hung member until its timeout. */
 static bool must_queue(const struct proposals *p, bool is_conf)
 {
-    return p->queued_count > (is_conf ? 0 : p->queued_change_count) ||
-           !roster_is_named(p->args.roster);
+    return p->queued_count > (is_conf ? 0 : p->queued_change_count) || is_held(p);
 }
 
 void proposals_add(struct proposals *p, const struct gateway_call *call, uint64_t key_tag,
@@ -290,8 +299,8 @@ void proposals_flush(struct proposals *p)
     struct record *rec;
 
     p->flush_due = false;
-    while (roster_is_named(p->args.roster) && (rec = first_queued(p, change_waits)) != NULL) {
-        int out = hand_over(p, rec, rec->payload);
+    while (!is_held(p) && (rec = first_queued(p, change_waits)) != NULL) {
+        int out = lacks_right_keys(p, rec->payload) ? OUT_CORRUPT : hand_over(p, rec, rec->payload);
 
         if (out == 0) {
             uncount_queued(p, rec);

@@ -57,7 +57,8 @@ static struct read_context context(const struct reads *q)
     return (struct read_context){.raft = consensus_raft(q->args.consensus),
                                  .now_ms = self_now_ms(q->args.self),
                                  .timeout_ms = q->args.self->request_timeout_ms,
-                                 .held = !roster_is_named(q->args.roster)};
+                                 .held = !roster_is_named(q->args.roster) ||
+                                         hashes_hold_requests(q->args.hashes)};
 }
 
 static void arm_if_asked(struct reads *q)

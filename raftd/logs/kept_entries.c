@@ -1,0 +1,138 @@
+/* Writes member/entries.kept-*, with one JSON object for each request. */
+#include "raftd/logs/kept_entries.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <unistd.h>
+#include "lib/api/methods.h"
+#include "lib/datadir/names.h"
+#include "lib/json/json_codec.h"
+#include "lib/json/json_string.h"
+#include "lib/log/log.h"
+#include "lib/proto/entry.h"
+#include "lib/proto/v2.h"
+#include "lib/util/atomic_file.h"
+#include "lib/util/base64.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/consensus/disk.h"
+#include "raftd/wal/wal.h"
+
+enum { CHUNK_BYTES = 1 << 20 };
+
+/* The kinds whose body is the request of a method. */
+static const struct etcd_method *const methods[PROTO_KIND_MAX + 1] = {
+    [PROTO_KIND_PUT] = &etcd_method_put,
+    [PROTO_KIND_DELETE_RANGE] = &etcd_method_delete,
+    [PROTO_KIND_TXN] = &etcd_method_txn,
+    [PROTO_KIND_LEASE_REVOKE] = &etcd_method_lease_revoke,
+    [PROTO_KIND_AUTH_ENABLE] = &etcd_method_auth_enable,
+    [PROTO_KIND_AUTH_DISABLE] = &etcd_method_auth_disable,
+    [PROTO_KIND_USER_ADD] = &etcd_method_user_add,
+    [PROTO_KIND_USER_DELETE] = &etcd_method_user_delete,
+    [PROTO_KIND_USER_CHANGE_PASSWORD] = &etcd_method_user_passwd,
+    [PROTO_KIND_USER_GRANT_ROLE] = &etcd_method_user_grant,
+    [PROTO_KIND_USER_REVOKE_ROLE] = &etcd_method_user_revoke,
+    [PROTO_KIND_ROLE_ADD] = &etcd_method_role_add,
+    [PROTO_KIND_ROLE_DELETE] = &etcd_method_role_delete,
+    [PROTO_KIND_ROLE_GRANT_PERMISSION] = &etcd_method_role_grant,
+    [PROTO_KIND_ROLE_REVOKE_PERMISSION] = &etcd_method_role_revoke,
+};
+
+static void put_v3_request(struct buf *out, const struct etcd_method *method, struct bytes body)
+{
+    const ProtobufCMethodDescriptor *described =
+        protobuf_c_service_descriptor_get_method_by_name(method->service, method->name);
+    size_t start = out->len;
+
+    buf_appendf(out, ",\"path\":\"/v3%s\",\"request\":", method->json[0]);
+    if (json_from_pb(body, described->input, out) != 0)
+        out->len = start;
+}
+
+static void put_v2_request(struct buf *out, struct bytes body)
+{
+    struct proto_v2_write write;
+
+    if (proto_v2_write_decode(body, &write) != 0)
+        return;
+    buf_appendf(out, ",\"v2_key\":");
+    json_put_string(out, write.path);
+    if (write.op == PROTO_V2_DELETE || write.op == PROTO_V2_COMPARE_AND_DELETE) {
+        buf_appendf(out, ",\"v2_delete\":true");
+    } else if (!(write.flags & (PROTO_V2_DIR | PROTO_V2_REFRESH))) {
+        buf_appendf(out, ",\"v2_value\":");
+        json_put_string(out, write.value);
+    }
+}
+
+/* Appends nothing for the members' own entries, which they propose again. */
+static void put_entry(struct buf *out, const struct wal_entry *e)
+{
+    struct proto_payload payload;
+
+    if (proto_payload_decode(e->data, &payload) != 0 || payload.origin_generation == 0)
+        return;
+    buf_appendf(out, "{\"index\":%" PRIu64 ",\"term\":%" PRIu64, e->index, e->term);
+    if (payload.kind == PROTO_KIND_V2_WRITE)
+        put_v2_request(out, payload.body);
+    else if (payload.kind <= PROTO_KIND_MAX && methods[payload.kind] != NULL)
+        put_v3_request(out, methods[payload.kind], payload.body);
+    buf_appendf(out, ",\"kind\":%u,\"body\":\"", (unsigned int)payload.kind);
+    base64_encode(out, payload.body);
+    buf_appendf(out, "\"}\n");
+}
+
+/* Opens *fd when it meets the first request. */
+static int write_entries(struct disk *disk, uint64_t first, const char *path, int *fd)
+{
+    CLEANUP(wal_entries_fini) struct wal_entries chunk = WAL_ENTRIES_INIT;
+    CLEANUP(buf_fini) struct buf lines = BUF_INIT;
+    int e;
+
+    while ((e = wal_read_entries(disk_wal(disk), first, UINT64_MAX, CHUNK_BYTES, &chunk)) == 0) {
+        first += chunk.count;
+        buf_clear(&lines);
+        for (size_t i = 0; i < chunk.count; i++)
+            put_entry(&lines, &chunk.entries[i]);
+        if (lines.len == 0)
+            continue;
+        if (*fd < 0 && (*fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600)) < 0)
+            return -errno;
+        if ((e = file_write_all(*fd, buf_bytes(&lines))) != 0)
+            return e;
+    }
+    if (e == -EBADMSG)
+        disk_report_corruption(disk, wal_read_error(disk_wal(disk)));
+    return e == -ERANGE ? 0 : e; /* This member has acknowledged no entry that is unwritten. */
+}
+
+int kept_entries_save(struct disk *disk, uint64_t first)
+{
+    const struct wal_info *info = wal_info(disk_wal(disk));
+    CLEANUP(freep) char *path = NULL, *tmp = NULL;
+    CLEANUP(closep) int fd = -1;
+    uint64_t term = 0;
+    int e;
+
+    first = MAX(first, info->first_index);
+    (void)wal_entry_term(disk_wal(disk), info->last_index, &term);
+    path = xasprintf("%s/" DATA_ENTRIES_KEPT "%" PRIu64 "-%" PRIu64 "-%" PRIu64,
+                     disk_member_dir(disk), term, first, info->last_index);
+    tmp = xasprintf("%s.tmp", path);
+    e = write_entries(disk, first, tmp, &fd);
+    if (fd < 0)
+        return e;
+    if (e == 0)
+        e = fsync(fd) == 0 ? atomic_file_commit(tmp, path, true) : -errno;
+    if (e != 0) {
+        unlink(tmp);
+        return e;
+    }
+    log_warn("the leader replaces the end of this member's log, whose requests are kept in %s. If "
+             "disks were rolled back, it may have writes that the cluster lacks (docs/repair.md). "
+             "Otherwise delete it",
+             path);
+    return 0;
+}
