@@ -9,18 +9,20 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/tls/tls_relay.h"
 #include "lib/util/atomic_file.h"
+#include "lib/util/key_list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
 enum {
     TAG_CHARS = 16,
-    RELAYED_KEYS_MAX = 50000, /* The registry has 20,000 records, and tls_read_file has a limit. */
+    RELAYED_KEYS_MAX = 50000, /* The registry has 20,000 records, and key_list_read has a limit. */
 };
 
 /* ---- lists of key IDs ---- */
@@ -76,30 +78,16 @@ void tls_keys_add(struct buf *sorted, struct bytes keys)
 
 /* ---- the files ---- */
 
-static int read_ids(const char *path, struct buf *ret, char **ret_error)
+static int read_ids(const char *path, enum key_list_kind kind, struct buf *ret, char **ret_error)
 {
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    size_t number = 0;
-    char *rest, *line;
-    int r = tls_read_file(path, &text, ret_error);
+    const struct key_list_file file = {.path = path, .kind = kind, .parent_fd = AT_FDCWD};
+    CLEANUP(buf_fini) struct buf lines = BUF_INIT;
+    int r = key_list_read(&file, &lines, ret_error);
 
     if (r < 0)
         return r;
-    if (text.len > 0 && memchr(text.data, '\0', text.len) != NULL) {
-        *ret_error = xasprintf("%s: expected key IDs, but it has a NUL byte", path);
-        return -EINVAL;
-    }
-    buf_append_u8(&text, '\0');
-    for (rest = (char *)text.data; (line = strsep(&rest, "\n")) != NULL;) {
-        number++;
-        if (*line != '\0' &&
-            (strlen(line) != TLS_KEY_ID_CHARS || !tls_keys_are_ids(bytes_str(line)))) {
-            *ret_error =
-                xasprintf("%s:%zu: expected a key ID of 64 lowercase hex digits", path, number);
-            return -EINVAL;
-        }
-        buf_append_bytes(ret, bytes_str(line));
-    }
+    for (size_t at = 0; at < lines.len; at += KEY_LIST_LINE_BYTES)
+        buf_append(ret, lines.data + at, TLS_KEY_ID_CHARS);
     sort(ret);
     return 0;
 }
@@ -115,7 +103,7 @@ static void unite(struct tls_trust *t)
 int tls_trust_load(struct tls_trust *t, struct tls_key_file *f, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf ids = BUF_INIT;
-    int r = read_ids(f->path, &ids, ret_error);
+    int r = read_ids(f->path, f == &t->own ? KEY_LIST_OF_HOST : KEY_LIST_ALONE, &ids, ret_error);
 
     /* raftd creates this file with its first key, and a cleaner of /tmp may remove it. */
     if (r == -ENOENT && f == &t->relayed) {
@@ -206,7 +194,7 @@ int tls_context_keep_relayed(struct tls_context *ctx, struct bytes sorted, char 
 int tls_context_add_revoked_file(struct tls_context *ctx, const char *path, char **ret_error)
 {
     CLEANUP(buf_fini) struct buf ids = BUF_INIT;
-    int r = read_ids(path, &ids, ret_error);
+    int r = read_ids(path, KEY_LIST_ALONE, &ids, ret_error);
 
     return r < 0 ? r : tls_context_add_revoked(ctx, buf_bytes(&ids), ret_error);
 }
@@ -219,7 +207,7 @@ int tls_restore_relayed(const char *trust_dir, const char *run_dir, const char *
     struct tls_trust *t;
     int r;
 
-    if (read_ids(saved, &ids, &unreadable) < 0)
+    if (read_ids(saved, KEY_LIST_ALONE, &ids, &unreadable) < 0)
         return 0;
     t = tls_trust_new(trust_dir, run_dir);
     r = tls_trust_load(t, &t->own, ret_error);

@@ -23,8 +23,8 @@
 
 #define SERVICE_USER "conclave"
 #define PRIVATE_DIR "authority"
-#define REVOKED_ADVICE                                                                             \
-    "Replace it with the file `revoked` of an intact member; an empty list could admit removed hosts"
+#define ASIDE_REVOKED_FILE PRIVATE_DIR "/revoked.aside"
+#define ASIDE_HOST_FILE PRIVATE_DIR "/host.json.aside"
 
 enum { FILE_BYTES_MAX = 32 << 20 };
 
@@ -79,31 +79,6 @@ static int open_parent(const char *dir, const char **name)
     return open(path, O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC);
 }
 
-static bool is_key_id(const char *text, size_t size)
-{
-    return size == PKI_ID_BYTES - 1 && strspn(text, "0123456789abcdef") == size;
-}
-
-/* Turns NUL bytes into line ends. False if a key may be lost: a line is no key ID, or there are enough
- * NUL bytes to have overwritten one. */
-static bool recover_keys(char *text, size_t size)
-{
-    size_t nuls = 0;
-
-    for (size_t at = 0; at < size; at++) {
-        size_t length = strcspn(text + at, "\n");
-
-        if (length > 0 && !is_key_id(text + at, length))
-            return false;
-        at += length;
-        if (at < size && text[at] == '\0') {
-            text[at] = '\n';
-            nuls++;
-        }
-    }
-    return nuls < PKI_ID_BYTES - 1;
-}
-
 static char *read_whole(const char *dir, const char *name, size_t *ret_size, struct trust_error *e)
 {
     CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name);
@@ -130,30 +105,8 @@ static char *read_whole(const char *dir, const char *name, size_t *ret_size, str
 char *trust_file_read(const char *dir, const char *name, struct trust_error *e)
 {
     size_t size = 0;
-    CLEANUP(freep) char *text = read_whole(dir, name, &size, e);
 
-    if (text == NULL || strstr(name, TRUST_REVOKED_FILE) == NULL || recover_keys(text, size))
-        return TAKE(text);
-    if (e != NULL)
-        trust_fail(e, TRUST_FAILED, "%s/%s is corrupt. " REVOKED_ADVICE, dir, name);
-    return NULL;
-}
-
-char *trust_read_revoked(const char *dir, struct trust_error *e)
-{
-    struct trust_error why;
-    char *text = trust_file_read(dir, TRUST_REVOKED_FILE, &why);
-
-    if (text != NULL)
-        return text;
-    if (why.code == TRUST_NOT_FOUND && !trust_file_exists(dir, TRUST_HOST_FILE))
-        return xstrdup("");
-    if (why.code == TRUST_NOT_FOUND)
-        trust_fail(&why, TRUST_FAILED, "%s/" TRUST_REVOKED_FILE " is missing. " REVOKED_ADVICE,
-                   dir);
-    if (e != NULL)
-        *e = why;
-    return NULL;
+    return read_whole(dir, name, &size, e);
 }
 
 json_t *trust_file_read_json(const char *dir, const char *name, struct trust_error *e)
@@ -230,6 +183,68 @@ int trust_file_remove(const char *dir, const char *name, struct trust_error *e)
     return 0;
 }
 
+static char *read_keys(const char *dir, const char *name, enum key_list_kind kind,
+                       struct trust_error *e)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/%s", dir, name), *why = NULL;
+    CLEANUP(closep) int parent = open_parent(dir, &name);
+    const struct key_list_file file = {.path = path, .kind = kind, .parent_fd = parent};
+    CLEANUP(buf_fini) struct buf lines = BUF_INIT;
+    int r;
+
+    if (parent < 0) {
+        trust_fail_at(e, path, errno);
+        return NULL;
+    }
+    r = key_list_read(&file, &lines, &why);
+    if (r < 0) {
+        trust_fail(e, r == -ENOENT ? TRUST_NOT_FOUND : TRUST_FAILED, "%s", why);
+        return NULL;
+    }
+    buf_append_u8(&lines, '\0');
+    return xstrdup((const char *)lines.data);
+}
+
+/* After each step, the list has all keys of its copy. */
+static int write_keys(const char *dir, const char *name, const char *lines, struct trust_error *e)
+{
+    struct trust_error ignored;
+    CLEANUP(freep) char *copy = xasprintf("%s" KEY_LIST_COPY_SUFFIX, name);
+    CLEANUP(freep) char *old = read_keys(dir, copy, KEY_LIST_ALONE, &ignored);
+    CLEANUP(buf_fini) struct buf kept = BUF_INIT;
+
+    if (old != NULL)
+        key_list_intersect(bytes_str(old), bytes_str(lines), &kept);
+    buf_append_u8(&kept, '\0');
+    if (trust_file_write(dir, copy, (const char *)kept.data, e) < 0 ||
+        trust_file_write(dir, name, lines, e) < 0)
+        return -1;
+    return trust_file_write(dir, copy, lines, e);
+}
+
+char *trust_read_revoked(const char *dir, struct trust_error *e)
+{
+    struct trust_error why;
+    char *text = read_keys(dir, TRUST_REVOKED_FILE, KEY_LIST_OF_HOST, &why);
+
+    if (text != NULL)
+        return text;
+    if (why.code == TRUST_NOT_FOUND && !trust_file_exists(dir, TRUST_HOST_FILE))
+        return xstrdup("");
+    if (e != NULL)
+        trust_fail(e, TRUST_FAILED, "%s", why.text);
+    return NULL;
+}
+
+/* Only after write_keys, because the field makes the copy of the revoked keys count. */
+static int write_host(const char *dir, json_t *host, struct trust_error *e)
+{
+    json_auto_t *marked = json_copy(host);
+
+    json_object_set(marked, KEY_LIST_COPY_FIELD, json_true());
+    return trust_file_write_json(dir, TRUST_HOST_FILE, marked, e);
+}
+
 /* Only after a removal through Raft. A rescue may be abandoned, and the members that it has declared lost
  * then take their hosts back with a CA that only the earlier one vouches for. */
 char *trust_read_admitted(const char *dir)
@@ -260,19 +275,13 @@ static int remove_registry_in_use(const char *dir, struct trust_error *e)
     return trust_file_remove(dir, TRUST_REGISTRY_FILE, e);
 }
 
-/* What changes when a keeper gives way. The registry comes first. */
-static const struct {
-    const char *name, *copy;
-} aside[] = {
-    {TRUST_REGISTRY_FILE, TRUST_ASIDE_REGISTRY_FILE},
-    {TRUST_REVOKED_FILE, PRIVATE_DIR "/revoked.aside"},
-    {TRUST_HOST_FILE, PRIVATE_DIR "/host.json.aside"},
-};
-
 static int remove_aside(const char *dir, struct trust_error *e)
 {
-    for (size_t i = 0; i < ARRAY_LEN(aside); i++)
-        if (trust_file_remove(dir, aside[i].copy, e) < 0)
+    static const char *const files[] = {TRUST_ASIDE_REGISTRY_FILE, ASIDE_REVOKED_FILE,
+                                        ASIDE_REVOKED_FILE KEY_LIST_COPY_SUFFIX, ASIDE_HOST_FILE};
+
+    for (size_t i = 0; i < ARRAY_LEN(files); i++)
+        if (trust_file_remove(dir, files[i], e) < 0)
             return -1;
     return 0;
 }
@@ -283,27 +292,28 @@ int trust_remove_registry(const char *dir, struct trust_error *e)
 }
 
 /* No rotation ends the credentials of off-host backups, and their owner has them, so they are not kept. */
-static int copy_aside(const char *dir, struct trust_error *e)
+static int copy_aside(const char *dir, const char *revoked, struct trust_error *e)
 {
-    json_auto_t *registry = trust_file_read_json(dir, aside[0].name, NULL);
+    json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
+    json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
 
     if (registry == NULL)
         return 0;
     json_object_del(registry_table(registry, "settings"), OFFSITE_REGISTRY_SETTING);
-    for (size_t i = 1; i < ARRAY_LEN(aside); i++) {
-        CLEANUP(freep) char *text = trust_file_read(dir, aside[i].name, NULL);
-
-        if (text != NULL && trust_file_write(dir, aside[i].copy, text, e) < 0)
-            return -1;
-    }
-    return trust_file_write_json(dir, aside[0].copy, registry, e);
+    /* An operator who copies these files back shortens the list, but not its copy. */
+    json_object_del(host, KEY_LIST_COPY_FIELD);
+    if ((revoked != NULL && write_keys(dir, ASIDE_REVOKED_FILE, revoked, e) < 0) ||
+        (host != NULL && trust_file_write_json(dir, ASIDE_HOST_FILE, host, e) < 0))
+        return -1;
+    return trust_file_write_json(dir, TRUST_ASIDE_REGISTRY_FILE, registry, e);
 }
 
 int trust_drop_authority(const char *dir, struct trust_error *e)
 {
     CLEANUP(closep) int lock = trust_dir_lock(dir, e);
+    CLEANUP(freep) char *revoked = trust_read_revoked(dir, NULL);
 
-    return lock < 0 || copy_aside(dir, e) < 0 ? -1 : remove_registry_in_use(dir, e);
+    return lock < 0 || copy_aside(dir, revoked, e) < 0 ? -1 : remove_registry_in_use(dir, e);
 }
 
 /* ---- the local proxy's key ---- */
@@ -387,6 +397,28 @@ int trust_prepare_proxy_file(const char *dir, const char *key, enum trust_role r
 
 /* ---- bundles ---- */
 
+static int write_union(const char *dir, const char *lines, const json_t *response,
+                       struct trust_error *e)
+{
+    CLEANUP(freep) char *old = xstrdup(lines);
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    json_auto_t *all = json_object();
+    const char *id;
+    json_t *key;
+    size_t i;
+
+    for (char *rest = old; (id = strsep(&rest, "\n")) != NULL;)
+        json_object_set(all, id, json_true());
+    json_array_foreach(json_object_get(response, "revoked"), i, key)
+        json_object_set(all, json_string_value(key), json_true());
+    json_object_foreach(all, id, key) {
+        if (strlen(id) == KEY_LIST_ID_CHARS && strspn(id, "0123456789abcdef") == KEY_LIST_ID_CHARS)
+            buf_appendf(&text, "%s\n", id);
+    }
+    buf_append_u8(&text, '\0');
+    return write_keys(dir, TRUST_REVOKED_FILE, (const char *)text.data, e);
+}
+
 /* The member that responded may not know the newest revocation, so the list grows unless a majority
  * has confirmed the response. That undoes what the other side of a split has revoked. A keeper's list
  * is part of the majority that a removal relies on, and grows unless it has replaced its registry. */
@@ -394,36 +426,21 @@ static int write_revoked(const char *dir, const json_t *response, struct trust_e
 {
     bool replaces = field_flag(
         response, trust_file_exists(dir, TRUST_REGISTRY_FILE) ? "replaces_revoked" : "confirmed");
-    CLEANUP(freep) char *old = NULL;
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    json_auto_t *all = json_object();
-    const char *id;
-    json_t *key;
-    size_t i;
+    CLEANUP(freep) char *old = replaces ? xstrdup("") : trust_read_revoked(dir, e);
 
-    if (!replaces && (old = trust_read_revoked(dir, e)) == NULL)
-        return -1;
-    for (char *rest = old; (id = strsep(&rest, "\n")) != NULL;)
-        json_object_set(all, id, json_true());
-    json_array_foreach(json_object_get(response, "revoked"), i, key)
-        json_object_set(all, json_string_value(key), json_true());
-    json_object_foreach(all, id, key) {
-        if (is_key_id(id, strlen(id)))
-            buf_appendf(&text, "%s\n", id);
-    }
-    buf_append_u8(&text, '\0');
-    return trust_file_write(dir, TRUST_REVOKED_FILE, (const char *)text.data, e);
+    return old == NULL ? -1 : write_union(dir, old, response, e);
 }
 
 int trust_add_revoked(const char *dir, const char *from_dir, const char *name,
                       struct trust_error *e)
 {
-    CLEANUP(freep) char *text = trust_file_read(from_dir, name, e);
+    CLEANUP(freep) char *text = read_keys(from_dir, name, KEY_LIST_ALONE, e);
     json_auto_t *list = json_pack("{s[]}", "revoked");
     CLEANUP(closep) int lock = -1;
 
     if (text == NULL)
-        return e->code == TRUST_NOT_FOUND ? 0 : -1;
+        return e->code == TRUST_NOT_FOUND ? 0
+                                          : trust_fail(e, e->code, "%s. " KEY_LIST_ADVICE, e->text);
     for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;)
         json_array_append_new(json_object_get(list, "revoked"), json_string(id));
     lock = trust_dir_lock(dir, e);
@@ -522,7 +539,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
         return -1;
     if (field_flag(bundle, "secured") && trust_file_write(dir, TRUST_SECURED_FILE, "", e) < 0)
         return -1;
-    return trust_file_write_json(dir, TRUST_HOST_FILE, json_object_get(bundle, "host"), e);
+    return write_host(dir, json_object_get(bundle, "host"), e);
 }
 
 static bool is_valid_now(const char *certificate)
@@ -550,7 +567,8 @@ int trust_bundle_update(const char *dir, const char *key, const json_t *bundle,
 /* host.json comes last, so that an interrupted attempt is repeated. */
 int trust_take_back(const char *dir, const char *key, struct trust_error *e)
 {
-    CLEANUP(freep) char *revoked = NULL;
+    CLEANUP(freep) char *revoked = NULL, *registry = NULL;
+    json_auto_t *host = NULL;
     CLEANUP(closep) int lock = trust_dir_lock(dir, e);
 
     if (lock < 0)
@@ -558,16 +576,16 @@ int trust_take_back(const char *dir, const char *key, struct trust_error *e)
     if (!still_has(dir, key))
         return 0;
     /* The CA key must not return without the revoked keys. A corrupt list was not set aside. */
-    revoked = trust_file_exists(dir, aside[1].copy) ? trust_file_read(dir, aside[1].copy, e)
-                                                    : trust_read_revoked(dir, e);
-    if (revoked == NULL || trust_file_write(dir, aside[1].copy, revoked, e) < 0)
+    revoked = trust_file_exists(dir, ASIDE_REVOKED_FILE)
+                  ? read_keys(dir, ASIDE_REVOKED_FILE, KEY_LIST_COPIED, e)
+                  : trust_read_revoked(dir, e);
+    if (revoked == NULL ||
+        (registry = trust_file_read(dir, TRUST_ASIDE_REGISTRY_FILE, e)) == NULL ||
+        (host = trust_file_read_json(dir, ASIDE_HOST_FILE, e)) == NULL)
         return -1;
-    for (size_t i = 0; i < ARRAY_LEN(aside); i++) {
-        CLEANUP(freep) char *text = trust_file_read(dir, aside[i].copy, e);
-
-        if (text == NULL || trust_file_write(dir, aside[i].name, text, e) < 0)
-            return -1;
-    }
+    if (trust_file_write(dir, TRUST_REGISTRY_FILE, registry, e) < 0 ||
+        write_keys(dir, TRUST_REVOKED_FILE, revoked, e) < 0 || write_host(dir, host, e) < 0)
+        return -1;
     return remove_aside(dir, e);
 }
 
@@ -586,8 +604,8 @@ void trust_note_outcome(const char *dir, const char *key, const struct trust_err
         CLEANUP(freep) char *revoked = trust_read_revoked(dir, NULL);
 
         /* A corrupt list must not keep the CA key in use. */
-        if (copy_aside(dir, &ignored) < 0 ||
-            (revoked != NULL && write_revoked(dir, response, &ignored) < 0) ||
+        if (copy_aside(dir, revoked, &ignored) < 0 ||
+            (revoked != NULL && write_union(dir, revoked, response, &ignored) < 0) ||
             remove_registry_in_use(dir, &ignored) < 0)
             return;
         json_object_set(host, "removed", json_true());

@@ -6,6 +6,7 @@
 #include <sys/types.h>
 #include "lib/trust/error.h"
 #include "lib/trust/names.h"
+#include "lib/util/key_list.h"
 
 #define TRUST_KEY_FILE "host.key"
 #define TRUST_NEXT_KEY_FILE "authority/next.key"
@@ -14,6 +15,7 @@
 #define TRUST_CA_FILE "ca.pem"
 #define TRUST_ADMITTED_FILE "admitted"
 #define TRUST_REVOKED_FILE "revoked"
+#define TRUST_REVOKED_COPY_FILE TRUST_REVOKED_FILE KEY_LIST_COPY_SUFFIX
 #define TRUST_MEMBERS_FILE "members"
 #define TRUST_HOST_KEYS_FILE "host-keys"
 #define TRUST_SECURED_FILE "secured"
@@ -36,8 +38,7 @@ int trust_dir_make(const char *dir, struct trust_error *e);
 /* Returns a descriptor whose close releases the lock, which every writer holds. */
 int trust_dir_lock(const char *dir, struct trust_error *e);
 
-/* NULL on failure; TRUST_NOT_FOUND if there is no such file. `e` may be NULL. A file with "revoked" in its
- * name is a list of key IDs, and reading it fails if it is corrupt. */
+/* NULL on failure; TRUST_NOT_FOUND if there is no such file. `e` may be NULL. */
 char *trust_file_read(const char *dir, const char *name, struct trust_error *e);
 json_t *trust_file_read_json(const char *dir, const char *name, struct trust_error *e);
 bool trust_file_exists(const char *dir, const char *name);

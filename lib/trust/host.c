@@ -203,7 +203,7 @@ static int stay_with_quorum(const char *dir, const char *key, const json_t *requ
 
 static bool lacks_a_revoked_key(const char *dir, const json_t *bundle)
 {
-    CLEANUP(freep) char *text = trust_file_read(dir, TRUST_REVOKED_FILE, NULL);
+    CLEANUP(freep) char *text = trust_read_revoked(dir, NULL);
     json_auto_t *listed = json_object();
     json_t *key;
     size_t i;

@@ -95,10 +95,13 @@ static void read_revoked(struct bytes input)
     r = tls_trust_load(t, &t->own, &why);
     assert((r == 0) == (why == NULL));
     while (r == 0 && input.len > 0) {
-        struct bytes line = fuzz_take_until(&input, "\n");
+        bool is_line_end = input.data[0] == '\n' || input.data[0] == '\0';
+        size_t length = is_line_end ? 1 : TLS_KEY_ID_CHARS;
 
-        assert(line.len == 0 ||
-               (line.len == TLS_KEY_ID_CHARS && tls_trust_is_revoked(t, (const char *)line.data)));
+        assert(length <= input.len);
+        assert(is_line_end || tls_trust_is_revoked(t, (const char *)input.data));
+        input.data += length;
+        input.len -= length;
     }
     tls_trust_free(t);
 }

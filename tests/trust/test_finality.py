@@ -296,7 +296,9 @@ def test_revocations_of_an_abandoned_rescue_are_undone():
         # A member without a majority may have missed a revocation.
         n2.stop()
         n3.stop()
-        (app.dir / "revoked").write_text("5" * 64 + "\n")
+        with app.locked():
+            (app.dir / "revoked.copy").unlink()
+            (app.dir / "revoked").write_text("5" * 64 + "\n")
         app.conclave("cert", "renew")
         expect("revoked keys after a refresh at a minority", set(app.read("revoked").split()), gone | {"5" * 64})
 
@@ -482,25 +484,30 @@ def test_revoked_key_outlasts_a_zeroed_part_of_its_file():
         expect("the file whose line end was zeroed", path.read_text(), f"{key}\n")
 
 
-@options(needs=NEEDS, cases={"zeroed": "\0" * 64 + "\n", "cut": "ab" * 20, "garbled": "ab" * 31 + "a?\n", "missing": None})
+@options(needs=NEEDS, cases={"zeroed": "\0" * 64 + "\n", "cut": "ab" * 20, "garbled": "ab" * 31 + "a?\n", "missing": None,
+                             "emptied": ""})
 def test_list_that_has_lost_a_key_is_not_rewritten(text):
     with Estate() as e:
         n1, app, key = e.first, e.join("app", "proxy"), "ab" * 32
         app.stop()
-        reason = "revoked is corrupt" if text else "revoked is missing"
+        alice = e.client("alice")
+        n1.ask("remove", name="alice", client=True)
+        app.conclave("cert", "renew")
+        reason = "revoked is missing" if text is None else "revoked is corrupt"
         for host, request in (app, lambda: app.ask("overview")), (n1, e.token):
             path = host.dir / "revoked"
             with host.locked():
                 path.unlink()
-                if text:
+                if text is not None:
                     path.write_text(text)
             refuses("failed", reason, request)
             expect(f"whether {host} refuses to renew", reason in host.conclave("cert", "renew", status=1), True)
             expect(f"the file of {host}", path.read_text() if path.exists() else None, text)
             with host.locked():
                 path.write_text(f"{key}\n")
+                (host.dir / "revoked.copy").unlink()
             request()
-        expect("the key that the registry lacks", n1.revoked(), {key})
+        expect("the keys of the file and of the registry", n1.revoked(), {key, alice.key_id()})
 
 
 @needs_driver

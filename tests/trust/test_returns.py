@@ -192,6 +192,7 @@ def test_false_word_of_a_removal_destroys_nothing() -> None:
             shutil.copyfile(n1.dir / f"authority/{name.rpartition('/')[2]}.aside", n1.dir / name)
         n2.write_registry(honest)
         (n2.dir / "revoked").write_text("")
+        (n2.dir / "revoked.copy").unlink()
         n2.raft = None
         e.heal()
         n2.start()

@@ -86,7 +86,20 @@ def test_removals_during_an_upgrade():
         after = e.token("proxy")
         upgrade(n1)
         refuses("denied", "is void", lambda: insist(lambda: Host(e, "x").enroll(at(before, n1))))
-        e.join("app", "proxy", at(after, n1))
+        app = e.join("app", "proxy", at(after, n1))
+        # The earlier release drops a key that no member has revoked, but not from the copy.
+        app.stop()
+        (app.dir / "revoked").write_text(app.read("revoked") + "5" * 64 + "\n")
+        (app.dir / "revoked.copy").write_text(app.read("revoked"))
+        expect("whether the copy counts", "keeps_revoked_copy" in n1.read("host.json"), True)
+        (app.dir / "host.json").write_text(json.dumps(json.loads(app.read("host.json")) | {"keeps_revoked_copy": True}))
+        until("the list is shorter", lambda: app.conclave("cert", "renew") and "5" * 64 not in app.revoked())
+        expect("whether the copy is stale", "5" * 64 in app.read("revoked.copy"), True)
+        app.prefix = Estate.CURRENT
+        app.conclave("cert", "renew")
+        expect("the copy after the upgrade", app.read("revoked.copy"), app.read("revoked"))
+        app.prefix = e.prefix
+        app.start()
         # A member of each release misses a removal.
         for absent, removed in ((n3, n4), (n1, e.join("n6"))):
             if absent is n1:
