@@ -1,6 +1,7 @@
 """No test sleeps, or looks at a running server in a way that depends on who is faster. lib/README.md has the rules."""
 
 import ast
+import re
 
 from tests.lib import TESTS, TOP, expect, options
 
@@ -16,6 +17,9 @@ expect("a count", member.metric_mark("x"), 1)
 def metric(): pass
 open(member.log_path).read()
 member._read_log()
+subprocess.run(["sleep", "1"])
+host.sh(f"start {unit}; sleep 0.5; look")
+host.sh("until look; do sleep 0.5; done")
 raise Failure(member.log_tail())
 expect(lambda: member.log_tail(), found)
 before = member.metric_mark("x")
@@ -31,6 +35,14 @@ def is_sleep(node):
     if isinstance(node, ast.ImportFrom):
         return any(alias.name == "sleep" for alias in node.names)
     return isinstance(node, ast.Attribute) and (node.attr == "sleep" or node.attr == "wait" and called(node.value) == "Event")
+
+
+def runs_sleep(node):
+    """In a command that the test waits for, unless that polls in a loop."""
+    if called(node) not in ("run", "call", "check_call", "check_output", "system", "sh", "enter") or not node.args:
+        return False
+    text = " ".join(str(part.value) for part in ast.walk(node.args[0]) if isinstance(part, ast.Constant))
+    return re.search(r"(^|[;&|\n]|-c)\s*sleep\b(?! inf)", re.sub(r"(?s)\bdo\b.*?\bdone\b", "", text))
 
 
 def reads_log_file(node):
@@ -49,7 +61,7 @@ def conditions(node):
 
 def races(source):
     for node in ast.walk(ast.parse(source)):
-        if is_sleep(node):
+        if is_sleep(node) or runs_sleep(node):
             yield node.lineno, "a bare sleep; use until() for an event, or hold() for a duration"
         elif isinstance(node, ast.FunctionDef) and node.name in OF_THE_LIBRARY:
             yield node.lineno, f"it defines its own {node.name}; see lib/observation.py"
@@ -62,7 +74,7 @@ def races(source):
 
 @options(needs=())
 def test_races():
-    expect("the planted races", sorted(line for line, _ in races(PLANTED)), list(range(1, 9)))
+    expect("the planted races", sorted(line for line, _ in races(PLANTED)), list(range(1, 11)))
     found = [f"{path.relative_to(TOP)}:{line}: {text}" for path in sorted(TESTS.rglob("*.py"))
              if str(path.relative_to(TESTS)) not in EXEMPT for line, text in races(path.read_text())]
     expect("\n".join(["races:", *found, ""]), not found)
