@@ -606,6 +606,7 @@ static void make_upkeep(struct raftd *r)
     });
     r->publisher = publisher_new(&(struct publisher_args){
         .self = &r->self,
+        .hashes = r->hashes,
         .consensus = r->consensus,
         .members = roster_members(r->roster),
         .feed = r->feed,

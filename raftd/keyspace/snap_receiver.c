@@ -64,7 +64,7 @@ struct snap_receiver {
         struct buf body;
     } report; /* the newest SNAP_ACK or SNAP_END, which supersedes the earlier ones */
     uint64_t snapshots_received;
-    uint64_t source_process; /* of the last of those */
+    uint64_t source_process; /* of the leader whose history the last received keyspace has */
 };
 
 struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args)
@@ -281,7 +281,8 @@ static bool sender_may_lack_writes(const struct snap_receiver *in)
 /* A leader's snapshot replaces the log too, and the former keyspace lacks the log's end. */
 static int keep_unapplied_entries(const struct snap_receiver *in)
 {
-    if (in->term == 0 || (!in->may_have_forked && !sender_may_lack_writes(in)))
+    if (in->term < raft_get_term(consensus_raft(in->args.consensus)) ||
+        (!in->may_have_forked && !sender_may_lack_writes(in)))
         return 0;
     return kept_entries_save(in->args.disk, feed_applied_index(in->args.feed) + 1);
 }
@@ -306,10 +307,6 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         in_fail(in, OUT_CORRUPT, "it did not arrive whole");
         return 0;
     }
-    if (in->args.on_staged(in->args.user, in->comparison, in->index) != 0) {
-        in_fail(in, OUT_INTERNAL, "it cannot be marked as a copy");
-        return 0;
-    }
     if (proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||
         raftd_members_load(&members, meta.conf_state) != 0) {
         in_fail(in, OUT_MALFORMED, "malformed meta data");
@@ -327,6 +324,10 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         CLEANUP(freep) char *why = xasprintf("cannot keep the end of the log: %s", strerror(-e));
 
         in_fail(in, OUT_INTERNAL, why);
+        return 0;
+    }
+    if (in->args.on_staged(in->args.user, in->comparison, in->index) != 0) {
+        in_fail(in, OUT_INTERNAL, "it cannot be marked as a copy");
         return 0;
     }
     in->state = SNAP_IN_STAGED;
@@ -384,6 +385,9 @@ static const char *why_keep_former(const struct snap_receiver *in)
 static void activate(struct snap_receiver *in)
 {
     in->state = SNAP_IN_ACTIVATING;
+    if (stored_link_is_repairing(in->args.stored)) /* No SNAP_DONE follows. */
+        in->source_process =
+            peers_process(in->args.peers, raft_leader(consensus_raft(in->args.consensus)));
     stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id,
                      bytes_str(why_keep_former(in)));
 }

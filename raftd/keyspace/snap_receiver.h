@@ -70,7 +70,7 @@ void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot
 void snap_receiver_settle(struct snap_receiver *in);
 /* The sender of the keyspace that is on its way or staged; 0: none. */
 uint64_t snap_receiver_source(const struct snap_receiver *in);
-/* Whether the running process of that member has sent the keyspace that is active or staged. */
+/* Whether the active or staged keyspace was received while the running process of that member led. */
 bool snap_receiver_has_keyspace_of(const struct snap_receiver *in, uint64_t id);
 /* A member under repair holds such a snapshot instead. Returns its index, or 0. */
 uint64_t snap_receiver_held_index(const struct snap_receiver *in);

@@ -15,6 +15,7 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
+#include "raftd/identity/identity.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/logs/forks.h"
 #include "raftd/logs/kept_entries.h"
@@ -47,7 +48,9 @@ struct leader_guard *leader_guard_new(const struct leader_guard_args *args)
     g->args = *args;
     g->db_dir = xasprintf("%s/" DATA_DB, disk_member_dir(args->disk));
     mark = finding_read(g->db_dir, DATA_KEEP_MARK);
-    if (mark != NULL && bytes_has_prefix(bytes_str(mark), BYTES_LIT(DOUBT_TEXT)))
+    g->has_mark = mark != NULL && bytes_has_prefix(bytes_str(mark), BYTES_LIT(DOUBT_TEXT));
+    /* A forced start makes this history the right one, and may never reach that index. */
+    if (g->has_mark && !identity_is_forcing(disk_identity(args->disk)))
         begin_doubt(g, strtoull(mark + strlen(DOUBT_TEXT), NULL, 10));
     return g;
 }

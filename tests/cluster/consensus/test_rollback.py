@@ -32,8 +32,8 @@ def begin_a_term(*members: Member) -> None:
 
 def end_log_with_a_snapshot(member: Member, leader: Member, follower: Member) -> None:
     leave_behind(member, leader)
-    follower.stop()  # The comparison of the copy would append an entry, but waits for all members.
     member.start()
+    follower.stop()  # The comparison of the copy would append an entry, but waits for all members.
     member.wait_log(COPIED, member.start_mark())
 
 
