@@ -18,8 +18,11 @@ static const char *advise_on_quorum(const struct checkup *d)
 {
     enum cause cause = cause_of_cluster(d->survey);
 
-    if (cause > CAUSE_SILENT || cause == CAUSE_LOG_CONFLICT)
+    if (cause > CAUSE_SILENT)
         return cause_advice(cause);
+    FOR_EACH(m, d->survey->members, d->survey->member_count)
+        if (m->rival != NULL)
+            return cause_advice(CAUSE_LOG_CONFLICT);
     if (d->visit != NULL && d->host == NULL)
         return "Check --endpoints, and start a majority of the members. If they run, their logs say why they do not serve.";
     if (cause > CAUSE_UNREACHABLE)

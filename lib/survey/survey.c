@@ -223,7 +223,7 @@ static const char *find_rival(const struct survey *s, const struct survey_member
     if (m->is_available || m->state == STATE_UNDER_REPAIR)
         return NULL;
     FOR_EACH(other, s->members, s->member_count)
-        if (ignores(m, other) || ignores(other, m))
+        if (other->state != STATE_UNDER_REPAIR && (ignores(m, other) || ignores(other, m)))
             return other->name;
     return NULL;
 }
