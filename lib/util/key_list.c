@@ -156,9 +156,11 @@ int key_list_read(const struct key_list_file *f, struct buf *ret, char **ret_err
         r = read_with_copy(f, ret, &why);
     }
     if (r == -EINVAL || r == -ENOENT)
-        *ret_error = xasprintf("%s. " KEY_LIST_ADVICE ", and then delete %s" KEY_LIST_COPY_SUFFIX
-                               "; an empty list could admit removed hosts",
-                               why, f->path);
+        *ret_error =
+            xasprintf("%s. " KEY_LIST_ADVICE
+                      "; an empty list could admit removed hosts. If this error remains, "
+                      "compare it with %s" KEY_LIST_COPY_SUFFIX " (docs/managed-clusters.md)",
+                      why, f->path);
     else if (r < 0)
         *ret_error = TAKE(why);
     return r;

@@ -12,7 +12,7 @@
 
 #define KEY_LIST_COPY_SUFFIX ".copy"
 #define KEY_LIST_COPY_FIELD "keeps_revoked_copy"
-#define KEY_LIST_ADVICE "Replace it with the file `revoked` of an intact member"
+#define KEY_LIST_ADVICE "Replace it with the file `revoked` of an intact member that has a quorum"
 
 enum { KEY_LIST_ID_CHARS = 64, KEY_LIST_LINE_BYTES = KEY_LIST_ID_CHARS + 1 };
 
