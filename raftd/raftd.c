@@ -532,6 +532,7 @@ static void make_repair(struct raftd *r)
 {
     r->condition = condition_new(&(struct condition_args){
         .self = &r->self,
+        .consensus = r->consensus,
         .peers = r->peers,
         .members = roster_members(r->roster),
         .stored = r->stored,

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/statvfs.h>
+#include "lib/datadir/member_files.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/setting_info.h"
 #include "lib/server/limits.h"
@@ -15,6 +16,7 @@
 #include "lib/util/tcp.h"
 #include "lib/proto/gatewayd_raftd.h"
 #include "raftd/consensus/consensus.h"
+#include "raftd/consensus/disk.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/keyspace/snap_receiver.h"
@@ -313,6 +315,9 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     metrics_u64(b, "conclave_raftd_nonsense_total", "counter",
                 "Messages of other daemons or members that made no sense.",
                 r->nonsense + feed_malformed_count(r->feed));
+    metrics_u64(b, "conclave_raftd_kept_entry_files", "gauge",
+                "Files member/entries.kept-*, which only the operator deletes.",
+                member_count_kept(disk_member_dir(r->disk), DATA_ENTRIES_KEPT));
     metrics_u64(b, "conclave_raftd_snapshots_received_total", "counter",
                 "Snapshots taken over from a leader.",
                 snap_receiver_received_count(r->snap_receiver));

@@ -124,12 +124,12 @@ groups:
       summary: "{{ $labels.instance }} has less than 1 GiB of free disk"
       description: Free some space; a member cannot work on a full disk.
   - alert: ConclaveKeptKeyspace
-    expr: conclave_stored_kept_keyspaces{job=~"conclave.*"} > 0
+    expr: conclave_stored_kept_keyspaces{job=~"conclave.*"} > 0 or conclave_raftd_kept_entry_files{job=~"conclave.*"} > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.instance }} keeps a copy of a former keyspace"
-      description: Delete member/db.kept-* in its data directory, unless removed members have run with old data, disks were rolled back, or the members have differed.
+      summary: "{{ $labels.instance }} keeps a copy of a former keyspace, or replaced entries"
+      description: Delete member/db.kept-* and member/entries.kept-* in its data directory, unless removed members have run with old data, disks were rolled back, or the members have differed.
   - alert: ConclaveUnconfirmedKeyspace
     expr: conclave_raftd_keyspace_unconfirmed{job=~"conclave.*"} > 0
     for: 1h

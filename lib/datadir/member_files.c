@@ -156,7 +156,7 @@ void finding_remove(const char *dir, const char *name)
     (void)unlink(path);
 }
 
-size_t member_count_kept_keyspaces(const char *member_dir)
+size_t member_count_kept(const char *member_dir, const char *prefix)
 {
     const struct dirent *entry;
     DIR *dir = opendir(member_dir);
@@ -165,7 +165,7 @@ size_t member_count_kept_keyspaces(const char *member_dir)
     if (dir == NULL)
         return 0;
     while ((entry = readdir(dir)) != NULL)
-        count += bytes_has_prefix(bytes_str(entry->d_name), BYTES_LIT(DATA_DB_KEPT));
+        count += bytes_has_prefix(bytes_str(entry->d_name), bytes_str(prefix));
     closedir(dir);
     return count;
 }

@@ -48,8 +48,8 @@ int member_self_write(const char *member_dir, const struct member_self *self);
 char *member_peers_read(const char *member_dir);
 int member_peers_write(const char *member_dir, const char *urls);
 
-/* The number of db.kept-* now, which only the operator deletes. */
-size_t member_count_kept_keyspaces(const char *member_dir);
+/* The number of files with the prefix DATA_DB_KEPT or DATA_ENTRIES_KEPT, which only the operator deletes. */
+size_t member_count_kept(const char *member_dir, const char *prefix);
 
 /* Returns the text (free()), or NULL if there is no such finding. */
 char *finding_read(const char *dir, const char *name);

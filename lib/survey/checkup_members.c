@@ -161,10 +161,14 @@ static void check_space(struct checkup *d, const struct survey_member *m)
 static void check_kept(struct checkup *d, const struct survey_member *m)
 {
     double count = fact(m->facts, M_KEPT_KEYSPACES);
+    bool has_entries = fact(m->facts, M_KEPT_ENTRY_FILES) > 0;
 
     if (count > 0)
-        checkup_add(d, GRADE_WARNING, count, "%s keeps %.0f former %s in member/db.kept-*", m->name,
-                    count, count == 1 ? "keyspace" : "keyspaces");
+        checkup_add(d, GRADE_WARNING, count, "%s keeps %.0f former %s in member/db.kept-*%s",
+                    m->name, count, count == 1 ? "keyspace" : "keyspaces",
+                    has_entries ? ", and later requests in member/entries.kept-*" : "");
+    else if (has_entries)
+        checkup_add(d, GRADE_WARNING, 0, "%s keeps requests in member/entries.kept-*", m->name);
     else if (count == 0)
         checkup_add(d, GRADE_OK, 0, "%s keeps no former keyspace", m->name);
 }
@@ -258,7 +262,7 @@ const struct check checks_of_members[] = {
     {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes."},
     {"kept-data", check_kept,
      OF_METRICS =
-         "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. If removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md). Otherwise delete member/db.kept-* in its data directory; it can keep running."},
+         "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. If removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md). Otherwise delete member/db.kept-* and member/entries.kept-* in its data directory; it can keep running."},
     {"certificates", check_member_certificates, check_other_certificates,
      OF_METRICS = "Renew the certificate or its authority; no restart is needed."},
     {"versions", .run = check_versions, OF_METRICS = "Finish the upgrade, one member at a time."},

@@ -279,10 +279,15 @@ static bool sender_may_lack_writes(const struct snap_receiver *in)
 }
 
 /* A leader's snapshot replaces the log too, and the former keyspace lacks the log's end. */
-static int keep_unapplied_entries(const struct snap_receiver *in)
+static int keep_unapplied_entries(const struct snap_receiver *in, const struct raft_snapshot *s)
 {
-    if (in->term < raft_get_term(consensus_raft(in->args.consensus)) ||
-        (!in->may_have_forked && !sender_may_lack_writes(in)))
+    const struct raft *raft = consensus_raft(in->args.consensus);
+    raft_term term;
+
+    if (in->term < raft_get_term(raft) ||
+        (raft_log_term(raft, s->index, &term) == 0 && term == s->term))
+        return 0; /* The core keeps its log. */
+    if (!in->may_have_forked && !sender_may_lack_writes(in))
         return 0;
     return kept_entries_save(in->args.disk, feed_applied_index(in->args.feed) + 1);
 }
@@ -319,7 +324,7 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
         if (members.list[i].removed)
             revocations_note_removal(in->args.revocations, members.list[i].id);
     raftd_members_fini(&members);
-    e = keep_unapplied_entries(in);
+    e = keep_unapplied_entries(in, &snapshot);
     if (e != 0) {
         CLEANUP(freep) char *why = xasprintf("cannot keep the end of the log: %s", strerror(-e));
 

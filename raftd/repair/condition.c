@@ -13,6 +13,7 @@
 #include "lib/proto/messages.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "raftd/consensus/consensus.h"
 #include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
@@ -58,6 +59,9 @@ static enum condition_state own_state(const struct condition *c)
     if (c->text[0] != '\0')
         return CONDITION_REPAIRING;
     if (!stored_link_is_up(c->args.stored) || hashes_diverged(c->args.hashes))
+        return CONDITION_UNKNOWN;
+    /* A leader's doubt may end only by the hash of a member that it has repaired. */
+    if (hashes_is_in_doubt(c->args.hashes) && !consensus_is_leader(c->args.consensus))
         return CONDITION_UNKNOWN;
     /* Nobody may give up a keyspace for this one, which would not be sent. */
     if (differences_index(c->args.differences, DIFFERENCE_CONTENTS) != 0)

@@ -12,6 +12,7 @@
 
 struct buf;
 struct condition;
+struct consensus;
 struct differences;
 struct hashes;
 struct peers;
@@ -29,6 +30,7 @@ enum condition_state {
 
 struct condition_args {
     const struct raftd_self *self;
+    const struct consensus *consensus;
     struct peers *peers;
     const struct raftd_members *members;
     struct stored_link *stored;

@@ -142,7 +142,8 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello)
     log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
              "; the former keyspace is kept in %s/" DATA_DB_CORRUPT "%s",
              f->args.history->repairs, hello->applied_index, dir,
-             member_count_kept_keyspaces(dir) != 0 ? " or in the newest " DATA_DB_KEPT "*" : "");
+             member_count_kept(dir, DATA_DB_KEPT) != 0 ? " or in the newest " DATA_DB_KEPT "*"
+                                                       : "");
 }
 
 /* ---- fetching ---- */

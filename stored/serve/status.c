@@ -62,7 +62,7 @@ static void put_engine(struct stored_status *status, struct buf *b)
                 "Size of the keyspace's files, which the quota does not count.", engine.disk_bytes);
     metrics_u64(b, "conclave_stored_kept_keyspaces", "gauge",
                 "Former keyspaces in member/db.kept-*, which only the operator deletes.",
-                member_count_kept_keyspaces(stored_state_dir(status->args.state)->path));
+                member_count_kept(stored_state_dir(status->args.state)->path, DATA_DB_KEPT));
     metrics_u64(b, "conclave_stored_engine_level0_files", "gauge",
                 "LevelDB files that wait to be sorted in.", engine.level0_files);
     metrics_u64(b, "conclave_stored_engine_memory_bytes", "gauge", "Memory LevelDB says it uses.",

@@ -1,7 +1,9 @@
 """Two of three members return with older disks, and elect a leader before the newest member starts."""
 
+import base64
 import contextlib
 import glob
+import http.client
 import json
 import os
 import pathlib
@@ -13,7 +15,7 @@ from tests.cluster.shared.backups import ctl, must
 from tests.cluster.shared.divergence import COPIED, SHORT_LOG, has_mark, leave_behind
 from tests.cluster.shared.forks import FORKED, expect_kept
 from tests.cluster.shared.identity import FORCE, holds, write
-from tests.lib import Cluster, RpcError, error_of, expect, options, start_together, throughout, until
+from tests.lib import Cluster, RpcError, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
 
 NOT_ETCD = "etcd does not detect a rollback"
@@ -21,6 +23,15 @@ NO_CAMPAIGN = ["--election-timeout=50000", "--initial-election-tick-advance=fals
 READY = "ready to serve"
 LOST_WRITES = 10
 COMPACTS_SOON = [*SHORT_LOG, "--checkpoint-interval=100ms"]
+LEASE = str(int.from_bytes(b"lease-id", "little"))
+HASH = base64.b64encode(b"$2b$10$ozNew1eB8zH0ZZ18behFdOQIIE2Xo8do6y51B8n10XZWZ1axF2v8u").decode()
+REQUESTS = {  # by their trace in the WAL
+    b"lease-id": ("POST", "/v3/lease/grant", {"TTL": "600", "ID": LEASE}),
+    b"last-key": ("POST", "/v3/kv/put", {"key": base64.b64encode(b"last-key").decode(), "lease": LEASE}),
+    b"last-user": ("POST", "/v3/auth/user/add", {"name": "last-user", "hashedPassword": HASH}),
+    b"last queue": ("POST", "/v2/keys/last%20queue?dir=false&ttl=600", "value=%FF%00"),
+    b"last-dir": ("PUT", "/v2/keys/last-dir?dir=true&prevExist=false", ""),
+}
 
 
 def begin_a_term(*members: Member) -> None:
@@ -30,11 +41,19 @@ def begin_a_term(*members: Member) -> None:
     start_together(list(members))
 
 
-def end_log_with_a_snapshot(member: Member, leader: Member, follower: Member) -> None:
-    leave_behind(member, leader)
-    member.start()
-    follower.stop()  # The comparison of the copy would append an entry, but waits for all members.
-    member.wait_log(COPIED, member.start_mark())
+def add_learner(cluster: Cluster) -> Member:
+    learner = cluster.add_member(learner=True)
+    learner.launch()
+    learner.wait_state("learner")
+    learner.wait_log(READY)
+    return learner
+
+
+def catch_up_by_snapshot(absent: Member, *others: Member) -> None:
+    """The comparison of the copy appends an entry only when all members run."""
+    leave_behind(absent, *others)
+    absent.start()
+    absent.wait_log(COPIED, absent.start_mark())
 
 
 @contextlib.contextmanager
@@ -45,11 +64,11 @@ def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False,
         cluster.start()
         leader, (follower, newest) = cluster.leader(), cluster.followers()
         if cuts_off_a_learner:
-            learner = cluster.add_member(learner=True)
-            learner.launch()
-            learner.wait_state("learner")
+            learner = add_learner(cluster)
             cluster.links.cut(learner)
             learner.wait_state("cut-off")
+        if ends_with_a_snapshot:
+            add_learner(cluster).stop()
         for member in (follower, newest, leader):
             member.stop()
             shutil.copytree(member.data_dir, member.data_dir + ".copy")
@@ -61,7 +80,7 @@ def rollback(flags: Sequence[str] = (), cuts_off_a_learner: bool = False,
         for _ in range(more_terms):
             begin_a_term(follower, newest, leader)
         if ends_with_a_snapshot:
-            end_log_with_a_snapshot(newest, leader, follower)
+            catch_up_by_snapshot(newest, leader)
             del leader.flags[1:]
         term = leader.status().raftTerm
         for member in (follower, newest, leader):
@@ -119,12 +138,6 @@ def last_index(stopped: Member) -> int:
     return int(re.findall(r"log \d+\.\.(\d+)", said)[0])
 
 
-def catch_up_by_snapshot(absent: Member, *others: Member) -> None:
-    leave_behind(absent, *others)
-    absent.start()
-    absent.wait_log(COPIED, absent.start_mark())
-
-
 @options(cases=("plain", "with-a-learner-that-kept-running"), network=True, not_on_etcd=NOT_ETCD)
 def test_snapshot_keeps_the_last_copy(case: str) -> None:
     with rollback(COMPACTS_SOON, cuts_off_a_learner=case != "plain") as (leader, follower, newest):
@@ -174,13 +187,13 @@ def test_blind_join_of_one_history() -> None:
     with Cluster(3, COMPACTS_SOON) as cluster:
         cluster.start()
         leader, (absent, member) = cluster.leader(), cluster.followers()
+        add_learner(cluster).stop()
         for each in (absent, member, leader):
             each.stop()
             each.flags = ["--election-timeout=3000"] if each is leader else NO_CAMPAIGN
-        start_together(cluster.members)
-        end_log_with_a_snapshot(member, leader, absent)
+        start_together([absent, member, leader])
+        catch_up_by_snapshot(member, leader)
         member.stop()
-        absent.start()
         write(leader, "ahead")  # Equal hashes before the election would leave no doubt.
         absent.stop()
         begin_a_term(member, leader)
@@ -193,20 +206,30 @@ def wait_connected(member: Member, to: Member, is_connected: bool) -> None:
     member.wait_metric(f'etcd_network_active_peers{{Local="{member.id:x}",Remote="{to.id:x}"}}', int(is_connected))
 
 
-def crash_with_an_uncommitted_write(leader: Member) -> None:
-    """The followers are out of reach. After a rollback of their disks, an acknowledged write looks the same."""
+def send(member: Member, method: str, path: str, request: str | dict) -> http.client.HTTPConnection:
+    connection = http.client.HTTPConnection(member.address, timeout=30)
+    connection.request(method, path, request if isinstance(request, str) else json.dumps(request),
+                       {"Content-Type": "application/x-www-form-urlencoded"})
+    return connection
+
+
+def crash_with_uncommitted_requests(leader: Member) -> None:
+    """The followers are out of reach. After a rollback of their disks, acknowledged requests look the same."""
     segment, = pathlib.Path(leader.data_dir).glob("member/wal/*.wal")
-    with leader.client() as client:
-        until("the WAL has a write that has failed",
-              lambda: error_of(client.put, "tail", "only-here", timeout=0.5) and b"only-here" in segment.read_bytes())
+    for trace, request in REQUESTS.items():
+        with contextlib.closing(send(leader, *request)):
+            until(f"the WAL has {request}", lambda t=trace: t in segment.read_bytes())
     leader.crash()
 
 
 @options(cases=("append", "snapshot", "voter-that-kept-running"), network=True, not_on_etcd=NOT_ETCD)
 def test_replaced_entries_are_kept(case: str) -> None:
-    with Cluster(3, [*COMPACTS_SOON, "--election-timeout=3000"]) as cluster:
+    with Cluster(3, [*COMPACTS_SOON, "--election-timeout=3000", "--enable-v2"]) as cluster:
+        newest, one, other = cluster.members
+        newest.flags = NO_CAMPAIGN  # It then also leads that long without a quorum.
         cluster.start()
-        newest, (one, other) = cluster.leader(), cluster.followers()
+        cluster.move_leader(newest)
+        until("the v2 API takes a write", lambda: newest.http("/v2/keys/old", "")[0] == 201)
         write(one, "old")
         if case == "voter-that-kept-running":
             cluster.links.cut(other)
@@ -214,8 +237,7 @@ def test_replaced_entries_are_kept(case: str) -> None:
         else:
             other.crash()
         one.crash()
-        crash_with_an_uncommitted_write(newest)
-        newest.flags = NO_CAMPAIGN
+        crash_with_uncommitted_requests(newest)
         if other.is_running:
             wait_connected(other, newest, False)
             cluster.links.heal()
@@ -226,11 +248,14 @@ def test_replaced_entries_are_kept(case: str) -> None:
             leave_behind(newest, one, other)
         if not newest.is_running:
             newest.start()
-        holds(newest, "tail", False)
+        holds(newest, "last-key", False)
         kept, = pathlib.Path(newest.data_dir).glob("member/entries.kept-*")
-        entry = json.loads(kept.read_text().splitlines()[-1])
-        expect("the status of the repeated request", one.http(entry["path"], json.dumps(entry["request"]))[0], 200)
-        holds(newest, "tail")
+        requests = [(entry["method"], entry["path"], entry["request"]) for entry in map(json.loads, kept.read_text().splitlines())]
+        expect("the last kept requests", requests[-len(REQUESTS):], list(REQUESTS.values()))
+        for request in REQUESTS.values():
+            with contextlib.closing(send(one, *request)) as connection:
+                expect(f"the repeated {request} succeeds", connection.getresponse().status in (200, 201))
+        must(1, "requests in member/entries.kept-*", *ctl(newest), "doctor", "--sample=0")
 
 
 @options(not_on_etcd=NOT_ETCD)
