@@ -8,8 +8,7 @@ const char *cause_advice(enum cause cause)
         [CAUSE_UNWELL] = "See `systemctl status conclave` there.",
         [CAUSE_NO_LEADER] =
             "It needs the peer ports of a majority. See `systemctl status conclave` there, and check the firewall.",
-        [CAUSE_LOG_CONFLICT] =
-            ("Members ignore each other because of their logs, and their journals say why. After a fork or a rollback of disks, decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA),
+        [CAUSE_LOG_CONFLICT] = (ADVICE_LOG_CONFLICT),
         [CAUSE_NOT_STARTED] = "Start it, or remove it (docs/membership.md).",
         [CAUSE_UNREACHABLE] =
             "Check that its host is on, and the network and the firewall on both sides.",

@@ -32,6 +32,9 @@ enum cause {
 #define ADVICE_KEEP_DATA                                                                           \
     "Before you replace or remove a member, read its journal and keep a copy of its data directory: it may have the only copy of some writes."
 
+#define ADVICE_LOG_CONFLICT                                                                        \
+    "Members ignore each other because of their logs, and their journals say why. After a fork or a rollback of disks, decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA
+
 /* Takes the names of a member and of its rival. */
 #define LOG_CONFLICT_FORMAT "%s: its log or that of %s is lost, outdated or forked"
 

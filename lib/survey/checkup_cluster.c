@@ -22,7 +22,8 @@ static const char *advise_on_quorum(const struct checkup *d)
         return cause_advice(cause);
     FOR_EACH(m, d->survey->members, d->survey->member_count)
         if (m->rival != NULL)
-            return cause_advice(CAUSE_LOG_CONFLICT);
+            return ADVICE_LOG_CONFLICT
+                " If only one member's log is lost or outdated, start the others, or see \"Recover from quorum loss\" in docs/operations.md.";
     if (d->visit != NULL && d->host == NULL)
         return "Check --endpoints, and start a majority of the members. If they run, their logs say why they do not serve.";
     if (cause > CAUSE_UNREACHABLE)
