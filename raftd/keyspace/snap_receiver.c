@@ -273,7 +273,7 @@ static bool has_copy_from(const struct snap_receiver *in, uint64_t id)
 
 static bool sender_may_lack_writes(const struct snap_receiver *in)
 {
-    return hashes_is_in_doubt(in->args.hashes) ||
+    return hashes_is_suspect(in->args.hashes) ||
            (!has_copy_from(in, in->from) && feed_applied_index(in->args.feed) != 0 &&
             forks_may_lack_own_writes(in->args.forks, in->from));
 }
@@ -360,7 +360,7 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
     in->source_process = peers_process(in->args.peers, in->from);
     tell_end(in, in->from, in->remote_id, meta.index, OUT_OK);
     hashes_reset(in->args.hashes);
-    hashes_doubt(in->args.hashes, 0);
+    hashes_suspect(in->args.hashes, 0);
     differences_settle_all(in->args.differences, UINT64_MAX);
     feed_on_snapshot(in->args.feed, &meta);
     in_clear(in, true); /* `meta` points into the buffer that this clears. */

@@ -67,8 +67,7 @@ static void restore_request(struct buf *out, const struct etcd_method *method,
 
 static int put_v3_request(struct buf *out, const struct etcd_method *method, struct bytes body)
 {
-    const ProtobufCMessageDescriptor *type =
-        protobuf_c_service_descriptor_get_method_by_name(method->service, method->name)->input;
+    const ProtobufCMessageDescriptor *type = etcd_method_types(method)->input;
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
 
     restore_request(&request, method, type, body);
@@ -90,6 +89,8 @@ static int put_v2_request(struct buf *out, struct bytes body)
         method = "DELETE";
     buf_appendf(out, ",\"method\":\"%s\",\"path\":\"/v2/keys", method);
     http_escape_path(out, w.path);
+    if ((w.flags & PROTO_V2_SLASH) && w.path.len > 1)
+        buf_append_u8(out, '/');
     buf_appendf(out, "?dir=%s%s%s%s%s", w.flags & PROTO_V2_DIR ? "true" : "false",
                 w.flags & PROTO_V2_RECURSIVE ? "&recursive=true" : "",
                 w.flags & PROTO_V2_REFRESH ? "&refresh=true" : "",

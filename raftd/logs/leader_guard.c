@@ -1,5 +1,5 @@
 /*
- * Saves the entries that a leader replaces, and doubts the keyspace after a blind join. The doubt is
+ * Saves the entries that a leader replaces, and suspects the keyspace after a blind join. The suspicion is
  * stored as the keyspace's mark KEEP, so it ends with that keyspace, and a repair keeps the keyspace.
  */
 #include "raftd/logs/leader_guard.h"
@@ -22,7 +22,7 @@
 #include "raftd/self.h"
 
 enum { FAILURE_LOG_MS = 10000 };
-#define DOUBT_TEXT "its history could not be compared with the leader's at entry "
+#define SUSPECT_TEXT "its history could not be compared with the leader's at entry "
 
 struct leader_guard {
     struct leader_guard_args args;
@@ -31,12 +31,12 @@ struct leader_guard {
     struct log_pace failure_pace;
 };
 
-static void begin_doubt(struct leader_guard *g, uint64_t index)
+static void begin_suspicion(struct leader_guard *g, uint64_t index)
 {
     log_info("this member's log meets the leader's only at the compacted entry %" PRIu64
              ", so linearizable reads and writes wait until a majority has its chain hash",
              index);
-    hashes_doubt(g->args.hashes, index);
+    hashes_suspect(g->args.hashes, index);
     g->has_mark = true;
 }
 
@@ -48,10 +48,10 @@ struct leader_guard *leader_guard_new(const struct leader_guard_args *args)
     g->args = *args;
     g->db_dir = xasprintf("%s/" DATA_DB, disk_member_dir(args->disk));
     mark = finding_read(g->db_dir, DATA_KEEP_MARK);
-    g->has_mark = mark != NULL && bytes_has_prefix(bytes_str(mark), BYTES_LIT(DOUBT_TEXT));
+    g->has_mark = mark != NULL && bytes_has_prefix(bytes_str(mark), BYTES_LIT(SUSPECT_TEXT));
     /* A forced start makes this history the right one, and may never reach that index. */
     if (g->has_mark && !identity_is_forcing(disk_identity(args->disk)))
-        begin_doubt(g, strtoull(mark + strlen(DOUBT_TEXT), NULL, 10));
+        begin_suspicion(g, strtoull(mark + strlen(SUSPECT_TEXT), NULL, 10));
     return g;
 }
 
@@ -62,22 +62,22 @@ void leader_guard_free(struct leader_guard *g)
     free(g);
 }
 
-static int doubt_after_blind_join(struct leader_guard *g, uint64_t leader)
+static int suspect_after_blind_join(struct leader_guard *g, uint64_t leader)
 {
     uint64_t index = forks_find_blind_join(g->args.forks, leader);
     CLEANUP(freep) char *text = NULL;
     int e;
 
-    if (index == 0 || hashes_is_in_doubt(g->args.hashes) ||
+    if (index == 0 || hashes_is_suspect(g->args.hashes) ||
         hashes_confirmed_index(g->args.hashes) >= index ||
         g->args.is_keyspace_safe(g->args.user, leader))
         return 0;
-    text = xasprintf(DOUBT_TEXT "%" PRIu64 ". If disks were rolled back, it may have writes that "
-                                "the cluster lacks (docs/repair.md). Otherwise delete it",
+    text = xasprintf(SUSPECT_TEXT "%" PRIu64 ". If disks were rolled back, it may have writes that "
+                                  "the cluster lacks (docs/repair.md). Otherwise delete it",
                      index);
     e = finding_write(g->db_dir, DATA_KEEP_MARK, text, !g->args.self->conf->unsafe_no_fsync);
     if (e == 0)
-        begin_doubt(g, index);
+        begin_suspicion(g, index);
     return e;
 }
 
@@ -110,7 +110,7 @@ bool leader_guard_admits(struct leader_guard *g, const struct raft_msg *m)
          m->type != RAFT_MSG_COMMIT) ||
         m->term < raft_get_term(consensus_raft(g->args.consensus)))
         return true;
-    e = doubt_after_blind_join(g, m->from);
+    e = suspect_after_blind_join(g, m->from);
     if (e == 0 && m->type == RAFT_MSG_APPEND)
         e = keep_replaced_entries(g, m);
     if (e != 0 && log_pace_every(&g->failure_pace, FAILURE_LOG_MS, self_now_ms(g->args.self), NULL))
@@ -122,7 +122,7 @@ bool leader_guard_admits(struct leader_guard *g, const struct raft_msg *m)
 
 void leader_guard_tick(struct leader_guard *g)
 {
-    if (!g->has_mark || hashes_is_in_doubt(g->args.hashes))
+    if (!g->has_mark || hashes_is_suspect(g->args.hashes))
         return;
     finding_remove(g->db_dir, DATA_KEEP_MARK);
     g->has_mark = false;

@@ -29,7 +29,7 @@ REQUESTS = {  # by their trace in the WAL
     b"lease-id": ("POST", "/v3/lease/grant", {"TTL": "600", "ID": LEASE}),
     b"last-key": ("POST", "/v3/kv/put", {"key": base64.b64encode(b"last-key").decode(), "lease": LEASE}),
     b"last-user": ("POST", "/v3/auth/user/add", {"name": "last-user", "hashedPassword": HASH}),
-    b"last queue": ("POST", "/v2/keys/last%20queue?dir=false&ttl=600", "value=%FF%00"),
+    b"last queue": ("POST", "/v2/keys/last%20queue/?dir=false&ttl=600", "value=%FF%00"),
     b"last-dir": ("PUT", "/v2/keys/last-dir?dir=true&prevExist=false", ""),
 }
 
@@ -183,7 +183,7 @@ def test_log_that_ends_with_a_snapshot() -> None:
 
 @options(not_on_etcd=NOT_ETCD)
 def test_blind_join_of_one_history() -> None:
-    """The quorum needs the member that doubts its keyspace."""
+    """The quorum needs the member that suspects its keyspace."""
     with Cluster(3, COMPACTS_SOON) as cluster:
         cluster.start()
         leader, (absent, member) = cluster.leader(), cluster.followers()
@@ -194,12 +194,12 @@ def test_blind_join_of_one_history() -> None:
         start_together([absent, member, leader])
         catch_up_by_snapshot(member, leader)
         member.stop()
-        write(leader, "ahead")  # Equal hashes before the election would leave no doubt.
+        write(leader, "ahead")  # Equal hashes before the election would leave no suspicion.
         absent.stop()
         begin_a_term(member, leader)
         member.wait_log("meets the leader's only at the compacted entry", member.start_mark())
         write(member, "new")
-        until("the doubt ends", lambda: not has_mark(member, "db/KEEP"))
+        until("the suspicion ends", lambda: not has_mark(member, "db/KEEP"))
 
 
 def wait_connected(member: Member, to: Member, is_connected: bool) -> None:
