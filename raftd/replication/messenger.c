@@ -8,7 +8,6 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
-#include "raftd/logs/leader_guard.h"
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/notices.h"
@@ -16,6 +15,7 @@
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/appends.h"
+#include "raftd/replication/leader_guard.h"
 #include "raftd/requests/abilities.h"
 
 struct messenger {

@@ -2,7 +2,7 @@
  * Saves the entries that a leader replaces, and suspects the keyspace after a blind join. The suspicion is
  * stored as the keyspace's mark KEEP, so it ends with that keyspace, and a repair keeps the keyspace.
  */
-#include "raftd/logs/leader_guard.h"
+#include "raftd/replication/leader_guard.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
