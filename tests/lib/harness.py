@@ -371,7 +371,8 @@ class Member(Log, Metrics):
         def look():
             said = self.log(self.start_mark())
             return "raftd: restarting member" not in said or "raftd: published name" in said
-        until(f"{self.name} has published its name", look, START_S)
+        if os.path.isfile(self.log_path):  # Reading a pipe would block.
+            until(f"{self.name} has published its name", look, START_S)
 
     def status(self):
         try:
