@@ -80,8 +80,9 @@ static int read_lines(int parent_fd, const char *path, int *ret_fd, struct buf *
         if (nuls == KEY_LIST_ID_CHARS ||
             (length > 0 &&
              (length != KEY_LIST_ID_CHARS || strspn(line, "0123456789abcdef") != length))) {
-            *ret_error = xasprintf(
-                "%s is corrupt: line %zu is not a key ID of 64 lowercase hex digits", path, number);
+            *ret_error =
+                xasprintf("%s:%zu: expected a key ID of 64 lowercase hex digits, so %s is corrupt",
+                          path, number, path);
             return -EINVAL;
         }
         if (length > 0) {

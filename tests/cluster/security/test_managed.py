@@ -158,7 +158,7 @@ def test_managed_revocation(target):
             alice.certify()
             expect("a revoked key with a new certificate", alice.request(n1, site.client_port, "/version"), None)
             n1.write("revoked", b"nonsense\n")
-            n1.wait_log("revoked is corrupt: line 1 is not a key ID")
+            n1.wait_log("revoked:1: expected a key ID")
             expect("a revoked key after a damaged file", alice.request(n1, site.client_port, "/version"), None)
             bob.request(n1, site.client_port, "/v2/keys/never?value=still-open", "PUT")
             expect("the watch of another client", b"still-open" in of_bob.recv(4096), True)
@@ -430,7 +430,7 @@ def test_managed_settings(target):
             refused(check(flag), text, flag)
         refused(check("--cluster-trust-dir=", "--cluster-securing"), "needs cluster.trust-dir", "securing alone")
         n1.write("revoked", n1.key_id.upper().encode())
-        refused(check(), "revoked is corrupt: line 1 is not a key ID", "a damaged list")
+        refused(check(), "revoked:1: expected a key ID", "a damaged list")
     return "contradictions are refused"
 
 
