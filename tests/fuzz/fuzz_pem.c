@@ -102,6 +102,7 @@ static void read_revoked(struct bytes input)
         assert(is_line_end || tls_trust_is_revoked(t, (const char *)input.data));
         input.data += length;
         input.len -= length;
+        assert(is_line_end || input.len == 0 || input.data[0] == '\n' || input.data[0] == '\0');
     }
     tls_trust_free(t);
 }
