@@ -10,18 +10,41 @@
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 
-#define FIELD(name)                                                                                \
+#define FIELD(field)                                                                               \
     {                                                                                              \
-#name, offsetof(struct offsite_status, name)                                               \
+        .name = #field, .offset = offsetof(struct offsite_status, field),                          \
+        .size = sizeof(((struct offsite_status *)0)->field)                                        \
     }
 
-static const struct {
+struct field {
     const char *name;
-    size_t offset;
-} numbers[] = {FIELD(updated_ms), FIELD(interval_s),       FIELD(backup_ms), FIELD(backup_revision),
-               FIELD(archive_ms), FIELD(archive_revision), FIELD(gap_ms),    FIELD(gap_first),
-               FIELD(gap_last),   FIELD(failing_since_ms)},
-  flags[] = {FIELD(archive), FIELD(is_uploader), FIELD(has_authority)};
+    size_t offset, size;
+};
+
+static const struct field numbers[] = {
+    FIELD(updated_ms),
+    FIELD(interval_s),
+    FIELD(backup_ms),
+    FIELD(backup_revision),
+    FIELD(archive_ms),
+    FIELD(archive_revision),
+    FIELD(gap_ms),
+    FIELD(gap_first),
+    FIELD(gap_last),
+    FIELD(rehearsed_ms),
+    FIELD(restorable_first_ms),
+    FIELD(restorable_first_revision),
+    FIELD(restorable_last_ms),
+    FIELD(restorable_last_revision),
+    FIELD(damage_ms),
+    FIELD(trial_ms),
+    FIELD(trial_revision),
+    FIELD(failing_since_ms),
+};
+static const struct field flags[] = {FIELD(archive), FIELD(is_uploader), FIELD(has_authority),
+                                     FIELD(is_broken)};
+static const struct field texts[] = {FIELD(location), FIELD(timeline), FIELD(damage), FIELD(rival),
+                                     FIELD(error)};
 
 /* A message may quote a server, or be cut in the middle of a character. */
 static json_t *text_to_json(const char *text)
@@ -37,11 +60,11 @@ static json_t *text_to_json(const char *text)
 
 json_t *offsite_status_to_json(const struct offsite_status *s)
 {
-    json_t *object =
-        json_pack("{so so so}", "cluster_id", json_sprintf("%" PRIx64, s->cluster_id), "location",
-                  text_to_json(s->location), "error", text_to_json(s->error));
+    json_t *object = json_pack("{so}", "cluster_id", json_sprintf("%" PRIx64, s->cluster_id));
     const char *base = (const char *)s;
 
+    for (size_t i = 0; i < ARRAY_LEN(texts); i++)
+        json_object_set_new(object, texts[i].name, text_to_json(base + texts[i].offset));
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++)
         json_object_set_new(
             object, numbers[i].name,
@@ -57,8 +80,8 @@ void offsite_status_from_json(const json_t *object, struct offsite_status *ret)
     char *base = (char *)ret;
 
     ret->cluster_id = strtoull(field_text(object, "cluster_id"), NULL, 16);
-    snprintf(ret->location, sizeof(ret->location), "%s", field_text(object, "location"));
-    snprintf(ret->error, sizeof(ret->error), "%s", field_text(object, "error"));
+    for (size_t i = 0; i < ARRAY_LEN(texts); i++)
+        snprintf(base + texts[i].offset, texts[i].size, "%s", field_text(object, texts[i].name));
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++)
         *(int64_t *)(void *)(base + numbers[i].offset) = field_number(object, numbers[i].name);
     for (size_t i = 0; i < ARRAY_LEN(flags); i++)

@@ -13,6 +13,7 @@
 #define OFFSITE_STATUS_FILE "status.json"
 
 enum { OFFSITE_STATUS_PERIOD_S = 30 }; /* the file is written at least so often */
+enum { OFFSITE_TIMELINE_BYTES = 48 };
 
 struct offsite_status {
     int64_t updated_ms;
@@ -29,6 +30,18 @@ struct offsite_status {
     /* When the newest gap in the archive was found, and the first and last revision that it lacks;
      * 0 once retention has removed what precedes it. */
     int64_t gap_ms, gap_first, gap_last;
+
+    char timeline[OFFSITE_TIMELINE_BYTES]; /* the cluster's own */
+    int64_t rehearsed_ms;                  /* when the last rehearsal of a restore began */
+    /* The newest range without a gap that it found restorable. */
+    int64_t restorable_first_ms, restorable_first_revision;
+    int64_t restorable_last_ms, restorable_last_revision;
+    bool is_broken;    /* The newest state cannot be restored, and no backup has mended that yet. */
+    int64_t damage_ms; /* when a lost or corrupt object was last found, */
+    char damage[OFFSITE_ERROR_BYTES];   /* and which */
+    char rival[OFFSITE_TIMELINE_BYTES]; /* another timeline that is being written; "": none */
+    int64_t trial_ms, trial_revision;   /* the last complete trial restore that succeeded */
+
     int64_t failing_since_ms;        /* 0: the last attempt succeeded */
     char error[OFFSITE_ERROR_BYTES]; /* why it failed */
 };
