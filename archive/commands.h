@@ -29,6 +29,8 @@ enum status command_run(const struct arguments *a, struct io_error *e);
 enum status command_check(const struct arguments *a, struct io_error *e);
 enum status command_list(const struct arguments *a, struct io_error *e);
 enum status command_fetch(const struct arguments *a, struct io_error *e);
-enum status command_backup(const struct arguments *a, struct io_error *e); /* run's child */
+enum status command_backup(const struct arguments *a, struct io_error *e);   /* run's child */
+enum status command_rehearse(const struct arguments *a, struct io_error *e); /* likewise */
+enum status command_note_trial(const struct arguments *a, struct io_error *e);
 
 #endif

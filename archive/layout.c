@@ -8,6 +8,7 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
 
 #define TIMELINES "timelines/"
 #define NAME(...)                                                                                  \
@@ -67,6 +68,28 @@ struct name name_of_fence(const struct timeline_id *id, const struct fence *f)
 struct name name_of_manifest(const char *backup_name)
 {
     return NAME("%.190s" LAYOUT_MANIFEST_SUFFIX, backup_name);
+}
+
+struct name name_of_receipt(const struct timeline_id *id, const struct receipt *r)
+{
+    return NAME("%s/receipts/%016" PRIx64 "-%" PRIu64 "-%" PRIx64 "-%" PRIx64 "-%" PRIu64, id->text,
+                r->key, r->bytes, r->checksum, r->wal, r->break_end);
+}
+
+uint64_t receipt_key(const char *name)
+{
+    return sha256_u64(bytes_str(name));
+}
+
+uint64_t receipt_checksum(const struct store_digest *d)
+{
+    return wire_load_be64(d->sha256);
+}
+
+struct name name_of_note(const struct timeline_id *id, const struct note *n)
+{
+    return NAME("%s/backups/%s-%018" PRId64 "-%" PRId64 ".json", id->text,
+                n->kind == NOTE_TRIAL ? "trial" : "rehearsal", n->number, n->time_ms);
 }
 
 struct name name_of_backup(const struct timeline_id *id, const struct backup *b, const char *suffix)
@@ -144,12 +167,37 @@ static void take_backup(struct timeline *t, const struct store_object *o)
     APPEND(t->backups, t->backup_count) = b;
 }
 
+static bool take_receipt(struct timeline *t, const char *name)
+{
+    struct receipt r;
+
+    if (sscanf(strchr(name, '/'),
+               "/receipts/%16" SCNx64 "-%18" SCNu64 "-%16" SCNx64 "-%16" SCNx64 "-%18" SCNu64,
+               &r.key, &r.bytes, &r.checksum, &r.wal, &r.break_end) != 5 ||
+        strcmp(name_of_receipt(&t->id, &r).text, name) != 0)
+        return false;
+    APPEND(t->receipts, t->receipt_count) = r;
+    return true;
+}
+
+static bool take_note(struct timeline *t, const char *name)
+{
+    struct note n = {.kind = strstr(name, "/trial-") != NULL ? NOTE_TRIAL : NOTE_REHEARSAL};
+
+    if (sscanf(strchr(name, '/'), "/backups/%*[a-z]-%18" SCNd64 "-%18" SCNd64, &n.number,
+               &n.time_ms) != 2 ||
+        strcmp(name_of_note(&t->id, &n).text, name) != 0)
+        return false;
+    APPEND(t->notes, t->note_count) = n;
+    return true;
+}
+
 static void take_object(struct timeline *t, const struct store_object *o)
 {
     const char *rest = strchr(o->name, '/'), *suffix = suffix_of(o->name);
-    struct segment_object s;
-    struct lease_object l;
-    struct authority_object a;
+    struct segment_object s = {.bytes = o->bytes};
+    struct lease_object l = {.bytes = o->bytes};
+    struct authority_object a = {.bytes = o->bytes};
     struct fence f;
 
     if (sscanf(rest, "/segments/%18" SCNd64 "-%18" SCNd64 "-%18" SCNd64, &s.first, &s.last,
@@ -179,7 +227,7 @@ static void take_object(struct timeline *t, const struct store_object *o)
                 (struct fence){MAX(t->fence.number, f.number), MAX(t->fence.revision, f.revision)};
     } else if (strcmp(name_of_claim(&t->id).text, o->name) == 0) {
         t->has_claim = true;
-    } else {
+    } else if (!take_receipt(t, o->name) && !take_note(t, o->name)) {
         take_backup(t, o);
     }
 }
@@ -225,6 +273,14 @@ void catalog_fini(struct catalog *c)
         timeline_fini(&c->timelines[i]);
     free(c->timelines);
     *c = (struct catalog){0};
+}
+
+struct timeline *catalog_find(const struct catalog *c, const char *id)
+{
+    for (size_t i = 0; i < c->count; i++)
+        if (strcmp(c->timelines[i].id.text, id) == 0)
+            return &c->timelines[i];
+    return NULL;
 }
 
 struct listing {
@@ -283,6 +339,12 @@ int timeline_load_leases(struct store *store, struct timeline *t, int64_t index_
                       &(struct listing){t, index_max}, e);
 }
 
+int timeline_load_receipts(struct store *store, struct timeline *t, struct io_error *e)
+{
+    return store_list(store, NAME("%s/receipts/", t->id.text).text, visit_timeline,
+                      &(struct listing){t, INT64_MAX}, e);
+}
+
 void timeline_fini(struct timeline *t)
 {
     for (size_t i = 0; i < t->backup_count; i++)
@@ -301,6 +363,8 @@ void timeline_fini(struct timeline *t)
     free(t->segments);
     free(t->authorities);
     free(t->wals);
+    free(t->receipts);
+    free(t->notes);
     *t = (struct timeline){0};
 }
 
@@ -325,7 +389,59 @@ const struct authority_object *timeline_newest_authority(const struct timeline *
     return t->authority_count > 0 ? &t->authorities[t->authority_count - 1] : NULL;
 }
 
+struct note timeline_newest_note(const struct timeline *t, enum note_kind kind)
+{
+    for (size_t i = t->note_count; i-- > 0;)
+        if (t->notes[i].kind == kind)
+            return t->notes[i];
+    return (struct note){.kind = kind};
+}
+
+const struct receipt *timeline_find_receipt(const struct timeline *t, const char *name)
+{
+    uint64_t key = receipt_key(name);
+    size_t low = 0, high = t->receipt_count;
+
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+
+        if (t->receipts[middle].key < key)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low < t->receipt_count && t->receipts[low].key == key ? &t->receipts[low] : NULL;
+}
+
+int layout_measure(struct store *store, const char *name, struct store_digest *ret,
+                   struct io_error *e)
+{
+    CLEANUP(source_freep) struct source *in = store_get(store, name, e);
+
+    if (in == NULL)
+        return -1;
+    in = store_measure(in, ret);
+    return source_copy(in, -1, name, e);
+}
+
 /* ---- the small objects ---- */
+
+int note_replace(struct store *store, const struct timeline *t, const struct note *n, json_t *taken,
+                 struct io_error *e)
+{
+    struct name name = name_of_note(&t->id, n);
+
+    if (layout_put_json(store, name.text, taken, e) != 0)
+        return -1;
+    for (size_t i = 0; i < t->note_count; i++) {
+        struct name old = name_of_note(&t->id, &t->notes[i]);
+
+        if (t->notes[i].kind == n->kind && strcmp(old.text, name.text) != 0 &&
+            store_delete(store, old.text, e) != 0)
+            return -1;
+    }
+    return 0;
+}
 
 int layout_get_json(struct store *store, const char *name, json_t **ret, struct io_error *e)
 {

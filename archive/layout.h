@@ -41,6 +41,7 @@ struct segment_object {
     char *name;
     int64_t first, last; /* first is last + 1 if it has no revision */
     int64_t until_ms;    /* up to then, no revision after `last` was made */
+    uint64_t bytes;
 };
 
 /* The grants and ends of leases in the Raft entries after one index, up to another. */
@@ -49,6 +50,7 @@ struct lease_object {
     uint64_t after, last;
     int64_t revision; /* None of them precedes this one. */
     uint64_t wal;     /* the writer's, since members can know more or less of the same entries */
+    uint64_t bytes;
 };
 
 /* The lease logs up to this index lead to a table with this sequence and digest (history.proto). */
@@ -63,6 +65,22 @@ struct authority_object {
     char *name;
     int64_t version, number;
     uint64_t digest; /* of the text and the recipients */
+    uint64_t bytes;
+};
+
+/* What was uploaded as a segment, a lease log or a copy of the CA. All of it is in the receipt's name. */
+struct receipt {
+    uint64_t key; /* receipt_key of the object */
+    uint64_t bytes, checksum, wal;
+    uint64_t break_end; /* the index up to which a lease log lacks changes; 0: it lacks none */
+};
+
+/* A small object that replaces the earlier ones of its kind under a new name. */
+enum note_kind { NOTE_REHEARSAL, NOTE_TRIAL };
+struct note {
+    enum note_kind kind;
+    int64_t number; /* of a rehearsal, or the revision of a trial restore; 0: none */
+    int64_t time_ms;
 };
 
 /* A statement that was true when it was written. A newer one may be overwritten by an older. */
@@ -94,6 +112,9 @@ struct timeline {
     struct lease_object *leases;
     struct authority_object *authorities;
     size_t backup_count, unverified_count, segment_count, lease_count, authority_count;
+    struct receipt *receipts;
+    struct note *notes;
+    size_t receipt_count, note_count;
     uint64_t *wals; /* of the members that have had this history */
     size_t wal_count;
     bool has_claim;
@@ -115,6 +136,8 @@ struct name name_of_head(const struct timeline_id *id);
 struct name name_of_claim(const struct timeline_id *id);
 struct name name_of_fence(const struct timeline_id *id, const struct fence *f);
 struct name name_of_manifest(const char *backup_name);
+struct name name_of_receipt(const struct timeline_id *id, const struct receipt *r);
+struct name name_of_note(const struct timeline_id *id, const struct note *n);
 /* The suffix is that of the packing. */
 struct name name_of_backup(const struct timeline_id *id, const struct backup *b,
                            const char *suffix);
@@ -131,7 +154,8 @@ int layout_check_format(struct store *store, struct io_error *e);
  * the WALs. */
 int catalog_load(struct store *store, struct catalog *ret, struct io_error *e);
 int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *e);
-void catalog_fini(struct catalog *c); /* also after a failure */
+void catalog_fini(struct catalog *c);                                   /* also after a failure */
+struct timeline *catalog_find(const struct catalog *c, const char *id); /* or NULL */
 /* Replaces all lists but the segments, or after a failure none. The WALs and lease logs are dropped. */
 int timeline_load_backups(struct store *store, struct timeline *t, struct io_error *e);
 /* Adds the segments that begin at or before a revision. */
@@ -140,11 +164,24 @@ int timeline_load_segments(struct store *store, struct timeline *t, int64_t firs
 /* Adds at least the lease logs that end at or before an index. */
 int timeline_load_leases(struct store *store, struct timeline *t, int64_t index_max,
                          struct io_error *e);
+int timeline_load_receipts(struct store *store, struct timeline *t, struct io_error *e);
 void timeline_fini(struct timeline *t);
 bool timeline_has_wal(const struct timeline *t, uint64_t wal);
 /* The newest backup that has its data, or NULL. */
 const struct backup *timeline_newest_backup(const struct timeline *t);
 const struct authority_object *timeline_newest_authority(const struct timeline *t); /* or NULL */
+struct note timeline_newest_note(const struct timeline *t, enum note_kind kind);
+/* The first one for an object, or NULL. */
+const struct receipt *timeline_find_receipt(const struct timeline *t, const char *name);
+uint64_t receipt_key(const char *name);
+uint64_t receipt_checksum(const struct store_digest *d);
+
+/* Reads an object as it is stored. */
+int layout_measure(struct store *store, const char *name, struct store_digest *ret,
+                   struct io_error *e);
+/* Also removes the notes of that kind that the timeline lists. */
+int note_replace(struct store *store, const struct timeline *t, const struct note *n, json_t *taken,
+                 struct io_error *e);
 
 /* Something other than a JSON object is IO_CORRUPT. */
 int layout_get_json(struct store *store, const char *name, json_t **ret, struct io_error *e);
@@ -198,5 +235,19 @@ int manifest_put(struct store *store, const char *backup_name, const struct mani
                      ? xreallocarray((array), (count) == 0 ? 1 : 2 * (count), sizeof(*(array)))    \
                      : (array),                                                                    \
        &(array)[(count)++]))
+
+/* Removes the objects from such an array for which the condition on `it` holds. */
+#define DROP_OBJECTS(array, count, it, condition)                                                  \
+    do {                                                                                           \
+        size_t kept_ = 0;                                                                          \
+        for (size_t i_ = 0; i_ < (count); i_++) {                                                  \
+            __typeof__(array) it = &(array)[i_];                                                   \
+            if (condition)                                                                         \
+                free(it->name);                                                                    \
+            else                                                                                   \
+                (array)[kept_++] = *it;                                                            \
+        }                                                                                          \
+        (count) = kept_;                                                                           \
+    } while (0)
 
 #endif

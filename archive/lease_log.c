@@ -41,6 +41,17 @@ enum lease_log_flaw lease_log_find_flaw(struct bytes changes)
     return flaw;
 }
 
+uint64_t lease_log_break_end(struct bytes changes)
+{
+    struct lease_change c;
+    uint64_t index = 0;
+
+    for (struct pb_reader r = pb_reader(changes); lease_log_next(&r, &c);)
+        if (c.kind == LEASE_RECORD_BREAKS)
+            index = MAX(index, c.index);
+    return index;
+}
+
 void lease_log_make(const struct lease_log *log, const struct timeline_id *id,
                     const struct lease_object *o, struct buf *out)
 {
@@ -93,9 +104,7 @@ bool lease_logs_agree(const struct lease_log logs[2], uint64_t after, uint64_t l
     struct lease_change a, b;
 
     for (size_t i = 0; i < 2; i++)
-        for (struct pb_reader r = pb_reader(logs[i].changes); lease_log_next(&r, &a);)
-            if (a.kind == LEASE_RECORD_BREAKS)
-                after = MAX(after, a.index);
+        after = MAX(after, lease_log_break_end(logs[i].changes));
     while (next_within(&first, after, last, &a))
         if (!next_within(&second, after, last, &b) || a.index != b.index || a.kind != b.kind ||
             a.revision != b.revision || lease_change_digest(&a) != lease_change_digest(&b))

@@ -1,8 +1,9 @@
-/* list: what a location can restore, judged by the names alone. */
+/* list: what a location can restore, judged by the names and by what the last rehearsal found corrupt. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include "archive/reader.h"
+#include "archive/rehearsal/findings.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/cli/moment.h"
 #include "lib/stream/pack.h"
@@ -84,8 +85,12 @@ enum status command_list(const struct arguments *a, struct io_error *e)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no archive", a->location);
     has_authority = reader_find_authority(&r, r.catalog.timelines) != NULL;
     for (size_t i = 0; i < r.catalog.count; i++) {
-        json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
+        CLEANUP(findings_fini) struct findings f = {0};
 
+        if (findings_load(r.store, &r.catalog.timelines[i], &f, e) != 0)
+            return STATUS_FAILED;
+        findings_apply(&f, &r.catalog.timelines[i]);
+        json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
         if (!a->json)
             print_timeline(json_array_get(timelines, i));
     }

@@ -40,9 +40,13 @@ static const struct command {
     const char *name, *required, *optional;
     enum status (*run)(const struct arguments *a, struct io_error *e);
 } commands[] = {
-    {"run", "sd", "aep", command_run},       {"check", "s", "ae", command_check},
-    {"list", "l", "sj", command_list},       {"fetch", "lo", "tnicsjg", command_fetch},
+    {"run", "sd", "aep", command_run},
+    {"check", "s", "ae", command_check},
+    {"list", "l", "sj", command_list},
+    {"fetch", "lo", "tnicsjg", command_fetch},
     {"backup", "sdenr", "", command_backup},
+    {"rehearse", "lsdn", "p", command_rehearse},
+    {"note-trial", "lnt", "s", command_note_trial},
 };
 
 static const char *const *read_words(int argc, char **argv, struct io_error *e)

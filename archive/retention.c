@@ -7,6 +7,8 @@
 #include "archive/retention.h"
 
 #include <assert.h>
+#include "archive/rehearsal/findings.h"
+#include "lib/util/xmalloc.h"
 
 /* Returns 1 if the object has the size that was verified, 0 if not, or -1. */
 static int is_intact(struct store *store, const struct backup *b, struct manifest *ret,
@@ -72,7 +74,7 @@ static bool is_within_chain(const struct timeline *t, const struct backup *b)
 
 /* Changes of users can cause many backups. Beyond the newest, those go that no revision needs. */
 static int thin_out(struct store *store, const struct timeline_id *id, int64_t keep,
-                    struct io_error *e)
+                    const struct findings *f, struct io_error *e)
 {
     CLEANUP(timeline_fini) struct timeline t = {.id = *id};
     bool is_listed = false;
@@ -84,6 +86,8 @@ static int thin_out(struct store *store, const struct timeline_id *id, int64_t k
 
         if (b->reason != REASON_ACCESS || b->number <= t.fence.number || keep-- > 0)
             continue;
+        if (f->damage_ms != 0 && (f->is_broken || b->number <= f->first_backup))
+            break; /* Before the rehearsed range, the names do not tell which chains are whole. */
         if (!is_listed && timeline_load_segments(store, &t, b->revision + 1, e) != 0)
             return -1;
         is_listed = true;
@@ -93,17 +97,53 @@ static int thin_out(struct store *store, const struct timeline_id *id, int64_t k
     return 0;
 }
 
+static void mark_receipt(const struct timeline *receipts, const char *name, bool *is_used)
+{
+    const struct receipt *r = timeline_find_receipt(receipts, name);
+
+    if (r != NULL)
+        is_used[r - receipts->receipts] = true;
+}
+
+/* A receipt is written after its object, and listed before it here. */
+static int remove_receipts(struct store *store, const struct timeline_id *id, struct io_error *e)
+{
+    CLEANUP(timeline_fini) struct timeline r = {.id = *id}, t = {.id = *id};
+    CLEANUP(freep) bool *is_used = NULL;
+
+    if (timeline_load_receipts(store, &r, e) != 0 || timeline_load_backups(store, &t, e) != 0 ||
+        timeline_load_segments(store, &t, INT64_MAX, e) != 0 ||
+        timeline_load_leases(store, &t, INT64_MAX, e) != 0)
+        return -1;
+    is_used = xcalloc(r.receipt_count + 1, sizeof(*is_used));
+    for (size_t i = 0; i < t.segment_count; i++)
+        mark_receipt(&r, t.segments[i].name, is_used);
+    for (size_t i = 0; i < t.lease_count; i++)
+        mark_receipt(&r, t.leases[i].name, is_used);
+    for (size_t i = 0; i < t.authority_count; i++)
+        mark_receipt(&r, t.authorities[i].name, is_used);
+    for (size_t i = 0; i < r.receipt_count; i++) {
+        if (i > 0 && r.receipts[i].key == r.receipts[i - 1].key)
+            is_used[i] = is_used[i - 1];
+        if (!is_used[i] && store_delete(store, name_of_receipt(id, &r.receipts[i]).text, e) != 0)
+            return -1;
+    }
+    return 0;
+}
+
 int retention_apply(struct store *store, const struct timeline_id *id, int64_t keep,
                     struct io_error *e)
 {
     CLEANUP(timeline_fini) struct timeline t = {.id = *id};
+    CLEANUP(findings_fini) struct findings f = {0};
     struct manifest m = {0};
     int64_t counted = 0;
     size_t oldest;
 
     assert(keep >= 1); /* The settings refuse less. */
-    if (timeline_load_backups(store, &t, e) != 0)
+    if (timeline_load_backups(store, &t, e) != 0 || findings_load(store, &t, &f, e) != 0)
         return -1;
+    findings_apply(&f, &t);
     for (oldest = t.backup_count; oldest > 0 && counted < keep;) {
         const struct backup *b = &t.backups[--oldest];
         int intact = b->reason == REASON_SCHEDULE && b->number > t.fence.number
@@ -120,5 +160,7 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
     for (size_t i = 0; (int64_t)(t.authority_count - i) > keep; i++)
         if (store_delete(store, t.authorities[i].name, e) != 0)
             return -1;
-    return thin_out(store, id, keep, e);
+    if (thin_out(store, id, keep, &f, e) != 0)
+        return -1;
+    return counted == keep && oldest > 0 ? remove_receipts(store, id, e) : 0;
 }

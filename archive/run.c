@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "archive/continuity.h"
+#include "archive/rehearsal/turns.h"
 #include "archive/schedule.h"
 #include "archive/uploader.h"
 #include "lib/log/log.h"
@@ -34,6 +35,7 @@ struct service {
     struct site site;
     struct uploader uploader;
     struct schedule schedule;
+    struct turns turns;
     unsigned int spent;         /* the timelines up to this number have another history */
     struct stat settings_stat;  /* zero if there is no file */
     struct io_error unusable;   /* why the settings are, if the site has no store */
@@ -64,7 +66,9 @@ static void detach(struct service *v)
 {
     uploader_fini(&v->uploader);
     schedule_fini(&v->schedule);
+    child_fini(&v->turns.child);
     timeline_fini(&v->site.timeline);
+    findings_fini(&v->site.findings);
     v->site.continuity.is_broken = false;
 }
 
@@ -171,7 +175,9 @@ static int step(struct service *v, struct io_error *e)
         return r;
     if (schedule_step(&v->schedule, s, feed_of(v).is_checked, &is_requested, r == 0 ? e : &later) !=
         0)
-        return -1;
+        r = -1;
+    if (turns_step(&v->turns, &v->schedule, s, u->feed != NULL, r == 0 ? e : &later) != 0)
+        r = -1;
     if (!s->settings.archive && continuity_step(s, r == 0 ? e : &later) != 0)
         return -1;
     if (r == 0 && v->schedule.failure.code != IO_OK)
@@ -222,15 +228,19 @@ static void reload(struct service *v)
 static void describe(const struct service *v, struct offsite_status *ret)
 {
     const struct site *s = &v->site;
-    const struct backup *b = timeline_newest_backup(&s->timeline);
     const struct head *head = &s->timeline.head;
+    const struct backup *b = NULL;
 
+    for (size_t i = 0; i < s->timeline.backup_count; i++)
+        if (s->timeline.backups[i].bytes > 0 &&
+            !findings_condemn(&s->findings, s->timeline.backups[i].name))
+            b = &s->timeline.backups[i];
     snprintf(ret->location, sizeof(ret->location), "%s",
              s->settings.location != NULL ? s->settings.location : "");
     ret->cluster_id = s->member.seen.cluster_id;
     ret->interval_s = s->settings.interval_s;
     ret->archive = s->settings.archive;
-    ret->is_uploader = v->uploader.feed != NULL || v->schedule.child != 0;
+    ret->is_uploader = v->uploader.feed != NULL || v->schedule.child.pid != 0;
     ret->has_authority = v->schedule.has_authority;
     if (b == NULL)
         return;
@@ -255,6 +265,7 @@ static void report(struct service *v, const struct io_error *failure)
 
     memset(&status, 0, sizeof(status)); /* It is compared as bytes. */
     describe(v, &status);
+    turns_describe(&v->site, &status);
     if (failure != NULL) {
         snprintf(status.error, sizeof(status.error), "%.*s", (int)sizeof(status.error) - 1,
                  failure->text);

@@ -3,21 +3,14 @@
 #include "archive/schedule.h"
 
 #include <errno.h>
-#include <fcntl.h>
 #include <inttypes.h>
-#include <signal.h>
-#include <spawn.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/mman.h>
-#include <sys/wait.h>
-#include <unistd.h>
 #include "archive/continuity.h"
 #include "lib/log/log.h"
 #include "lib/offsite/authority.h"
 #include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
-#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -26,7 +19,7 @@ enum {
     CLAIM_MS_MAX = 3600000, /* a backup that hangs must not hold back the other members for ever */
     ACCESS_PERIODS = 8,     /* at least between two backups for changed users, */
     ACCESS_FACTOR = 10,     /* or so many times the duration of one */
-    BACKOFF_SHIFT_MAX = 6,
+    MEND_SHIFT_MAX = 10,    /* Each backup that mends nothing doubles the wait for the next. */
 };
 
 static int read_claim(struct schedule *c, struct site *s, struct io_error *e)
@@ -80,11 +73,33 @@ static void date_found_backup(struct schedule *c, const struct site *s)
     c->found_time_ms = 0;
 }
 
+static int read_findings(struct schedule *c, struct site *s, struct io_error *e)
+{
+    struct note newest = timeline_newest_note(&s->timeline, NOTE_REHEARSAL);
+    struct findings *f = &s->findings;
+    int64_t damage_ms = f->damage_ms, rival_ms = f->rival_ms;
+
+    if (newest.number == c->rehearsal.number && newest.time_ms == c->rehearsal.time_ms)
+        return 0;
+    if (findings_get(s->store, &s->timeline, f, e) != 0)
+        return e->code == IO_NOT_FOUND ? 0 : -1;
+    c->rehearsal = newest;
+    if (f->number != 0)
+        c->findings_ms = clock_monotonic_ms();
+    if (f->damage_ms > damage_ms && f->damage_ms == f->time_ms)
+        log_to_stderr(LOG_LEVEL_WARN, "a rehearsal has found damage in the location: %s",
+                      f->damage);
+    if (f->rival_ms != 0 && rival_ms == 0)
+        log_to_stderr(LOG_LEVEL_WARN,
+                      "another cluster uploads to the same location, as timeline %s", f->rival);
+    return 0;
+}
+
 int schedule_look(struct schedule *c, struct site *s, struct io_error *e)
 {
     const struct backup *b;
 
-    if (timeline_load_backups(s->store, &s->timeline, e) != 0)
+    if (timeline_load_backups(s->store, &s->timeline, e) != 0 || read_findings(c, s, e) != 0)
         return -1;
     b = timeline_newest_backup(&s->timeline);
     if (b != NULL && strcmp(b->name, c->newest.text) != 0) {
@@ -100,7 +115,7 @@ int schedule_look(struct schedule *c, struct site *s, struct io_error *e)
     c->looked_ms = clock_monotonic_ms();
     if (!s->timeline.has_claim)
         c->claim_ms = 0;
-    return s->timeline.has_claim && c->child == 0 ? read_claim(c, s, e) : 0;
+    return s->timeline.has_claim && c->child.pid == 0 ? read_claim(c, s, e) : 0;
 }
 
 /* ---- the CA ---- */
@@ -109,12 +124,15 @@ static bool lacks_authority(struct schedule *c, const struct site *s, struct aut
 {
     const struct authority_object *stored = timeline_newest_authority(&s->timeline);
 
-    c->has_authority =
-        stored != NULL && (stored->digest == own->digest || stored->version > own->version);
-    if (c->has_authority)
+    if (stored != NULL && (stored->digest == own->digest || stored->version > own->version)) {
         c->authority_settled = own->digest;
+        c->authority_number = stored->number;
+    }
     /* Members of one version can differ in details, and must not overwrite each other in turn. */
-    c->has_authority = stored != NULL && c->authority_settled == own->digest;
+    c->has_authority = stored != NULL && c->authority_settled == own->digest &&
+                       stored->number >= c->authority_number &&
+                       (stored->version > own->version ||
+                        strcmp(stored->name, s->findings.bad_authority.text) != 0);
     own->number = stored != NULL ? stored->number + 1 : 1;
     return !c->has_authority;
 }
@@ -127,6 +145,7 @@ static int store_authority(struct schedule *c, struct site *s, const char *text,
                                        sha256_u64(bytes_str(text)) + site_recipients_digest(s)};
     uint64_t now = clock_monotonic_ms();
     struct store_digest digest;
+    struct name name;
 
     if (!lacks_authority(c, s, &own)) {
         c->authority_due_ms = 0;
@@ -140,11 +159,14 @@ static int store_authority(struct schedule *c, struct site *s, const char *text,
         return -1;
     if (!lacks_authority(c, s, &own))
         return 0;
-    if (site_upload(s, name_of_authority(&s->timeline.id, &own, pack_suffix(&s->packing)).text,
-                    bytes_str(text), &digest, e) != 0)
+    name = name_of_authority(&s->timeline.id, &own, pack_suffix(&s->packing));
+    if (site_upload(s, name.text, bytes_str(text), &digest, e) != 0 ||
+        site_put_receipt(s, name.text, &digest, 0, e) != 0)
         return -1;
     c->authority_settled = own.digest;
+    c->authority_number = own.number;
     c->has_authority = true;
+    c->uploads++;
     return schedule_look(c, s, e);
 }
 
@@ -169,72 +191,35 @@ static int start_child(struct schedule *c, struct site *s, enum reason reason, s
 {
     CLEANUP(freep) char *timeline =
         xasprintf("%s/%" PRIx64 "/%" PRIx64, s->timeline.id.text, s->wal, s->continuity.generation);
-    const char *const argv[] = {"conclave-archive",
-                                "backup",
-                                "--settings",
-                                s->args->settings,
-                                "--state",
-                                s->args->state,
-                                "--endpoints",
-                                s->args->endpoint,
-                                "--timeline",
-                                timeline,
-                                "--reason",
-                                reason_names[reason],
-                                NULL};
-    posix_spawn_file_actions_t actions;
-    posix_spawnattr_t attributes;
-    int r;
 
-    c->child_stderr = memfd_create("stderr", MFD_CLOEXEC);
-    if (c->child_stderr < 0)
-        return io_fail_errno(e, errno, "start a backup");
-    posix_spawn_file_actions_init(&actions);
-    posix_spawn_file_actions_adddup2(&actions, c->child_stderr, STDERR_FILENO);
-    posix_spawnattr_init(&attributes);
-    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP);
-    r = posix_spawn(&c->child, "/proc/self/exe", &actions, &attributes,
-                    (char *const *)(uintptr_t)argv, environ);
-    posix_spawnattr_destroy(&attributes);
-    posix_spawn_file_actions_destroy(&actions);
-    if (r != 0) {
-        c->child = 0;
-        close(c->child_stderr);
-        return io_fail_errno(e, r, "start a backup");
-    }
-    c->started_ms = clock_monotonic_ms();
-    return 0;
+    return child_start(&c->child, s->args,
+                       (const char *[]){"backup", "--endpoints", s->args->endpoint, "--timeline",
+                                        timeline, "--reason", reason_names[reason], NULL},
+                       e);
 }
 
-static int finish_child(struct schedule *c, struct site *s, int status, struct io_error *e)
+static int finish_child(struct schedule *c, struct site *s, struct io_error *e)
 {
-    char text[sizeof(e->text)] = "";
+    const char *text = c->child.said;
     const struct backup *b;
-    ssize_t len = pread(c->child_stderr, text, sizeof(text) - 1, 0);
 
-    close(c->child_stderr);
-    c->child = 0;
     c->due_ms = 0;
-    for (ssize_t i = 0; i < len; i++)
-        if (text[i] == '\n')
-            text[i] = i + 1 < len ? ' ' : '\0';
-    if (status == 0) {
+    if (c->child.failures == 0) {
         log_to_stderr(LOG_LEVEL_INFO, "%s", text);
         c->failure.code = IO_OK;
-        c->failures = 0;
+        c->is_owed = false;
+        c->uploads++;
     } else {
-        io_fail(&c->failure, IO_FAILED, "the backup failed: %s",
-                len <= 0 ? "it was killed" : text + (starts_with(text, "Error: ") ? 7 : 0));
-        c->retry_ms =
-            clock_monotonic_ms() + (s->args->period_ms << MIN(c->failures, BACKOFF_SHIFT_MAX));
-        c->failures++;
+        io_fail(&c->failure, IO_FAILED, "the backup failed: %s", text);
     }
     c->claim_ms = 0;
     if (schedule_look(c, s, e) != 0)
         return -1;
     b = timeline_newest_backup(&s->timeline);
-    if (b != NULL && strstr(text, b->name) != NULL)
+    if (b != NULL && strstr(text, b->name) != NULL) {
         continuity_note_backup(s, b);
+        c->is_owed = false; /* even if retention has failed */
+    }
     /* Otherwise another member is at work too. */
     return c->claim_ms == 0 ? store_delete(s->store, name_of_claim(&s->timeline.id).text, e) : 0;
 }
@@ -242,26 +227,32 @@ static int finish_child(struct schedule *c, struct site *s, int status, struct i
 static int tend_child(struct schedule *c, struct site *s, struct io_error *e)
 {
     uint64_t now = clock_monotonic_ms();
-    int status;
 
-    if (waitpid(c->child, &status, WNOHANG) == c->child)
-        return finish_child(c, s, status, e);
-    if (now - c->claimed_ms < s->args->period_ms || now - c->started_ms > CLAIM_MS_MAX)
+    if (child_reap(&c->child, s->args))
+        return finish_child(c, s, e);
+    if (now - c->claimed_ms < s->args->period_ms || now - c->child.started_ms > CLAIM_MS_MAX)
         return 0;
     return renew_claim(c, s, e);
 }
 
 void schedule_fini(struct schedule *c)
 {
-    if (c->child != 0) {
-        kill(-c->child, SIGKILL);
-        waitpid(c->child, NULL, 0);
-        close(c->child_stderr);
-    }
+    child_fini(&c->child);
     *c = (struct schedule){0};
 }
 
 /* ---- what is due ---- */
+
+/* A location that loses everything must not keep a member busy with backups. */
+static bool needs_mending(const struct schedule *c, const struct site *s, const struct backup *b)
+{
+    const struct findings *f = &s->findings;
+    uint64_t pause_ms = MAX(s->args->period_ms, ACCESS_FACTOR * (uint64_t)c->manifest.took_ms);
+
+    return f->mends > 0 && b->number <= f->newest_backup &&
+           (b->reason != REASON_GAP ||
+            clock_monotonic_ms() - c->newest_ms >= pause_ms << MIN(f->mends - 1, MEND_SHIFT_MAX));
+}
 
 static enum reason find_reason(struct schedule *c, const struct site *s, bool is_uploader)
 {
@@ -272,7 +263,7 @@ static enum reason find_reason(struct schedule *c, const struct site *s, bool is
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms(), age = now - c->newest_ms;
     uint64_t took_ms = (uint64_t)m->took_ms;
 
-    if (b == NULL || c->scheduled.text[0] == '\0' || m->packed.bytes != b->bytes ||
+    if (b == NULL || c->is_owed || c->scheduled.text[0] == '\0' || m->packed.bytes != b->bytes ||
         ((int64_t)now - c->scheduled_ms) / 1000 >= s->settings.interval_s)
         return REASON_SCHEDULE;
     /* A member whose settings are stale must not undo the change again and again. */
@@ -284,6 +275,8 @@ static enum reason find_reason(struct schedule *c, const struct site *s, bool is
         return REASON_RECIPIENTS;
     if (s->settings.archive && b->revision < s->timeline.head.base &&
         (b->reason != REASON_GAP || age >= MAX(period, took_ms)))
+        return REASON_GAP;
+    if (needs_mending(c, s, b))
         return REASON_GAP;
     if (b->reason == REASON_ACCESS && age < MAX(ACCESS_PERIODS * period, ACCESS_FACTOR * took_ms))
         return REASON_NONE;
@@ -307,7 +300,7 @@ static bool is_own_turn(const struct schedule *c, const struct site *s, bool is_
         is_uploader || (head->revision != 0 && (head->revision != c->first_head.revision ||
                                                 head->until_ms != c->first_head.until_ms));
 
-    return s->member.seen.is_current && now >= c->retry_ms && now - c->due_ms >= wait_ms &&
+    return s->member.seen.is_current && now >= c->child.retry_ms && now - c->due_ms >= wait_ms &&
            (!s->settings.archive || is_checked) &&
            (c->claim_ms == 0 || now - c->claim_ms >= CLAIM_PERIODS * period + wait_ms);
 }
@@ -322,7 +315,7 @@ int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_b
 
     date_found_backup(c, s);
     is_due = find_reason(c, s, is_uploader) != REASON_NONE;
-    if (c->child != 0)
+    if (c->child.pid != 0)
         return tend_child(c, s, e) == 0 ? step_authority(c, s, e) : -1;
     if (c->due_ms == 0 || !is_due)
         c->due_ms = is_due ? now : 0;
@@ -332,7 +325,7 @@ int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_b
         return -1;
     result = step_authority(c, s, e); /* A CA that cannot be read must not prevent backups. */
     reason = find_reason(c, s, is_uploader);
-    if (reason == REASON_NONE && now >= c->retry_ms)
+    if (reason == REASON_NONE && now >= c->child.retry_ms)
         c->failure.code = IO_OK;
     if (s->member.seen.is_current && *is_requested)
         reason = REASON_SCHEDULE;
@@ -340,7 +333,7 @@ int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_b
         return result;
     if (continuity_ensure(s, e) != 0)
         return -1;
-    if (reason == REASON_SCHEDULE)
-        *is_requested = false;
+    if (reason == REASON_SCHEDULE && atomic_exchange(is_requested, false))
+        c->is_owed = true;
     return start_child(c, s, reason, e) == 0 && renew_claim(c, s, e) == 0 ? result : -1;
 }

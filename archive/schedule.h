@@ -7,6 +7,7 @@
 #ifndef CONCLAVE_ARCHIVE_SCHEDULE_H
 #define CONCLAVE_ARCHIVE_SCHEDULE_H
 
+#include "archive/child.h"
 #include "archive/site.h"
 
 /* Zeroed for each timeline. Times are of the monotonic clock, and 0 is "never". */
@@ -22,17 +23,21 @@ struct schedule {
     struct name claim;       /* the last one of another member, */
     uint64_t claim_ms;       /* and when it appeared */
 
-    pid_t child; /* 0: none */
-    int child_stderr;
-    uint64_t started_ms, claimed_ms, retry_ms;
-    unsigned int failures;
+    struct note rehearsal; /* whose findings the site has, */
+    uint64_t findings_ms;  /* and when they appeared */
+
+    struct child child;
+    uint64_t claimed_ms;
+    uint64_t uploads;        /* of backups and of the CA, from here */
+    bool is_owed;            /* A backup was requested, and none has succeeded since. */
     struct io_error failure; /* of the last backup, while one is still due */
 
     uint64_t authority_due_ms, authority_settled; /* the digest that was seen in the store */
+    int64_t authority_number;                     /* of the newest copy at that time */
     bool has_authority;                           /* the store has this host's, or a later one */
 };
 
-/* Reads the timeline's backups. These return 0 or -1. */
+/* Reads the timeline's backups and findings. These return 0 or -1. */
 int schedule_look(struct schedule *c, struct site *s, struct io_error *e);
 /* Clears *is_requested when it starts that backup. */
 int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_bool *is_requested,

@@ -55,6 +55,7 @@ void site_fini(struct site *s)
 {
     site_close(s);
     timeline_fini(&s->timeline);
+    findings_fini(&s->findings);
     member_fini(&s->member);
 }
 
@@ -132,35 +133,50 @@ uint64_t site_recipients_digest(const struct site *s)
     return sum;
 }
 
-static int read_back(struct site *s, const char *name, const struct store_digest *written,
-                     struct io_error *e)
+static int put_packed(struct site *s, const char *name, struct bytes content, bool is_hurried,
+                      struct store_digest *ret, struct io_error *e)
 {
-    CLEANUP(source_freep) struct source *in = store_get(s->store, name, e);
-    struct store_digest found = {0};
+    CLEANUP(source_freep) struct source *packed = NULL;
+    struct pack_options packing = s->packing;
 
-    if (in == NULL)
-        return -1;
-    in = store_measure(in, &found);
-    if (source_copy(in, -1, name, e) != 0)
-        return -1;
-    if (memcmp(found.sha256, written->sha256, SHA256_BYTES) != 0)
-        return io_fail(e, IO_CORRUPT, "%s differs from what was uploaded", name);
-    return 0;
+    packing.is_hurried = is_hurried;
+    packed = pack(source_of_bytes(content), &packing, e);
+    return packed != NULL ? store_put(s->store, name, packed, ret, e) : -1;
 }
 
 int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e)
 {
-    CLEANUP(source_freep) struct source *packed = NULL;
-    struct pack_options packing = s->packing;
+    struct store_digest found = {0};
     struct io_error ignored;
 
-    packing.is_hurried = ret == NULL && content.len >= BUSY_SEGMENT_BYTES;
-    packed = pack(source_of_bytes(content), &packing, e);
-    if (packed == NULL || store_put(s->store, name, packed, ret, e) != 0)
+    if (put_packed(s, name, content, false, ret, e) != 0)
         return -1;
-    if (ret == NULL || read_back(s, name, ret, e) == 0)
-        return 0;
+    if (layout_measure(s->store, name, &found, e) == 0) {
+        if (memcmp(found.sha256, ret->sha256, SHA256_BYTES) == 0)
+            return 0;
+        io_fail(e, IO_CORRUPT, "%s differs from what was uploaded", name);
+    }
     store_delete(s->store, name, &ignored);
     return -1;
+}
+
+int site_put_receipt(struct site *s, const char *name, const struct store_digest *digest,
+                     uint64_t break_end, struct io_error *e)
+{
+    struct receipt r = {receipt_key(name), digest->bytes, receipt_checksum(digest), s->wal,
+                        break_end};
+    CLEANUP(source_freep) struct source *empty = source_of_bytes(BYTES_LIT(""));
+
+    return store_put(s->store, name_of_receipt(&s->timeline.id, &r).text, empty, NULL, e);
+}
+
+int site_archive(struct site *s, const char *name, struct bytes content, uint64_t break_end,
+                 struct io_error *e)
+{
+    struct store_digest digest;
+
+    return put_packed(s, name, content, content.len >= BUSY_SEGMENT_BYTES, &digest, e) == 0
+               ? site_put_receipt(s, name, &digest, break_end, e)
+               : -1;
 }

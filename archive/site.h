@@ -5,6 +5,7 @@
 #include "archive/commands.h"
 #include "archive/layout.h"
 #include "archive/member.h"
+#include "archive/rehearsal/findings.h"
 #include "lib/offsite/settings.h"
 #include "lib/stream/pack.h"
 
@@ -32,6 +33,7 @@ struct site {
     struct member member;
     struct timeline timeline; /* without segments; its number is 0 until one is chosen */
     uint64_t wal;             /* the member's at that time */
+    struct findings findings; /* of its last rehearsal */
     struct continuity continuity;
     struct wals enrolled; /* the last ones that were written there */
 };
@@ -61,8 +63,13 @@ int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e
 bool site_is_on_timeline(const struct site *s);
 
 uint64_t site_recipients_digest(const struct site *s);
-/* Packs and stores. With `ret`, also reads the object back, and removes it if it differs. */
+/* Packs and stores an object, reads it back, and removes it if it differs. */
 int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e);
+int site_put_receipt(struct site *s, const char *name, const struct store_digest *digest,
+                     uint64_t break_end, struct io_error *e);
+/* Packs and stores a segment or a lease log with its receipt. The next rehearsal reads it back. */
+int site_archive(struct site *s, const char *name, struct bytes content, uint64_t break_end,
+                 struct io_error *e);
 
 #endif

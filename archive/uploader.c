@@ -21,6 +21,7 @@ struct errand {
     struct head head;
     struct name name;
     struct bytes content;
+    uint64_t break_end;
     bool is_found;
     int result;
     struct io_error *error;
@@ -44,7 +45,7 @@ static void put_object(void *arg)
 {
     struct errand *x = arg;
 
-    x->result = site_upload(x->site, x->name.text, x->content, NULL, x->error);
+    x->result = site_archive(x->site, x->name.text, x->content, x->break_end, x->error);
 }
 
 static void find_object(void *arg)
@@ -60,17 +61,20 @@ static int perform(void (*run)(void *arg), struct errand *x)
     return x->result;
 }
 
-static int store_object(struct site *s, struct name name, struct bytes content, struct io_error *e)
+static int store_object(struct site *s, struct name name, struct bytes content, uint64_t break_end,
+                        struct io_error *e)
 {
-    return perform(put_object,
-                   &(struct errand){.site = s, .name = name, .content = content, .error = e});
+    return perform(
+        put_object,
+        &(struct errand){
+            .site = s, .name = name, .content = content, .break_end = break_end, .error = e});
 }
 
 static int store_segment(struct site *s, const struct sealed *sealed, struct io_error *e)
 {
     return store_object(s,
                         name_of_segment(&s->timeline.id, &sealed->object, pack_suffix(&s->packing)),
-                        sealed->content, e);
+                        sealed->content, 0, e);
 }
 
 void uploader_fini(struct uploader *u)
@@ -304,7 +308,7 @@ static int store_leases(struct site *s, struct lease_feed_state *l, bool is_supp
     lease_log_make(&(struct lease_log){l->changes, l->cursor.digest, is_supplied}, &s->timeline.id,
                    &l->object, &content);
     return store_object(s, name_of_leases(&s->timeline.id, &l->object, pack_suffix(&s->packing)),
-                        buf_bytes(&content), e);
+                        buf_bytes(&content), lease_log_break_end(l->changes), e);
 }
 
 /* Precedes every segment, and every head that claims a later time. */

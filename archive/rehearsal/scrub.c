@@ -1,0 +1,207 @@
+/*
+ * The objects are in three groups, and each group is read once in a pass of some rehearsals. The hash
+ * of a name says in which of them, so nothing has to be remembered. The length of a pass is a power of
+ * two, so an object keeps its turn while its group grows or shrinks.
+ */
+#include "archive/rehearsal/scrub.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include "archive/lease_log.h"
+#include "archive/segment.h"
+#include "lib/stream/pack.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    SHARE_BYTES = 1 << 20, /* of a group in one rehearsal, unless its pass would be too long */
+    SHARE_OBJECTS = 128,
+    DAMAGED_MAX = 2048, /* of each kind. Only the newest are kept, since they end the range. */
+};
+
+enum group { GROUP_BASE, GROUP_CHAIN, GROUP_EARLIER, GROUP_COUNT };
+static const uint64_t pass_max[GROUP_COUNT] = {256, 256, 2048}; /* 18 hours, and 6 days */
+
+enum kind { KIND_BACKUP, KIND_AUTHORITY, KIND_SEGMENT, KIND_LEASES, KIND_COUNT };
+
+struct item {
+    enum kind kind;
+    const void *object;
+    const char *name;
+    uint64_t bytes;
+    enum group group;
+    bool is_new;
+};
+
+struct scrub {
+    struct reader *reader;
+    const struct timeline *timeline;
+    const char *dir;
+    struct item *items; /* the oldest of each kind first */
+    size_t count;
+};
+
+/* ---- one object: these return 0 or -1 ---- */
+
+static int parse(const struct scrub *s, const struct item *item, struct store_digest *ret,
+                 struct io_error *e)
+{
+    CLEANUP(scratch_fini) struct scratch file = {.dir = s->dir};
+    CLEANUP(segment_fini) struct segment segment = {0};
+    struct bytes content;
+
+    if (reader_download(s->reader, item->name, &file, ret, e) != STATUS_OK ||
+        scratch_view(&file, &content, e) != 0)
+        return -1;
+    return item->kind == KIND_SEGMENT
+               ? segment_parse(content, s->timeline, item->object, &segment, e)
+               : lease_log_parse(content, s->timeline, item->object, &(struct lease_log){0}, e);
+}
+
+/* Its content was verified before the upload, so equal bytes need no room on the member's disk. */
+static int check_backup(const struct scrub *s, const struct item *item, bool is_due,
+                        struct io_error *e)
+{
+    struct store_digest found;
+    struct manifest m;
+
+    if (item->bytes == 0)
+        return io_fail(e, IO_NOT_FOUND, "it is missing");
+    if (manifest_get(s->reader->store, item->name, &m, e) != 0 ||
+        (is_due && layout_measure(s->reader->store, item->name, &found, e) != 0))
+        return -1;
+    if (item->bytes != m.packed.bytes ||
+        (is_due && memcmp(found.sha256, m.packed.sha256, SHA256_BYTES) != 0))
+        return io_fail(e, IO_CORRUPT, "it is not what was uploaded");
+    return 0;
+}
+
+static int check_other(const struct scrub *s, const struct item *item, bool is_due,
+                       struct io_error *e)
+{
+    const struct timeline *t = s->timeline;
+    const struct receipt *first = timeline_find_receipt(t, item->name), *r;
+    struct store_digest found = {0};
+
+    if (is_due &&
+        (name_is_encrypted(item->name) ? layout_measure(s->reader->store, item->name, &found, e)
+                                       : parse(s, item, &found, e)) != 0)
+        return -1;
+    if (first == NULL)
+        return 0;
+    /* An upload that is repeated is encrypted anew, so there can be several. */
+    for (r = first; r < t->receipts + t->receipt_count && r->key == first->key; r++) {
+        if (r->bytes != item->bytes || (is_due && r->checksum != receipt_checksum(&found)))
+            continue;
+        if (item->kind != KIND_AUTHORITY && t->wal_count > 0 && !timeline_has_wal(t, r->wal))
+            return io_fail(e, IO_CORRUPT, "it needs %s, which is missing",
+                           name_of_wal(&t->id, r->wal).text);
+        return 0;
+    }
+    return io_fail(e, IO_CORRUPT, "it is not what was uploaded");
+}
+
+/* ---- all of them ---- */
+
+static void gather(struct scrub *s, const struct findings *previous)
+{
+    const struct timeline *t = s->timeline;
+    const struct backup *newest = &t->backups[t->backup_count - 1];
+    const struct authority_object *a = timeline_newest_authority(t);
+    bool is_first = previous->number == 0;
+
+    /* Backups and copies of the CA are read back when they are uploaded. */
+    for (const struct backup *b = t->backups; b <= newest; b++)
+        APPEND(s->items, s->count) = (struct item){KIND_BACKUP,
+                                                   b,
+                                                   b->name,
+                                                   b->bytes,
+                                                   b == newest ? GROUP_BASE : GROUP_EARLIER,
+                                                   is_first && b == newest};
+    if (a != NULL)
+        APPEND(s->items, s->count) =
+            (struct item){KIND_AUTHORITY, a, a->name, a->bytes, GROUP_BASE, true};
+    for (size_t i = 0; i < t->segment_count; i++) {
+        const struct segment_object *o = &t->segments[i];
+        bool is_needed = o->last > newest->revision;
+
+        APPEND(s->items, s->count) =
+            (struct item){KIND_SEGMENT,
+                          o,
+                          o->name,
+                          o->bytes,
+                          is_needed ? GROUP_CHAIN : GROUP_EARLIER,
+                          is_first ? is_needed : o->last > previous->read_revision};
+    }
+    for (size_t i = 0; i < t->lease_count; i++) {
+        const struct lease_object *o = &t->leases[i];
+        bool is_needed = i + 1 == t->lease_count || o[1].revision >= newest->revision;
+
+        APPEND(s->items, s->count) =
+            (struct item){KIND_LEASES,
+                          o,
+                          o->name,
+                          o->bytes,
+                          is_needed ? GROUP_CHAIN : GROUP_EARLIER,
+                          is_first ? is_needed : o->last > (uint64_t)previous->read_index};
+    }
+}
+
+static uint64_t length_of_pass(const struct scrub *s, enum group group)
+{
+    uint64_t bytes = 0, count = 0, length = 1;
+
+    for (size_t i = 0; i < s->count; i++)
+        if (s->items[i].group == group) {
+            bytes += s->items[i].bytes;
+            count++;
+        }
+    while (length < pass_max[group] &&
+           (bytes > length * SHARE_BYTES || count > length * SHARE_OBJECTS))
+        length *= 2;
+    return length;
+}
+
+static int check_all(const struct scrub *s, const struct findings *previous, struct findings *f,
+                     struct io_error *e)
+{
+    uint64_t passes[GROUP_COUNT];
+    size_t damaged[KIND_COUNT] = {0};
+
+    for (enum group g = 0; g < GROUP_COUNT; g++)
+        passes[g] = length_of_pass(s, g);
+    for (size_t i = s->count; i-- > 0;) {
+        const struct item *item = &s->items[i];
+        bool is_due = item->is_new ||
+                      (receipt_key(item->name) + (uint64_t)f->number) % passes[item->group] == 0;
+        bool was_bad = findings_condemn(previous, item->name);
+        int r = (item->kind == KIND_BACKUP ? check_backup : check_other)(s, item, is_due, e);
+
+        if (r != 0 && e->code != IO_CORRUPT && e->code != IO_NOT_FOUND)
+            return -1;
+        if ((r == 0 && (is_due || !was_bad)) || damaged[item->kind]++ >= DAMAGED_MAX)
+            continue;
+        json_object_set_new(f->damaged, item->name, json_true());
+        if (!was_bad && strstr(e->text, item->name) == NULL)
+            io_fail(e, e->code, "%s: %s", item->name, e->text);
+        if (!was_bad)
+            findings_note_damage(f, e->text);
+    }
+    return 0;
+}
+
+int scrub(struct reader *r, const struct timeline *t, const char *dir,
+          const struct findings *previous, struct findings *f, struct io_error *e)
+{
+    struct scrub s = {.reader = r, .timeline = t, .dir = dir};
+    int result;
+
+    gather(&s, previous);
+    result = check_all(&s, previous, f, e);
+    if (length_of_pass(&s, GROUP_EARLIER) > 1)
+        f->read_backup =
+            previous->number != 0 ? previous->read_backup : t->backups[t->backup_count - 1].number;
+    f->read_revision = t->head.revision;
+    f->read_index = (int64_t)t->head.leases.index;
+    free(s.items);
+    return result;
+}

@@ -1,0 +1,13 @@
+/* Reads a timeline's new objects and a share of the others, to find those that are corrupt. */
+#ifndef CONCLAVE_ARCHIVE_REHEARSAL_SCRUB_H
+#define CONCLAVE_ARCHIVE_REHEARSAL_SCRUB_H
+
+#include "archive/reader.h"
+#include "archive/rehearsal/findings.h"
+
+/* Fills `damaged` and the `read_` fields of `f`, and its `damage` for a new fault. The timeline must
+ * have a backup, and `dir` takes temporary files. Returns 0, or -1 if the store fails. */
+int scrub(struct reader *r, const struct timeline *t, const char *dir,
+          const struct findings *previous, struct findings *f, struct io_error *e);
+
+#endif

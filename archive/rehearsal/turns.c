@@ -1,0 +1,97 @@
+/* See turns.h. */
+#include "archive/rehearsal/turns.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include "lib/util/clock.h"
+#include "lib/util/xmalloc.h"
+
+enum { CATCH_UP_PERIODS = 4 };
+
+static bool is_due(const struct turns *t, const struct schedule *c, const struct site *s,
+                   bool is_uploader)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
+    unsigned int place = is_uploader ? 0 : MIN(s->member.seen.rank + s->settings.archive, 4U);
+
+    if (b == NULL || !s->member.seen.is_current || now < t->child.retry_ms)
+        return false;
+    /* A new backup would begin the range, until the segments before it have been uploaded. */
+    if (s->settings.archive && s->timeline.head.revision < b->revision &&
+        now - c->newest_ms < CATCH_UP_PERIODS * period)
+        return false;
+    return t->child.started_ms == 0 || t->child.failures > 0 || t->uploads != c->uploads ||
+           now - MAX(c->findings_ms, t->child.started_ms) >=
+               (2 + place) * REHEARSAL_PERIODS * period / 2;
+}
+
+static int start(struct turns *t, const struct site *s, struct io_error *e)
+{
+    CLEANUP(freep) char *timeline = xasprintf("%s/%" PRId64 "/%d", s->timeline.id.text,
+                                              member_now_ms(&s->member), s->settings.archive);
+    CLEANUP(freep) char *period = xasprintf("%" PRIu64 "ms", s->args->period_ms);
+
+    return child_start(&t->child, s->args,
+                       (const char *[]){"rehearse", s->settings.location, "--timeline", timeline,
+                                        "--period", period, NULL},
+                       e);
+}
+
+int turns_step(struct turns *t, struct schedule *c, struct site *s, bool is_uploader,
+               struct io_error *e)
+{
+    if (child_reap(&t->child, s->args) && schedule_look(c, s, e) != 0)
+        return -1;
+    if (t->child.pid == 0 && is_due(t, c, s, is_uploader)) {
+        if (start(t, s, e) != 0)
+            return -1;
+        t->uploads = c->uploads;
+    }
+    return t->child.failures == 0
+               ? 0
+               : io_fail(e, IO_FAILED, "the rehearsal of a restore failed: %s", t->child.said);
+}
+
+/* Backups may have gone since the rehearsal, and the range then begins after them. */
+static const struct backup *find_first(const struct timeline *t, const struct findings *f)
+{
+    const struct backup *first = NULL;
+
+    for (size_t i = t->backup_count; i-- > 0;) {
+        const struct backup *b = &t->backups[i];
+
+        if (first == NULL && b->number != f->newest_backup)
+            continue;
+        if (b->bytes == 0 || f->first_backup == 0 || b->number < f->first_backup)
+            break;
+        first = b;
+    }
+    return first;
+}
+
+void turns_describe(const struct site *s, struct offsite_status *status)
+{
+    const struct findings *f = &s->findings;
+    const struct backup *first = find_first(&s->timeline, f);
+    struct note trial = timeline_newest_note(&s->timeline, NOTE_TRIAL);
+
+    snprintf(status->timeline, sizeof(status->timeline), "%s", s->timeline.id.text);
+    snprintf(status->damage, sizeof(status->damage), "%s", f->damage);
+    snprintf(status->rival, sizeof(status->rival), "%s", f->rival);
+    status->rehearsed_ms = f->time_ms;
+    status->damage_ms = f->damage_ms;
+    status->is_broken = f->is_broken;
+    status->trial_ms = trial.time_ms;
+    status->trial_revision = trial.number;
+    if (first != NULL) {
+        status->restorable_first_revision = first->revision;
+        status->restorable_first_ms = first->time_ms;
+        status->restorable_last_revision = f->last_revision;
+        status->restorable_last_ms = f->last_ms;
+    }
+    if (f->is_broken) {
+        status->archive_revision = MAX(status->restorable_last_revision, status->backup_revision);
+        status->archive_ms = MAX(status->restorable_last_ms, status->backup_ms);
+    }
+}

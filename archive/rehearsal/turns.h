@@ -1,0 +1,23 @@
+/*
+ * Decides when this member rehearses: when its service starts, after its own uploads of a backup or
+ * the CA, and when no member has done so for a while. The uploader waits least.
+ */
+#ifndef CONCLAVE_ARCHIVE_REHEARSAL_TURNS_H
+#define CONCLAVE_ARCHIVE_REHEARSAL_TURNS_H
+
+#include "archive/schedule.h"
+#include "lib/offsite/status.h"
+
+/* Zeroed for each timeline. */
+struct turns {
+    struct child child;
+    uint64_t uploads; /* the schedule's count when the last one began */
+};
+
+/* Returns 0, or -1 while this member's last rehearsal has failed. */
+int turns_step(struct turns *t, struct schedule *c, struct site *s, bool is_uploader,
+               struct io_error *e);
+/* Adds the findings to a status that has the rest. */
+void turns_describe(const struct site *s, struct offsite_status *status);
+
+#endif
