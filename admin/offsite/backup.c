@@ -239,18 +239,29 @@ static int await_copy(const struct managed *m, const json_t *settings, int64_t k
     bool needs_ca =
         m->host.has_authority && json_array_size(json_object_get(settings, "recipients")) > 0;
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    int64_t first_ms = 0; /* With a short interval, the newest backup may always be unrehearsed. */
 
     for (;;) {
         const struct offsite_status s = report_read_status(m);
         bool has_backup = s.backup_ms != 0 && s.backup_ms != known_ms;
+        const char *awaited;
+
+        if (has_backup && first_ms == 0)
+            first_ms = s.backup_ms;
+        awaited = !has_backup                                      ? "a verified backup"
+                  : needs_ca && !s.has_authority                   ? "the copy of the CA"
+                  : s.is_broken || s.restorable_last_ms < first_ms ? "the rehearsal of a restore"
+                  : s.failing_since_ms != 0                        ? "the uploads to work"
+                                                                   : NULL;
 
         *ret = s;
-        if (has_backup && s.failing_since_ms == 0 && (s.has_authority || !needs_ca))
+        if (awaited == NULL)
             return 0;
-        if (!cluster_wait_more(&w, has_backup ? "the copy of the CA" : "a verified backup",
-                               s.failing_since_ms != 0 ? s.error
-                               : s.is_uploader         ? "this member makes it"
-                                                       : "another member makes it"))
+        if (!cluster_wait_more(&w, awaited,
+                               s.failing_since_ms != 0            ? s.error
+                               : s.is_broken && *s.damage != '\0' ? s.damage
+                               : s.is_uploader                    ? "this member makes it"
+                                                                  : "another member makes it"))
             return admin_fail(
                 "The settings are in force, and the members keep trying; see conclave status, and the journal of conclave-archive on each");
     }

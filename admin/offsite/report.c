@@ -51,6 +51,29 @@ static const char *describe_ca(const struct managed *m, const struct offsite_set
                                  : "NOT stored in its current state yet";
 }
 
+static void put_findings(struct buf *b, const struct offsite_status *s)
+{
+    if (s->restorable_first_revision > 0)
+        buf_appendf(b, "\nRehearsed:    %s: revisions %" PRId64 " to %" PRId64 " can be restored%s",
+                    moment_format(s->rehearsed_ms / 1000 * 1000).text, s->restorable_first_revision,
+                    s->restorable_last_revision, s->is_broken ? ", but NOT the later ones" : "");
+    else if (s->backup_ms > 0 || s->is_broken)
+        buf_appendf(b, "\nRehearsed:    %s",
+                    s->is_broken ? "the newest state can NOT be restored" : "not yet");
+    if (s->trial_ms > 0)
+        buf_appendf(b, "\nLast trial:   revision %" PRId64 " was restored at %s", s->trial_revision,
+                    moment_format(s->trial_ms / 1000 * 1000).text);
+    else
+        buf_appendf(b, "\nLast trial:   none; conclave backup --verify tries a complete restore");
+    if (s->damage_ms > 0)
+        buf_appendf(b, "\nDamage:       found at %s: %s",
+                    moment_format(s->damage_ms / 1000 * 1000).text, s->damage);
+    if (*s->rival != '\0')
+        buf_appendf(b,
+                    "\nShared:       another cluster uploads to this location too, as timeline %s",
+                    s->rival);
+}
+
 static void put_status(struct buf *b, const struct offsite_status *s)
 {
     if (s->backup_ms > 0)
@@ -59,6 +82,7 @@ static void put_status(struct buf *b, const struct offsite_status *s)
     else
         buf_appendf(b, "Last backup:  %s",
                     s->updated_ms > 0 ? "none yet" : "unknown: " UNIT_ARCHIVE " does not run here");
+    put_findings(b, s);
     if (s->failing_since_ms > 0)
         buf_appendf(b, "\nFailing:      since %s: %s",
                     moment_format(s->failing_since_ms / 1000 * 1000).text, s->error);
