@@ -14,6 +14,21 @@ inject() takes one of these faults, and a pattern for "METHOD /path?query":
     cut       sends half of the response        portal    200 with a web page
     flip      alters a byte of the request's body, as a bad link does
     rot       alters a byte of the response's body, as a bad disk does
+    busy      429 with `seconds` as Retry-After
+    archived  403 InvalidObjectState, as for an object in an archive storage class
+
+These arguments, which are also attributes that may change at any time, imitate kinds of stores:
+
+    unsorted      lists in the order of the keys' hashes
+    empty_pages   sends an empty page before each page of a listing
+    slash_only    refuses to list a prefix without a final slash
+    versioned     keeps `versions`: for each key a list of (time, bytes), oldest first, with None for a delete marker
+    max_versions  is versioned, and refuses a write to a key that has so many versions
+    object_lock   is versioned, and refuses a write without Content-MD5 or a checksum
+    virtual_only  refuses requests whose Host does not begin with the bucket's name
+
+The server is also an HTTP proxy at `proxy`, which leads to this bucket whatever host is requested. With `tls`, it
+takes CONNECT. `proxied` counts such requests, `request_count` all, and `bytes_received` and `bytes_sent` their bodies.
 
 This file needs only Python, so a booted host can run it. It then also takes, without a signature,
 `POST /-/inject?fault=NAME[&match=PATTERN][&times=N]`, `POST /-/heal` and `GET /-/objects`.
@@ -44,7 +59,7 @@ from xml.sax.saxutils import escape
 ACCESS_KEY_ID, SECRET_ACCESS_KEY = "AKIATESTONLY4EXAMPLE", "test/only+secret7Qx9ZpLm2Vw8RkT3nYb6HdEXAMPLE"
 PART_BYTES_MIN, SKEW_S_MAX = 5 << 20, 900
 REFUSALS = {"throttle": (503, "SlowDown"), "error": (500, "InternalError"), "deny": (403, "AccessDenied"),
-            "late": (200, "InternalError")}
+            "late": (200, "InternalError"), "busy": (429, "TooManyRequests"), "archived": (403, "InvalidObjectState")}
 FAULTS = {*REFUSALS, "drop", "lose", "hang", "slow", "cut", "portal", "flip", "rot"}
 
 
@@ -91,7 +106,12 @@ class Bucket:
     key. With `upstream`, a "host:port", that server handles the requests, and this one only adds the faults."""
 
     def __init__(self, address="127.0.0.1", port=0, *, name="backups", region="us-east-1", page_size=5,
-                 session_token=None, tls=None, upstream=None):
+                 session_token=None, tls=None, upstream=None, unsorted=False, empty_pages=False, slash_only=False,
+                 versioned=False, max_versions=None, object_lock=False, virtual_only=False):
+        self.unsorted, self.empty_pages, self.slash_only = unsorted, empty_pages, slash_only
+        self.versioned, self.max_versions, self.object_lock = versioned, max_versions, object_lock
+        self.virtual_only, self.versions = virtual_only, {}
+        self.proxied = self.request_count = self.bytes_received = self.bytes_sent = 0
         self.address, self.port, self.name, self.region, self.page_size = address, port, name, region, page_size
         self.session_token, self.tls, self.upstream = session_token, tls, upstream
         self.objects, self.modified, self.uploads, self.log, self.faults = {}, {}, {}, [], []
@@ -109,6 +129,10 @@ class Bucket:
     @property
     def endpoint(self):
         return f"{'https' if self.tls else 'http'}://{self.address}:{self.port}"
+
+    @property
+    def proxy(self):
+        return f"http://{self.address}:{self.port}"
 
     def url(self, prefix="prod"):
         return f"s3://{self.name}/{prefix}"
@@ -128,6 +152,24 @@ class Bucket:
     def keys(self, prefix=""):
         with self.lock:
             return sorted(key for key in list(self.objects) if key.startswith(prefix))
+
+    def write(self, key, data):
+        """Changes an object as a client does. None deletes it."""
+        with self.lock:
+            if self.versioned or self.object_lock or self.max_versions:
+                earlier = [(self.modified.get(key, self.now()), self.objects[key])] if key in self.objects else []
+                versions = self.versions.setdefault(key, earlier)
+                if self.max_versions and len(versions) >= self.max_versions:
+                    raise Refusal(400, "MaxVersionsExceeded", {})
+                versions.append((self.now(), data))
+            if data is None:
+                self.objects.pop(key, None)
+            else:
+                self.objects[key], self.modified[key] = data, self.now()
+
+    def count(self, counter, amount=1):
+        with self.lock:
+            setattr(self, counter, getattr(self, counter) + amount)
 
     def corrupt(self, key, offset=None):
         self.objects[key] = flipped(self.objects[key], offset)
@@ -172,6 +214,7 @@ class Bucket:
     def take_fault(self, line):
         with self.lock:
             self.log.append(line)
+            self.request_count += 1
             for fault in self.faults:
                 if fault.hits < fault.times and re.search(fault.match, line):
                     fault.hits += 1
@@ -219,19 +262,25 @@ class Bucket:
         self.authenticate(method, path, query, headers, body)
         if headers["Host"].startswith(f"{self.name}."):
             path = f"/{self.name}{path}"
+        elif self.virtual_only:
+            raise Refusal(403, "SecondLevelDomainForbidden", {"Message": "Please use virtual hosted style to access."})
         name, _, key = path[1:].partition("/")
         if name != self.name:
             raise Refusal(404, "NoSuchBucket", {})
+        has_checksum = any(n.lower().startswith(("content-md5", "x-amz-checksum-")) for n in headers)
+        if self.object_lock and method == "PUT" and not has_checksum:
+            raise Refusal(400, "InvalidRequest", {"Message": "Content-MD5 OR x-amz-checksum- HTTP header is required "
+                                                             "for Put Object requests with Object Lock parameters"})
         with self.lock:
             if not key and method == "GET":
                 return 200, {}, self._list_uploads(query) if "uploads" in query else self._list(query)
             if "uploads" in query or "uploadId" in query:
                 return self._multipart(method, key, query, body)
             if key and method == "PUT":
-                self.objects[key], self.modified[key] = body, self.now()
+                self.write(key, body)
                 return 200, {"ETag": _etag(body)}, b""
             if key and method == "DELETE":
-                self.objects.pop(key, None)
+                self.write(key, None)
                 return 204, {}, b""
             if method == "GET":
                 return self._get(key, headers.get("Range"))
@@ -250,12 +299,20 @@ class Bucket:
         last = min(last, len(data) - 1)
         return 206, {**headers, "Content-Range": f"bytes {first}-{last}/{len(data)}"}, data[first:last + 1]
 
+    def _rank(self, key):
+        return hashlib.md5(key.encode()).hexdigest() if self.unsorted else key
+
     def _list(self, query):
-        token = query.get("continuation-token")
-        after = base64.b64decode(token[2:]).decode() if token else ""
-        keys = [key for key in self.keys(query.get("prefix", "")) if key > after]
-        page = keys[:self.page_size]
-        more = {"NextContinuationToken": "+/" + base64.b64encode(page[-1].encode()).decode()} if page != keys else {}
+        token, prefix = query.get("continuation-token", "+/"), query.get("prefix", "")
+        if self.slash_only and prefix and not prefix.endswith("/"):
+            raise Refusal(400, "InvalidRequest", {"Message": "The prefix must end with a slash."})
+        if self.empty_pages and token.startswith("+/"):
+            return _document("ListBucketResult", KeyCount=0, IsTruncated="true", NextContinuationToken="-/" + token[2:])
+        after = base64.b64decode(token[2:]).decode()
+        keys = sorted((key for key in self.keys(prefix) if self._rank(key) > after), key=self._rank)
+        page, more = keys[:self.page_size], {}
+        if page != keys:
+            more["NextContinuationToken"] = "+/" + base64.b64encode(self._rank(page[-1]).encode()).decode()
         return _document("ListBucketResult",
                          *(_xml("Contents", Key=key, LastModified=_iso(self.modified.get(key, self.now())),
                                 Size=len(self.objects.get(key, b""))) for key in page),
@@ -291,7 +348,7 @@ class Bucket:
             parts = [upload["parts"][number][1] for number, _ in named]
             if any(len(part) < PART_BYTES_MIN for part in parts[:-1]):
                 raise Refusal(400, "EntityTooSmall", {})
-            self.objects[key], self.modified[key] = b"".join(parts), self.now()
+            self.write(key, b"".join(parts))
         del self.uploads[query["uploadId"]]
         return (200, {}, _document("CompleteMultipartUploadResult", Key=key)) if method == "POST" else (204, {}, b"")
 
@@ -312,9 +369,18 @@ class _Server(http.server.ThreadingHTTPServer):
     def server_bind(self):
         http.server.socketserver.TCPServer.server_bind(self)  # HTTPServer would look up its name
 
+    def accept_tunnel(self, request):
+        if request.recv(1, socket.MSG_PEEK) == b"C":
+            with request.makefile("rb") as lines:
+                while lines.readline().strip():
+                    pass
+            self.bucket.count("proxied")
+            request.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+
     def finish_request(self, request, client_address):
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
             if self.bucket.tls:
+                self.accept_tunnel(request)
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
                 context.load_cert_chain(*self.bucket.tls)
                 request = stack.enter_context(context.wrap_socket(request, server_side=True))
@@ -357,6 +423,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         self.close_connection = True
         if len(body) < length:
             return
+        self.path, is_proxied = re.subn("^http://[^/]*", "", self.path)
+        bucket.count("proxied", is_proxied)
+        bucket.count("bytes_received", length)
         fault = Fault("", "", 0, 0) if self.path.startswith("/-/") else bucket.take_fault(f"{self.command} {self.path}")
         if fault.name in ("hang", "slow"):
             fault.ended.wait(fault.seconds if fault.name == "slow" else None)
@@ -366,6 +435,9 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         bucket.statuses.append(status)
         if fault.name == "lose":
             return
+        if fault.name == "busy":
+            headers["Retry-After"] = int(fault.seconds)
+        bucket.count("bytes_sent", len(body))
         self.send_response_only(status)
         for name, value in {"Date": email.utils.formatdate(bucket.now(), usegmt=True), **headers,
                             "Content-Length": len(body)}.items():
