@@ -11,6 +11,18 @@ enum {
     LAYERS_MAX = 4,   /* a file can decompress to itself */
 };
 
+/* Sizes and offsets from PKWARE's APPNOTE, §4.3. */
+enum {
+    ZIP_FLAGS_AT = 6,
+    ZIP_METHOD_AT = 8,
+    ZIP_NAME_LENGTH_AT = 26,
+    ZIP_EXTRA_LENGTH_AT = 28,
+    ZIP_HEADER_BYTES = 30,
+    ZIP_DESCRIPTOR_BYTES_MAX = 24,
+    ZIP_DIRECTORY_CRC_AT = 16,
+    ZIP_TRAILER_BYTES = ZIP_DESCRIPTOR_BYTES_MAX + ZIP_DIRECTORY_CRC_AT + 4,
+};
+
 #define MAGIC(text) .magic = text, .magic_len = sizeof(text) - 1
 static const struct signature {
     const char *magic;
@@ -28,7 +40,7 @@ static const struct signature {
     {MAGIC("\xfd\x37zXZ\0"), 0, FORMAT_OTHER, "compressed with xz", "xz -dc FILE"},
     {MAGIC("BZh"), 0, FORMAT_OTHER, "compressed with bzip2", "bzip2 -dc FILE"},
     {MAGIC("\x04\x22\x4d\x18"), 0, FORMAT_OTHER, "compressed with lz4", "lz4 -dc FILE"},
-    {MAGIC("PK\x03\x04"), 0, FORMAT_OTHER, "a zip archive", "unzip -p FILE"},
+    {MAGIC("PK\x03\x04"), 0, FORMAT_ZIP, "a zip archive", "unzip -p FILE"},
     {MAGIC("ustar"), 257, FORMAT_OTHER, "a tar archive", "tar -xOf FILE"},
 };
 
@@ -81,7 +93,12 @@ struct codec {
     bool is_complete; /* at the end of a frame, with all of its output delivered */
     ZSTD_CCtx *compressor;
     ZSTD_DCtx *decompressor;
-    z_stream gzip;
+    z_stream gzip; /* also for zip */
+    struct {
+        uint32_t crc;
+        uint8_t trailer[ZIP_TRAILER_BYTES];
+        size_t trailer_len;
+    } zip;
     uint8_t chunk[SOURCE_CHUNK_BYTES];
 };
 
@@ -124,6 +141,42 @@ static const char *step_gzip(struct codec *c, ZSTD_outBuffer *out)
     return z->msg != NULL ? z->msg : zError(r);
 }
 
+static uint32_t load_le16(const uint8_t *at)
+{
+    return at[0] | (uint32_t)at[1] << 8;
+}
+
+/* After the only file come an optional descriptor and the central directory, which has the CRC. */
+static const char *step_zip_trailer(struct codec *c, ZSTD_outBuffer *out)
+{
+    size_t len = MIN(c->input.size - c->input.pos, ZIP_TRAILER_BYTES - c->zip.trailer_len);
+
+    memcpy(c->zip.trailer + c->zip.trailer_len, c->chunk + c->input.pos, len);
+    c->zip.trailer_len += len;
+    c->input.pos = c->input.size;
+    if (c->zip.trailer_len < ZIP_TRAILER_BYTES)
+        return NULL;
+    for (size_t at = 0; at <= ZIP_DESCRIPTOR_BYTES_MAX; at += 4) {
+        const uint8_t *entry = c->zip.trailer + at, *crc = entry + ZIP_DIRECTORY_CRC_AT;
+
+        c->is_complete |= memcmp(entry, "PK\x01\x02", 4) == 0 &&
+                          (load_le16(crc) | load_le16(crc + 2) << 16) == c->zip.crc;
+    }
+    return c->is_complete ? NULL
+                          : "it has a wrong checksum or several files; `unzip FILE` opens it";
+}
+
+static const char *step_zip(struct codec *c, ZSTD_outBuffer *out)
+{
+    const char *why = step_gzip(c, out);
+
+    c->zip.crc = (uint32_t)crc32_z(c->zip.crc, out->dst, out->pos);
+    if (c->is_complete)
+        c->step = step_zip_trailer;
+    c->is_complete = false;
+    return why;
+}
+
 static ssize_t read_codec(struct source *s, void *to, size_t len, struct io_error *e)
 {
     struct codec *c = CONTAINER_OF(s, struct codec, source);
@@ -157,7 +210,7 @@ static void free_codec(struct source *s)
 
     ZSTD_freeCCtx(c->compressor);
     ZSTD_freeDCtx(c->decompressor);
-    if (c->step == step_gzip)
+    if (c->gzip.state != NULL)
         inflateEnd(&c->gzip);
     source_free(c->in);
     free(c);
@@ -186,16 +239,44 @@ struct source *source_compress(struct source *in, int level)
     return &c->source;
 }
 
-static struct source *decompressor_new(struct source *in, bool is_gzip)
+static struct source *decompressor_new(struct source *in, enum format format)
 {
     struct codec *c = codec_new(in);
+    bool is_zip = format == FORMAT_ZIP, is_ready;
 
-    c->name = is_gzip ? "gzip" : "zstd";
-    c->step = is_gzip ? step_gzip : step_zstd;
-    if (is_gzip ? inflateInit2(&c->gzip, 16 + MAX_WBITS) != Z_OK
-                : (c->decompressor = ZSTD_createDCtx()) == NULL)
+    if (format == FORMAT_ZSTD) {
+        c->name = "zstd";
+        c->step = step_zstd;
+        is_ready = (c->decompressor = ZSTD_createDCtx()) != NULL;
+    } else {
+        c->name = is_zip ? "zip" : "gzip";
+        c->step = is_zip ? step_zip : step_gzip;
+        is_ready = inflateInit2(&c->gzip, is_zip ? -MAX_WBITS : 16 + MAX_WBITS) == Z_OK;
+    }
+    if (!is_ready)
         PANIC("%s is out of memory", c->name);
     return &c->source;
+}
+
+static int refuse_format(const struct signature *g, struct io_error *e)
+{
+    return io_fail(e, IO_CORRUPT, "the data is %s; `%s` opens it", g->what, g->command);
+}
+
+/* Accepts a file that is deflated and has no password, as k3s and RKE2 write it. */
+static int skip_zip_header(struct source *in, const struct signature *g, struct io_error *e)
+{
+    CLEANUP(buf_fini) struct buf head = BUF_INIT;
+
+    if (source_fill(in, &head, ZIP_HEADER_BYTES, e) < 0)
+        return -1;
+    if (head.len < ZIP_HEADER_BYTES || (head.data[ZIP_FLAGS_AT] & 1) != 0 ||
+        load_le16(head.data + ZIP_METHOD_AT) != Z_DEFLATED)
+        return refuse_format(g, e);
+    return source_fill(in, &head,
+                       ZIP_HEADER_BYTES + load_le16(head.data + ZIP_NAME_LENGTH_AT) +
+                           load_le16(head.data + ZIP_EXTRA_LENGTH_AT),
+                       e);
 }
 
 struct source *source_decompress(struct source *in, struct io_error *e)
@@ -205,11 +286,13 @@ struct source *source_decompress(struct source *in, struct io_error *e)
     for (int layers = 0; recognize(in, &g, e) == 0; layers++) {
         if (g->format == FORMAT_PLAIN)
             return in;
-        if ((g->format != FORMAT_GZIP && g->format != FORMAT_ZSTD) || layers == LAYERS_MAX) {
-            io_fail(e, IO_CORRUPT, "the data is %s; `%s` opens it", g->what, g->command);
+        if (g->format == FORMAT_AGE || g->format == FORMAT_OTHER || layers == LAYERS_MAX) {
+            refuse_format(g, e);
             break;
         }
-        in = decompressor_new(in, g->format == FORMAT_GZIP);
+        if (g->format == FORMAT_ZIP && skip_zip_header(in, g, e) < 0)
+            break;
+        in = decompressor_new(in, g->format);
     }
     source_free(in);
     return NULL;
