@@ -13,16 +13,19 @@
 #include <stdlib.h>
 #include <sys/random.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #include "archive/store/backend.h"
 #include "lib/datadir/names.h"
+#include "lib/offsite/settings.h"
+#include "lib/stream/owner.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/gentle_io.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 #define PARTIAL ".partial-"
-enum { WRITE_BYTES = 4 << 20, RENAME_ATTEMPTS = 5 };
+enum { WRITE_BYTES = 4 << 20, RENAME_ATTEMPTS = 5, READ_ATTEMPTS = 2 };
 
 struct dir_store {
     struct store store;
@@ -31,7 +34,7 @@ struct dir_store {
 
 static int open_directory(int at, const char *path)
 {
-    return openat(at, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    return owner_open(at, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
 }
 
 static int open_root(struct store *s, struct io_error *e)
@@ -44,13 +47,27 @@ static int open_root(struct store *s, struct io_error *e)
         return io_fail(e, IO_TRANSIENT, "the directory does not exist; is it mounted?");
     if (root < 0)
         return io_fail_errno(e, errno, "open");
-    if (marker == NULL || fstatat(root, marker, &st, 0) == 0)
+    if (marker == NULL || owner_stat(root, marker, &st) == 0)
         return root;
     error = errno;
     close(root);
     if (error == ENOENT)
         return io_fail(e, IO_TRANSIENT, "the directory has no file %s; is it mounted?", marker);
     return io_fail_errno(e, error, marker);
+}
+
+/* Root changes a location as the user who set it up, so that NFS permits it and the service can read
+ * the result. The directory itself may be anybody's. */
+static struct owner_scope become_writer(int root)
+{
+    CLEANUP(closep) int fd = -1;
+    struct stat dir, marker;
+
+    if (root >= 0 && geteuid() == 0)
+        fd = owner_open(root, OFFSITE_MARKER, O_PATH | O_NOFOLLOW | O_CLOEXEC);
+    if (fd < 0 || fstat(fd, &marker) != 0 || fstat(root, &dir) != 0 || marker.st_uid == 0)
+        return (struct owner_scope){0};
+    return owner_enter(marker.st_uid, dir.st_mode & S_IWGRP ? dir.st_gid : marker.st_gid);
 }
 
 /* Some network file systems cannot sync a directory; their servers do that by themselves. */
@@ -210,6 +227,7 @@ static int commit(int root, const char *partial, const char *name, struct io_err
 static int dir_put(struct store *s, const char *name, struct source *data, struct io_error *e)
 {
     CLEANUP(closep) int root = open_root(s, e);
+    CLEANUP(owner_leave) struct owner_scope writer = become_writer(root);
     CLEANUP(freep) char *partial = NULL;
     int r, fd = root >= 0 ? create_partial(root, &partial, e) : -1;
 
@@ -225,19 +243,55 @@ static int dir_put(struct store *s, const char *name, struct source *data, struc
     return r;
 }
 
+struct file_source {
+    struct source source;
+    int fd;
+};
+
+/* A soft mount also reports an absent server with EIO. The file is to blame only if the error recurs
+ * while statvfs, which asks the server, succeeds. */
+static ssize_t read_file(struct source *s, void *to, size_t len, struct io_error *e)
+{
+    int fd = CONTAINER_OF(s, struct file_source, source)->fd;
+    struct statvfs fs;
+
+    for (int i = 0; i < READ_ATTEMPTS; i++) {
+        ssize_t n = TEMP_FAILURE_RETRY(read(fd, to, len));
+        int error = errno;
+
+        if (n >= 0)
+            return n;
+        io_fail_errno(e, error, "read");
+        if ((error != EIO && error != EBADMSG && error != EUCLEAN) || fstatvfs(fd, &fs) != 0)
+            return -1;
+    }
+    e->code = IO_CORRUPT;
+    return -1;
+}
+
+static void free_file(struct source *s)
+{
+    struct file_source *f = CONTAINER_OF(s, struct file_source, source);
+
+    close(f->fd);
+    free(f);
+}
+
 static struct source *dir_get(struct store *s, const char *name, struct io_error *e)
 {
     CLEANUP(closep) int root = open_root(s, e);
-    int fd = root >= 0 ? openat(root, name, O_RDONLY | O_NOCTTY | O_CLOEXEC) : -1;
+    int fd = root >= 0 ? owner_open(root, name, O_RDONLY | O_NOCTTY | O_CLOEXEC) : -1;
+    const struct file_source file = {{.read = read_file, .free = free_file}, fd};
 
     if (root >= 0 && fd < 0)
         io_fail_errno(e, errno, "open");
-    return fd >= 0 ? source_of_fd(fd) : NULL;
+    return fd >= 0 ? xmemdup(&file, sizeof(file)) : NULL;
 }
 
 static int dir_remove(struct store *s, const char *name, struct io_error *e)
 {
     CLEANUP(closep) int root = open_root(s, e);
+    CLEANUP(owner_leave) struct owner_scope writer = become_writer(root);
     CLEANUP(freep) char *path = xstrdup(name);
 
     if (root < 0)
@@ -270,11 +324,12 @@ static int compare_names(const void *a, const void *b)
 
 static bool is_directory(DIR *dir, const struct dirent *d)
 {
-    struct stat st;
+    CLEANUP(closep) int fd = -1;
 
     if (d->d_type != DT_UNKNOWN)
         return d->d_type == DT_DIR;
-    return fstatat(dirfd(dir), d->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0 && S_ISDIR(st.st_mode);
+    fd = owner_open(dirfd(dir), d->d_name, O_PATH | O_NOFOLLOW | O_DIRECTORY | O_CLOEXEC);
+    return fd >= 0;
 }
 
 /* Whether the object, or one in the directory, can be in the listing. */
@@ -330,7 +385,7 @@ static int walk(struct store *s, int root, const char *path, const struct store_
             continue;
         if (o.name[strlen(o.name) - 1] == '/') {
             r = walk(s, root, o.name, l, e);
-        } else if (fstatat(root, o.name, &st, 0) != 0) {
+        } else if (owner_stat(root, o.name, &st) != 0) {
             r = errno == ENOENT ? 0 : io_fail_errno(e, errno, o.name);
         } else if (S_ISREG(st.st_mode)) {
             o.bytes = (uint64_t)st.st_size;
@@ -369,6 +424,7 @@ static int dir_clean(struct store *s, const char *prefix, unsigned int age_s, st
 {
     const struct store_listing partials = {.prefix = PARTIAL};
     CLEANUP(closep) int root = open_root(s, e);
+    CLEANUP(owner_leave) struct owner_scope writer = become_writer(root);
     CLEANUP(entries_fini) struct entries entries = {0};
     time_t now = 0;
     struct stat st;

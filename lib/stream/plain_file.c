@@ -108,7 +108,8 @@ int plain_file_open(const char *input, const char *dir, struct plain_file *ret, 
         return io_fail(e, IO_FAILED, "not a regular file or a pipe");
     if (source_format(in, &format, e) < 0)
         return -1;
-    if (format == FORMAT_PLAIN && is_named && S_ISREG(st.st_mode)) {
+    /* What was opened as its owner cannot be opened again by name. */
+    if (format == FORMAT_PLAIN && is_named && S_ISREG(st.st_mode) && access(input, R_OK) == 0) {
         *ret = (struct plain_file){.path = xstrdup(input), .fd = -1};
         return 0;
     }

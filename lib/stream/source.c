@@ -9,6 +9,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include "lib/stream/owner.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/go_text.h"
 #include "lib/util/xmalloc.h"
@@ -108,7 +109,7 @@ struct source *source_of_fd(int fd)
 struct source *source_open(const char *path, struct io_error *e)
 {
     int fd = strcmp(path, "-") == 0 ? fcntl(STDIN_FILENO, F_DUPFD_CLOEXEC, 3)
-                                    : open(path, O_RDONLY | O_NOCTTY | O_CLOEXEC);
+                                    : owner_open(AT_FDCWD, path, O_RDONLY | O_NOCTTY | O_CLOEXEC);
 
     if (fd < 0) {
         io_fail_errno(e, errno, "open");
