@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "archive/store/backend.h"
+#include "archive/store/outage.h"
 #include "archive/store/xml.h"
 #include "lib/util/clock.h"
 #include "lib/util/mask.h"
@@ -22,6 +23,7 @@ enum {
     PROGRESS_BYTES = 1024,
     BACKOFF_MS = 200,
     BACKOFF_MS_MAX = 10000,
+    RETRY_AFTER_S_MAX = 300,
     LAST_WORD_MS = 5000,
     CANCELLED_LAST_WORD_MS = 1000,
     SKEW_S = 60, /* Servers tolerate 5 to 15 minutes. */
@@ -31,6 +33,7 @@ struct s3_client {
     const struct s3_target *target;
     const atomic_bool *cancel;
     unsigned int attempts, stall_s;
+    bool awaits_outages;
     CURL *curl;
     char error[CURL_ERROR_SIZE];
     /* Once the server has refused our time, requests are dated by its clock. That is kept relative
@@ -43,7 +46,7 @@ struct s3_client {
     time_t signed_time;
     curl_off_t moved_bytes;
     uint64_t moved_ms;
-    bool has_stalled;
+    bool has_stalled, has_response;
 };
 
 static time_t uptime_s(void)
@@ -114,6 +117,7 @@ struct s3_client *s3_client_new(const struct s3_target *target, const struct sto
     c->target = target;
     c->cancel = o->cancel;
     c->attempts = o->attempts != 0 ? o->attempts : ATTEMPTS;
+    c->awaits_outages = o->attempts == 0;
     c->stall_s = o->stall_s != 0 ? o->stall_s : STALL_S;
     /* Unlike the initialization that a first handle implies, this one is safe in any thread. */
     if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK || (c->curl = curl_easy_init()) == NULL)
@@ -292,6 +296,8 @@ static const struct known_error {
     {"IncompleteBody", IO_TRANSIENT, NULL},
     {"InternalError", IO_TRANSIENT, NULL},
     {"InvalidAccessKeyId", IO_DENIED, "the server does not know the access key ID"},
+    {"InvalidObjectState", IO_CORRUPT,
+     "the object is in an archive storage class, and must be retrieved before it can be read"},
     {"InvalidToken", IO_DENIED, "the session token is not valid"},
     {"NoSuchBucket", IO_FAILED, "the bucket does not exist"},
     {"NoSuchKey", IO_NOT_FOUND, "no such object"},
@@ -335,6 +341,8 @@ static int fail_response(struct s3_client *c, struct s3_response *response, stru
     if (*region != '\0' && strcmp(region, c->target->region) != 0 && status >= 300 && status <= 400)
         return io_fail(e, IO_FAILED, "the bucket is in the region %s, not %s (AWS_REGION)", region,
                        c->target->region);
+    if (*name != '\0' || status == 429)
+        outage_record_contact();
     if (*name == '\0')
         return io_fail(e, status < 300 ? IO_TRANSIENT : known.code,
                        "%s responded with HTTP %ld, but not as an S3 server does", c->target->host,
@@ -342,6 +350,10 @@ static int fail_response(struct s3_client *c, struct s3_response *response, stru
     for (size_t i = 0; i < ARRAY_LEN(known_errors); i++)
         if (strcmp(name, known_errors[i].name) == 0)
             known = known_errors[i];
+    if (known.code == IO_NOT_FOUND &&
+        strcmp(s3_client_header(c, "x-amz-delete-marker"), "true") == 0)
+        return io_fail(e, known.code, "%s (%s, HTTP %ld): " STORE_DELETED_ADVICE, known.text, name,
+                       status);
     /* Amazon's message names the action and the policy. */
     if (strcmp(name, "AccessDenied") == 0 && *message != '\0')
         return io_fail(e, known.code, "%s: %s (%s, HTTP %ld)", known.text, message, name, status);
@@ -355,11 +367,13 @@ static int attempt(struct s3_client *c, struct s3_response *response, struct io_
     CURLcode code = transfer(c, response);
 
     response->code[0] = '\0';
+    c->has_response = code == CURLE_OK;
     if (code != CURLE_OK)
         return fail_transfer(c, code, e);
     /* S3 sends 200 before it completes an upload, and then an error as the body. */
     if (response->status / 100 != 2 || (result && !xml_has(buf_bytes(&response->body), result)))
         return fail_response(c, response, e);
+    outage_record_contact();
     return 0;
 }
 
@@ -375,15 +389,59 @@ static bool adopt_server_clock(struct s3_client *c, long status)
     return true;
 }
 
+/* RFC 9110 §10.2.3: seconds or a date. 0 if there is none. */
+static uint64_t retry_after_ms(struct s3_client *c)
+{
+    time_t now = s3_client_date(c);
+    const char *text = s3_client_header(c, "Retry-After");
+    time_t date = curl_getdate(text, NULL);
+    int64_t seconds = date > 0 && now > 0 ? date - now : strtoll(text, NULL, 10);
+
+    return seconds > 0 ? (uint64_t)MIN(seconds, RETRY_AFTER_S_MAX) * 1000 : 0;
+}
+
 /* With jitter, so that the members of a throttled bucket do not return together. */
-static int back_off(struct s3_client *c, unsigned int failures, struct io_error *e)
+static uint64_t backoff_ms(unsigned int failures)
 {
     uint64_t wait_ms = (uint64_t)BACKOFF_MS << MIN(failures - 1, 10U);
-    uint64_t asked_s = strtoul(s3_client_header(c, "Retry-After"), NULL, 10), end_ms;
 
-    wait_ms -= (uint64_t)clock_ns(CLOCK_MONOTONIC) / 1000 % (wait_ms / 2);
-    wait_ms = MAX(wait_ms, MIN(asked_s, BACKOFF_MS_MAX) * 1000);
-    end_ms = clock_monotonic_ms() + MIN(wait_ms, BACKOFF_MS_MAX);
+    wait_ms = MIN(wait_ms, BACKOFF_MS_MAX);
+    return wait_ms - (uint64_t)clock_ns(CLOCK_MONOTONIC) / 1000 % (wait_ms / 2);
+}
+
+/* A web page in place of a response, and a full server, need somebody's attention. */
+static bool is_outage(const struct s3_client *c, const struct s3_response *response)
+{
+    return !c->has_response ||
+           (response->status != 507 && (response->status >= 400 || *response->code != '\0'));
+}
+
+struct retries {
+    uint64_t start_ms; /* of the first failure */
+    unsigned int failures, stalls;
+};
+
+/* Counts a transient failure. Returns the pause before the next attempt, or 0 to give up. */
+static uint64_t plan_retry(struct s3_client *c, const struct s3_response *response,
+                           struct retries *r, const struct io_error *e)
+{
+    uint64_t asked_ms = retry_after_ms(c), wait_ms = backoff_ms(++r->failures);
+
+    wait_ms = MAX(wait_ms, asked_ms);
+    r->stalls += c->has_stalled;
+    if (r->failures == 1)
+        r->start_ms = c->moved_ms;
+    if (asked_ms != 0)
+        outage_record_contact();
+    if (c->awaits_outages && outage_is_awaited() && is_outage(c, response))
+        return outage_grant_pause(r->start_ms, wait_ms, e->text);
+    return r->failures < c->attempts && r->stalls < STALLS_MAX ? MIN(wait_ms, BACKOFF_MS_MAX) : 0;
+}
+
+static int back_off(struct s3_client *c, uint64_t wait_ms, struct io_error *e)
+{
+    uint64_t end_ms = clock_monotonic_ms() + wait_ms;
+
     while (clock_monotonic_ms() < end_ms && !is_cancelled(c))
         usleep(20000);
     return store_check_cancel(c->cancel, e);
@@ -392,7 +450,8 @@ static int back_off(struct s3_client *c, unsigned int failures, struct io_error 
 int s3_client_call(struct s3_client *c, const struct s3_request *r, struct s3_response *response,
                    struct io_error *e)
 {
-    unsigned int failures = 0, stalls = 0;
+    struct retries retries = {0};
+    uint64_t wait_ms;
     bool has_adopted_clock = false;
 
     c->request = r;
@@ -403,9 +462,10 @@ int s3_client_call(struct s3_client *c, const struct s3_request *r, struct s3_re
             has_adopted_clock = true;
             continue;
         }
-        stalls += c->has_stalled;
-        if (e->code != IO_TRANSIENT || r->is_last_word || ++failures == c->attempts ||
-            stalls == STALLS_MAX || back_off(c, failures, e) < 0)
+        if (e->code != IO_TRANSIENT || r->is_last_word)
+            return -1;
+        wait_ms = plan_retry(c, response, &retries, e);
+        if (wait_ms == 0 || back_off(c, wait_ms, e) < 0)
             return -1;
     }
     return 0;

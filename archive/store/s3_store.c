@@ -14,11 +14,13 @@
 #include "lib/util/xmalloc.h"
 
 enum { PART_BYTES = 8 << 20, PARTS_MAX = 10000 };
+enum { LISTED_OBJECTS_MAX = 10000000 };
 
 struct s3_store {
     struct store store;
     struct s3_target target;
     struct s3_client *client;
+    bool lists_only_folders; /* The server has refused a prefix without a final slash. */
 };
 
 static struct s3_store *s3_of(struct store *s)
@@ -290,12 +292,20 @@ static bool advance(char **position, struct bytes page, const char *name)
     return **position != '\0' && (old == NULL || strcmp(old, *position) != 0);
 }
 
-struct page {
+/* Up to the last slash. free() */
+static char *folder_of(const char *key)
+{
+    const char *slash = strrchr(key, '/');
+
+    return xstrndup(key, slash != NULL ? (size_t)(slash + 1 - key) : 0);
+}
+
+struct listed {
     struct store_object *objects; /* own their names */
     size_t count;
 };
 
-static void page_fini(struct page *p)
+static void listed_fini(struct listed *p)
 {
     for (size_t i = 0; i < p->count; i++)
         free((char *)(uintptr_t)p->objects[i].name);
@@ -307,9 +317,8 @@ static int compare_objects(const void *a, const void *b)
     return strcmp(((const struct store_object *)a)->name, ((const struct store_object *)b)->name);
 }
 
-/* Servers that keep directories sort "a/b" before "a.b", so each page is sorted again. */
 static void read_page(const struct s3_store *s, const struct store_listing *l, struct bytes xml,
-                      struct page *ret)
+                      struct listed *ret)
 {
     struct bytes item;
 
@@ -325,22 +334,19 @@ static void read_page(const struct s3_store *s, const struct store_listing *l, s
         ret->objects[ret->count++] = (struct store_object){xstrdup(name), strtoull(size, NULL, 10),
                                                            time_ms_of(item, "LastModified")};
     }
-    if (ret->count > 1)
-        qsort(ret->objects, ret->count, sizeof(*ret->objects), compare_objects);
 }
 
-static int s3_list(struct store *store, const struct store_listing *l, struct io_error *e)
+/* Appends the objects of all pages, of which any may be empty. */
+static int read_pages(struct s3_store *s, const struct store_listing *l, const char *prefix,
+                      struct listed *ret, struct io_error *e)
 {
-    struct s3_store *s = s3_of(store);
     CLEANUP(response_fini) struct s3_response response = {0};
-    CLEANUP(freep) char *prefix = key_of(s, l->prefix);
-    CLEANUP(freep) char *last = xstrdup("");
     CLEANUP(freep) char *token = NULL;
-    int more;
+    CLEANUP(freep) char *earlier_token = xstrdup("");
 
-    do {
+    for (size_t page = 1; ret->count < LISTED_OBJECTS_MAX; page++) {
         CLEANUP(buf_fini) struct buf query = BUF_INIT;
-        CLEANUP(page_fini) struct page page = {0};
+        int more;
 
         if (token != NULL)
             s3_query_add(&query, "continuation-token", token);
@@ -349,18 +355,50 @@ static int s3_list(struct store *store, const struct store_listing *l, struct io
         more = fetch_page(s, (char *)query.data, "ListBucketResult", &response, e);
         if (more < 0)
             return -1;
-        if (more && !advance(&token, buf_bytes(&response.body), "NextContinuationToken"))
+        read_page(s, l, buf_bytes(&response.body), ret);
+        if (!more)
+            return 0;
+        if (!advance(&token, buf_bytes(&response.body), "NextContinuationToken") ||
+            strcmp(token, earlier_token) == 0)
             return fail_protocol(s, "its listing does not continue", e);
-        read_page(s, l, buf_bytes(&response.body), &page);
-        for (size_t i = 0; i < page.count; i++) {
-            if (strcmp(page.objects[i].name, last) <= 0)
-                return fail_protocol(s, "its listing is not in order", e);
-            free(last);
-            last = xstrdup(page.objects[i].name);
-            if (!l->visit(l->user, &page.objects[i]))
-                return 0;
+        if ((page & (page - 1)) == 0) { /* Brent's method finds a cycle of any length. */
+            free(earlier_token);
+            earlier_token = xstrdup(token);
         }
-    } while (more);
+    }
+    return io_fail(e, IO_FAILED, "it has more than %d objects", LISTED_OBJECTS_MAX);
+}
+
+static int read_listing(struct s3_store *s, const struct store_listing *l, struct listed *ret,
+                        struct io_error *e)
+{
+    CLEANUP(freep) char *prefix = key_of(s, l->prefix);
+    CLEANUP(freep) char *folder = folder_of(prefix);
+
+    if (s->lists_only_folders || strcmp(prefix, folder) == 0)
+        return read_pages(s, l, folder, ret, e);
+    if (read_pages(s, l, prefix, ret, e) == 0)
+        return 0;
+    /* Servers have no common code for that refusal. */
+    s->lists_only_folders = e->code == IO_FAILED && read_pages(s, l, folder, ret, e) == 0;
+    return s->lists_only_folders ? 0 : -1;
+}
+
+/* Not every server sorts its listings, and no page shows whether the next one continues in order. */
+static int s3_list(struct store *store, const struct store_listing *l, struct io_error *e)
+{
+    CLEANUP(listed_fini) struct listed all = {0};
+
+    if (read_listing(s3_of(store), l, &all, e) < 0)
+        return -1;
+    if (all.count > 1)
+        qsort(all.objects, all.count, sizeof(*all.objects), compare_objects);
+    for (size_t i = 0; i < all.count; i++) {
+        const struct store_object *o = &all.objects[i];
+
+        if ((i == 0 || compare_objects(o - 1, o) != 0) && !l->visit(l->user, o))
+            break;
+    }
     return 0;
 }
 
@@ -392,6 +430,7 @@ static int s3_clean(struct store *store, const char *start, unsigned int age_s, 
     struct s3_store *s = s3_of(store);
     CLEANUP(response_fini) struct s3_response response = {0};
     CLEANUP(freep) char *prefix = key_of(s, start);
+    CLEANUP(freep) char *folder = folder_of(prefix);
     CLEANUP(freep) char *key = NULL;
     CLEANUP(freep) char *id = NULL;
     int more;
@@ -402,7 +441,7 @@ static int s3_clean(struct store *store, const char *start, unsigned int age_s, 
 
         if (store_is_given(key))
             s3_query_add(&query, "key-marker", key);
-        s3_query_add(&query, "prefix", prefix);
+        s3_query_add(&query, "prefix", folder);
         if (store_is_given(id))
             s3_query_add(&query, "upload-id-marker", id);
         s3_query_add(&query, "uploads", "");

@@ -30,7 +30,7 @@ struct store_options {
     /* Once another thread or a signal handler sets it, calls and reads end with IO_CANCELLED within
      * 2 s, unless the kernel holds them on a hung mount. NULL is fine. */
     const atomic_bool *cancel;
-    unsigned int attempts; /* of one request; 0: six, with about 5 s of back-off in all */
+    unsigned int attempts; /* of one request; 0: six in about 5 s, or as outage.h allows */
     unsigned int stall_s;  /* an attempt fails after so long without progress; 0: 20 */
 };
 
@@ -56,7 +56,12 @@ struct store_digest {
  * that stalled can still reach a bucket after later ones. `ret` may be NULL. */
 int store_put(struct store *s, const char *name, struct source *data, struct store_digest *ret,
               struct io_error *e);
-/* The source must be freed before the store, which can be used meanwhile. */
+/* Part of the text of IO_NOT_FOUND, if the bucket has a delete marker. */
+#define STORE_DELETED_ADVICE                                                                       \
+    "it was deleted, but the bucket keeps versions. Copy the location to a directory with "        \
+    "`rclone copy --s3-version-at TIME`, and restore from there"
+/* The source must be freed before the store, which can be used meanwhile. IO_CORRUPT, also from a
+ * read, means that the store works but cannot deliver this object. */
 struct source *store_get(struct store *s, const char *name, struct io_error *e);
 /* A filter that owns `in`, and fills `ret` when it reaches the end. */
 struct source *store_measure(struct source *in, struct store_digest *ret);
@@ -71,7 +76,8 @@ struct store_object {
 /* Returns false to end the listing. It may use the store. */
 typedef bool store_visit(void *user, const struct store_object *object);
 /* Visits, in strcmp order and at any depth, the objects whose names start with `prefix`, which
- * may be "". A failure can follow some visits. */
+ * may be "". A failure can follow some visits. A bucket is listed to the end before the first
+ * visit, so only a longer prefix saves requests. */
 int store_list(struct store *s, const char *prefix, store_visit *visit, void *user,
                struct io_error *e);
 /* Whether the listing of `prefix` has an object. */

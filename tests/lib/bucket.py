@@ -287,6 +287,8 @@ class Bucket:
         raise Refusal(405, "MethodNotAllowed", {})
 
     def _get(self, key, wanted):
+        if key not in self.objects and key in self.versions and self.versions[key][-1][1] is None:
+            return 404, {"x-amz-delete-marker": "true"}, _xml("Error", Code="NoSuchKey").encode()
         if key not in self.objects:
             raise Refusal(404, "NoSuchKey", {})
         data = self.objects[key]

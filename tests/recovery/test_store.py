@@ -214,6 +214,24 @@ def test_s3_search(seed, steps=STEPS):
         expect("further pages", count(bucket, "continuation-token"))
 
 
+@options(needs=WITH_TOOL, seeds=[1], long_seeds=range(1, 6))
+def test_s3_peculiar_search(seed, steps=STEPS):
+    with Bucket(page_size=2, unsorted=True, empty_pages=True, slash_only=True, object_lock=True) as bucket:
+        tool = Tool(**bucket.environment())
+        search(seed, steps, tool, bucket.url(ODD), bucket)
+        expect("refused prefixes", 400 in bucket.statuses)
+        round_trip(tool, bucket.url(), "parts", large()[:PART + 1])
+
+
+@options(needs=WITH_TOOL)
+def test_one_unreadable_object():
+    with Bucket() as bucket, tempfile.TemporaryDirectory() as top:
+        bucket.inject("archived")
+        Tool(**bucket.environment()).fails("corrupt", "archive storage class", "get", bucket.url(), "a")
+        os.symlink("/proc/self/mem", f"{top}/a")  # Nothing is mapped at its start.
+        Tool().fails("corrupt", "input/output error", "get", top, "a")
+
+
 @options(needs=WITH_TOOL)
 def test_s3_multipart():
     with Bucket(page_size=2) as bucket:
