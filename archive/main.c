@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include "archive/commands.h"
+#include "archive/store/outage.h"
 #include "lib/cli/ctl_flags.h"
 #include "lib/util/xmalloc.h"
 
@@ -15,6 +16,7 @@ static const char usage[] =
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE] [--authority-output FILE] [--settings FILE] [--json]\n"
     "           [--guess-leases]\n"
+    "--timeout DURATION limits the wait for an unavailable bucket (10m with a LOCATION).\n"
     "MEMBER is --admin-socket PATH or --endpoints URL.\n";
 
 /* Options are named by these letters, and the location by 'l'. */
@@ -32,6 +34,8 @@ static const struct option options[] = {
     {"reason", required_argument, NULL, 'r'},
     {"guess-leases", no_argument, NULL, 'g'},
     {"json", no_argument, NULL, 'j'},
+    {"timeout", required_argument, NULL, 'T'},
+    {"progress-fd", required_argument, NULL, 'P'},
     {"help", no_argument, NULL, 'h'},
     {NULL, 0, NULL, 0},
 };
@@ -76,6 +80,8 @@ static int check_words(const struct command *c, const char *const *given, struct
         int code = o->name != NULL ? o->val : 'l';
         bool is_required = strchr(c->required, code) != NULL;
 
+        if (code == 'T' || code == 'P')
+            continue;
         if (given[code] == NULL ? is_required : !is_required && strchr(c->optional, code) == NULL)
             return io_fail(e, IO_FAILED, "%s %s %s%s", c->name,
                            is_required ? "needs" : "does not take", o->name != NULL ? "--" : "",
@@ -83,6 +89,21 @@ static int check_words(const struct command *c, const char *const *given, struct
         if (o->name == NULL)
             return 0;
     }
+}
+
+/* A caller that collects the errors names another descriptor for the notes. */
+static int set_timeout(const char *const *given, struct io_error *e)
+{
+    CLEANUP(freep) char *why = NULL;
+    int64_t ns;
+
+    if (given['T'] == NULL && given['l'] == NULL)
+        return 0;
+    if (ctl_parse_duration(given['T'] != NULL ? given['T'] : "10m", &ns, &why) != 0 || ns < 0)
+        return io_fail(e, IO_FAILED, "--timeout must be a duration, such as 10m");
+    outage_set_timeout((uint64_t)ns / 1000000,
+                       given['P'] != NULL ? (int)strtol(given['P'], NULL, 10) : fileno(stderr));
+    return 0;
 }
 
 static enum status dispatch(int argc, char **argv, struct io_error *e)
@@ -104,7 +125,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
             c = &commands[i];
     if (c == NULL)
         return REFUSE(e, STATUS_USAGE, "expected run, check, list or fetch; see --help");
-    if (check_words(c, given, e) != 0)
+    if (check_words(c, given, e) != 0 || set_timeout(given, e) != 0)
         return STATUS_USAGE;
     if (ctl_parse_duration(given['p'] != NULL ? given['p'] : "8s", &period_ns, &why) != 0 ||
         period_ns < 50000000)
