@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "archive/lease_infer.h"
+#include "archive/lone_file.h"
 #include "archive/rebuild.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
@@ -161,6 +162,8 @@ static enum status collect(struct fetch *f, struct io_error *e)
                    : REFUSE(e, STATUS_USAGE, "%s is one file; --to and --timeline need an archive",
                             a->location);
     status = plan_make(&f->reader, &to, lease_index, a->timeline, &f->plan, e);
+    if (status != STATUS_OK && f->reader.catalog.count == 0)
+        lone_file_suggest(f->reader.store, e);
     if (status == STATUS_OK && a->authority_output != NULL)
         status = read_authority(f, e);
     if (status == STATUS_OK)

@@ -6,34 +6,20 @@
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/stat.h>
+#include "archive/lone_file.h"
 #include "archive/site.h"
 #include "lib/cli/moment.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-static bool names_object(const char *location)
-{
-    static const char *const ends[] = {".db", ".db.zst", ".db.gz", ".db.age", ".db.zst.age"};
-    size_t len = strlen(location);
-    struct stat st;
-
-    if (!starts_with(location, "s3://") && stat(location, &st) == 0)
-        return !S_ISDIR(st.st_mode);
-    for (size_t i = 0; i < ARRAY_LEN(ends); i++)
-        if (len > strlen(ends[i]) && strcmp(location + len - strlen(ends[i]), ends[i]) == 0)
-            return strchr(location + (starts_with(location, "s3://") ? 5 : 0), '/') != NULL;
-    return false;
-}
-
 /* Returns the location without the name of a backup; free(). */
-static char *split_location(const char *given, struct reader *r)
+static char *split_location(const char *given, bool is_object, struct reader *r)
 {
     char *root = strchr(given, '/') != NULL ? xstrdup(given) : xasprintf("./%s", given);
     char *slashes[3] = {NULL}, *cut;
     struct timeline_id id;
 
-    if (!names_object(root))
+    if (!is_object)
         return root;
     for (char *p = root; (p = strchr(p, '/')) != NULL; p++) {
         memmove(slashes, slashes + 1, 2 * sizeof(*slashes));
@@ -72,16 +58,19 @@ enum status reader_open(const struct arguments *a, struct reader *ret, struct io
     CLEANUP(offsite_settings_fini) struct offsite_settings settings = {0};
     CLEANUP(freep) char *root = NULL;
     struct store_options o = {0};
+    bool is_object;
 
     if (*a->location == '\0')
         return REFUSE(e, STATUS_USAGE, "the location is empty");
-    root = split_location(a->location, ret);
     if (a->settings == NULL)
         store_options_from_environment(&o);
     else if (settings_read(a->settings, &settings, e) == 0)
         o = settings_store_options(&settings);
     else
         return STATUS_FAILED;
+    if (lone_file_probe(a->location, &o, &is_object, e) != 0)
+        return STATUS_FAILED;
+    root = split_location(a->location, is_object, ret);
     o.location = root;
     ret->store = store_open(&o, e);
     if (ret->store == NULL)
