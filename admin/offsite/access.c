@@ -15,7 +15,7 @@
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum { FILE_BYTES_MAX = 512 << 10, WORDS_MAX = 20 };
+enum { FILE_BYTES_MAX = 512 << 10, WORDS_MAX = 32 };
 
 /* Of two variables for one field, the later one wins. */
 static const struct {
@@ -182,17 +182,29 @@ int access_gather(json_t *settings, const char *location, const char *file, bool
     return 0;
 }
 
+static uint64_t timeout_ms = 10 * 60 * 1000;
+
+void access_set_timeout(uint64_t ms)
+{
+    timeout_ms = ms;
+}
+
 int access_run_archive(const json_t *settings, const char *const *words, struct admin_run run)
 {
     CLEANUP(freep) char *text = json_dumps(settings, JSON_COMPACT);
+    CLEANUP(closep) int progress_fd = dup(STDERR_FILENO);
+    CLEANUP(freep) char *progress = xasprintf("--progress-fd=%d", progress_fd);
+    CLEANUP(freep) char *timeout = xasprintf("--timeout=%jums", (uintmax_t)timeout_ms);
     const char *argv[WORDS_MAX] = {admin_helper("conclave-archive")};
     size_t count = 1;
     int status;
 
     for (; *words != NULL; words++) {
-        assert(count + 3 < WORDS_MAX);
+        assert(count + 5 < WORDS_MAX);
         argv[count++] = *words;
     }
+    argv[count++] = progress;
+    argv[count++] = timeout;
     argv[count++] = "--settings";
     argv[count] = "/dev/stdin";
     run.argv = argv;

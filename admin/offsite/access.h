@@ -27,6 +27,8 @@ int access_gather(json_t *settings, const char *location, const char *file, bool
 /* Runs conclave-archive with the `words` and the settings, which reach it in memory. `run` gives the
  * rest. Returns as admin_run does, and reports nothing. */
 int access_run_archive(const json_t *settings, const char *const *words, struct admin_run run);
+/* How long later runs wait for a bucket that throttles or has gone away. The default is 10 minutes. */
+void access_set_timeout(uint64_t ms);
 /* Whether the service could use the location: an exit status, and the reason in `err`. */
 int access_check(const json_t *settings, const char *socket, struct buf *err);
 enum {

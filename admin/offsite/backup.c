@@ -363,6 +363,7 @@ static int run(const struct ctl_args *args)
          is_now = ctl_args_bool(args, "now");
     json_auto_t *settings = NULL;
 
+    access_set_timeout(cluster_timeout_ms(args));
     for (size_t i = 0; i < ARRAY_LEN(setting_flags); i++)
         is_change |= ctl_args_given(args, setting_flags[i]);
     if (is_off && (is_change || is_now))

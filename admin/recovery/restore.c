@@ -22,6 +22,7 @@
 #include "admin/recovery/restore_source.h"
 #include "lib/cli/moment.h"
 #include "lib/offsite/settings.h"
+#include "lib/stream/owner.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
@@ -175,7 +176,7 @@ static int run(const struct ctl_args *args)
     bool yes = ctl_args_bool(args, "yes");
 
     if (!access_is_bucket(source.name) && strcmp(source.name, "-") != 0 &&
-        access(source.name, F_OK) < 0)
+        owner_stat(AT_FDCWD, source.name, &(struct stat){0}) < 0)
         return admin_fail_path(source.name, errno);
     if (bump < 0)
         return admin_fail_usage("--bump-revision must not be negative");
@@ -183,6 +184,7 @@ static int run(const struct ctl_args *args)
         check_authority(&m, args) < 0 || init_plan(&m, args) < 0)
         return -1;
     expelled = revocations_recall(&m, ctl_args_string(args, "expel"));
+    access_set_timeout(m.timeout_ms);
     source.trust_dir = m.trust_dir;
     /* A member whose off-host backups work must not depend on the stored CA. */
     source.wants_authority =

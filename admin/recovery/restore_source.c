@@ -12,6 +12,7 @@
 #include "admin/offsite/access.h"
 #include "lib/cli/moment.h"
 #include "lib/offsite/settings.h"
+#include "lib/stream/owner.h"
 #include "lib/stream/pack.h"
 #include "lib/stream/plain_file.h"
 #include "lib/trust/authority.h"
@@ -27,7 +28,7 @@ static bool is_location(const struct restore_source *s)
     struct stat st;
 
     return access_is_bucket(s->name) ||
-           (stat(s->name, &st) == 0 &&
+           (owner_stat(AT_FDCWD, s->name, &st) == 0 &&
             (S_ISDIR(st.st_mode) || (S_ISREG(st.st_mode) && *s->moment != '\0')));
 }
 
@@ -35,7 +36,7 @@ static bool has_marker(const char *dir)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" OFFSITE_MARKER, dir);
 
-    return access(path, F_OK) == 0;
+    return owner_stat(AT_FDCWD, path, &(struct stat){0}) == 0;
 }
 
 /* The descriptor stays open across exec. */
@@ -49,7 +50,7 @@ static int keep_copy(struct restore_source *s, int fd)
 static int run_fetch(struct restore_source *s, const char *output, const char *authority)
 {
     CLEANUP(freep) char *location =
-        access_is_bucket(s->name) ? xstrdup(s->name) : realpath(s->name, NULL);
+        access_is_bucket(s->name) ? xstrdup(s->name) : owner_absolute_path(s->name);
     const char *const options[][2] = {{"--to", s->moment},
                                       {"--timeline", s->timeline},
                                       {"--identity", s->identity},
@@ -163,7 +164,7 @@ int restore_source_open(struct restore_source *s)
             "--identity cannot read standard input; give a file, or <(COMMAND)");
     if (is_location(s))
         return fetch(s);
-    if (!is_stdin(s->name) && access(s->name, F_OK) < 0)
+    if (!is_stdin(s->name) && owner_stat(AT_FDCWD, s->name, &(struct stat){0}) < 0)
         return admin_fail_path(s->name, errno);
     if (*s->moment != '\0' || *s->timeline != '\0')
         return admin_fail_usage(

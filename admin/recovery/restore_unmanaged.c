@@ -13,6 +13,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "admin/membership/managed.h"
+#include "admin/offsite/access.h"
 #include "admin/recovery/guard.h"
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
@@ -36,13 +37,14 @@ static const char usage[] =
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
     "  --config-file=PATH  the member's configuration (" ADMIN_CONFIG ")\n"
     "  --expel=NAMES       continue although these members of the old cluster show a sign of life\n"
+    "  --timeout=DURATION  how long to wait for a bucket that throttles or has gone away (10m)\n"
     "  --yes               restore with the configured members even if the cluster had others\n";
 
 struct restore {
     struct settings settings;
     struct restore_source source;
     struct restore_data data;
-    const char *bump, *expel;
+    const char *bump, *expel, *timeout;
     bool is_confirmed, is_managed;
 };
 
@@ -54,7 +56,8 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
     } own[] = {
         {"--bump-revision", &r->bump},       {"--expel", &r->expel},
         {"--to", &r->source.moment},         {"--timeline", &r->source.timeline},
-        {"--identity", &r->source.identity}, {"--credentials-file", &r->source.credentials_file}};
+        {"--identity", &r->source.identity}, {"--credentials-file", &r->source.credentials_file},
+        {"--timeout", &r->timeout}};
     int count = 1;
 
     for (int i = 1; i < argc; i++) {
@@ -365,6 +368,17 @@ bool restore_is_unmanaged(int argc, char **argv)
     return has_flag(argc, argv, "data-dir") && !has_flag(argc, argv, "address");
 }
 
+static int set_timeout(const char *text)
+{
+    CLEANUP(freep) char *why = NULL;
+    int64_t ns;
+
+    if (ctl_parse_duration(text, &ns, &why) != 0 || ns < 0)
+        return admin_fail_usage("--timeout must be a duration, such as 10m");
+    access_set_timeout((uint64_t)ns / 1000000);
+    return 0;
+}
+
 int restore_unmanaged(int argc, char **argv)
 {
     struct restore r = {.bump = "0",
@@ -385,7 +399,7 @@ int restore_unmanaged(int argc, char **argv)
     }
     r.source.name = argv[1];
     argc = take_own_flags(&r, argc - 1, argv + 1);
-    if (restore_source_open(&r.source) < 0) {
+    if ((r.timeout != NULL && set_timeout(r.timeout) < 0) || restore_source_open(&r.source) < 0) {
         restore_source_close(&r.source);
         return -1;
     }
