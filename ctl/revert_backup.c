@@ -9,6 +9,7 @@
 #include "lib/cli/moment.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/stream/compression.h"
+#include "lib/stream/owner.h"
 #include "lib/util/clock.h"
 #include "lib/util/scratch_dir.h"
 #include "lib/util/xmalloc.h"
@@ -69,11 +70,12 @@ static bool needs_fetch(const char *from, bool has_moment)
     struct io_error e;
     struct stat st;
 
-    if (strcmp(from, "-") == 0 || stat(from, &st) != 0)
+    if (strcmp(from, "-") == 0 || owner_stat(AT_FDCWD, from, &st) != 0)
         return strstr(from, "://") != NULL;
     if (!S_ISREG(st.st_mode))
         return S_ISDIR(st.st_mode);
-    if (has_moment && stat(manifest, &st) == 0 && strstr(from, "/backups/0") != NULL)
+    if (has_moment && owner_stat(AT_FDCWD, manifest, &st) == 0 &&
+        strstr(from, "/backups/0") != NULL)
         return true; /* one backup of an archive */
     file = source_open(from, &e);
     return file != NULL && source_format(file, &format, &e) == 0 && format == FORMAT_AGE;
