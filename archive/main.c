@@ -97,7 +97,8 @@ static int set_timeout(const char *const *given, struct io_error *e)
     CLEANUP(freep) char *why = NULL;
     int64_t ns;
 
-    if (given['T'] == NULL && given['l'] == NULL)
+    /* Commands with --state belong to the service, which reports an outage and does not wait. */
+    if (given['T'] == NULL && (given['l'] == NULL || given['d'] != NULL))
         return 0;
     if (ctl_parse_duration(given['T'] != NULL ? given['T'] : "10m", &ns, &why) != 0 || ns < 0)
         return io_fail(e, IO_FAILED, "--timeout must be a duration, such as 10m");
