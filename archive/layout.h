@@ -7,8 +7,11 @@
 #define CONCLAVE_ARCHIVE_LAYOUT_H
 
 #include <jansson.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include "archive/store/store.h"
 #include "lib/offsite/settings.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/macros.h"
 
 #define LAYOUT_MANIFEST_SUFFIX ".json"
@@ -18,6 +21,13 @@ enum { LAYOUT_TIME_ERROR_MS = 3000 }; /* by so much the recorded time of a chang
 struct name {
     char text[200];
 };
+
+#define NAME(...)                                                                                  \
+    __extension__({                                                                                \
+        struct name name_;                                                                         \
+        snprintf(name_.text, sizeof(name_.text), __VA_ARGS__);                                     \
+        name_;                                                                                     \
+    })
 
 /* One history of revisions. */
 struct timeline_id {
@@ -187,17 +197,10 @@ int note_replace(struct store *store, const struct timeline *t, const struct not
 int layout_get_json(struct store *store, const char *name, json_t **ret, struct io_error *e);
 int layout_put_json(struct store *store, const char *name, json_t *taken, struct io_error *e);
 
-int head_get(struct store *store, const struct timeline_id *id, struct head *ret,
-             struct io_error *e);
-int head_put(struct store *store, const struct timeline_id *id, const struct head *head,
-             struct io_error *e);
-
-/* A revision of the history that has this backup. Only `revision`, `tail` and `made_ms` are used.
- * The witness of another backup is IO_NOT_FOUND. */
-int witness_get(struct store *store, const struct timeline_id *id, const char *backup_name,
-                struct head *ret, struct io_error *e);
-int witness_put(struct store *store, const struct timeline_id *id, const char *backup_name,
-                const struct head *witness, struct io_error *e);
+static inline uint64_t field_hex(const json_t *object, const char *name)
+{
+    return strtoull(field_text(object, name), NULL, 16);
+}
 
 /* The random numbers of the raftds of a member and of those that it is connected to. */
 struct processes {

@@ -3,7 +3,7 @@
 #define CONCLAVE_ARCHIVE_SITE_H
 
 #include "archive/commands.h"
-#include "archive/layout.h"
+#include "archive/head.h"
 #include "archive/member.h"
 #include "archive/rehearsal/findings.h"
 #include "lib/offsite/settings.h"

@@ -1,0 +1,96 @@
+/* See head.h. */
+#include "archive/head.h"
+
+#include <inttypes.h>
+
+static struct lease_cursor cursor_from_json(const json_t *o)
+{
+    return (struct lease_cursor){.index = (uint64_t)field_number(o, "index"),
+                                 .sequence = (uint64_t)field_number(o, "sequence"),
+                                 .digest = field_hex(o, "digest"),
+                                 .tail = (uint32_t)field_number(o, "tail"),
+                                 .revision = field_number(o, "revision"),
+                                 .until_ms = field_number(o, "until_ms")};
+}
+
+static json_t *cursor_to_json(const struct lease_cursor *c)
+{
+    if (c->index == 0)
+        return NULL;
+    return json_pack("{sI sI ss sI sI sI}", "index", (json_int_t)c->index, "sequence",
+                     (json_int_t)c->sequence, "digest", NAME("%" PRIx64, c->digest).text, "tail",
+                     (json_int_t)c->tail, "revision", (json_int_t)c->revision, "until_ms",
+                     (json_int_t)c->until_ms);
+}
+
+int head_get(struct store *store, const struct timeline_id *id, struct head *ret,
+             struct io_error *e)
+{
+    struct name name = name_of_head(id);
+    json_auto_t *o = NULL;
+
+    if (layout_get_json(store, name.text, &o, e) != 0)
+        return -1;
+    if (!field_is(o, "timeline", id->text) || field_number(o, "revision") < 1)
+        return io_fail(e, IO_CORRUPT, "%s is not the head of that timeline", name.text);
+    *ret = (struct head){.uploader = field_hex(o, "uploader"),
+                         .base = field_number(o, "base"),
+                         .revision = field_number(o, "revision"),
+                         .until_ms = field_number(o, "until_ms"),
+                         .tail = (uint32_t)field_number(o, "tail"),
+                         .made_ms = field_number(o, "made_ms"),
+                         .gap_ms = field_number(o, "gap_ms"),
+                         .gap_first = field_number(o, "gap_first"),
+                         .gap_last = field_number(o, "gap_last"),
+                         .auth_revision = field_number(o, "auth_revision"),
+                         .auth_enabled = json_is_true(json_object_get(o, "auth_enabled")),
+                         .leases = cursor_from_json(json_object_get(o, "leases")),
+                         .leases_wanted = cursor_from_json(json_object_get(o, "leases_wanted"))};
+    return 0;
+}
+
+int head_put(struct store *store, const struct timeline_id *id, const struct head *h,
+             struct io_error *e)
+{
+    return layout_put_json(
+        store, name_of_head(id).text,
+        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb so* so*}", "timeline", id->text, "uploader",
+                  NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
+                  (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
+                  (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms, "gap_ms",
+                  (json_int_t)h->gap_ms, "gap_first", (json_int_t)h->gap_first, "gap_last",
+                  (json_int_t)h->gap_last, "auth_revision", (json_int_t)h->auth_revision,
+                  "auth_enabled", h->auth_enabled, "leases", cursor_to_json(&h->leases),
+                  "leases_wanted", cursor_to_json(&h->leases_wanted)),
+        e);
+}
+
+static struct name name_of_witness(const struct timeline_id *id)
+{
+    return NAME("%s/witness.json", id->text);
+}
+
+int witness_get(struct store *store, const struct timeline_id *id, const char *backup_name,
+                struct head *ret, struct io_error *e)
+{
+    json_auto_t *o = NULL;
+
+    if (layout_get_json(store, name_of_witness(id).text, &o, e) != 0)
+        return -1;
+    if (!field_is(o, "backup", backup_name))
+        return io_fail(e, IO_NOT_FOUND, "%s has no witness", backup_name);
+    *ret = (struct head){.revision = field_number(o, "revision"),
+                         .tail = (uint32_t)field_number(o, "tail"),
+                         .made_ms = field_number(o, "made_ms")};
+    return 0;
+}
+
+int witness_put(struct store *store, const struct timeline_id *id, const char *backup_name,
+                const struct head *w, struct io_error *e)
+{
+    return layout_put_json(store, name_of_witness(id).text,
+                           json_pack("{ss sI sI sI}", "backup", backup_name, "revision",
+                                     (json_int_t)w->revision, "tail", (json_int_t)w->tail,
+                                     "made_ms", (json_int_t)w->made_ms),
+                           e);
+}
