@@ -19,6 +19,7 @@ struct store_backend {
     int (*list)(struct store *s, const struct store_listing *l, struct io_error *e);
     int (*clean)(struct store *s, const char *prefix, unsigned int age_s, struct io_error *e);
     void (*free)(struct store *s);
+    bool (*is_versioned)(struct store *s); /* may be NULL */
 };
 
 /* A backend embeds this, and sets `backend`. */

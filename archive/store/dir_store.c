@@ -450,8 +450,8 @@ static void dir_free(struct store *s)
 
 struct store *dir_store_open(const struct store_options *o)
 {
-    static const struct store_backend backend = {dir_create, dir_put,   dir_get, dir_remove,
-                                                 dir_list,   dir_clean, dir_free};
+    static const struct store_backend backend = {dir_create, dir_put,   dir_get,  dir_remove,
+                                                 dir_list,   dir_clean, dir_free, NULL};
     struct dir_store *d = xcalloc(1, sizeof(*d));
 
     d->store.backend = &backend;

@@ -40,6 +40,7 @@ struct s3_client {
      * to the boot time, so a later step of the host's clock does not matter. */
     bool uses_server_clock;
     time_t server_boot_time;
+    bool has_seen_versions;
 
     /* the current attempt */
     const struct s3_request *request;
@@ -157,6 +158,18 @@ const char *s3_client_header(struct s3_client *c, const char *name)
     struct curl_header *h;
 
     return curl_easy_header(c->curl, name, 0, CURLH_HEADER, -1, &h) == CURLHE_OK ? h->value : "";
+}
+
+bool s3_client_has_seen_versions(const struct s3_client *c)
+{
+    return c->has_seen_versions;
+}
+
+static void note_versions(struct s3_client *c)
+{
+    const char *id = s3_client_header(c, "x-amz-version-id");
+
+    c->has_seen_versions |= *id != '\0' && strcmp(id, "null") != 0;
 }
 
 time_t s3_client_date(struct s3_client *c)
@@ -334,6 +347,7 @@ static int fail_response(struct s3_client *c, struct s3_response *response, stru
     long status = response->status;
 
     snprintf(response->code, sizeof(response->code), "%s", name);
+    c->has_seen_versions |= strcmp(name, "MaxVersionsExceeded") == 0;
     if (*region == '\0' && status >= 300 && status <= 400) {
         free(region);
         region = quote(c->target, s3_client_header(c, "x-amz-bucket-region"));
@@ -370,6 +384,7 @@ static int attempt(struct s3_client *c, struct s3_response *response, struct io_
     c->has_response = code == CURLE_OK;
     if (code != CURLE_OK)
         return fail_transfer(c, code, e);
+    note_versions(c);
     /* S3 sends 200 before it completes an upload, and then an error as the body. */
     if (response->status / 100 != 2 || (result && !xml_has(buf_bytes(&response->body), result)))
         return fail_response(c, response, e);

@@ -37,6 +37,7 @@ int s3_client_call(struct s3_client *c, const struct s3_request *r, struct s3_re
                    struct io_error *e);
 /* Of the last response; "" if it has none. Valid until the next call of any function here. */
 const char *s3_client_header(struct s3_client *c, const char *name);
+bool s3_client_has_seen_versions(const struct s3_client *c); /* in any response */
 /* The server's time of the last response, or -1. */
 time_t s3_client_date(struct s3_client *c);
 

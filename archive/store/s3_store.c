@@ -44,6 +44,11 @@ static int fail_protocol(const struct s3_store *s, const char *what, struct io_e
                    what);
 }
 
+static bool s3_is_versioned(struct store *s)
+{
+    return s3_client_has_seen_versions(s3_of(s)->client);
+}
+
 /* ---- put ---- */
 
 struct upload {
@@ -467,8 +472,8 @@ static void s3_free(struct store *store)
 
 struct store *s3_store_open(const char *location, const struct store_options *o, struct io_error *e)
 {
-    static const struct store_backend backend = {NULL,    s3_put,   s3_get, s3_remove,
-                                                 s3_list, s3_clean, s3_free};
+    static const struct store_backend backend = {NULL,    s3_put,   s3_get,  s3_remove,
+                                                 s3_list, s3_clean, s3_free, s3_is_versioned};
     struct s3_store *s = xcalloc(1, sizeof(*s));
 
     s->store.backend = &backend;

@@ -65,6 +65,11 @@ const char *store_location(const struct store *s)
     return s->location;
 }
 
+bool store_is_versioned(struct store *s)
+{
+    return s->backend->is_versioned != NULL && s->backend->is_versioned(s);
+}
+
 static int fail_at(const struct store *s, const char *verb, const char *name, struct io_error *e)
 {
     return io_fail(e, e->code, "cannot %s %s%s%s: %s", verb, s->location, *name ? "/" : "", name,

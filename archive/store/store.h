@@ -43,6 +43,8 @@ struct store *store_open(const struct store_options *o, struct io_error *e);
 void store_free(struct store *s);   /* NULL is fine */
 void store_freep(struct store **s); /* for CLEANUP */
 const char *store_location(const struct store *s);
+/* Whether a response so far has shown that the store keeps what is replaced or deleted. */
+bool store_is_versioned(struct store *s);
 /* For the setup, never for the service: creates the last component of a directory if it is missing,
  * and refuses one on a file system of /etc/fstab that is not mounted. A bucket must exist. */
 int store_create(struct store *s, struct io_error *e);

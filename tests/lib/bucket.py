@@ -278,7 +278,7 @@ class Bucket:
                 return self._multipart(method, key, query, body)
             if key and method == "PUT":
                 self.write(key, body)
-                return 200, {"ETag": _etag(body)}, b""
+                return 200, {"ETag": _etag(body), **self._version(key)}, b""
             if key and method == "DELETE":
                 self.write(key, None)
                 return 204, {}, b""
@@ -286,13 +286,16 @@ class Bucket:
                 return self._get(key, headers.get("Range"))
         raise Refusal(405, "MethodNotAllowed", {})
 
+    def _version(self, key):
+        return {"x-amz-version-id": len(self.versions[key])} if key in self.versions else {}
+
     def _get(self, key, wanted):
         if key not in self.objects and key in self.versions and self.versions[key][-1][1] is None:
             return 404, {"x-amz-delete-marker": "true"}, _xml("Error", Code="NoSuchKey").encode()
         if key not in self.objects:
             raise Refusal(404, "NoSuchKey", {})
         data = self.objects[key]
-        headers = {"ETag": _etag(f"{self.modified.get(key)} {len(data)}".encode())}
+        headers = {"ETag": _etag(f"{self.modified.get(key)} {len(data)}".encode()), **self._version(key)}
         if not wanted:
             return 200, headers, data
         first, last = map(int, wanted.removeprefix("bytes=").split("-"))
