@@ -316,7 +316,7 @@ static int renew_witness(struct site *s, struct io_error *e)
         return -1;
     if (s->member.seen.generation != c->generation)
         return 0;
-    if (witness_put(s->store, &s->timeline.id, c->backup.text, &witness, e) != 0)
+    if (witness_put(&s->witnesses, s->store, &s->timeline.id, c->backup.text, &witness, e) != 0)
         return -1;
     c->witnessed = witness.revision;
     c->due_ms = clock_monotonic_ms() + (1 + s->member.seen.rank) * s->args->period_ms;

@@ -2,6 +2,7 @@
 #include "archive/head.h"
 
 #include <inttypes.h>
+#include "lib/util/clock.h"
 
 static struct lease_cursor cursor_from_json(const json_t *o)
 {
@@ -26,10 +27,16 @@ static json_t *cursor_to_json(const struct lease_cursor *c)
 int head_get(struct store *store, const struct timeline_id *id, struct head *ret,
              struct io_error *e)
 {
+    return head_poll(&(struct series){0}, store, id, ret, e);
+}
+
+int head_poll(struct series *series, struct store *store, const struct timeline_id *id,
+              struct head *ret, struct io_error *e)
+{
     struct name name = name_of_head(id);
     json_auto_t *o = NULL;
 
-    if (layout_get_json(store, name.text, &o, e) != 0)
+    if (series_get(series, store, name.text, &o, e) != 0)
         return -1;
     if (!field_is(o, "timeline", id->text) || field_number(o, "revision") < 1)
         return io_fail(e, IO_CORRUPT, "%s is not the head of that timeline", name.text);
@@ -49,11 +56,11 @@ int head_get(struct store *store, const struct timeline_id *id, struct head *ret
     return 0;
 }
 
-int head_put(struct store *store, const struct timeline_id *id, const struct head *h,
-             struct io_error *e)
+int head_put(struct series *series, struct store *store, const struct timeline_id *id,
+             const struct head *h, struct io_error *e)
 {
-    return layout_put_json(
-        store, name_of_head(id).text,
+    return series_put(
+        series, store, name_of_head(id).text,
         json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb so* so*}", "timeline", id->text, "uploader",
                   NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
                   (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
@@ -75,7 +82,7 @@ int witness_get(struct store *store, const struct timeline_id *id, const char *b
 {
     json_auto_t *o = NULL;
 
-    if (layout_get_json(store, name_of_witness(id).text, &o, e) != 0)
+    if (series_get(&(struct series){0}, store, name_of_witness(id).text, &o, e) != 0)
         return -1;
     if (!field_is(o, "backup", backup_name))
         return io_fail(e, IO_NOT_FOUND, "%s has no witness", backup_name);
@@ -85,12 +92,39 @@ int witness_get(struct store *store, const struct timeline_id *id, const char *b
     return 0;
 }
 
-int witness_put(struct store *store, const struct timeline_id *id, const char *backup_name,
-                const struct head *w, struct io_error *e)
+int witness_put(struct series *series, struct store *store, const struct timeline_id *id,
+                const char *backup_name, const struct head *w, struct io_error *e)
 {
-    return layout_put_json(store, name_of_witness(id).text,
-                           json_pack("{ss sI sI sI}", "backup", backup_name, "revision",
-                                     (json_int_t)w->revision, "tail", (json_int_t)w->tail,
-                                     "made_ms", (json_int_t)w->made_ms),
-                           e);
+    return series_put(series, store, name_of_witness(id).text,
+                      json_pack("{ss sI sI sI}", "backup", backup_name, "revision",
+                                (json_int_t)w->revision, "tail", (json_int_t)w->tail, "made_ms",
+                                (json_int_t)w->made_ms),
+                      e);
+}
+
+int claim_get(struct series *series, struct store *store, const struct timeline *t,
+              struct name *ret, struct io_error *e)
+{
+    json_auto_t *o = NULL;
+
+    if ((t->has_claim || store_is_versioned(store)) &&
+        series_get(series, store, name_of_claim(&t->id).text, &o, e) != 0 && !layout_is_absent(e))
+        return -1;
+    *ret = NAME("%s", field_text(o, "claim"));
+    return 0;
+}
+
+int claim_put(struct series *series, struct store *store, const struct timeline_id *id,
+              uint64_t member_id, struct io_error *e)
+{
+    struct name claim = NAME("%" PRIx64 "-%" PRIu64, member_id, clock_monotonic_ms());
+
+    return series_put(series, store, name_of_claim(id).text, json_pack("{ss}", "claim", claim.text),
+                      e);
+}
+
+int claim_clear(struct series *series, struct store *store, const struct timeline_id *id,
+                struct io_error *e)
+{
+    return series_clear(series, store, name_of_claim(id).text, e);
 }

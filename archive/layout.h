@@ -197,6 +197,12 @@ int note_replace(struct store *store, const struct timeline *t, const struct not
 int layout_get_json(struct store *store, const char *name, json_t **ret, struct io_error *e);
 int layout_put_json(struct store *store, const char *name, json_t *taken, struct io_error *e);
 
+/* Whether a read has failed for lack of a usable object. */
+static inline bool layout_is_absent(const struct io_error *e)
+{
+    return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT;
+}
+
 static inline uint64_t field_hex(const json_t *object, const char *name)
 {
     return strtoull(field_text(object, name), NULL, 16);

@@ -24,14 +24,18 @@ enum {
 
 static int read_claim(struct schedule *c, struct site *s, struct io_error *e)
 {
-    json_auto_t *claim = NULL;
+    struct name claim;
 
-    if (layout_get_json(s->store, name_of_claim(&s->timeline.id).text, &claim, e) != 0)
-        return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT ? 0 : -1;
-    if (strtoull(field_text(claim, "claim"), NULL, 16) == s->member.seen.member_id ||
-        strncmp(field_text(claim, "claim"), c->claim.text, sizeof(c->claim.text) - 1) == 0)
+    if (claim_get(&s->claims, s->store, &s->timeline, &claim, e) != 0)
+        return -1;
+    if (claim.text[0] == '\0') {
+        c->claim_ms = 0;
         return 0;
-    snprintf(c->claim.text, sizeof(c->claim.text), "%s", field_text(claim, "claim"));
+    }
+    if (strtoull(claim.text, NULL, 16) == s->member.seen.member_id ||
+        strcmp(claim.text, c->claim.text) == 0)
+        return 0;
+    c->claim = claim;
     c->claim_ms = clock_monotonic_ms();
     return 0;
 }
@@ -39,11 +43,7 @@ static int read_claim(struct schedule *c, struct site *s, struct io_error *e)
 static int renew_claim(struct schedule *c, struct site *s, struct io_error *e)
 {
     c->claimed_ms = clock_monotonic_ms();
-    return layout_put_json(
-        s->store, name_of_claim(&s->timeline.id).text,
-        json_pack("{so}", "claim",
-                  json_sprintf("%" PRIx64 "-%" PRIu64, s->member.seen.member_id, c->claimed_ms)),
-        e);
+    return claim_put(&s->claims, s->store, &s->timeline.id, s->member.seen.member_id, e);
 }
 
 static void note_scheduled(struct schedule *c, const struct site *s)
@@ -113,9 +113,7 @@ int schedule_look(struct schedule *c, struct site *s, struct io_error *e)
     }
     note_scheduled(c, s);
     c->looked_ms = clock_monotonic_ms();
-    if (!s->timeline.has_claim)
-        c->claim_ms = 0;
-    return s->timeline.has_claim && c->child.pid == 0 ? read_claim(c, s, e) : 0;
+    return c->child.pid == 0 ? read_claim(c, s, e) : 0;
 }
 
 /* ---- the CA ---- */
@@ -221,7 +219,7 @@ static int finish_child(struct schedule *c, struct site *s, struct io_error *e)
         c->is_owed = false; /* even if retention has failed */
     }
     /* Otherwise another member is at work too. */
-    return c->claim_ms == 0 ? store_delete(s->store, name_of_claim(&s->timeline.id).text, e) : 0;
+    return c->claim_ms == 0 ? claim_clear(&s->claims, s->store, &s->timeline.id, e) : 0;
 }
 
 static int tend_child(struct schedule *c, struct site *s, struct io_error *e)

@@ -47,6 +47,7 @@ int site_open(struct site *s, const struct store_options *how, struct io_error *
 void site_close(struct site *s)
 {
     store_free(TAKE(s->store));
+    s->heads = s->witnesses = s->claims = (struct series){0};
     offsite_settings_fini(&s->settings);
     s->settings = (struct offsite_settings){0};
 }

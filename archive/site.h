@@ -35,6 +35,7 @@ struct site {
     uint64_t wal;             /* the member's at that time */
     struct findings findings; /* of its last rehearsal */
     struct continuity continuity;
+    struct series heads, witnesses, claims;
     struct wals enrolled; /* the last ones that were written there */
 };
 

@@ -31,14 +31,16 @@ static void get_head(void *arg)
 {
     struct errand *x = arg;
 
-    x->result = head_get(x->site->store, &x->site->timeline.id, &x->head, x->error);
+    x->result =
+        head_poll(&x->site->heads, x->site->store, &x->site->timeline.id, &x->head, x->error);
 }
 
 static void put_head(void *arg)
 {
     struct errand *x = arg;
 
-    x->result = head_put(x->site->store, &x->site->timeline.id, &x->head, x->error);
+    x->result =
+        head_put(&x->site->heads, x->site->store, &x->site->timeline.id, &x->head, x->error);
 }
 
 static void put_object(void *arg)
@@ -259,6 +261,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct head *head = &s->timeline.head;
 
+    s->heads.is_listed = false; /* A head that seems to stand still may have moved. */
     if (uploader_check_timeline(u, s, e) != 0 || (!u->is_displaced && look(u, s, e) != 0))
         return -1;
     if (u->is_displaced || !is_overdue(u, s))
