@@ -2,11 +2,14 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "archive/site.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
+/* Each has a new name, since a bucket may limit the versions of a key. */
 static int probe(struct site *s, struct io_error *e)
 {
-    CLEANUP(freep) char *name = xasprintf("conclave-probe-%" PRIx64, s->member.seen.member_id);
+    CLEANUP(freep) char *name =
+        xasprintf("conclave-probe-%" PRIx64 "-%" PRId64, s->member.seen.member_id, clock_unix_ns());
     struct store_digest digest;
     bool is_listed = false;
 
@@ -36,8 +39,9 @@ enum status command_check(const struct arguments *a, struct io_error *e)
     status = site_find_timeline(&s, 0, &id, &is_new, e);
     if (status != STATUS_OK)
         return status;
-    return probe(&s, e) == 0 && layout_put_json(s.store, OFFSITE_MARKER,
-                                                json_pack("{si}", "format", LAYOUT_FORMAT), e) == 0
+    return probe(&s, e) == 0 &&
+                   layout_ensure_json(s.store, OFFSITE_MARKER,
+                                      json_pack("{si}", "format", LAYOUT_FORMAT), e) == 0
                ? STATUS_OK
                : STATUS_FAILED;
 }

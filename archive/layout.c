@@ -462,6 +462,15 @@ int layout_put_json(struct store *store, const char *name, json_t *taken, struct
     return store_put(store, name, in, NULL, e);
 }
 
+int layout_ensure_json(struct store *store, const char *name, json_t *taken, struct io_error *e)
+{
+    json_auto_t *wanted = taken, *found = NULL;
+
+    if (layout_get_json(store, name, &found, e) != 0 && !layout_is_absent(e))
+        return -1;
+    return json_equal(found, wanted) ? 0 : layout_put_json(store, name, TAKE(wanted), e);
+}
+
 int layout_check_format(struct store *store, struct io_error *e)
 {
     json_auto_t *marker = NULL;

@@ -196,6 +196,8 @@ int note_replace(struct store *store, const struct timeline *t, const struct not
 /* Something other than a JSON object is IO_CORRUPT. */
 int layout_get_json(struct store *store, const char *name, json_t **ret, struct io_error *e);
 int layout_put_json(struct store *store, const char *name, json_t *taken, struct io_error *e);
+/* Leaves an equal object alone, since a bucket may limit the versions of a key. */
+int layout_ensure_json(struct store *store, const char *name, json_t *taken, struct io_error *e);
 
 /* Whether a read has failed for lack of a usable object. */
 static inline bool layout_is_absent(const struct io_error *e)

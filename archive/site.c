@@ -113,7 +113,8 @@ int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e
     const struct wals *wals = &s->member.seen.wals;
 
     for (size_t i = 0; i < wals->count; i++)
-        if (layout_put_json(s->store, name_of_wal(id, wals->list[i]).text, json_object(), e) != 0)
+        if (layout_ensure_json(s->store, name_of_wal(id, wals->list[i]).text, json_object(), e) !=
+            0)
             return -1;
     s->enrolled = *wals;
     return 0;
