@@ -277,21 +277,56 @@ static enum verdict judge(struct site *s, struct head *ret_last, struct io_error
     return verdict;
 }
 
+static int fail_unproven(const struct site *s, int64_t revision, struct io_error *e)
+{
+    return io_fail(e, IO_TRANSIENT,
+                   "the member has not shown that it has revision %" PRId64 " of timeline %s",
+                   revision, s->timeline.id.text);
+}
+
 int continuity_ensure(struct site *s, struct io_error *e)
 {
     struct head last = {0};
     enum verdict verdict = judge(s, &last, e);
 
     if (verdict == DIFFERENT || verdict == NO_RESPONSE)
-        return io_fail(e, IO_TRANSIENT,
-                       "the member has not shown that it has revision %" PRId64 " of timeline %s",
-                       last.revision, s->timeline.id.text);
+        return fail_unproven(s, last.revision, e);
     if (verdict != UNKNOWN)
         return verdict == SAME ? 0 : -1;
     if (put_fence(s, last.revision, e) != 0)
         return -1;
     accept_member(s);
     return 0;
+}
+
+/* Only the head has a fingerprint, so segments beyond it cannot be compared. */
+static int protect_unpublished(struct site *s, struct io_error *e)
+{
+    CLEANUP(timeline_fini) struct timeline listed = {.id = s->timeline.id};
+    const struct observation *o = &s->member.seen;
+    struct head compared;
+    int64_t last = 0;
+
+    if (find_last(s, &compared, e) != 0 ||
+        timeline_load_segments(s->store, &listed, INT64_MAX, e) != 0)
+        return -1;
+    for (size_t i = 0; i < listed.segment_count; i++)
+        last = MAX(last, listed.segments[i].last);
+    if (last <= compared.revision)
+        return 0;
+    if (member_observe(&s->member, e) != 0)
+        return -1;
+    if (o->revision >= last)
+        return put_fence(s, last, e);
+    s->continuity.is_broken = o->is_current;
+    return fail_unproven(s, last, e);
+}
+
+int continuity_ensure_backup(struct site *s, struct io_error *e)
+{
+    if (continuity_ensure(s, e) != 0)
+        return -1;
+    return s->settings.archive && s->continuity.is_archive_stuck ? protect_unpublished(s, e) : 0;
 }
 
 int continuity_test(struct site *s, struct io_error *e)

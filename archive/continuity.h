@@ -15,6 +15,8 @@
 /* Returns 0 if the member may write, or -1; s->continuity.is_broken then says whether it never may.
  * It costs nothing until the member restarts or the timeline has a new backup. Runs the loop. */
 int continuity_ensure(struct site *s, struct io_error *e);
+/* The same before a backup. If the archive is stuck, the head may lag the segments, so it lists them. */
+int continuity_ensure_backup(struct site *s, struct io_error *e);
 /* For a write that is not worth a fence: 1 if the member may write, 0 if not or unknown, or -1. */
 int continuity_test(struct site *s, struct io_error *e);
 /* For a member without an archive: compares while that is still possible, and then renews the

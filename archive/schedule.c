@@ -299,7 +299,7 @@ static bool is_own_turn(const struct schedule *c, const struct site *s, bool is_
                                                 head->until_ms != c->first_head.until_ms));
 
     return s->member.seen.is_current && now >= c->child.retry_ms && now - c->due_ms >= wait_ms &&
-           (!s->settings.archive || is_checked) &&
+           (!s->settings.archive || is_checked || s->continuity.is_archive_stuck) &&
            (c->claim_ms == 0 || now - c->claim_ms >= CLAIM_PERIODS * period + wait_ms);
 }
 
@@ -329,7 +329,7 @@ int schedule_step(struct schedule *c, struct site *s, bool is_uploader, atomic_b
         reason = REASON_SCHEDULE;
     else if (!is_due || reason == REASON_NONE || !is_own_turn(c, s, is_uploader))
         return result;
-    if (continuity_ensure(s, e) != 0)
+    if (continuity_ensure_backup(s, e) != 0)
         return -1;
     if (reason == REASON_SCHEDULE && atomic_exchange(is_requested, false))
         c->is_owed = true;

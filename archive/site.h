@@ -23,6 +23,7 @@ struct continuity {
     /* The users or v2 keys of this generation were found to differ from those of this backup. */
     uint64_t unlike_generation;
     struct name unlike_backup;
+    bool is_archive_stuck; /* In this step it has compared the head, but uploads keep failing. */
 };
 
 struct site {

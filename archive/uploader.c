@@ -12,6 +12,7 @@ enum {
     SILENT_PERIODS = 10, /* after which the uploader of an idle cluster is replaced */
     BACKLOG_PERIODS = 4, /* for which a member that catches up is given to confirm its quorum */
     WANTED_PERIODS = 16, /* for which the head asks the other members for their leases */
+    STUCK_PERIODS = 2,   /* of failures, after which backups do not wait for the archive */
     SLOW_FACTOR = 8,     /* so much longer may an uploader lag that makes progress */
 };
 
@@ -260,6 +261,7 @@ int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error 
 static int take_over(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct head *head = &s->timeline.head;
+    struct head found;
 
     s->heads.is_listed = false; /* A head that seems to stand still may have moved. */
     if (uploader_check_timeline(u, s, e) != 0 || (!u->is_displaced && look(u, s, e) != 0))
@@ -268,6 +270,8 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return 0;
     if (continuity_ensure(s, e) != 0)
         return -1;
+    u->has_compared = true;
+    found = *head;
     if (head->revision == 0) {
         begin_chain(s, first_base(s));
         head->until_ms = 0; /* No time is restorable before the leases have been read. */
@@ -275,8 +279,8 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     head->uploader = s->member.seen.member_id;
     u->uploaded = (struct segment_object){.last = head->revision}; /* No object has that name. */
     if (publish(u, s, e) != 0) {
-        *head = (struct head){0};
-        uploader_fini(u);
+        *head = found;
+        u->is_unpublished = false;
         return -1;
     }
     u->feed = feed_new(&s->member, s->args->state, head);
@@ -474,6 +478,7 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
         return 0;
     if (!is_proven && continuity_ensure(s, e) != 0)
         return -1;
+    u->has_compared = true;
     if (has_segment)
         return upload_segment(u, s, e);
     if (upload_leases(u, s, e) != 0)
@@ -489,6 +494,22 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
     return is_idle || u->is_unpublished ? publish(u, s, e) : 0;
 }
 
+static int take_part(struct uploader *u, struct site *s, struct io_error *e)
+{
+    uint64_t now = clock_monotonic_ms();
+    int r;
+
+    u->has_compared = false;
+    r = u->feed != NULL ? upload(u, s, false, e) : stand_by(u, s, e);
+    if (r == 0 || !u->has_compared)
+        u->stuck_ms = 0;
+    else if (u->stuck_ms == 0)
+        u->stuck_ms = now;
+    s->continuity.is_archive_stuck =
+        u->stuck_ms != 0 && now - u->stuck_ms >= STUCK_PERIODS * s->args->period_ms;
+    return r;
+}
+
 int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_error *e)
 {
     int r;
@@ -498,5 +519,5 @@ int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_e
     r = supply_leases(u, s, e);
     if (s->continuity.is_broken)
         return r;
-    return (u->feed != NULL ? upload(u, s, false, e) : stand_by(u, s, e)) != 0 ? -1 : r;
+    return take_part(u, s, e) != 0 ? -1 : r;
 }

@@ -26,6 +26,8 @@ struct uploader {
     unsigned int takeovers; /* meanwhile; the store may be slow for all, so each doubles the wait */
     struct segment_object uploaded, published; /* the last one from here; and the last in a head */
     uint64_t published_leases;                 /* the index of the lease logs in that head */
+    uint64_t stuck_ms;   /* since when each step has failed after comparing the histories */
+    bool has_compared;   /* in this step, with a head that was just read */
     bool is_unpublished; /* the timeline's head is newer here than in the store */
     bool is_displaced;   /* the timeline is gone or set back, or there is a later one */
 };
