@@ -244,6 +244,11 @@ static void explain(const struct fetch *f)
             "backup of revision %" PRId64 ", from %s.\n",
             f->replay.revision, p->timeline->id.text, moment_format(f->replay.time_ms).text,
             p->backup->revision, moment_format(p->backup->time_ms).text);
+    if (f->replay.is_arrival)
+        fprintf(stderr,
+                "The time of revision %" PRId64
+                " is that of its upload. It may have been made much earlier.\n",
+                f->replay.revision);
     warn_of_later_users(f);
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
         fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",

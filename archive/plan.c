@@ -69,6 +69,19 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
     return STATUS_OK;
 }
 
+/* A segment that was closed without a quorum repeats the time of what precedes it. */
+static bool ends_undated(const struct timeline *t, const struct span *s)
+{
+    if (t->head.revision == s->last && t->head.made_ms != 0)
+        return false;
+    if (timeline_newest_backup(t)->revision == s->last)
+        return false;
+    for (size_t i = 0; i < t->segment_count; i++)
+        if (t->segments[i].last == s->last && t->segments[i].until_ms >= t->head.until_ms)
+            return true;
+    return false;
+}
+
 static enum status refuse_moment(const struct timeline *t, const struct spans *all,
                                  const struct moment *to, struct io_error *e)
 {
@@ -91,6 +104,12 @@ static enum status refuse_moment(const struct timeline *t, const struct spans *a
         after = span_text(s + 1);
         missing = s[1].first - 1;
     }
+    if (after == NULL && missing == s->last && ends_undated(t, s))
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s is after the end of timeline %s. The last restorable point is revision "
+                      "%" PRId64 ": use --to %" PRId64
+                      ". The archive's times end at %s, which may be before that revision",
+                      moment, t->id.text, s->last, s->last, moment_format(s->last_ms).text);
     if (after == NULL && (missing == s->last || to->revision > missing))
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is after the end of timeline %s. The last restorable point is revision "

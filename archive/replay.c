@@ -35,6 +35,7 @@ static void take_times(struct progress *p, const struct segment *s)
             return;
         }
         r->time_ms = m->time_ms;
+        r->is_arrival = m->is_arrival;
         previous = m->revision;
     }
 }

@@ -9,6 +9,7 @@ struct replay {
     struct scratch events; /* as in a segment; the caller sets its directory */
     int64_t revision;      /* the last one */
     int64_t time_ms;       /* by when that was made */
+    bool is_arrival;       /* That is only when the archive received it. */
     int64_t compact_revision;
     uint64_t lease_index;   /* of the segment with the last revision */
     int64_t lease_until_ms; /* Up to then, that revision has no later change of leases. */

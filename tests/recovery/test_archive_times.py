@@ -19,6 +19,9 @@ def test_a_time_within_a_late_backlog_is_refused() -> None:
         until("the member has no leader", lambda: (status := member.status()) and not status.leader)
         until("the moment has passed", lambda: now_ms() > moment)
         archiver.start().wait("the backlog is uploaded", lambda s: "quorum" in s["error"] and s["archive_revision"] == missed)
+        said = site.refusal(at(moment))
+        expect(f"no earlier time is given as the revision's: {said}", f"use --to {missed}" in said and "as of" not in said)
+        expect("its time is called that of the upload", "is that of its upload" in site.fetch(missed)["stderr"])
         other.thaw()
         cluster.wait_healthy()
         with member.client() as client:
