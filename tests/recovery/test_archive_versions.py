@@ -1,0 +1,161 @@
+"""The objects that conclave-archive rewrites, in buckets that keep, limit or refuse their versions."""
+
+import contextlib
+import json
+import re
+import shutil
+import signal
+
+from tests.lib import Cluster, expect, options, released_build, throughout, until
+from tests.lib.bucket import Bucket
+from tests.recovery.archiving import ARCHIVE, PERIOD_S, Site, back_up, now_ms, put, running
+from tests.recovery.reverting import compact, insist
+
+WRITES_MAX, SHORT_PERIOD_S = 32, 0.05
+
+
+def keys(bucket, pattern):
+    return [key for key in bucket.keys() if re.search(pattern, key)]
+
+
+def is_retired(bucket, name):
+    return any(b"moved" in bucket.objects[key] for key in keys(bucket, rf"/{name}\.json"))
+
+
+def hurry(archiver):
+    archiver.stop()
+    archiver.period_s = SHORT_PERIOD_S
+    archiver.start()
+
+
+@contextlib.contextmanager
+def lost(bucket, *names):
+    saved = {name: bucket.objects.pop(name) for name in names}
+    yield
+    bucket.objects.update(saved)
+
+
+def await_scheduled(site, archiver, revision):
+    site.set(interval_s=1)
+    archiver.start().wait("a scheduled backup, and the archive's error", lambda s: s["backup_revision"] == revision and s["error"])
+
+
+@options(cases={"head": "head", "witness": "witness"})
+def test_no_key_gathers_versions(name):
+    with Bucket(object_lock=True, page_size=1000) as bucket, running(bucket, archive=name == "head") as (site, archiver, client):
+        def has_moved_twice():
+            put(client, "key")
+            expect("the versions are bounded", max(map(len, list(bucket.versions.values()))) <= WRITES_MAX + 2)
+            return is_retired(bucket, name) and is_retired(bucket, "claim")
+        hurry(archiver)
+        bucket.inject("hang", r"^PUT .*\.db\.zst$")
+        archiver.proc.send_signal(signal.SIGUSR1)
+        until("the objects move", has_moved_twice, 60)
+        bucket.heal()
+        until("the old keys are deleted", lambda: len(keys(bucket, f"/({name}|claim)/")) == 4)
+        last = put(client, "last")
+        archiver.proc.send_signal(signal.SIGUSR1)
+        archiver.reach(last)
+        expect("the newest state", site.fetch()["revision"], last)
+
+
+def test_an_unversioned_bucket_keeps_one_head():
+    with Bucket(page_size=1000) as bucket, running(bucket) as (_, archiver, client):
+        hurry(archiver)
+        archiver.reach(put(client, "key"))
+        start = len(bucket.log)
+        bucket.inject("deny", r"^PUT .*head\.json", times=1)
+        until("many heads", lambda: put(client, "key") and sum(
+            bool(re.match(r"PUT .*head\.json", line)) for line in bucket.log[start:]) > WRITES_MAX + 2, 60)
+        expect("other keys", keys(bucket, "/head/"), [])
+
+
+def test_every_key_is_at_the_limit():
+    """Nothing can be rewritten or deleted, so the outdated heads stay."""
+    with Bucket(max_versions=3, page_size=1000) as bucket, running(bucket) as (site, archiver, client):
+        archiver.stop()
+        for versions in bucket.versions.values():
+            versions += versions[-1:] * (bucket.max_versions - len(versions))
+        site.check(archiver.member)
+        hurry(archiver)
+        for _ in range(3):
+            back_up(archiver)
+        for _ in range(4):
+            archiver.reach(last := put(client, "key"))
+        archiver.wait("no error", lambda s: not s["error"])
+        archiver.stop()
+        expect("the newest state", site.fetch()["revision"], last)
+        with lost(bucket, keys(bucket, "/segments/")[-1]):
+            for key in keys(bucket, r"/head\.json") + keys(bucket, "/head/")[-4:]:
+                with lost(bucket, key):
+                    site.refusal()
+        del bucket.objects[keys(bucket, r"/head/.*json")[-1]]
+        expect("no older head counts", "missing or corrupt" in site.refusal())
+        archiver.start().reach(last := put(client, "key"), now_ms())
+        expect("a lost head is replaced", site.fetch()["revision"], last)
+
+
+@options(needs=["install", "released:6f6fbf4"])
+def test_beside_an_earlier_release():
+    with Bucket(versioned=True, page_size=1000) as bucket, Cluster(2) as cluster, Site(cluster.start(), bucket) as site, cluster.client() as client:
+        site.check(cluster.members[0])
+        new, old = map(site.archiver, cluster.members)
+        old.program = f"{released_build('6f6fbf4')}/libexec/conclave/conclave-archive"
+        hurry(new)
+        until("head.json is retired", lambda: put(client, "key") and is_retired(bucket, "head"), 60)
+        new.stop()
+        new.period_s = 5 * PERIOD_S
+        new.start().reach(put(client, "key"))
+        old.start()
+        new.wait("it leaves the archive to the earlier release", lambda s: put(client, "key") and not s["is_uploader"])
+        new.reach(last := put(client, "key"))
+        expect("the newest state", site.fetch()["revision"], last)
+        throughout("it stays so", lambda: put(client, "key") and not new.status()["is_uploader"], 2 * new.period_s)
+        (head,) = keys(bucket, r"/head\.json")
+        bucket.max_versions = len(bucket.versions[head])
+        old.wait("the earlier release is at the limit", lambda s: "MaxVersions" in s["error"])
+        new.reach(put(client, "key"))
+        old.program = ARCHIVE
+        hurry(old)
+        old.reach(last := put(client, "key"), now_ms())
+        expect("after the upgrade", (site.fetch()["revision"], len(site.timelines())), (last, 1))
+
+
+@options(cases={"head": r"head\.json", "segments": r"\.seg"})
+def test_backups_go_on_without(pattern):
+    with Bucket() as bucket, running(bucket) as (site, archiver, client):
+        archiver.reach(put(client, "key"))
+        archiver.stop()
+        bucket.inject("deny", f"^PUT .*{pattern}")
+        last = [put(client, "key") for _ in range(3)][-1]
+        compact(client, last)
+        await_scheduled(site, archiver, last)
+        expect("the newest state", site.fetch()["revision"], last)
+        bucket.heal()
+        last = put(client, "key")
+        archiver.wait("the archive resumes", lambda s: s["archive_revision"] == last and not s["error"])
+
+
+@options(cases={"shorter": 1, "longer": 3})
+def test_a_rollback_to_a_stuck_head_displaces_nothing(writes):
+    with Bucket() as bucket, running(bucket, keep=1) as (site, archiver, client):
+        member, saved = archiver.member, f"{site.dir}/saved"
+        archiver.reach(common := put(client, "common"))
+        bucket.inject("deny", r"^PUT .*head\.json")
+        member.stop()
+        shutil.copytree(member.data_dir, saved)
+        member.start()
+        archiver.reach(last := [insist(put, client, f"original{i}") for i in range(2)][-1])
+        archiver.stop()
+        expect("the head", json.loads(bucket.objects[keys(bucket, r"head\.json")[0]])["revision"], common)
+        member.crash()
+        shutil.rmtree(member.data_dir)
+        shutil.copytree(saved, member.data_dir)
+        member.start()
+        await_scheduled(site, archiver, [insist(put, client, f"other{i}") for i in range(writes)][-1])
+        back_up(archiver)
+        archiver.stop()
+        site.fetch(last, "--timeline", 1)
+        expect("the original history", b"original1" in site.fetched() and b"other" not in site.fetched())
+        site.fetch()
+        expect("the new history", b"other0" in site.fetched() and b"original" not in site.fetched())
