@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <libgen.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include "lib/offsite/settings.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
@@ -43,7 +44,7 @@ static void reduce(json_t *registry)
     }
 }
 
-int offsite_authority_read(const char *settings_path, char **ret)
+static int load(const char *settings_path, json_t **ret)
 {
     CLEANUP(freep) char *copy = xstrdup(settings_path);
     CLEANUP(freep) char *path = xasprintf("%s/registry.json", dirname(copy));
@@ -56,7 +57,78 @@ int offsite_authority_read(const char *settings_path, char **ret)
     fclose(file);
     if (!json_is_object(json_object_get(registry, "keys")))
         return -EINVAL;
+    *ret = TAKE(registry);
+    return 0;
+}
+
+int offsite_authority_read(const char *settings_path, char **ret)
+{
+    json_auto_t *registry = NULL;
+    int r = load(settings_path, &registry);
+
+    if (r != 0)
+        return r;
     reduce(registry);
     *ret = json_dumps(registry, JSON_COMPACT | JSON_SORT_KEYS);
     return 0;
+}
+
+/* The domain is the SHA-256 of the first CA's public key. */
+uint64_t offsite_domain_id(const char *domain)
+{
+    CLEANUP(freep) char *digits = xasprintf("%.16s", domain);
+
+    return strtoull(digits, NULL, 16);
+}
+
+uint64_t offsite_authority_id(const json_t *registry)
+{
+    return offsite_domain_id(
+        field_text(json_object_get(json_object_get(registry, "settings"), "domain"), "value"));
+}
+
+uint64_t offsite_authority_read_id(const char *settings_path)
+{
+    json_auto_t *registry = NULL;
+
+    return load(settings_path, &registry) == 0 ? offsite_authority_id(registry) : 0;
+}
+
+static bool covers(const json_t *later, const json_t *earlier, const char *table, const char *flag)
+{
+    const char *id;
+    json_t *record;
+
+    json_object_foreach(json_object_get(earlier, table), id, record) {
+        const json_t *same = json_object_get(json_object_get(later, table), id);
+
+        if (same == NULL || (field_flag(record, flag) && !field_flag(same, flag)))
+            return false;
+    }
+    return true;
+}
+
+bool offsite_authority_descends(const json_t *later, const json_t *earlier)
+{
+    return covers(later, earlier, "authorities", "retired") &&
+           covers(later, earlier, "hosts", "removed");
+}
+
+json_t *offsite_authority_adopt_revocations(json_t *registry, const json_t *fork)
+{
+    json_t *names = json_array(), *hosts = json_object_get(registry, "hosts"), *record;
+    const char *id;
+
+    json_object_foreach(json_object_get(fork, "hosts"), id, record) {
+        json_t *own = json_object_get(hosts, id);
+
+        /* The key of a local proxy goes with its owner's. */
+        if (own == NULL || !field_flag(record, "removed") || field_flag(own, "removed") ||
+            (field_flag(own, "keeper") && !field_flag(own, "dismissed")) ||
+            !field_is(own, "owner", ""))
+            continue;
+        json_array_append_new(names, json_string(field_text(own, "name")));
+        json_object_set(hosts, id, record);
+    }
+    return names;
 }
