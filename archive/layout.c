@@ -43,6 +43,16 @@ bool timeline_id_parse(const char *text, struct timeline_id *ret)
     return starts_with(text, ret->text) && strcspn(text, "/") == strlen(ret->text);
 }
 
+struct name name_of_ca(const struct timeline_id *id, uint64_t ca)
+{
+    return NAME(TIMELINES "%s/%" PRIx64 ".ca", id->text, ca);
+}
+
+struct name name_of_pruned(const struct timeline_id *id)
+{
+    return NAME(TIMELINES "%s/pruned", id->text);
+}
+
 struct name name_of_wal(const struct timeline_id *id, uint64_t wal)
 {
     return NAME(TIMELINES "%s/%" PRIx64, id->text, wal);
@@ -184,13 +194,24 @@ static void take_object(struct timeline *t, const struct store_object *o)
     }
 }
 
+static void take_marker(struct timeline *t, const struct store_object *o)
+{
+    uint64_t number = strtoull(strrchr(o->name, '/') + 1, NULL, 16);
+
+    if (strcmp(name_of_wal(&t->id, number).text, o->name) == 0)
+        APPEND(t->wals, t->wal_count) = number;
+    else if (strcmp(name_of_ca(&t->id, number).text, o->name) == 0)
+        t->ca = number;
+    else if (strcmp(name_of_pruned(&t->id).text, o->name) == 0)
+        t->is_pruned = true;
+}
+
 static bool visit_catalog(void *user, const struct store_object *o)
 {
     struct catalog *c = user;
     bool is_marker = starts_with(o->name, TIMELINES);
     struct timeline_id id;
     size_t at = 0;
-    uint64_t wal;
 
     if (!timeline_id_parse(o->name + (is_marker ? strlen(TIMELINES) : 0), &id) ||
         strchr(o->name, '/') == NULL)
@@ -199,11 +220,7 @@ static bool visit_catalog(void *user, const struct store_object *o)
         at++;
     if (at == c->count)
         APPEND(c->timelines, c->count) = (struct timeline){.id = id};
-    wal = strtoull(strrchr(o->name, '/') + 1, NULL, 16);
-    if (!is_marker)
-        take_object(&c->timelines[at], o);
-    else if (strcmp(name_of_wal(&id, wal).text, o->name) == 0)
-        APPEND(c->timelines[at].wals, c->timelines[at].wal_count) = wal;
+    (is_marker ? take_marker : take_object)(&c->timelines[at], o);
     return true;
 }
 

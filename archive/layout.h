@@ -96,6 +96,8 @@ struct timeline {
     size_t backup_count, unverified_count, segment_count, lease_count, authority_count;
     uint64_t *wals; /* of the members that have had this history */
     size_t wal_count;
+    uint64_t ca; /* offsite_authority_id of its cluster; 0: unknown, or none */
+    bool is_pruned;
     bool has_claim;
     struct fence fence; /* the highest; zero: none */
     struct head head;   /* zero until somebody reads it */
@@ -110,6 +112,8 @@ struct timeline_id timeline_id_make(unsigned int number, uint64_t cluster_id, ui
 /* Whether the text is an ID, up to its end or a slash. */
 bool timeline_id_parse(const char *text, struct timeline_id *ret);
 
+struct name name_of_ca(const struct timeline_id *id, uint64_t ca);
+struct name name_of_pruned(const struct timeline_id *id);
 struct name name_of_wal(const struct timeline_id *id, uint64_t wal);
 struct name name_of_head(const struct timeline_id *id);
 struct name name_of_claim(const struct timeline_id *id);

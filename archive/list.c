@@ -36,9 +36,11 @@ static json_t *describe(const struct reader *r, const struct timeline *t)
                                   json_pack("{sI sI}", "first_revision", (json_int_t)s->last + 1,
                                             "last_revision", (json_int_t)missing));
     }
-    return json_pack("{ss so so so so so*}", "id", t->id.text, "cluster_id",
+    return json_pack("{ss so so so so so* sb so*}", "id", t->id.text, "cluster_id",
                      json_sprintf("%" PRIx64, t->id.cluster_id), "backups", backups, "spans",
-                     restorable, "gaps", gaps, "fence_revision",
+                     restorable, "gaps", gaps, "ca",
+                     t->ca != 0 ? json_sprintf("%" PRIx64, t->ca) : NULL, "has_authority",
+                     t->authority_count > 0, "fence_revision",
                      t->fence.number != 0 ? json_integer(t->fence.revision) : NULL);
 }
 

@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include "lib/offsite/authority.h"
 
 enum { BUSY_SEGMENT_BYTES = 8 << 20 }; /* Only a member under load fills one so far. */
 
@@ -109,10 +110,13 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
 int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e)
 {
     const struct wals *wals = &s->member.seen.wals;
+    uint64_t ca = offsite_authority_read_id(s->args->settings);
 
     for (size_t i = 0; i < wals->count; i++)
         if (layout_put_json(s->store, name_of_wal(id, wals->list[i]).text, json_object(), e) != 0)
             return -1;
+    if (ca != 0 && layout_put_json(s->store, name_of_ca(id, ca).text, json_object(), e) != 0)
+        return -1;
     s->enrolled = *wals;
     return 0;
 }
@@ -132,10 +136,10 @@ uint64_t site_recipients_digest(const struct site *s)
     return sum;
 }
 
-static int read_back(struct site *s, const char *name, const struct store_digest *written,
-                     struct io_error *e)
+int site_read_back(struct store *store, const char *name, const struct store_digest *written,
+                   struct io_error *e)
 {
-    CLEANUP(source_freep) struct source *in = store_get(s->store, name, e);
+    CLEANUP(source_freep) struct source *in = store_get(store, name, e);
     struct store_digest found = {0};
 
     if (in == NULL)
@@ -159,7 +163,7 @@ int site_upload(struct site *s, const char *name, struct bytes content, struct s
     packed = pack(source_of_bytes(content), &packing, e);
     if (packed == NULL || store_put(s->store, name, packed, ret, e) != 0)
         return -1;
-    if (ret == NULL || read_back(s, name, ret, e) == 0)
+    if (ret == NULL || site_read_back(s->store, name, ret, e) == 0)
         return 0;
     store_delete(s->store, name, &ignored);
     return -1;

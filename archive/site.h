@@ -55,12 +55,15 @@ void site_fini(struct site *s);
  */
 enum status site_find_timeline(struct site *s, unsigned int spent, struct timeline_id *ret,
                                bool *ret_is_new, struct io_error *e);
-/* Adds the observed WALs to a timeline. */
+/* Adds the observed WALs and the ID of the CA to a timeline. */
 int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e);
 /* Whether the observed member is still the one for which the timeline was chosen. */
 bool site_is_on_timeline(const struct site *s);
 
 uint64_t site_recipients_digest(const struct site *s);
+/* An object that differs from `written` is IO_CORRUPT. */
+int site_read_back(struct store *store, const char *name, const struct store_digest *written,
+                   struct io_error *e);
 /* Packs and stores. With `ret`, also reads the object back, and removes it if it differs. */
 int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e);
