@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "archive/heritage.h"
 #include "archive/lease_infer.h"
 #include "archive/rebuild.h"
 #include "lib/util/clock.h"
@@ -88,22 +89,6 @@ static enum status read_planned_backup(struct fetch *f, struct io_error *e)
                   e->text, to, store_location(f->reader.store), b[-1].name);
 }
 
-/* The newest one, whatever the moment is, so that no revocation is undone. */
-static enum status read_authority(struct fetch *f, struct io_error *e)
-{
-    const struct authority_object *a = reader_find_authority(&f->reader, f->plan.timeline);
-    enum status status =
-        a != NULL ? reader_download(&f->reader, a->name, &f->authority, NULL, e) : STATUS_OK;
-
-    if (status == STATUS_NOT_RESTORABLE)
-        return REFUSE(e, status, "%s. To restore without the CA, add --new-ca", e->text);
-    if (a == NULL && f->plan.timeline->authority_count > 0)
-        fputs("Warning: the stored CA is not used. Later backups were made without it, so it may "
-              "lack revocations.\n",
-              stderr);
-    return status;
-}
-
 /* "REVISION@INDEX" is how one host tells the others which state was the newest. */
 static bool parse_pinned(const char *text, struct moment *ret, uint64_t *ret_index)
 {
@@ -160,9 +145,11 @@ static enum status collect(struct fetch *f, struct io_error *e)
                    ? read_backup(f, f->reader.backup_name, e)
                    : REFUSE(e, STATUS_USAGE, "%s is one file; --to and --timeline need an archive",
                             a->location);
-    status = plan_make(&f->reader, &to, lease_index, a->timeline, &f->plan, e);
+    status = heritage_identify(&f->reader, f->authority.dir, e);
+    if (status == STATUS_OK)
+        status = plan_make(&f->reader, &to, lease_index, a->timeline, &f->plan, e);
     if (status == STATUS_OK && a->authority_output != NULL)
-        status = read_authority(f, e);
+        status = heritage_fetch(&f->reader, f->plan.timeline, &f->authority, e);
     if (status == STATUS_OK)
         status = read_planned_backup(f, e);
     if (status == STATUS_OK)
@@ -174,6 +161,24 @@ static enum status collect(struct fetch *f, struct io_error *e)
                       "knows only when it received them. Give --to a revision instead",
                       f->replay.revision, moment_format(f->plan.time_ms).text);
     return status == STATUS_OK ? find_leases(f, e) : status;
+}
+
+/* Other timelines may have the same revision, so each one that an error advises gets its own. */
+static void add_timeline_to_advice(const struct timeline *t, struct io_error *e)
+{
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    const char *rest = e->text;
+
+    for (const char *at; (at = strstr(rest, "--to ")) != NULL; rest = at) {
+        size_t digits = strspn(at + strlen("--to "), "0123456789@");
+
+        at += strlen("--to ") + digits;
+        buf_append(&text, rest, (size_t)(at - rest));
+        if (digits > 0)
+            buf_appendf(&text, " --timeline %s", t->id.text);
+    }
+    if (text.len > 0)
+        io_fail(e, e->code, "%.*s%s", (int)text.len, (const char *)text.data, rest);
 }
 
 /* A restore undoes later changes of users, so it can give back access that was revoked. */
@@ -251,6 +256,21 @@ static void explain(const struct fetch *f)
     warn_of_leases(f);
 }
 
+/* The fields by which a host tells how the timeline relates to its own cluster, and to the present. */
+static void print_context(const struct fetch *f, const struct timeline *t)
+{
+    const struct catalog *c = &f->reader.catalog;
+
+    if (t->ca != 0 && (f->args->authority_output != NULL ? scratch_size(&f->authority) > 0
+                                                         : current_authority_of(t) != NULL))
+        printf(",\"ca\":\"%" PRIx64 "\"", t->ca);
+    printf(",\"end_ms\":%" PRId64 ",\"timelines\":[", extent_of(t).last_ms);
+    for (size_t i = 0; i < c->count; i++)
+        printf("%s{\"id\":\"%s\",\"cluster_id\":\"%" PRIx64 "\"}", i > 0 ? "," : "",
+               c->timelines[i].id.text, c->timelines[i].id.cluster_id);
+    putchar(']');
+}
+
 static void print_json(const struct fetch *f)
 {
     const struct timeline *t = f->plan.timeline;
@@ -260,9 +280,12 @@ static void print_json(const struct fetch *f)
            f->replay.revision, f->replay.time_ms, f->plan.time_ms, t != NULL ? t->id.text : "");
     if (t != NULL)
         printf("%" PRIx64, t->id.cluster_id);
-    printf("\",\"backup_revision\":%" PRId64 ",\"lease_index\":%" PRIu64 ",\"authority\":%s}\n",
+    printf("\",\"backup_revision\":%" PRId64 ",\"lease_index\":%" PRIu64 ",\"authority\":%s",
            f->base.revision, f->leases.later_index,
            scratch_size(&f->authority) > 0 ? "true" : "false");
+    if (t != NULL)
+        print_context(f, t);
+    puts("}");
 }
 
 static enum status fetch(struct fetch *f, struct io_error *e)
@@ -270,6 +293,8 @@ static enum status fetch(struct fetch *f, struct io_error *e)
     enum status status = collect(f, e);
     bool is_rebuilt = f->replay.revision > f->base.revision || f->leases.differs;
 
+    if (status != STATUS_OK && f->plan.timeline != NULL && f->reader.catalog.count > 1)
+        add_timeline_to_advice(f->plan.timeline, e);
     if (status != STATUS_OK)
         return status;
     if (is_rebuilt && rebuild_write(&f->base, &f->replay, &f->leases.set, &f->rebuilt, e) != 0)

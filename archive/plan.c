@@ -20,12 +20,58 @@ static bool span_begins_by(const struct span *s, const struct moment *to)
     return to->time_ms != 0 ? s->first_ms <= to->time_ms : s->first <= to->revision;
 }
 
-static bool is_named(const struct timeline *t, const char *name)
+static bool is_candidate(const struct reader *r, const struct timeline *t, const char *name)
 {
-    char *end;
+    return timeline_newest_backup(t) != NULL && (name == NULL || timeline_is_named(t, name)) &&
+           (r->backup_name == NULL || starts_with(r->backup_name, t->id.text));
+}
 
-    return strcmp(t->id.text, name) == 0 ||
-           (strtoul(name, &end, 10) == t->id.number && *end == '\0');
+static void put_choice(struct buf *choices, const struct timeline *t)
+{
+    struct span extent = extent_of(t);
+    CLEANUP(freep) char *text = span_text(&extent);
+
+    buf_appendf(choices, "\n  --timeline %s: %s", t->id.text, text);
+}
+
+/* Why the operator may mean the other one's cluster, or NULL. */
+static const char *why_rival(const struct timeline *chosen, const struct timeline *other,
+                             const struct moment *to)
+{
+    struct span a = extent_of(chosen), b = extent_of(other);
+
+    if (other->id.number == chosen->id.number)
+        return "were begun independently";
+    if (to->time_ms != 0 && other->id.number > chosen->id.number && to->time_ms < b.first_ms)
+        return NULL;
+    if (MIN(a.last_ms - b.first_ms, b.last_ms - a.first_ms) > LAYOUT_TIME_ERROR_MS)
+        return "were written at the same time";
+    /* A CA that was not stored had to be replaced. */
+    return cas_differ(chosen, other) && MIN(chosen, other)->authority_count > 0
+               ? "have unrelated CAs"
+               : NULL;
+}
+
+static enum status refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
+                                 const struct timeline *chosen, struct io_error *e)
+{
+    CLEANUP(buf_fini) struct buf choices = BUF_INIT;
+    const char *reason = NULL, *why;
+
+    put_choice(&choices, chosen);
+    for (size_t i = r->catalog.count; i-- > 0;) {
+        const struct timeline *t = &r->catalog.timelines[i];
+
+        if (t != chosen && is_candidate(r, t, name) && (why = why_rival(chosen, t, to)) != NULL) {
+            put_choice(&choices, t);
+            reason = why;
+        }
+    }
+    if (reason == NULL)
+        return STATUS_OK;
+    return REFUSE(e, STATUS_NOT_RESTORABLE,
+                  "several timelines %s, so they may be of different clusters. Choose one:%.*s",
+                  reason, (int)choices.len, (const char *)choices.data);
 }
 
 static enum status choose_timeline(const struct reader *r, const struct moment *to,
@@ -42,15 +88,13 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
     for (size_t i = r->catalog.count; i-- > 0;) {
         const struct timeline *t = &r->catalog.timelines[i];
         struct span extent = extent_of(t);
-        CLEANUP(freep) char *text = span_text(&extent);
 
-        if (extent.first == 0 || (name != NULL && !is_named(t, name)) ||
-            (r->backup_name != NULL && !starts_with(r->backup_name, t->id.text)))
+        if (!is_candidate(r, t, name))
             continue;
         if (nearest == NULL || !span_begins_by(&latest, to))
             nearest = t;
         if (is_newest ? matches == 0 || extent.last_ms > latest.last_ms : span_has(&extent, to)) {
-            buf_appendf(&choices, "\n  --timeline %s: %s", t->id.text, text);
+            put_choice(&choices, t);
             matches++;
             *ret = t;
         }
@@ -66,7 +110,7 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
                       (int)choices.len, (const char *)choices.data);
     if (matches == 0)
         *ret = nearest;
-    return STATUS_OK;
+    return refuse_rivals(r, to, name, *ret, e);
 }
 
 static enum status refuse_moment(const struct timeline *t, const struct spans *all,

@@ -47,24 +47,57 @@ static char *split_location(const char *given, struct reader *r)
     return root;
 }
 
-static int load(struct reader *r, struct io_error *e)
+/* A head is read before the listing, which then has all that the head promises. Returns the number
+ * of timelines that `early` lacks, or -1. */
+static int load_after(struct reader *r, struct catalog *early, struct io_error *e)
 {
-    CLEANUP(catalog_fini) struct catalog early = {0};
+    size_t known = 0;
 
-    /* A head is read before the listing, which then has all that the head promises. */
-    if (layout_check_format(r->store, e) != 0 || catalog_load_ids(r->store, &early, e) != 0)
-        return -1;
-    for (struct timeline *t = early.timelines; t < early.timelines + early.count; t++)
+    for (struct timeline *t = early->timelines; t < early->timelines + early->count; t++)
         if (head_get(r->store, &t->id, &t->head, e) != 0 && e->code != IO_NOT_FOUND &&
             e->code != IO_CORRUPT)
             return -1;
     if (catalog_load(r->store, &r->catalog, e) != 0)
         return -1;
     for (size_t i = 0; i < r->catalog.count; i++)
-        for (size_t k = 0; k < early.count; k++)
-            if (strcmp(r->catalog.timelines[i].id.text, early.timelines[k].id.text) == 0)
-                r->catalog.timelines[i].head = early.timelines[k].head;
-    return 0;
+        for (size_t k = 0; k < early->count; k++)
+            if (strcmp(r->catalog.timelines[i].id.text, early->timelines[k].id.text) == 0) {
+                r->catalog.timelines[i].head = early->timelines[k].head;
+                known++;
+            }
+    return (int)(r->catalog.count - known);
+}
+
+/* A cluster that returns to a pruned timeline fills it again. */
+static void drop_pruned(struct catalog *c)
+{
+    size_t kept = 0;
+
+    for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++) {
+        if (t->is_pruned && t->backup_count + t->segment_count + t->authority_count == 0)
+            timeline_fini(t);
+        else
+            c->timelines[kept++] = *t;
+    }
+    c->count = kept;
+}
+
+static int load(struct reader *r, struct io_error *e)
+{
+    CLEANUP(catalog_fini) struct catalog early = {0};
+    int unknown;
+
+    if (layout_check_format(r->store, e) != 0 || catalog_load_ids(r->store, &early, e) != 0)
+        return -1;
+    unknown = load_after(r, &early, e);
+    if (unknown > 0) { /* Their objects below timelines/ are lost. */
+        catalog_fini(&early);
+        early = r->catalog;
+        r->catalog = (struct catalog){0};
+        unknown = load_after(r, &early, e);
+    }
+    drop_pruned(&r->catalog);
+    return unknown < 0 ? -1 : 0;
 }
 
 enum status reader_open(const struct arguments *a, struct reader *ret, struct io_error *e)
@@ -206,23 +239,50 @@ struct span extent_of(const struct timeline *t)
     return extent;
 }
 
+bool timeline_is_named(const struct timeline *t, const char *name)
+{
+    char *end;
+
+    return strcmp(t->id.text, name) == 0 ||
+           (strtoul(name, &end, 10) == t->id.number && *end == '\0');
+}
+
+bool cas_differ(const struct timeline *a, const struct timeline *b)
+{
+    return a->ca != 0 && b->ca != 0 && a->ca != b->ca;
+}
+
+const struct authority_object *current_authority_of(const struct timeline *t)
+{
+    const struct backup *b = timeline_newest_backup(t);
+
+    return b == NULL || name_is_encrypted(b->name) ? timeline_newest_authority(t) : NULL;
+}
+
+const struct timeline *reader_find_heir(const struct reader *r, const struct timeline *from,
+                                        const bool *is_excluded)
+{
+    const struct timeline *heir = from;
+    int64_t latest_ms = extent_of(from).last_ms;
+
+    for (const struct timeline *t = from + 1; t < r->catalog.timelines + r->catalog.count; t++) {
+        bool has_backup = timeline_newest_backup(t) != NULL;
+        int64_t end_ms = has_backup ? extent_of(t).last_ms : t->head.until_ms;
+
+        /* A timeline that ended earlier was a copy, and no successor. */
+        if ((is_excluded != NULL && is_excluded[t - from]) ||
+            (!has_backup && t->authority_count == 0) || (end_ms != 0 && end_ms < latest_ms))
+            continue;
+        heir = t;
+        latest_ms = MAX(latest_ms, end_ms);
+    }
+    return heir;
+}
+
 const struct authority_object *reader_find_authority(const struct reader *r,
                                                      const struct timeline *from)
 {
-    int64_t end_ms = extent_of(from).last_ms;
-
-    for (size_t i = r->catalog.count; i-- > (size_t)(from - r->catalog.timelines);) {
-        const struct timeline *t = &r->catalog.timelines[i];
-        const struct backup *b = timeline_newest_backup(t);
-
-        /* A timeline that ended earlier was a copy, and no successor. */
-        if (b == NULL && t->authority_count > 0 &&
-            (t->head.until_ms == 0 || t->head.until_ms >= end_ms))
-            return timeline_newest_authority(t);
-        if (b != NULL && extent_of(t).last_ms >= end_ms)
-            return name_is_encrypted(b->name) ? timeline_newest_authority(t) : NULL;
-    }
-    return NULL;
+    return current_authority_of(reader_find_heir(r, from, NULL));
 }
 
 char *span_text(const struct span *s)

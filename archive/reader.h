@@ -24,8 +24,18 @@ void reader_fini(struct reader *r); /* also after a failure */
 enum status reader_download(struct reader *r, const char *name, struct scratch *to,
                             struct store_digest *ret_packed, struct io_error *e);
 
-/* The newest CA of a timeline and its successors, or NULL if a newer state may be missing: an
- * outdated one would make revoked keys valid again. */
+/* `name` is an ID or its number. */
+bool timeline_is_named(const struct timeline *t, const char *name);
+/* Whether both CAs are known, and unrelated. */
+bool cas_differ(const struct timeline *a, const struct timeline *b);
+/* The timeline's newest copy of the CA, or NULL if a newer state may be missing: an outdated one
+ * would make revoked keys valid again. */
+const struct authority_object *current_authority_of(const struct timeline *t);
+/* Of a timeline and the later ones, that which ended last. `is_excluded` is NULL, or has an element
+ * for each of them. */
+const struct timeline *reader_find_heir(const struct reader *r, const struct timeline *from,
+                                        const bool *is_excluded);
+/* The current copy of that one, which may be of another CA. A restore needs heritage.h instead. */
 const struct authority_object *reader_find_authority(const struct reader *r,
                                                      const struct timeline *from);
 

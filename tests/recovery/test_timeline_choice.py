@@ -1,0 +1,41 @@
+"""Which timeline a fetch takes, and when it asks."""
+
+import os
+import re
+import shutil
+
+from tests.lib import expect, expect_in
+from tests.recovery.archiving import altered, at, put, running, time_after
+
+
+def test_lost_markers_do_not_hide_the_head():
+    with running() as (site, archiver, client):
+        last = archiver.reach(put(client, "key"))["archive_revision"]
+        archiver.stop()
+        shutil.rmtree(f"{site.location}/timelines")
+        expect("the newest state", site.fetch()["revision"], last)
+
+
+def test_rivals_need_a_choice():
+    with running() as (site, archiver, client):
+        last = archiver.reach(put(client, "key"))["archive_revision"]
+        archiver.stop()
+        (own,) = site.timelines()
+        end_ms = own["spans"][0]["last_ms"]
+
+        def other(timeline, *minutes):
+            """The choice goes by the names alone."""
+            os.makedirs(f"{site.location}/{timeline}/backups", exist_ok=True)
+            return altered({f"{site.location}/{timeline}/backups/{last:018}-{i:06}-{end_ms + 60000 * minute}-schedule.db{suffix}": b"{}"
+                            for i, minute in enumerate(minutes) for suffix in ("", ".json")})
+        for reason, rival in (("begun independently", other("0001-0-0", -9)), ("at the same time", other("0002-0-0", -9, 9))):
+            with rival:
+                for to in (None, 1):
+                    said = site.refusal(to)
+                    expect(said, (reason in said, said.count("--timeline")), (True, 2))
+                expect("the chosen one", site.fetch(None, "--timeline", own["id"])["revision"], last)
+        with other("0001-0-0", -9):
+            expect_in("begun independently", site.refusal(None, "--timeline", 1))
+        with other("0002-0-0", 9):
+            advice = re.search("use (--to [^,]*)", site.refusal(at(time_after(archiver.status() | {"archive_ms": end_ms}))))[1]
+            expect(f"the result of {advice}", site.fetch(None, *advice.split())["timeline"], own["id"])
