@@ -22,11 +22,12 @@ struct arguments {
     const char *output, *to, *timeline, *identity, *authority_output;
     const char *reason;
     uint64_t period_ms;
-    bool json, guesses_leases;
+    bool json, guesses_leases, deletes;
 };
 
 enum status command_run(const struct arguments *a, struct io_error *e);
 enum status command_check(const struct arguments *a, struct io_error *e);
+enum status command_prune(const struct arguments *a, struct io_error *e);
 enum status command_list(const struct arguments *a, struct io_error *e);
 enum status command_fetch(const struct arguments *a, struct io_error *e);
 enum status command_backup(const struct arguments *a, struct io_error *e); /* run's child */

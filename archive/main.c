@@ -11,6 +11,7 @@
 static const char usage[] =
     "Usage: conclave-archive run   --settings FILE --state DIR [--period 8s] [MEMBER]\n"
     "       conclave-archive check --settings FILE [MEMBER]\n"
+    "       conclave-archive prune LOCATION --settings FILE --timeline NUMBER [--delete] [MEMBER]\n"
     "       conclave-archive list  LOCATION [--settings FILE] [--json]\n"
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE] [--authority-output FILE] [--settings FILE] [--json]\n"
@@ -31,6 +32,7 @@ static const struct option options[] = {
     {"authority-output", required_argument, NULL, 'c'},
     {"reason", required_argument, NULL, 'r'},
     {"guess-leases", no_argument, NULL, 'g'},
+    {"delete", no_argument, NULL, 'D'},
     {"json", no_argument, NULL, 'j'},
     {"help", no_argument, NULL, 'h'},
     {NULL, 0, NULL, 0},
@@ -42,7 +44,7 @@ static const struct command {
 } commands[] = {
     {"run", "sd", "aep", command_run},       {"check", "s", "ae", command_check},
     {"list", "l", "sj", command_list},       {"fetch", "lo", "tnicsjg", command_fetch},
-    {"backup", "sdenr", "", command_backup},
+    {"backup", "sdenr", "", command_backup}, {"prune", "lsn", "aeD", command_prune},
 };
 
 static const char *const *read_words(int argc, char **argv, struct io_error *e)
@@ -120,6 +122,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .reason = given['r'],
                                       .period_ms = (uint64_t)period_ns / 1000000,
                                       .guesses_leases = given['g'] != NULL,
+                                      .deletes = given['D'] != NULL,
                                       .json = given['j'] != NULL},
                   e);
 }

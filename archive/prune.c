@@ -1,0 +1,267 @@
+/*
+ * prune: removes a timeline that the member's cluster has left behind. Without --delete it only
+ * checks, and prints what would go.
+ *
+ * The manifests go first, oldest first, so whatever an interrupted run leaves in the listing can be
+ * restored. The markers below timelines/ stay: a setting `continues` may name that cluster, and the
+ * timeline's number must not be given out again.
+ */
+#include <inttypes.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include "archive/plan.h"
+#include "archive/site.h"
+#include "lib/util/xmalloc.h"
+
+enum { SILENT_PERIODS = 75 }; /* ten minutes, in which even an idle cluster writes twice */
+
+/* All below TIMELINE/, also what this release does not know. */
+struct inventory {
+    struct name prefix;
+    char **names;
+    size_t count;
+    uint64_t bytes;
+    int64_t modified_ms; /* the latest */
+};
+
+static bool visit(void *user, const struct store_object *o)
+{
+    struct inventory *v = user;
+
+    APPEND(v->names, v->count) = xstrdup(o->name);
+    v->bytes += o->bytes;
+    v->modified_ms = MAX(v->modified_ms, o->modified_ms);
+    return true;
+}
+
+static int inventory_load(struct store *store, const struct timeline_id *id, struct inventory *ret,
+                          struct io_error *e)
+{
+    snprintf(ret->prefix.text, sizeof(ret->prefix.text), "%s/", id->text);
+    return store_list(store, ret->prefix.text, visit, ret, e);
+}
+
+static void inventory_fini(struct inventory *v)
+{
+    for (size_t i = 0; i < v->count; i++)
+        free(v->names[i]);
+    free(v->names);
+}
+
+/* ---- the checks, which return 0 or -1 ---- */
+
+static int find_target(const struct reader *r, const char *name, const struct timeline **ret,
+                       struct io_error *e)
+{
+    *ret = NULL;
+    for (size_t i = 0; i < r->catalog.count; i++) {
+        const struct timeline *t = &r->catalog.timelines[i];
+
+        if (!timeline_is_named(t, name))
+            continue;
+        if (*ret != NULL)
+            return io_fail(e, IO_FAILED, "both %s and %s have that number; give the whole ID",
+                           (*ret)->id.text, t->id.text);
+        *ret = t;
+    }
+    return 0;
+}
+
+static int check_was_pruned(const struct reader *r, const char *name, struct io_error *e)
+{
+    CLEANUP(catalog_fini) struct catalog c = {0};
+
+    if (catalog_load_ids(r->store, &c, e) != 0)
+        return -1;
+    for (size_t i = 0; i < c.count; i++)
+        if (c.timelines[i].is_pruned && timeline_is_named(&c.timelines[i], name))
+            return 0;
+    return io_fail(e, IO_FAILED, "%s has no timeline %s; \"conclave backup\" lists them",
+                   store_location(r->store), name);
+}
+
+static int find_own(const struct arguments *a, struct timeline_id *ret, struct io_error *e)
+{
+    CLEANUP(site_fini) struct site s = {.args = a};
+    bool is_new;
+
+    if (site_open(&s, &(struct store_options){0}, e) != 0 ||
+        member_init(&s.member, a->endpoint, e) != 0 || member_observe(&s.member, e) != 0)
+        return -1;
+    /* It may be a former member, whose cluster has gone on in another timeline. */
+    if (!s.member.seen.is_current)
+        return io_fail(e, IO_FAILED, "the member has no quorum");
+    return site_find_timeline(&s, 0, ret, &is_new, e) == STATUS_OK ? 0 : -1;
+}
+
+static int verify_backup(struct store *store, const char *name, struct io_error *e)
+{
+    struct manifest m;
+
+    return manifest_get(store, name, &m, e) == 0 ? site_read_back(store, name, &m.packed, e) : -1;
+}
+
+static int check_own(const struct reader *r, const struct timeline_id *id,
+                     const struct timeline *target, struct plan *ret, struct io_error *e)
+{
+    if (strcmp(id->text, target->id.text) == 0)
+        return io_fail(e, IO_FAILED, "%s is this cluster's own timeline", id->text);
+    if (plan_make(r, &(struct moment){0}, 0, id->text, ret, e) != STATUS_OK ||
+        verify_backup(r->store, ret->backup->name, e) != 0)
+        return io_fail(e, IO_FAILED,
+                       "this cluster has no good backup of its own; run \"conclave backup --now\" "
+                       "first: %s",
+                       e->text);
+    if (name_is_encrypted(ret->backup->name) && ret->timeline->ca != 0 &&
+        ret->timeline->authority_count == 0)
+        return io_fail(e, IO_FAILED,
+                       "this cluster's CA is not stored; run \"conclave backup --now\" first");
+    return 0;
+}
+
+/* Both times are the store's, so no host's clock matters. */
+static int check_silent(const struct arguments *a, struct store *store, const struct timeline *own,
+                        const struct inventory *target, struct io_error *e)
+{
+    CLEANUP(inventory_fini) struct inventory v = {0};
+    int64_t needed_ms = SILENT_PERIODS * (int64_t)a->period_ms;
+
+    if (inventory_load(store, &own->id, &v, e) != 0)
+        return -1;
+    if (v.modified_ms - target->modified_ms >= needed_ms)
+        return 0;
+    return io_fail(e, IO_FAILED,
+                   "timeline %s may be live: it was last written at %s. Stop its cluster, or "
+                   "switch its backups off, and try again once this cluster has uploaded for "
+                   "%" PRId64 " s beyond that time",
+                   a->timeline, moment_format(target->modified_ms).text, needed_ms / 1000);
+}
+
+/* Whether the target may be all that shows an earlier timeline's copy of the CA to be outdated. */
+static bool depends_on(const struct timeline *t, const struct timeline *target,
+                       const struct timeline *own)
+{
+    bool own_succeeds = own > t && own->ca != 0 && (own->ca == t->ca || own->ca == target->ca);
+
+    return t != own && t->authority_count > 0 && !cas_differ(t, target) && !own_succeeds &&
+           target->backup_count + target->authority_count > 0;
+}
+
+static int check_dependents(const struct reader *r, const struct timeline *target,
+                            const struct timeline *own, struct io_error *e)
+{
+    for (const struct timeline *t = r->catalog.timelines; t < target; t++)
+        if (depends_on(t, target, own))
+            return io_fail(e, IO_FAILED,
+                           "without timeline %s, an earlier one could be restored with an outdated "
+                           "CA. Prune timeline %s first",
+                           target->id.text, t->id.text);
+    return 0;
+}
+
+/* ---- the removal ---- */
+
+/* A week has 75,000 segments, and each takes a round trip. */
+struct share {
+    struct store *store;
+    const struct inventory *all;
+    size_t next;
+    struct io_error error;
+    pthread_t thread;
+    bool has_thread;
+};
+
+static void *remove_share(void *arg)
+{
+    struct share *s = arg;
+
+    while (s->next < s->all->count &&
+           store_delete(s->store, s->all->names[s->next], &s->error) == 0)
+        s->next += READER_DOWNLOADS_MAX;
+    return NULL;
+}
+
+static int remove_all(const struct reader *r, const struct inventory *v, struct io_error *e)
+{
+    struct share shares[READER_DOWNLOADS_MAX];
+    int result = 0;
+
+    for (size_t i = 0; i < ARRAY_LEN(shares); i++) {
+        struct share *s = &shares[i];
+
+        *s = (struct share){.store = r->others[i], .all = v, .next = i};
+        s->has_thread = pthread_create(&s->thread, NULL, remove_share, s) == 0;
+    }
+    for (struct share *s = shares; s < shares + ARRAY_LEN(shares); s++) {
+        if (s->has_thread)
+            pthread_join(s->thread, NULL);
+        else
+            remove_share(s);
+        if (s->next < v->count)
+            result = io_fail(e, s->error.code, "%s", s->error.text);
+    }
+    return result;
+}
+
+static int remove_timeline(const struct reader *r, const struct timeline *t,
+                           const struct inventory *v, struct io_error *e)
+{
+    struct io_error ignored;
+
+    for (size_t i = 0; i < t->backup_count; i++)
+        if (store_delete(r->store, name_of_manifest(t->backups[i].name).text, e) != 0)
+            return -1;
+    /* In this order, no older copy ever passes for the newest. */
+    for (size_t i = 0; i < t->authority_count; i++)
+        if (store_delete(r->store, t->authorities[i].name, e) != 0)
+            return -1;
+    if (remove_all(r, v, e) != 0)
+        return -1;
+    (void)store_clean(r->store, v->prefix.text, 0, &ignored); /* That permission is optional. */
+    return layout_put_json(r->store, name_of_pruned(&t->id).text, json_object(), e);
+}
+
+static void print_json(const struct timeline *t, const struct timeline *own,
+                       const struct inventory *v)
+{
+    struct span extent = extent_of(t);
+    CLEANUP(freep) char *text = extent.first != 0 ? span_text(&extent) : NULL;
+    bool keeps_ca = t->ca != 0 && t->ca == own->ca && current_authority_of(own) != NULL;
+    json_auto_t *o =
+        json_pack("{ss sI sI sI ss* sb}", "timeline", t->id.text, "objects", (json_int_t)v->count,
+                  "bytes", (json_int_t)v->bytes, "backups", (json_int_t)t->backup_count, "extent",
+                  text, "may_lose_ca", t->authority_count > 0 && !keeps_ca);
+
+    json_dumpf(o, stdout, JSON_COMPACT);
+    putchar('\n');
+}
+
+enum status command_prune(const struct arguments *a, struct io_error *e)
+{
+    CLEANUP(reader_fini) struct reader r = {0};
+    CLEANUP(inventory_fini) struct inventory v = {0};
+    enum status status = reader_open(a, &r, e);
+    const struct timeline *target;
+    struct timeline_id id;
+    struct plan own = {0};
+
+    if (status != STATUS_OK)
+        return status;
+    if (find_target(&r, a->timeline, &target, e) != 0 ||
+        (target == NULL && check_was_pruned(&r, a->timeline, e) != 0))
+        return STATUS_FAILED;
+    if (target == NULL) {
+        puts("{\"objects\":0,\"bytes\":0}");
+        return STATUS_OK;
+    }
+    if (find_own(a, &id, e) != 0 || check_own(&r, &id, target, &own, e) != 0 ||
+        inventory_load(r.store, &target->id, &v, e) != 0 ||
+        check_silent(a, r.store, own.timeline, &v, e) != 0 ||
+        check_dependents(&r, target, own.timeline, e) != 0)
+        return STATUS_FAILED;
+    if (a->deletes && remove_timeline(&r, target, &v, e) != 0)
+        return REFUSE(e, STATUS_FAILED, "%s. To remove the rest, run the command again", e->text);
+    print_json(target, own.timeline, &v);
+    return STATUS_OK;
+}
