@@ -17,6 +17,7 @@
 #include "admin/recovery/revocations.h"
 #include "admin/host/system.h"
 #include "admin/offsite/access.h"
+#include "admin/offsite/succession.h"
 #include "admin/recovery/restore_ca.h"
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
@@ -74,6 +75,10 @@ static int choose_ca(const struct managed *m, struct restore_source *source,
     if (m->is_enrolled && ctl_args_bool(args, "new-ca") && !restore_ca_is_unused(m))
         return admin_fail_usage(
             "this host has a CA that others use. For a rehearsal, take a host that has not joined. Only if their cluster is gone, run `conclave leave --force` first");
+    source->has_other_ca = m->is_enrolled && !ctl_args_bool(args, "new-ca") &&
+                           succession_ca_differs(m, field_text(source->fetched, "ca"));
+    if (source->has_other_ca)
+        restore_ca_warn_unrelated(field_text(source->fetched, "timeline"));
     if (m->is_enrolled && source->authority != NULL && !restore_ca_compare(m, source->authority))
         json_decref(TAKE(source->authority));
     if (source->authority != NULL &&
@@ -87,6 +92,7 @@ static int confirm(const struct managed *m, const struct restore_source *source,
 {
     bool has_data = datadir_has_data(m->data_dir, m->wal_dir);
 
+    restore_source_explain(source, m->data_dir);
     /* A host without data or keys has nothing to lose, but a location's moment has to be read. */
     return admin_confirm(
         yes || (!m->is_enrolled && !has_data && source->fetched == NULL),
@@ -147,7 +153,7 @@ static char *advise(const struct managed *m, const struct restore_source *source
     if (source->authority != NULL)
         return restore_ca_advise(m, source->authority, cluster_id, source->credentials_file);
     if (access_read_settings(m->trust_dir, &settings) < 0 || settings == NULL)
-        return *cluster_id == '\0'
+        return *cluster_id == '\0' || source->has_other_ca
                    ? xstrdup("")
                    : xasprintf(
                          "\n\nOff-host backups are off. If this cluster replaces the former one, resume them with --continue %s; see conclave backup --help.",
@@ -193,12 +199,14 @@ static int run(const struct ctl_args *args)
         confirm(&m, &source, yes) < 0 ||
         (!yes && check_others_stopped(&m, source.authority, args) < 0))
         return -1;
-    result =
-        json_pack("{sI sb sO*}", "revision", (json_int_t)(field_number(backup, "revision") + bump),
-                  "ca_restored", source.authority != NULL, "fetched", source.fetched);
+    result = json_pack("{sI sb sb sO*}", "revision",
+                       (json_int_t)(field_number(backup, "revision") + bump), "ca_restored",
+                       source.authority != NULL, "ca_unrelated", source.has_other_ca, "fetched",
+                       source.fetched);
     /* With the timer stopped, the new cluster gets a first backup of its own. */
-    if ((source.authority != NULL && !m.is_enrolled ? restore_ca_install(&m, source.authority)
-                                                    : init_create_ca(&m, args)) < 0 ||
+    if ((source.authority != NULL && !m.is_enrolled
+             ? restore_ca_install(&m, source.authority, field_text(source.fetched, "cluster_id"))
+             : init_create_ca(&m, args)) < 0 ||
         restore(&m, source.path, bump, expelled) < 0 ||
         revocations_apply(&m, expelled, result) < 0 || managed_serve(&m, false) < 0 ||
         admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 || managed_back_up(&m) < 0)
@@ -206,7 +214,12 @@ static int run(const struct ctl_args *args)
     removal_ask_and_warn(m.trust_dir);
     advice = advise(&m, &source);
     summary = xasprintf("%s serves the backup's data as the only member.%s", m.host.name, advice);
-    return managed_invite(&m, TAKE(result), summary);
+    if (managed_invite(&m, TAKE(result), summary) < 0)
+        return -1;
+    /* The first warning has scrolled away by now. */
+    if (source.has_other_ca && fflush(stdout) == 0)
+        restore_ca_warn_unrelated(field_text(source.fetched, "timeline"));
+    return 0;
 }
 
 static const struct ctl_flag flags[] = {

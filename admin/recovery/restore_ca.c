@@ -7,6 +7,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/address.h"
 #include "admin/host/scratch.h"
+#include "admin/offsite/succession.h"
 #include "admin/recovery/guard.h"
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
@@ -39,11 +40,15 @@ static bool is_successor(const struct managed *m, const json_t *authority)
 
 bool restore_ca_compare(const struct managed *m, const json_t *authority)
 {
-    if (field_is(registry_get(authority, "settings", "domain"), "value", m->host.domain))
-        return is_successor(m, authority);
+    return field_is(registry_get(authority, "settings", "domain"), "value", m->host.domain) &&
+           is_successor(m, authority);
+}
+
+void restore_ca_warn_unrelated(const char *timeline)
+{
     admin_warn(
-        "the location has another CA, which is NOT restored, so its hosts and clients cannot connect. To restore it, run `conclave leave --force` here first");
-    return false;
+        "the location has another CA, which is NOT restored, so its hosts and clients cannot connect. To restore it, run `conclave leave --force` here first, and then restore with --timeline %s",
+        timeline);
 }
 
 static int create(const struct managed *m, const char *dir, json_t *authority)
@@ -101,8 +106,9 @@ int restore_ca_check(const struct managed *m, json_t *authority, const char *exp
     return admin_fail("For a separate copy of a cluster that still runs, add --new-ca instead");
 }
 
-int restore_ca_install(const struct managed *m, json_t *authority)
+int restore_ca_install(const struct managed *m, json_t *authority, const char *cluster_id)
 {
+    succession_record(authority, cluster_id);
     admin_progress("Restoring the CA, with a certificate for %s at %s.", m->self.name,
                    m->self.address);
     return create(m, m->trust_dir, authority);
@@ -154,7 +160,7 @@ char *restore_ca_advise(const struct managed *m, json_t *authority, const char *
 
     buf_appendf(
         &b,
-        " The CA is restored, and the former members are revoked.\nApplication hosts and standbys ");
+        " The CA is restored, and the former members are revoked.\nHosts that have followed an earlier restore whose backups were not resumed stay cut off, because the location lacks its change of the CA: join them again, with the lines below. If there was no such restore:\nApplication hosts and standbys ");
     if (list_members(authority, &others))
         buf_appendf(&b, "follow by themselves.");
     else

@@ -6,11 +6,12 @@
 
 /* Whether this host's CA has certified no other host or client. */
 bool restore_ca_is_unused(const struct managed *m);
-/* Whether this host's CA was restored from `authority`. Warns if the two are unrelated. */
+/* Whether this host's CA was restored from `authority`. */
 bool restore_ca_compare(const struct managed *m, const json_t *authority);
+void restore_ca_warn_unrelated(const char *timeline);
 /* Applies the guard to the members that `authority` names, and changes nothing. */
 int restore_ca_check(const struct managed *m, json_t *authority, const char *expel);
-int restore_ca_install(const struct managed *m, json_t *authority);
+int restore_ca_install(const struct managed *m, json_t *authority, const char *cluster_id);
 /* What the operator has to do about application hosts and off-host backups; free(). */
 char *restore_ca_advise(const struct managed *m, json_t *authority, const char *cluster_id,
                         const char *credentials_file);

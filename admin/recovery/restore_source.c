@@ -6,11 +6,14 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <time.h>
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/scratch.h"
 #include "admin/offsite/access.h"
 #include "lib/cli/moment.h"
+#include "lib/datadir/layout.h"
+#include "lib/datadir/member_files.h"
 #include "lib/offsite/settings.h"
 #include "lib/stream/pack.h"
 #include "lib/stream/plain_file.h"
@@ -173,6 +176,62 @@ int restore_source_open(struct restore_source *s)
     if (is_stdin(s->name) && (terminal = open("/dev/tty", O_RDONLY | O_CLOEXEC)) >= 0)
         dup2(terminal, STDIN_FILENO);
     return 0;
+}
+
+static char *format_age(int64_t time_ms)
+{
+    int64_t s = time(NULL) - time_ms / 1000;
+
+    if (s < 0)
+        return xstrdup("ahead of this host's clock");
+    if (s < 120)
+        return xasprintf("%" PRId64 " s ago", s);
+    return s < 7200 ? xasprintf("%" PRId64 " min ago", s / 60)
+                    : xasprintf("%" PRId64 " h ago", s / 3600);
+}
+
+/* A restore writes nothing to the location, so that cannot show whether there was one. */
+static void tell_age(const struct restore_source *s)
+{
+    int64_t end_ms = field_number(s->fetched, "end_ms");
+    CLEANUP(freep) char *age = format_age(end_ms);
+
+    admin_progress(
+        "The timeline ends at %s, %s. It lacks all later writes, including those of a cluster that was restored from it and did not resume the backups.",
+        moment_format(end_ms).text, age);
+}
+
+static void warn_of_other_cluster(const struct restore_source *s, uint64_t cluster_id)
+{
+    CLEANUP(freep) char *id = xasprintf("%" PRIx64, cluster_id);
+    const char *own = "";
+    json_t *timeline;
+    size_t i;
+
+    if (field_is(s->fetched, "cluster_id", id))
+        return;
+    json_array_foreach(json_object_get(s->fetched, "timelines"), i, timeline)
+        if (field_is(timeline, "cluster_id", id))
+            own = field_text(timeline, "id");
+    admin_warn(
+        "timeline %s is of another cluster than this host's data, whose cluster ID is %s. %s%s",
+        field_text(s->fetched, "timeline"), id,
+        *own != '\0' ? "For the backups of that one, give --timeline "
+                     : "The location has no backup of that one",
+        own);
+}
+
+void restore_source_explain(const struct restore_source *s, const char *data_dir)
+{
+    CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, data_dir);
+    struct db_id own;
+
+    if (field_is(s->fetched, "timeline", ""))
+        return;
+    if (*s->moment == '\0')
+        tell_age(s);
+    if (db_id_read(dir, &own) == 0)
+        warn_of_other_cluster(s, own.cluster_id);
 }
 
 void restore_source_close(struct restore_source *s)

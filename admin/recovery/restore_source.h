@@ -16,11 +16,14 @@ struct restore_source {
     int copy_fd;       /* 0: there is no copy */
     json_t *fetched;   /* of a location: what fetch --json printed */
     json_t *authority; /* the stored CA, if it was wanted and there is one */
+    bool has_other_ca; /* for the caller: the host keeps a CA that is unrelated to the stored one */
     char *point;       /* "revision N", with its time if that is known */
 };
 
 /* Reports a failure. If it has read standard input, that is the terminal afterwards. */
 int restore_source_open(struct restore_source *s);
+/* Of a location: says how old its newest state is, and warns if `data_dir` is of another cluster. */
+void restore_source_explain(const struct restore_source *s, const char *data_dir);
 void restore_source_close(struct restore_source *s);
 
 #endif

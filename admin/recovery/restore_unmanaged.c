@@ -308,6 +308,7 @@ static int confirm_moment(const struct restore *r)
 
     if (field_is(r->source.fetched, "timeline", ""))
         return 0;
+    restore_source_explain(&r->source, r->data.data_dir);
     return admin_confirm(
         r->is_confirmed || !isatty(STDIN_FILENO),
         "This host gets the data at %s. Restore the other members with --to %s --timeline %s%s.",

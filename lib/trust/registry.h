@@ -23,6 +23,7 @@
  *   lost         key ID of a member that a rescue or restore has declared lost
  *   removals     key ID of a keeper that was removed; the version says when
  *   splits       key ID of a member that has declared the others lost although they had a quorum
+ *   origins      ID of a cluster from whose off-host backups this registry was restored
  *   settings     name: value
  * A *keeper* is a host that has been given the registry, and has not been dismissed since for being
  * no member. Client certificates are in `hosts` too.
