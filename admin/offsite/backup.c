@@ -11,7 +11,9 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/offsite/access.h"
+#include "admin/offsite/prune.h"
 #include "admin/offsite/report.h"
+#include "admin/offsite/succession.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
@@ -301,6 +303,8 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     if (read_location(m, args, settings) < 0 || read_flags(args, settings) < 0 ||
         read_cluster_id(m, &own_id) < 0 || check_settings(m, settings) < 0)
         return -1;
+    if (ctl_args_given(args, "continue") && succession_check(m, settings, own_id) < 0)
+        return -1;
     if (field_is(settings, "continues", ""))
         json_object_set(settings, "continues", own_id);
     if (is_change && distribute(m, args, settings, old) < 0)
@@ -356,9 +360,14 @@ static int run(const struct ctl_args *args)
         is_change |= ctl_args_given(args, setting_flags[i]);
     if (is_off && (is_change || is_now))
         return admin_fail_usage("--off takes no other setting");
+    if (ctl_args_given(args, "prune") && (is_change || is_off || is_now))
+        return admin_fail_usage("--prune takes no other setting");
     if (((is_change || is_off || is_now) && admin_lock_host() < 0) || managed_open(&m, args) < 0 ||
         check_host(&m) < 0 || (!is_off && access_read_settings(m.trust_dir, &settings) < 0))
         return -1;
+    if (ctl_args_given(args, "prune"))
+        return prune_timeline(&m, settings, ctl_args_string(args, "prune"),
+                              ctl_args_bool(args, "yes"));
     if (is_change || is_now)
         return change(&m, args, settings, is_change);
     if (settings != NULL)
@@ -391,7 +400,9 @@ static const struct ctl_flag flags[] = {
     FLAG("off", BOOL, "false", "stop, and delete the credentials; the copies stay"),
     FLAG("ignore-absent", BOOL, "false",
          "go ahead although an unreachable member keeps the earlier location or keys"),
+    FLAG("prune", STRING, "", "delete the earlier timeline with this number or ID"),
     ADMIN_FLAG_TIMEOUT("10m"),
+    ADMIN_FLAG_YES,
     {0},
 };
 
