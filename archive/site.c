@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include "lib/offsite/authority.h"
 
 enum { BUSY_SEGMENT_BYTES = 8 << 20 }; /* Only a member under load fills one so far. */
 
@@ -111,11 +112,14 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
 int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e)
 {
     const struct wals *wals = &s->member.seen.wals;
+    uint64_t ca = offsite_authority_read_id(s->args->settings);
 
     for (size_t i = 0; i < wals->count; i++)
         if (layout_ensure_json(s->store, name_of_wal(id, wals->list[i]).text, json_object(), e) !=
             0)
             return -1;
+    if (ca != 0 && layout_put_json(s->store, name_of_ca(id, ca).text, json_object(), e) != 0)
+        return -1;
     s->enrolled = *wals;
     return 0;
 }
@@ -135,6 +139,18 @@ uint64_t site_recipients_digest(const struct site *s)
     return sum;
 }
 
+int site_read_back(struct store *store, const char *name, const struct store_digest *written,
+                   struct io_error *e)
+{
+    struct store_digest found = {0};
+
+    if (layout_measure(store, name, &found, e) != 0)
+        return -1;
+    if (memcmp(found.sha256, written->sha256, SHA256_BYTES) != 0)
+        return io_fail(e, IO_CORRUPT, "%s differs from what was uploaded", name);
+    return 0;
+}
+
 static int put_packed(struct site *s, const char *name, struct bytes content, bool is_hurried,
                       struct store_digest *ret, struct io_error *e)
 {
@@ -149,16 +165,12 @@ static int put_packed(struct site *s, const char *name, struct bytes content, bo
 int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e)
 {
-    struct store_digest found = {0};
     struct io_error ignored;
 
     if (put_packed(s, name, content, false, ret, e) != 0)
         return -1;
-    if (layout_measure(s->store, name, &found, e) == 0) {
-        if (memcmp(found.sha256, ret->sha256, SHA256_BYTES) == 0)
-            return 0;
-        io_fail(e, IO_CORRUPT, "%s differs from what was uploaded", name);
-    }
+    if (site_read_back(s->store, name, ret, e) == 0)
+        return 0;
     store_delete(s->store, name, &ignored);
     return -1;
 }
