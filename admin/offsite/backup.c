@@ -13,6 +13,7 @@
 #include "admin/offsite/access.h"
 #include "admin/offsite/prune.h"
 #include "admin/offsite/report.h"
+#include "admin/offsite/verify.h"
 #include "admin/offsite/succession.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
@@ -360,6 +361,18 @@ static int check_host(const struct managed *m)
     return 0;
 }
 
+static int verify(const struct ctl_args *args)
+{
+    static const char *const others[] = {"encrypt-to", "no-encryption", "keep",     "interval",
+                                         "compress",   "archive",       "continue", "now",
+                                         "off",        "prune"};
+
+    for (size_t i = 0; i < ARRAY_LEN(others); i++)
+        if (ctl_args_given(args, others[i]))
+            return admin_fail_usage("--verify changes nothing, and does not take --%s", others[i]);
+    return verify_offsite(args);
+}
+
 static int run(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
@@ -368,6 +381,11 @@ static int run(const struct ctl_args *args)
     json_auto_t *settings = NULL;
 
     access_set_timeout(cluster_timeout_ms(args));
+    if (ctl_args_bool(args, "verify"))
+        return verify(args);
+    if (args->argc > 0 || ctl_args_given(args, "identity") || ctl_args_given(args, "timeline"))
+        return admin_fail_usage(
+            "only --verify takes an argument, --identity or --timeline; to set the location, use --to");
     for (size_t i = 0; i < ARRAY_LEN(setting_flags); i++)
         is_change |= ctl_args_given(args, setting_flags[i]);
     if (is_off && (is_change || is_now))
@@ -413,6 +431,10 @@ static const struct ctl_flag flags[] = {
     FLAG("ignore-absent", BOOL, "false",
          "go ahead although an unreachable member keeps the earlier location or keys"),
     FLAG("prune", STRING, "", "delete the earlier timeline with this number or ID"),
+    FLAG("verify", BOOL, "false",
+         "restore the newest state into a temporary directory, as a trial"),
+    FLAG("identity", LINES, "", "with --verify: the file with the private key; may be repeated"),
+    FLAG("timeline", STRING, "", "with --verify: which of the location's histories"),
     ADMIN_FLAG_TIMEOUT("10m"),
     ADMIN_FLAG_YES,
     {0},
@@ -420,14 +442,15 @@ static const struct ctl_flag flags[] = {
 
 const struct admin_command admin_backup = {
     .cli =
-        {.use = "backup",
+        {.use = "backup [--verify [LOCATION]]",
          .summary = "Keep backups and a continuous archive off the hosts",
          .description =
              "Run it once on any member; without managed certificates, on each. It checks the location and waits\n"
              "for the first verified copy. Settings that are not given stay. Without flags, it shows the settings\n"
-             "and what can be restored.\n\n"
+             "and what can be restored. With --verify and a location, it runs on any host.\n\n"
              "With --to, it reads AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL and\n"
              "AWS_CA_BUNDLE from the environment or from --credentials-file, and asks for missing credentials.",
          .flags = flags},
     .run = run,
+    .args_max = 1,
 };

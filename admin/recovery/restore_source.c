@@ -68,6 +68,7 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
         return admin_fail_path(s->name, errno);
     if (settings == NULL)
         settings = json_object();
+    s->settings = json_incref(settings);
     if (access_gather(settings, location, s->credentials_file, false) < 0)
         return -1;
     for (size_t i = 0; i < ARRAY_LEN(options); i++)
@@ -240,6 +241,7 @@ void restore_source_close(struct restore_source *s)
     if (s->copy_fd > 0)
         close(s->copy_fd);
     free(s->path);
+    json_decref(s->settings);
     json_decref(s->fetched);
     json_decref(s->authority);
     free(s->point);

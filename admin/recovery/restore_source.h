@@ -14,6 +14,7 @@ struct restore_source {
     char *
         path; /* of the snapshot. A copy has no name, so this is /proc/self/fd/N, also for children */
     int copy_fd;       /* 0: there is no copy */
+    json_t *settings;  /* of a location: how it was reached */
     json_t *fetched;   /* of a location: what fetch --json printed */
     json_t *authority; /* the stored CA, if it was wanted and there is one */
     bool has_other_ca; /* for the caller: the host keeps a CA that is unrelated to the stored one */

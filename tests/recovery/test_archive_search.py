@@ -2,22 +2,29 @@
 
 The model is a list of events from a watch of the test's own. Restores at random revisions and times must equal it, and a
 revision may be missing only if it was compacted before the archive had it. After each fault the archive must catch up.
+
+A second search damages the location itself. Whatever a status then claims must restore, and the newest state must be claimed again.
 """
 
 import collections
 import contextlib
+import json
 import random
+import re
 import signal
 import threading
 
 from tests.lib import Cluster, Failure, RpcError, expect, hold, options, pb, until
 from tests.lib.bucket import Bucket
 from tests.lib.wire.protobuf import msg
-from tests.recovery.archiving import PERIOD_S, Site, at, granted_ttl, hash_at, now_ms, records, restored
+from tests.recovery.archiving import PERIOD_S, Site, at, granted_ttl, hash_at, new_key, now_ms, read, records, replace_json, restored
 from tests.recovery.reverting import ALL, compact, delete_op, insist, put_op, txn
 
 FAULTS = ("archiver", "leader", "bucket", "pause", "overtaken", "requests", "slow")
 ROUNDS = len(FAULTS)  # one of each
+OBJECTS = {"segment": r"\.seg", "backup": r"\.db[.a-z]*(?<!json)$", "lease log": r"\.log", "CA": "/authority-", "manifest": r"\.db.*json$",
+           "receipt": "/receipts/", "head": "/head", "findings": "/rehearsal-", "WAL": "/timelines/"}
+SHARE_BYTES, SHARE_OBJECTS = 1 << 20, 128  # what a rehearsal reads at least
 KEYS = [b"%c%d" % (letter, i) for letter in b"abcd" for i in range(8)]
 CHOSEN_IDS = (1, 2)  # They are granted again and again.
 LONG_TTL_S = 3000  # No such lease expires during a search.
@@ -226,4 +233,99 @@ def test_archive_search(seed, rounds=ROUNDS):
             archiver.stop()
         search.verify(rounds)
         expect(f"the search has met everything: {search.seen}", search.seen["gaps"] and search.seen["hashes"])
+        return f"{search.model.revision} revisions; {dict(search.seen)}"
+
+
+class DamageSearch(Search):
+    def __init__(self, cluster, bucket, site, seed):
+        self.ca = {"keys": {"k": "CA-KEY"}, "hosts": {"h": {"version": 1}}}
+        replace_json(f"{site.dir}/registry.json", self.ca)
+        super().__init__(cluster, bucket, site, seed)
+        self.is_encrypted = bool(site.settings.get("recipients"))
+
+    def write(self):
+        for _ in range(2):
+            self.client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=LONG_TTL_S))
+            self.client.put("key", "value")
+            for _ in range(self.rng.randint(1, 10)):
+                with contextlib.suppress(RpcError):
+                    self.workload.step()
+            self.catch_up()
+
+    def damage(self, kind):
+        keys = [key for key in self.bucket.keys() if re.search(OBJECTS[kind], key)]
+        if not keys:
+            return
+        key = self.rng.choice(keys[-2:] if self.rng.random() < 0.7 else keys)
+        how = self.rng.choice(["lost", "altered", "altered", "cut", "archived" if key.endswith((".age", ".zst")) else "lost"])
+        print(f"{key}: {how}", flush=True)
+        with self.bucket.lock:
+            if how == "lost" or not self.bucket.objects.get(key):
+                self.bucket.objects.pop(key, None)
+            elif how == "altered":
+                self.bucket.corrupt(key)
+            elif how == "cut":
+                self.bucket.objects[key] = self.bucket.objects[key][:-3]
+            else:
+                self.bucket.inject("archived", f"^GET .*{re.escape(key)}$")
+
+    def rehearse(self):
+        """Returns a status after a whole pass. A start causes a rehearsal; a release without them claims what it has uploaded."""
+        sizes = [len(data) for key, data in list(self.bucket.objects.items()) if "/receipts/" not in key]
+        archiver = self.rng.choice(self.archivers)
+        for _ in range(1 << max(sum(sizes) // SHARE_BYTES, len(sizes) // SHARE_OBJECTS).bit_length()):
+            archiver.stop()
+            since = now_ms()
+            status = archiver.start().wait("a rehearsal", lambda s, t=since: s["updated_ms"] > t and (
+                s.get("rehearsed_ms", t) >= t if s["backup_ms"] else s["error"]))
+        return status
+
+    def check_claim(self, status):
+        first, last = (status.get(f"restorable_{end}_revision", status[old]) for end, old in (("first", "backup_revision"), ("last", "archive_revision")))
+        print(f"claimed: {first} to {last}; {status.get('damage')}", flush=True)
+        if first == 0:
+            return
+        insist(self.model.follow)
+        ca_path = f"{self.site.dir}/ca.json"
+        for revision in {first, last, *self.rng.choices(range(first, last + 1), k=4)}:
+            found = self.site.fetch(revision, "--authority-output", ca_path)
+            expect("the revision and the CA", (found["revision"], found["authority"]), (revision, self.is_encrypted))
+            if self.is_encrypted:
+                expect("the hosts of the CA", json.loads(read(ca_path))["hosts"], self.ca["hosts"])
+        for end in ("first", "last"):
+            if f"restorable_{end}_ms" in status:
+                self.site.fetch(at(status[f"restorable_{end}_ms"]))
+        if not status.get("is_broken"):
+            self.site.fetch()
+        self.compare(self.rng.randint(first, last))
+
+    def damaged_round(self, kind):
+        self.write()
+        unmended = self.bucket.inject("deny", r"^PUT .*\.db[.a-z]*$")
+        self.damage(kind)
+        self.bucket.inject(self.rng.choice(["throttle", "error", "drop"]), times=2)
+        status = self.rehearse()
+        self.seen["broken"] += status.get("is_broken", False)
+        self.check_claim(status)
+        unmended.times = 0
+        revision = self.model.revision
+        until("the chain is mended", lambda: any(not s["is_broken"] and s["restorable_last_revision"] >= revision
+                                                 for s in (a.status() for a in self.archivers)), 120)
+
+
+@options(seeds=[1], long_seeds=[2, 3, 4], in_long={"rounds": 3 * len(OBJECTS)}, timeout_s=900)
+def test_damaged_location(seed, rounds=5):
+    """Odd seeds encrypt."""
+    rng = random.Random(seed)
+    habits = {name: seed == 1 or rng.random() < 0.5 for name in ("unsorted", "object_lock")}
+    with Bucket(page_size=20, max_versions=40, **habits) as bucket, Cluster(2, ["--election-timeout=500"]) as cluster, \
+            Site(cluster.start(), bucket, keep=1000) as site:
+        if seed % 2:
+            site.set(recipients=[new_key(f"{site.dir}/key")])
+            site.identity = ["--identity", f"{site.dir}/key"]
+        search = DamageSearch(cluster, bucket, site, seed)
+        search.catch_up()
+        for number in range(rounds):
+            search.damaged_round(list(OBJECTS)[number] if number < len(OBJECTS) else rng.choice(list(OBJECTS)))
+        search.check_claim(search.rehearse())
         return f"{search.model.revision} revisions; {dict(search.seen)}"

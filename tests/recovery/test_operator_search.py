@@ -1,4 +1,5 @@
-"""An operator of managed hosts writes, loses them, restores, resumes, initializes, rotates and prunes, in any order.
+"""An operator of managed hosts writes, loses them, restores, resumes, initializes, rotates and prunes, in any order, while
+the location corrupts objects.
 
 The oracle is one rule: whatever is claimed to be restorable gives the model's keys and the right CA. The other tests are fixed
 sequences of the same steps.
@@ -20,7 +21,7 @@ from tests.lib import Failure, expect, expect_in, options, until
 from tests.lib.bucket import Bucket
 from tests.lib.network import Network
 from tests.lib.wire.protobuf import fields_of
-from tests.recovery.archiving import archive, new_key
+from tests.recovery.archiving import archive, new_key, now_ms
 from tests.recovery.managed_host import Ca, ManagedHost
 
 UNRELATED = "the location has another CA, which is NOT restored"
@@ -108,7 +109,9 @@ class Operator:
         expect(f"the CA for {history.timeline} has all changes of {heir.timeline}", ca.includes(heir.ca))
 
     def check(self):
-        claims = self.claims()
+        claims, status = self.claims(), self.live.host.status() if self.live and self.live.timeline else {}
+        if status.get("restorable_first_revision"):
+            claims.append((status["timeline"], status["restorable_first_revision"], status["restorable_last_revision"]))
         for history in self.stored():
             expect(f"{claims} reach the end of {history.timeline}", (history.timeline, max(history.states)) in [c[::2] for c in claims])
         for timeline, first, last in claims:
@@ -245,6 +248,18 @@ class Operator:
             for name in [name for name in self.bucket.objects if name.endswith(".ca")]:
                 del self.bucket.objects[name]
 
+    def damage(self):
+        """The next rehearsal must mend it. A start of the service causes one."""
+        live = self.live
+        self.write()
+        live.host.execute("systemctl", "stop", "conclave-archive")
+        kind, since = self.rng.choice([r"\.seg\.age$", r"\.db\.age$", "/authority-"]), now_ms()
+        self.bucket.corrupt(max(name for name in self.objects(live.timeline) if re.search(kind, name)))
+        live.host.execute("systemctl", "start", "conclave-archive")
+        until(lambda: f"it is mended: {live.host.status()}",
+              lambda: (s := live.host.status()).get("damage_ms", 0) >= since and not s["is_broken"], 60, 0.1)
+        self.write()
+
     def age(self, history):
         for name in self.objects(history.timeline):
             self.bucket.modified[name] -= 3600
@@ -268,14 +283,14 @@ class Operator:
                  self.revoke, self.forget_cas] + [self.boot] * 2 * bool(self.dormant())
         if not self.live.timeline:
             return steps + [self.resume] * 16
-        return steps + [self.prune] * 3 * (len(self.stored()) > 1)
+        return steps + [self.damage] * 3 + [self.prune] * 3 * (len(self.stored()) > 1)
 
 
 @contextlib.contextmanager
 def operator(seed=0):
     """With a cluster that has backups."""
     folder, network = Path(tempfile.mkdtemp(prefix="op-")), Network()
-    with Bucket(address="10.77.0.254", page_size=1000) as bucket:
+    with Bucket(address="10.77.0.254", page_size=30, unsorted=seed % 2 == 1, object_lock=seed % 3 == 1) as bucket:
         o = Operator(folder, network, bucket, seed)
         try:
             o.init()

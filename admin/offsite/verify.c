@@ -1,0 +1,112 @@
+/* It takes the steps of `conclave restore` on a new host, and stops before the member would start. */
+#include "admin/offsite/verify.h"
+
+#include <inttypes.h>
+#include <unistd.h>
+#include "admin/host/scratch.h"
+#include "admin/offsite/access.h"
+#include "admin/offsite/report.h"
+#include "admin/recovery/restore_data.h"
+#include "admin/recovery/restore_source.h"
+#include "lib/trust/registry.h"
+#include "lib/util/json_fields.h"
+
+static int build_member(const struct restore_source *source, const char *dir)
+{
+    static const struct restore_member member = {.name = "trial",
+                                                 .peer_urls = "http://localhost:2380",
+                                                 .cluster = "trial=http://localhost:2380",
+                                                 .token = "trial",
+                                                 .bump_revision = "0"};
+    CLEANUP(freep) char *data_dir = xasprintf("%s/data", dir);
+    CLEANUP(restore_data_close) struct restore_data data;
+
+    if (restore_data_open(&data, source->path) < 0)
+        return -1;
+    data.data_dir = data_dir;
+    data.wal_dir = "";
+    return restore_data_lock(&data) < 0 ? -1 : restore_data_replace(&data, &member, stderr);
+}
+
+static int issue_certificate(json_t *authority, const char *dir)
+{
+    CLEANUP(freep) char *trust_dir = xasprintf("%s/trust", dir);
+    const struct trust_create_args args = {
+        .cluster = field_text(registry_get(authority, "settings", "cluster"), "value"),
+        .name = "trial-restore",
+        .address = "trial-restore.invalid",
+        .registry = authority};
+    struct trust_error e;
+
+    return trust_create(trust_dir, &args, &e) < 0
+               ? admin_fail("the stored CA cannot be restored: %s", e.text)
+               : 0;
+}
+
+/* Credentials that can only read are enough for the trial itself. */
+static bool record(const struct restore_source *source)
+{
+    CLEANUP(freep) char *revision =
+        xasprintf("%" PRId64, field_number(source->fetched, "revision"));
+    const char *words[] = {"note-trial", field_text(source->settings, "location"),
+                           "--timeline", field_text(source->fetched, "timeline"),
+                           "--to",       revision,
+                           NULL};
+    CLEANUP(buf_fini) struct buf err = BUF_INIT;
+
+    if (field_is(source->fetched, "timeline", ""))
+        return false;
+    if (access_run_archive(source->settings, words, (struct admin_run){.err = &err}) == 0)
+        return true;
+    admin_warn(
+        "conclave status will not show this trial, because it cannot be recorded in the location: %s",
+        (const char *)err.data);
+    return false;
+}
+
+static int try_restore(struct restore_source *source)
+{
+    CLEANUP(scratch_dir_close) struct scratch_dir scratch = {0};
+
+    if (restore_source_open(source) < 0 || scratch_open(&scratch) < 0 ||
+        build_member(source, scratch.dir) < 0 ||
+        (source->authority != NULL && issue_certificate(source->authority, scratch.dir) < 0))
+        return admin_fail("the trial restore has FAILED");
+    return admin_result(json_pack("{sb sb sb sO*}", "verified", true, "ca_verified",
+                                  source->authority != NULL, "recorded", record(source), "fetched",
+                                  source->fetched),
+                        "The trial restore of %s has succeeded, %s. Its files are deleted.",
+                        source->point != NULL ? source->point : source->name,
+                        source->authority != NULL ? "with the CA" : "without a CA");
+}
+
+int verify_offsite(const struct ctl_args *args)
+{
+    CLEANUP(managed_fini) struct managed m = {0};
+    CLEANUP(restore_source_close) struct restore_source source = {
+        .name = args->argc > 0 ? args->argv[0] : ctl_args_string(args, "to"),
+        .moment = "",
+        .timeline = ctl_args_string(args, "timeline"),
+        .identity = ctl_args_string(args, "identity"),
+        .credentials_file = ctl_args_string(args, "credentials-file"),
+        .trust_dir = admin_path(ADMIN_TRUST_DIR),
+        .wants_authority = true};
+    json_auto_t *settings = NULL;
+    struct offsite_status status;
+
+    if (args->argc > 0 && ctl_args_given(args, "to"))
+        return admin_fail_usage("give one location; --verify always restores its newest state");
+    if (*source.name != '\0')
+        return try_restore(&source);
+    if (managed_open(&m, args) < 0 || access_read_settings(m.trust_dir, &settings) < 0)
+        return -1;
+    if (settings == NULL)
+        return admin_fail_usage(
+            "this host has no off-host settings; run conclave backup --verify LOCATION");
+    status = report_read_status(&m);
+    source.name = field_text(settings, "location");
+    source.trust_dir = m.trust_dir;
+    if (*source.timeline == '\0')
+        source.timeline = status.timeline;
+    return try_restore(&source);
+}

@@ -1,0 +1,115 @@
+"""What the service's rehearsals find, mend and cost, and `conclave backup --verify`."""
+
+import os
+import re
+import signal
+
+from tests.lib import Cluster, expect, until
+from tests.lib.bucket import Bucket
+from tests.recovery.archiving import Site, back_up, now_ms, put, running
+from tests.recovery.test_admin import host
+
+
+def rehearsed(archiver):
+    archiver.stop()
+    since = now_ms()
+    return archiver.start().wait("a rehearsal", lambda s: s["rehearsed_ms"] > since)
+
+
+def claimed(status):
+    return status["restorable_first_revision"], status["restorable_last_revision"]
+
+
+def test_a_running_service_mends_a_lost_segment():
+    with running() as (site, archiver, client):
+        for i in range(3):
+            archiver.reach(put(client, f"key{i}"))
+        archiver.period_s = 0.05
+        expect("the range", claimed(rehearsed(archiver)), (1, 4))
+        os.remove(site.files("*/segments/*")[1])
+        status = archiver.wait("the range begins at a new backup", lambda s: claimed(s) == (4, 4))
+        expect(f"{status} names the loss", re.search("revision 3 is missing|0003-", status["damage"]) and not status["is_broken"])
+        expect("the newest state", site.fetch()["revision"], 4)
+
+
+def test_a_corrupt_backup_displaces_no_good_one():
+    with Bucket(page_size=100) as bucket, running(bucket, keep=2) as (site, archiver, client):
+        def revisions():
+            until("the backup has ended", lambda: not any("/claim" in key for key in bucket.keys()))
+            return [b["revision"] for b in site.backups() if b["reason"] == "schedule"]
+        archiver.reach(put(client, "key"))
+        back_up(archiver)
+        expect("the backups", revisions(), [1, 2])
+        bucket.inject("deny", r"^PUT .*\.db\.zst$")
+        bucket.corrupt(site.backups()[-1]["location"].removeprefix("s3://backups/"))
+        status = rehearsed(archiver)
+        expect("nothing is claimed of it", (status["is_broken"], status["backup_revision"], claimed(status)), (True, 1, (0, 0)))
+        bucket.heal()
+        archiver.wait("it is mended", lambda s: claimed(s) == (2, 2))
+        for wanted in [1, 3], [3, 4]:
+            archiver.reach(put(client, "key"))
+            back_up(archiver)
+            expect("the good backups", revisions(), wanted)
+        archiver.wait("the range follows retention", lambda s: claimed(s) == (3, 4))
+        expect("only the last segment has a receipt", sum("/receipts/" in key for key in bucket.keys()), 1)
+
+
+def test_a_requested_backup_is_retried():
+    with Bucket() as bucket, running(bucket) as (_, archiver, client):
+        revision, denied = put(client, "key"), bucket.inject("deny", r"^PUT .*\.db\.zst$")
+        archiver.proc.send_signal(signal.SIGUSR1)
+        archiver.wait("a second attempt fails", lambda s: denied.hits > 1 and "backup failed" in s["error"])
+        bucket.heal()
+        archiver.wait("it succeeds", lambda s: s["backup_revision"] == revision and not s["error"])
+
+
+def test_a_pass_reads_each_object_once():
+    with Bucket(page_size=1000) as bucket, running(bucket) as (_, archiver, client):
+        for i in range(6):
+            archiver.reach(put(client, f"key{i}", os.urandom(500000)))
+        archiver.stop()
+        archiver.period_s = 0.5
+        rehearsed(archiver)
+        start = len(bucket.log)
+        for _ in range(4):
+            rehearsed(archiver)
+        log = bucket.log[start:]
+        ends = [i for i, line in enumerate(log) if re.match("PUT .*/rehearsal-", line)]
+        expect("3 MB of segments take four rehearsals", sorted(line for line in log[:ends[3]] if re.match(r"GET .*\.seg", line)),
+               [f"GET /backups/{key}" for key in bucket.keys() if ".seg" in key])
+
+
+def test_two_clusters_report_each_other():
+    with running() as (site, first, _), Cluster(1) as cluster, \
+            Site(cluster.start(), location=site.location, continues=first.status()["cluster_id"]) as other:
+        second = other.archiver(cluster.members[0])
+        first.period_s = second.period_s = 0.05
+        rehearsed(first)
+        theirs = second.start().wait("the later one reports it", lambda s: s["rival"] == first.status()["timeline"])["timeline"]
+        first.wait("and so does the earlier one", lambda s: s["rival"] == theirs)
+        second.stop()
+        first.wait("the report ends", lambda s: not s["rival"])
+
+
+def test_trial_restore():
+    with Bucket() as bucket, host() as h:
+        env, url = bucket.environment(), bucket.url()
+        elsewhere = env | {"CONCLAVE_ROOT": str(h.root / "tmp")}
+        h.refuses(2, "LOCATION", "backup", "--verify")
+        said = h.run("backup", "--to", url, "--encrypt-to", h.recipient, env=env)
+        expect(f"the setup has rehearsed: {said}", "revisions 1 to 1 can be restored" in said and "Last trial:   none" in said)
+        h.refuses(2, "--verify", "backup", "--identity=key")
+        h.refuses(2, "--verify", "backup", url)
+        h.refuses(2, "--keep", "backup", "--verify", "--keep=1")
+        h.refuses(2, "empty", "backup", "--verify", "")
+        h.refuses(1, "FAILED", "backup", "--verify")
+        bucket.inject("deny", "^PUT .*/trial-")
+        h.refuses(0, "cannot be recorded", "backup", "--verify", url, "--identity=key", env=elsewhere)
+        expect("no trial is shown", h.json("backup")["status"]["trial_ms"], 0)
+        bucket.heal()
+        h.refuses(0, "has succeeded", "backup", "--verify", url, "--identity=key", env=elsewhere)
+        until("the member shows it", lambda: h.json("backup")["status"]["trial_revision"] == 1)
+        expect("on a member, it needs only the key", h.json("backup", "--verify", "--identity=key")["recorded"])
+        expect("the files that are left", os.listdir(h.root / "tmp"), [])
+        bucket.inject("rot", r"^GET .*\.db\.zst\.age$")
+        h.refuses(1, "FAILED", "backup", "--verify", "--identity=key")
