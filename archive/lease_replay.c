@@ -438,7 +438,7 @@ static enum lease_record classify(const struct walk *w, struct reader *reader,
     bool is_newest_or_pinned = w->plan->time_ms == 0 && w->plan->lease_index != 0;
     struct manifest next = {0};
 
-    if (has_lost_log(w)) {
+    if (has_lost_log(w) && !is_shown_by_backup(w, &next)) {
         io_fail(&w->result->why, IO_FAILED,
                 "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64
                 " or a moment after a later backup",

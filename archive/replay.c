@@ -15,6 +15,7 @@ struct progress {
     const struct plan *plan;
     struct replay *replay;
     int64_t goal;
+    int64_t until_ms;    /* Up to then, no revision after the collected ones was made. */
     size_t next;         /* segment */
     struct io_error bad; /* the last bad one */
     size_t overlap;      /* the offset of an event at or before the first one of the next segment */
@@ -104,6 +105,8 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         r->earlier_until_ms = MAX(r->earlier_until_ms, object->until_ms);
     }
     ttls_add_segment(&r->ttls, p->plan->timeline, object, s);
+    if (object->last == r->revision)
+        p->until_ms = MAX(p->until_ms, object->until_ms);
     if (object->last <= p->goal)
         r->compact_revision = MAX(r->compact_revision, MIN(s->compact_revision, object->last));
     return STATUS_OK;
@@ -204,7 +207,8 @@ static enum status take_batch(struct progress *p, struct reader *reader, struct 
 enum status replay_collect(struct reader *reader, const struct plan *plan, struct replay *ret,
                            struct io_error *e)
 {
-    struct progress p = {.plan = plan, .replay = ret, .goal = plan->revision};
+    struct progress p = {
+        .plan = plan, .replay = ret, .goal = plan->revision, .until_ms = plan->backup->time_ms};
 
     ret->revision = plan->backup->revision;
     ret->time_ms = plan->backup->time_ms;
@@ -214,6 +218,8 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
         if (status != STATUS_OK)
             return status;
     }
+    if (ret->revision < p.goal && plan->time_ms != 0 && plan->time_ms <= p.until_ms)
+        return STATUS_OK; /* The bad segment is all after the moment. */
     if (ret->revision < p.goal)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s. The last restorable point before that is revision %" PRId64
