@@ -120,6 +120,13 @@ int ctl_parse_duration(const char *text, int64_t *ret_ns, char **ret_error)
     return -EINVAL;
 }
 
+const char *ctl_lines_add(struct buf *lines, const char *value)
+{
+    buf_appendf(lines, "%s%s", lines->len > 0 ? "\n" : "", value);
+    *buf_reserve(lines, 1) = '\0';
+    return (const char *)lines->data;
+}
+
 /* ---- commands ---- */
 
 size_t ctl_command_name(const struct ctl_command *command, const char **ret)

@@ -102,6 +102,10 @@ const struct ctl_flag_value *ctl_args_find(const struct ctl_args *a, const char 
 /* As if the flag had been given with this text: 0, or -EINVAL or -ERANGE and *ret_error. */
 int ctl_args_set(struct ctl_args *a, const char *name, const char *text, char **ret_error);
 
+struct buf;
+/* For other parsers: adds a value as CTL_FLAG_LINES does, and returns all of them. */
+const char *ctl_lines_add(struct buf *lines, const char *value);
+
 /* The word a flag or argument is parsed as; 0, or -EINVAL or -ERANGE with *ret_error in Go's words. */
 int ctl_parse_int(const char *text, int base, int64_t *ret, char **ret_error);
 int ctl_parse_uint(const char *text, int base, uint64_t *ret, char **ret_error);

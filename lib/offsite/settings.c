@@ -44,6 +44,10 @@ int offsite_settings_from_json(json_t *object, struct offsite_settings *ret,
         .secret_access_key = text_or_null(object, "secret_access_key"),
         .session_token = text_or_null(object, "session_token"),
         .ca_bundle = text_or_null(object, "ca_bundle"),
+        .addressing = text_or_null(object, "addressing"),
+        .proxy = text_or_null(object, "proxy"),
+        .proxy_credentials = text_or_null(object, "proxy_credentials"),
+        .no_proxy = text_or_null(object, "no_proxy"),
         .continues = text_or_null(object, "continues"),
         .compress = !json_is_false(json_object_get(object, "compress")),
         .archive = !json_is_false(json_object_get(object, "archive")),
@@ -95,17 +99,25 @@ json_t *offsite_settings_to_json(const struct offsite_settings *s)
 
     for (size_t i = 0; i < s->recipient_count; i++)
         json_array_append_new(recipients, json_string(s->recipients[i]));
-    return json_pack("{ss* ss* ss* ss* ss* ss* ss* ss* so sb sb sI sI}", "location", s->location,
-                     "endpoint", s->endpoint, "region", s->region, "access_key_id",
+    return json_pack("{ss* ss* ss* ss* ss* ss* ss* ss* so sb sb sI sI ss* ss* ss* ss*}", "location",
+                     s->location, "endpoint", s->endpoint, "region", s->region, "access_key_id",
                      s->access_key_id, "secret_access_key", s->secret_access_key, "session_token",
                      s->session_token, "ca_bundle", s->ca_bundle, "continues", s->continues,
                      "recipients", recipients, "compress", s->compress, "archive", s->archive,
-                     "keep", (json_int_t)s->keep, "interval_s", (json_int_t)s->interval_s);
+                     "keep", (json_int_t)s->keep, "interval_s", (json_int_t)s->interval_s,
+                     "addressing", s->addressing, "proxy", s->proxy, "proxy_credentials",
+                     s->proxy_credentials, "no_proxy", s->no_proxy);
 }
 
-void offsite_settings_drop_secrets(json_t *object)
+void offsite_settings_drop_keys(json_t *object)
 {
     json_object_del(object, "access_key_id");
     json_object_del(object, "secret_access_key");
     json_object_del(object, "session_token");
+}
+
+void offsite_settings_drop_secrets(json_t *object)
+{
+    offsite_settings_drop_keys(object);
+    json_object_del(object, "proxy_credentials");
 }

@@ -29,6 +29,10 @@ struct offsite_settings {
     const char *region;
     const char *access_key_id, *secret_access_key, *session_token;
     const char *ca_bundle; /* PEM text, not a path: it travels to other hosts. NULL: the system's */
+    const char *addressing; /* "path" or "virtual" */
+    /* A URL, its USER:PASSWORD, and curl's list of exceptions, which is "*" if there is no proxy. Settings
+     * of 0.3.0 have none of them, and leave the choice to the environment of each process. */
+    const char *proxy, *proxy_credentials, *no_proxy;
     /* A cluster ID in hexadecimal. A location that has the backups of that cluster may be used too:
      * a restore changes the ID. Once the location is in use, it is the cluster's own. */
     const char *continues;
@@ -51,6 +55,8 @@ void offsite_settings_fini(struct offsite_settings *s); /* accepts a zeroed one 
 
 json_t *offsite_settings_to_json(const struct offsite_settings *s); /* a new object */
 /* Removes the bucket's credentials from such an object. */
+void offsite_settings_drop_keys(json_t *object);
+/* The same, and the proxy's. */
 void offsite_settings_drop_secrets(json_t *object);
 
 #endif

@@ -10,28 +10,6 @@
 
 /* ---- encodings ---- */
 
-/* RFC 2781. What is no pair becomes U+FFFD, which no setting has a use for. */
-static void decode_utf16(struct bytes file, bool is_little, struct buf *ret)
-{
-    uint32_t high = 0;
-
-    for (size_t i = 0; i + 1 < file.len; i += 2) {
-        uint32_t unit = is_little ? file.data[i] | (uint32_t)file.data[i + 1] << 8
-                                  : file.data[i + 1] | (uint32_t)file.data[i] << 8;
-
-        if (high != 0 && unit >> 10 == 0x37) {
-            utf8_append(ret, 0x10000 + ((high & 0x3ff) << 10) + (unit & 0x3ff));
-            high = 0;
-            continue;
-        }
-        if (high != 0)
-            utf8_append(ret, 0xfffd);
-        high = unit >> 10 == 0x36 ? unit : 0;
-        if (high == 0)
-            utf8_append(ret, unit >> 10 == 0x37 ? 0xfffd : unit);
-    }
-}
-
 static void find_place(struct bytes text, size_t at, struct text_fault *ret)
 {
     ret->line = ret->column = 0;
@@ -50,15 +28,8 @@ bool settings_text_decode(struct bytes file, struct buf *ret, struct text_fault 
     const uint8_t *d = file.data;
     size_t at = 0;
 
-    if (file.len >= 2 && ((d[0] == 0xff && d[1] == 0xfe) || (d[0] == 0xfe && d[1] == 0xff))) {
-        decode_utf16(bytes_of(d + 2, file.len - 2), d[0] == 0xff, ret);
+    if (utf8_from_utf16(file, ret))
         return true;
-    }
-    if (file.len >= 4 && (d[0] == 0) != (d[1] == 0) && (d[0] == 0) == (d[2] == 0) &&
-        (d[1] == 0) == (d[3] == 0)) { /* text begins with two of ASCII's characters */
-        decode_utf16(file, d[1] == 0, ret);
-        return true;
-    }
     if (file.len >= 3 && memcmp(d, "\xef\xbb\xbf", 3) == 0)
         file = bytes_of(d + 3, file.len - 3);
     while (at < file.len) {

@@ -1,6 +1,6 @@
 /*
  * See pack.h. age is a child whose input is fed while its output is read. It gets no variable but
- * PATH, and private keys through a descriptor.
+ * PATH, and private keys through descriptors, because it reads only one SSH key from a file.
  */
 #include "lib/stream/pack.h"
 
@@ -9,17 +9,20 @@
 #include <poll.h>
 #include <signal.h>
 #include <spawn.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 #include "lib/stream/compression.h"
+#include "lib/stream/keys.h"
 #include "lib/util/atomic_file.h"
+#include "lib/util/pasted.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum { IDENTITY_BYTES_MAX = 1 << 20, CHILD_FDS = 4 };
+enum { IDENTITY_BYTES_MAX = 1 << 20, KEY_FILES_MAX = 64, FIRST_KEY_FD = 3 };
 
 struct age {
     struct source source;
@@ -56,12 +59,12 @@ static int finish(struct age *a, struct io_error *e)
     text[strcspn(text, "\n")] = '\0';
     if (starts_with(why, "age: error: "))
         why += strlen("age: error: ");
-    if (!a->decrypts)
-        return io_fail(e, IO_FAILED, "age cannot encrypt: %s", why);
     /* age has one exit status for all failures. Its text about a key file may quote the key. */
-    if (strstr(why, "/dev/fd/3") != NULL)
+    if (strstr(why, "/dev/fd/") != NULL)
         return io_fail(e, IO_DENIED,
                        "the identity is not an age or SSH private key that age reads");
+    if (!a->decrypts)
+        return io_fail(e, IO_FAILED, "age cannot encrypt: %s", why);
     if (strstr(why, "identit") != NULL || strstr(why, "passphrase") != NULL ||
         strstr(why, "SSH key") != NULL)
         return io_fail(e, IO_DENIED, "age cannot decrypt the data: %s", why);
@@ -127,48 +130,72 @@ static void free_age(struct source *s)
 }
 
 /* Gives the child `fds` as its descriptors from 0 on. Returns 0 or a negative errno. */
-static int spawn(const char *const *argv, const int fds[CHILD_FDS], pid_t *ret)
+static int spawn(const char *const *argv, const int *fds, int count, pid_t *ret)
 {
     const char *path = getenv("PATH");
     CLEANUP(freep) char *variable = xasprintf("PATH=%s", path != NULL ? path : "/usr/bin:/bin");
     char *const environment[] = {variable, NULL};
     posix_spawn_file_actions_t actions;
-    int error, spare = CHILD_FDS;
+    int error, spare = count;
 
     /* In two steps, because one of `fds` may itself be a low number. */
-    for (int i = 0; i < CHILD_FDS; i++)
+    for (int i = 0; i < count; i++)
         spare = MAX(spare, fds[i] + 1);
     error = posix_spawn_file_actions_init(&actions);
-    for (int i = 0; i < CHILD_FDS && error == 0; i++)
+    for (int i = 0; i < count && error == 0; i++)
         error = posix_spawn_file_actions_adddup2(&actions, fds[i], spare + i);
-    for (int i = 0; i < CHILD_FDS && error == 0; i++)
+    for (int i = 0; i < count && error == 0; i++)
         error = posix_spawn_file_actions_adddup2(&actions, spare + i, i);
     if (error == 0)
-        error = posix_spawn_file_actions_addclosefrom_np(&actions, CHILD_FDS);
+        error = posix_spawn_file_actions_addclosefrom_np(&actions, count);
     if (error == 0)
         error = posix_spawnp(ret, argv[0], &actions, NULL, (char *const *)argv, environment);
     posix_spawn_file_actions_destroy(&actions);
     return -error;
 }
 
-/* The child finds `keys` in /dev/fd/3. */
+/* Adds --identity for each file in `keys`, where a NUL ends one. Returns as spawn does. */
+static int spawn_with_keys(struct age *a, const char *const *words, struct bytes keys, int socket)
+{
+    int fds[FIRST_KEY_FD + KEY_FILES_MAX] = {socket, socket, a->errors}, count = FIRST_KEY_FD,
+                           r = 0;
+    char flags[ARRAY_LEN(fds)][32];
+    CLEANUP(freep) const char **argv = NULL;
+    size_t argc = 0;
+
+    while (words[argc] != NULL)
+        argc++;
+    argv = memcpy(xcalloc(argc + KEY_FILES_MAX + 1, sizeof(*argv)), words, argc * sizeof(*argv));
+    for (size_t at = 0; at < keys.len && r == 0 && count < (int)ARRAY_LEN(fds); count++) {
+        size_t len = strnlen((const char *)keys.data + at, keys.len - at);
+
+        fds[count] = memfd_create("keys", MFD_CLOEXEC);
+        r = fds[count] < 0 ? -errno : file_write_all(fds[count], bytes_of(keys.data + at, len));
+        snprintf(flags[count], sizeof(flags[count]), "--identity=/dev/fd/%d", count);
+        argv[argc++] = flags[count];
+        at += len + 1;
+    }
+    if (r == 0)
+        r = spawn(argv, fds, count, &a->pid);
+    while (count > FIRST_KEY_FD)
+        closep(&fds[--count]);
+    return r;
+}
+
 static struct source *age_start(struct source *in, const char *const *argv, struct bytes keys,
                                 struct io_error *e)
 {
     struct age *a = xcalloc(1, sizeof(*a));
-    CLEANUP(closep) int keys_fd = memfd_create("keys", MFD_CLOEXEC);
     int r, pair[2] = {-1, -1};
 
     a->source = (struct source){.read = read_age, .free = free_age};
     a->in = in;
     a->decrypts = strcmp(argv[1], "--decrypt") == 0;
     a->errors = memfd_create("errors", MFD_CLOEXEC);
-    if (keys_fd < 0 || a->errors < 0 || socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair))
+    if (a->errors < 0 || socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair))
         r = -errno;
     else
-        r = file_write_all(keys_fd, keys);
-    if (r == 0)
-        r = spawn(argv, (const int[]){pair[1], pair[1], a->errors, keys_fd}, &a->pid);
+        r = spawn_with_keys(a, argv, keys, pair[1]);
     a->socket = pair[0];
     closep(&pair[1]);
     if (r == 0)
@@ -184,8 +211,7 @@ static struct source *age_start(struct source *in, const char *const *argv, stru
 
 static int check_form(const char *recipient, struct io_error *e)
 {
-    if (strcasestr(recipient, "AGE-SECRET-KEY-") != NULL ||
-        strstr(recipient, "PRIVATE KEY") != NULL || starts_with(recipient, "AGE-PLUGIN-"))
+    if (keys_has_private(recipient))
         return io_fail(e, IO_FAILED,
                        "the recipient is a private key, which must stay off the cluster; "
                        "`age-keygen -y` or `ssh-keygen -y` prints its public key");
@@ -198,25 +224,42 @@ static int check_form(const char *recipient, struct io_error *e)
     return 0;
 }
 
+static size_t count_nuls(const struct buf *b)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < b->len; i++)
+        count += b->data[i] == '\0';
+    return count;
+}
+
 struct source *pack(struct source *in, const struct pack_options *o, struct io_error *e)
 {
-    CLEANUP(freep) const char **argv = xcalloc(2 * o->recipient_count + 3, sizeof(char *));
+    CLEANUP(buf_fini) struct buf keys = BUF_INIT;
+    CLEANUP(freep) const char **argv = NULL;
+    struct io_error ignored;
     size_t argc = 0;
 
     if (o->compress) /* Both levels are fast ones, because this runs beside a member. */
         in = source_compress(in, o->is_hurried ? -7 : 1);
     if (o->recipient_count == 0)
         return in;
-    argv[argc++] = "age";
-    argv[argc++] = "--encrypt";
-    /* Not in a file of recipients, where age would skip a key that it does not support. */
     for (size_t i = 0; i < o->recipient_count; i++) {
         if (check_form(o->recipients[i], e) < 0) {
             source_free(in);
             return NULL;
         }
+        /* Settings of 0.3.0 can have a second key in the place of an SSH key's comment. */
+        if (keys_split_public(o->recipients[i], &keys, &ignored) < 0)
+            buf_append(&keys, o->recipients[i], strlen(o->recipients[i]) + 1);
+    }
+    argv = xcalloc(2 * count_nuls(&keys) + 3, sizeof(*argv));
+    argv[argc++] = "age";
+    argv[argc++] = "--encrypt";
+    /* Not in a file of recipients, where age would skip a key that it does not support. */
+    for (size_t at = 0; at < keys.len; at += strlen(argv[argc - 1]) + 1) {
         argv[argc++] = "--recipient";
-        argv[argc++] = o->recipients[i];
+        argv[argc++] = (const char *)keys.data + at;
     }
     return age_start(in, argv, BYTES_EMPTY, e);
 }
@@ -264,19 +307,78 @@ static int read_keys(const char *path, struct buf *ret, struct io_error *e)
     return ret->len != 0 ? 0 : io_fail(e, IO_DENIED, "the file is empty");
 }
 
-int pack_read_identity(const char *path, struct buf *ret, struct io_error *e)
+/* Other failures, such as a missing age, matter only once something has to be decrypted. A plugin may
+ * need a device or a person, so it is not tried. */
+static bool is_refused(const struct buf *key)
 {
-    if (strcasestr(path, "AGE-SECRET-KEY-1") != NULL || strstr(path, "PRIVATE KEY") != NULL)
+    static const char *const argv[] = {"age", "--encrypt", NULL};
+    CLEANUP(source_freep) struct source *s = NULL;
+    struct io_error e;
+
+    if (memmem(key->data, key->len, "AGE-PLUGIN-", strlen("AGE-PLUGIN-")) != NULL)
+        return false;
+    s = age_start(source_of_bytes(BYTES_LIT("probe")), argv, buf_bytes(key), &e);
+    return s != NULL && source_copy(s, -1, "", &e) < 0 && e.code == IO_DENIED;
+}
+
+static int add_keys(const char *path, struct buf *of_age, struct buf *of_ssh, struct io_error *e)
+{
+    CLEANUP(buf_fini_secret) struct buf file = BUF_INIT, text = BUF_INIT, key = BUF_INIT;
+    struct key_scan scan = {.line = 1};
+    bool has_key = false;
+
+    if (read_keys(path, &file, e) < 0)
+        return -1;
+    scan.at = pasted_clean(buf_bytes(&file), &text);
+    /* A key can follow a comment, because some password managers join the lines. */
+    while (keys_next_private(&scan, &key)) {
+        bool is_ssh = *key.data == '-';
+
+        if (!is_refused(&key)) {
+            buf_append_secret(is_ssh ? of_ssh : of_age, key.data, key.len);
+            if (is_ssh)
+                buf_append_secret(of_ssh, "", 1);
+            has_key = true;
+        } else if (!scan.is_commented) {
+            return io_fail(
+                e, IO_DENIED,
+                "the key in line %zu is not an age or SSH private key that age reads; it is incomplete, mistyped, or an SSH key other than Ed25519 and RSA",
+                scan.key_line);
+        }
+    }
+    return has_key
+               ? 0
+               : io_fail(
+                     e, IO_DENIED,
+                     "it is not an age or SSH private key: no line has one. Is it the public key?");
+}
+
+int pack_read_identity(const char *paths, struct buf *ret, struct io_error *e)
+{
+    CLEANUP(buf_fini_secret) struct buf of_age = BUF_INIT;
+    CLEANUP(freep) char *copy = xstrdup(paths);
+
+    if (strcasestr(paths, "AGE-SECRET-KEY-1") != NULL || strstr(paths, "PRIVATE KEY") != NULL)
         return io_fail(e, IO_DENIED, "the identity must be the name of a file, not the key itself");
-    if (read_keys(path, ret, e) < 0)
-        return io_fail(e, IO_DENIED, "cannot read the identity %s: %s", path, e->text);
-    return 0;
+    for (char *rest = copy, *path; (path = strsep(&rest, "\n")) != NULL;) {
+        if (*path == '\0')
+            return io_fail(e, IO_DENIED, "the name of an identity is empty");
+        if (add_keys(path, &of_age, ret, e) < 0)
+            return io_fail(e, IO_DENIED, "cannot read the identity %s: %s", path, e->text);
+    }
+    if (of_age.len > 0) {
+        buf_append_secret(ret, of_age.data, of_age.len);
+        buf_append_secret(ret, "", 1);
+    }
+    return count_nuls(ret) <= KEY_FILES_MAX
+               ? 0
+               : io_fail(e, IO_DENIED, "give fewer than %d SSH keys", KEY_FILES_MAX);
 }
 
 struct source *unpack(struct source *in, const char *name, struct bytes identity,
                       struct io_error *e)
 {
-    static const char *const argv[] = {"age", "--decrypt", "--identity", "/dev/fd/3", NULL};
+    static const char *const argv[] = {"age", "--decrypt", NULL};
     enum format format = FORMAT_PLAIN;
     int r = source_format(in, &format, e);
 

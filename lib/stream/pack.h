@@ -21,9 +21,10 @@ const char *pack_suffix(const struct pack_options *o); /* "", ".zst", ".age" or 
 bool name_is_encrypted(const char *name);
 struct source *pack(struct source *in, const struct pack_options *o, struct io_error *e);
 
-/* Reads a file of private keys once, for any number of objects; it may be a pipe. If age has
- * encrypted it, age asks for the passphrase. Free it with buf_fini_secret. 0 or -1. */
-int pack_read_identity(const char *path, struct buf *ret, struct io_error *e);
+/* Reads files of private keys once, for any number of objects, and adds them to `ret`. `paths` has one on
+ * each line, which may be a pipe. If age has encrypted a file, age asks for the passphrase. Free `ret`
+ * with buf_fini_secret. 0 or -1. */
+int pack_read_identity(const char *paths, struct buf *ret, struct io_error *e);
 /* Recognizes the steps by content, so the data itself must not begin like a packed format. A missing
  * (empty) or wrong identity is IO_DENIED. Only a read that returns 0 proves the data complete;
  * truncation is IO_CORRUPT, except of data that is neither compressed nor encrypted. So is data that
