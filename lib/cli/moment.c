@@ -14,10 +14,11 @@
 #include <sys/stat.h>
 #include <time.h>
 #include "lib/util/macros.h"
+#include "lib/util/pasted.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum { DAY_S = 24 * 60 * 60, OFFSET_HOURS_MAX = 23, AGO_DIGITS_MAX = 9 };
+enum { DAY_S = 24 * 60 * 60, OFFSET_HOURS_MAX = 23, AGO_DIGITS_MAX = 9, UNIX_DIGITS = 10 };
 
 #define DIGITS "0123456789"
 #define LETTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
@@ -28,7 +29,10 @@ struct parse {
     int64_t now_ms;
     struct tm wall; /* as written */
     int ms;
+    int weekday; /* -1: not given */
     bool has_date;
+    bool has_year;
+    char zone[64]; /* a name or an abbreviation, unless there is an offset */
     bool has_offset;
     long offset_s;
     char *error;
@@ -153,27 +157,48 @@ static bool take_number(struct parse *p, size_t digits_min, size_t digits_max, i
     return true;
 }
 
-/* "1h30m", with the units in descending order. Returns -1 if there is none. */
+static bool take_word(struct parse *p, const char *word, size_t len)
+{
+    if (strspn(p->at, LETTERS) != len || strncasecmp(p->at, word, len) != 0)
+        return false;
+    p->at += len;
+    p->at += strspn(p->at, ", ");
+    return true;
+}
+
+/* Whole or in three letters. Returns its index, or -1. */
+static int take_name(struct parse *p, const char *const *names)
+{
+    for (int i = 0; names[i] != NULL; i++)
+        if (take_word(p, names[i], 3) || take_word(p, names[i], strlen(names[i])))
+            return i;
+    return -1;
+}
+
+/* "1h30m" or "1 hour 30 min", with the units in descending order. Returns -1 if there is none. */
 static int64_t take_duration_ms(struct parse *p)
 {
     static const struct {
-        const char *name;
+        const char *names;
         int64_t ms;
-    } units[] = {{"d", DAY_S * 1000}, {"h", 3600000}, {"m", 60000}, {"s", 1000}, {"ms", 1}};
+    } units[] = {{" w week weeks ", 7 * DAY_S * 1000},  {" d day days ", DAY_S * 1000},
+                 {" h hr hrs hour hours ", 3600000},    {" m min mins minute minutes ", 60000},
+                 {" s sec secs second seconds ", 1000}, {" ms ", 1}};
     int64_t sum = -1;
     size_t unit = 0;
     int count;
 
     for (; take_number(p, 1, AGO_DIGITS_MAX, &count); unit++) {
-        size_t len = strspn(p->at, LETTERS);
+        const char *word = p->at + strspn(p->at, " ");
+        size_t len = strspn(word, LETTERS);
+        CLEANUP(freep) char *name = xasprintf(" %.*s ", (int)len, word);
 
-        while (unit < ARRAY_LEN(units) &&
-               (strlen(units[unit].name) != len || !starts_with(p->at, units[unit].name)))
+        while (unit < ARRAY_LEN(units) && strstr(units[unit].names, name) == NULL)
             unit++;
         if (unit == ARRAY_LEN(units))
             return -1;
         sum = MAX(sum, 0) + count * units[unit].ms;
-        p->at += len;
+        p->at = word + len;
         skip_spaces(p);
     }
     return sum;
@@ -191,9 +216,64 @@ static int parse_ago(struct parse *p, int64_t *ret_ms)
     return 0;
 }
 
+static void take_year(struct parse *p)
+{
+    if (p->has_date && !p->has_year && strspn(p->at, DIGITS) == 4) {
+        p->has_year = take_number(p, 4, 4, &p->wall.tm_year);
+        p->wall.tm_year -= 1900;
+        p->at += strspn(p->at, ", ");
+    }
+}
+
+/* "Mar 2" or "2 Mar", perhaps with the year. Takes nothing otherwise. */
+static bool take_named_date(struct parse *p)
+{
+    static const char *const months[] = {"January",  "February", "March",  "April",     "May",
+                                         "June",     "July",     "August", "September", "October",
+                                         "November", "December", NULL};
+    struct parse q = *p;
+    bool has_day = take_number(&q, 1, 2, &q.wall.tm_mday);
+
+    skip_spaces(&q);
+    q.wall.tm_mon = take_name(&q, months);
+    if (q.wall.tm_mon < 0 ||
+        (!has_day && !(take_number(&q, 1, 2, &q.wall.tm_mday) && take(&q, ", "))))
+        return false;
+    skip_spaces(&q);
+    q.has_date = true;
+    take_year(&q);
+    *p = q;
+    return true;
+}
+
+/* A date that is a little ahead is an error of the zone or the clock, and not one of last year. */
+static int nearest_year(const struct parse *p)
+{
+    time_t soon = (time_t)(p->now_ms / 1000) + DAY_S; /* Some zone may be in the next year. */
+    struct tm tm = {0};
+
+    (void)gmtime_r(&soon, &tm);
+    return tm.tm_year - (p->wall.tm_mon - tm.tm_mon >= 6);
+}
+
+static int check_date(struct parse *p)
+{
+    struct tm normal;
+
+    if (!p->has_year)
+        p->wall.tm_year = nearest_year(p);
+    normal = p->wall;
+    (void)timegm(&normal);
+    if (normal.tm_mon != p->wall.tm_mon || normal.tm_mday != p->wall.tm_mday)
+        return refuse(p, "names a date that does not exist; the order is YYYY-MM-DD");
+    if (p->weekday >= 0 && p->weekday != normal.tm_wday)
+        return refuse(p, "has a day of the week that does not fit its date; correct one of them");
+    return 0;
+}
+
 static int take_date(struct parse *p)
 {
-    struct tm *w = &p->wall, normal;
+    struct tm *w = &p->wall;
 
     if (!take_number(p, 4, 4, &w->tm_year) || !take(p, "-") || !take_number(p, 2, 2, &w->tm_mon) ||
         !take(p, "-") || !take_number(p, 2, 2, &w->tm_mday))
@@ -201,42 +281,62 @@ static int take_date(struct parse *p)
                          "YYYY-MM-DD, as in \"2026-03-02 13:55\"");
     w->tm_year -= 1900;
     w->tm_mon--;
-    normal = *w;
-    (void)timegm(&normal);
-    if (normal.tm_mon != w->tm_mon || normal.tm_mday != w->tm_mday)
-        return refuse(p, "names a date that does not exist; the order is YYYY-MM-DD");
+    p->has_date = p->has_year = true;
+    if (check_date(p) != 0)
+        return -EINVAL;
     if (*p->at == '\0')
         return refuse(p, "has no time of day; for the start of that day, write \"%s 00:00\"",
                       p->text);
     if (!take(p, " Tt"))
         return refuse_form(p);
     skip_spaces(p);
-    p->has_date = true;
+    return 0;
+}
+
+/* False if there is a decimal sign without digits. */
+static bool take_fraction(struct parse *p)
+{
+    size_t digits;
+
+    if (!take(p, ".,"))
+        return true;
+    digits = strspn(p->at, DIGITS);
+    if (!take_number(p, 1, 3, &p->ms))
+        return false;
+    p->ms *= digits == 1 ? 100 : digits == 2 ? 10 : 1;
+    p->at += strspn(p->at, DIGITS);
+    return true;
+}
+
+/* Only after a date, where programs print it. */
+static int take_half_of_day(struct parse *p)
+{
+    bool is_pm = take_word(p, "pm", 2);
+
+    if (!is_pm && !take_word(p, "am", 2))
+        return 0;
+    if (!p->has_date || p->wall.tm_hour < 1 || p->wall.tm_hour > 12)
+        return refuse(p, "is not in the 24-hour format; write the time as in 13:55");
+    p->wall.tm_hour = p->wall.tm_hour % 12 + (is_pm ? 12 : 0);
     return 0;
 }
 
 static int take_time_of_day(struct parse *p)
 {
     struct tm *w = &p->wall;
+    /* as from date -Ihours */
+    bool is_hour = p->has_date && p->at[-1] == 'T' && strspn(p->at, DIGITS) == 2 &&
+                   strlen(p->at) == strlen("13+01:00") && strchr("+-", p->at[2]) != NULL;
 
-    if (!take_number(p, 1, 2, &w->tm_hour) || !take(p, ":") || !take_number(p, 2, 2, &w->tm_min))
+    if (!take_number(p, 1, 2, &w->tm_hour) ||
+        (!is_hour && (!take(p, ":") || !take_number(p, 2, 2, &w->tm_min))) ||
+        (take(p, ":") && (!take_number(p, 2, 2, &w->tm_sec) || !take_fraction(p))) ||
+        isdigit((unsigned char)*p->at))
         return refuse_form(p);
-    if (take(p, ":")) {
-        if (!take_number(p, 2, 2, &w->tm_sec))
-            return refuse_form(p);
-        if (take(p, ".")) {
-            size_t digits = strspn(p->at, DIGITS);
-
-            if (!take_number(p, 1, 3, &p->ms))
-                return refuse_form(p);
-            p->ms *= digits == 1 ? 100 : digits == 2 ? 10 : 1;
-            p->at += strspn(p->at, DIGITS);
-        }
-    }
     if (w->tm_hour > 23 || w->tm_min > 59 || w->tm_sec > 59)
         return refuse(p, "names a time of day that does not exist; use 00:00:00 to 23:59:59");
     skip_spaces(p);
-    return 0;
+    return take_half_of_day(p);
 }
 
 /* "+01:00", "+0100" or "+01". The abbreviation that moment_format adds is only a comment. */
@@ -252,21 +352,58 @@ static int take_offset(struct parse *p)
     p->offset_s = sign * (hours * 3600L + minutes * 60L);
     if (take(p, " ") && strspn(p->at, LETTERS) >= 3 && isupper((unsigned char)*p->at))
         p->at += strspn(p->at, LETTERS);
-    return *p->at == '\0' ? 0 : refuse_form(p);
+    return 0;
 }
 
-/* Leaves p->at on the name of a zone, or at the end. */
 static int take_zone(struct parse *p)
 {
-    const char *zone = p->at;
+    size_t len = isalpha((unsigned char)*p->at) ? strspn(p->at, LETTERS DIGITS "/_+-") : 0;
 
-    if (*zone == '+' || *zone == '-')
+    if (*p->at == '+' || *p->at == '-')
         return take_offset(p);
-    if (strcasecmp(zone, "Z") == 0 || strcasecmp(zone, "UTC") == 0 || strcmp(zone, "GMT") == 0) {
+    (void)snprintf(p->zone, sizeof(p->zone), "%.*s", (int)len, p->at);
+    p->at += len;
+    p->has_offset = strcasecmp(p->zone, "Z") == 0 || strcasecmp(p->zone, "UTC") == 0 ||
+                    strcmp(p->zone, "GMT") == 0;
+    return 0;
+}
+
+/* The console adds the zone's name to the offset, and systemctl the age to the time. */
+static bool is_at_end(const struct parse *p)
+{
+    size_t len = strlen(p->at);
+
+    return len == 0 || (p->has_offset && *p->at == '(' && strcspn(p->at, ")") == len - 1) ||
+           (p->has_date && *p->at == ';' && len > 4 && strcmp(p->at + len - 4, " ago") == 0);
+}
+
+/* An abbreviation has one meaning if the local zone has it at that time. */
+static bool adopt_local_abbreviation(struct parse *p)
+{
+    struct tm written = p->wall, tm;
+    time_t wall = p->has_date ? timegm(&written) : (time_t)(p->now_ms / 1000);
+
+    for (int side = -1; side <= 1 && broken_local_zone() == NULL; side += 2) {
+        long offset_s = local_offset_s(wall + side * DAY_S);
+        time_t t = p->has_date ? wall - offset_s : wall;
+
+        if (localtime_r(&t, &tm) == NULL || tm.tm_gmtoff != offset_s ||
+            strcmp(tm.tm_zone, p->zone) != 0)
+            continue;
+        if (p->has_offset && p->offset_s != offset_s)
+            return false;
         p->has_offset = true;
-        p->at += strlen(zone);
-        return 0;
+        p->offset_s = offset_s;
     }
+    return p->has_offset;
+}
+
+static int check_zone(struct parse *p)
+{
+    const char *zone = p->zone;
+
+    if (p->has_offset || (*zone != '\0' && adopt_local_abbreviation(p)))
+        return 0;
     if (*zone == '\0')
         return broken_local_zone() == NULL
                    ? 0
@@ -274,10 +411,6 @@ static int take_zone(struct parse *p)
                             "is in the local time zone, but %s cannot be loaded; correct TZ, "
                             "install tzdata, or add a zone, as in \"%s UTC\"",
                             broken_local_zone(), p->text);
-    if (strcasecmp(zone, "am") == 0 || strcasecmp(zone, "pm") == 0)
-        return refuse(p, "is not in the 24-hour format; write the time as in 13:55");
-    if (!isalpha((unsigned char)*zone) || zone[strspn(zone, LETTERS DIGITS "/_+-")] != '\0')
-        return refuse_form(p);
     /* CST is used on three continents, and the zone file CET means CEST in summer. */
     if (strchr(zone, '/') == NULL)
         return refuse(p,
@@ -349,23 +482,62 @@ static int resolve_in_zone(struct parse *p, const char *zone, int64_t *ret_ms)
     return r;
 }
 
+static int parse_unix(struct parse *p, int64_t *ret_ms)
+{
+    size_t digits = strspn(p->at, DIGITS);
+    int64_t seconds = strtoll(p->at, NULL, 10);
+
+    p->at += digits;
+    if (digits == 0 || !take_fraction(p) || *p->at != '\0')
+        return refuse_form(p);
+    if (digits > UNIX_DIGITS)
+        return refuse(p, "is too large for a Unix time in seconds");
+    *ret_ms = seconds * 1000 + p->ms;
+    return 0;
+}
+
+/* What follows the day. The year may come before or after the zone. */
+static int parse_clock(struct parse *p, int64_t *ret_ms)
+{
+    if (take_time_of_day(p) != 0)
+        return -EINVAL;
+    take_year(p);
+    if (take_zone(p) != 0)
+        return -EINVAL;
+    skip_spaces(p);
+    take_year(p);
+    if (!is_at_end(p) || (p->weekday >= 0 && !p->has_date))
+        return refuse_form(p);
+    tzset();
+    if ((p->has_date && check_date(p) != 0) || check_zone(p) != 0)
+        return -EINVAL;
+    return !p->has_offset && *p->zone != '\0' ? resolve_in_zone(p, p->zone, ret_ms)
+                                              : resolve(p, ret_ms);
+}
+
 static int parse_time(struct parse *p, int64_t *ret_ms)
 {
-    const char *after_number = p->at + strspn(p->at, DIGITS);
-    int r = 0;
+    static const char *const weekdays[] = {"Sunday",   "Monday", "Tuesday",  "Wednesday",
+                                           "Thursday", "Friday", "Saturday", NULL};
+    const char *after_number;
 
+    /* journalctl -o short-unix prints no "@", but a revision has no fraction. */
+    if (take(p, "@") || (strspn(p->at, DIGITS) == UNIX_DIGITS && p->at[UNIX_DIGITS] == '.'))
+        return parse_unix(p, ret_ms);
+    p->weekday = take_name(p, weekdays);
+    if (take_named_date(p))
+        return parse_clock(p, ret_ms);
+    after_number = p->at + strspn(p->at, DIGITS);
     if (after_number == p->at)
         return refuse_form(p);
-    if (isalpha((unsigned char)*after_number))
+    if (p->weekday < 0 && isalpha((unsigned char)after_number[strspn(after_number, " ")]))
         return parse_ago(p, ret_ms);
     /* 13.55 and 1.5h are no dates */
-    if (*after_number == '-' || *after_number == '/' ||
-        (*after_number == '.' && after_number[1 + strspn(after_number + 1, DIGITS)] == '.'))
-        r = take_date(p);
-    if (r != 0 || (r = take_time_of_day(p)) != 0 || (r = take_zone(p)) != 0)
-        return r;
-    tzset();
-    return *p->at != '\0' ? resolve_in_zone(p, p->at, ret_ms) : resolve(p, ret_ms);
+    if ((*after_number == '-' || *after_number == '/' ||
+         (*after_number == '.' && after_number[1 + strspn(after_number + 1, DIGITS)] == '.')) &&
+        take_date(p) != 0)
+        return -EINVAL;
+    return parse_clock(p, ret_ms);
 }
 
 static int parse_revision(struct parse *p, int64_t *ret)
@@ -387,7 +559,10 @@ bool moment_is_revision(const char *text)
 
 int moment_parse(const char *text, int64_t now_ms, struct moment *ret, char **ret_error)
 {
-    struct parse p = {.text = text, .at = text, .now_ms = now_ms};
+    CLEANUP(buf_fini) struct buf clean = BUF_INIT;
+    struct parse p = {.text = text,
+                      .at = pasted_trim(pasted_clean(bytes_str(text), &clean), " \t\n"),
+                      .now_ms = now_ms};
     struct moment m = {0};
     int r;
 

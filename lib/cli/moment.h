@@ -6,7 +6,12 @@
  *     2026-03-02 13:55[:07[.123]]           in the local time zone
  *     ... Z, UTC, +01:00, Europe/Berlin     after either: in that zone
  *     2026-03-02T13:55:07+01:00             RFC 3339
- *     10m ago   1h30m ago   2d ago          units: d (24 hours), h, m, s, ms
+ *     Mon Mar  2 01:55:07 PM CET 2026       date, in English; CET only if the local zone has that name
+ *     Mar 02 13:55:07                       journalctl: this year, or in the past six months
+ *     Mon 2026-03-02 13:55:07 CET; 1h ago   systemctl
+ *     ... +05:30 (Asia/Kolkata)             the console
+ *     @1772456107[.5]                       Unix time
+ *     1h30m ago   10 minutes ago            units: w, d (24 hours), h, m, s, ms, and their words
  *
  * Commands restore data to what is named, so a text with two meanings is refused, never guessed.
  * Omitted seconds are zero and fractions are rounded down: the result is never later than meant.
