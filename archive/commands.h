@@ -20,6 +20,7 @@ enum status {
 struct arguments {
     const char *location, *settings, *state, *endpoint;
     const char *output, *to, *timeline, *identity, *authority_output;
+    const char *credentials_file; /* This and the identity have a path on each line. */
     const char *reason;
     uint64_t period_ms;
     bool json, guesses_leases;

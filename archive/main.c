@@ -11,10 +11,10 @@
 static const char usage[] =
     "Usage: conclave-archive run   --settings FILE --state DIR [--period 8s] [MEMBER]\n"
     "       conclave-archive check --settings FILE [MEMBER]\n"
-    "       conclave-archive list  LOCATION [--settings FILE] [--json]\n"
+    "       conclave-archive list  LOCATION [--settings FILE] [--credentials-file FILE]... [--json]\n"
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
-    "           [--identity FILE] [--authority-output FILE] [--settings FILE] [--json]\n"
-    "           [--guess-leases]\n"
+    "           [--identity FILE]... [--authority-output FILE] [--settings FILE] [--json]\n"
+    "           [--guess-leases] [--credentials-file FILE]...\n"
     "MEMBER is --admin-socket PATH or --endpoints URL.\n";
 
 /* Options are named by these letters, and the location by 'l'. */
@@ -28,6 +28,7 @@ static const struct option options[] = {
     {"to", required_argument, NULL, 't'},
     {"timeline", required_argument, NULL, 'n'},
     {"identity", required_argument, NULL, 'i'},
+    {"credentials-file", required_argument, NULL, 'F'},
     {"authority-output", required_argument, NULL, 'c'},
     {"reason", required_argument, NULL, 'r'},
     {"guess-leases", no_argument, NULL, 'g'},
@@ -41,13 +42,14 @@ static const struct command {
     enum status (*run)(const struct arguments *a, struct io_error *e);
 } commands[] = {
     {"run", "sd", "aep", command_run},       {"check", "s", "ae", command_check},
-    {"list", "l", "sj", command_list},       {"fetch", "lo", "tnicsjg", command_fetch},
+    {"list", "l", "sjF", command_list},      {"fetch", "lo", "tnicsjgF", command_fetch},
     {"backup", "sdenr", "", command_backup},
 };
 
 static const char *const *read_words(int argc, char **argv, struct io_error *e)
 {
     static const char *given['z' + 1];
+    static struct buf identities, credentials_files;
     int code;
 
     opterr = 0;
@@ -57,6 +59,9 @@ static const char *const *read_words(int argc, char **argv, struct io_error *e)
             return NULL;
         }
         given[code] = optarg != NULL ? optarg : "";
+        if (code == 'i' || code == 'F')
+            given[code] =
+                ctl_lines_add(code == 'i' ? &identities : &credentials_files, given[code]);
     }
     if (argc - optind > 2) {
         io_fail(e, IO_FAILED, "unexpected argument \"%s\"", argv[optind + 2]);
@@ -116,6 +121,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .to = given['t'],
                                       .timeline = given['n'],
                                       .identity = given['i'],
+                                      .credentials_file = given['F'],
                                       .authority_output = given['c'],
                                       .reason = given['r'],
                                       .period_ms = (uint64_t)period_ns / 1000000,

@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 #include "archive/site.h"
 #include "lib/cli/moment.h"
+#include "lib/offsite/bucket.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -76,12 +77,14 @@ enum status reader_open(const struct arguments *a, struct reader *ret, struct io
     if (*a->location == '\0')
         return REFUSE(e, STATUS_USAGE, "the location is empty");
     root = split_location(a->location, ret);
-    if (a->settings == NULL)
-        store_options_from_environment(&o);
-    else if (settings_read(a->settings, &settings, e) == 0)
-        o = settings_store_options(&settings);
-    else
+    if (a->settings != NULL && settings_read(a->settings, &settings, e) != 0)
         return STATUS_FAILED;
+    if ((a->settings == NULL || a->credentials_file != NULL) &&
+        bucket_read_settings(
+            &(struct bucket_request){.location = root, .files = a->credentials_file}, &settings,
+            e) != 0)
+        return STATUS_USAGE;
+    o = settings_store_options(&settings);
     o.location = root;
     ret->store = store_open(&o, e);
     if (ret->store == NULL)

@@ -15,17 +15,6 @@ int settings_read(const char *path, struct offsite_settings *ret, struct io_erro
     return r == 0 ? 0 : io_fail(e, r == -ENOENT ? IO_NOT_FOUND : IO_FAILED, "%s", why);
 }
 
-struct store_options settings_store_options(const struct offsite_settings *s)
-{
-    return (struct store_options){.location = s->location,
-                                  .access_key_id = s->access_key_id,
-                                  .secret_access_key = s->secret_access_key,
-                                  .session_token = s->session_token,
-                                  .region = s->region,
-                                  .endpoint = s->endpoint,
-                                  .ca_bundle = s->ca_bundle};
-}
-
 int site_open(struct site *s, const struct store_options *how, struct io_error *e)
 {
     struct store_options o;

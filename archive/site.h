@@ -38,7 +38,6 @@ struct site {
 
 /* Functions that take an io_error return 0 or -1, unless they return a status. */
 int settings_read(const char *path, struct offsite_settings *ret, struct io_error *e);
-struct store_options settings_store_options(const struct offsite_settings *s);
 
 /* Reads the settings and opens the store with the marker, `cancel` and limits of `how`. A location
  * that is continued must always have its marker. */

@@ -106,6 +106,18 @@ static int set_cas(CURL *curl, const char *bundle, struct io_error *e)
     return 0;
 }
 
+static void set_proxy(CURL *curl, const struct s3_target *target, const struct store_options *o)
+{
+    if (!target->is_loopback && store_is_given(o->proxy)) {
+        curl_easy_setopt(curl, CURLOPT_PROXY, o->proxy);
+        curl_easy_setopt(curl, CURLOPT_NOPROXY, o->no_proxy != NULL ? o->no_proxy : "");
+        if (store_is_given(o->proxy_credentials))
+            curl_easy_setopt(curl, CURLOPT_PROXYUSERPWD, o->proxy_credentials);
+    } else if (target->is_loopback || store_is_given(o->no_proxy)) {
+        curl_easy_setopt(curl, CURLOPT_PROXY, "");
+    }
+}
+
 struct s3_client *s3_client_new(const struct s3_target *target, const struct store_options *o,
                                 struct io_error *e)
 {
@@ -132,8 +144,7 @@ struct s3_client *s3_client_new(const struct s3_target *target, const struct sto
 #if LIBCURL_VERSION_NUM >= 0x075700
     curl_easy_setopt(c->curl, CURLOPT_QUICK_EXIT, 1L); /* does not wait for a hung name lookup */
 #endif
-    if (target->is_loopback)
-        curl_easy_setopt(c->curl, CURLOPT_PROXY, "");
+    set_proxy(c->curl, target, o);
     if (store_is_given(o->ca_bundle) && set_cas(c->curl, o->ca_bundle, e) < 0) {
         s3_client_free(c);
         return NULL;

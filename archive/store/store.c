@@ -5,25 +5,23 @@
 #include <stdlib.h>
 #include <strings.h>
 #include "archive/store/backend.h"
+#include "lib/offsite/settings.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/xmalloc.h"
 
-static const char *variable(const char *name, const char *other)
+struct store_options settings_store_options(const struct offsite_settings *s)
 {
-    const char *value = getenv(name);
-
-    return store_is_given(value) ? value : getenv(other);
-}
-
-void store_options_from_environment(struct store_options *o)
-{
-    o->access_key_id = getenv("AWS_ACCESS_KEY_ID");
-    o->secret_access_key = getenv("AWS_SECRET_ACCESS_KEY");
-    o->session_token = getenv("AWS_SESSION_TOKEN");
-    o->region = variable("AWS_REGION", "AWS_DEFAULT_REGION");
-    o->endpoint = variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL");
-    o->ca_bundle = getenv("AWS_CA_BUNDLE");
-    o->addressing = getenv("AWS_S3_ADDRESSING_STYLE");
+    return (struct store_options){.location = s->location,
+                                  .access_key_id = s->access_key_id,
+                                  .secret_access_key = s->secret_access_key,
+                                  .session_token = s->session_token,
+                                  .region = s->region,
+                                  .endpoint = s->endpoint,
+                                  .ca_bundle = s->ca_bundle,
+                                  .addressing = s->addressing,
+                                  .proxy = s->proxy,
+                                  .proxy_credentials = s->proxy_credentials,
+                                  .no_proxy = s->no_proxy};
 }
 
 struct store *store_open(const struct store_options *o, struct io_error *e)

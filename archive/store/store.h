@@ -23,6 +23,7 @@ struct store_options {
     const char *endpoint;   /* http[s]://HOST[:PORT][/PATH]; NULL: Amazon's for the region */
     const char *ca_bundle;  /* PEM text, or a file of it; NULL: the system's CAs */
     const char *addressing; /* "path" or "virtual"; NULL: virtual only at Amazon's endpoints */
+    const char *proxy, *proxy_credentials, *no_proxy; /* all NULL: as in the environment */
 
     /* The name of an object that proves a directory to be the right one. Without it, every call
      * fails with IO_TRANSIENT, so an absent mount is neither filled nor taken for empty. */
@@ -34,8 +35,8 @@ struct store_options {
     unsigned int stall_s;  /* an attempt fails after so long without progress; 0: 20 */
 };
 
-/* Fills the credentials, region, endpoint and CAs from the AWS_* variables. */
-void store_options_from_environment(struct store_options *o);
+struct offsite_settings;
+struct store_options settings_store_options(const struct offsite_settings *s); /* borrows */
 
 struct store;
 /* Validates the options, and contacts and creates nothing. */

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include "lib/offsite/bucket.h"
 #include "lib/stream/pack.h"
 #include "archive/store/store.h"
 
@@ -55,11 +56,19 @@ static int use_store(struct store_options *o, const struct pack_options *packing
                      struct io_error *e)
 {
     CLEANUP(store_freep) struct store *s = NULL;
+    CLEANUP(offsite_settings_fini) struct offsite_settings settings = {0};
+    struct store_options all;
     long left;
 
-    o->location = words[1];
-    store_options_from_environment(o);
-    if ((s = store_open(o, e)) == NULL)
+    if (bucket_read_settings(&(struct bucket_request){.location = words[1]}, &settings, e) < 0)
+        return -1;
+    all = settings_store_options(&settings);
+    all.location = words[1];
+    all.marker = o->marker;
+    all.cancel = o->cancel;
+    all.attempts = o->attempts;
+    all.stall_s = o->stall_s;
+    if ((s = store_open(&all, e)) == NULL)
         return -1;
     if (strcmp(words[0], "create") == 0)
         return store_create(s, e);
