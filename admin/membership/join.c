@@ -18,6 +18,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/cluster/removal.h"
 #include "admin/host/system.h"
+#include "admin/offsite/exposure.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/json_fields.h"
@@ -343,7 +344,7 @@ static int exchange_identity(const struct join *j, const char *staging)
     const struct managed *m = &j->m;
     int r;
 
-    if (enroll(j, staging) < 0 || managed_stop_all() < 0 ||
+    if (exposure_check_instances() < 0 || enroll(j, staging) < 0 || managed_stop_all() < 0 ||
         admin_systemctl("disable", "--now", UNIT_BACKUP_TIMER) < 0 ||
         member_data_set_aside(m->data_dir, m->wal_dir) < 0)
         return -1;

@@ -32,6 +32,8 @@ def open_cluster_runs(s):
 
     at_once(s.hosts, start)
     s.app.wait("conclavectl put a 1")
+    s.n1.sh("""later=/var/lib/conclave_trust/authority/later; touch $later
+               test ! -e /proc/$(systemctl show --value -p MainPID conclave)/root$later; rm $later""")
     s.app.sh("conclavectl user add root:secret; conclavectl user grant-role root root; conclavectl auth enable")
     s.n2.sh("printf 'ETCDCTL_ENDPOINTS=http://10.0.0.1:2379\\nETCDCTL_USER=root:secret\\n' >/etc/conclave/backup.env")
     s.load = Load(s.app, [], [s.n1, s.n2, s.n3, s.spare], "root", "secret")
