@@ -115,6 +115,27 @@ static int run(const struct ctl_args *args, const char *name)
     return command->run(args);
 }
 
+/* An unset variable in a script must not select a default, such as the newest state. This reads the
+ * words, so it covers every flag and parser. "--config-file=" is the way to ask for no file. */
+static int refuse_empty_words(const char *command, int argc, char **argv)
+{
+    if (strcmp(command, "restore") != 0 && strcmp(command, "backup") != 0)
+        return 0;
+    for (int i = 2; i < argc; i++) {
+        const char *sign = *argv[i] == '-' ? strchr(argv[i], '=') : NULL;
+        const char *value = sign != NULL ? sign + 1 : argv[i];
+        const char *flag = sign != NULL ? argv[i] : argv[i - 1];
+
+        if (value[strspn(value, " \t\r\n")] != '\0' || strcmp(argv[i], "--config-file=") == 0)
+            continue;
+        if (sign == NULL && (*flag != '-' || strchr(flag, '=') != NULL))
+            return admin_fail_usage("argument %d is empty; is a variable not set?", i - 1);
+        return admin_fail_usage("the value after %.*s is empty; is a variable not set?",
+                                (int)strcspn(flag, "="), flag);
+    }
+    return 0;
+}
+
 static int run_from_table(int argc, char **argv)
 {
     CLEANUP(ctl_args_fini) struct ctl_args args = {0};
@@ -123,17 +144,21 @@ static int run_from_table(int argc, char **argv)
                                            (size_t)argc - 1, &args, &why);
     const struct ctl_flag_value *format = ctl_args_find(&args, "write-out");
     CLEANUP(freep) char *name = command_name(&args);
+    int r;
 
     admin_output_open(name, format != NULL && strcmp(format->text, "json") == 0);
-    return admin_output_close(parsed == CTL_PARSE_OK ? run(&args, name)
-                                                     : admin_fail_usage("%s", why));
+    r = parsed == CTL_PARSE_OK ? refuse_empty_words(name, argc, argv) : admin_fail_usage("%s", why);
+    return admin_output_close(r < 0 ? r : run(&args, name));
 }
 
 /* These have flags of their own kind, and need neither root nor systemd. */
 static int run_standalone(int (*command)(int argc, char **argv), int argc, char **argv)
 {
+    int r;
+
     admin_output_open(argv[1], false);
-    return admin_output_close(command(argc - 1, argv + 1));
+    r = refuse_empty_words(argv[1], argc, argv);
+    return admin_output_close(r < 0 ? r : command(argc - 1, argv + 1));
 }
 
 int main(int argc, char **argv)
