@@ -2,34 +2,18 @@
 #include "admin/offsite/access.h"
 
 #include <assert.h>
-#include <ctype.h>
-#include <limits.h>
 #include <stdlib.h>
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "lib/cli/password.h"
-#include "lib/offsite/settings.h"
-#include "lib/stream/source.h"
+#include "lib/offsite/bucket.h"
+#include "lib/stream/keys.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum { FILE_BYTES_MAX = 512 << 10, WORDS_MAX = 20 };
-
-/* Of two variables for one field, the later one wins. */
-static const struct {
-    const char *name, *field;
-} variables[] = {
-    {"AWS_ACCESS_KEY_ID", "access_key_id"},
-    {"AWS_SECRET_ACCESS_KEY", "secret_access_key"},
-    {"AWS_SESSION_TOKEN", "session_token"},
-    {"AWS_DEFAULT_REGION", "region"},
-    {"AWS_REGION", "region"},
-    {"AWS_ENDPOINT_URL", "endpoint"},
-    {"AWS_ENDPOINT_URL_S3", "endpoint"},
-    {"AWS_CA_BUNDLE", "ca_bundle"},
-};
+enum { WORDS_MAX = 20 };
 
 bool access_is_bucket(const char *location)
 {
@@ -46,17 +30,6 @@ int access_read_settings(const char *trust_dir, json_t **ret)
     return admin_fail("%s%s", e.text, geteuid() != 0 ? "; run this command as root" : "");
 }
 
-static int read_text(const char *path, struct buf *ret)
-{
-    struct io_error e;
-    CLEANUP(source_freep) struct source *in = source_open(path, &e);
-
-    if (in == NULL || source_read_all(in, FILE_BYTES_MAX, ret, &e) < 0)
-        return admin_fail("%s: %s", path, e.text);
-    buf_append_u8(ret, '\0');
-    return 0;
-}
-
 static int set_text(json_t *object, const char *field, const char *text, const char *origin)
 {
     if (*text != '\0' && json_object_set_new(object, field, json_string(text)) < 0)
@@ -64,67 +37,7 @@ static int set_text(json_t *object, const char *field, const char *text, const c
     return 0;
 }
 
-static char *trim(char *text, const char *blanks)
-{
-    char *end;
-
-    text += strspn(text, blanks);
-    for (end = text + strlen(text); end > text && strchr(blanks, end[-1]) != NULL; end--)
-        end[-1] = '\0';
-    return text;
-}
-
-/* Reads a shell's or systemd's environment file, or ~/.aws/credentials with one profile. */
-static int read_file(const char *path, json_t *values)
-{
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-
-    if (read_text(path, &text) < 0)
-        return -1;
-    for (char *rest = (char *)text.data, *line; (line = strsep(&rest, "\n")) != NULL;) {
-        char *name = trim(strsep(&line, "="), " \t");
-
-        name += starts_with(name, "export ") ? strlen("export ") : 0;
-        for (char *c = name; *c != '\0'; c++)
-            *c = (char)toupper((unsigned char)*c);
-        if (line == NULL || !starts_with(name, "AWS_"))
-            continue;
-        if (json_object_get(values, name) != NULL)
-            return admin_fail("%s sets a variable twice; give a file with one profile", path);
-        if (set_text(values, name, trim(line, " \t\r\"'"), path) < 0)
-            return -1;
-    }
-    return json_object_size(values) > 0 ? 0 : admin_fail("%s sets no AWS_* variable", path);
-}
-
-static int read_variables(const char *file, json_t *given)
-{
-    json_auto_t *values = json_object();
-    CLEANUP(buf_fini) struct buf bundle = BUF_INIT;
-
-    if (*file != '\0' && read_file(file, values) < 0)
-        return -1;
-    for (size_t i = 0; i < ARRAY_LEN(variables); i++) {
-        const char *name = variables[i].name;
-        const char *value = *file != '\0' ? field_text(values, name) : getenv(name);
-
-        if (value != NULL && set_text(given, variables[i].field, value, name) < 0)
-            return -1;
-    }
-    if (strchr(field_text(given, "endpoint"), '@') != NULL)
-        return admin_fail("AWS_ENDPOINT_URL must not contain credentials");
-    if (field_is(given, "access_key_id", "") != field_is(given, "secret_access_key", ""))
-        return admin_fail("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
-    if (field_is(given, "ca_bundle", ""))
-        return 0;
-    if (read_text(field_text(given, "ca_bundle"), &bundle) < 0)
-        return -1;
-    if (strstr((const char *)bundle.data, "CERTIFICATE-----") == NULL)
-        return admin_fail("the file of AWS_CA_BUNDLE has no certificate in PEM format");
-    return set_text(given, "ca_bundle", (const char *)bundle.data, "the file of AWS_CA_BUNDLE");
-}
-
-static int ask_for_credentials(json_t *given, bool has_some)
+static int ask_for_credentials(json_t *settings, bool has_some)
 {
     const char *why = NULL;
     CLEANUP(freep) char *id = NULL, *secret = NULL;
@@ -140,45 +53,56 @@ static int ask_for_credentials(json_t *given, bool has_some)
     if (secret == NULL || *secret == '\0')
         return admin_fail(
             "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --credentials-file");
-    return set_text(given, "access_key_id", id, "the key ID") < 0
+    offsite_settings_drop_keys(settings);
+    return set_text(settings, "access_key_id", id, "the key ID") < 0
                ? -1
-               : set_text(given, "secret_access_key", secret, "the key");
+               : set_text(settings, "secret_access_key", secret, "the key");
 }
 
-static bool is_same_bucket(const json_t *settings, const char *location, const json_t *given)
+static void warn(const char *text)
 {
-    const char *old = field_text(settings, "location");
-    size_t len = strlen("s3://") + strcspn(location + strlen("s3://"), "/");
-
-    return strncmp(old, location, len) == 0 && (old[len] == '/' || old[len] == '\0') &&
-           (field_is(given, "endpoint", "") ||
-            field_is(given, "endpoint", field_text(settings, "endpoint")));
+    admin_warn("%s", text);
 }
 
 int access_gather(json_t *settings, const char *location, const char *file, bool offers_change)
 {
-    json_auto_t *given = json_object();
+    const struct bucket_request request = {.location = location, .files = file, .warn = warn};
     bool is_bucket = access_is_bucket(location), has_some;
+    struct io_error e;
+    int has_new;
 
     /* A secret may contain a slash, so its "@" need not be in the bucket's name. */
     if (is_bucket &&
         strcspn(location + strlen("s3://"), ":@") < strcspn(location + strlen("s3://"), "/"))
         return admin_fail_usage("the location must not contain credentials");
-    if (set_text(given, "location", location, "the location") < 0 ||
-        (is_bucket && read_variables(file, given) < 0))
-        return -1;
-    if (!is_bucket || !is_same_bucket(settings, location, given))
-        for (size_t i = 0; i < ARRAY_LEN(variables); i++)
-            json_object_del(settings, variables[i].field);
+    if ((has_new = bucket_update_settings(&request, settings, &e)) < 0)
+        return admin_fail("%s", e.text);
     has_some = !field_is(settings, "access_key_id", "");
-    if (is_bucket && field_is(given, "access_key_id", "") && (!has_some || offers_change) &&
-        ask_for_credentials(given, has_some) < 0)
+    if (has_some == field_is(settings, "secret_access_key", ""))
+        return admin_fail("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+    if (is_bucket && !has_new && (!has_some || offers_change) &&
+        ask_for_credentials(settings, has_some) < 0)
         return -1;
-    if (!field_is(given, "access_key_id", ""))
-        offsite_settings_drop_secrets(settings);
-    else
-        offsite_settings_drop_secrets(given);
-    json_object_update(settings, given);
+    if (!field_is(settings, "proxy", ""))
+        admin_progress(
+            "Using the proxy %s, except for loopback addresses%s%s.", field_text(settings, "proxy"),
+            field_is(settings, "no_proxy", "") ? "" : " and ", field_text(settings, "no_proxy"));
+    return set_text(settings, "location", location, "the location");
+}
+
+int access_add_recipients(json_t *list, const char *text)
+{
+    CLEANUP(buf_fini) struct buf keys = BUF_INIT;
+    struct io_error e;
+
+    if (keys_split_public(text, &keys, &e) < 0)
+        return admin_fail_usage(
+            "--encrypt-to takes a public key, which begins with age1 or ssh-; age-keygen makes one. %s",
+            e.text);
+    for (const char *key = (char *)keys.data; key < (char *)keys.data + keys.len;
+         key += strlen(key) + 1)
+        if (!list_has_text(list, key) && json_array_append_new(list, json_string(key)) < 0)
+            return admin_fail_usage("the comment of a public key is not valid UTF-8");
     return 0;
 }
 

@@ -11,18 +11,19 @@
 
 #define ACCESS_FLAG                                                                                \
     {                                                                                              \
-        .name = "credentials-file", .type = CTL_FLAG_STRING, .initial = "",                        \
-        .usage = "read the AWS_* variables from this file of NAME=value lines"                     \
+        .name = "credentials-file", .type = CTL_FLAG_LINES, .initial = "",                         \
+        .usage = "read the AWS_* variables from this file of NAME=value lines or AWS profiles"     \
     }
 
 bool access_is_bucket(const char *location);
 /* This host's settings: *ret is NULL if off-host backups are off. */
 int access_read_settings(const char *trust_dir, json_t **ret);
 
-/* Points `settings` at the location. The endpoint, region, CA bundle and credentials come from `file`,
- * or if that is "" from the environment. Those that are missing stay as they are if the bucket does,
- * and missing credentials are asked for. With `offers_change`, so are those that could stay. */
+/* Points `settings` at the location, by lib/offsite/bucket.h with the value of ACCESS_FLAG as `file`.
+ * Missing credentials are asked for. With `offers_change`, so are those that could stay. */
 int access_gather(json_t *settings, const char *location, const char *file, bool offers_change);
+/* Adds the public keys in the value of --encrypt-to. */
+int access_add_recipients(json_t *list, const char *text);
 
 /* Runs conclave-archive with the `words` and the settings, which reach it in memory. `run` gives the
  * rest. Returns as admin_run does, and reports nothing. */

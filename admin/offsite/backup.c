@@ -11,6 +11,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/offsite/access.h"
+#include "admin/offsite/exposure.h"
 #include "admin/offsite/report.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
@@ -77,6 +78,9 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
         json_object_del(settings, "continues");
     if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true) < 0)
         return -1;
+    if (access_is_bucket(location) &&
+        exposure_check(m->trust_dir, ctl_args_string(args, "credentials-file")) < 0)
+        return -1;
     if (!field_is(settings, "session_token", ""))
         admin_warn(
             "AWS_SESSION_TOKEN is set, so the backups will fail once these credentials expire");
@@ -85,18 +89,13 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
 
 static int read_recipients(const struct ctl_args *args, json_t *settings)
 {
-    CLEANUP(freep) char *keys = xstrdup(ctl_args_string(args, "encrypt-to"));
-
     if (ctl_args_bool(args, "no-encryption") && ctl_args_given(args, "encrypt-to"))
         return admin_fail_usage("give either --encrypt-to or --no-encryption");
     if (ctl_args_bool(args, "no-encryption") || ctl_args_given(args, "encrypt-to"))
         json_object_set_new(settings, "recipients", json_array());
-    for (char *rest = keys, *key;
-         ctl_args_given(args, "encrypt-to") && (key = strsep(&rest, "\n")) != NULL;)
-        if ((!starts_with(key, "age1") && !starts_with(key, "ssh-")) ||
-            json_array_append_new(json_object_get(settings, "recipients"), json_string(key)) < 0)
-            return admin_fail_usage(
-                "--encrypt-to takes a public key, which begins with age1 or ssh-; age-keygen makes one");
+    if (ctl_args_given(args, "encrypt-to"))
+        return access_add_recipients(json_object_get(settings, "recipients"),
+                                     ctl_args_string(args, "encrypt-to"));
     return 0;
 }
 
