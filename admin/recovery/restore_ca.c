@@ -125,6 +125,7 @@ static void put_resumption(struct buf *b, const struct offsite_settings *s, cons
 {
     bool is_bucket = *s->location != '/';
     bool has_file = *credentials_file != '\0' && !starts_with(credentials_file, "/dev/");
+    CLEANUP(freep) char *files = is_bucket && has_file ? xstrdup(credentials_file) : NULL;
 
     buf_appendf(
         b,
@@ -132,8 +133,8 @@ static void put_resumption(struct buf *b, const struct offsite_settings *s, cons
         is_bucket && !has_file ? ", with the AWS_* variables set" : "");
     put_flag(b, "to", s->location);
     buf_appendf(b, " --continue %s", cluster_id);
-    if (is_bucket && has_file)
-        put_flag(b, "credentials-file", credentials_file);
+    for (char *rest = files, *file; (file = strsep(&rest, "\n")) != NULL;)
+        put_flag(b, "credentials-file", file);
     for (size_t i = 0; i < s->recipient_count; i++)
         put_flag(b, "encrypt-to", s->recipients[i]);
     if (s->keep != OFFSITE_KEEP_DEFAULT)

@@ -153,12 +153,19 @@ static bool is_stdin(const char *name)
     return strcmp(name, "-") == 0 || strcmp(name, "/dev/stdin") == 0;
 }
 
+static bool lists_stdin(const char *names)
+{
+    CLEANUP(freep) char *lines = xasprintf("\n%s\n", names);
+
+    return strstr(lines, "\n-\n") != NULL || strstr(lines, "\n/dev/stdin\n") != NULL;
+}
+
 int restore_source_open(struct restore_source *s)
 {
     CLEANUP(closep) int terminal = -1;
 
     /* conclave-archive's input has the settings. */
-    if (is_stdin(s->identity))
+    if (lists_stdin(s->identity))
         return admin_fail_usage(
             "--identity cannot read standard input; give a file, or <(COMMAND)");
     if (is_location(s))

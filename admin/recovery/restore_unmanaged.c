@@ -31,7 +31,7 @@ static const char usage[] =
     "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
     "  --timeline=N        which of the location's histories; each restore begins another\n"
     "  --guess-leases      restore a moment whose leases the location lacks; the same on every host\n"
-    "  --identity=PATH     the private key of an encrypted backup\n"
+    "  --identity=PATH     the private key of an encrypted backup; may be repeated\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"
     "  --bump-revision=N   raise the revision by N and compact, for clients that cache by revision\n"
     "  --config-file=PATH  the member's configuration (" ADMIN_CONFIG ")\n"
@@ -49,6 +49,7 @@ struct restore {
 /* Leaves the member's flags in `argv`, and returns their end. argv[0] is the backup's name. */
 static int take_own_flags(struct restore *r, int argc, char **argv)
 {
+    static struct buf identities, credentials_files;
     const struct {
         const char *name, **value;
     } own[] = {
@@ -62,11 +63,15 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
 
         while (k < ARRAY_LEN(own) && !bytes_eq(bytes_of(argv[i], len), bytes_str(own[k].name)))
             k++;
-        if (k < ARRAY_LEN(own) && argv[i][len] == '=')
-            *own[k].value = argv[i] + len + 1;
-        else if (k < ARRAY_LEN(own) && i + 1 < argc)
-            *own[k].value = argv[++i];
-        else if (strcmp(argv[i], "--yes") == 0)
+        if (k < ARRAY_LEN(own) && (argv[i][len] == '=' || i + 1 < argc)) {
+            const char **value = own[k].value;
+
+            *value = argv[i][len] == '=' ? argv[i] + len + 1 : argv[++i];
+            if (value == &r->source.identity)
+                *value = ctl_lines_add(&identities, *value);
+            else if (value == &r->source.credentials_file)
+                *value = ctl_lines_add(&credentials_files, *value);
+        } else if (strcmp(argv[i], "--yes") == 0)
             r->is_confirmed = true;
         else if (strcmp(argv[i], "--guess-leases") == 0)
             r->source.guesses_leases = true;
