@@ -18,7 +18,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/cluster/removal.h"
 #include "admin/host/system.h"
-#include "admin/offsite/exposure.h"
+#include "admin/host/exposure.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/json_fields.h"

@@ -11,7 +11,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/offsite/access.h"
-#include "admin/offsite/exposure.h"
+#include "admin/host/exposure.h"
 #include "admin/offsite/report.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"

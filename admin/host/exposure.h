@@ -2,8 +2,8 @@
  * Keeps a bucket's credentials from the member's processes. Their units hide the directory of the
  * credentials, but systemd can only hide the one that exists when a unit starts.
  */
-#ifndef CONCLAVE_ADMIN_OFFSITE_EXPOSURE_H
-#define CONCLAVE_ADMIN_OFFSITE_EXPOSURE_H
+#ifndef CONCLAVE_ADMIN_EXPOSURE_H
+#define CONCLAVE_ADMIN_EXPOSURE_H
 
 /* Before credentials are stored: makes the directory, and fails while a unit has missed hiding it. Warns
  * if the service's user can read one of the operator's `files`, a path on each line. */

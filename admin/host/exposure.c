@@ -1,5 +1,5 @@
 /* See exposure.h. */
-#include "admin/offsite/exposure.h"
+#include "admin/host/exposure.h"
 
 #include <stdlib.h>
 #include <sys/stat.h>
