@@ -9,6 +9,7 @@
 #include "archive/lone_file.h"
 #include "archive/site.h"
 #include "lib/cli/moment.h"
+#include "lib/offsite/bucket.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -95,12 +96,14 @@ enum status reader_open(const struct arguments *a, struct reader *ret, struct io
 
     if (*a->location == '\0')
         return REFUSE(e, STATUS_USAGE, "the location is empty");
-    if (a->settings == NULL)
-        store_options_from_environment(&o);
-    else if (settings_read(a->settings, &settings, e) == 0)
-        o = settings_store_options(&settings);
-    else
+    if (a->settings != NULL && settings_read(a->settings, &settings, e) != 0)
         return STATUS_FAILED;
+    if ((a->settings == NULL || a->credentials_file != NULL) &&
+        bucket_read_settings(
+            &(struct bucket_request){.location = a->location, .files = a->credentials_file}, &settings,
+            e) != 0)
+        return STATUS_USAGE;
+    o = settings_store_options(&settings);
     if (lone_file_probe(a->location, &o, &is_object, e) != 0)
         return STATUS_FAILED;
     root = split_location(a->location, is_object, ret);
