@@ -15,6 +15,7 @@
 #include "gatewayd/v3/identity.h"
 #include "lib/etcd/fields.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/etcd/status_space.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/xmalloc.h"
@@ -58,6 +59,15 @@ static void put_errors(struct buf *b, const struct proto_raft_status *raft, stru
     }
 }
 
+static void put_space(struct buf *reply, const struct proto_store_status *store)
+{
+    CLEANUP(buf_fini) struct buf space = BUF_INIT;
+
+    pb_put_u64(&space, STATUS_SPACE_HISTORY_BYTES, store->history_bytes);
+    pb_put_bool(&space, STATUS_SPACE_COMPACTS, store->compacts_early);
+    pb_put_message(reply, STATUS_FIELD_SPACE, buf_bytes(&space));
+}
+
 /* `missing` says what the response lacks, or is NULL. */
 static void status_reply(struct grpc_call *call, const struct proto_raft_status *raft,
                          const struct proto_store_status *store, const char *missing)
@@ -93,6 +103,8 @@ static void status_reply(struct grpc_call *call, const struct proto_raft_status 
         pb_put_bytes(&downgrade, PB_DOWNGRADE_INFO__TARGET_VERSION, store->downgrade);
     }
     pb_put_message(&reply, PB_STATUS_RESPONSE__DOWNGRADE_INFO, buf_bytes(&downgrade));
+    if (pb_find_u64(call->base.message, STATUS_FIELD_SPACE) != 0)
+        put_space(&reply, store);
     grpc_reply(call, buf_bytes(&reply));
 }
 

@@ -64,6 +64,8 @@ void proto_store_status_encode(struct buf *b, const struct proto_store_status *m
     wire_put_bytes(b, m->cluster_version);
     wire_put_bytes(b, m->downgrade);
     wire_put_bytes(b, m->alarms);
+    wire_put_u64(b, m->history_bytes);
+    wire_put_u8(b, m->compacts_early);
 }
 
 int proto_store_status_decode(struct bytes body, struct proto_store_status *ret)
@@ -91,6 +93,8 @@ int proto_store_status_decode(struct bytes body, struct proto_store_status *ret)
     ret->cluster_version = wire_get_bytes(&r);
     ret->downgrade = wire_get_bytes(&r);
     ret->alarms = wire_get_bytes(&r);
+    ret->history_bytes = wire_get_u64(&r);
+    ret->compacts_early = get_bool(&r);
     return wire_reader_done(&r);
 }
 

@@ -95,6 +95,8 @@ struct proto_store_status {
     uint64_t db_bytes;        /* on disk */
     uint64_t db_bytes_in_use; /* what the keyspace needs of them; this counts for the quota */
     uint64_t quota_bytes;     /* 0: no limit */
+    uint64_t history_bytes;   /* in use, but a compaction can free them */
+    bool compacts_early;      /* quota-auto-compaction */
     uint64_t key_count, lease_count, chain_hash;
     uint64_t put_total, delete_total, txn_total, range_total;
     uint64_t write_batch_count, write_batch_ns_sum;

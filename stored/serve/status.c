@@ -156,6 +156,8 @@ void stored_status_encode(struct stored_status *status, struct buf *out)
                  .db_bytes = MAX(engine.disk_bytes, usage.used),
                  .db_bytes_in_use = usage.used,
                  .quota_bytes = usage.quota,
+                 .history_bytes = usage.used - usage.live,
+                 .compacts_early = status->args.conf->quota_auto_compaction,
                  .key_count = stats.key_count,
                  .lease_count = stats.lease_count,
                  .chain_hash = state.chain_hash,
