@@ -20,7 +20,7 @@ enum status {
 struct arguments {
     const char *location, *settings, *state, *endpoint;
     const char *output, *to, *timeline, *identity, *authority_output;
-    const char *reason;
+    const char *reason, *since;
     uint64_t period_ms;
     bool json, guesses_leases;
 };
@@ -29,6 +29,7 @@ enum status command_run(const struct arguments *a, struct io_error *e);
 enum status command_check(const struct arguments *a, struct io_error *e);
 enum status command_list(const struct arguments *a, struct io_error *e);
 enum status command_fetch(const struct arguments *a, struct io_error *e);
+enum status command_changes(const struct arguments *a, struct io_error *e);
 enum status command_backup(const struct arguments *a, struct io_error *e); /* run's child */
 
 #endif

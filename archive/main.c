@@ -15,6 +15,8 @@ static const char usage[] =
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE] [--authority-output FILE] [--settings FILE] [--json]\n"
     "           [--guess-leases]\n"
+    "       conclave-archive changes LOCATION [--since MOMENT] [--to MOMENT] [--timeline NUMBER]\n"
+    "           [--identity FILE] [--settings FILE]\n"
     "MEMBER is --admin-socket PATH or --endpoints URL.\n";
 
 /* Options are named by these letters, and the location by 'l'. */
@@ -25,6 +27,7 @@ static const struct option options[] = {
     {"endpoints", required_argument, NULL, 'e'},
     {"period", required_argument, NULL, 'p'},
     {"output", required_argument, NULL, 'o'},
+    {"since", required_argument, NULL, 'S'},
     {"to", required_argument, NULL, 't'},
     {"timeline", required_argument, NULL, 'n'},
     {"identity", required_argument, NULL, 'i'},
@@ -42,7 +45,7 @@ static const struct command {
 } commands[] = {
     {"run", "sd", "aep", command_run},       {"check", "s", "ae", command_check},
     {"list", "l", "sj", command_list},       {"fetch", "lo", "tnicsjg", command_fetch},
-    {"backup", "sdenr", "", command_backup},
+    {"backup", "sdenr", "", command_backup}, {"changes", "l", "StnisF", command_changes},
 };
 
 static const char *const *read_words(int argc, char **argv, struct io_error *e)
@@ -113,6 +116,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .state = given['d'],
                                       .endpoint = given['e'] != NULL ? given['e'] : socket,
                                       .output = given['o'],
+                                      .since = given['S'],
                                       .to = given['t'],
                                       .timeline = given['n'],
                                       .identity = given['i'],
