@@ -66,11 +66,25 @@ int backup_dir_open(struct backup_dir *d, const char *path)
         d->fd = open(lock, O_RDONLY | O_NOFOLLOW | O_CLOEXEC);
     if (d->fd < 0 || flock(d->fd, LOCK_EX | LOCK_NB) < 0)
         return -errno;
-    r = scandir(path, &d->older, is_backup, by_number);
+    return backup_dir_scan(d);
+}
+
+int backup_dir_scan(struct backup_dir *d)
+{
+    int r = scandir(d->path, &d->older, is_backup, by_number);
+
     if (r < 0)
         return -errno;
     d->older_count = (size_t)r;
     return 0;
+}
+
+int64_t backup_dir_time_ms(const struct dirent *backup)
+{
+    struct tm tm = {0};
+
+    (void)strptime(strchr(backup->d_name + strlen("conclave-"), '-'), "-%Y%m%dT%H%M%S", &tm);
+    return (int64_t)timegm(&tm) * 1000;
 }
 
 void backup_dir_close(struct backup_dir *d)

@@ -1,6 +1,6 @@
 /*
- * The backups in a directory: conclave-000042-20260131T030000Z.db. The number gives the order and
- * the time is only for people, so a clock that is set back does no harm. Other names, and entries
+ * The backups in a directory: conclave-000042-20260131T030000Z.db. The number gives the order,
+ * so a clock that is set back does no harm to the retention. Other names, and entries
  * that are not regular files, are never touched.
  *
  * Backups that lack the v2 data end in -without-v2.db. Each kind displaces only its own.
@@ -23,6 +23,9 @@ struct backup_dir {
 
 /* Creates and locks the directory. Returns 0, -EWOULDBLOCK if it is in use, or a negative errno. */
 int backup_dir_open(struct backup_dir *d, const char *path);
+/* Only lists d->path, which needs no permission to write. Returns 0 or a negative errno. */
+int backup_dir_scan(struct backup_dir *d);
+int64_t backup_dir_time_ms(const struct dirent *backup); /* from its name */
 void backup_dir_close(struct backup_dir *d);
 char *backup_dir_next_path(const struct backup_dir *d, bool lacks_v2); /* free() */
 

@@ -5,19 +5,21 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <strings.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include "ctl/change_spool.h"
+#include "ctl/ctl_http.h"
 #include "ctl/ctl_progress.h"
 #include "ctl/print.h"
+#include "ctl/quota_budget.h"
+#include "ctl/range_reader.h"
 #include "lib/cli/ctl_text.h"
-#include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/xmalloc.h"
 
 enum {
     SAMPLE_KEYS = 10,     /* of each kind */
     CROWDED_PERCENT = 75, /* of the quota; quota-auto-compaction starts there */
     LARGE_BYTES = 1 << 20,
-    RECORD_BYTES = 64, /* about what the quota counts besides a key and its value */
 };
 
 enum kind {
@@ -49,10 +51,13 @@ static const char *const result_names[GUARDED_RESULT_COUNT] = {[GUARDED_WRITTEN]
 
 struct change_plan {
     struct ctl *c;
-    bool overwrites, overwrites_leased, deletes, lists_all, is_dry, needs_copy;
-    uint64_t key_count, counts[KIND_COUNT], added_bytes;
+    bool overwrites, overwrites_leased, deletes, lists_all, is_dry, is_crowded;
+    uint64_t key_count, counts[KIND_COUNT];
     uint64_t settled, results[GUARDED_RESULT_COUNT];
-    struct change_spool puts, deletions;
+    struct change_spool puts, deletions, replaced;
+    char *puts_path, *replaced_path; /* of their copies, or NULL */
+    struct quota_budget budget;
+    int64_t revision; /* the newest that is known */
     struct ctl_progress progress;
 };
 
@@ -120,9 +125,13 @@ void change_plan_add(struct change_plan *p, const struct key_value *wanted,
     if (kind != UNCHANGED && (p->lists_all || p->counts[kind] <= SAMPLE_KEYS))
         print_key(p, "planned", kinds[kind].name, change.key);
     if (kind <= DELETE)
-        p->added_bytes += change.key.len + change.value.len + RECORD_BYTES;
+        quota_budget_add(&p->budget, &change, present);
     if (kind <= DELETE && !p->is_dry)
         change_spool_add(kind == DELETE ? &p->deletions : &p->puts, &change);
+    if (kind <= DELETE && !p->is_dry && present != NULL)
+        change_spool_add(&p->replaced, &(struct guarded_change){.key = present->key,
+                                                                .value = present->value,
+                                                                .keeps_lease = change.keeps_lease});
     ctl_progress_show(&p->progress, ++p->key_count);
 }
 
@@ -135,7 +144,7 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
                origin->wanted_revision, origin->present_revision);
         for (size_t i = 0; i < KIND_COUNT; i++)
             printf(",\"%s\":%" PRIu64, kinds[i].name, p->counts[i]);
-        puts("}");
+        printf(",\"missing_bytes\":%" PRId64 "}\n", quota_budget_missing_bytes(&p->budget));
         return;
     }
     for (size_t i = 0; i < UNCHANGED; i++)
@@ -159,36 +168,28 @@ static void print_plan(const struct change_plan *p, const struct change_plan_ori
             printf("%9" PRIu64 " %s\n", p->counts[i], kinds[i].summary);
 }
 
-/* The use of the quota after the writes, or 0 if it is unknown. */
-static double percent_of_quota(const struct change_plan *p)
+static void warn_of_quota(const struct change_plan *p)
 {
-    const Etcdserverpb__StatusRequest request = ETCDSERVERPB__STATUS_REQUEST__INIT;
-    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-    const Etcdserverpb__StatusResponse *r;
-    ProtobufCMessage *response;
-    double percent;
-
-    if (ctl_try(p->c, &etcd_method_status, &request, &response, &error) != 0)
-        return 0;
-    r = (const Etcdserverpb__StatusResponse *)(void *)response;
-    percent = r->dbsizequota <= 0 ? 0
-                                  : 100 * ((double)r->dbsizeinuse + (double)p->added_bytes) /
-                                        (double)r->dbsizequota;
-    ctl_answer_free(response);
-    return percent;
-}
-
-/* Whether the writes may cause the compaction that discards their source. */
-static bool check_quota(const struct change_plan *p)
-{
-    double percent = percent_of_quota(p);
-
-    if (percent >= CROWDED_PERCENT)
+    if (p->is_crowded)
         fprintf(stderr,
                 "Warning: about %.0f%% of the quota will be in use, so a compaction may discard "
                 "the history.\n",
-                percent);
-    return percent >= CROWDED_PERCENT || (percent == 0 && p->added_bytes >= LARGE_BYTES);
+                MIN(quota_budget_percent(&p->budget), 100.0));
+    if (p->budget.usage.quota == 0 && p->budget.total.records >= LARGE_BYTES)
+        fprintf(
+            stderr,
+            "Warning: this endpoint does not report the quota, so it is unknown whether %" PRId64
+            " more bytes fit. To have that checked, give a member as the endpoint.\n",
+            p->budget.total.records);
+}
+
+/* Returns NULL, or why the rest must not be written (free()). */
+static char *check_room(struct change_plan *p)
+{
+    char *why = quota_budget_measure(&p->budget, p->c, p->revision);
+
+    p->is_crowded = p->is_crowded || quota_budget_percent(&p->budget) >= CROWDED_PERCENT;
+    return why != NULL ? why : quota_budget_refusal(&p->budget);
 }
 
 static void confirm(uint64_t count)
@@ -222,11 +223,20 @@ static char *write_spool(struct change_plan *p, struct change_spool *spool,
     struct guarded_writer *w = guarded_writer_new(
         p->c, &(struct guarded_writer_args){
                   .range = watched, .revision = revision, .on_result = on_result, .user = p});
+    CLEANUP(freep) char *refusal = NULL;
     struct guarded_change change;
+    char *error;
 
-    while (change_spool_next(spool, &change) && guarded_writer_add(w, &change))
-        ;
-    return guarded_writer_finish(w);
+    while (change_spool_next(spool, &change)) {
+        if (!quota_budget_step_has(&p->budget, &change) &&
+            (!guarded_writer_drain(w, &p->revision) || (refusal = check_room(p)) != NULL))
+            break;
+        quota_budget_spend(&p->budget, &change);
+        if (!guarded_writer_add(w, &change))
+            break;
+    }
+    error = guarded_writer_finish(w);
+    return error != NULL ? error : TAKE(refusal);
 }
 
 static void print_result(const struct change_plan *p, uint64_t total, int64_t revision)
@@ -242,6 +252,9 @@ static void print_result(const struct change_plan *p, uint64_t total, int64_t re
     }
     printf("Changed %" PRIu64 " of %" PRIu64 " key%s.\n", results[GUARDED_WRITTEN], total,
            total == 1 ? "" : "s");
+    for (size_t i = KEEP_CHANGED; i < UNCHANGED; i++)
+        if (p->counts[i] != 0)
+            printf("%9" PRIu64 " more %s\n", p->counts[i], kinds[i].summary);
     if (results[GUARDED_CONFLICT] != 0)
         printf("%9" PRIu64 " left alone, because somebody else wrote them meanwhile\n",
                results[GUARDED_CONFLICT]);
@@ -256,30 +269,93 @@ static void print_result(const struct change_plan *p, uint64_t total, int64_t re
     putchar('\n');
 }
 
-static int write_plan(struct change_plan *p, const struct change_plan_origin *origin,
-                      uint64_t total)
+/* A pipe cannot be read again, and retention removes backups from a directory or a bucket. */
+static bool is_lasting(const char *input)
 {
-    CLEANUP(freep) char *error = NULL;
-    CLEANUP(freep) char *copy = NULL;
+    struct stat st;
 
-    if (p->needs_copy && p->puts.count > 0) {
-        copy = change_spool_export(&p->puts, origin->wanted_revision, *origin->range);
+    return input != NULL && strcmp(input, "-") != 0 && stat(input, &st) == 0 &&
+           S_ISREG(st.st_mode) && st.st_nlink > 0;
+}
+
+static void save_copies(struct change_plan *p, const struct change_plan_origin *origin)
+{
+    if (p->replaced.count > 0) {
+        p->replaced_path =
+            change_spool_export(&p->replaced, "replaced", origin->present_revision, origin->range);
+        fprintf(stderr, "The values that this run replaces are kept in %s until it is done.\n",
+                p->replaced_path);
+    }
+    if (p->puts.count > 0 && !is_lasting(origin->input)) {
+        p->puts_path =
+            change_spool_export(&p->puts, "revert", origin->wanted_revision, origin->range);
         fprintf(stderr,
                 "The values are kept in a file until all are written. If this run does not finish "
                 "and the history is gone, add its connection flags to:\n"
                 "  conclavectl import %s%s\n",
-                p->overwrites ? "" : "--overwrite=false ", copy);
+                p->overwrites ? "" : "--overwrite=false ", p->puts_path);
     }
+}
+
+static bool history_keeps_replaced(struct change_plan *p, int64_t revision)
+{
+    struct guarded_change first;
+
+    return !p->is_crowded && change_spool_next(&p->replaced, &first) &&
+           range_reader_can_read(p->c, first.key, revision);
+}
+
+static void release_copies(struct change_plan *p, bool is_complete, int64_t revision)
+{
+    if (p->puts_path != NULL && is_complete)
+        (void)unlink(p->puts_path);
+    else if (p->puts_path != NULL)
+        fprintf(stderr, "The values remain in %s; delete it when you are done.\n", p->puts_path);
+    if (p->replaced_path != NULL && is_complete && history_keeps_replaced(p, revision))
+        (void)unlink(p->replaced_path);
+    else if (p->replaced_path != NULL)
+        fprintf(stderr,
+                "The replaced values remain in %s for \"import\", because a compaction may take "
+                "them from the history; delete it when you are done.\n",
+                p->replaced_path);
+    free(TAKE(p->puts_path));
+    free(TAKE(p->replaced_path));
+}
+
+static void refuse(const struct change_plan *p, const struct change_plan_origin *origin,
+                   uint64_t total, const char *why)
+{
+    CLEANUP(freep) char *advice =
+        origin->input != NULL
+            ? xstrdup("")
+            : xasprintf(". A compaction discards the values to revert to, so first save them with "
+                        "\"export --to %" PRId64 "\", and \"import%s\" them afterwards",
+                        origin->wanted_revision, p->overwrites ? "" : " --overwrite=false");
+
+    if (p->is_dry) {
+        fprintf(stderr, "Warning: a real run would be refused: %s%s.\n", why, advice);
+        return;
+    }
+    print_result(p, total, origin->wanted_revision);
+    ctl_die(CTL_EXIT_ERROR, "%s%s", why, advice);
+}
+
+static int write_plan(struct change_plan *p, const struct change_plan_origin *origin,
+                      uint64_t total)
+{
+    CLEANUP(freep) char *error = NULL;
+
+    save_copies(p, origin);
     p->progress = (struct ctl_progress){.verb = "Written", .total = total};
-    error = write_spool(p, &p->puts, p->counts[CREATE] > 0 ? origin->range : NULL,
-                        origin->present_revision);
+    if (total > 0) /* The question and the copies have taken time. */
+        error = check_room(p);
+    if (error == NULL)
+        error = write_spool(p, &p->puts, p->counts[CREATE] > 0 ? origin->range : NULL,
+                            origin->present_revision);
     if (error == NULL)
         error = write_spool(p, &p->deletions, NULL, 0);
     ctl_progress_erase(&p->progress);
-    if (copy != NULL && p->results[GUARDED_WRITTEN] == total)
-        (void)unlink(copy);
-    else if (copy != NULL)
-        fprintf(stderr, "The values remain in %s; delete it when you are done.\n", copy);
+    release_copies(p, p->results[GUARDED_WRITTEN] == total, origin->present_revision);
     print_result(p, total, origin->wanted_revision);
     if (error != NULL)
         ctl_die(CTL_EXIT_ERROR, "%s", error);
@@ -291,12 +367,21 @@ static int write_plan(struct change_plan *p, const struct change_plan_origin *or
 int change_plan_run(struct change_plan *p, const struct change_plan_origin *origin)
 {
     uint64_t total = p->counts[CREATE] + p->counts[OVERWRITE] + p->counts[DELETE];
+    CLEANUP(freep) char *refusal = NULL;
     int status = CTL_EXIT_SUCCESS;
 
     ctl_progress_erase(&p->progress);
+    p->revision = origin->present_revision;
+    if (total > 0)
+        refusal = check_room(p);
     print_plan(p, origin);
     ctl_flush();
-    p->needs_copy = total > 1 && origin->is_from_history && check_quota(p);
+    if (p->key_count == 0 && origin->range != NULL)
+        ctl_http_warn_of_v2(p->c, *origin->range);
+    if (refusal != NULL)
+        refuse(p, origin, total, refusal);
+    else
+        warn_of_quota(p);
     if (origin->is_foreign)
         fputs("Warning: none of this cluster's members is in the backup. It is of another cluster, "
               "or older than a restore or the replacement of all members.\n",
@@ -310,6 +395,7 @@ int change_plan_run(struct change_plan *p, const struct change_plan_origin *orig
                        : "There is nothing to change.");
     change_spool_fini(&p->puts);
     change_spool_fini(&p->deletions);
+    change_spool_fini(&p->replaced);
     free(p);
     return status;
 }

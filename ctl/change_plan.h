@@ -3,6 +3,9 @@
  * then written by guarded_writer.h. What is written is exactly what was counted. A large plan is
  * kept in a temporary file without a name.
  *
+ * A compaction can come at any time. So before the first write, the values to be written and those to
+ * be replaced are saved in files for `import`, which outlast a run that fails or is killed.
+ *
  * A key with a lease, on either side, is left alone: a revived lock would have no holder, and a
  * present one would lose its own. Only a command with the flag "with-leased", which is `import`,
  * overwrites a present one, as the console does, and keeps its lease.
@@ -34,8 +37,8 @@ struct change_plan_origin {
     /* Contains all keys, and the user may read it. It is watched for keys that are created and
      * deleted after present_revision. NULL: such keys are written. */
     const struct key_range *range;
-    bool is_from_history; /* so a compaction discards the wanted values */
-    bool is_foreign;      /* The wanted keys seem to be another cluster's. */
+    const char *input; /* what has the wanted values; NULL: the cluster's history */
+    bool is_foreign;   /* The wanted keys seem to be another cluster's. */
 };
 
 /* Prints the counts, asks, writes, prints the result and frees the plan. Returns the exit status. */

@@ -89,9 +89,21 @@ bool change_spool_next(struct change_spool *s, struct guarded_change *ret)
     return true;
 }
 
-char *change_spool_export(struct change_spool *s, int64_t revision, struct key_range range)
+/* A container with a read-only root has only /dev/shm. */
+static const char *dir_of_copies(void)
 {
-    char *path = xasprintf("%s/conclave-revert-XXXXXX.json", plain_file_default_dir());
+    const char *dir = plain_file_default_dir();
+
+    return getenv("TMPDIR") == NULL && access(dir, W_OK) != 0 && access("/dev/shm", W_OK) == 0
+               ? "/dev/shm"
+               : dir;
+}
+
+char *change_spool_export(struct change_spool *s, const char *kind, int64_t revision,
+                          const struct key_range *range)
+{
+    char *path = xasprintf("%s/conclave-%s-XXXXXX.json", dir_of_copies(), kind);
+    CLEANUP(closep) int dir_fd = open(dir_of_copies(), O_RDONLY | O_CLOEXEC);
     CLEANUP(closep) int fd = mkostemps(path, (int)strlen(".json"), O_CLOEXEC);
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
     struct guarded_change change;
@@ -99,9 +111,12 @@ char *change_spool_export(struct change_spool *s, int64_t revision, struct key_r
 
     if (fd < 0)
         fail(errno);
-    export_put_head(&out, revision, NULL, range);
+    export_put_head(&out, revision, range != NULL ? NULL : "",
+                    range != NULL ? *range : (struct key_range){0});
     while (r == 0 && change_spool_next(s, &change)) {
-        export_put_entry(&out, &(struct key_value){.key = change.key, .value = change.value},
+        export_put_entry(&out,
+                         &(struct key_value){
+                             .key = change.key, .value = change.value, .lease = change.keeps_lease},
                          s->read_count == 1);
         if (out.len >= MEMORY_BYTES) {
             r = plain_file_append(fd, buf_bytes(&out));
@@ -111,7 +126,7 @@ char *change_spool_export(struct change_spool *s, int64_t revision, struct key_r
     buf_append_bytes(&out, BYTES_LIT(EXPORT_TAIL));
     if (r == 0)
         r = plain_file_append(fd, buf_bytes(&out));
-    if (r == 0 && fsync(fd) != 0)
+    if (r == 0 && (fsync(fd) != 0 || (dir_fd >= 0 && fsync(dir_fd) != 0 && errno != EINVAL)))
         r = -errno;
     if (r != 0) {
         (void)unlink(path);

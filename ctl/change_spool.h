@@ -19,9 +19,10 @@ struct change_spool {
 void change_spool_add(struct change_spool *s, const struct guarded_change *change);
 /* False at the end. *ret is valid until the next call. */
 bool change_spool_next(struct change_spool *s, struct guarded_change *ret);
-/* Copies the puts to a new private file for `import`, in the same directory, and returns its path
- * (free()). Call it before change_spool_next. */
-char *change_spool_export(struct change_spool *s, int64_t revision, struct key_range range);
+/* Copies the puts to a new private and durable file for `import`, in the same directory, and returns
+ * its path (free()), which contains `kind`. `range` may be NULL. Call it before change_spool_next. */
+char *change_spool_export(struct change_spool *s, const char *kind, int64_t revision,
+                          const struct key_range *range);
 void change_spool_fini(struct change_spool *s);
 
 #endif

@@ -7,17 +7,15 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "ctl/cmd.h"
-#include "ctl/ctl_moment.h"
+#include "ctl/ctl_http.h"
 #include "ctl/ctl_progress.h"
 #include "ctl/export_file.h"
-#include "ctl/range_reader.h"
+#include "ctl/key_source.h"
 #include "lib/cli/moment.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { WRITE_BYTES = 256 << 10 };
-
-#define REMEDY "restore a backup into another cluster and export from that"
 
 static char *unfinished; /* the temporary file, which no failure or signal may leave behind */
 
@@ -67,14 +65,13 @@ static void flush(struct buf *out, int fd, const char *path)
     buf_clear(out);
 }
 
-static int64_t revision_of(struct ctl *c, const struct ctl_args *a)
+static void check_flags(const struct ctl_args *a)
 {
     if (ctl_args_given(a, "to") && ctl_args_given(a, "rev"))
         ctl_die(CTL_EXIT_BAD_ARGS, "--to and --rev exclude each other");
     if (ctl_args_int(a, "rev") < 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "--rev must not be negative");
-    return ctl_args_given(a, "to") ? ctl_moment_resolve(c, ctl_args_string(a, "to"), REMEDY)
-                                   : ctl_args_int(a, "rev");
+    (void)backup_source_check_flags(a);
 }
 
 static int run_export(struct ctl *c, struct ctl_args *a)
@@ -86,21 +83,19 @@ static int run_export(struct ctl *c, struct ctl_args *a)
     struct ctl_progress progress = {.verb = "Exported"};
     struct key_range range = key_range_of_args(a);
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
-    struct range_reader *reader;
+    struct key_source source;
     struct key_value kv;
     uint64_t count = 0;
-    int64_t revision;
     int fd;
 
+    check_flags(a);
     if (*given == '\0')
         ctl_die(CTL_EXIT_BAD_ARGS, "--output needs a file name");
     fd = is_stdout ? STDOUT_FILENO : open_output(path);
     check_written(path, fd < 0 ? -errno : 0);
-    revision = revision_of(c, a);
-    reader = range_reader_new(c, range, revision, revision != 0 ? REMEDY : "run the command again");
-    export_put_head(&out, range_reader_revision(reader),
-                    ctl_args_bool(a, "prefix") ? a->argv[0] : NULL, range);
-    while (range_reader_next(reader, &kv)) {
+    key_source_init(&source, c, range);
+    export_put_head(&out, source.revision, ctl_args_bool(a, "prefix") ? a->argv[0] : NULL, range);
+    while (key_source_next(&source, &kv)) {
         export_put_entry(&out, &kv, count++ == 0);
         if (out.len >= WRITE_BYTES)
             flush(&out, fd, path);
@@ -114,13 +109,17 @@ static int run_export(struct ctl *c, struct ctl_args *a)
         free(TAKE(unfinished));
     }
     fprintf(stderr, "Exported %" PRIu64 " key%s at revision %" PRId64 ".%s\n", count,
-            count == 1 ? "" : "s", range_reader_revision(reader),
-            count == 0 ? key_range_hint(range) : "");
-    range_reader_free(reader);
+            count == 1 ? "" : "s", source.revision, count == 0 ? key_range_hint(range) : "");
+    if (count == 0 && source.cluster != NULL)
+        ctl_http_warn_of_v2(c, range);
+    else if (count == 0)
+        backup_source_warn_of_v2(&source.file);
+    key_source_fini(&source);
     return CTL_EXIT_SUCCESS;
 }
 
 static const struct ctl_flag export_flags[] = {
+    BACKUP_SOURCE_FLAGS,
     CTL_BOOL("from-key", "all keys from <key> on, in byte order"),
     {.name = "output",
      .type = CTL_FLAG_STRING,
@@ -134,7 +133,8 @@ static const struct ctl_flag export_flags[] = {
 const struct ctl_command cmd_export = {
     .use = "export [options] <key> [range_end]",
     .summary = "Write keys and their values as JSON, for import or the console",
-    .description = "All keys are read at one revision. --to takes\n" MOMENT_FORMS ".",
+    .description = "All keys are read at one revision. --to takes\n" MOMENT_FORMS
+                   ".\nWith --from, no cluster is needed.",
     .flags = export_flags,
     .run = run_export,
     .needs_whole_name = true,

@@ -195,7 +195,8 @@ static int run_import(struct ctl *c, struct ctl_args *a)
     compare_batch(&im);
     arena_fini(&im.arena);
     plain_file_close(&file);
-    return change_plan_run(im.plan, &(struct change_plan_origin){.present_revision = im.revision});
+    return change_plan_run(
+        im.plan, &(struct change_plan_origin){.present_revision = im.revision, .input = input});
 }
 
 static const struct ctl_flag import_flags[] = {

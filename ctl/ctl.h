@@ -77,6 +77,8 @@ extern const struct ctl_help_conf etcdutl_help; /* etcdutl.c */
 
 /* ctl_globals.c: environment, formats, endpoints, TLS files, user. Dies when they are wrong. */
 void ctl_globals(struct ctl *c);
+/* Instead of that, for a run without a cluster: only the environment and the formats. */
+void ctl_output_globals(struct ctl *c);
 /* NULL: plain text. Dies (exit code 128) when the files do not do. */
 struct tls_context *ctl_secure_context(const struct ctl_secure *secure);
 /* Appends those of a list that is separated by commas. */

@@ -296,6 +296,15 @@ struct tls_context *ctl_secure_context(const struct ctl_secure *secure)
     return tls;
 }
 
+void ctl_output_globals(struct ctl *c)
+{
+    read_environment(c->args);
+    if (ctl_args_bool(c->args, "debug"))
+        print_debug(c->args);
+    read_format(c);
+    c->hex = ctl_args_bool(c->args, "hex");
+}
+
 void ctl_globals(struct ctl *c)
 {
     if (c->globals_read)
@@ -305,11 +314,7 @@ void ctl_globals(struct ctl *c)
         read_format(c);
         return;
     }
-    read_environment(c->args);
-    if (ctl_args_bool(c->args, "debug"))
-        print_debug(c->args);
-    read_format(c);
-    c->hex = ctl_args_bool(c->args, "hex");
+    ctl_output_globals(c);
     read_endpoints(c);
     /* none or less than none is over at once, as in etcdctl */
     c->dial_ns = (uint64_t)MAX(ctl_args_int(c->args, "dial-timeout"), (int64_t)1);

@@ -84,6 +84,7 @@ static void send_watch(struct event_reader *r)
     create.range_end = r->args.range.end;
     create.start_revision = r->next;
     create.fragment = r->args.in_fragments;
+    create.prev_kv = r->args.with_leases;
     create.filters = &no_put;
     /* A round whose events are all filtered would look like a quiet one. */
     create.n_filters = r->args.only_deletions && r->stream.trusts_progress;
@@ -131,6 +132,9 @@ static bool deliver(struct event_reader *r, struct bytes event)
     if ((r->args.only_deletions && !is_deletion) || ++r->stream.seen <= r->delivered)
         return true;
     r->delivered++;
+    if (is_deletion)
+        kv.lease =
+            (int64_t)pb_find_u64(pb_find_bytes(event, PB_EVENT__PREV_KV), PB_KEY_VALUE__LEASE);
     r->is_stopped = !r->args.on_event(r->args.user, is_deletion, &kv);
     return true;
 }

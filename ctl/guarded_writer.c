@@ -45,6 +45,7 @@ struct guarded_writer {
     size_t txn_keys_max, txn_bytes_max; /* lowered by the server's refusals */
     size_t window, flight_count, flight_bytes;
     uint64_t success_ns;
+    int64_t revision; /* the highest in a response */
     bool must_pause;
     char *error;
     struct arena arena;
@@ -172,6 +173,8 @@ static void take_response(struct batch *b)
     size_t queued_before = w->queued_count;
 
     w->success_ns = loop_clock_ns();
+    if (r->header != NULL)
+        w->revision = MAX(w->revision, r->header->revision);
     w->window = MIN(w->window + 1, (size_t)WINDOW_TXNS);
     for (size_t i = 0; i < b->count; i++) {
         if (r->succeeded || r->n_responses == 0) {
@@ -400,6 +403,13 @@ bool guarded_writer_add(struct guarded_writer *w, const struct guarded_change *c
         item->change.value.data = memcpy(item->data + key_len, change->value.data, value_len);
     enqueue(w, item);
     pump(w, false);
+    return w->error == NULL;
+}
+
+bool guarded_writer_drain(struct guarded_writer *w, int64_t *revision)
+{
+    pump(w, true);
+    *revision = MAX(*revision, w->revision);
     return w->error == NULL;
 }
 

@@ -39,6 +39,8 @@ struct guarded_writer_args {
 struct guarded_writer *guarded_writer_new(struct ctl *c, const struct guarded_writer_args *args);
 /* Copies the change, and waits if enough is in flight. Each key may come once. False after an error. */
 bool guarded_writer_add(struct guarded_writer *w, const struct guarded_change *change);
+/* Waits for the results so far, and raises *revision to that of the last write. False after an error. */
+bool guarded_writer_drain(struct guarded_writer *w, int64_t *revision);
 /* Waits for the results and frees the writer. Returns NULL or an error text (free()); a key without a
  * result may then have been written or not. */
 char *guarded_writer_finish(struct guarded_writer *w);

@@ -50,6 +50,14 @@ bool key_range_has(const struct key_range *range, struct bytes key)
     return range->end.len == 0 ? order == 0 : order >= 0 && is_below_end(range, key);
 }
 
+bool key_range_strip(const struct key_range *range, struct bytes namespace, struct bytes *key)
+{
+    if (key->len == 0 || !bytes_has_prefix(*key, namespace))
+        return false;
+    *key = bytes_of(key->data + namespace.len, key->len - namespace.len);
+    return key_range_has(range, *key);
+}
+
 bool key_value_decode(struct bytes message, struct key_value *ret)
 {
     struct pb_reader r = pb_reader(message);

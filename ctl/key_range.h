@@ -14,6 +14,8 @@ struct key_range {
  * range. The result lives as long as the process. */
 struct key_range key_range_of_args(const struct ctl_args *a);
 bool key_range_has(const struct key_range *range, struct bytes key);
+/* Removes the namespace from a key. False if the key is outside it, or the rest outside the range. */
+bool key_range_strip(const struct key_range *range, struct bytes namespace, struct bytes *key);
 
 /* Follows a sentence that says that nothing was found. */
 static inline const char *key_range_hint(struct key_range range)

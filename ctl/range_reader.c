@@ -189,3 +189,18 @@ int range_reader_current_revision(struct ctl *c, struct key_range range, int64_t
     ctl_answer_free(response);
     return 0;
 }
+
+bool range_reader_can_read(struct ctl *c, struct bytes key, int64_t revision)
+{
+    Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    ProtobufCMessage *response;
+
+    request.key = key_data(key);
+    request.revision = revision;
+    request.count_only = true;
+    if (ctl_try(c, &etcd_method_range, &request, &response, &error) != 0)
+        return false;
+    ctl_answer_free(response);
+    return true;
+}

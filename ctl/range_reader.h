@@ -18,5 +18,7 @@ void range_reader_free(struct range_reader *r);
 /* The cluster's current revision, by a linearizable read that needs only the range's permission. */
 int range_reader_current_revision(struct ctl *c, struct key_range range, int64_t *ret,
                                   struct grpc_error *ret_error);
+/* Whether a read of the key at that revision succeeds. */
+bool range_reader_can_read(struct ctl *c, struct bytes key, int64_t revision);
 
 #endif

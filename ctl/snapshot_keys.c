@@ -6,7 +6,6 @@
 #include "ctl/snapshot_keys.h"
 
 #include <assert.h>
-#include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/bbolt/snapshot_file.h"
@@ -21,7 +20,8 @@ struct version {
 
 struct snapshot_keys {
     struct snapshot_keys_args args;
-    struct bbolt_bucket bucket;
+    struct snapshot_span span;
+    uint64_t order;
     struct bytes from, end; /* of this pass; empty: no limit */
     struct version *versions;
     size_t count, capacity, position;
@@ -78,38 +78,27 @@ static void add(struct snapshot_keys *s, struct version v)
         s->versions[s->count++] = v;
 }
 
-/* Makes the next pass. Returns the newest revision in the bucket, or -EBADMSG. */
-static int64_t collect(struct snapshot_keys *s)
+static void take_record(void *user, const struct snapshot_record *record)
 {
-    const struct snapshot_keys_args *args = &s->args;
-    int64_t revision = 0;
-    struct bbolt_cursor cursor;
-    struct bbolt_item item;
-    int r;
+    struct snapshot_keys *s = user;
+    struct bytes key = record->kv.key;
 
+    if ((s->args.revision == 0 || record->revision <= s->args.revision) &&
+        key_range_strip(&s->args.range, s->args.namespace, &key) && is_in_pass(s, key))
+        add(s, (struct version){key.data, record->is_deletion ? NULL : record->encoded.data,
+                                (uint32_t)key.len, (uint32_t)record->encoded.len, s->order++});
+}
+
+/* Makes the next pass. False if the file is corrupt. */
+static bool collect(struct snapshot_keys *s)
+{
     s->from = s->end;
     s->end = BYTES_EMPTY;
     s->count = s->position = 0;
-    bbolt_cursor_init(&cursor, &s->bucket);
-    for (uint64_t order = 0; (r = bbolt_cursor_next(&cursor, &item)) == 1; order++) {
-        bool is_deletion = item.key.len == ETCD_TOMBSTONE_BYTES;
-        struct key_value kv;
-        struct bytes key;
-
-        if (item.is_bucket || (item.key.len != ETCD_REVISION_BYTES && !is_deletion) ||
-            !key_value_decode(item.value, &kv) || kv.key.len == 0)
-            return -EBADMSG;
-        revision = (int64_t)wire_load_be64(item.key.data);
-        if ((args->revision != 0 && revision > args->revision) ||
-            !bytes_has_prefix(kv.key, args->namespace))
-            continue;
-        key = bytes_of(kv.key.data + args->namespace.len, kv.key.len - args->namespace.len);
-        if (key_range_has(&args->range, key) && is_in_pass(s, key))
-            add(s, (struct version){key.data, is_deletion ? NULL : item.value.data,
-                                    (uint32_t)key.len, (uint32_t)item.value.len, order});
-    }
+    if (!snapshot_walk(s->args.file, take_record, s, &s->span))
+        return false;
     reduce(s);
-    return r < 0 ? r : revision;
+    return true;
 }
 
 static int64_t compaction_mark(const struct bbolt_bucket *meta, const char *name)
@@ -121,30 +110,55 @@ static int64_t compaction_mark(const struct bbolt_bucket *meta, const char *name
                : 0;
 }
 
+bool snapshot_walk(const struct snapshot_file *file, snapshot_visitor visit, void *user,
+                   struct snapshot_span *ret)
+{
+    struct bbolt_bucket root = bbolt_root(&file->db), keys, meta;
+    struct snapshot_record record = {0};
+    struct bbolt_cursor cursor;
+    struct bbolt_item item;
+    int r;
+
+    if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_KEY]), &keys) != 0 ||
+        bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_META]), &meta) != 0)
+        return false;
+    bbolt_cursor_init(&cursor, &keys);
+    while ((r = bbolt_cursor_next(&cursor, &item)) == 1) {
+        record.is_deletion = item.key.len == ETCD_TOMBSTONE_BYTES;
+        if (item.is_bucket || (item.key.len != ETCD_REVISION_BYTES && !record.is_deletion))
+            return false;
+        record.revision = (int64_t)wire_load_be64(item.key.data);
+        record.encoded = item.value;
+        /* etcd's --bump-revision leaves an empty record. */
+        if (visit == NULL || item.value.len == 0)
+            continue;
+        if (!key_value_decode(item.value, &record.kv) || record.kv.key.len == 0)
+            return false;
+        visit(user, &record);
+    }
+    ret->oldest = MAX(compaction_mark(&meta, "scheduledCompactRev"),
+                      compaction_mark(&meta, "finishedCompactRev"));
+    ret->oldest = MAX(ret->oldest, 1);
+    ret->newest = MAX(record.revision, ret->oldest);
+    return r == 0;
+}
+
 struct snapshot_keys *snapshot_keys_new(const struct snapshot_keys_args *args, char **ret_error)
 {
     struct snapshot_keys *s = xcalloc(1, sizeof(*s));
-    struct bbolt_bucket root = bbolt_root(&args->file->db), meta;
-    int64_t oldest, newest;
 
     assert(args->pass_keys > 0);
     s->args = *args;
-    if (bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_KEY]), &s->bucket) != 0 ||
-        bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[ETCD_META]), &meta) != 0 ||
-        (newest = collect(s)) < 0) {
-        *ret_error = xstrdup("the keys in the snapshot cannot be read");
+    if (!collect(s)) {
+        *ret_error = xstrdup(SNAPSHOT_UNREADABLE);
         snapshot_keys_free(s);
         return NULL;
     }
-    oldest = MAX(compaction_mark(&meta, "scheduledCompactRev"),
-                 compaction_mark(&meta, "finishedCompactRev"));
-    oldest = MAX(oldest, 1);
-    newest = MAX(newest, oldest);
-    s->revision = args->revision != 0 ? args->revision : newest;
-    if (s->revision < oldest || s->revision > newest) {
+    s->revision = args->revision != 0 ? args->revision : s->span.newest;
+    if (s->revision < s->span.oldest || s->revision > s->span.newest) {
         *ret_error =
             xasprintf("the snapshot has the revisions %" PRId64 " to %" PRId64 ", and not %" PRId64,
-                      oldest, newest, s->revision);
+                      s->span.oldest, s->span.newest, s->revision);
         snapshot_keys_free(s);
         return NULL;
     }
@@ -161,7 +175,7 @@ bool snapshot_keys_next(struct snapshot_keys *s, struct key_value *ret)
     const struct version *v;
 
     while (s->position == s->count && s->end.len != 0)
-        if (collect(s) < 0)
+        if (!collect(s))
             fail_changed();
     if (s->position == s->count)
         return false;

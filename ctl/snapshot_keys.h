@@ -1,4 +1,4 @@
-/* The keys of a range in a snapshot file, in key order and in bounded memory. */
+/* The keys in a snapshot file: all versions, or a range in key order and in bounded memory. */
 #ifndef CONCLAVE_CTL_SNAPSHOT_KEYS_H
 #define CONCLAVE_CTL_SNAPSHOT_KEYS_H
 
@@ -6,6 +6,28 @@
 
 struct snapshot_file;
 struct snapshot_keys;
+
+#define SNAPSHOT_UNREADABLE "the keys in the snapshot cannot be read"
+
+/* The revisions that can be read. */
+struct snapshot_span {
+    int64_t oldest, newest;
+};
+
+/* Borrows from the file. */
+struct snapshot_record {
+    int64_t revision;
+    bool is_deletion;
+    struct bytes encoded;
+    struct key_value kv;
+};
+
+typedef void (*snapshot_visitor)(void *user, const struct snapshot_record *record);
+
+/* Visits the versions in the order of their revisions, unless `visit` is NULL. The file has passed
+ * bbolt_check. False if it is corrupt. */
+bool snapshot_walk(const struct snapshot_file *file, snapshot_visitor visit, void *user,
+                   struct snapshot_span *ret);
 
 struct snapshot_keys_args {
     const struct snapshot_file *file; /* borrowed; it has passed bbolt_check */

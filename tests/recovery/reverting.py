@@ -6,6 +6,7 @@ import json
 import os
 import pty
 import subprocess
+import tempfile
 
 from tests.lib import RpcError, Target, expect, pb, until
 from tests.lib.harness import CHANNEL_OPTIONS, grpc
@@ -28,12 +29,14 @@ class Ctl:
 
     def __init__(self, members, *words, terminal=False, env=None, stdin=subprocess.DEVNULL):
         self.words, self.terminal = words, None
+        self.scratch = tempfile.TemporaryDirectory(dir="/var/tmp")  # for the copies that a run leaves
         if terminal:
             self.terminal, stdin = pty.openpty()
         endpoints = ",".join(m.address for m in members)
         self.process = subprocess.Popen(
             [CTL, f"--endpoints={endpoints}", *(w if isinstance(w, bytes) else str(w) for w in words)], stdin=stdin,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0, env={**os.environ, "TZ": "UTC", **(env or {})})
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0,
+            env={**os.environ, "TZ": "UTC", "TMPDIR": self.scratch.name, **(env or {})})
         if terminal:
             os.close(stdin)
         self.out = self.err = ""

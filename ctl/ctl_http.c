@@ -1,0 +1,60 @@
+/* See ctl_http.h. */
+#include "ctl/ctl_http.h"
+
+#include <ctype.h>
+#include <stdlib.h>
+#include "lib/client/v2_http.h"
+#include "lib/loop/loop.h"
+#include "lib/util/xmalloc.h"
+
+enum { BODY_BYTES_MAX = 16 << 20 };
+
+static bool get_from(struct ctl *c, const char *endpoint, const char *path, struct v2_answer *ret)
+{
+    CLEANUP(v2_peer_fini) struct v2_peer peer = {.url = endpoint};
+    const struct v2_call call = {.method = "GET", .target = bytes_str(path)};
+    struct v2_http http = {.loop = c->loop,
+                           .tls = c->tls,
+                           .tls_name = c->tls_name,
+                           .connect_ns = c->dial_ns,
+                           .deadline_ns = loop_clock_ns() + c->command_ns,
+                           .answer_bytes_max = BODY_BYTES_MAX};
+    struct v2_failure failure = {0};
+    bool has_response = false;
+
+    if (http_endpoint_parse(&peer.at, endpoint, &failure.text) == 0) {
+        peer.at.tls = peer.at.tls || (c->tls != NULL && !peer.at.plain);
+        has_response = v2_http_do(&http, &peer, &call, ret, &failure) == 0;
+    }
+    free(failure.text);
+    return has_response;
+}
+
+char *ctl_http_get(struct ctl *c, const char *path)
+{
+    CLEANUP(v2_answer_fini) struct v2_answer response = {0};
+
+    for (size_t i = 0; i < c->endpoint_count; i++)
+        if (get_from(c, c->endpoints[i], path, &response))
+            break;
+    buf_append_u8(&response.body, 0);
+    return response.status == 200 ? (char *)TAKE(response.body.data) : NULL;
+}
+
+void ctl_http_warn_of_v2(struct ctl *c, struct key_range range)
+{
+    CLEANUP(buf_fini) struct buf path = BUF_INIT;
+    CLEANUP(freep) char *body = NULL;
+    const uint8_t *key = range.key.data;
+
+    buf_appendf(&path, "/v2/keys/");
+    for (size_t i = key[0] == '/'; i < range.key.len && key[i] != 0; i++)
+        buf_appendf(&path, isalnum(key[i]) || key[i] == '/' ? "%c" : "%%%02X", key[i]);
+    buf_append_u8(&path, 0);
+    body = ctl_http_get(c, (const char *)path.data);
+    /* The root always exists, but has no name. */
+    if (body != NULL && strstr(body, "\"key\":") != NULL)
+        fputs("Warning: this key exists in the v2 API, which this command does not cover. Read it "
+              "with ETCDCTL_API=2, or export it in the console.\n",
+              stderr);
+}

@@ -1,0 +1,113 @@
+/* See daily_backups.h. A snapshot records no times, so only the one in its name is known. */
+#include "ctl/daily_backups.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include "ctl/backup_dir.h"
+#include "lib/bbolt/snapshot_file.h"
+#include "lib/offsite/settings.h"
+#include "lib/util/buf.h"
+#include "lib/util/xmalloc.h"
+
+struct daily_backups daily_backups_list(const char *path)
+{
+    CLEANUP(backup_dir_close) struct backup_dir dir = {.path = path, .fd = -1};
+    CLEANUP(freep) char *marker = xasprintf("%s/" OFFSITE_MARKER, path);
+    int r = access(marker, F_OK) == 0 ? 0 : backup_dir_scan(&dir);
+    struct daily_backups d = {xcalloc(dir.older_count + 1, sizeof(*d.list)), dir.older_count};
+
+    if (r < 0 && r != -ENOENT && r != -ENOTDIR)
+        ctl_die(CTL_EXIT_ERROR, "%s: %s", path, strerror(-r));
+    for (size_t i = 0; i < d.count; i++)
+        d.list[i] = (struct daily_backup){.path = xasprintf("%s/%s", path, dir.older[i]->d_name),
+                                          .time_ms = backup_dir_time_ms(dir.older[i])};
+    return d;
+}
+
+void daily_backups_fini(struct daily_backups *d)
+{
+    for (size_t i = 0; i < d->count; i++)
+        free(d->list[i].path);
+    free(d->list);
+}
+
+static struct snapshot_span span_of(struct daily_backup *b)
+{
+    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
+    char *why = NULL;
+
+    if (b->span.newest == 0 &&
+        (snapshot_file_open(b->path, &file, &why) != 0 || bbolt_check(&file.db, &why) != 0 ||
+         !snapshot_walk(&file, NULL, NULL, &b->span)))
+        ctl_die(CTL_EXIT_ERROR, "%s: %s; give another of the files as --from", b->path,
+                why != NULL ? why : SNAPSHOT_UNREADABLE);
+    return b->span;
+}
+
+static bool follows_previous(struct daily_backup *b)
+{
+    return span_of(b - 1).newest <= span_of(b).newest && span_of(b - 1).oldest <= span_of(b).oldest;
+}
+
+size_t daily_backups_trace(struct daily_backups *d, size_t last)
+{
+    size_t first = last;
+
+    (void)span_of(&d->list[last]);
+    while (first > 0 && follows_previous(&d->list[first]))
+        first--;
+    return first;
+}
+
+NORETURN static void refuse(const struct daily_backups *d, const char *why)
+{
+    struct buf text = BUF_INIT;
+
+    for (const struct daily_backup *b = d->list; b < d->list + d->count; b++) {
+        buf_appendf(&text, "\n  %s: made at %s", b->path, moment_format(b->time_ms).text);
+        if (b->span.newest != 0)
+            buf_appendf(&text, ", revisions %" PRId64 " to %" PRId64, b->span.oldest,
+                        b->span.newest);
+    }
+    ctl_die(CTL_EXIT_ERROR, "%s. Give one of these files as --from:%.*s", why, (int)text.len,
+            (const char *)text.data);
+}
+
+static size_t choose_by_revision(struct daily_backups *d, int64_t revision)
+{
+    size_t chosen = SIZE_MAX;
+
+    for (size_t i = 0; i < d->count; i++) {
+        struct snapshot_span span = span_of(&d->list[i]);
+
+        if (revision < span.oldest || revision > span.newest)
+            continue;
+        if (daily_backups_trace(d, i) > chosen)
+            refuse(d, "backups from before and after a restore have that revision");
+        chosen = i;
+    }
+    if (chosen == SIZE_MAX)
+        refuse(d, "no backup has that revision");
+    return chosen;
+}
+
+size_t daily_backups_choose(struct daily_backups *d, struct moment to)
+{
+    size_t count = d->count;
+
+    if (to.revision != 0)
+        return choose_by_revision(d, to.revision);
+    if (to.time_ms == 0)
+        return count - 1;
+    while (count > 0 && d->list[count - 1].time_ms > to.time_ms)
+        count--;
+    if (count == 0)
+        refuse(d, "no backup had been made by that time");
+    for (size_t i = 0; i < count; i++)
+        if (d->list[i].time_ms > to.time_ms)
+            refuse(d, "that time is ambiguous, because the times of the backups go backwards");
+    return count - 1;
+}

@@ -1,0 +1,144 @@
+/* See quota_budget.h. */
+#include "ctl/quota_budget.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "ctl/ctl_retry.h"
+#include "lib/cli/ctl_text.h"
+#include "lib/util/xmalloc.h"
+
+enum {
+    RESERVE_SHARE = 50,     /* twice what quota-auto-compaction needs to be free of live data */
+    RECORD_BYTES = 20,      /* about the other fields of a KeyValue */
+    ADMISSION_BYTES = 256,  /* that servers demand for a put besides its key and value */
+    PAGE_BYTES = 4096,      /* of bbolt, */
+    PAGE_FILL_BYTES = 3670, /* which etcd fills to 90%, but with at least two records */
+    PAGE_ENTRY_BYTES = 34,
+};
+
+static struct footprint footprint_of(const struct guarded_change *change)
+{
+    int64_t record = (int64_t)(change->key.len + change->value.len) + RECORD_BYTES;
+    int64_t entry = record + PAGE_ENTRY_BYTES, count = MAX(PAGE_FILL_BYTES / entry, 2);
+
+    return (struct footprint){.records = change->deletes ? 0 : record,
+                              .pages = (count * entry / PAGE_BYTES + 1) * PAGE_BYTES / count};
+}
+
+static int64_t bytes_in(const struct quota_budget *b, struct footprint f)
+{
+    return b->usage.file > 0 ? f.pages : f.records;
+}
+
+static int64_t cost_of(const struct quota_budget *b, const struct guarded_change *change)
+{
+    return bytes_in(b, footprint_of(change)) + (change->deletes ? 0 : ADMISSION_BYTES);
+}
+
+static int64_t reserve_bytes(const struct quota_budget *b)
+{
+    return MAX(MIN(b->usage.quota / RESERVE_SHARE, bytes_in(b, b->total)), ADMISSION_BYTES);
+}
+
+static int64_t free_bytes(const struct quota_budget *b)
+{
+    return b->usage.quota - MAX(b->usage.used, b->usage.file);
+}
+
+void quota_budget_add(struct quota_budget *b, const struct guarded_change *change,
+                      const struct key_value *present)
+{
+    struct footprint f = footprint_of(change);
+
+    b->total.records += f.records;
+    b->total.pages += f.pages;
+    b->rest = b->total;
+    b->peak_bytes = MAX(b->peak_bytes, b->total.records - b->replaced_bytes);
+    b->largest_bytes = MAX(b->largest_bytes, cost_of(b, change));
+    if (present != NULL && !change->deletes)
+        b->replaced_bytes += (int64_t)(present->key.len + present->value.len) + RECORD_BYTES;
+}
+
+char *quota_budget_measure(struct quota_budget *b, struct ctl *c, int64_t revision)
+{
+    char *why;
+
+    /* etcd's size changes only when it commits, every 100 ms. */
+    if (b->usage.file > 0 && b->unseen_bytes > free_bytes(b) / 2) {
+        ctl_retry_pause(c);
+        b->unseen_bytes = 0;
+    }
+    why = store_usage_update(&b->usage, c, revision);
+    b->step_bytes = MIN(b->usage.quota / RESERVE_SHARE, MAX(free_bytes(b) / 2, 0));
+    return why;
+}
+
+bool quota_budget_step_has(const struct quota_budget *b, const struct guarded_change *change)
+{
+    return b->usage.quota <= 0 || cost_of(b, change) <= b->step_bytes;
+}
+
+void quota_budget_spend(struct quota_budget *b, const struct guarded_change *change)
+{
+    struct footprint f = footprint_of(change);
+
+    b->rest.records -= f.records;
+    b->rest.pages -= f.pages;
+    b->peak_bytes = MAX(b->peak_bytes - f.records, MIN(b->largest_bytes, b->rest.records));
+    b->step_bytes -= cost_of(b, change);
+    b->unseen_bytes += f.pages;
+}
+
+int64_t quota_budget_missing_bytes(const struct quota_budget *b)
+{
+    const struct store_usage *u = &b->usage;
+    /* etcd reuses the free pages of its file, but admits a put only if the file could grow by it. */
+    int64_t needed = MAX(u->used + bytes_in(b, b->rest) + reserve_bytes(b),
+                         u->file + MIN(b->largest_bytes, b->rest.records + ADMISSION_BYTES));
+
+    if (u->quota <= 0 || bytes_in(b, b->rest) == 0)
+        return 0;
+    if (u->compacts)
+        needed = MIN(needed, u->used - u->history + b->peak_bytes + u->quota / RESERVE_SHARE);
+    return MAX(needed - u->quota, 0);
+}
+
+static const char *way_to_free(const struct store_usage *u, int64_t missing)
+{
+    if (u->compacts)
+        return "delete other keys";
+    if (u->file > 0)
+        return "free space with \"compaction --physical REVISION\" and \"defrag\"";
+    return u->history >= missing || u->history < 0
+               ? "discard the history with \"compaction --physical REVISION\""
+               : "delete other keys and run \"compaction --physical REVISION\"";
+}
+
+char *quota_budget_refusal(const struct quota_budget *b)
+{
+    const struct store_usage *u = &b->usage;
+    int64_t missing = quota_budget_missing_bytes(b);
+    CLEANUP(freep) char *rest = ctl_text_size((uint64_t)bytes_in(b, b->rest));
+    CLEANUP(freep) char *used = ctl_text_size((uint64_t)MAX(u->used, u->file));
+    CLEANUP(freep) char *quota = ctl_text_size((uint64_t)MAX(u->quota, 0));
+    CLEANUP(freep) char *lack = ctl_text_size((uint64_t)missing);
+
+    if (u->has_alarm && b->rest.records > 0)
+        return xstrdup("etcdserver: mvcc: database space exceeded; raise the quota or free space, "
+                       "and clear the NOSPACE alarm with \"alarm disarm\"");
+    if (missing == 0)
+        return NULL;
+    /* The suggested quota stays below the warning at 80%. */
+    return xasprintf("the keys do not fit in the quota: they need about %s, %s of %s are in use, "
+                     "and %s more must be free for other clients to keep writing. Raise "
+                     "quota-backend-bytes to %" PRId64 " on all members, choose fewer keys, or %s",
+                     rest, used, quota, lack, ((u->quota + missing) / 750000 + 1) * 1000000,
+                     way_to_free(u, missing));
+}
+
+double quota_budget_percent(const struct quota_budget *b)
+{
+    const struct store_usage *u = &b->usage;
+
+    return u->quota > 0 ? 100 * (double)(u->used + bytes_in(b, b->rest)) / (double)u->quota : 0;
+}
