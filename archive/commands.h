@@ -21,7 +21,7 @@ struct arguments {
     const char *location, *settings, *state, *endpoint;
     const char *output, *to, *timeline, *identity, *authority_output;
     const char *credentials_file; /* This and the identity have a path on each line. */
-    const char *reason;
+    const char *reason, *since;
     uint64_t period_ms;
     bool json, guesses_leases, deletes;
 };
@@ -31,6 +31,7 @@ enum status command_check(const struct arguments *a, struct io_error *e);
 enum status command_prune(const struct arguments *a, struct io_error *e);
 enum status command_list(const struct arguments *a, struct io_error *e);
 enum status command_fetch(const struct arguments *a, struct io_error *e);
+enum status command_changes(const struct arguments *a, struct io_error *e);
 enum status command_backup(const struct arguments *a, struct io_error *e);   /* run's child */
 enum status command_rehearse(const struct arguments *a, struct io_error *e); /* likewise */
 enum status command_note_trial(const struct arguments *a, struct io_error *e);

@@ -17,6 +17,8 @@ static const char usage[] =
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE]... [--authority-output FILE] [--settings FILE] [--json]\n"
     "           [--guess-leases] [--credentials-file FILE]...\n"
+    "       conclave-archive changes LOCATION [--since MOMENT] [--to MOMENT] [--timeline NUMBER]\n"
+    "           [--identity FILE] [--settings FILE]\n"
     "--timeout DURATION limits the wait for an unavailable bucket (10m with a LOCATION).\n"
     "MEMBER is --admin-socket PATH or --endpoints URL.\n";
 
@@ -28,6 +30,7 @@ static const struct option options[] = {
     {"endpoints", required_argument, NULL, 'e'},
     {"period", required_argument, NULL, 'p'},
     {"output", required_argument, NULL, 'o'},
+    {"since", required_argument, NULL, 'S'},
     {"to", required_argument, NULL, 't'},
     {"timeline", required_argument, NULL, 'n'},
     {"identity", required_argument, NULL, 'i'},
@@ -55,6 +58,7 @@ static const struct command {
     {"rehearse", "lsdn", "p", command_rehearse},
     {"note-trial", "lnt", "s", command_note_trial},
     {"prune", "lsn", "aeD", command_prune},
+    {"changes", "l", "StnisF", command_changes},
 };
 
 static const char *const *read_words(int argc, char **argv, struct io_error *e)
@@ -147,6 +151,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .state = given['d'],
                                       .endpoint = given['e'] != NULL ? given['e'] : socket,
                                       .output = given['o'],
+                                      .since = given['S'],
                                       .to = given['t'],
                                       .timeline = given['n'],
                                       .identity = given['i'],

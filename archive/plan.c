@@ -20,7 +20,7 @@ static bool span_begins_by(const struct span *s, const struct moment *to)
     return to->time_ms != 0 ? s->first_ms <= to->time_ms : s->first <= to->revision;
 }
 
-static bool is_candidate(const struct reader *r, const struct timeline *t, const char *name)
+bool plan_is_candidate(const struct reader *r, const struct timeline *t, const char *name)
 {
     return timeline_newest_backup(t) != NULL && (name == NULL || timeline_is_named(t, name)) &&
            (r->backup_name == NULL || starts_with(r->backup_name, t->id.text));
@@ -62,7 +62,8 @@ static enum status refuse_rivals(const struct reader *r, const struct moment *to
     for (size_t i = r->catalog.count; i-- > 0;) {
         const struct timeline *t = &r->catalog.timelines[i];
 
-        if (t != chosen && is_candidate(r, t, name) && (why = why_rival(chosen, t, to)) != NULL) {
+        if (t != chosen && plan_is_candidate(r, t, name) &&
+            (why = why_rival(chosen, t, to)) != NULL) {
             put_choice(&choices, t);
             reason = why;
         }
@@ -89,7 +90,7 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
         const struct timeline *t = &r->catalog.timelines[i];
         struct span extent = extent_of(t);
 
-        if (!is_candidate(r, t, name))
+        if (!plan_is_candidate(r, t, name))
             continue;
         if (nearest == NULL || !span_begins_by(&latest, to))
             nearest = t;

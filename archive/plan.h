@@ -13,6 +13,9 @@ struct plan {
     uint64_t lease_index; /* Changes of leases that follow the revision count up to this entry. */
 };
 
+/* Whether a timeline has a backup, and fits the location and `name`, which may be NULL. */
+bool plan_is_candidate(const struct reader *r, const struct timeline *t, const char *name);
+
 /* A zeroed moment is the newest. A revision may have a `lease_index`, or else that is 0.
  * `timeline` is an ID or its number, or NULL. */
 enum status plan_make(const struct reader *r, const struct moment *to, uint64_t lease_index,
