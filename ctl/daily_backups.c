@@ -7,18 +7,31 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "ctl/backup_dir.h"
+#include "ctl/backup_file.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/offsite/settings.h"
 #include "lib/stream/owner.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
+static int scan_as_owner(struct backup_dir *dir)
+{
+    CLEANUP(owner_leave) struct owner_scope owner = {0};
+    int r = backup_dir_scan(dir);
+    struct stat st;
+
+    if (r != -EACCES || geteuid() != 0 || owner_stat(AT_FDCWD, dir->path, &st) != 0)
+        return r;
+    owner = owner_enter(st.st_uid, st.st_gid);
+    return backup_dir_scan(dir);
+}
+
 struct daily_backups daily_backups_list(const char *path)
 {
     CLEANUP(backup_dir_close) struct backup_dir dir = {.path = path, .fd = -1};
     CLEANUP(freep) char *marker = xasprintf("%s/" OFFSITE_MARKER, path);
     struct stat st;
-    int r = owner_stat(AT_FDCWD, marker, &st) == 0 ? 0 : backup_dir_scan(&dir);
+    int r = owner_stat(AT_FDCWD, marker, &st) == 0 ? 0 : scan_as_owner(&dir);
     struct daily_backups d = {xcalloc(dir.older_count + 1, sizeof(*d.list)), dir.older_count};
 
     if (r < 0 && r != -ENOENT && r != -ENOTDIR)
@@ -42,7 +55,7 @@ static struct snapshot_span span_of(struct daily_backup *b)
     char *why = NULL;
 
     if (b->span.newest == 0 &&
-        (snapshot_file_open(b->path, &file, &why) != 0 || bbolt_check(&file.db, &why) != 0 ||
+        (backup_file_open_input(b->path, &file, &why) != 0 || bbolt_check(&file.db, &why) != 0 ||
          !snapshot_walk(&file, NULL, NULL, &b->span)))
         ctl_die(CTL_EXIT_ERROR, "%s: %s; give another of the files as --from", b->path,
                 why != NULL ? why : SNAPSHOT_UNREADABLE);
