@@ -70,6 +70,11 @@ struct supervisor {
     struct supervisor_end end;
 };
 
+static bool is_gateway(const char *kind)
+{
+    return strcmp(kind, "gatewayd") == 0;
+}
+
 /* ---- what the service manager sees ---- */
 
 /* The line is for people, except for its last field, which restart-in-turn reads. */
@@ -102,11 +107,14 @@ static bool all_are_ready(const struct supervisor *sv)
 }
 
 /* The start is over when the daemons listen. Waiting for a leader would block the first of three
- * hosts, and its boot, until a second one is started. */
+ * hosts, and its boot, until a second one is started. So would waiting for stored behind a blocked raftd. */
 static void tell_started(struct supervisor *sv)
 {
+    bool is_blocked = sv->leader != NULL && child_is_blocked(sv->leader);
+
     for (size_t i = 0; i < sv->child_count; i++)
-        if (!child_listens(sv->children[i]))
+        if (!child_listens(sv->children[i]) &&
+            (!is_blocked || is_gateway(child_kind(sv->children[i]))))
             return;
     sv->told_manager = true;
     notify_manager("READY=1");
@@ -315,11 +323,6 @@ static void check_directories(struct supervisor *sv)
 }
 
 /* ---- children ---- */
-
-static bool is_gateway(const char *kind)
-{
-    return strcmp(kind, "gatewayd") == 0;
-}
 
 /* Without a working gatewayd, connections would wait in the backlog, and neither a dialer nor a load
  * balancer would move on to another member. */

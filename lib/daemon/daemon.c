@@ -78,6 +78,7 @@ struct daemon {
     struct loop_timer *log_timer;
     struct loop_signal *sigterm;
     struct loop_signal *sigint;
+    bool is_blocked;
     bool ready;
     bool stopping, stopped;
 };
@@ -729,6 +730,13 @@ int daemon_listen_fd(const struct daemon *d, size_t i, const char **ret_url)
 void daemon_listening(struct daemon *d)
 {
     control_send(d, "LISTENING");
+}
+
+void daemon_blocked(struct daemon *d)
+{
+    if (!d->is_blocked)
+        control_send(d, "BLOCKED");
+    d->is_blocked = true;
 }
 
 void daemon_ready(struct daemon *d)

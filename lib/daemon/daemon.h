@@ -6,7 +6,8 @@
  * Control channel to the supervisor: a SOCK_SEQPACKET socketpair inherited as a descriptor, text
  * messages, one per packet.
  *   child -> supervisor: "READY", "STATUS <text>", "PONG <n>", "HANDED-OVER", "FATAL <text>",
- *                        "LISTENING", "ROLE <role> <members>", "SLOT <place>/<count>", "BUSY"
+ *                        "LISTENING", "ROLE <role> <members>", "SLOT <place>/<count>", "BUSY",
+ *                        "BLOCKED"
  *   supervisor -> child: "PING <n>", "HANDOVER", "STOP", "RELOAD <fd passed: new conf>",
  *                        "REOPEN-LOG" (log files were renamed)
  * Its end of file means the supervisor gave us up: the daemon calls stop and exits within a second.
@@ -76,6 +77,8 @@ int daemon_listen_fd(const struct daemon *d, size_t i, const char **ret_url); /*
 
 /* The daemon has done its own part, and needs other members to become ready. */
 void daemon_listening(struct daemon *d);
+/* It waits for other hosts without a time limit, and no data can be loaded until they respond. */
+void daemon_blocked(struct daemon *d);
 void daemon_ready(struct daemon *d); /* once; the supervisor counts us as up */
 void daemon_status(struct daemon *d, const char *fmt, ...) PRINTF_LIKE(2, 3);
 /* Until the next daemon_status, the cluster can spare this member, which is number `place` of

@@ -208,6 +208,8 @@ static bool awaits_list(struct birth *bi)
             log_warn("not bootstrapping: %s has data, and has not said yet whether this member has "
                      "run before. It is still starting, or cannot dial this host's peer URL",
                      bi->args.first->list[i].name);
+        if (self_now_ms(bi->args.self) >= bi->deadline_ms)
+            daemon_blocked(bi->args.self->daemon);
         return true;
     }
     return false;

@@ -117,7 +117,9 @@ bool roll_call_is_over(struct roll_call *rc)
     }
     if (log_pace_allows(&rc->status_pace, now_ms, NULL))
         daemon_status(rc->self->daemon, "no leader: waiting for %s", text);
-    if (is_late && log_pace_every(&rc->log_pace, REMIND_MS, now_ms, NULL))
+    if (is_late && log_pace_every(&rc->log_pace, REMIND_MS, now_ms, NULL)) {
         log_warn("not bootstrapping: waiting for %s", text);
+        daemon_blocked(rc->self->daemon);
+    }
     return false;
 }

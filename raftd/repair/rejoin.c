@@ -254,13 +254,17 @@ void rejoin_get_keyspace_end(const struct rejoin *j, uint64_t *ret_term, uint64_
 
 void rejoin_tick(struct rejoin *j)
 {
+    uint64_t advise_at =
+        ADVISE_TIMEOUTS * j->args.self->conf->election_ms / j->args.self->conf->heartbeat_ms;
+
     if (!j->has_hello)
         return; /* stored has not reported the members yet. */
     forks_check_before_repair(j->args.forks);
     if (j->other_count == 0 && self_now_ms(j->args.self) >= j->give_up_at_ms)
         give_up(j, loss(j), 0);
-    if (j->ticks ==
-        ADVISE_TIMEOUTS * j->args.self->conf->election_ms / j->args.self->conf->heartbeat_ms)
+    if (j->ticks >= advise_at && (j->other_count != 0 || j->give_up_at_ms == UINT64_MAX))
+        daemon_blocked(j->args.self->daemon);
+    if (j->ticks == advise_at)
         log_warn(
             "the repair needs a quorum of the other voters. If they cannot have one again, "
             "restart one member with --force-new-cluster and add the others to it again. " RAFTD_ADVICE_SURVIVOR,

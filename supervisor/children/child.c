@@ -71,6 +71,7 @@ struct child {
 
     bool listens;    /* in this life */
     bool listened;   /* in the one before */
+    bool is_blocked; /* it has said so in this life */
     bool was_ready;  /* in this life */
     bool ever_ready; /* in any */
     uint64_t started_ms, ready_at_ms;
@@ -168,6 +169,9 @@ static void on_message(struct child *c, char *text, size_t len)
             child_handle(c, EVENT_UP);
         else if (c->state != CHILD_STOPPING)
             nonsense(c, text);
+    } else if (strcmp(text, "BLOCKED") == 0) {
+        c->is_blocked = true;
+        c->args.ops->on_change(c->args.user, c);
     } else if (strcmp(text, "LISTENING") == 0) {
         note_listening(c);
         c->args.ops->on_change(c->args.user, c);
@@ -352,7 +356,7 @@ static int spawn(struct child *c)
     c->control_io = loop_io_new(c->args.loop, "child control", c->control_fd, on_control, c);
     loop_io_set(c->control_io, LOOP_READ);
     c->listened = c->listens;
-    c->was_ready = c->listens = false;
+    c->was_ready = c->listens = c->is_blocked = false;
     c->ping_seconds = c->answered_seconds = 0;
     c->is_busy = c->was_hung = false;
     c->nonsense = 0;
@@ -713,6 +717,11 @@ enum child_state child_state(const struct child *c)
 bool child_listens(const struct child *c)
 {
     return c->state == CHILD_READY || (c->state == CHILD_STARTING && c->listens);
+}
+
+bool child_is_blocked(const struct child *c)
+{
+    return c->state == CHILD_STARTING && c->is_blocked;
 }
 
 bool child_has_failed(const struct child *c)

@@ -77,7 +77,8 @@ void child_reap(struct child *c);                      /* after SIGCHLD */
 void child_watch(struct child *c);                     /* once a second */
 
 enum child_state child_state(const struct child *c);
-bool child_listens(const struct child *c); /* it is ready, or only waits for other members */
+bool child_listens(const struct child *c);    /* it is ready, or only waits for other members */
+bool child_is_blocked(const struct child *c); /* see daemon_blocked */
 /* Whether it hangs, or has hung and no successor listens yet, or crashes or hangs in a loop and has
  * yet to stay up. A quick restart does not count, and neither does a slow first start. */
 bool child_has_failed(const struct child *c);

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 
+from tests.cluster.shared.appliance import Manager
 from tests.cluster.shared.bootstrap import ends
 from tests.cluster.shared.second_cluster import Balancer, has, wipe, write
 from tests.lib import Cluster, expect, options, start_together, throughout, until
@@ -22,7 +23,9 @@ def test_refused_beside_a_member_that_is_still_starting(flags: list[str]) -> Non
         survivor.wait_log("restarting member")
         for member in wiped:
             member.flags = flags
-            member.launch()
+            manager = Manager(member)
+            manager.start()
+        manager.wait("READY", "1")
         for member in wiped:
             until(f"{member} decides", lambda m=member: "not bootstrapping" in m.log() or m.log().count("starting member") == 2)
             member.wait_log_exactly("starting member")
