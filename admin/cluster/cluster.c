@@ -12,7 +12,7 @@
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 
-enum { POLL_FAST_MS = 50, POLL_SLOW_MS = 250, QUIET_MS = 1000, VIEW_MS = 3000 };
+enum { POLL_FAST_MS = 50, POLL_SLOW_MS = 250, QUIET_MS = 1000, CALM_MS = 15000, VIEW_MS = 3000 };
 
 /* ---- waiting ---- */
 
@@ -26,7 +26,8 @@ struct cluster_wait cluster_wait_begin(uint64_t timeout_ms)
     return (struct cluster_wait){.start_ms = clock_monotonic_ms(), .timeout_ms = timeout_ms};
 }
 
-bool cluster_wait_more(const struct cluster_wait *w, const char *what, const char *why)
+static bool wait_more(const struct cluster_wait *w, const char *what, const char *why,
+                      uint64_t explain_ms)
 {
     uint64_t waited_ms = clock_monotonic_ms() - w->start_ms;
 
@@ -34,10 +35,17 @@ bool cluster_wait_more(const struct cluster_wait *w, const char *what, const cha
         admin_fail("timed out waiting for %s: %s", what, why);
         return false;
     }
-    if (waited_ms >= QUIET_MS)
+    if (waited_ms >= explain_ms)
         admin_waiting("Waiting for %s: %s", what, why);
+    else if (waited_ms >= QUIET_MS)
+        admin_waiting("Waiting for %s.", what);
     admin_sleep_ms(waited_ms < QUIET_MS ? POLL_FAST_MS : POLL_SLOW_MS);
     return true;
+}
+
+bool cluster_wait_more(const struct cluster_wait *w, const char *what, const char *why)
+{
+    return wait_more(w, what, why, QUIET_MS);
 }
 
 bool cluster_retry(const struct cluster_wait *w, const char *what, const struct trust_error *e)
@@ -46,6 +54,12 @@ bool cluster_retry(const struct cluster_wait *w, const char *what, const struct 
         return cluster_wait_more(w, what, e->text);
     admin_fail("%s", e->text);
     return false;
+}
+
+bool cluster_retry_calmly(const struct cluster_wait *w, const char *what,
+                          const struct trust_error *e)
+{
+    return e->code == TRUST_BUSY ? wait_more(w, what, e->text, CALM_MS) : cluster_retry(w, what, e);
 }
 
 int cluster_request(const char *trust_dir, const char *operation, json_t *request,

@@ -28,6 +28,10 @@ struct cluster_wait cluster_wait_begin(uint64_t timeout_ms);
 bool cluster_wait_more(const struct cluster_wait *w, const char *what, const char *why);
 /* The same after a failed request. An error that is not to be retried is reported at once. */
 bool cluster_retry(const struct cluster_wait *w, const char *what, const struct trust_error *e);
+/* The same, but it says why the cluster is busy only after a while, or at the timeout. Each step of
+ * another host's join looks like a fault for some seconds. */
+bool cluster_retry_calmly(const struct cluster_wait *w, const char *what,
+                          const struct trust_error *e);
 
 /* A trustd operation in this host's name, repeated while the cluster is busy or unreachable.
  * Takes `request`, which may be NULL, as may `ret`. Reports a failure. */

@@ -106,7 +106,7 @@ static bool retry_contact(const struct join *j, struct cluster_wait *w, const st
 {
     if (e->code == TRUST_BUSY)
         w->timeout_ms = j->m.timeout_ms;
-    if (cluster_retry(w, "the members in the token", e))
+    if (cluster_retry_calmly(w, "the members in the token", e))
         return true;
     if (e->code == TRUST_UNREACHABLE)
         admin_fail(
@@ -476,7 +476,7 @@ static int add_learner(const struct join *j)
 
     while (trust_request(m->trust_dir, "add", request, CLUSTER_CALL_MS, NULL, &e) < 0) {
         explain_busy(m, &e);
-        if (!cluster_retry(&w, "the cluster to accept a learner", &e))
+        if (!cluster_retry_calmly(&w, "the cluster to accept a learner", &e))
             return -1;
     }
     return 0;
@@ -500,7 +500,7 @@ static int promote(const struct managed *m)
 
         if (strcmp(state, "active") != 0)
             return managed_fail_with_log(UNIT_MEMBER, "has stopped");
-        if (!cluster_retry(&w, "the learner to catch up", &e))
+        if (!cluster_retry_calmly(&w, "the learner to catch up", &e))
             return -1;
     }
     return 0;
@@ -517,7 +517,7 @@ static int fetch_ca_key(struct managed *m)
         if (trust_refresh(m->trust_dir, false, &e) == 0 &&
             trust_host_read(m->trust_dir, &m->host, &e) == 0 && m->host.has_authority)
             break;
-        if (!cluster_retry(&w, "the CA key", &e))
+        if (!cluster_retry_calmly(&w, "the CA key", &e))
             return -1;
     }
     return 0;

@@ -88,15 +88,18 @@ int managed_refuse_other_config(const struct managed *m)
 
 /* ---- the plan ---- */
 
-static int plan_data_dir(struct managed *m, const char *dir)
+/* Leaving deletes the CA key, which a host that does not join may have the last copy of. */
+static int plan_data_dir(struct managed *m, const char *dir, bool joins)
 {
     if (*dir == '\0' || strcmp(dir, m->data_dir) == 0)
         return 0;
     if (!admin_unit_can_name(dir))
         return admin_fail_usage("--data-dir must be an absolute path without \", \\ and %%");
     if (m->has_config && datadir_has_data(m->data_dir, m->wal_dir))
-        return admin_fail("this host's data is in %s, so --data-dir cannot name another directory",
-                          m->data_dir);
+        return admin_fail(
+            "this host's data is in %s, so --data-dir cannot name another directory%s", m->data_dir,
+            joins ? ". To set that data aside and join as a new host, run `conclave leave` first"
+                  : "");
     free(m->data_dir);
     m->data_dir = xstrdup(dir);
     return member_data_check_dir(dir);
@@ -152,7 +155,7 @@ int managed_plan(struct managed *m, const struct ctl_args *args, const struct tr
                    ? admin_fail(
                          "if this host has another address or name now, give it with --address")
                    : -1;
-    return plan_data_dir(m, ctl_args_string(args, "data-dir"));
+    return plan_data_dir(m, ctl_args_string(args, "data-dir"), token != NULL);
 }
 
 int managed_check_ports(const struct managed *m, enum trust_role role, unsigned int trust_port)
