@@ -16,6 +16,7 @@ const char *cause_advice(enum cause cause)
             "Its host is up, but the member does not listen. See `systemctl status conclave` there, and check that its disk is not full.",
         [CAUSE_SILENT] =
             "It hangs, or the link is slow. See `systemctl status conclave` there, or allow this command more time.",
+        [CAUSE_RUNS_ETCD] = "Run `conclave adopt` on each member that still runs etcd.",
         [CAUSE_UNRESOLVED] = "The name does not resolve on this host. Check DNS and /etc/hosts.",
         [CAUSE_CLIENT_PORT] =
             "The member runs, but its client port is blocked. Open it in the firewall.",
@@ -87,6 +88,8 @@ enum cause cause_of_member(const struct survey_member *m)
         refusal = MAX(refusal, cause_of_refusal(m->ports[PORT_PEER]));
     if (m->is_displaced)
         return CAUSE_SPLIT;
+    if (m->runs_etcd)
+        return CAUSE_RUNS_ETCD;
     if (refusal < CAUSE_DISK_FULL &&
         (is_full(facts_disk_free(m->facts, "data")) || is_full(facts_disk_free(m->facts, "wal"))))
         return CAUSE_DISK_FULL;

@@ -14,6 +14,7 @@ enum cause {
     CAUSE_UNREACHABLE,
     CAUSE_STOPPED,
     CAUSE_SILENT,
+    CAUSE_RUNS_ETCD,
     CAUSE_UNRESOLVED,
     CAUSE_CLIENT_PORT,
     CAUSE_PEER_PORT,
@@ -34,6 +35,8 @@ enum cause {
 
 #define ADVICE_LOG_CONFLICT                                                                        \
     "Members ignore each other because of their logs, and their journals say why. After a fork or a rollback of disks, decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA
+
+#define RUNS_ETCD_TEXT "it still runs etcd"
 
 /* Takes the names of a member and of its rival. */
 #define LOG_CONFLICT_FORMAT "%s: its log or that of %s is lost, outdated or forked"

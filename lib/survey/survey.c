@@ -180,6 +180,16 @@ static const char *find_name(const struct survey *s, const struct listed *listed
     return "";
 }
 
+/* An etcd that starts without a quorum responds only at its peer port. */
+static bool is_left_on_etcd(const struct survey *s, const struct survey_member *m)
+{
+    const struct source *port = m->ports[PORT_PEER];
+
+    return !m->is_available && s->history.has_incarnation && !fact_is(m->facts, M_VERSION) &&
+           port != NULL && port->peer.cluster_id == s->history.cluster_id &&
+           !port->peer.is_conclave;
+}
+
 static void add_member(struct survey *s, const struct subject *subject, const struct listed *listed)
 {
     struct survey_member *m = POOL_PUSH(&s->pool, s->members, s->member_count);
@@ -196,6 +206,7 @@ static void add_member(struct survey *s, const struct subject *subject, const st
     /* A member that differs still votes, and advice for a lost quorum could keep the wrong data. */
     m->is_available =
         m->state == STATE_UP || m->state == STATE_CONNECTED || m->state == STATE_DIFFERS;
+    m->runs_etcd = is_left_on_etcd(s, m);
     m->is_leader =
         m->id != 0 && m->id == (subject->leader != NULL ? subject->leader->id : s->list.leader);
     m->lag = lag_of(subject, m);

@@ -27,6 +27,7 @@ struct survey_member {
     bool is_leader;
     bool is_available;
     bool is_displaced;         /* Another member or cluster responds at one of its URLs. */
+    bool runs_etcd;            /* It is unavailable because the others have moved to Conclave. */
     const struct facts *facts; /* its own metrics; NULL: it could not be asked */
     /* For each port, the URL with the most evidence. NULL: none was asked. */
     const struct source *ports[PORT_COUNT];

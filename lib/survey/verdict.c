@@ -24,7 +24,10 @@ static void judge_member(struct survey *s, const struct survey_member *m, const 
     const struct source *failed = survey_failure_of(m);
     const char *why = failed != NULL ? failed->contact.why : "";
 
-    if (!m->is_available || m->state == STATE_DIFFERS)
+    if (m->runs_etcd)
+        problems_add(s, STATUS_DEGRADED, "%s: %s: " RUNS_ETCD_TEXT ". Run `conclave adopt` there",
+                     m->name, survey_state_name(m->state));
+    else if (!m->is_available || m->state == STATE_DIFFERS)
         problems_add(s, STATUS_DEGRADED, "%s: %s%s%s", m->name, survey_state_name(m->state),
                      failed != NULL ? ": " : "", why);
     else if (failed != NULL && contact_is_unanswered(&failed->contact))
