@@ -11,6 +11,7 @@
 #include "admin/adopt/return_data.h"
 #include "admin/adopt/return_vote.h"
 #include "admin/adopt/standby.h"
+#include "admin/cluster/cluster.h"
 #include "admin/host/config.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
@@ -442,6 +443,35 @@ char *return_describe_outage(const char *socket)
     if (json_array_size(foreign) > 0 || !vote_has_any(&vote, FREEZE_FROZEN))
         return adopt_members_advise(foreign);
     return xstrdup("writes are paused for the way back to etcd, and `conclave adopt` cancels it");
+}
+
+/* The members whose hosts are not ready although this one is, or ""; free(). */
+static char *list_awaited(const char *socket)
+{
+    CLEANUP(vote_fini) struct vote vote = {.socket = socket};
+    json_auto_t *list = NULL, *awaited = json_array();
+    json_t *member;
+    size_t i;
+
+    if (vote_read(&vote) && vote_has(&vote, FREEZE_READY, vote.member_id))
+        list = vote_call(&vote, "/v3/cluster/member/list");
+    json_array_foreach(json_object_get(list, "members"), i, member) {
+        if (!vote_has(&vote, FREEZE_READY, vote_field(member, "ID")))
+            json_array_append(awaited, member);
+    }
+    return cluster_names(awaited);
+}
+
+char *return_describe_next(const struct adoption *a, const char *socket)
+{
+    const char *next = adoption_next_command(a);
+    CLEANUP(freep) char *names =
+        a->keeping != NULL && !field_flag(a->keeping, "gives_up") ? list_awaited(socket) : NULL;
+
+    if (names != NULL && *names != '\0')
+        return xasprintf("%s. This host is ready, and waits for %s: run " COMMAND " there", next,
+                         names);
+    return next != NULL ? xstrdup(next) : NULL;
 }
 
 /* A member that replays its log has outdated rows, and the others may count on this host's export.

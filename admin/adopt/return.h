@@ -33,5 +33,7 @@ int return_thaw(struct adoption *a);
 /* For status and doctor: why the way back keeps this host's member from serving, and what to do
  * (free()), or NULL. Reports nothing. */
 char *return_describe_outage(const char *socket);
+/* adoption_next_command, with the hosts that the way back waits for (free()), or NULL. */
+char *return_describe_next(const struct adoption *a, const char *socket);
 
 #endif
