@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "admin/adopt/record.h"
+#include "admin/adopt/return.h"
 #include "admin/host/system.h"
 #include "lib/conf/settings_table.h"
 #include "lib/util/text.h"
@@ -106,7 +107,9 @@ void check_restart(struct checkup *d)
 void check_unfinished(struct checkup *d)
 {
     const struct admin_settings *s = &d->host->settings;
-    const char *adoption = adoption_unfinished();
+    CLEANUP(adoption_fini) struct adoption a = {0};
+    CLEANUP(freep) char *adoption =
+        adoption_peek(&a) ? return_describe_next(&a, admin_socket(s)) : NULL;
 
     if (d->finding_count > 0 && strcmp(d->findings[0].check, "way-back") == 0)
         return; /* That finding says what to do. */

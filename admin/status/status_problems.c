@@ -135,7 +135,9 @@ void status_judge(struct host_survey *s)
     if (outage != NULL)
         problems_add_text(cluster, STATUS_FAILED, outage);
     else if (adoption_peek(&adoption) && adoption.keeping != NULL)
-        problems_add_text(cluster, STATUS_DEGRADED, adoption_next_command(&adoption));
+        problems_add_text(
+            cluster, STATUS_DEGRADED,
+            pool_take(&cluster->pool, return_describe_next(&adoption, admin_socket(&s->settings))));
     places = standing_list_problems(&s->settings, s->overview);
     for (size_t i = 0; i < json_array_size(places); i++)
         problems_add_text(cluster, STATUS_DEGRADED, json_string_value(json_array_get(places, i)));

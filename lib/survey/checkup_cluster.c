@@ -13,10 +13,19 @@ enum { HOUR_S = 3600, CAUGHT_UP_ENTRIES = 1000 };
 
 #define START "Start a majority of the members. "
 
+/* The other side of a split need not be at any member's address. */
+static enum cause first_to_resolve(const struct survey *s)
+{
+    FOR_EACH(c, s->conflicts, s->conflict_count)
+        if (c->is_split)
+            return CAUSE_SPLIT;
+    return cause_of_cluster(s);
+}
+
 /* A rescue is never spelled out: from one side, lost members look like those behind a partition. */
 static const char *advise_on_quorum(const struct checkup *d)
 {
-    enum cause cause = cause_of_cluster(d->survey);
+    enum cause cause = first_to_resolve(d->survey);
 
     if (cause > CAUSE_SILENT)
         return cause_advice(cause);
@@ -82,6 +91,8 @@ static const char *absence_of(const struct checkup *d, const struct survey_membe
     if (m->is_displaced)
         return pool_printf(&d->survey->pool, "another member answers at %s",
                            m->ports[PORT_CLIENT]->url);
+    if (m->runs_etcd)
+        return RUNS_ETCD_TEXT;
     if (failed != NULL && failed->contact.reach != REACH_RESPONDS && !m->has_status)
         return failed->contact.why;
     if (fact(m->facts, M_HAS_LEADER) == 0)
@@ -131,6 +142,7 @@ static void check_redundancy(struct checkup *d)
                                  !tcp_url_is_reachable(s->list.members->peer_urls.items[0]));
     bool is_lost =
         s->voters_available < s->voters || (s->failures_tolerated == 0 && !is_on_one_machine);
+    enum cause cause = first_to_resolve(s);
     struct finding *f;
 
     if (s->member_count == 0 || s->replicated == NULL)
@@ -139,7 +151,9 @@ static void check_redundancy(struct checkup *d)
                     "voters: %d of %d available; the cluster can take %d more failure%s",
                     s->voters_available, s->voters, s->failures_tolerated,
                     s->failures_tolerated == 1 ? "" : "s");
-    if (s->voters_available == s->voters)
+    if (cause == CAUSE_SPLIT || cause == CAUSE_RUNS_ETCD)
+        f->advice = cause_advice(cause);
+    else if (s->voters_available == s->voters)
         f->advice = "Add members until there are three.";
 }
 

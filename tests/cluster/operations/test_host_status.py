@@ -172,7 +172,8 @@ def test_status_split(target):
         n3.stop()
         n3.configure(hosts, more="force-new-cluster: true\n")
         n3.start()
-        finds(plain, split=f"failed: {n3.client_url} is in incarnation", members="warning.*split")
+        finds(plain, split=f"failed: {n3.client_url} is in incarnation", members="warning.*split",
+              redundancy="warning.* -> The cluster is split")
         shows(n1, "failed", states={"n3": "foreign"}, failures_tolerated=0)
         shows(n3, "failed", "--timeout=30s", voters=1, quorum=True)  # Only its file leads to the others.
         finds(n3.command("doctor", "--timeout=30s"), config="warning: force-new-cluster is still set")
