@@ -86,7 +86,7 @@ static struct visit *end_of(const struct exchange *x)
     return x->count > 0 ? x->visits + x->count : x->visits;
 }
 
-static struct visit *find_visit(const struct exchange *x, const char *id)
+struct visit *exchange_find(const struct exchange *x, const char *id)
 {
     for (size_t i = 0; i < x->count; i++)
         if (strcmp(x->visits[i].id, id) == 0)
@@ -102,7 +102,7 @@ static void plan_introduced(struct exchange *x, const struct trustd *t, bool pus
     const char *id;
 
     json_object_foreach(t->introductions, id, introduction) {
-        struct visit *v = find_visit(x, id);
+        struct visit *v = exchange_find(x, id);
 
         if (v == NULL && !push && json_object_get(silent, id) == NULL) {
             v = exchange_add(x, t, id, json_object());
@@ -405,7 +405,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
 
         if (!cluster_counts(t, id) || strcmp(id, t->self.key_id) == 0)
             continue;
-        v = find_visit(x, id);
+        v = exchange_find(x, id);
         has_new_voter |= v == NULL && json_object_get(silent, id) == NULL;
         ret->all_use_links &= v != NULL && v->is_believed && field_flag(v->response, "links");
         if (v != NULL && v->is_believed) {

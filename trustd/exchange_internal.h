@@ -24,6 +24,7 @@ void exchange_fini(struct exchange *x);
 /* Plans a `sync` with the host that has this key. Takes `request`. Valid until the next one is added. */
 struct visit *exchange_add(struct exchange *x, const struct trustd *t, const char *id,
                            json_t *request);
+struct visit *exchange_find(const struct exchange *x, const char *id); /* NULL: none */
 MUST_CHECK int exchange_run(struct exchange *x, struct trustd *t,
                             struct trust_error *e); /* Waits. */
 

@@ -90,6 +90,11 @@ bool introductions_convince(const struct trustd *t, const char *id, const json_t
     return is_genuine(t, registry, id, json_object_get(t->introductions, id));
 }
 
+bool introductions_is_genuine(const struct trustd *t, const struct request *r)
+{
+    return is_genuine(t, t->registry, r->caller, r->in);
+}
+
 int op_introduce(struct trustd *t, struct request *r)
 {
     const char *name = field_text(r->in, "name"), *address = field_text(r->in, "address");
@@ -99,7 +104,7 @@ int op_introduce(struct trustd *t, struct request *r)
         strcmp(r->caller, t->self.key_id) == 0)
         return trust_fail(&r->error, TRUST_INVALID,
                           "an introduction needs the name and address of another host");
-    if (!is_genuine(t, t->registry, r->caller, r->in))
+    if (!introductions_is_genuine(t, r))
         return trust_fail(&r->error, TRUST_DENIED,
                           "the introduction is not signed by a CA that only members have");
     if (is_new && json_object_size(t->introductions) >= INTRODUCTIONS_MAX)

@@ -108,6 +108,7 @@ int main(int argc, char **argv)
     t.outside = json_object();
     t.relayed = json_object();
     t.introductions = json_object();
+    t.successors = json_object();
     t.rivals = json_object();
     t.notices = json_object();
     t.survivors = json_object();

@@ -1,10 +1,11 @@
 /*
  * The table of operations, and the steps that every request takes.
  *
- * Six operations respond without a majority, because the cluster could not recover otherwise:
+ * Seven operations respond without a majority, because the cluster could not recover otherwise:
  * `refresh` renews the caller's own certificate, `overview` says what is wrong, and `sync` hands a
  * keeper the copy that it is entitled to. A copy that lacks a keeper's removal has no CA made since.
- * `announce` and `introduce` only note where their caller is, and `locate` looks for its caller's original.
+ * `announce`, `introduce` and `declare-lost` only note where their caller is, and `locate` looks for
+ * its caller's original.
  */
 #include <assert.h>
 #include <string.h>
@@ -29,6 +30,7 @@ static const struct operation operations[] = {
     {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
     {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_push, SKIPS_QUEUE},
     {"introduce", NOT_REVOKED, NEEDS_NOTHING, op_introduce, NULL, 0},
+    {"declare-lost", NOT_REVOKED, NEEDS_NOTHING, op_declare_lost, NULL, 0},
     {"remove", KEEPER, NEEDS_WITNESSES, NULL, op_remove, 0},
     {"take-over", KEEPER, NEEDS_NOTHING, NULL, op_take_over, 0},
     {"token-create", KEEPER, NEEDS_MAJORITY, NULL, op_token_create, 0},

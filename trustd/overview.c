@@ -88,6 +88,7 @@ int op_overview(struct trustd *t, struct request *r)
                                      t->self.name, "unreached", unreached_list(t->unreached),
                                      "has_majority", sync_is_fresh(t), "majority_at",
                                      (json_int_t)t->majority_at, "split", split_describe(t)));
+    successors_describe(t, json_object_get(r->out, "split"));
     json_object_set_new(r->out, "silent", silent);
     json_object_set_new(r->out, "incomplete_removal", exposure_describe(t));
     return 0;

@@ -24,7 +24,7 @@
 #include "trustd/exchange_internal.h"
 
 enum { ASK_MS = 2000 };
-enum { WATCH_MS = 10000, WATCH_SPLIT_MS = 1000, NOTICE_MS = 3 * WATCH_MS, DOUBT_MS = 30000 };
+enum { WATCH_MS = SPLIT_NOTICE_MS / 3, WATCH_SPLIT_MS = 1000, DOUBT_MS = 30000 };
 
 static const json_t *host_of(const struct trustd *t, const char *id)
 {
@@ -36,7 +36,7 @@ static const json_t *host_of(const struct trustd *t, const char *id)
 static bool has_notice(const struct trustd *t, const char *id)
 {
     return json_object_get(t->notices, id) != NULL &&
-           (json_int_t)clock_monotonic_ms() < field_number(t->notices, id) + NOTICE_MS;
+           (json_int_t)clock_monotonic_ms() < field_number(t->notices, id) + SPLIT_NOTICE_MS;
 }
 
 static bool has_sent_notice(const struct trustd *t, const struct visit *v)
@@ -105,10 +105,7 @@ static bool is_rival(const struct trustd *t, const char *id)
 static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)
 {
     if (!is_rival(t, v->id))
-        log_error(
-            "the cluster is split: %s at %s has declared this member lost, and continues as a "
-            "cluster of its own",
-            v->name, v->address);
+        log_error(SPLIT_RIVAL_FORMAT, v->name, v->address);
     json_object_set(t->rivals, v->id, json_true());
     if (has_quorum)
         trust_note_split(t->dir);
@@ -235,16 +232,73 @@ void split_reconsider(const struct trustd *t)
 
 /* ---- the side that took over ---- */
 
-static bool is_address_in_use(const struct trustd *t, const char *address)
+const char *split_host_at(const struct trustd *t, const char *address)
 {
     const char *id;
     json_t *host;
 
     json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
         if (registry_is_live(host) && field_is(host, "address", address))
-            return true;
+            return id;
     }
-    return false;
+    return NULL;
+}
+
+static bool is_denied(const struct visit *v)
+{
+    return v->error.code == TRUST_DENIED && !field_flag(v->response, "dismissed");
+}
+
+/* For the members that do not know this host (successors.c). A visit takes the second response if that
+ * is no error. Waits. */
+static int declare_lost(struct exchange *x, struct trustd *t, struct trust_error *e)
+{
+    CLEANUP(exchange_fini) struct exchange calls = {0};
+
+    for (size_t i = 0; i < x->count; i++)
+        if (is_denied(&x->visits[i]))
+            exchange_add(&calls, t, x->visits[i].id, introductions_make(t))->operation =
+                "declare-lost";
+    if (calls.count > 0 && exchange_run(&calls, t, e) < 0)
+        return -1;
+    for (size_t i = 0; i < calls.count; i++) {
+        struct visit *call = &calls.visits[i], *v = exchange_find(x, call->id);
+
+        if (call->error.code != TRUST_OK)
+            continue;
+        json_decref(v->response);
+        v->response = TAKE(call->response);
+        v->error = call->error;
+    }
+    return 0;
+}
+
+/* Of the members that were declared lost together with `id`. */
+static bool majority_responds(const struct exchange *x, const struct trustd *t, const char *id)
+{
+    int64_t lost_at = field_number(registry_get(t->registry, "lost", id), "version");
+    size_t members = 0, responses = 0;
+    const char *other;
+    json_t *record;
+
+    json_object_foreach(registry_table(t->registry, "lost"), other, record) {
+        const struct visit *v = exchange_find(x, other);
+
+        if (field_number(record, "version") != lost_at)
+            continue;
+        members++;
+        responses += v != NULL && v->response != NULL;
+    }
+    return 2 * responses > members;
+}
+
+/* One of 0.3.0, or one that has dropped the common CA, tells an unknown host nothing of its quorum. */
+static bool survives(const struct exchange *x, const struct trustd *t, const struct visit *v)
+{
+    if (is_denied(v))
+        return majority_responds(x, t, v->id);
+    return v->error.code == TRUST_REMOVED || field_flag(v->response, "split") ||
+           field_flag(v->response, "dismissed");
 }
 
 /* The request has no registry, and nothing of the response is merged. A member that has given way no
@@ -260,10 +314,10 @@ int split_watch(struct trustd *t, struct trust_error *e)
         clock_monotonic_ms() < t->watched_ms + (t->is_watching ? WATCH_SPLIT_MS : WATCH_MS))
         return 0;
     json_object_foreach(registry_table(t->registry, "lost"), id, record) {
-        if (!is_address_in_use(t, field_text(host_of(t, id), "address")))
+        if (split_host_at(t, field_text(host_of(t, id), "address")) == NULL)
             exchange_add(&x, t, id, json_pack("{sb}", "took_over", true));
     }
-    if (x.count > 0 && exchange_run(&x, t, e) < 0)
+    if (x.count > 0 && (exchange_run(&x, t, e) < 0 || declare_lost(&x, t, e) < 0))
         return -1;
     t->watched_ms = x.count > 0 ? clock_monotonic_ms() : 0;
     t->is_watching = false;
@@ -271,8 +325,7 @@ int split_watch(struct trustd *t, struct trust_error *e)
         const struct visit *v = &x.visits[i];
 
         t->is_watching |= v->response != NULL;
-        if (v->error.code != TRUST_REMOVED && !field_flag(v->response, "split") &&
-            !field_flag(v->response, "dismissed"))
+        if (!survives(&x, t, v))
             continue;
         if (json_object_get(t->survivors, v->id) == NULL)
             log_error("the cluster is split: %s at %s was declared lost, but continues in the "
@@ -283,6 +336,12 @@ int split_watch(struct trustd *t, struct trust_error *e)
     json_object_clear(t->survivors);
     json_object_update(t->survivors, survivors);
     return 0;
+}
+
+json_t *split_describe_host(const json_t *host, bool took_over)
+{
+    return json_pack("{ss ss sb}", "name", field_text(host, "name"), "address",
+                     field_text(host, "address"), "took_over", took_over);
 }
 
 json_t *split_describe(const struct trustd *t)
@@ -297,9 +356,7 @@ json_t *split_describe(const struct trustd *t)
                          (is_rival(t, id) || (field_flag(host, "dismissed") && has_notice(t, id)));
 
         if (took_over || json_object_get(t->survivors, id) != NULL)
-            json_array_append_new(list, json_pack("{ss ss sb}", "name", field_text(host, "name"),
-                                                  "address", field_text(host, "address"),
-                                                  "took_over", took_over));
+            json_array_append_new(list, split_describe_host(host, took_over));
     }
     return list;
 }

@@ -36,6 +36,7 @@ struct trustd {
     json_t *outside;           /* key ID: true for a keeper that did not vote in a confirmed list */
     json_t *relayed;           /* key ID: true if the member has its revocation only from Raft */
     json_t *introductions;     /* key ID: the request with which a keeper has made itself known */
+    json_t *successors;        /* key ID: an unknown host that has declared this one lost */
     json_t *sightings;         /* key ID: what copies.c knows of the machines that use it */
     json_t *refreshes;         /* key ID: when (ms) it last asked this host for a refresh */
     json_t *roll_calls;        /* key ID of a departing member: the times (ms) of roll_call.c */
@@ -190,6 +191,8 @@ void introductions_prune(struct trustd *t);
 bool introductions_name_a_voter(const struct trustd *t, const char *id, const char *address);
 /* Whether a keeper with this copy of the registry would take the introduction of the key `id`. */
 bool introductions_convince(const struct trustd *t, const char *id, const json_t *registry);
+/* Whether the request is signed by a CA that no former member is known to have. */
+bool introductions_is_genuine(const struct trustd *t, const struct request *r);
 int op_introduce(struct trustd *t, struct request *r);
 
 /* ---- unreached.c ---- */
@@ -213,13 +216,27 @@ void absences_merge(struct trustd *t, const char *id, json_t *copy);
 
 /* ---- split.c ---- */
 
+enum { SPLIT_NOTICE_MS = 30000 }; /* how long a call of the other side counts */
+/* Takes the name and address of a member of the other side. */
+#define SPLIT_RIVAL_FORMAT                                                                         \
+    "the cluster is split: %s at %s has declared this member lost, and continues as a cluster of its own"
+
+/* The key ID of the enrolled host with this address, or NULL. */
+const char *split_host_at(const struct trustd *t, const char *address);
 void split_take_notice(struct trustd *t, struct request *r);
 /* Asks the members that were declared lost whether they go on. Waits. */
 MUST_CHECK int split_watch(struct trustd *t, struct trust_error *e);
-json_t *split_describe(const struct trustd *t); /* a new array */
+json_t *split_describe(const struct trustd *t);                  /* a new array */
+json_t *split_describe_host(const json_t *host, bool took_over); /* a new item of it */
 /* Called without the lock, on a host that was told that it was removed. Takes its files back if that
  * was the word of a host that has itself been removed. */
 void split_reconsider(const struct trustd *t);
+
+/* ---- successors.c ---- */
+
+/* Appends to the array of split_describe. */
+void successors_describe(const struct trustd *t, json_t *list);
+int op_declare_lost(struct trustd *t, struct request *r);
 
 /* ---- sync.c: the registry on disk and at the other keepers ---- */
 

@@ -169,8 +169,9 @@ static void serve(struct bytes name, struct bytes rest)
                         .public_key = public_key,
                         .peer = peer,
                         .in = json_object_get(documents, "in")};
-    json_t **objects[] = {&t.strays,        &t.refreshes, &t.roll_calls, &t.outside,   &t.relayed,
-                          &t.introductions, &t.rivals,    &t.notices,    &t.survivors, &r.out};
+    json_t **objects[] = {&t.strays,    &t.refreshes,     &t.roll_calls, &t.outside,
+                          &t.relayed,   &t.introductions, &t.rivals,     &t.notices,
+                          &t.survivors, &t.successors,    &r.out};
 
     if (!json_is_object(r.in) || trust_host_read(dir, &t.self, &r.error) < 0 ||
         !registry_is_usable(t.registry, t.self.key_id))
@@ -265,6 +266,7 @@ static void seed(struct fuzz_corpus *c)
         "locate b\nauthority/moved.json $b address=c.invalid",
         "renumber b\nin address=c.invalid\nin plan a=d.invalid",
         ("sync b\nin registry=$registry\nin registry tokens t version=9\nin roll_call=$a\n" B_VOTES),
+        "declare-lost n\nin name=n\nin address=n.invalid\nin chain=$cert\nin signature=00",
         "introduce n\nin name=n\nin address=n.invalid\nin certificate=$cert\nin signature=00",
         "remove a\nin name=b\nin check_absent=true",
         "take-over a\nin expel=[\"b\"]",

@@ -3,6 +3,7 @@
  *
  *   driver DIR create NAME ADDRESS PORT LIFETIME CLIENT_PORT | enroll TOKEN NAME ADDRESS REPLACE
  *              | request OPERATION JSON | become-proxy | renumber ADDRESS | meet PLAN
+ *              | restore NAME ADDRESS REGISTRY_FILE
  *
  * An empty argument is none. Prints the response, or the code and message of the error.
  */
@@ -32,6 +33,13 @@ static int run(int argc, char **argv, json_t **ret, struct trust_error *e)
                                                         .client_port = (unsigned int)atoi(argv[7]),
                                                         .lifetime_s = atoi(argv[6])},
                             e);
+    if (argc == 6 && strcmp(argv[2], "restore") == 0) {
+        json_auto_t *registry = json_load_file(argv[5], 0, NULL);
+        const struct trust_create_args args = {
+            .cluster = "test", .name = argv[3], .address = argv[4], .registry = registry};
+
+        return trust_create(dir, &args, e);
+    }
     if (argc == 7 && strcmp(argv[2], "enroll") == 0)
         return trust_token_parse(argv[3], &token, e) < 0
                    ? -1
