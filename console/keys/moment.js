@@ -3,9 +3,25 @@
 
 const DAY_MS = 86400000;
 /** @type {Record<string, number>} */
-const UNIT_MS = {d: DAY_MS, h: 3600000, m: 60000, s: 1000, ms: 1};
-const AGO = /^(?=\d)(?:\d{1,9}d *)?(?:\d{1,9}h *)?(?:\d{1,9}m *)?(?:\d{1,9}s *)?(?:\d{1,9}ms *)?ago$/;
-const TIME = /^(?:(\d{4}-\d\d-\d\d)(?:T| +))?(\d\d?):(\d\d)(?::(\d\d)(?:\.(\d+))?)? *(.*)$/i;
+const UNIT_MS = {w: 7 * DAY_MS, d: DAY_MS, h: 3600000, m: 60000, s: 1000, ms: 1};
+const AGO = /^(?=\d)(?:\d{1,9}w *)?(?:\d{1,9}d *)?(?:\d{1,9}h *)?(?:\d{1,9}m *)?(?:\d{1,9}s *)?(?:\d{1,9}ms *)?(?:ago)?$/;
+const UNIT_WORD = /(?<=\d) ?(?:(week|day|hour|hr|minute|min|second|sec)s?|(ms|[wdhms]))(?![a-z])/g;
+const TIME = /^(?:(\d{4}-\d\d-\d\d)(?:T| +))?(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)? *(.*)$/i;
+const MONTHS = ['jan', 'feb', 'mar', 'apr', 'may', 'jun', 'jul', 'aug', 'sep', 'oct', 'nov', 'dec'];
+const WEEKDAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat'];
+const WEEKDAY = new RegExp(`^(${WEEKDAYS.join('|')}),? `, 'i');
+/** As date and journalctl print it in English: the month or the day first, and the year before the time, last, or absent. */
+const NAMED_DATE = /^(?:([a-z]{3}) (\d\d?)|(\d\d?) ([a-z]{3})),?(?: (\d{4}),?)? (\d\d?)(:[\d:.,]+)(?: ([ap])m\b)?(.*?)(?: (\d{4}))?$/i;
+/** The hours of those that have one meaning in the tz database. Browsers have no such table. @type {Record<string, number>} */
+const ABBREVIATIONS = {
+  WET: 0, WEST: 1, BST: 1, CET: 1, CEST: 2, EET: 2, EEST: 3, MSK: 3, WAT: 1, CAT: 2, SAST: 2, EAT: 3,
+  IDT: 3, PKT: 5, WIB: 7, WITA: 8, WIT: 9, HKT: 8, JST: 9, KST: 9,
+  AWST: 8, ACST: 9.5, ACDT: 10.5, AEST: 10, AEDT: 11, NZST: 12, NZDT: 13,
+  NST: -3.5, NDT: -2.5, AST: -4, ADT: -3, EST: -5, EDT: -4, MST: -7, MDT: -6,
+  PDT: -7, AKST: -9, AKDT: -8, HST: -10,
+};
+/** Others, such as CST, PST and IST, are accepted where one of these locales calls the browser's own zone so. */
+const LOCALES = ['en-US', 'en-IN', 'en-IE'];
 const OFFSET = /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?(?: [A-Z][A-Za-z]{2,})?$/;
 const ZONES = 'Use UTC, an offset such as +01:00, or a name such as Europe/Berlin.';
 
@@ -27,6 +43,7 @@ function offsetsOf(zone) {
 /** @param {string} text @returns {number | null} */
 function offsetOf(text) {
   if (/^(?:Z|UTC|GMT)$/i.test(text)) return 0;
+  if (Object.hasOwn(ABBREVIATIONS, text)) return ABBREVIATIONS[text] * UNIT_MS.h;
   const [, sign, hours, minutes = '0'] = OFFSET.exec(text) ?? [];
   return sign ? Number(`${sign}1`) * (60 * Number(hours) + Number(minutes)) * 60000 : null;
 }
@@ -40,16 +57,42 @@ function withOffset(ms, offset) {
 /** @param {number} ms @returns {string} "2026-03-02 13:55:07 +01:00", which means the same in any zone */
 export const formatTime = (ms) => withOffset(ms, -60000 * new Date(ms).getTimezoneOffset());
 
+/** @param {string} name @param {string} zone @param {number} ms @returns {number | null} its offset, if the zone has that abbreviation at that time */
+function offsetIfNamed(name, zone, ms) {
+  const isNamed = LOCALES.some((locale) => new Date(ms).toLocaleString(locale, {timeZone: zone, timeZoneName: 'short'}).endsWith(` ${name}`));
+  return isNamed && /^[A-Z]+$/.test(name) ? offsetsOf(zone)(ms) : null;
+}
+
+/** @param {string} text @param {number} nowMs @returns {string} with YYYY-MM-DD and 24 hours, if it has the name of a month */
+function withNumericDate(text, nowMs) {
+  const [, monthFirst, daySecond, day = daySecond, name = monthFirst, yearFirst, hour, rest, half, zone, yearLast] = NAMED_DATE.exec(text) ?? [];
+  const month = MONTHS.indexOf(name?.toLowerCase());
+  if (month < 0 || (yearFirst && yearLast) || (half && Number(hour) > 12)) return text;
+  // Without a year it is the latest such day. Tomorrow counts, since it is today in some zone.
+  const latest = new Date(nowMs + DAY_MS).getUTCFullYear();
+  const year = yearFirst ?? yearLast ?? latest - Number(Date.UTC(latest, month, Number(day)) > nowMs + DAY_MS);
+  const hours = half ? Number(hour) % 12 + (/p/i.test(half) ? 12 : 0) : hour;
+  return `${year}-${String(month + 1).padStart(2, '0')}-${day.padStart(2, '0')} ${hours}${rest}${zone}`;
+}
+
+/** @param {string} text @param {number} nowMs @returns {string} in the form of TIME, if it is one of those that programs print */
+function normalized(text, nowMs) {
+  if (/^@\d{1,11}(?:\.\d+)?$/.test(text)) return new Date(1000 * Number(text.slice(1))).toISOString();
+  return withNumericDate(text.replace(WEEKDAY, '').replace(/(?<=UTC|[+-]\d\d:?\d\d) \([\w/+-]+\)\.?$/, ''), nowMs);
+}
+
 /** Throws an error that names the cause. @param {string} typed @param {number} nowMs @param {string} [local] a zone @returns {number} */
 export function parseTime(typed, nowMs, local = localZone()) {
-  const text = typed.trim();
+  const text = typed.trim().replace(/\s+/g, ' ');
   const refusal = (/** @type {string} */ cause) => new Error(`"${text}" ${cause}`);
-  if (AGO.test(text)) return [...text.matchAll(/(\d+)(ms|[dhms])/g)].reduce((ms, [, n, unit]) => ms - Number(n) * UNIT_MS[unit], nowMs);
-  const [, date, hours, minutes, seconds = '00', fraction = '', zone] = TIME.exec(text) ?? [];
+  const span = text.replace(UNIT_WORD, (_, word, unit) => unit ?? word[0]);
+  if (AGO.test(span)) return [...span.matchAll(/(\d+)(ms|[wdhms])/g)].reduce((ms, [, n, unit]) => ms - Number(n) * UNIT_MS[unit], nowMs);
+  const [, date, hours, minutes, seconds = '00', fraction = '', zone] = TIME.exec(normalized(text, nowMs)) ?? [];
   if (!hours) throw refusal('is not a revision or a time. Use a revision, 13:55, 2026-03-02 13:55 or 10m ago.');
   if (/^[ap]m$/i.test(zone)) throw refusal('is not in the 24-hour format. Write the time as in 13:55.');
 
-  const fixed = offsetOf(zone);
+  const about = Date.parse(`${date}T12:00Z`) || nowMs;
+  const fixed = offsetOf(zone) ?? offsetIfNamed(zone, local, about - DAY_MS) ?? offsetIfNamed(zone, local, about + DAY_MS);
   if (fixed === null && zone && !zone.includes('/')) throw refusal(`has an ambiguous or invalid time zone. ${ZONES}`);
   let offsetAt;
   try {
@@ -61,6 +104,8 @@ export function parseTime(typed, nowMs, local = localZone()) {
   const written = `${day}T${hours.padStart(2, '0')}:${minutes}:${seconds}.${fraction.padEnd(3, '0').slice(0, 3)}Z`;
   const wall = Date.parse(written);
   if (new Date(wall).toJSON() !== written) throw refusal('names a date or a time of day that does not exist. The order is YYYY-MM-DD.');
+  const weekday = WEEKDAY.exec(text)?.[1].toLowerCase();
+  if (weekday && weekday !== WEEKDAYS[new Date(wall).getUTCDay()]) throw refusal(`names another day of the week than that of ${day}.`);
 
   // No offset exceeds a day, and no zone changes twice within two.
   const offsets = [...new Set([offsetAt(wall - DAY_MS), offsetAt(wall + DAY_MS)])];

@@ -144,11 +144,22 @@ unit('moments', () => {
     ['2026-10-25 02:30 +02:00 CEST', '10-25T00:30:00.000'], ['2026-10-25 03:00', '10-25T02:00:00.000'],
     ['2026-03-02 13:55 Asia/Kolkata', '03-02T08:25:00.000'], ['2026-03-02 13:55 -0330', '03-02T17:25:00.000'],
   ]) assert.equal(read(text), `2026-${time}Z`, text);
+  for (const text of ['10m', '10 minutes ago', '9 min 60 s', '600 seconds ago']) assert.equal(read(text), '2026-11-02T23:20:00.000Z', text);
+  for (const text of [
+    'Mon Mar  2 13:55:07 CET 2026', 'Mon Mar  2 12:55:07 PM UTC 2026', 'Mon 02 Mar 2026 07:55:07 AM EST', 'Mon  2 Mar 12:55:07 GMT 2026',
+    'Mon Mar  2 09:55:07 -03 2026', 'Mon, 02 Mar 2026 13:55:07 +0100', '2026-03-02T13:55:07,000000000+01:00', '@1772456107', 'Mar 02 13:55:07',
+    'Mar 02 13:55:07.000123', 'Mon 2026-03-02 13:55:07 CET', '2026-03-02 18:25:07 +05:30 (Asia/Kolkata)', '2026-03-02 12:55:07 UTC (Europe/London)',
+  ]) assert.equal(read(text), '2026-03-02T12:55:07.000Z', text);
+  assert.equal(read('Dec 31 13:00:00'), '2025-12-31T12:00:00.000Z');
+  for (const [text, zone] of [['18:25:07 IST', 'Asia/Kolkata'], ['04:55:07 PST', 'America/Los_Angeles']]) {
+    assert.equal(parseTime(`Mon Mar  2 ${text} 2026`, Date.parse('2026-07-01'), zone), 1772456107000, text);
+  }
   for (const [text, message] of [
     ['2026-10-25 02:30', /occurs twice.*"2026-10-25 02:30:00 \+02:00" or "2026-10-25 02:30:00 \+01:00"/], ['2026-03-29 02:30', /set forward/],
     ['2026-04-05 01:45 Australia/Lord_Howe', /occurs twice/], ['13:55', /future.*add the date/], ['2026-02-30 10:00', /does not exist/],
     ['24:00', /does not exist/], ['0:10 CST', /ambiguous/], ['0:10 Mars/Base', /unknown time zone/], ['1:55 pm', /24-hour/],
-    ['10m', /not a revision/], ['ago', /not a revision/], ['2026-03-02', /not a revision/], ['03/02/2026 13:55', /not a revision/],
+    ['10 months ago', /not a revision/], ['5M', /not a revision/], ['Tue 2026-03-02 13:55', /day of the week/], ['Feb 30 10:00:00', /does not exist/],
+    ['ago', /not a revision/], ['2026-03-02', /not a revision/], ['03/02/2026 13:55', /not a revision/],
   ]) assert.throws(() => read(text), message, text);
 });
 
