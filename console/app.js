@@ -1,4 +1,5 @@
 // The frame of the console: header, navigation, and the screen that the address names.
+import {countSaved, discardSaved} from './keys/saved.js';
 import {get, identify, isDenied, listenForInput, revokeToken} from './lib/api.js';
 import {showName} from './lib/bytes.js';
 import {dialog} from './lib/dialog.js';
@@ -49,8 +50,14 @@ function switchTheme() {
   localStorage.setItem(THEME, root.dataset.theme);
 }
 
+/** The next user of this browser must not find them. @returns {Promise<boolean>} whether none are left */
+const dropSavedValues = async () => !await countSaved() || dialog({
+  title: 'Discard the saved values?', action: 'Discard and log out', danger: true, run: () => discardSaved(),
+  body: h('p', {}, 'A restore is unfinished, and this browser may have the only copy of its values. You can continue it or export them in Keys.'),
+});
+
 async function logOut() {
-  if (!mayLeave()) return;
+  if (!mayLeave() || !await dropSavedValues()) return;
   view?.close();
   view = undefined;
   main.replaceChildren();

@@ -1,7 +1,7 @@
 // What an import and a restore share: the preview of many guarded writes, and their batches. The server does not report
 // its limits, so a batch is halved until it is accepted. That also finds the keys that other clients have changed.
-import {ApiError} from '../lib/api.js';
-import {show} from '../lib/bytes.js';
+import {isExcess} from '../lib/api.js';
+import {showEnd} from '../lib/bytes.js';
 import {h, isAbort, messageOf, notice} from '../lib/dom.js';
 import {count, plural} from '../lib/units.js';
 import {progressText, showProgress} from './progress.js';
@@ -13,10 +13,12 @@ const BATCH_BYTES = 512 << 10;
 /** They share the round trip and the fsync. A browser has six connections to a server. */
 const WRITES_IN_FLIGHT = 4;
 const NAMED = 5;
+/** A larger first value would push the other keys out of view. */
+const OPENED_BYTES = 4096;
 
 /** @template {{key: Uint8Array, value: Uint8Array}} T */
 export class Batches {
-  /** @param {number} limit @param {(batch: T[]) => Promise<boolean>} attempt @param {(item: T, error?: ApiError) => void} onRefused */
+  /** @param {number} limit @param {(batch: T[]) => Promise<boolean>} attempt @param {(item: T, error?: Error) => void} onRefused */
   constructor(limit, attempt, onRefused) {
     this.limit = limit;
     this.attempt = attempt;
@@ -52,7 +54,7 @@ export class Batches {
     try {
       if (await this.attempt(batch)) return;
     } catch (error) {
-      if (!(error instanceof ApiError && /too many operations|too large|larger than max/.test(error.text))) throw error;
+      if (!isExcess(error)) throw error;
       if (/too many operations/.test(error.text)) this.limit = Math.min(this.limit, half);
       excess = error;
     }
@@ -61,36 +63,46 @@ export class Batches {
   }
 }
 
+/** The list is one tab stop. @param {KeyboardEvent} event */
+function moveByArrow(event) {
+  const from = /** @type {HTMLElement} */ (event.target);
+  const item = from.matches('summary') ? from.parentElement : null;
+  const next = {ArrowDown: item?.nextElementSibling, ArrowUp: item?.previousElementSibling}[event.key]?.querySelector('summary');
+  if (!next) return;
+  event.preventDefault();
+  [from.tabIndex, next.tabIndex] = [-1, 0];
+  next.focus();
+}
+
 /** @param {[Write, label: HTMLElement][]} listed @param {number} total @returns {HTMLElement} */
 export function previewOf(listed, total) {
-  return h('div', {class: 'changes'}, listed.map(([{key, value, expected}, label], i) => {
+  return h('div', {class: 'changes', onkeydown: moveByArrow}, listed.map(([{key, value, expected}, label], i) => {
     /** @type {HTMLElement} */
     const details = h('details', {
-      open: i === 0,
-      ontoggle: () => details.childElementCount === 1 && details.append(diffView(expected?.value ?? new Uint8Array(), value)),
-    }, h('summary', {}, label, h('code', {}, show(key))));
+      open: i === 0 && value.length + (expected?.value.length ?? 0) <= OPENED_BYTES,
+      ontoggle: () => details.childElementCount === 1 && details.append(Object.assign(diffView(expected?.value ?? new Uint8Array(), value), {tabIndex: -1})),
+    }, h('summary', {tabindex: i ? -1 : 0, autofocus: i === 0}, label, h('code', {}, showEnd(key))));
     return details;
   }), total > listed.length && h('p', {}, `and ${count(total - listed.length)} more`));
 }
 
+/** @param {Write[]} writes @returns {string} the first few keys */
+export const namesOf = (writes) => writes.slice(0, NAMED + 1).map(({key}, i) => i < NAMED ? showEnd(key) : '…').join(', ');
+
 /**
- * Does not throw: what was written before an error is part of the result.
+ * Does not throw: what was written before an error is part of the result. That is green only if nothing was left out.
  * @param {import('./store.js').Store} store @param {AsyncIterable<Write[]> | Write[][]} pages
- * @param {{verb: string, noun: string, total: number, status: HTMLElement, stop: AbortSignal}} options
- * @returns {Promise<{result: HTMLElement, isComplete: boolean}>} complete if every write was applied or in conflict
+ * @param {{verb: string, noun: string, total: number, omitted?: {count: number, remarks: string[]}, status: HTMLElement, stop: AbortSignal}} options
+ * @returns {Promise<{result: HTMLElement, isComplete: boolean}>} complete if every write was applied
  */
-export async function writePages(store, pages, {verb, noun, total, status, stop}) {
-  const [conflicts, oversized] = ['changed after the preview', 'would exceed max-request-bytes']
-    .map((cause) => ({cause, count: 0, names: /** @type {string[]} */ ([])}));
+export async function writePages(store, pages, {verb, noun, total, omitted = {count: 0, remarks: []}, status, stop}) {
+  const [conflicts, oversized] = ['changed after the preview', 'would exceed max-request-bytes'].map((cause) => ({cause, writes: /** @type {Write[]} */ ([])}));
   let written = 0, ending = '', hasFailed = false;
   const batches = new Batches(store.batchSize, async (/** @type {Write[]} */ batch) => {
     const succeeded = !batch.some(({isStale}) => isStale) && await store.writeAll(batch, 'keep');
     if (succeeded) showProgress(status, verb, written += batch.length, total);
     return succeeded;
-  }, ({key}, error) => {
-    const skipped = error ? oversized : conflicts;
-    if (skipped.count++ <= NAMED) skipped.names.push(skipped.count > NAMED ? '…' : show(key));
-  });
+  }, (write, error) => (error ? oversized : conflicts).writes.push(write));
   showProgress(status, verb, 0, total);
   try {
     for await (const page of pages) await batches.run(page, stop, WRITES_IN_FLIGHT);
@@ -98,7 +110,8 @@ export async function writePages(store, pages, {verb, noun, total, status, stop}
     hasFailed = !isAbort(error);
     ending = hasFailed ? messageOf(error) : `The ${noun} was stopped.`;
   }
-  const remarks = [conflicts, oversized].map(({cause, count, names}) => count && `Skipped ${plural(count, 'key')} that ${cause}: ${names.join(', ')}.`);
-  const text = [`${progressText(verb, written, total)}.`, ...remarks, ending].filter(Boolean).join(' ');
-  return {result: notice(hasFailed || oversized.count ? 'failure' : written < total ? 'warning' : 'ok', h('span', {}, text)), isComplete: !ending && !oversized.count};
+  const skipped = [conflicts, oversized].map(({cause, writes}) => writes.length && `Skipped ${plural(writes.length, 'key')} that ${cause}: ${namesOf(writes)}.`);
+  const remarks = [...skipped, ...omitted.remarks, ending].filter(Boolean);
+  const text = [`${progressText(verb, written, total + omitted.count)}.`, ...remarks].join(' ');
+  return {result: notice(hasFailed || oversized.writes.length ? 'failure' : remarks.length ? 'warning' : 'ok', h('span', {}, text)), isComplete: written === total};
 }

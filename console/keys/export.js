@@ -46,3 +46,10 @@ export function exportKeys(store, prefix) {
     }),
   });
 }
+
+/** Downloads entries that the page holds. @param {string} api @param {Uint8Array} prefix @param {import('./store.js').Entry[]} entries */
+export function exportEntries(api, prefix, entries) {
+  const {head, row, tail, type} = WRITERS.json;
+  const revision = entries.reduce((newest, {mod}) => mod > newest ? mod : newest, 0n);
+  download(`${fileNameOf(prefix)}-${revision}.json`, [head({api, revision, prefix}), ...entries.map((entry, i) => row(entry, i === 0)), tail], type);
+}

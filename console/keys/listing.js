@@ -34,6 +34,9 @@ export function explainGone(error, revision) {
     : `Revision ${revision} has been compacted. Only a backup has its keys: see conclavectl revert --from.`, {cause: error});
 }
 
+/** @param {unknown} error @returns {boolean} whether `explainGone` made it */
+export const isGoneForGood = (error) => error instanceof Error && isCompacted(error.cause);
+
 /**
  * Runs `task`, which opens a listing, again if a compaction overtakes it. Its result never mixes revisions.
  * @template T @param {(isRestart: boolean) => Promise<T>} task @returns {Promise<T>}

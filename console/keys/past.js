@@ -6,7 +6,7 @@ import {v2} from './v2.js';
 import {v3, v3At} from './v3.js';
 
 /** @param {string} screen @param {URLSearchParams} params @returns {HTMLElement} */
-function backToNow(screen, params) {
+export function backToNow(screen, params) {
   const kept = [...params].filter(([name, value]) => name !== 'at' && !(name === 'view' && value === 'difference'));
   return h('a', {class: 'button', href: address(screen, Object.fromEntries(kept))}, 'Back to now');
 }

@@ -1,7 +1,7 @@
 // The dialogs that delete one key, or all keys with a prefix.
 import {show, showEnd} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
-import {fill, h, isAbort, messageOf, notice} from '../lib/dom.js';
+import {announce, fill, h, isAbort, messageOf, notice} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {plural} from '../lib/units.js';
 import {conclude, newDeletion} from './deletions.js';
@@ -17,11 +17,12 @@ const undoHint = ({api}) => api === 'v3' ? 'Until the history is compacted, you 
 export function removeKey(store, entry) {
   const deletion = newDeletion(showEnd(entry.key), false);
   return dialog({
-    title: `Delete ${showEnd(entry.key)}?`, action: 'Delete key', danger: true, body: h('p', {}, undoHint(store)),
+    title: `Delete ${showEnd(entry.key)}?`, action: 'Delete key', danger: true,
+    body: h('p', {}, entry.lease ? 'The key has a lease, so there is no Undo. History can restore its value without the lease.' : undoHint(store)),
     async run() {
       try {
         if (!await store.remove(entry, deletion)) throw new Error('Another client has just changed or deleted this key, so nothing was deleted. Cancel to see its state.');
-        conclude(deletion, 'ok', 'Deleted the key.');
+        if (!conclude(deletion, 'ok', 'Deleted the key.')) announce('Deleted the key.');
       } catch (error) {
         conclude(deletion, 'warning', 'The key may have been deleted.');
         throw error;
@@ -55,7 +56,7 @@ export async function removePrefix(store, prefix, listing) {
       fill(status, progress('Deleted', 0, total));
       try {
         await listing.deleteAll((done) => fill(status, progress('Deleted', deleted = done, total)), stop, deletion);
-        report('ok', deleted < total ? 'Other clients have changed or deleted the rest in the meantime.' : '');
+        report(deleted < total ? 'warning' : 'ok', deleted < total ? 'Other clients have changed or deleted the rest in the meantime.' : '');
       } catch (error) {
         report(isAbort(error) ? 'warning' : 'failure', isAbort(error) ? 'The deletion was stopped.' : messageOf(error));
       }

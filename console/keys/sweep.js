@@ -1,5 +1,5 @@
 // Deletes the v3 keys of a listing in batches, and spares those that were written after it.
-import {call} from '../lib/api.js';
+import {call, isExcess} from '../lib/api.js';
 import {compare} from '../lib/bytes.js';
 import {deleteRun} from './deletions.js';
 import {entryOf} from './listing.js';
@@ -9,34 +9,51 @@ import {successor, toRequest} from './ranges.js';
 
 /** Other clients' writes wait while a batch is applied. */
 const BATCH = 2000;
+/** The default of max-txn-ops. */
+const PARTS = 128;
 const TIMEOUT_MS = 60000;
 
+/** @param {Entry[]} entries @param {bigint} revision @returns {Entry[][]} the stretches between the entries that are newer */
+function partsOf(entries, revision) {
+  /** @type {Entry[][]} */
+  const parts = [[]];
+  for (const entry of entries) {
+    if (entry.mod > revision) parts.push([]);
+    else parts[parts.length - 1].push(entry);
+  }
+  return parts.filter((part) => part.length);
+}
+
+/** @param {Entry[]} entries */
+const spanOf = (entries) => ({start: entries[0].key, end: successor(entries[entries.length - 1].key)});
+
 /**
- * Batches are read at the current revision, so a compaction does not matter. Each is a run of keys that are no
- * newer than the listing, and its transaction fails if a client has written within the run since.
+ * Batches are read at the current revision, so a compaction does not matter. One transaction deletes the parts of a
+ * batch that are no newer than the listing, and fails if a client has written within a part since.
  * @param {import('./listing.js').Listing} listing @param {(deleted: number) => void} onProgress
  * @param {AbortSignal} stop @param {import('./deletions.js').Deletion} deletion
  */
 export async function sweep({ranges, revision}, onProgress, stop, deletion) {
-  const isNewer = (/** @type {Entry} */ entry) => entry.mod > revision;
-  let deleted = 0;
-  let limit = BATCH;
+  let deleted = 0, limit = BATCH, maxParts = PARTS;
   for (const {start: first, end} of ranges) {
     for (let start = first; !end || compare(start, end) < 0;) {
       const {kvs} = await call('kv/range', {...toRequest({start, end}), limit, keys_only: true}, {timeoutMs: TIMEOUT_MS});
       if (!kvs) break;
       /** @type {Entry[]} */
       const entries = kvs.map(entryOf);
-      const isSpared = isNewer(entries[0]);
-      const boundary = entries.findIndex((entry) => isNewer(entry) !== isSpared);
-      const length = boundary < 0 ? entries.length : boundary;
-      const run = {start: entries[0].key, end: successor(entries[length - 1].key)};
+      const parts = partsOf(entries, revision).slice(0, maxParts);
+      const batch = parts.length ? parts.flat() : entries;
+      const options = {parts: parts.map((part) => toRequest(spanOf(part))), isLeased: batch.every(({lease}) => lease)};
       stop.throwIfAborted();
-      const count = isSpared ? 0 : await deleteRun(deletion, toRequest(run), 'LESS', revision + 1n);
-      limit = count === null ? Math.ceil(length / 2) : Math.min(BATCH, 4 * length);
+      const count = parts.length && await deleteRun(deletion, toRequest(spanOf(batch)), 'LESS', revision + 1n, options).catch((error) => {
+        if (parts.length === 1 || !isExcess(error)) throw error;
+        maxParts = Math.ceil(parts.length / 2);
+        return null;
+      });
+      limit = count === null ? Math.ceil(batch.length / 2) : Math.min(BATCH, 4 * batch.length);
       if (count === null) continue;
       onProgress(deleted += count);
-      start = run.end;
+      start = spanOf(batch).end;
     }
   }
 }

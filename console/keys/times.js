@@ -14,6 +14,12 @@ const times = (request, signal) => call('history/times', request, {signal}).catc
   throw error;
 });
 
+/** @param {any} history a response of `times` @returns {bigint} */
+const compactedOf = (history) => history?.compact_revision > 0 ? BigInt(history.compact_revision) : 0n;
+
+/** @param {any} history @returns {string} */
+const formatOldest = (history) => formatTime(Math.ceil(history.oldest_ms / 1000) * 1000);
+
 /**
  * Each time is just before the recorded one, so that entering it shows a state without that change.
  * @param {(bigint | string)[]} revisions at most 10,000 @param {AbortSignal} [signal]
@@ -22,6 +28,29 @@ const times = (request, signal) => call('history/times', request, {signal}).catc
 export async function timesOf(revisions, signal) {
   const response = await times({revisions: revisions.map(String)}, signal);
   return response && revisions.map((_, i) => Math.max(0, Number(response.times_ms?.[i] ?? 0) - 1));
+}
+
+/** @param {AbortSignal} signal @returns {Promise<bigint>} the oldest revision that can be read; 0 if all can, or the server does not say */
+export const compactRevision = async (signal) => compactedOf(await times({}, signal));
+
+/**
+ * A compaction discards the times of the versions that it keeps, so those get a bound.
+ * @param {bigint[]} revisions @param {AbortSignal} signal @returns {Promise<string[] | null>} as `timesOf`, as texts
+ */
+export async function describeTimes(revisions, signal) {
+  const made = await timesOf(revisions, signal);
+  const history = made?.includes(0) ? await times({}, signal) : null;
+  return made && made.map((ms, i) => ms ? formatTime(ms)
+    : history?.oldest_ms && revisions[i] <= compactedOf(history) ? `Before ${formatOldest(history)}` : 'Time unknown');
+}
+
+/** The history has no revision for a time. */
+export class UnknownTime extends Error {
+  /** @param {string} text @param {any} history a response of `times` */
+  constructor(text, history) {
+    super(`No revision is known for "${text}". ${history.oldest_ms ? `The history has times from ${formatOldest(history)}.` : 'Enter a revision.'}`);
+    this.oldestRevision = compactedOf(history) || 1n;
+  }
 }
 
 /** @param {number} ms @returns {string} */
@@ -41,10 +70,8 @@ export async function resolveMoment(text, signal) {
   const clock = await times({}, signal);
   if (!clock) throw new Error(`${NO_TIMES} Enter a revision.`);
   const ms = parseTime(text, Number(clock.now_ms));
-  const {revisions = [], oldest_ms: oldest} = ms > 0 ? await times({times_ms: [String(ms)]}, signal) ?? {} : clock;
+  const {revisions = []} = ms > 0 ? await times({times_ms: [String(ms)]}, signal) ?? {} : clock;
   const revision = BigInt(revisions[0] ?? 0);
-  if (!revision) {
-    throw new Error(`No revision is known for "${text.trim()}". ${oldest ? `The history has times from ${formatTime(Math.ceil(oldest / 1000) * 1000)}.` : 'Enter a revision.'}`);
-  }
+  if (!revision) throw new UnknownTime(text.trim(), clock);
   return lastTyped = {revision, meaning: `It was current at ${withZoneName(ms)}.`};
 }

@@ -75,7 +75,7 @@ export const v3 = {
     return succeeded;
   },
 
-  remove: async ({key, mod}, deletion) => await deleteRun(deletion, {key: toBase64(key)}, 'EQUAL', mod) !== null,
+  remove: async ({key, mod, lease}, deletion) => await deleteRun(deletion, {key: toBase64(key)}, 'EQUAL', mod, {isLeased: Boolean(lease)}) !== null,
 };
 
 /** @param {import('./times.js').Moment} at @returns {import('./store.js').Store} */

@@ -1,13 +1,13 @@
 // The list of a key's versions, and the dialog that restores one.
-import {show} from '../lib/bytes.js';
+import {showEnd} from '../lib/bytes.js';
 import {dialog} from '../lib/dialog.js';
 import {announce, badge, button, card, fill, h, isAbort, messageOf, notice} from '../lib/dom.js';
 import {size} from '../lib/units.js';
 import {arrange} from './arrange.js';
 import {expires} from './expiry.js';
 import {formatsOf} from './formats.js';
-import {formatTime} from './moment.js';
-import {NO_TIMES, timesOf} from './times.js';
+import {MAKE_ROOM, Room} from './room.js';
+import {NO_TIMES, describeTimes} from './times.js';
 import {diffView} from './value.js';
 
 /** @typedef {import('./history.js').Version} Version */
@@ -61,10 +61,10 @@ export class VersionList {
   async #addTimes(versions) {
     let note = '';
     try {
-      const times = await timesOf(versions.map(({revision}) => revision), this.signal);
+      const times = await describeTimes(versions.map(({revision}) => revision), this.signal);
       this.#hasTimes = times !== null;
       if (!times) note = NO_TIMES;
-      times?.forEach((ms, i) => this.#items.get(versions[i])?.firstElementChild?.append(h('time', {}, ms ? formatTime(ms) : 'Time unknown')));
+      times?.forEach((text, i) => this.#items.get(versions[i])?.firstElementChild?.append(h('time', {}, text)));
     } catch (error) {
       if (!isAbort(error)) note = `Some times could not be read: ${messageOf(error)}`;
     }
@@ -83,15 +83,18 @@ export class VersionList {
 /** @param {import('./store.js').Store} store @param {Entry} old @param {Entry | null} current @returns {Promise<boolean>} */
 export function restore(store, old, current) {
   return dialog({
-    title: `Restore ${show(old.key)} to revision ${old.mod}?`, action: 'Restore', wide: true,
+    title: `Restore ${showEnd(old.key)} to revision ${old.mod}?`, action: 'Restore', wide: true,
     body: [
       h('p', {}, `The old value is written as a new version.${expires(current) ? ' The key keeps its current lease.' : ''}`),
       expires(old) && !expires(current) && notice('warning', 'That version had a lease. The restored key has none, so it will not expire.'),
       formatsOf(old.value)[0] === 'Kubernetes' && notice('warning', 'This bypasses the Kubernetes API server and its checks.'),
       diffView(current?.value ?? new Uint8Array(), old.value),
     ],
-    async run() {
-      if (!await store.writeAll([{key: old.key, value: old.value, expected: current}], 'keep')) {
+    async run(signal) {
+      const writes = [{key: old.key, value: old.value, expected: current}];
+      const shortage = (await Room.read(signal)).shortage(writes);
+      if (shortage) throw new Error(`${shortage} ${MAKE_ROOM}`);
+      if (!await store.writeAll(writes, 'keep')) {
         throw new Error('Another client has just changed this key, so nothing was written. Cancel to see the change.');
       }
       announce(`Restored revision ${old.mod}.`);

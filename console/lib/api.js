@@ -47,6 +47,9 @@ export class ApiError extends Error {
 /** @param {unknown} error @returns {boolean} whether the same request would be refused again, and add to the audit log */
 export const isDenied = (error) => error instanceof ApiError && error.code === Code.DENIED && !error.needsLogin;
 
+/** @param {unknown} error @returns {error is ApiError} whether a smaller transaction may be accepted */
+export const isExcess = (error) => error instanceof ApiError && /too many operations|too large|larger than max/.test(error.text);
+
 /** The response exceeds the request's `maxBytes`. */
 export class TooLarge extends Error {}
 

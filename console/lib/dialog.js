@@ -6,6 +6,7 @@ import {button, field, fill, h, input, isAbort, messageOf, notice} from './dom.j
  * @property {string} title
  * @property {import('./dom.js').Child} [body]
  * @property {string} [action] the text of the submit button; without it there is only "Close"
+ * @property {import('./dom.js').Child} [extra] another button, before "Cancel"
  * @property {boolean} [danger] the action destroys something, so the focus starts on "Cancel"
  * @property {string} [typed] what the user must type to enable the action
  * @property {boolean} [wide]
@@ -15,7 +16,7 @@ import {button, field, fill, h, input, isAbort, messageOf, notice} from './dom.j
  */
 
 /** @param {DialogOptions} options @returns {Promise<boolean>} whether the action succeeded */
-export function dialog({title, body, action, danger, typed, wide, required, stop, run}) {
+export function dialog({title, body, action, extra, danger, typed, wide, required, stop, run}) {
   /** @type {AbortController | null} */
   let running = null;
   const problem = h('div');
@@ -25,7 +26,7 @@ export function dialog({title, body, action, danger, typed, wide, required, stop
   const element = h('dialog', {class: wide && 'wide', 'aria-label': title, oncancel, closedby: required && 'none'},
     h('form', {onsubmit}, h('h2', {}, title), body,
       typed !== undefined && field(`Type ${typed} to confirm`, proof), problem,
-      h('div', {class: 'actions'}, !required && cancel, action !== undefined && submit)));
+      h('div', {class: 'actions'}, extra, !required && cancel, action !== undefined && submit)));
 
   function update() {
     submit.disabled = running !== null || (typed !== undefined && proof.value !== typed);

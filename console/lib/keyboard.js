@@ -12,6 +12,7 @@ export function showShortcuts(destinations) {
   letters.onchange = () => localStorage.setItem(LETTERS_OFF, letters.checked ? '' : 'yes');
   const rows = [
     ['/', 'Search or filter'], ['↑ ↓', 'Previous or next row'], ['n', 'New'], ['e', 'Edit'], ['Ctrl+S', 'Save'],
+    ['Shift+A', 'Allow changes, or make read-only'], ['u', 'Undo the latest deletion'], ['t', 'Enter a time or revision'],
     ['Esc', 'Close or cancel'], ['?', 'This list'],
     ...destinations.map(({letter, title}) => [`g ${letter}`, `Go to ${title}`]),
   ];
@@ -49,6 +50,7 @@ export function listenForShortcuts(destinations, screenShortcuts) {
     const action = screenShortcuts()?.get(key);
     if (destination) location.hash = address(destination.name);
     else if (key === '?') showShortcuts(destinations);
+    else if (key === 'A' && event.shiftKey) document.getElementById('changes')?.click();
     else if (action) action();
     else if (isTyping || !/^Arrow(Up|Down)$/.test(key) || !moveByRow(target, key === 'ArrowDown')) return;
     event.preventDefault();

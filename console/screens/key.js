@@ -9,11 +9,11 @@ import {formatsOf, isEncrypted} from '../keys/formats.js';
 import {History} from '../keys/history.js';
 import {SLASH, addressIn, keyAddress, path} from '../keys/links.js';
 import {entryOf, explainGone} from '../keys/listing.js';
-import {openStore, pastNotice} from '../keys/past.js';
+import {backToNow, openStore, pastNotice} from '../keys/past.js';
 import {contains, keyRange} from '../keys/ranges.js';
 import {removeKey} from '../keys/remove.js';
 import {Watch} from '../keys/stream.js';
-import {undoNotice} from '../keys/undo.js';
+import {undoButton, undoNotice} from '../keys/undo.js';
 import {readAt} from '../keys/v3.js';
 import {VersionList, restore} from '../keys/versions.js';
 import {Viewer} from '../keys/viewer.js';
@@ -51,11 +51,12 @@ class KeyScreen {
   #current = null;
   #editButton = button('Edit', () => this.#edit(), {class: 'writes primary', hidden: true});
   #deleteButton = button('Delete', () => this.#remove(), {class: 'writes danger', hidden: true});
+  #moment = h('div');
   #connection = h('div');
   #summary = h('div');
   #viewer = new Viewer();
   #versions;
-  #result = h('div', {role: 'status'});
+  #result = h('div', {role: 'status', tabindex: -1});
   #reading = h('div', {class: 'key-layout', hidden: true});
   #editing = h('div');
   /** Ends the watch and the reads of `#history`. */
@@ -80,24 +81,31 @@ class KeyScreen {
     this.#versions = new VersionList((version) => this.#select(version), () => view.run(() => this.#loadOlder()), view.signal);
     this.#countdown = countdown(view.signal);
     view.setTitle(show(key));
-    view.shortcuts.set('e', () => session.changesAllowed && this.#edit());
+    view.shortcuts.set('e', () => session.changesAllowed && this.#edit()).set('u', () => undoButton()?.click());
     fill(this.#reading, this.#viewer.element, store.api === 'v3' && this.#versions.element);
     const title = path(key, SLASH, (prefix) => addressIn('keys', store, {prefix: show(prefix)}));
     const follow = store.api === 'v2' ? button('Refresh', () => this.#reload())
       : !store.at && h('a', {class: 'button', href: addressIn('watch', store, {prefix: show(key)})}, 'Watch');
     const undo = store.api === 'v3' && !store.at && undoNotice(({subject, isPrefix}) => !isPrefix && subject === showEnd(key), (result) => {
       fill(this.#result, result);
+      this.#result.focus();
       this.#reload();
     }, view.signal);
     fill(view.root, heading([title, store.api === 'v2' && [' ', badge('plain', 'v2')]], follow, this.#editButton, this.#deleteButton),
-      store.at && pastNotice(store.at, 'key', view.params), this.#result, undo, this.#connection, this.#summary, this.#editing, this.#reading);
+      this.#moment, this.#result, undo, this.#connection, this.#summary, this.#editing, this.#reading);
   }
 
   async load() {
     const {view, store, key} = this;
     const [{entry, revision}, {writable}] = await Promise.all([store.read(key, view.signal), store.access()]);
     const {at} = store;
-    if (at) this.#past = await readAt(key, at.revision, view.signal).catch((error) => Promise.reject(explainGone(error, at.revision)));
+    if (at) {
+      this.#past = await readAt(key, at.revision, view.signal).catch((error) => {
+        fill(this.#moment, backToNow('key', view.params));
+        throw explainGone(error, at.revision);
+      });
+      fill(this.#moment, pastNotice(at, 'key', view.params));
+    }
     this.#loaded.abort();
     this.#loaded = new AbortController();
     const signal = AbortSignal.any([view.signal, this.#loaded.signal]);
@@ -123,7 +131,7 @@ class KeyScreen {
 
   async #remove() {
     fill(this.#result);
-    if (this.#current) await removeKey(this.store, this.#current);
+    if (this.#current && await removeKey(this.store, this.#current)) undoButton()?.focus();
     await this.#reload();
   }
 

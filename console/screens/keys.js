@@ -5,21 +5,23 @@ import {session} from '../lib/session.js';
 import {count, plural} from '../lib/units.js';
 import {Browser} from '../keys/browser.js';
 import {ChangedKeys} from '../keys/changed.js';
+import {deletions} from '../keys/deletions.js';
 import {countsText} from '../keys/difference.js';
 import {exportKeys} from '../keys/export.js';
 import {importKeys} from '../keys/import.js';
 import {addressIn, foldersOf, path} from '../keys/links.js';
-import {isCompacted, restartIfCompacted} from '../keys/listing.js';
-import {openStore, pastNotice} from '../keys/past.js';
+import {isCompacted, isGoneForGood, restartIfCompacted} from '../keys/listing.js';
+import {backToNow, openStore, pastNotice} from '../keys/past.js';
 import {progress, progressText} from '../keys/progress.js';
 import {intersect, prefixRange} from '../keys/ranges.js';
 import {removePrefix} from '../keys/remove.js';
 import {restoreKeys} from '../keys/restore.js';
 import {MAX_MATCHES, search} from '../keys/search.js';
-import {resolveMoment} from '../keys/times.js';
+import {UnknownTime, compactRevision, resolveMoment} from '../keys/times.js';
 import {Tree} from '../keys/tree.js';
-import {undoNotice} from '../keys/undo.js';
+import {undoButton, undoNotice} from '../keys/undo.js';
 import {listAt} from '../keys/v3.js';
+import {findDeletions, showRecentDeletions} from '../keys/vanished.js';
 
 /** @typedef {import('../keys/browser.js').Place} Place */
 /** @typedef {import('../keys/store.js').Listing} Listing */
@@ -28,9 +30,12 @@ const EMPTY = new Uint8Array();
 const TYPING_MS = 200;
 /** The API sorts by reading every key. */
 const MAX_SORTED = 10000;
+const PRESETS = ['1 minute ago', '5 minutes ago', '15 minutes ago', '1 hour ago', '6 hours ago', '1 day ago'];
 
 /** Where the user was, for the way back from a key. @type {{hash: string, place: Place | undefined} | undefined} */
 let lastVisit;
+/** The result of a restore, for the screen that follows it. @type {HTMLElement | undefined} */
+let carriedResult;
 
 class KeysScreen {
   #prefixInput = input({class: 'mono', placeholder: 'All keys', oninput: () => this.#loadSoon()});
@@ -38,14 +43,21 @@ class KeysScreen {
   #inValues = h('input', {type: 'checkbox', onchange: () => this.#searchInput.value && this.load()});
   #layout = select([['', 'Tree'], ['flat', 'Flat list'], ['recent', 'Newest first']], {onchange: () => this.load()});
   #separatorInput = input({class: 'mono short', placeholder: '/', oninput: () => this.#loadSoon()});
-  #atInput = input({placeholder: 'Now', size: 17, title: 'A revision, 13:55, 2026-03-02 13:55 or 10m ago; then Enter'});
+  #atInput = input({
+    placeholder: 'Now, 5m, 13:55', size: 17, list: 'presets', title: 'A revision, 13:55, 2026-03-02 13:55 or 10m ago; then Enter',
+    oninput: ({inputType = 'insertReplacementText'}) =>
+      inputType === 'insertReplacementText' && PRESETS.includes(this.#atInput.value) && this.view.run(() => this.#travel()),
+  });
+  /** A phone shows the other filters only on request. @type {HTMLElement} */
+  #moreButton = button('More', () => this.#showFilters(this.#moreButton.ariaExpanded !== 'true'), {class: 'more', 'aria-label': 'More filters'});
+  #vanished = h('div', {class: 'vanished', role: 'status'});
   #past = h('div');
   #restoreButton = button('', () => this.#restore(), {class: 'writes primary', hidden: true});
   #newLink = h('a', {class: 'button writes primary', hidden: true}, 'New key');
   #importButton = button('Import', () => importKeys(this.store).then((result) => result && this.#finish(result)), {class: 'writes', hidden: true});
   #deleteButton = button('', () => this.#removePrefix(), {class: 'writes danger', hidden: true});
   #exportButton = button('Export', () => exportKeys(this.store, this.#prefix), {hidden: true});
-  #result = h('div', {role: 'status'});
+  #result = h('div', {role: 'status', tabindex: -1}, carriedResult);
   #status = h('div');
   #title = h('h2');
   #total = h('span', {class: 'muted', role: 'status'});
@@ -73,22 +85,30 @@ class KeysScreen {
     this.#browser = new Browser(store, (prefix) => this.#addressOf(prefix), (error) => this.#onError(error), view.signal);
     const grid = this.#browser.grid.element;
     grid.hidden = true;
+    carriedResult = undefined;
+    this.#showFilters(params.has('search'));
 
     /** @param {string} api */
     const apiButton = (api) => button(api, () => location.hash = addressIn('keys', {api}, {}), {'aria-pressed': String(api === store.api)});
     fill(view.root,
       heading('Keys', this.#restoreButton, this.#newLink, this.#importButton, this.#exportButton, this.#deleteButton,
         !session.config.namespace && h('span', {class: 'segments', role: 'group', 'aria-label': 'API'}, apiButton('v3'), apiButton('v2'))),
-      h('div', {class: 'toolbar', role: 'search', onkeydown: (event) => this.#onToolbarKey(event)},
-        grows(field(isV3 ? 'Prefix' : 'Directory', this.#prefixInput)), grows(field('Search', this.#searchInput)),
-        h('label', {class: 'check'}, this.#inValues, 'Also in values'),
-        isV3 && [field('At time or revision', this.#atInput), field('View', this.#layout), field('Separator', this.#separatorInput)]),
-      this.#past, this.#result, isV3 && !store.at && undoNotice(() => true, (result) => this.#finish(result), view.signal), this.#status,
+      h('div', {class: 'toolbar filters', role: 'search', onkeydown: (event) => this.#onToolbarKey(event)},
+        grows(field(isV3 ? 'Prefix' : 'Directory', this.#prefixInput)), isV3 && field('At time or revision', this.#atInput), this.#moreButton,
+        grows(field('Search', this.#searchInput)), h('label', {class: 'check'}, this.#inValues, 'Also in values'),
+        isV3 && [field('View', this.#layout), field('Separator', this.#separatorInput)],
+        h('datalist', {id: 'presets'}, PRESETS.map((value) => h('option', {value})))),
+      this.#past, this.#result, isV3 && undoNotice(() => !store.at, (result) => this.#finish(result), view.signal, true), this.#status,
       h('section', {class: 'card'},
-        h('div', {class: 'heading'}, this.#title, h('div', {class: 'actions'}, this.#total, button('Refresh', () => this.#refresh(), {class: 'quiet'}))),
-        grid, this.#nothing));
+        h('div', {class: 'heading'}, this.#title, h('div', {class: 'actions'}, this.#total,
+          isV3 && button('Find deletions', () => findDeletions(parse(this.#prefixInput.value)), {class: 'quiet'}),
+          button('Refresh', () => this.#refresh(), {class: 'quiet'}))),
+        grid, this.#nothing, this.#vanished));
     view.root.classList.add('fills');
-    view.shortcuts.set('/', () => this.#searchInput.select()).set('n', () => session.changesAllowed && !this.#newLink.hidden && this.#newLink.click());
+    view.shortcuts.set('t', () => this.#atInput.select()).set('u', () => undoButton()?.click()).set('/', () => {
+      this.#showFilters(true);
+      this.#searchInput.select();
+    }).set('n', () => session.changesAllowed && !this.#newLink.hidden && this.#newLink.click());
     view.signal.addEventListener('abort', () => {
       clearTimeout(this.#timer);
       lastVisit = {hash: this.#hash, place: this.#browser.place()};
@@ -109,20 +129,44 @@ class KeysScreen {
     this.view.replaceAddress(this.#hash);
     const isDifference = this.#layout.value === 'difference' && !needle.length;
     const compare = !isDifference && h('a', {class: 'button', href: this.#addressOf(prefix, {view: 'difference'})}, 'Difference to now');
-    if (this.store.at) fill(this.#past, pastNotice(this.store.at, 'keys', new URLSearchParams(this.#hash.split('?')[1]), compare));
+    const params = new URLSearchParams(this.#hash.split('?')[1]);
+    if (this.store.at) fill(this.#past, pastNotice(this.store.at, 'keys', params, compare));
+    fill(this.#vanished);
     return this.view.run(() => restartIfCompacted(async (isRestart) => {
       fill(this.#status, (remark || isRestart) && notice('info', remark ?? 'The history was compacted, so the keys were read again at a newer revision.'));
       if (needle.length) await this.#search(prefix, needle, signal);
       else if (isDifference) await this.#compare(prefix, place, signal);
       else await this.#browse(prefix, place, signal);
+    }).catch((error) => {
+      if (this.store.at && isGoneForGood(error)) this.#showGone(params);
+      throw error;
     })).then((succeeded) => succeeded || signal.aborted || !this.#browser.grid.element.hidden || fill(this.#nothing));
+  }
+
+  /** Nothing may look as if the revision could be read. @param {URLSearchParams} params */
+  #showGone(params) {
+    fill(this.#past, backToNow('keys', params));
+    fill(this.#total);
+    for (const element of [this.#browser.grid.element, this.#restoreButton, this.#exportButton]) element.hidden = true;
+  }
+
+  /** @param {boolean} all */
+  #showFilters(all) {
+    this.#moreButton.ariaExpanded = String(all);
   }
 
   /** A time that is refused leaves the screen as it is. */
   async #travel() {
     const text = this.#atInput.value.trim();
-    const at = text ? await resolveMoment(text, this.view.signal) : undefined;
     const params = {...Object.fromEntries(new URLSearchParams(this.#hash.split('?')[1])), prefix: this.#prefixInput.value, at: ''};
+    let at;
+    try {
+      if (!/^(?:now)?$/i.test(text)) at = await resolveMoment(text, this.view.signal);
+    } catch (error) {
+      if (!(error instanceof UnknownTime)) throw error;
+      const href = addressIn('keys', {api: 'v3', at: {revision: error.oldestRevision}}, params);
+      return fill(this.#status, notice('failure', h('span', {}, error.message), h('a', {href}, `Oldest keys, at revision ${error.oldestRevision}`)));
+    }
     this.#atInput.value = String(at?.revision ?? '');
     const hash = addressIn('keys', {api: 'v3', at}, params);
     if (hash !== this.#hash) return location.hash = hash;
@@ -144,7 +188,7 @@ class KeysScreen {
     if (!(target instanceof HTMLInputElement)) return;
     if (key === 'Enter' && target === this.#atInput) this.view.run(() => this.#travel());
     else if (key === 'Enter') this.load();
-    if (key === 'ArrowDown') this.#browser.grid.element.focus();
+    if (key === 'ArrowDown' && target !== this.#atInput) this.#browser.grid.element.focus();
   }
 
   /** A read for scrolling has failed. @param {unknown} error */
@@ -191,6 +235,7 @@ class KeysScreen {
       : empty('No keys yet', `Allow changes and select New key, or run conclavectl ${this.store.api === 'v3' ? 'put' : 'set'} /hello world.`)));
     this.#browser.show(tree, EMPTY, place);
     this.#browser.grid.offerFocus();
+    if (this.store.api === 'v3' && !this.store.at) showRecentDeletions(this.#vanished, prefix, signal);
   }
 
   /** @param {Uint8Array} prefix @param {Place | undefined} place @param {AbortSignal} signal */
@@ -277,23 +322,35 @@ class KeysScreen {
     // The view's signal would end the deletion when the user goes back in the browser. Only its dialog stops it.
     return this.view.run(async () => {
       const listing = await this.store.list(prefix, 'delete', new AbortController().signal);
-      if (!this.view.signal.aborted) removePrefix(this.store, prefix, listing).then((result) => this.#finish(result));
+      if (this.view.signal.aborted) return;
+      const previous = deletions.at(-1);
+      removePrefix(this.store, prefix, listing).then((result) => {
+        if (deletions.at(-1) !== previous) undoButton()?.focus();
+        this.#finish(result);
+      });
     });
   }
 
   async #restore() {
     const [prefix, revision] = [this.#prefix, this.store.at?.revision ?? 0n];
     const outcome = await restoreKeys({
-      title: `Restore ${show(prefix) || 'all keys'} to revision ${revision}`, prefix,
-      open: async (signal) => [await listAt(prefix, 'readable', revision, signal)],
+      id: `revision ${revision} ${show(prefix)}`, title: `Restore ${show(prefix) || 'all keys'} to revision ${revision}`, prefix,
+      open: async (signal) => ({parts: [{listing: await listAt(prefix, 'readable', revision, signal)}]}),
     });
     if (outcome) await this.#finish(outcome.result);
   }
 
   /** @param {HTMLElement | null} result of an operation that has changed keys */
-  #finish(result) {
-    if (this.view.signal.aborted) announce(result?.textContent ?? '');
+  async #finish(result) {
+    const {store: {at}, view} = this;
+    if (view.signal.aborted) announce(result?.textContent ?? '');
     fill(this.#result, result);
+    if (result) this.#result.focus();
+    // If the cluster does not respond, the refresh reports that.
+    if (result && at && await compactRevision(view.signal).catch(() => 0n) > at.revision && view.isCurrent()) {
+      carriedResult = result;
+      return location.replace(addressIn('keys', {api: 'v3'}, {prefix: this.#prefixInput.value}));
+    }
     return this.#refresh();
   }
 }

@@ -13,7 +13,7 @@ export {PASSWORD, base64, prefixRange} from './cluster.js';
 
 const require = createRequire(`${options.modules}/`);
 const WIDE = {width: 1360, height: 850};
-const NARROW = {width: 390, height: 800};
+const NARROW = {width: 390, height: 760};
 // Chromium logs these for every response that is not 2xx and for every server that is down.
 const NETWORK_NOISE = /^Failed to load resource|^WebSocket connection to /;
 

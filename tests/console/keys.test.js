@@ -233,7 +233,7 @@ test('behind-read-only-and-namespace-proxies', async (t) => {
   await compareFile(bob, JSON.stringify({format: 'conclave-export-1', keys}));
   await see(bob, 'Skipping 1 key that you may not write.');
   await press(modal(bob), 'Import');
-  await see(bob, 'Imported 10 of 10 keys.');
+  await see(bob, 'Imported 10 of 11 keys. Skipped 1 key that you may not write: other.');
 
   await allowChanges(root);
   await press(root, 'Delete all');

@@ -1,7 +1,9 @@
 // Undo after a deletion, and the keys at an earlier time.
 
+import fs from 'node:fs';
+
 import {options} from './cluster.js';
-import {allowChanges, assert, go, inspect, prefixRange, press, see, test, until, untilEqual} from './harness.js';
+import {allowChanges, assert, go, inspect, prefixRange, press, screenshots, see, test, until, untilEqual} from './harness.js';
 import {compareFile, confirmDeletion, exportFile, hold, modal, names, numbered, row} from './keys_page.js';
 
 const KEYS = options.undoKeys;
@@ -56,12 +58,13 @@ test('prefix', async (t) => {
   const stopped = page.getByText('The restore was stopped.');
   await stopped.waitFor();
   const restored = await cluster.count('/c/') - 2;
-  assert.ok((await stopped.textContent()).startsWith(`Restored ${restored} of`));
+  assert.ok((await stopped.textContent()).startsWith(`Restored ${count(restored)} of`));
 
   await page.unrouteAll();
   let refusal = 'etcdserver: request is too large';
   await page.route('**/v3/kv/txn', (route) =>
-    route.request().postData().includes(btoa('/c/02300')) ? route.fulfill({status: 400, json: {code: 3, message: refusal}}) : route.fallback());
+    route.request().postDataJSON().success.some(({request_put: put}) => put?.key === btoa('/c/02300'))
+      ? route.fulfill({status: 400, json: {code: 3, message: refusal}}) : route.fallback());
   await press(page, 'Undo');
   await see(page, `Recreate ${count(KEYS - 2 - restored)} deleted keys`);
   await cluster.put('/c/02200', 'after the preview');
@@ -76,9 +79,15 @@ test('prefix', async (t) => {
   await page.unrouteAll();
   await press(page, 'Undo');
   await press(page, 'Restore');
-  await see(page, 'Restored 1 of 1 key. Skipped 1 key with a lease.');
+  await see(page, 'Restored 1 of 3 keys. Kept the present value of 2 changed keys: /c/00002, /c/02200. Skipped 1 key with a lease.');
   for (const key of ['/c/00000-lock', '/c/00001', '/c/02100', '/c/late']) delete expected[key];
   assert.deepEqual(await contents(cluster, '/c/'), {...expected, '/c/00002': 'written again', '/c/00002-new': '', '/c/02200': 'after the preview'});
+  await see(page.locator('.notice.warning'), 'Restored 1 of 3');
+  await see(page, 'Keys at revision');
+  await press(page, 'Undo');
+  await page.getByLabel('Overwrite 2 changed keys').check();
+  await press(page, 'Restore');
+  await see(page, 'Restored 2 of 2 keys.');
   assert.equal(await page.getByRole('button', {name: 'Undo'}).count(), 0);
 
   await go(page, '#/watch?prefix=/c/00002-&from=1,000');
@@ -123,6 +132,7 @@ test('at-an-earlier-time', async (t) => {
   await see(page, 'it occurs twice');
   await travel(page, '2d ago');
   await see(page, 'No revision is known for "2d ago". The history has times from');
+  await see(page.getByRole('link'), 'Oldest keys, at revision 1');
   await travel(page, time);
   await see(page, new RegExp(`Read-only: revision ${revision}. It was current at \\d{4}-`));
   assert.ok(page.url().endsWith(`&at=${revision}`));
@@ -149,8 +159,9 @@ test('at-an-earlier-time', async (t) => {
   await page.goBack();
 
   await press(page, 'Restore prefix');
+  await untilEqual(() => modal(page).locator('.badge').allTextContents(), [...Array(8).fill('create'), 'overwrite', 'delete']);
   await press(page, 'Restore');
-  await see(page, 'Restored 8 of 8 keys.');
+  await see(page, 'Restored 8 of 9 keys. Kept the present value of 1 changed key: app/mode. Kept 1 new key: app/new.');
   delete before['t/secret'];
   assert.deepEqual(await contents(cluster, 't/'), {...before, 't/app/mode': 'broken', 't/app/new': ''});
   await press(page, 'Restore prefix');
@@ -182,11 +193,13 @@ test('at-an-earlier-time', async (t) => {
   const output = await Object.assign(Object.create(cluster), {proxy: namespace}).ctl('get', 'app/', '--prefix', '--rev', revision, '-w', 'json');
   const compacted = await cluster.put('other', '');
   await cluster.call('kv/compaction', {revision: compacted});
-  await press(page, 'Undo');
-  await see(modal(page), /Revision \d+ has been compacted/);
-  await press(page, 'Cancel');
+  await see(page, 'The history has been compacted, so only a backup can undo it');
+  assert.equal(await page.getByRole('button', {name: 'Undo'}).count(), 0);
+  await go(page, '#/key?key=app/same');
+  await see(page.locator('.versions'), /Before \d{4}-/);
   await go(page, `#/keys?at=${revision}`);
   await see(page, `Revision ${revision} has been compacted`);
+  assert.equal(await page.getByText('Read-only: revision').count(), 0);
   await go(page, '#/keys');
   await compareFile(page, output);
   await press(modal(page), 'Import');
@@ -201,4 +214,193 @@ test('at-an-earlier-time', async (t) => {
   await see(reader, '1 new between revisions');
   await see(reader, 'Keys cannot be restored through a read-only proxy.');
   assert.equal(await reader.getByRole('button', {name: /Restore/}).count(), 0);
+});
+
+const QUOTA = ['--quota-backend-bytes', String(4 << 20)];
+/** Each key takes half a percent of that quota. */
+const large = (prefix, n) => numbered(prefix, n).map(([key, value]) => [key, value.padEnd(20900, '.')]);
+const deletePrefix = (cluster, prefix) => cluster.call('kv/deleterange', prefixRange(prefix));
+const compact = async (cluster) => cluster.call('kv/compaction', {revision: await cluster.put('other', ''), physical: true});
+const focused = (page) => page.evaluate(() => document.activeElement.textContent);
+
+async function putEach(cluster, pairs) {
+  let revision;
+  for (const [key, value] of pairs) revision = await cluster.put(key, value);
+  return revision;
+}
+
+test('outlasts-its-own-compaction', async (t) => {
+  const cluster = await t.startCluster({flags: [...QUOTA, '--quota-auto-compaction=true']});
+  const revision = await putEach(cluster, large('/q/', 120));
+  await deletePrefix(cluster, '/q/');
+  const page = await t.open(`#/keys?prefix=/q/&at=${revision}`, {at: cluster.entry, user: null});
+  await allowChanges(page);
+  await press(page, 'Restore prefix');
+  await page.getByLabel('Write as many keys as fit').check();
+  await screenshots(page, 'keys-quota');
+  await press(page, 'Restore');
+  await until('the screen leaves the compacted revision', () => !page.url().includes('at='));
+  await see(page.locator('.notice.ok'), 'Restored 120 of 120 keys.');
+  assert.deepEqual(await contents(cluster, '/q/'), Object.fromEntries(large('/q/', 120)));
+});
+
+test('saved-values-outlast-a-reload', async (t) => {
+  const cluster = await t.startCluster();
+  await cluster.putAll(numbered('/r/', 300));
+  const revision = await cluster.put('/r/ ', '');
+  const expected = await contents(cluster, '/r/');
+  await deletePrefix(cluster, '/r/');
+  await cluster.enableAuth();
+  const page = await t.open(`#/keys?prefix=/r/&at=${revision}`, {at: cluster.entry});
+  await allowChanges(page);
+  await press(page, 'Restore prefix');
+  await see(modal(page), '/r/\\x20');
+  await cluster.put('other', '');
+  await compact(cluster);
+
+  await page.evaluate(() => {
+    const {put} = IDBObjectStore.prototype;
+    IDBObjectStore.prototype.put = () => {
+      IDBObjectStore.prototype.put = put;
+      throw new Error('disk full');
+    };
+  });
+  await press(page, 'Restore');
+  await see(page, /Nothing was written.*disk full.*conclavectl revert/);
+  assert.equal(await cluster.count('/r/'), 0);
+
+  await page.route('**/v3/kv/txn', (route) => route.request().postData().includes(btoa('/r/00200')) ? route.abort() : route.fallback());
+  await press(page, 'Restore');
+  await see(page.getByRole('alert'), 'Restored 173 of 301 keys.');
+  await page.unrouteAll();
+  await page.reload();
+  await press(page, 'Log out root');
+  await see(page, 'Discard the saved values?');
+  await press(page, 'Cancel');
+  const [download] = await Promise.all([page.waitForEvent('download'), press(page, 'Export saved values')]);
+  assert.deepEqual(JSON.parse(fs.readFileSync(await download.path())).keys.map(({key, value}) => [key, value]), Object.entries(expected));
+  await allowChanges(page);
+  await screenshots(page, 'keys-unfinished');
+  await press(page, 'Continue');
+  await press(page, 'Restore');
+  await see(page, 'Restored 128 of 128 keys.');
+  assert.deepEqual(await contents(cluster, '/r/'), expected);
+  await page.getByText('Unfinished').waitFor({state: 'detached'});
+
+  await assert.rejects(page.evaluate(async () => {
+    const {Plan} = await import('./keys/plan.js');
+    new Plan(null, null, 'revert').add(Uint8Array.of(1), {value: {length: 512 << 20}}, null);
+  }), /exceed 512 MiB.*conclavectl revert/);
+});
+
+test('import-leaves-room-for-others', async (t) => {
+  const cluster = await t.startCluster({flags: QUOTA});
+  await cluster.put('n/app/00000', 'kept');
+  await cluster.addUser('bob', 'app', {'n/app/': 'READWRITE'});
+  await cluster.enableAuth();
+  const page = await t.open('#/keys', {at: await cluster.startProxy({flags: ['--proxy-namespace', 'n/']}), user: 'bob'});
+  const file = (n) => JSON.stringify({format: 'conclave-export-1', keys: large('app/', n).map(([key, value]) => ({key, value}))});
+  await allowChanges(page);
+  await compareFile(page, file(200));
+  await see(page, /the quota of 4 MiB has room for 3.8 MiB.*raise quota-backend-bytes/);
+  await press(modal(page), 'Import');
+  await see(page, 'Nothing was written');
+  assert.equal(await cluster.count('n/'), 1);
+  await press(page, 'Cancel');
+
+  const firstBatch = await hold(page, 'kv/txn', /request_put/);
+  await compareFile(page, file(120));
+  await page.getByLabel('Overwrite 1 changed key').uncheck();
+  await press(modal(page), 'Import');
+  const release = await firstBatch();
+  await putEach(cluster, large('neighbour/', 120));
+  await release();
+  await see(page.getByRole('alert'), /Imported \d\d of 120 keys. Kept the present value of 1 changed key.*has room for/);
+  await cluster.put('neighbour/late', '');
+  assert.equal((await cluster.call('maintenance/alarm')).alarms, undefined);
+  assert.equal(String((await cluster.get('n/app/00000')).value), 'kept');
+  await page.getByRole('link', {name: 'Keys before the import'}).click();
+  await see(page, '1 key at revision');
+});
+
+test('of-a-live-prefix-by-keyboard', async (t) => {
+  const cluster = await t.startCluster();
+  await cluster.putAll([...numbered('/k/', 600), ...numbered('/first/', 2)]);
+  await cluster.put('/lock', '', {lease: await cluster.grant(3600)});
+  const page = await t.open('#/key?key=/lock', {at: cluster.entry, user: null});
+  await see(page, 'Modified at revision');
+  await page.keyboard.press('Shift+A');
+  await press(page, 'Delete');
+  await press(page, 'Delete key');
+  await see(page, 'Deleted the key.');
+  assert.equal(await page.getByRole('button', {name: 'Undo'}).count(), 0);
+  await go(page, '#/keys?prefix=/first/');
+  await confirmDeletion(page, '/first/', '2');
+  await page.keyboard.press('Enter');
+  await see(page, 'No keys with this prefix');
+
+  await go(page, '#/keys?prefix=/k/');
+  await confirmDeletion(page, '/k/', '600');
+  await cluster.putAll(numbered('/k/', 600).filter((_, i) => i % 4 === 1));
+  let transactions = 0;
+  page.on('request', (request) => transactions += Number(request.url().endsWith('kv/txn')));
+  await page.keyboard.press('Enter');
+  await see(page, '150 keys at revision');
+  assert.equal(transactions, 2);
+  assert.equal(await focused(page), 'Undo');
+  await cluster.delete('/k/00005');
+  await page.getByText('1 earlier deletion').click();
+  await inspect(page, 'keys-undo');
+  await page.keyboard.press('u');
+  await see(page, 'Recreate 450 deleted keys');
+  await page.keyboard.press('ArrowDown');
+  assert.equal(await focused(page), 'create/k/00002');
+  for (const key of ['Tab', 'Tab', 'Tab', 'Tab', 'Enter']) await page.keyboard.press(key);
+  await see(page, 'Restored 450 of 450 keys.');
+  assert.equal(await cluster.count('/k/'), 599);
+  await page.keyboard.press('t');
+  await page.keyboard.type('99999999\n');
+  await see(page, 'has not reached revision 99999999');
+  assert.equal(await page.getByText('Read-only: revision').count(), 0);
+});
+
+test('deletion-of-another-client', async (t) => {
+  const {cluster} = t;
+  await cluster.putAll([...numbered('/config/gone/', 2), ['/not-for-alice', '']]);
+  await deletePrefix(cluster, '/config/gone/');
+  await cluster.delete('/not-for-alice');
+  const lease = await cluster.grant(3600);
+  await cluster.put('/config/gone-lock', '', {lease});
+  await cluster.call('lease/revoke', {ID: lease});
+  const page = await t.open('#/keys?prefix=/config/gone', {user: 'alice'});
+  await see(page, /2 keys were deleted at \d{4}-/);
+  assert.equal(await page.getByText('1 key was deleted').count(), 0);
+  await go(page, '#/keys');
+  await see(page, '2 keys were deleted');
+  await screenshots(page, 'keys-vanished');
+  await press(page, 'Find deletions');
+  await see(modal(page), '/config/gone/00000');
+  assert.doesNotMatch(await modal(page).textContent(), /not-for-alice/);
+  await inspect(page, 'keys-deletions');
+  await modal(page).getByRole('link', {name: 'Show them'}).first().click();
+  await see(page, '2 deleted between revisions');
+  await page.setViewportSize({width: 390, height: 760});
+  assert.ok((await page.locator('.grid-body').boundingBox()).y < 760 - 8 * 30, 'a phone has room for eight keys');
+});
+
+test('of-a-partly-compacted-deletion', async (t) => {
+  const cluster = await t.startCluster({flags: ['--max-txn-ops', '2']});
+  await putEach(cluster, numbered('/p/', 7));
+  const page = await t.open('#/keys?prefix=/p/', {at: cluster.entry, user: null});
+  await allowChanges(page);
+  await confirmDeletion(page, '/p/', '7');
+  const revision = await putEach(cluster, numbered('/p/', 7).filter((_, i) => i % 2));
+  await page.keyboard.press('Enter');
+  await see(page, 'Deleted 4 of 7 keys.');
+  await cluster.call('kv/compaction', {revision: Number(revision) + 1});
+  const left = (await cluster.call('kv/range', {...prefixRange('/p/'), revision: Number(revision) + 1})).kvs.length;
+  await press(page, 'Undo');
+  await press(page, 'Restore');
+  await see(page.locator('.notice.warning'), `Restored ${left - 3} of 4 keys. Only a backup has the ${7 - left} key`);
+  assert.equal(await cluster.count('/p/'), left);
 });

@@ -1,0 +1,94 @@
+// The room that the quota leaves for many writes. One write that does not fit raises NOSPACE for every client, so the
+// writes leave a reserve, and the usage is read again before each page of them. Any user may read it, through any proxy.
+import {ApiError, call} from '../lib/api.js';
+import {readStatus} from '../lib/status.js';
+import {size} from '../lib/units.js';
+
+/** @typedef {import('./store.js').Write} Write */
+
+/** At most what the quota counts besides a key and its value. */
+const RECORD_BYTES = 64;
+const RESERVE_SHARE = 0.05;
+/** The server admits a put as if it had 256 more bytes, and 512 puts are in flight. */
+const RESERVE_BYTES_MIN = 128 << 10;
+const RESERVE_BYTES_MAX = 64 << 20;
+/** quota-auto-compaction starts there. */
+const CROWDED_SHARE = 0.75;
+const PAGE_WRITES = 2000;
+const PAGE_BYTES = 4 << 20;
+/** Of the free bytes. The rest covers what is not known here: other writers, a proxy's namespace, the v2 event history. */
+const PAGE_SHARE = 1 / 8;
+/** How long a compaction may take to free its first bytes. */
+const WAIT_MS = 4000;
+const POLL_MS = 200;
+
+export const MAKE_ROOM = 'An administrator can raise quota-backend-bytes, or delete keys and compact the history in Maintenance.';
+
+/** A deletion frees nothing until it is compacted. @param {Write[]} writes @returns {number} */
+const costOf = (writes) => writes.reduce((sum, {key, value, deletes}) => deletes ? sum : sum + key.length + value.length + RECORD_BYTES, 0);
+
+export class Room {
+  #quota = Infinity;
+  #used = 0;
+
+  /** Any member can raise the alarm, so the smallest quota counts. @param {AbortSignal} signal @returns {Promise<Room>} */
+  static async read(signal) {
+    const room = new Room();
+    // etcd and earlier releases lack this route, and report only the quota of the member that responds.
+    const {members} = await readStatus(signal).catch((error) => error instanceof ApiError && !error.isUncertain ? {members: []} : Promise.reject(error));
+    for (const member of members) room.#limitTo(member.quota_bytes);
+    await room.#update(signal);
+    return room;
+  }
+
+  /** @param {number | string | undefined} quota */
+  #limitTo(quota) {
+    if (Number(quota) > 0) this.#quota = Math.min(this.#quota, Number(quota));
+  }
+
+  /** @param {AbortSignal} signal */
+  async #update(signal) {
+    const {dbSizeInUse, dbSizeQuota} = await call('maintenance/status', {}, {signal});
+    if (dbSizeInUse === undefined) throw new Error('The member cannot report the use of its quota now: see Overview.');
+    this.#used = Number(dbSizeInUse);
+    this.#limitTo(dbSizeQuota);
+  }
+
+  get #free() {
+    const reserve = Math.min(RESERVE_BYTES_MAX, Math.max(RESERVE_BYTES_MIN, RESERVE_SHARE * this.#quota));
+    return Math.max(0, this.#quota - reserve - this.#used);
+  }
+
+  /** @param {Write[]} writes @returns {string} a sentence if they do not fit */
+  shortage(writes) {
+    const cost = costOf(writes);
+    return cost <= this.#free ? ''
+      : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free)}, besides a reserve for other clients.`;
+  }
+
+  /** @param {Write[]} writes @returns {string} a sentence if they may cause a compaction */
+  crowding(writes) {
+    const share = (this.#used + costOf(writes)) / this.#quota;
+    return share < CROWDED_SHARE ? '' : `About ${Math.round(100 * share)}% of the quota will be in use, so a compaction may discard the history.`;
+  }
+
+  /** Throws where the room ends. @param {Write[]} writes @param {AbortSignal} signal @returns {AsyncGenerator<Write[]>} */
+  async *pages(writes, signal) {
+    for (let start = 0, end = 0; start < writes.length; start = end) {
+      let bytes = costOf([writes[end++]]);
+      if (!await this.#waitFor(bytes, signal)) throw new Error(`${this.shortage(writes.slice(start))} ${MAKE_ROOM}`);
+      const limit = Math.min(PAGE_BYTES, PAGE_SHARE * this.#free);
+      while (end < writes.length && end - start < PAGE_WRITES && (bytes += costOf([writes[end]])) <= limit) end++;
+      yield writes.slice(start, end);
+    }
+  }
+
+  /** @param {number} bytes @param {AbortSignal} signal @returns {Promise<boolean>} whether they are free */
+  async #waitFor(bytes, signal) {
+    for (const deadline = performance.now() + WAIT_MS; ;) {
+      await this.#update(signal);
+      if (bytes <= this.#free || performance.now() > deadline) return bytes <= this.#free;
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+}
