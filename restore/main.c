@@ -26,6 +26,7 @@ enum option_code {
     OPTION_MEMBER_DIR,
     OPTION_MEMBER_WAL_DIR,
     OPTION_WITHOUT_V3,
+    OPTION_EXPECT_OFFSITE,
     OPTION_TAKE_OVER,
     OPTION_FOLLOW_INTO,
     OPTION_NEW_WAL_DIR,
@@ -50,6 +51,7 @@ static const struct option options[] = {
     {"member-dir", required_argument, NULL, OPTION_MEMBER_DIR},
     {"member-wal-dir", required_argument, NULL, OPTION_MEMBER_WAL_DIR},
     {"without-v3", no_argument, NULL, OPTION_WITHOUT_V3},
+    {"expect-offsite", optional_argument, NULL, OPTION_EXPECT_OFFSITE},
     {"take-over", required_argument, NULL, OPTION_TAKE_OVER},
     {"follow-into", required_argument, NULL, OPTION_FOLLOW_INTO},
     {"new-wal-dir", required_argument, NULL, OPTION_NEW_WAL_DIR},
@@ -115,6 +117,8 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
     case OPTION_WITHOUT_V3:
         a->without_v3 = true;
         return true;
+    case OPTION_EXPECT_OFFSITE:
+        return read_bool(value, &a->expects_offsite);
     case OPTION_TAKE_OVER:
         take_over->data_dir = value;
         return true;

@@ -78,6 +78,7 @@ static int import(struct build *b, struct engine_leveldb *engine)
                                   .members = a->members,
                                   .bump_revision = a->bump_revision,
                                   .without_v3 = a->without_v3,
+                                  .expects_offsite = a->expects_offsite,
                                   .accepts_inconsistency = a->accepts_inconsistency,
                                   .chain_hash = a->chain_hash,
                                   .convert_password =

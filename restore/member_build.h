@@ -27,7 +27,7 @@ struct member_build_args {
     bool is_restore;      /* begins a new incarnation; a migration continues the first one */
     bool has_peers;       /* with is_restore: other members are restored too */
     uint64_t bump_revision;
-    bool without_v3;
+    bool without_v3, expects_offsite;
     bool accepts_inconsistency; /* as in kv_import_args */
     uint64_t chain_hash;        /* as in kv_import_args */
     int (*fill_v2)(void *user, struct v2_store *store, struct lease_table *leases,

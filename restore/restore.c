@@ -202,6 +202,7 @@ static int build(struct restore *r)
                                     .has_peers = r->cluster.count > 1,
                                     .bump_revision = r->args->bump_revision,
                                     .without_v3 = r->args->without_v3,
+                                    .expects_offsite = r->args->expects_offsite,
                                     .accepts_inconsistency = r->args->skip_hash_check},
         &r->built, r->error);
 

@@ -8,6 +8,7 @@
 struct restore_args {
     const char *snapshot;                    /* the file; NULL: of a member */
     const char *member_dir, *member_wal_dir; /* its data directory; its log, NULL or "": in there */
+    bool expects_offsite;                    /* as in kv_import_args */
     bool without_v3;                         /* the keys of API 2 alone */
     const char *name, *data_dir;
     const char *wal_dir; /* NULL or "": in the data directory */

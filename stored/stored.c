@@ -32,6 +32,7 @@
 #include "stored/upkeep/compact.h"
 #include "stored/upkeep/contents.h"
 #include "stored/upkeep/defragment.h"
+#include "stored/upkeep/offsite_mark.h"
 #include "stored/upkeep/orphans.h"
 #include "stored/upkeep/quota_compact.h"
 #include "stored/upkeep/reclaim.h"
@@ -151,6 +152,12 @@ static void make_upkeep(struct stored *s)
         .gateways = s->gateways,
         .status = s->args.status,
         .user = s->args.user,
+    });
+    s->offsite_mark = stored_offsite_mark_new(&(struct stored_offsite_mark_args){
+        .loop = s->args.loop,
+        .conf = s->args.conf,
+        .state = s->state,
+        .raftd = s->raftd,
     });
     s->orphans = stored_orphans_new(&(struct stored_orphans_args){
         .loop = s->args.loop,
@@ -403,6 +410,7 @@ void stored_close(struct stored *s)
     stored_compact_free(s->compact);
     stored_quota_compact_free(s->quota_compact);
     stored_orphans_free(s->orphans);
+    stored_offsite_mark_free(s->offsite_mark);
     stored_space_free(s->space);
     stored_times_free(s->times);
     stored_v2_free(s->v2);

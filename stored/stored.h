@@ -28,6 +28,7 @@ struct stored_contents;
 struct stored_defragment;
 struct stored_gateways;
 struct stored_leases;
+struct stored_offsite_mark;
 struct stored_orphans;
 struct stored_port;
 struct stored_quota_compact;
@@ -87,6 +88,7 @@ struct stored {
     struct stored_v2 *v2;
     struct stored_times *times;
     struct stored_space *space;
+    struct stored_offsite_mark *offsite_mark;
     struct stored_orphans *orphans;
     struct stored_quota_compact *quota_compact;
     struct stored_compact *compact;

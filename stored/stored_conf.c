@@ -25,6 +25,7 @@ const struct conf_field stored_conf_fields[] = {
     {FIELD("scrub-interval", CONF_DURATION, scrub_interval_ns)},
     {FIELD("watch-stall-timeout", CONF_DURATION, watch_stall_ns)},
     {FIELD("warning-apply-duration", CONF_DURATION, slow_apply_ns)},
+    {FIELD("offsite-status", CONF_STRING, offsite_status)},
     {FIELD("audit-log", CONF_STRING, audit_log)},
     {FIELD("auth-token", CONF_STRING, auth_token)},
     {FIELD("auth-token-ttl", CONF_U64, auth_token_ttl_s), .max = UINT32_MAX},

@@ -10,7 +10,7 @@
 enum { STORED_GATEWAYS_MAX = 64 };
 
 struct stored_conf {
-    char *data_dir;
+    char *data_dir, *offsite_status;
     int64_t quota_backend_bytes;
     bool quota_auto_compaction;
     uint64_t read_stall_ns; /* 0: never */

@@ -36,6 +36,7 @@
 #include "stored/upkeep/auto_compact.h"
 #include "stored/upkeep/space.h"
 #include "stored/serve/v2_service.h"
+#include "stored/upkeep/offsite_mark.h"
 #include "stored/upkeep/orphans.h"
 #include "stored/watch/watch_service.h"
 
@@ -142,6 +143,7 @@ static int on_role(struct stored *s, const struct ipc_frame *f)
     stored_leases_role(s->leases);
     stored_orphans_work(s->orphans);
     stored_auto_compact_on_role(s->auto_compact);
+    stored_offsite_mark_on_role(s->offsite_mark);
     stored_turn_request(s->turn);
     return 0;
 }

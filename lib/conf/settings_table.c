@@ -719,7 +719,7 @@ const struct setting_def setting_defs[] = {
              "time as that of the last backup."},
     {.name = "offsite-status", .type = SETTING_STRING,
      .def = "/var/lib/conclave_archive/status.json",
-     .daemons = FOR_GATEWAYD, .series = "", .group = "Conclave",
+     .daemons = FOR_GATEWAYD | FOR_STORED, .series = "", .group = "Conclave",
      .help = "Status file of conclave-archive, from which the member reports the off-host backups."},
     {.name = "child-watchdog-timeout", .type = SETTING_DURATION, .def = "0s", .series = "",
      .group = "Conclave",

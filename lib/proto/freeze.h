@@ -29,7 +29,8 @@ enum freeze_row {
     FREEZE_EXPORTED,
     FREEZE_RECEIPT, /* The number is that receipt. */
     FREEZE_FINAL,   /* Every ready member has exported. Nothing removes this row. */
-    /* Only in responses. The number is a reason why the state cannot be frozen. */
+    /* In responses, the number is a reason why the state cannot be frozen. Requests and stored rows
+     * of this type belong to offsite_mark.h. */
     FREEZE_OBSTACLE,
     FREEZE_ROW_END,
 };

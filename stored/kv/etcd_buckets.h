@@ -49,6 +49,9 @@ static const char *const etcd_bucket_names[ETCD_BUCKET_COUNT] = {
  */
 enum { ETCD_LEASE_OWN_REMAINING_TTL = 1001, ETCD_LEASE_OWN_INDEX = 1002 };
 
+/* In meta, the u64 1 if the cluster expects off-host backups. etcd ignores it. */
+#define ETCD_META_OWN_OFFSITE "conclave_offsite"
+
 enum { ETCD_REVISION_BYTES = 17, ETCD_TOMBSTONE_BYTES = 18 };
 #define ETCD_TOMBSTONE_MARK 't'
 

@@ -11,6 +11,7 @@
  */
 #include "stored/kv/kv_freeze.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_offsite.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -579,7 +580,9 @@ static void put_alarm(struct buf *b, const struct store_alarm *alarm)
 static int apply_freeze(struct kv *kv, struct apply *a, uint64_t sender,
                         const struct alarm_request *m)
 {
-    if (m->action == 1 || m->action == 2)
+    if (m->action == OFFSITE_MARK_ACTION && m->alarm.type == OFFSITE_MARK_ROW)
+        kv_offsite_apply(kv, kv->applied_index + 1, m->alarm.member_id);
+    else if (m->action == 1 || m->action == 2)
         kv_freeze_apply(kv, kv->applied_index + 1, sender, m->action == 1, m->alarm);
     if (a->message != NULL) {
         kv_put_header(a->message, a->header, kv->revision);

@@ -29,6 +29,7 @@
 #include "stored/kv/etcd_buckets.h"
 #include "stored/kv/kv_freeze.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_offsite.h"
 #include "stored/kv/kv_view.h"
 #include "stored/v2/v2_backup.h"
 #include "stored/v2/v2_store.h"
@@ -264,6 +265,8 @@ static void add_meta(struct kv_export *e, const struct kv *kv)
     add_number(e, ETCD_META, "consistent_index", e->index);
     add_number(e, ETCD_META, "term", e->is_frozen ? 1 : kv->applied_term);
     add_conf_state(e, &kv->members);
+    if (kv_offsite_is_expected(kv) && !e->is_frozen) /* Frozen members must export equal files. */
+        add_number(e, ETCD_META, ETCD_META_OWN_OFFSITE, 1);
     if (kv->compact_revision < 0)
         return;
     add_revision(e, "scheduledCompactRev", kv->compact_revision);

@@ -15,6 +15,7 @@
 #include "stored/kv/etcd_buckets.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_offsite.h"
 #include "stored/kv/kv_lineage.h"
 #include "stored/v2/v2_backup.h"
 
@@ -324,6 +325,8 @@ static int read_tables(struct kv_import *m, char **ret_error)
     if (r != 0)
         return r;
     m->compacted = MAX(scheduled, finished);
+    if (m->args.expects_offsite || read_number(m, ETCD_META_OWN_OFFSITE) != 0)
+        store_alarms_add(&m->alarms, (struct store_alarm){OFFSITE_MARK_INFERRED, OFFSITE_MARK_ROW});
     r = each(m, ETCD_ALARM, take_alarm, ret_error);
     if (r == 0)
         r = each(m, ETCD_LEASE, take_lease, ret_error);
@@ -580,7 +583,7 @@ int kv_import_finish(struct kv_import *m, char **ret_error)
     m->result.revision = revision;
     m->result.compact_revision = compact_revision;
     m->result.lease_count = lease_table_count(&m->leases) - m->v2.root->children.timed;
-    m->result.alarm_count = m->alarms.count;
+    m->result.alarm_count = m->alarms.count - store_alarms_is_active(&m->alarms, OFFSITE_MARK_ROW);
     m->result.user_count = m->auth.user_count;
     m->result.role_count = m->auth.role_count;
     m->result.locked_out = is_locked_out(&m->auth);

@@ -32,6 +32,7 @@ struct kv_import_args {
      * that clients that cache by revision notice. 0: as it is. */
     uint64_t bump_revision;
     bool without_v3;            /* an empty store but for the keys of API 2 */
+    bool expects_offsite;       /* sets the off-host mark even if the file lacks it */
     bool without_values;        /* for kv_rehearsal.h */
     bool accepts_inconsistency; /* what kv_lineage.h finds is counted instead of refused */
     /* The chain hash of the state; 0: made from the file, so that only equal files give equal ones. */

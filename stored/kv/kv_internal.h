@@ -155,6 +155,7 @@ struct kv {
     struct store_members members;
     struct store_alarms alarms;
     struct buf cluster_version;
+    uint64_t offsite_stated_index; /* kv_offsite.h */
     struct lease_table leases;
     uint64_t lease_granted_total, lease_revoked_total, lease_expired_total;
     struct metrics_histogram lease_ttls;

@@ -1,7 +1,7 @@
 /*
  * Active alarms: pairs of member id and type, kept sorted. Replicated state, changed by ALARM
- * entries (etcd rpc.proto Maintenance.Alarm). The table also holds the rows of kv_freeze.h, which
- * are no alarms to clients.
+ * entries (etcd rpc.proto Maintenance.Alarm). The table also holds the rows of kv_freeze.h and
+ * kv_offsite.h, which are no alarms to clients.
  */
 #ifndef CONCLAVE_STORED_STORE_ALARMS_H
 #define CONCLAVE_STORED_STORE_ALARMS_H

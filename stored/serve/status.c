@@ -19,6 +19,7 @@
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
+#include "stored/kv/kv_offsite.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/lease/lease_service.h"
 #include "stored/state/state.h"
@@ -118,6 +119,9 @@ void stored_status_metrics(struct stored_status *status, uint64_t open_reads, st
     metrics_u64(b, "etcd_mvcc_db_open_read_transactions", "gauge",
                 "The number of reads that are answered in parts.",
                 open_reads + stored_transfer_is_sending(status->args.transfer));
+    metrics_u64(b, "conclave_offsite_expected", "gauge",
+                "1 if the cluster has had off-host backups, and nobody has switched them off.",
+                kv_offsite_is_expected(kv_of(status)));
     metrics_u64(b, "conclave_stored_history_bytes", "gauge",
                 "The part of the bytes in use that a compaction can free.",
                 usage.used - usage.live);
