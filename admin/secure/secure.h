@@ -67,6 +67,9 @@ char *secure_member_address(const json_t *member);
 
 /* Gives this host's member the peer URL that it has on a secured host. */
 int secure_update_peer_url(const struct secure_host *h);
+/* Puts this member's settings of off-host backups into the registry, unless that has some. */
+int secure_spread_offsite(const struct secure_host *h);
+void secure_report_offsite(const struct secure_host *h); /* says which ones the registry has */
 int secure_finish(const struct secure_host *h, bool yes);
 /* The second step on this host. conclave-secure.service runs it when the trust directory says so.
  * It holds the host's lock only while it writes: a rescue may be what its waits are waiting for. */

@@ -163,7 +163,8 @@ static int decide(const struct secure_host *h, bool yes)
     if (members == NULL)
         return admin_fail("cannot read the member list: %s", why);
     if (check_members(h, members) < 0 ||
-        confirm(h, members, json_object_get(overview, "hosts"), yes) < 0)
+        confirm(h, members, json_object_get(overview, "hosts"), yes) < 0 ||
+        secure_spread_offsite(h) < 0)
         return -1;
     return cluster_request(h->trust_dir, "finish-securing", NULL, h->timeout_ms, NULL);
 }
@@ -253,6 +254,7 @@ int secure_finish(const struct secure_host *h, bool yes)
         return admin_fail("this host is a %s: finish on a member", trust_role_name(h->role));
     if (decide(h, yes) < 0 || await_members(h, &members) < 0)
         return -1;
+    secure_report_offsite(h);
     names = json_array();
     for (size_t i = 0; i < json_array_size(members); i++)
         json_array_append_new(names, json_string(field_text(json_array_get(members, i), "name")));
@@ -374,6 +376,9 @@ int secure_end(const struct secure_host *h)
     if (!enrolled.is_secured)
         return admin_fail("the cluster has not finished securing");
     admin_unlock_host();
+    /* A failure must not keep the ports open, and the status reports members without the settings. */
+    if (secure_spread_offsite(h) < 0)
+        admin_warn("the other members have not got this host's settings of off-host backups");
     if (secure_update_peer_url(h) < 0 || admin_lock_host() < 0 || retire_backup_endpoints() < 0 ||
         secure_host_write(h, SECURE_SECURED) < 0)
         return -1;

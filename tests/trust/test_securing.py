@@ -3,7 +3,7 @@
 import json
 import re
 
-from tests.lib import expect
+from tests.lib import expect, until
 from tests.trust.estate import Estate, Host, insist, needs_driver
 from tests.trust.stand_ins import serves
 
@@ -118,3 +118,15 @@ def test_finish_says_which_uncertified_address_is_a_members():
             said = n1.conclave("secure", "--finish", status=1)
         for line in (f"- {n1.address}, last 32 s ago (the host n1, where", "- 203.0.113.1, last 0 s ago\n"):
             expect(f"whether {said!r} has {line!r}", line in said, True)
+
+
+@needs_driver
+def test_offsite_settings_of_one_member_reach_all():
+    with Estate() as e:
+        n1, n2 = e.first, e.join("n2")
+        until("n2 has the registry", n2.registry, despite=OSError)
+        settings = {"location": "s3://b/p", "keep": 3}
+        (n2.dir / "authority/offsite.json").write_text(json.dumps(settings))
+        configure(n2, "", f"  role: member\n  address: {n2.address}\n  trust-dir: {n2.dir}\n  securing: true\n")
+        n2.conclave("secure", "--end")
+        until("n1 has the settings", lambda: json.loads(n1.read("authority/offsite.json")) == settings, despite=OSError)

@@ -1,0 +1,43 @@
+/* See mark.h. */
+#include "admin/offsite/mark.h"
+
+#include <libgen.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include "admin/cli/output.h"
+#include "admin/cluster/cluster.h"
+#include "lib/offsite/settings.h"
+#include "lib/proto/offsite_mark.h"
+#include "lib/trust/call.h"
+#include "lib/trust/files.h"
+#include "lib/util/json_fields.h"
+#include "lib/util/xmalloc.h"
+
+void mark_switch(const char *socket, bool is_on)
+{
+    json_auto_t *request =
+        json_pack("{si si si}", "action", OFFSITE_MARK_ACTION, "alarm", OFFSITE_MARK_ROW,
+                  "memberID", is_on ? OFFSITE_MARK_SWITCH_ON : OFFSITE_MARK_SWITCH_OFF);
+    struct trust_error e;
+
+    if (trust_call_member(socket, "/v3/maintenance/alarm", request, CLUSTER_CALL_MS, NULL, &e) < 0)
+        admin_warn(
+            "the cluster has not recorded that off-host backups are %s, so repeat this command later: %s",
+            is_on ? "on" : "off", e.text);
+}
+
+/* Such a file is LOCATION/TIMELINE/backups/NAME. */
+static bool is_in_location(const char *file)
+{
+    CLEANUP(freep) char *real = realpath(file, NULL);
+    CLEANUP(freep) char *marker =
+        real != NULL ? xasprintf("%s/../../" OFFSITE_MARKER, dirname(real)) : NULL;
+
+    return marker != NULL && access(marker, F_OK) == 0;
+}
+
+bool mark_is_due(const char *source, const json_t *fetched, const char *trust_dir)
+{
+    return !field_is(fetched, "timeline", "") || is_in_location(source) ||
+           trust_file_exists(trust_dir, OFFSITE_SETTINGS_FILE);
+}

@@ -1,0 +1,16 @@
+/* How commands set the off-host mark (lib/proto/offsite_mark.h). */
+#ifndef CONCLAVE_ADMIN_OFFSITE_MARK_H
+#define CONCLAVE_ADMIN_OFFSITE_MARK_H
+
+#include <jansson.h>
+#include <stdbool.h>
+
+/* Tells the cluster whether to expect off-host backups. A failure is only a warning, because the
+ * credentials must be removable without a quorum. */
+void mark_switch(const char *socket, bool is_on);
+
+/* Whether a restore from `source` has to set the mark, even if the snapshot lacks it. `fetched` is
+ * what fetch --json printed, or NULL. */
+bool mark_is_due(const char *source, const json_t *fetched, const char *trust_dir);
+
+#endif

@@ -1,0 +1,38 @@
+/* See secure.h: a member's own settings of off-host backups become those of the cluster. */
+#include "admin/secure/secure.h"
+
+#include "admin/cli/output.h"
+#include "admin/cluster/cluster.h"
+#include "admin/offsite/access.h"
+#include "lib/offsite/authority.h"
+#include "lib/trust/files.h"
+#include "lib/trust/registry.h"
+
+int secure_spread_offsite(const struct secure_host *h)
+{
+    json_auto_t *registry = trust_file_read_json(h->trust_dir, TRUST_REGISTRY_FILE, NULL);
+    json_auto_t *settings = NULL;
+
+    if (registry == NULL || registry_setting(registry, OFFSITE_REGISTRY_SETTING) != NULL)
+        return 0;
+    if (access_read_settings(h->trust_dir, &settings) < 0)
+        return -1;
+    if (settings == NULL)
+        return 0;
+    admin_progress("Giving this host's settings of off-host backups to all members.");
+    return cluster_request(h->trust_dir, "offsite",
+                           json_pack("{sO sn}", "settings", settings, "previous"), h->timeout_ms,
+                           NULL);
+}
+
+void secure_report_offsite(const struct secure_host *h)
+{
+    json_auto_t *registry = trust_file_read_json(h->trust_dir, TRUST_REGISTRY_FILE, NULL);
+    const json_t *settings = registry_setting(registry, OFFSITE_REGISTRY_SETTING);
+
+    if (json_is_object(settings))
+        admin_progress("All members now make %s off-host backups to %s.",
+                       json_array_size(json_object_get(settings, "recipients")) > 0 ? "encrypted"
+                                                                                    : "unencrypted",
+                       field_text(settings, "location"));
+}
