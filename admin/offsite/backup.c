@@ -12,6 +12,7 @@
 #include "admin/cluster/cluster.h"
 #include "admin/offsite/access.h"
 #include "admin/host/exposure.h"
+#include "admin/offsite/mark.h"
 #include "admin/offsite/prune.h"
 #include "admin/offsite/report.h"
 #include "admin/offsite/verify.h"
@@ -320,6 +321,7 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         json_object_set(settings, "continues", own_id);
     if (is_change && distribute(m, args, settings, old) < 0)
         return -1;
+    mark_switch(admin_socket(&m->settings), true);
     warn_of_replaced_keys(old, settings);
     if (restart_service(m, &status) < 0)
         return -1;
@@ -403,6 +405,8 @@ static int run(const struct ctl_args *args)
         return report_offsite(&m, settings, NULL);
     if (is_off && distribute(&m, args, NULL, NULL) < 0)
         return -1;
+    if (is_off)
+        mark_switch(admin_socket(&m.settings), false);
     return admin_result(json_pack("{sb}", "enabled", false), "Off-host backups are off%s. %s",
                         m.host.has_authority ? "" : " on this host",
                         is_off ? "The credentials are deleted, and the existing copies stay."
