@@ -106,7 +106,7 @@ static int confirm(const struct managed *m, const struct restore_source *source,
 }
 
 /* The token makes the cluster's ID differ from that of every earlier restore of this file. */
-static int replace_data(const struct managed *m, const char *file, int64_t bump)
+static int replace_data(const struct managed *m, const struct restore_source *source, int64_t bump)
 {
     const char *url = admin_setting(&m->settings, "initial-advertise-peer-urls");
     CLEANUP(freep) char *cluster = xasprintf("%s=%s", m->host.name, url);
@@ -117,10 +117,11 @@ static int replace_data(const struct managed *m, const char *file, int64_t bump)
                                           .peer_urls = url,
                                           .cluster = cluster,
                                           .token = token,
-                                          .bump_revision = revisions};
+                                          .bump_revision = revisions,
+                                          .expects_offsite = source->expects_offsite};
     CLEANUP(restore_data_close) struct restore_data data;
 
-    if (restore_data_open(&data, file) < 0)
+    if (restore_data_open(&data, source->path) < 0)
         return -1;
     data.data_dir = m->data_dir;
     data.wal_dir = m->wal_dir;
@@ -128,7 +129,8 @@ static int replace_data(const struct managed *m, const char *file, int64_t bump)
     return restore_data_lock(&data) < 0 ? -1 : restore_data_replace(&data, &member, stderr);
 }
 
-static int restore(struct managed *m, const char *file, int64_t bump, const char *expelled)
+static int restore(struct managed *m, const struct restore_source *source, int64_t bump,
+                   const char *expelled)
 {
     bool was_running = admin_unit_is_running(UNIT_MEMBER);
 
@@ -136,7 +138,7 @@ static int restore(struct managed *m, const char *file, int64_t bump, const char
     if (revocations_save(m, expelled) < 0 || managed_configure(m, false) < 0 ||
         admin_systemctl("stop", UNIT_MEMBER) < 0)
         return -1;
-    if (replace_data(m, file, bump) < 0) {
+    if (replace_data(m, source, bump) < 0) {
         if (was_running)
             (void)managed_start(UNIT_MEMBER, false, m->timeout_ms);
         return -1;
@@ -209,9 +211,9 @@ static int run(const struct ctl_args *args)
     if ((source.authority != NULL && !m.is_enrolled
              ? restore_ca_install(&m, source.authority, field_text(source.fetched, "cluster_id"))
              : init_create_ca(&m, args)) < 0 ||
-        restore(&m, source.path, bump, expelled) < 0 ||
-        revocations_apply(&m, expelled, result) < 0 || managed_serve(&m, false) < 0 ||
-        admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 || managed_back_up(&m) < 0)
+        restore(&m, &source, bump, expelled) < 0 || revocations_apply(&m, expelled, result) < 0 ||
+        managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
+        managed_back_up(&m) < 0)
         return -1;
     removal_ask_and_warn(m.trust_dir);
     advice = advise(&m, &source);

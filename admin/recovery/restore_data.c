@@ -176,6 +176,7 @@ static int build_member(const struct restore_data *r, const struct restore_membe
                   m->bump_revision),
         xasprintf("--bump-revision=%s", m->bump_revision),
         xasprintf("--mark-compacted=%d", strcmp(m->bump_revision, "0") != 0),
+        xasprintf("--expect-offsite=%d", m->expects_offsite),
         xstrdup(r->backup),
         NULL,
     };

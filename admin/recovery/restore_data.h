@@ -29,6 +29,7 @@ struct restore_data {
 /* Who the restored member is, as the settings of these names say it. */
 struct restore_member {
     const char *name, *peer_urls, *cluster, *token, *bump_revision;
+    bool expects_offsite;
 };
 
 /* `r` needs restore_data_close either way. */

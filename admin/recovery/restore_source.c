@@ -11,6 +11,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/scratch.h"
 #include "admin/offsite/access.h"
+#include "admin/offsite/mark.h"
 #include "lib/cli/moment.h"
 #include "lib/datadir/layout.h"
 #include "lib/datadir/member_files.h"
@@ -165,7 +166,7 @@ static bool lists_stdin(const char *names)
     return strstr(lines, "\n-\n") != NULL || strstr(lines, "\n/dev/stdin\n") != NULL;
 }
 
-int restore_source_open(struct restore_source *s)
+static int open_source(struct restore_source *s)
 {
     CLEANUP(closep) int terminal = -1;
 
@@ -184,6 +185,14 @@ int restore_source_open(struct restore_source *s)
         return -1;
     if (is_stdin(s->name) && (terminal = open("/dev/tty", O_RDONLY | O_CLOEXEC)) >= 0)
         dup2(terminal, STDIN_FILENO);
+    return 0;
+}
+
+int restore_source_open(struct restore_source *s)
+{
+    if (open_source(s) < 0)
+        return -1;
+    s->expects_offsite = mark_is_due(s->name, s->fetched, s->trust_dir);
     return 0;
 }
 

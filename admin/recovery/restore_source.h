@@ -19,6 +19,7 @@ struct restore_source {
     json_t *authority; /* the stored CA, if it was wanted and there is one */
     bool has_other_ca; /* for the caller: the host keeps a CA that is unrelated to the stored one */
     char *point;       /* "revision N", with its time if that is known */
+    bool expects_offsite;
 };
 
 /* Reports a failure. If it has read standard input, that is the terminal afterwards. */

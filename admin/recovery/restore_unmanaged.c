@@ -333,6 +333,7 @@ static int replace_data(struct restore *r)
         .cluster = settings_text(s, "initial-cluster"),
         .token = settings_text(s, "initial-cluster-token"),
         .bump_revision = r->bump,
+        .expects_offsite = r->source.expects_offsite,
     };
     bool is_member = !settings_are_proxy(s);
 
