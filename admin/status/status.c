@@ -7,6 +7,7 @@
 #include "admin/status/status_problems.h"
 #include "admin/status/status_survey.h"
 #include "lib/survey/causes.h"
+#include "lib/survey/offsite.h"
 #include "lib/survey/survey_json.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/buf.h"
@@ -203,6 +204,8 @@ static void put_offsite(struct buf *b, const struct survey_offsite *o)
     static const char *const titles[] = {"Off-host:     backup of ", "              archive up to ",
                                          "              with a gap at "};
 
+    if (!o->is_on && o->is_expected)
+        buf_appendf(b, "Off-host:     off\n");
     if (o->is_on && o->backup_time == 0)
         buf_appendf(b, "Off-host:     no backup yet\n");
     for (size_t i = 0; i < ARRAY_LEN(times) && times[i] > 0; i++) {
@@ -210,6 +213,32 @@ static void put_offsite(struct buf *b, const struct survey_offsite *o)
         put_time(b, times[i]);
         buf_append_u8(b, '\n');
     }
+}
+
+static void put_restorable(struct buf *b, struct survey *s)
+{
+    const struct survey_offsite *o = &s->offsite;
+    const char *revisions = offsite_range_revisions(s), *times = offsite_range_times(s);
+
+    if (o->rehearsal.timeline == 0)
+        return;
+    buf_appendf(b, "Restorable:   %s", revisions != NULL ? revisions : "nothing");
+    if (o->rehearsal.time_ms > 0) {
+        buf_appendf(b, ", rehearsed ");
+        put_time(b, o->rehearsal.time_ms / 1000);
+    } else {
+        buf_appendf(b, " is rehearsed yet");
+    }
+    if (times != NULL)
+        buf_appendf(b, "\n              %s", times);
+    if (o->trial_time > 0) {
+        buf_appendf(b, "\n              trial restore of revision %" PRId64 " at ",
+                    o->trial_revision);
+        put_time(b, o->trial_time);
+    } else {
+        buf_appendf(b, "\n              " OFFSITE_NO_TRIAL);
+    }
+    buf_append_u8(b, '\n');
 }
 
 static void put_next_expiry(struct buf *b, const struct survey *s)
@@ -269,6 +298,7 @@ static void put_cluster(struct buf *b, struct host_survey *host)
                                                            : "unknown");
     put_backup(b, s);
     put_offsite(b, &s->offsite);
+    put_restorable(b, s);
     put_next_expiry(b, s);
     if (host->rotation != NULL)
         buf_appendf(b, "              %s\n", host->rotation);

@@ -218,3 +218,46 @@ groups:
     annotations:
       summary: "{{ $labels.job }} has a new gap in its archive"
       description: Run `conclave backup` to see what can be restored.
+  - alert: ConclaveOffsiteStopped
+    expr: >-
+      (conclave_offsite_expected{job=~"conclave.*"} unless conclave_offsite_backup_timestamp_seconds{job=~"conclave.*"})
+      and on (job) (conclave_offsite_expected{job=~"conclave.*"} == 1 or conclave_offsite_backup_timestamp_seconds{job=~"conclave.*"})
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "Off-host backups do not run on {{ $labels.instance }}"
+      description: Resume them with `conclave backup --to LOCATION`, or run `conclave backup --off`.
+  - alert: ConclaveOffsiteLocationsDiffer
+    expr: >-
+      max by (job) (conclave_offsite_location_checksum{job=~"conclave.*"})
+      != min by (job) (conclave_offsite_location_checksum{job=~"conclave.*"})
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "The members of {{ $labels.job }} have different locations for off-host backups"
+      description: Run `conclave backup --to LOCATION` on each.
+  - alert: ConclaveOffsiteNotRestorable
+    expr: >-
+      max by (job) (conclave_offsite_broken{job=~"conclave.*"}) == 1
+      or max by (job) (conclave_offsite_restorable_last_revision{job=~"conclave.*"}) == 0
+      or time() - max by (job) (conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"}) > 1800
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "No recent rehearsal could restore the newest state of {{ $labels.job }}"
+      description: &restorable >-
+        Run `conclave doctor`. The rehearsed range (0: none) is from revision
+        {{ range printf "max(conclave_offsite_restorable_first_revision{job='%s'})" $labels.job | query }}{{ printf "%.0f" .Value }}{{ end }} at
+        {{ range printf "max(conclave_offsite_restorable_first_timestamp_seconds{job='%s'})" $labels.job | query }}{{ humanizeTimestamp .Value }}{{ end }}
+        to revision
+        {{ range printf "min(conclave_offsite_restorable_last_revision{job='%s'})" $labels.job | query }}{{ printf "%.0f" .Value }}{{ end }} at
+        {{ range printf "min(conclave_offsite_restorable_last_timestamp_seconds{job='%s'})" $labels.job | query }}{{ humanizeTimestamp .Value }}{{ end }}
+        of timeline
+        {{ range printf "max(conclave_offsite_timeline{job='%s'})" $labels.job | query }}{{ printf "%.0f" .Value }}{{ end }}.
+  - alert: ConclaveOffsiteRival
+    expr: max by (job) (conclave_offsite_rival_timeline{job=~"conclave.*"}) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "Another cluster writes timeline {{ $value }} in the location of {{ $labels.job }}"
+      description: *restorable

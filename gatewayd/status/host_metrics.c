@@ -9,9 +9,9 @@
 #include "gatewayd/backend/backend.h"
 #include "gatewayd/backend/guard.h"
 #include "gatewayd/gatewayd.h"
+#include "gatewayd/status/offsite_metrics.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/metrics/setting_info.h"
-#include "lib/offsite/status.h"
 #include "lib/server/json_switch.h"
 #include "lib/util/small_file.h"
 #include "lib/wire/wire.h"
@@ -76,36 +76,6 @@ static void put_backup(const struct gatewayd *gw, struct buf *b)
                     (uint64_t)st.st_mtime);
 }
 
-/* A service that has stopped writing its status counts as failing. */
-static void put_offsite(const struct gatewayd *gw, int64_t now_ms, struct buf *b)
-{
-    const int64_t silent_ms = 4 * OFFSITE_STATUS_PERIOD_S * 1000;
-    struct offsite_status s;
-    int64_t since_ms;
-
-    if (offsite_status_load(gw->conf->offsite_status, &s) < 0 ||
-        (s.cluster_id != 0 && s.cluster_id != backend_status(gw->backend)->cluster_id))
-        return;
-    since_ms = s.failing_since_ms > 0              ? s.failing_since_ms
-               : s.updated_ms < now_ms - silent_ms ? s.updated_ms
-                                                   : now_ms;
-    metrics_u64(b, "conclave_offsite_backup_timestamp_seconds", "gauge",
-                "Unix time of the newest verified off-host backup, or 0.",
-                (uint64_t)s.backup_ms / 1000);
-    metrics_u64(b, "conclave_offsite_backup_interval_seconds", "gauge",
-                "The time between off-host backups.", (uint64_t)s.interval_s);
-    metrics_u64(b, "conclave_offsite_failing_seconds", "gauge",
-                "For how long this host's conclave-archive has been failing, or 0.",
-                (uint64_t)MAX(now_ms - since_ms, 0) / 1000);
-    if (!s.archive)
-        return;
-    metrics_u64(b, "conclave_offsite_archive_timestamp_seconds", "gauge",
-                "Unix time up to which the off-host copies can be restored, or 0.",
-                (uint64_t)MAX(s.archive_ms, s.backup_ms) / 1000);
-    metrics_u64(b, "conclave_offsite_gap_timestamp_seconds", "gauge",
-                "Unix time of the newest gap in the archive, or 0.", (uint64_t)s.gap_ms / 1000);
-}
-
 static void put_settings(const struct gatewayd *gw, struct buf *b)
 {
     static const char family[] = "conclave_gateway_setting_info";
@@ -139,7 +109,8 @@ void host_metrics(const struct gatewayd *gw, struct buf *b)
     put_certificate(gw, b);
     server_put_securing_metrics(gw->server, b);
     put_backup(gw, b);
-    put_offsite(gw, now.tv_sec * 1000 + now.tv_nsec / 1000000, b);
+    offsite_metrics(gw->conf->offsite_status, backend_status(gw->backend)->cluster_id,
+                    now.tv_sec * 1000 + now.tv_nsec / 1000000, b);
     put_settings(gw, b);
 }
 

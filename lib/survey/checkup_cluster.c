@@ -233,12 +233,16 @@ static void check_backup(struct checkup *d)
 static void check_offsite(struct checkup *d)
 {
     const struct survey_offsite *o = &d->survey->offsite;
-    const char *problem = offsite_problem(d->survey);
     double now = (double)time(NULL);
 
-    if (problem != NULL)
-        checkup_add(d, GRADE_WARNING, 1, "%s", problem);
-    else if (o->is_on)
+    for (size_t i = 0; i < o->problem_count; i++) {
+        struct finding *f = checkup_add(d, GRADE_WARNING, (double)(o->problem_count - i), "%s",
+                                        o->problems[i].text);
+
+        if (o->problems[i].advice != NULL)
+            f->advice = o->problems[i].advice;
+    }
+    if (o->is_on && o->problem_count == 0)
         checkup_add(d, GRADE_OK, 0, "the newest verified copy is %.1f min old",
                     MAX(now - (double)MAX(o->backup_time, o->archive_time), 0.0) / 60);
     if (o->gap_time > 0 && now - (double)o->gap_time < 24 * HOUR_S)
@@ -246,6 +250,35 @@ static void check_offsite(struct checkup *d)
                     MAX(now - (double)o->gap_time, 0.0) / HOUR_S)
             ->advice =
             "The moments in a gap cannot be restored; conclave backup lists them. To prevent gaps, keep the history for longer than an outage of the location lasts.";
+    if (o->damage_time > 0 && now - (double)o->damage_time < 24 * HOUR_S)
+        checkup_add(d, GRADE_WARNING, 0.5,
+                    "a lost or corrupt object was found in the location %.1f h ago",
+                    MAX(now - (double)o->damage_time, 0.0) / HOUR_S)
+            ->advice =
+            "Some earlier moments cannot be restored; conclave backup names the object. Find out what deletes or changes objects there.";
+}
+
+/* The next two only inform, so that check_offsite's warnings do not hide them. */
+static void check_restorable(struct checkup *d)
+{
+    const char *revisions = offsite_range_revisions(d->survey),
+               *times = offsite_range_times(d->survey);
+    int64_t age_s = time(NULL) - d->survey->offsite.rehearsal.time_ms / 1000;
+
+    if (revisions != NULL)
+        checkup_add(d, GRADE_OK, 0, "%s, %s, rehearsed %.1f min ago", revisions,
+                    times != NULL ? times : "of unknown times", (double)MAX(age_s, 0) / 60);
+}
+
+static void check_trial(struct checkup *d)
+{
+    const struct survey_offsite *o = &d->survey->offsite;
+
+    if (o->trial_time > 0)
+        checkup_add(d, GRADE_OK, 0, "a trial restore of revision %" PRId64 " succeeded %.1f h ago",
+                    o->trial_revision, (double)MAX(time(NULL) - o->trial_time, 0) / HOUR_S);
+    else if (o->rehearsal.timeline != 0)
+        checkup_add(d, GRADE_SKIPPED, 0, OFFSITE_NO_TRIAL);
 }
 
 const struct check checks_of_cluster[] = {
@@ -268,5 +301,7 @@ const struct check checks_of_cluster[] = {
          "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`."},
     {"offsite", .run = check_offsite,
      .advice = "The journal of conclave-archive on the members has the cause (docs/backup.md)."},
+    {"restorable", .run = check_restorable},
+    {"trial", .run = check_trial},
     {0},
 };

@@ -4,9 +4,12 @@
 
 #include "lib/survey/survey.h"
 
+#define OFFSITE_NO_TRIAL "no trial restore yet: run `conclave backup --verify --identity FILE`"
+
 /* Fills s->offsite from the members' metrics. */
 void offsite_conclude(struct survey *s);
-/* Why the copies are not being made, or NULL. A gap is no such reason, since nothing closes it. */
-const char *offsite_problem(struct survey *s);
+/* "revisions 1 to 9 of timeline 1" and "TIME to TIME", with times that --to accepts. NULL: unknown. */
+const char *offsite_range_revisions(struct survey *s);
+const char *offsite_range_times(struct survey *s);
 
 #endif

@@ -55,13 +55,30 @@ struct certificate {
     bool is_managed, is_overdue;
 };
 
+/* The result of a rehearsed restore. Times are Unix milliseconds, and 0 is "none" throughout. */
+struct survey_rehearsal {
+    int64_t timeline; /* 0: no member's service rehearses */
+    int64_t time_ms, first_revision, last_revision, first_ms, last_ms, rival;
+    bool is_broken;
+};
+
+struct offsite_problem {
+    const char *text;
+    const char *advice; /* NULL: the usual one */
+};
+
 /* The newest that any member knows of the off-host backups. Times are Unix seconds; 0: none. */
 struct survey_offsite {
-    bool is_on;
+    bool is_on, is_expected;
     int64_t backup_time, gap_time, interval_s;
     int64_t archive_time; /* -1: there are only backups */
     int64_t failing_s;    /* of the member that has been failing longest */
     const char *failing_host;
+    struct survey_rehearsal rehearsal;
+    int64_t damage_time, trial_time, trial_revision;
+    /* The worst comes first. A gap or mended damage is none, since nothing could end it. */
+    struct offsite_problem *problems;
+    size_t problem_count;
 };
 
 /* They are also exit statuses. */

@@ -129,6 +129,25 @@ static void add_other(json_t *result, const struct survey *s, const struct sourc
                           o);
 }
 
+static void put_rehearsal(json_t *o, const struct survey_offsite *offsite)
+{
+    const struct survey_rehearsal *r = &offsite->rehearsal;
+
+    put_count(o, "timeline", r->timeline);
+    put_count(o, "rehearsal_time", r->time_ms / 1000);
+    json_object_set_new(o, "broken", json_boolean(r->is_broken));
+    put_count(o, "rival_timeline", r->rival);
+    put_count(o, "damage_time", offsite->damage_time);
+    put_count(o, "trial_time", offsite->trial_time);
+    put_count(o, "trial_revision", offsite->trial_revision);
+    if (r->last_revision != 0)
+        json_object_set_new(o, "restorable",
+                            json_pack("{sI sI sI sI}", "first_revision",
+                                      (json_int_t)r->first_revision, "last_revision",
+                                      (json_int_t)r->last_revision, "first_ms",
+                                      (json_int_t)r->first_ms, "last_ms", (json_int_t)r->last_ms));
+}
+
 static json_t *describe_offsite(const struct survey_offsite *offsite)
 {
     json_t *o = json_object();
@@ -138,6 +157,8 @@ static json_t *describe_offsite(const struct survey_offsite *offsite)
     put_count(o, "gap_time", offsite->gap_time);
     put_count(o, "failing_seconds", offsite->failing_s);
     json_put_text(o, "failing_host", offsite->failing_host);
+    if (offsite->rehearsal.timeline != 0)
+        put_rehearsal(o, offsite);
     return o;
 }
 
@@ -162,6 +183,8 @@ json_t *survey_json(const struct survey *s)
         json_object_set_new(
             o, "last_backup",
             json_pack("{ss sI}", "host", s->backup_host, "time", (json_int_t)s->backup_time));
+    if (s->offsite.is_expected)
+        json_object_set_new(o, "offsite_expected", json_true());
     if (s->offsite.is_on)
         json_object_set_new(o, "offsite", describe_offsite(&s->offsite));
     FOR_EACH(m, s->members, s->member_count)

@@ -3,7 +3,6 @@
 
 #include <time.h>
 #include "lib/survey/causes.h"
-#include "lib/survey/offsite.h"
 
 const char *verdict_name(enum status_verdict verdict)
 {
@@ -40,8 +39,6 @@ static void judge_member(struct survey *s, const struct survey_member *m, const 
 
 void problems_of_cluster(struct survey *s, const char *unreachable)
 {
-    const char *offsite = offsite_problem(s);
-
     if (s->member_count == 0)
         problems_add(s, STATUS_FAILED, "no member gives the member list");
     else if (!s->has_quorum && survey_majority_may_work(s))
@@ -64,8 +61,8 @@ void problems_of_cluster(struct survey *s, const char *unreachable)
         problems_add(s, STATUS_FAILED, "alarm %s: writes are refused", *alarm);
     FOR_EACH(m, s->members, s->member_count)
         judge_member(s, m, unreachable);
-    if (offsite != NULL)
-        problems_add_text(s, STATUS_DEGRADED, offsite);
+    FOR_EACH(problem, s->offsite.problems, s->offsite.problem_count)
+        problems_add_text(s, STATUS_DEGRADED, problem->text);
 }
 
 void problems_of_certificates(struct survey *s)

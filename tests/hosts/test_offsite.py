@@ -124,6 +124,7 @@ def application_host_works_again(s):
 
 
 def backups_resume(s):
+    expect_in("off-host backups have stopped", s.n5.sh("conclave status", status=1))
     expect_in("--continue", s.n4.sh("conclave backup --to s3://backups/prod --credentials-file bucket.env", status=1))
     expect_in("CA:           included", s.n4.sh(s.resumption))
     s.n5.wait("systemctl is-active conclave-archive")

@@ -54,6 +54,14 @@ SERIES = [
     ("conclave_offsite_archive_timestamp_seconds", "", "0+60", "0+0"),
     ("conclave_offsite_failing_seconds", "", "0+0", "0+60"),
     ("conclave_offsite_gap_timestamp_seconds", "", "0+0", "60+0"),
+    ("conclave_offsite_expected", "", "1+0", "1+0"),
+    ("conclave_offsite_expected", 'member="b"', "1 _", "1+0"),
+    ("conclave_offsite_location_checksum", "", "7+0", "7+0"),
+    ("conclave_offsite_location_checksum", 'member="c"', "7+0", "8+0"),
+    ("conclave_offsite_broken", "", "0+0", "1+0"),
+    ("conclave_offsite_restorable_last_revision", "", "9+0", "9+0"),
+    ("conclave_offsite_rehearsal_timestamp_seconds", "", "0+60", "0+60"),
+    ("conclave_offsite_rival_timeline", "", "0+0", "2+0"),
     ("conclave_gateway_certificate_expiry_seconds", "", "60+60", "60+60"),
     ("conclave_certificate_managed", "", "1+0", "0+0"),
 ]
@@ -145,6 +153,30 @@ def test_alerts_for_faults_that_come_back(target) -> None:
         must(0, "SUCCESS", "promtool", "test", "rules", path)
 
 
+@options(needs=["install", "packages:prometheus"])
+def test_alerts_for_offsite_backups(target) -> None:
+    rehearsed = {"timeline": 2, "restorable_first_revision": 5, "restorable_last_revision": 12345678, "rehearsal_timestamp_seconds": -2000,
+                 "restorable_first_timestamp_seconds": 60, "restorable_last_timestamp_seconds": 120}
+    cases = [([{"expected": 0}], []), ([{"expected": 1}], ["Stopped"]),
+             ([{"expected": 0}, {"expected": 0, "backup_timestamp_seconds": 1}], ["Stopped"]),
+             ([{"restorable_last_revision": 0}], ["NotRestorable"]), ([rehearsed], ["NotRestorable"])]
+    tests = [{"interval": "1m",
+              "input_series": [{"series": f'conclave_offsite_{name}{{job="conclave",instance="{i}"}}', "values": f"{value}+0x12"}
+                               for i, page in enumerate(pages) for name, value in page.items()],
+              "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "11m",
+                                    "exp_samples": [{"labels": f'{{alertname="ConclaveOffsite{name}"}}', "value": 1} for name in names]}]}
+             for pages, names in cases]
+    tests[-1]["alert_rule_test"] = [{"alertname": "ConclaveOffsiteNotRestorable", "eval_time": "11m", "exp_alerts": [{
+        "exp_labels": {"job": "conclave", "severity": "warning"},
+        "exp_annotations": {"summary": "No recent rehearsal could restore the newest state of conclave",
+                            "description": "Run `conclave doctor`. The rehearsed range (0: none) is from revision 5 at 1970-01-01 00:01:00 "
+                                           "+0000 UTC to revision 12345678 at 1970-01-01 00:02:00 +0000 UTC of timeline 2."}}]}]
+    with Cluster(target, 0) as scratch:
+        path = Path(scratch.dir, "test.yml")
+        path.write_text(json.dumps({"rule_files": [str(DOCS / "alerts.yml")], "tests": tests}))
+        must(0, "SUCCESS", "promtool", "test", "rules", path)
+
+
 def write_configuration(cluster):
     text = re.search(r"```yaml\n(.*?)```", (DOCS / "README.md").read_text(), re.S)[1]
     text = re.sub(r"targets: .*", f"targets: {[m.address for m in cluster.members]}", text)
@@ -172,12 +204,13 @@ def test_monitoring_prometheus(target):
     panels = json.loads((DOCS / "dashboard.json").read_text())["panels"]
     queries = [t["expr"].replace("$job", "conclave").replace("$__rate_interval", "1m")
                for panel in panels for t in panel["targets"]]
-    selectors = set(re.findall(r"\w+\{job.*?\}", (DOCS / "alerts.yml").read_text()))
+    selectors = set(re.findall(r"\w+\{job.*?\}", (DOCS / "alerts.yml").read_text().replace("%s", "conclave")))
     address = f"127.0.0.1:{free_port()}"
     with Certs() as certs, Cluster(target, 3, [*certs.flags, "--backup-record", certs.path("record"),
                                                "--offsite-status", certs.path("offsite")], tls=certs) as cluster:
         os.chdir(certs.dir)
-        Path("offsite").write_text(json.dumps({"archive": True}))
+        Path("offsite").write_text(json.dumps({"archive": True, "location": "/mnt", "timeline": "0001-1-0"} | {
+            f"{name}_ms": 1000 for name in ("backup", "rehearsed", "restorable_last", "trial")}))
         write_configuration(cluster)
         with subprocess.Popen(["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb",
                                f"--web.listen-address={address}", "--log.level=error"]) as server:
