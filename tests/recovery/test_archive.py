@@ -1,6 +1,7 @@
 """conclave-archive with real members."""
 
 import glob
+import itertools
 import json
 import os
 import re
@@ -300,25 +301,28 @@ def test_an_older_location_and_a_slow_backup():
 
 
 def test_retention():
-    with Bucket() as bucket, running(bucket, keep=2) as (site, archiver, client):
+    with Bucket(page_size=20) as bucket, running(bucket, keep=2) as (site, archiver, client):
         timeline = site.timelines()[0]["id"]
         foreign = {f"prod/{name}": b"x" for name in ("notes", f"{timeline}/backups/0-mine.db", f"{timeline}/segments/0.seg")}
         bucket.objects.update(foreign)
-        for i in range(2):
-            archiver.reach(put(client, f"key{i}"))
-            back_up(archiver)
-        expect("two backups", [b["revision"] for b in site.backups()], [2, 3])
-        expect("the segments between them", len(bucket.keys(f"prod/{timeline}/segments/00")), 1)
+
+        def objects():
+            return {key for key in bucket.keys() if "/rehearsal-" not in key}
+        archiver.reach(put(client, "key0"))
+        back_up(archiver)
+        archiver.reach(put(client, "key1"))
+        until("the backup has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
+        before, since = objects(), archiver.log_mark()
+        faults = bucket.inject("deny", r"^PUT .*\.db\.zst$"), bucket.inject("rot", r"^GET .*03-\d{6}-.*\.db\.zst$")
+        archiver.proc.send_signal(signal.SIGUSR1)
+        for fault, cause in zip(faults, ("AccessDenied", "differs from what was uploaded")):
+            archiver.wait_log(cause, since, timeout_s=60)
+            until("a failed upload removes and leaves nothing", lambda: objects() == before)
+            fault.times = 0
+        until("the next attempt leaves two backups", lambda: [b["revision"] for b in site.backups()] == [2, 3], 60, POLL_S)
+        until("and the segment between them", lambda: len(bucket.keys(f"prod/{timeline}/segments/00")) == 1)
         archiver.reach(put(client, "key"))
-        before = set(bucket.keys())
-        for fault, match in (("deny", r"^PUT .*\.db\.zst$"), ("rot", r"^GET .*\.db\.zst$")):
-            injected, since = bucket.inject(fault, match), archiver.log_mark()
-            archiver.proc.send_signal(signal.SIGUSR1)
-            archiver.wait_log("backup failed", since, timeout_s=60)  # No backup is due, so the status soon drops the error.
-            expect("the fault was the cause", injected.hits)
-            until("the attempt has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
-            bucket.heal()
-            expect("a failed upload removes and leaves nothing", set(bucket.keys()), before)
+        bucket.inject("deny", "^PUT .*/rehearsal-")  # Retention must notice a truncated backup by itself.
         client.call("Auth/RoleAdd", msg((1, "role")))
         until("a change of roles causes a backup", lambda: site.backups()[-1]["reason"] == "access", pause_s=POLL_S)
         expect("which displaces none", [b["revision"] for b in site.backups()], [2, 3, 4])
@@ -335,10 +339,12 @@ def test_retention():
         expect("foreign objects stay", set(foreign) <= set(bucket.keys()))
 
         until("the backup has ended", lambda: not bucket.keys(f"prod/{timeline}/backups/claim"))
+        bucket.heal()
+        archiver.wait("it is rehearsed", lambda s: s["restorable_last_ms"] >= s["backup_ms"] and not s["error"])
         start, began = len(bucket.log), time.monotonic()
         archiver.reach(4, now_ms() + 8 * PERIOD_S * 1000)
-        expect(f"few requests while idle: {bucket.log[start:]}",
-               len(bucket.log) - start <= 8 + (time.monotonic() - began) / PERIOD_S)
+        idle = list(itertools.takewhile(lambda line: "conclave-archive.json" not in line, bucket.log[start:]))
+        expect(f"few requests until the next rehearsal: {idle}", len(idle) <= 8 + (time.monotonic() - began) / PERIOD_S)
 
         bucket.inject("deny", r"^PUT .*\.seg")
         revision = put(client, "denied")
