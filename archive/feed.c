@@ -581,6 +581,8 @@ static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_r
             latest_ms = MAX(latest_ms, next.time_ms);
             if (next.time_ms == 0)
                 next = (struct time_mark){revisions[i], arrival->time_ms, arrival->is_arrival};
+            if (next.is_arrival)
+                f->sealed.undated_ms = MAX(f->sealed.undated_ms, next.time_ms);
             if (mark.revision != 0 &&
                 (mark.time_ms != next.time_ms || mark.is_arrival != next.is_arrival))
                 segment_put_mark(&s->file.pending, &mark);

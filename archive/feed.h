@@ -25,6 +25,7 @@ struct feed_state {
 };
 
 struct sealed {
+    int64_t undated_ms;           /* as in struct flaws */
     struct segment_object object; /* without a name */
     struct bytes content;
     uint32_t tail;

@@ -78,11 +78,17 @@ struct authority_object {
     uint64_t bytes;
 };
 
+/* What an object lacks although it is intact; 0: nothing. */
+struct flaws {
+    uint64_t break_end; /* the changes of leases up to this index */
+    int64_t undated_ms; /* the times of changes up to then */
+};
+
 /* What was uploaded as a segment, a lease log or a copy of the CA. All of it is in the receipt's name. */
 struct receipt {
     uint64_t key; /* receipt_key of the object */
     uint64_t bytes, checksum, wal;
-    uint64_t break_end; /* the index up to which a lease log lacks changes; 0: it lacks none */
+    struct flaws flaws;
 };
 
 /* A small object that replaces the earlier ones of its kind under a new name. */

@@ -41,15 +41,17 @@ enum lease_log_flaw lease_log_find_flaw(struct bytes changes)
     return flaw;
 }
 
-uint64_t lease_log_break_end(struct bytes changes)
+struct flaws lease_log_flaws(struct bytes changes, int64_t now_ms)
 {
+    struct flaws flaws = {0};
     struct lease_change c;
-    uint64_t index = 0;
 
     for (struct pb_reader r = pb_reader(changes); lease_log_next(&r, &c);)
         if (c.kind == LEASE_RECORD_BREAKS)
-            index = MAX(index, c.index);
-    return index;
+            flaws = (struct flaws){.break_end = c.index};
+        else if (c.index > flaws.break_end && !lease_change_is_dated(&c))
+            flaws.undated_ms = MAX(flaws.undated_ms, c.latest_ms != 0 ? c.latest_ms : now_ms);
+    return flaws;
 }
 
 void lease_log_make(const struct lease_log *log, const struct timeline_id *id,
@@ -104,7 +106,7 @@ bool lease_logs_agree(const struct lease_log logs[2], uint64_t after, uint64_t l
     struct lease_change a, b;
 
     for (size_t i = 0; i < 2; i++)
-        after = MAX(after, lease_log_break_end(logs[i].changes));
+        after = MAX(after, lease_log_flaws(logs[i].changes, 0).break_end);
     while (next_within(&first, after, last, &a))
         if (!next_within(&second, after, last, &b) || a.index != b.index || a.kind != b.kind ||
             a.revision != b.revision || lease_change_digest(&a) != lease_change_digest(&b))

@@ -13,7 +13,7 @@ bool lease_change_is_dated(const struct lease_change *c);
 
 enum lease_log_flaw { LEASE_LOG_WHOLE, LEASE_LOG_UNDATED, LEASE_LOG_BROKEN };
 enum lease_log_flaw lease_log_find_flaw(struct bytes changes); /* the worst */
-uint64_t lease_log_break_end(struct bytes changes); /* the index of the last break, or 0 */
+struct flaws lease_log_flaws(struct bytes changes, int64_t now_ms);
 
 struct lease_log {
     struct bytes changes;

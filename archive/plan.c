@@ -7,8 +7,6 @@
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
-enum { SETBACK_MS = 60000 }; /* times that go back by less can be those of late arrivals */
-
 static bool span_has(const struct span *s, const struct moment *to)
 {
     return to->time_ms != 0 ? s->first_ms <= to->time_ms && to->time_ms <= s->last_ms
@@ -190,7 +188,7 @@ static bool is_ambiguous(const struct timeline *t, int64_t time_ms, int64_t ret[
         if (s->until_ms > time_ms) {
             ret[0] = peak_ms == 0 ? s->first - 1 : ret[0];
             peak_ms = MAX(peak_ms, s->until_ms);
-        } else if (s->until_ms != 0 && peak_ms - s->until_ms > SETBACK_MS) {
+        } else if (s->until_ms != 0 && peak_ms - s->until_ms > PLAN_SETBACK_MS) {
             ret[1] = s->last;
         }
     }
@@ -236,7 +234,13 @@ static const struct backup *choose_backup(const struct reader *r, const struct t
 /* Whether segments were uploaded, but nothing says whether the last ones are there. */
 static bool end_is_unknown(const struct timeline *t)
 {
-    return t->head.revision == 0 && t->segment_count > 0;
+    if (t->head.revision != 0 || t->segment_count == 0)
+        return false;
+    /* With the archive off, nobody writes another head, and a backup mends the loss. */
+    for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)
+        if (b->reason == REASON_GAP && b->revision >= t->segments[t->segment_count - 1].last)
+            return false;
+    return true;
 }
 
 enum status plan_make(const struct reader *r, const struct moment *asked, uint64_t lease_index,

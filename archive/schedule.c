@@ -159,7 +159,7 @@ static int store_authority(struct schedule *c, struct site *s, const char *text,
         return 0;
     name = name_of_authority(&s->timeline.id, &own, pack_suffix(&s->packing));
     if (site_upload(s, name.text, bytes_str(text), &digest, e) != 0 ||
-        site_put_receipt(s, name.text, &digest, 0, e) != 0)
+        site_put_receipt(s, name.text, &digest, (struct flaws){0}, e) != 0)
         return -1;
     c->authority_settled = own.digest;
     c->authority_number = own.number;

@@ -71,9 +71,9 @@ int site_read_back(struct store *store, const char *name, const struct store_dig
 int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e);
 int site_put_receipt(struct site *s, const char *name, const struct store_digest *digest,
-                     uint64_t break_end, struct io_error *e);
+                     struct flaws flaws, struct io_error *e);
 /* Packs and stores a segment or a lease log with its receipt. The next rehearsal reads it back. */
-int site_archive(struct site *s, const char *name, struct bytes content, uint64_t break_end,
+int site_archive(struct site *s, const char *name, struct bytes content, struct flaws flaws,
                  struct io_error *e);
 
 #endif

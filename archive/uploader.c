@@ -22,7 +22,7 @@ struct errand {
     struct head head;
     struct name name;
     struct bytes content;
-    uint64_t break_end;
+    struct flaws flaws;
     bool is_found;
     int result;
     struct io_error *error;
@@ -48,7 +48,7 @@ static void put_object(void *arg)
 {
     struct errand *x = arg;
 
-    x->result = site_archive(x->site, x->name.text, x->content, x->break_end, x->error);
+    x->result = site_archive(x->site, x->name.text, x->content, x->flaws, x->error);
 }
 
 static void find_object(void *arg)
@@ -64,20 +64,19 @@ static int perform(void (*run)(void *arg), struct errand *x)
     return x->result;
 }
 
-static int store_object(struct site *s, struct name name, struct bytes content, uint64_t break_end,
+static int store_object(struct site *s, struct name name, struct bytes content, struct flaws flaws,
                         struct io_error *e)
 {
     return perform(
         put_object,
-        &(struct errand){
-            .site = s, .name = name, .content = content, .break_end = break_end, .error = e});
+        &(struct errand){.site = s, .name = name, .content = content, .flaws = flaws, .error = e});
 }
 
 static int store_segment(struct site *s, const struct sealed *sealed, struct io_error *e)
 {
     return store_object(s,
                         name_of_segment(&s->timeline.id, &sealed->object, pack_suffix(&s->packing)),
-                        sealed->content, 0, e);
+                        sealed->content, (struct flaws){.undated_ms = sealed->undated_ms}, e);
 }
 
 void uploader_fini(struct uploader *u)
@@ -315,7 +314,8 @@ static int store_leases(struct site *s, struct lease_feed_state *l, bool is_supp
     lease_log_make(&(struct lease_log){l->changes, l->cursor.digest, is_supplied}, &s->timeline.id,
                    &l->object, &content);
     return store_object(s, name_of_leases(&s->timeline.id, &l->object, pack_suffix(&s->packing)),
-                        buf_bytes(&content), lease_log_break_end(l->changes), e);
+                        buf_bytes(&content), lease_log_flaws(l->changes, member_now_ms(&s->member)),
+                        e);
 }
 
 /* Precedes every segment, and every head that claims a later time. */

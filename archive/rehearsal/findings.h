@@ -12,9 +12,10 @@ struct findings {
     int64_t number, time_ms;
     int64_t newest_backup;
     int64_t first_backup, last_revision, last_ms; /* the restorable range; 0: none */
-    int64_t is_broken;                            /* The newest state cannot be restored. */
-    int64_t mends;                     /* A backup is needed, for this many times in a row. */
-    int64_t read_backup;               /* All objects from this backup on have been read, */
+    int64_t undated_ms;  /* Earlier moments in it may need a revision instead of a time. */
+    int64_t is_broken;   /* The newest state cannot be restored. */
+    int64_t mends;       /* A backup is needed, for this many times in a row. */
+    int64_t read_backup; /* All objects from this backup on have been read, */
     int64_t read_revision, read_index; /* up to this segment and lease log. */
     int64_t damage_ms, rival_ms;       /* when these were last found: */
     char damage[OFFSITE_ERROR_BYTES], rival[sizeof(((struct timeline_id *)0)->text)];

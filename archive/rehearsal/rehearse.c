@@ -43,12 +43,12 @@ static struct span span_from(const struct rehearsal *x, size_t backup)
 static bool has_leases(const struct rehearsal *x, size_t backup)
 {
     const struct timeline *t = x->own;
-    uint64_t index = x->raft_indexes[backup];
+    uint64_t index = MAX(x->raft_indexes[backup], UINT64_C(1));
 
     for (size_t i = 0; i < t->lease_count; i++)
         if (t->leases[i].after <= index)
             index = MAX(index, t->leases[i].last);
-    return index >= t->head.leases.index ||
+    return index >= (uint64_t)x->found.read_index ||
            (backup + 1 < t->backup_count && index > x->raft_indexes[backup + 1]);
 }
 
@@ -107,7 +107,52 @@ static void keep_proven(struct timeline *t)
     DROP_OBJECTS(t->leases, t->lease_count, l, timeline_find_receipt(t, l->name) == NULL);
     for (size_t i = 0; i < t->lease_count; i++)
         t->leases[i].after =
-            MAX(t->leases[i].after, timeline_find_receipt(t, t->leases[i].name)->break_end);
+            MAX(t->leases[i].after, timeline_find_receipt(t, t->leases[i].name)->flaws.break_end);
+}
+
+/* A restore refuses an object in the clear after an encrypted backup, unless a later one is in the clear. */
+static void drop_unencrypted(struct rehearsal *x)
+{
+    struct timeline *t = x->own;
+    size_t first = t->backup_count;
+
+    while (first > 0 && name_is_encrypted(t->backups[first - 1].name))
+        first--;
+    if (first == t->backup_count)
+        return;
+    DROP_OBJECTS(t->segments, t->segment_count, s,
+                 !name_is_encrypted(s->name) && s->last > t->backups[first].revision);
+    DROP_OBJECTS(t->leases, t->lease_count, l,
+                 !name_is_encrypted(l->name) && l->last > x->raft_indexes[first]);
+}
+
+/* Another member may have uploaded the same changes with their times. */
+static int64_t undated_until(const struct timeline *t, const struct lease_object *l)
+{
+    int64_t time_ms = timeline_find_receipt(t, l->name)->flaws.undated_ms;
+
+    for (size_t i = 0; i < t->lease_count && time_ms != 0; i++)
+        if (t->leases[i].after <= l->after && t->leases[i].last >= l->last)
+            time_ms = MIN(time_ms, timeline_find_receipt(t, t->leases[i].name)->flaws.undated_ms);
+    return time_ms;
+}
+
+/* A restore refuses a time that it cannot resolve, or that the cluster's clock has passed twice. */
+static int64_t find_undated(const struct timeline *t)
+{
+    int64_t time_ms = 0, peak_ms = 0;
+
+    for (size_t i = 0; i < t->segment_count; i++) {
+        const struct segment_object *s = &t->segments[i];
+
+        time_ms = MAX(time_ms, timeline_find_receipt(t, s->name)->flaws.undated_ms);
+        peak_ms = MAX(peak_ms, s->until_ms);
+        if (s->until_ms != 0 && peak_ms - s->until_ms > PLAN_SETBACK_MS)
+            time_ms = MAX(time_ms, peak_ms);
+    }
+    for (size_t i = 0; i < t->lease_count; i++)
+        time_ms = MAX(time_ms, undated_until(t, &t->leases[i]));
+    return time_ms;
 }
 
 static void find_range(struct rehearsal *x)
@@ -127,6 +172,7 @@ static void find_range(struct rehearsal *x)
     x->found.first_backup = t->backups[first].number;
     x->found.last_revision = end.last;
     x->found.last_ms = end.last_ms;
+    x->found.undated_ms = find_undated(t);
 }
 
 static void judge(struct rehearsal *x)
@@ -138,6 +184,7 @@ static void judge(struct rehearsal *x)
 
     f->newest_backup = t->backups[newest].number;
     find_losses(x);
+    drop_unencrypted(x);
     f->is_broken = !has_newest(x);
     keep_proven(t);
     /* An uploader of release 0.3.0 records no leases and writes no receipts, so no backup helps then. */
@@ -191,7 +238,7 @@ static int read_indexes(struct rehearsal *x, struct io_error *e)
     const struct timeline *t = x->own;
 
     x->raft_indexes = xcalloc(t->backup_count, sizeof(*x->raft_indexes));
-    for (size_t i = 0; i < t->backup_count && t->head.leases.index != 0; i++) {
+    for (size_t i = 0; i < t->backup_count && x->found.read_index > 1; i++) {
         struct manifest m = {0};
 
         if (t->backups[i].bytes > 0 &&

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "archive/lease_log.h"
+#include "archive/replay.h"
 #include "archive/segment.h"
 #include "lib/stream/pack.h"
 #include "lib/util/xmalloc.h"
@@ -42,6 +43,34 @@ struct scrub {
 
 /* ---- one object: these return 0 or -1 ---- */
 
+/* Replays the revisions that a segment shares with a neighbor, as if a backup preceded them. */
+static int compare_overlap(const struct scrub *s, const struct segment_object *o,
+                           struct io_error *e)
+{
+    struct timeline view = *s->timeline;
+    size_t at = (size_t)(o - view.segments), first = at, last = at;
+    struct backup before = {.name = o->name, .revision = o->first - 1};
+    CLEANUP(replay_fini) struct replay replay = {.events.dir = s->dir};
+    enum status status;
+
+    while (first > 0 && view.segments[first - 1].last >= o->first &&
+           !name_is_encrypted(view.segments[first - 1].name))
+        first--;
+    while (last + 1 < view.segment_count && view.segments[last + 1].first <= o->last &&
+           !name_is_encrypted(view.segments[last + 1].name))
+        last++;
+    if (first == last)
+        return 0;
+    view.segments += first;
+    view.segment_count = last - first + 1;
+    status = replay_collect(
+        s->reader, &(struct plan){.timeline = &view, .backup = &before, .revision = o->last},
+        &replay, e);
+    if (status == STATUS_NOT_RESTORABLE)
+        return io_fail(e, IO_CORRUPT, "it disagrees with another segment");
+    return status == STATUS_OK ? 0 : -1;
+}
+
 static int parse(const struct scrub *s, const struct item *item, struct store_digest *ret,
                  struct io_error *e)
 {
@@ -52,9 +81,11 @@ static int parse(const struct scrub *s, const struct item *item, struct store_di
     if (reader_download(s->reader, item->name, &file, ret, e) != STATUS_OK ||
         scratch_view(&file, &content, e) != 0)
         return -1;
-    return item->kind == KIND_SEGMENT
-               ? segment_parse(content, s->timeline, item->object, &segment, e)
-               : lease_log_parse(content, s->timeline, item->object, &(struct lease_log){0}, e);
+    if (item->kind == KIND_LEASES)
+        return lease_log_parse(content, s->timeline, item->object, &(struct lease_log){0}, e);
+    return segment_parse(content, s->timeline, item->object, &segment, e) == 0
+               ? compare_overlap(s, item->object, e)
+               : -1;
 }
 
 /* Its content was verified before the upload, so equal bytes need no room on the member's disk. */
@@ -98,6 +129,21 @@ static int check_other(const struct scrub *s, const struct item *item, bool is_d
         return 0;
     }
     return io_fail(e, IO_CORRUPT, "it is not what was uploaded");
+}
+
+/* A denial is the object's fault, as with a lost KMS key, if it recurs while another can be read. */
+static int check(const struct scrub *s, const struct item *item, bool is_due, struct io_error *e)
+{
+    for (int attempt = 0; attempt < 2; attempt++) {
+        struct io_error ignored;
+
+        if ((item->kind == KIND_BACKUP ? check_backup : check_other)(s, item, is_due, e) == 0)
+            return 0;
+        if (e->code != IO_DENIED || layout_check_format(s->reader->store, &ignored) != 0)
+            return -1;
+    }
+    e->code = IO_CORRUPT;
+    return -1;
 }
 
 /* ---- all of them ---- */
@@ -174,7 +220,7 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         bool is_due = item->is_new ||
                       (receipt_key(item->name) + (uint64_t)f->number) % passes[item->group] == 0;
         bool was_bad = findings_condemn(previous, item->name);
-        int r = (item->kind == KIND_BACKUP ? check_backup : check_other)(s, item, is_due, e);
+        int r = check(s, item, is_due, e);
 
         if (r != 0 && e->code != IO_CORRUPT && e->code != IO_NOT_FOUND)
             return -1;
@@ -200,8 +246,12 @@ int scrub(struct reader *r, const struct timeline *t, const char *dir,
     if (length_of_pass(&s, GROUP_EARLIER) > 1)
         f->read_backup =
             previous->number != 0 ? previous->read_backup : t->backups[t->backup_count - 1].number;
-    f->read_revision = t->head.revision;
+    f->read_revision = t->segment_count > 0 ? t->segments[t->segment_count - 1].last : 0;
+    /* A head that is lost, or of release 0.3.0, does not say how far the lease logs have reached. */
     f->read_index = (int64_t)t->head.leases.index;
+    if (f->read_index == 0)
+        f->read_index = MAX(previous->read_index,
+                            t->lease_count > 0 ? (int64_t)t->leases[t->lease_count - 1].last : 0);
     free(s.items);
     return result;
 }

@@ -13,6 +13,8 @@ static bool is_due(const struct turns *t, const struct schedule *c, const struct
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
+    uint64_t last_ms = s->findings.time_ms == t->time_ms ? t->child.started_ms
+                                                         : MAX(c->findings_ms, t->child.started_ms);
     unsigned int place = is_uploader ? 0 : MIN(s->member.seen.rank + s->settings.archive, 4U);
 
     if (b == NULL || !s->member.seen.is_current || now < t->child.retry_ms)
@@ -22,14 +24,13 @@ static bool is_due(const struct turns *t, const struct schedule *c, const struct
         now - c->newest_ms < CATCH_UP_PERIODS * period)
         return false;
     return t->child.started_ms == 0 || t->child.failures > 0 || t->uploads != c->uploads ||
-           now - MAX(c->findings_ms, t->child.started_ms) >=
-               (2 + place) * REHEARSAL_PERIODS * period / 2;
+           now - last_ms >= (2 + place) * REHEARSAL_PERIODS * period / 2;
 }
 
 static int start(struct turns *t, const struct site *s, struct io_error *e)
 {
-    CLEANUP(freep) char *timeline = xasprintf("%s/%" PRId64 "/%d", s->timeline.id.text,
-                                              member_now_ms(&s->member), s->settings.archive);
+    CLEANUP(freep) char *timeline =
+        xasprintf("%s/%" PRId64 "/%d", s->timeline.id.text, t->time_ms, s->settings.archive);
     CLEANUP(freep) char *period = xasprintf("%" PRIu64 "ms", s->args->period_ms);
 
     return child_start(&t->child, s->args,
@@ -44,6 +45,7 @@ int turns_step(struct turns *t, struct schedule *c, struct site *s, bool is_uplo
     if (child_reap(&t->child, s->args) && schedule_look(c, s, e) != 0)
         return -1;
     if (t->child.pid == 0 && is_due(t, c, s, is_uploader)) {
+        t->time_ms = member_now_ms(&s->member);
         if (start(t, s, e) != 0)
             return -1;
         t->uploads = c->uploads;
@@ -86,7 +88,7 @@ void turns_describe(const struct site *s, struct offsite_status *status)
     status->trial_revision = trial.number;
     if (first != NULL) {
         status->restorable_first_revision = first->revision;
-        status->restorable_first_ms = first->time_ms;
+        status->restorable_first_ms = MAX(first->time_ms, f->undated_ms);
         status->restorable_last_revision = f->last_revision;
         status->restorable_last_ms = f->last_ms;
     }

@@ -11,7 +11,8 @@
 /* Zeroed for each timeline. */
 struct turns {
     struct child child;
-    uint64_t uploads; /* the schedule's count when the last one began */
+    uint64_t uploads; /* the schedule's count when the last one began, */
+    int64_t time_ms;  /* and the cluster's time */
 };
 
 /* Returns 0, or -1 while this member's last rehearsal has failed. */

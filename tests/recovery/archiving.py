@@ -217,6 +217,13 @@ def back_up(archiver):
     return archiver.wait("a new backup", lambda s: s["backup_ms"] != before)
 
 
+def rehearsed(archiver):
+    """The status after a new rehearsal, which a start causes."""
+    archiver.stop()
+    since = now_ms()
+    return archiver.start().wait("a rehearsal", lambda s: s["rehearsed_ms"] > since)
+
+
 def grant(client, lease, ttl):
     client.call("Lease/LeaseGrant", pb.LeaseGrantRequest(ID=lease, TTL=ttl))
 

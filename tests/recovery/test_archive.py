@@ -16,7 +16,7 @@ from tests.lib import Cluster, Target, expect, options, pb, released_build, thro
 from tests.lib.bucket import SECRET_ACCESS_KEY, Bucket, flipped
 from tests.lib.wire.protobuf import msg
 from tests.recovery.archiving import (PERIOD_S, Site, altered, archive, at, back_up, granted_ttl, hash_at, new_key, now_ms, put, read,
-                                      records, replace_json, restored, running)
+                                      records, rehearsed, replace_json, restored, running)
 from tests.recovery.reverting import CTL, Ctl, compact, delete, delete_op, fill, insist, numbered, put_op, txn
 from tests.recovery.revision_times import FAKETIME
 
@@ -206,6 +206,8 @@ def test_corrupt_objects_are_reported():
             expect("a spare segment is reported", "checksum mismatch" in site.fetch()["stderr"] and site.fetched() == whole)
         with altered({middle: resealed(b"original", b"replaced")}):
             expect("overlaps must agree", "disagrees" in site.refusal())
+            with altered(dict.fromkeys(site.files("*/receipts/*"))):
+                expect("which a rehearsal finds too", "disagrees" in rehearsed(archiver)["damage"])
 
 
 def test_gaps_compactions_and_a_large_revision(deletions=3000):

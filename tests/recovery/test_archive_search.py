@@ -17,7 +17,7 @@ import threading
 from tests.lib import Cluster, Failure, RpcError, expect, hold, options, pb, until
 from tests.lib.bucket import Bucket
 from tests.lib.wire.protobuf import msg
-from tests.recovery.archiving import PERIOD_S, Site, at, granted_ttl, hash_at, new_key, now_ms, read, records, replace_json, restored
+from tests.recovery.archiving import PERIOD_S, Site, at, granted_ttl, hash_at, new_key, now_ms, read, records, rehearsed, replace_json, restored
 from tests.recovery.reverting import ALL, compact, delete_op, insist, put_op, txn
 
 FAULTS = ("archiver", "leader", "bucket", "pause", "overtaken", "requests", "slow")
@@ -229,8 +229,11 @@ def test_archive_search(seed, rounds=ROUNDS):
         search.workload.is_over = True
         search.workload.join()
         search.catch_up()
+        claim = rehearsed(search.uploader())
         for archiver in search.archivers:
             archiver.stop()
+        for _ in range(rounds if claim["restorable_first_ms"] <= claim["restorable_last_ms"] else 0):
+            site.fetch(at(search.rng.randint(claim["restorable_first_ms"], claim["restorable_last_ms"])))
         search.verify(rounds)
         expect(f"the search has met everything: {search.seen}", search.seen["gaps"] and search.seen["hashes"])
         return f"{search.model.revision} revisions; {dict(search.seen)}"
@@ -293,7 +296,7 @@ class DamageSearch(Search):
             if self.is_encrypted:
                 expect("the hosts of the CA", json.loads(read(ca_path))["hosts"], self.ca["hosts"])
         for end in ("first", "last"):
-            if f"restorable_{end}_ms" in status:
+            if status.get("restorable_first_ms", 1) <= status.get("restorable_last_ms", 0):
                 self.site.fetch(at(status[f"restorable_{end}_ms"]))
         if not status.get("is_broken"):
             self.site.fetch()

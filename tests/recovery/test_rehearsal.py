@@ -6,14 +6,8 @@ import signal
 
 from tests.lib import Cluster, expect, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import Site, back_up, now_ms, put, running
+from tests.recovery.archiving import Site, back_up, put, rehearsed, running
 from tests.recovery.test_admin import host
-
-
-def rehearsed(archiver):
-    archiver.stop()
-    since = now_ms()
-    return archiver.start().wait("a rehearsal", lambda s: s["rehearsed_ms"] > since)
 
 
 def claimed(status):
@@ -30,6 +24,20 @@ def test_a_running_service_mends_a_lost_segment():
         status = archiver.wait("the range begins at a new backup", lambda s: claimed(s) == (4, 4))
         expect(f"{status} names the loss", re.search("revision 3 is missing|0003-", status["damage"]) and not status["is_broken"])
         expect("the newest state", site.fetch()["revision"], 4)
+
+
+def test_a_forbidden_segment_and_a_head_that_nobody_writes_are_mended():
+    with Bucket(page_size=100) as bucket, running(bucket) as (site, archiver, client):
+        archiver.reach(put(client, "key"))
+        bucket.inject("deny", r"^GET .*02-\d+\.seg")
+        expect("the cause", "AccessDenied" in rehearsed(archiver)["damage"])
+        archiver.wait("the first is mended", lambda s: claimed(s) == (2, 2))
+        archiver.reach(put(client, "key"))
+        archiver.stop()
+        site.set(archive=False)
+        del bucket.objects[f"prod/{archiver.status()['timeline']}/head.json"]
+        archiver.start().wait("the second is mended", lambda s: claimed(s) == (3, 3) and not s["is_broken"])
+        expect("the newest state", site.fetch()["revision"], 3)
 
 
 def test_a_corrupt_backup_displaces_no_good_one():
