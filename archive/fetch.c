@@ -146,7 +146,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
                    ? read_backup(f, f->reader.backup_name, e)
                    : REFUSE(e, STATUS_USAGE, "%s is one file; --to and --timeline need an archive",
                             a->location);
-    status = heritage_identify(&f->reader, f->authority.dir, e);
+    status = heritage_identify(&f->reader, a->timeline != NULL, f->authority.dir, e);
     if (status == STATUS_OK)
         status = plan_make(&f->reader, &to, lease_index, a->timeline, &f->plan, e);
     if (status != STATUS_OK && f->reader.catalog.count == 0)

@@ -45,7 +45,7 @@ static struct copy read_copy(struct reader *r, const struct timeline *t, const c
     return c;
 }
 
-enum status heritage_identify(struct reader *r, const char *dir, struct io_error *e)
+enum status heritage_identify(struct reader *r, bool is_chosen, const char *dir, struct io_error *e)
 {
     for (size_t i = 0; i < r->catalog.count && r->identity.len > 0; i++) {
         struct timeline *t = &r->catalog.timelines[i];
@@ -54,8 +54,11 @@ enum status heritage_identify(struct reader *r, const char *dir, struct io_error
         if (t->ca != 0)
             continue;
         c = read_copy(r, t, dir);
+        if (c.status == STATUS_FAILED && !is_chosen && r->catalog.count > 1)
+            return REFUSE(e, c.status, "%s. Try again, or give --timeline", c.error.text);
         if (c.status == STATUS_FAILED)
-            return REFUSE(e, c.status, "%s", c.error.text);
+            fprintf(stderr, "Warning: cannot tell which CA timeline %s has: %s\n", t->id.text,
+                    c.error.text);
         t->ca = offsite_authority_id(c.registry);
         json_decref(c.registry);
     }

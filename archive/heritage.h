@@ -5,8 +5,9 @@
 #include "archive/reader.h"
 
 /* Fills in `ca` of the timelines that do not name theirs, as far as the key opens their copies.
- * `dir` is for temporary files. */
-enum status heritage_identify(struct reader *r, const char *dir, struct io_error *e);
+ * Once a timeline `is_chosen`, a failed read is only a warning. `dir` is for temporary files. */
+enum status heritage_identify(struct reader *r, bool is_chosen, const char *dir,
+                              struct io_error *e);
 
 /* Appends the CA for any moment of a timeline, or nothing if no current one is stored. Explains on
  * stderr unless it is simply the timeline's own. */

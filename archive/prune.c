@@ -7,14 +7,14 @@
  * timeline's number must not be given out again.
  */
 #include <inttypes.h>
-#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include "archive/plan.h"
 #include "archive/site.h"
 #include "lib/util/xmalloc.h"
 
-enum { SILENT_PERIODS = 75 }; /* ten minutes, in which even an idle cluster writes twice */
+/* An idle cluster rehearses within 13 minutes, even if only its last member is left to do so. */
+enum { SILENT_S = 1200 };
 
 /* All below TIMELINE/, also what this release does not know. */
 struct inventory {
@@ -23,6 +23,7 @@ struct inventory {
     size_t count;
     uint64_t bytes;
     int64_t modified_ms; /* the latest */
+    int64_t modern_ms;   /* likewise, of the objects that release 0.3.0 does not write */
 };
 
 static bool visit(void *user, const struct store_object *o)
@@ -32,6 +33,8 @@ static bool visit(void *user, const struct store_object *o)
     APPEND(v->names, v->count) = xstrdup(o->name);
     v->bytes += o->bytes;
     v->modified_ms = MAX(v->modified_ms, o->modified_ms);
+    if (strstr(o->name, "/backups/rehearsal-") != NULL || strstr(o->name, "/receipts/") != NULL)
+        v->modern_ms = MAX(v->modern_ms, o->modified_ms);
     return true;
 }
 
@@ -102,12 +105,23 @@ static int verify_backup(struct store *store, const char *name, struct io_error 
     return manifest_get(store, name, &m, e) == 0 ? site_read_back(store, name, &m.packed, e) : -1;
 }
 
+/* Only a rehearsal reads the segments, the lease logs and the copy of the CA. */
+static int check_findings(struct store *store, const struct timeline *t, struct io_error *e)
+{
+    CLEANUP(findings_fini) struct findings f = {0};
+
+    if (findings_load(store, t, &f, e) != 0)
+        return -1;
+    return f.is_broken ? io_fail(e, IO_CORRUPT, "a rehearsal has found damage: %s", f.damage) : 0;
+}
+
 static int check_own(const struct reader *r, const struct timeline_id *id,
                      const struct timeline *target, struct plan *ret, struct io_error *e)
 {
     if (strcmp(id->text, target->id.text) == 0)
         return io_fail(e, IO_FAILED, "%s is this cluster's own timeline", id->text);
     if (plan_make(r, &(struct moment){0}, 0, id->text, ret, e) != STATUS_OK ||
+        check_findings(r->store, ret->timeline, e) != 0 ||
         verify_backup(r->store, ret->backup->name, e) != 0)
         return io_fail(e, IO_FAILED,
                        "this cluster has no good backup of its own; run \"conclave backup --now\" "
@@ -125,17 +139,16 @@ static int check_silent(const struct arguments *a, struct store *store, const st
                         const struct inventory *target, struct io_error *e)
 {
     CLEANUP(inventory_fini) struct inventory v = {0};
-    int64_t needed_ms = SILENT_PERIODS * (int64_t)a->period_ms;
 
     if (inventory_load(store, &own->id, &v, e) != 0)
         return -1;
-    if (v.modified_ms - target->modified_ms >= needed_ms)
+    if (v.modified_ms - target->modified_ms >= SILENT_S * INT64_C(1000))
         return 0;
     return io_fail(e, IO_FAILED,
                    "timeline %s may be live: it was last written at %s. Stop its cluster, or "
                    "switch its backups off, and try again once this cluster has uploaded for "
-                   "%" PRId64 " s beyond that time",
-                   a->timeline, moment_format(target->modified_ms).text, needed_ms / 1000);
+                   "%d s beyond that time",
+                   a->timeline, moment_format(target->modified_ms).text, SILENT_S);
 }
 
 /* Whether the target may be all that shows an earlier timeline's copy of the CA to be outdated. */
@@ -162,46 +175,9 @@ static int check_dependents(const struct reader *r, const struct timeline *targe
 
 /* ---- the removal ---- */
 
-/* A week has 75,000 segments, and each takes a round trip. */
-struct share {
-    struct store *store;
-    const struct inventory *all;
-    size_t next;
-    struct io_error error;
-    pthread_t thread;
-    bool has_thread;
-};
-
-static void *remove_share(void *arg)
+static int remove_one(struct reader *r, void *names, size_t i, struct io_error *e)
 {
-    struct share *s = arg;
-
-    while (s->next < s->all->count &&
-           store_delete(s->store, s->all->names[s->next], &s->error) == 0)
-        s->next += READER_DOWNLOADS_MAX;
-    return NULL;
-}
-
-static int remove_all(const struct reader *r, const struct inventory *v, struct io_error *e)
-{
-    struct share shares[READER_DOWNLOADS_MAX];
-    int result = 0;
-
-    for (size_t i = 0; i < ARRAY_LEN(shares); i++) {
-        struct share *s = &shares[i];
-
-        *s = (struct share){.store = r->others[i], .all = v, .next = i};
-        s->has_thread = pthread_create(&s->thread, NULL, remove_share, s) == 0;
-    }
-    for (struct share *s = shares; s < shares + ARRAY_LEN(shares); s++) {
-        if (s->has_thread)
-            pthread_join(s->thread, NULL);
-        else
-            remove_share(s);
-        if (s->next < v->count)
-            result = io_fail(e, s->error.code, "%s", s->error.text);
-    }
-    return result;
+    return store_delete(r->store, ((char **)names)[i], e);
 }
 
 static int remove_timeline(const struct reader *r, const struct timeline *t,
@@ -216,9 +192,10 @@ static int remove_timeline(const struct reader *r, const struct timeline *t,
     for (size_t i = 0; i < t->authority_count; i++)
         if (store_delete(r->store, t->authorities[i].name, e) != 0)
             return -1;
-    if (remove_all(r, v, e) != 0)
+    if (reader_run_all(r, remove_one, v->names, v->count, e) != 0)
         return -1;
-    (void)store_clean(r->store, v->prefix.text, 0, &ignored); /* That permission is optional. */
+    /* That permission is optional. In a directory, a recent upload may be of any timeline. */
+    (void)store_clean(r->store, v->prefix.text, SILENT_S, &ignored);
     return layout_put_json(r->store, name_of_pruned(&t->id).text, json_object(), e);
 }
 
@@ -228,10 +205,13 @@ static void print_json(const struct timeline *t, const struct timeline *own,
     struct span extent = extent_of(t);
     CLEANUP(freep) char *text = extent.first != 0 ? span_text(&extent) : NULL;
     bool keeps_ca = t->ca != 0 && t->ca == own->ca && current_authority_of(own) != NULL;
-    json_auto_t *o =
-        json_pack("{ss sI sI sI ss* sb}", "timeline", t->id.text, "objects", (json_int_t)v->count,
-                  "bytes", (json_int_t)v->bytes, "backups", (json_int_t)t->backup_count, "extent",
-                  text, "may_lose_ca", t->authority_count > 0 && !keeps_ca);
+    /* Without an archive, release 0.3.0 is silent between backups, and records neither setting. */
+    bool may_be_idle =
+        t->backup_count > 0 && v->modified_ms - v->modern_ms >= SILENT_S * INT64_C(1000);
+    json_auto_t *o = json_pack("{ss sI sI sI ss* sb sb}", "timeline", t->id.text, "objects",
+                               (json_int_t)v->count, "bytes", (json_int_t)v->bytes, "backups",
+                               (json_int_t)t->backup_count, "extent", text, "may_lose_ca",
+                               t->authority_count > 0 && !keeps_ca, "may_be_idle", may_be_idle);
 
     json_dumpf(o, stdout, JSON_COMPACT);
     putchar('\n');

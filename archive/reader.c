@@ -1,7 +1,6 @@
 /* Readers write nothing, so credentials that can only read are enough. */
 #include "archive/reader.h"
 
-#include <assert.h>
 #include <inttypes.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -100,8 +99,8 @@ enum status reader_open(const struct arguments *a, struct reader *ret, struct io
         return STATUS_FAILED;
     if ((a->settings == NULL || a->credentials_file != NULL) &&
         bucket_read_settings(
-            &(struct bucket_request){.location = a->location, .files = a->credentials_file}, &settings,
-            e) != 0)
+            &(struct bucket_request){.location = a->location, .files = a->credentials_file},
+            &settings, e) != 0)
         return STATUS_USAGE;
     o = settings_store_options(&settings);
     if (lone_file_probe(a->location, &o, &is_object, e) != 0)
@@ -151,7 +150,10 @@ enum status reader_download(struct reader *r, const char *name, struct scratch *
 
 struct lane {
     struct reader reader; /* a shallow copy with another store */
-    struct download *download;
+    reader_task *task;
+    void *list;
+    size_t next, count;
+    struct io_error error;
     pthread_t thread;
     bool has_thread;
 };
@@ -159,28 +161,47 @@ struct lane {
 static void *run_lane(void *arg)
 {
     struct lane *l = arg;
-    struct download *d = l->download;
 
-    d->status = reader_download(&l->reader, d->name, &d->file, NULL, &d->error);
+    while (l->next < l->count && l->task(&l->reader, l->list, l->next, &l->error) == 0)
+        l->next += READER_DOWNLOADS_MAX;
     return NULL;
+}
+
+int reader_run_all(const struct reader *r, reader_task *task, void *list, size_t count,
+                   struct io_error *e)
+{
+    struct lane lanes[READER_DOWNLOADS_MAX];
+    size_t used = MIN(count, ARRAY_LEN(lanes));
+    int result = 0;
+
+    for (size_t i = 0; i < used; i++) {
+        lanes[i] =
+            (struct lane){.reader = *r, .task = task, .list = list, .next = i, .count = count};
+        lanes[i].reader.store = r->others[i];
+        lanes[i].has_thread = pthread_create(&lanes[i].thread, NULL, run_lane, &lanes[i]) == 0;
+    }
+    for (struct lane *l = lanes; l < lanes + used; l++) {
+        if (l->has_thread)
+            pthread_join(l->thread, NULL);
+        else
+            run_lane(l);
+        if (l->next < count)
+            result = io_fail(e, l->error.code, "%s", l->error.text);
+    }
+    return result;
+}
+
+static int download_one(struct reader *r, void *list, size_t i, struct io_error *e)
+{
+    struct download *d = (struct download *)list + i;
+
+    d->status = reader_download(r, d->name, &d->file, NULL, &d->error);
+    return 0;
 }
 
 void reader_download_all(struct reader *r, struct download *list, size_t count)
 {
-    struct lane lanes[READER_DOWNLOADS_MAX];
-
-    assert(count <= READER_DOWNLOADS_MAX);
-    for (size_t i = 0; i < count; i++) {
-        lanes[i] = (struct lane){.reader = *r, .download = &list[i]};
-        lanes[i].reader.store = r->others[i];
-        lanes[i].has_thread = pthread_create(&lanes[i].thread, NULL, run_lane, &lanes[i]) == 0;
-    }
-    for (size_t i = 0; i < count; i++) {
-        if (lanes[i].has_thread)
-            pthread_join(lanes[i].thread, NULL);
-        else
-            run_lane(&lanes[i]);
-    }
+    reader_run_all(r, download_one, list, count, &(struct io_error){0});
 }
 
 struct spans spans_of(const struct timeline *t)

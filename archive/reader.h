@@ -39,13 +39,18 @@ const struct timeline *reader_find_heir(const struct reader *r, const struct tim
 const struct authority_object *reader_find_authority(const struct reader *r,
                                                      const struct timeline *from);
 
+/* Runs a task for each element, in several threads, since a day has 10,000 segments and each takes a
+ * round trip. A thread stops at its first failure. Both return 0 or -1. */
+typedef int reader_task(struct reader *r, void *list, size_t i, struct io_error *e);
+int reader_run_all(const struct reader *r, reader_task *task, void *list, size_t count,
+                   struct io_error *e);
+
 struct download {
     const char *name;
     struct scratch file;
     enum status status;
     struct io_error error;
 };
-/* The same for several at once, since a day has 10,000 segments and each takes a round trip. */
 void reader_download_all(struct reader *r, struct download *list, size_t count);
 
 /* Revisions that a backup and the segments after it reach without a gap, judged by their names. */

@@ -366,7 +366,7 @@ static int verify(const struct ctl_args *args)
 {
     static const char *const others[] = {"encrypt-to", "no-encryption", "keep",     "interval",
                                          "compress",   "archive",       "continue", "now",
-                                         "off",        "prune"};
+                                         "off",        "prune",         "force"};
 
     for (size_t i = 0; i < ARRAY_LEN(others); i++)
         if (ctl_args_given(args, others[i]))
@@ -393,12 +393,14 @@ static int run(const struct ctl_args *args)
         return admin_fail_usage("--off takes no other setting");
     if (ctl_args_given(args, "prune") && (is_change || is_off || is_now))
         return admin_fail_usage("--prune takes no other setting");
+    if (ctl_args_given(args, "force") && !ctl_args_given(args, "prune"))
+        return admin_fail_usage("--force needs --prune");
     if (((is_change || is_off || is_now) && admin_lock_host() < 0) || managed_open(&m, args) < 0 ||
         check_host(&m) < 0 || (!is_off && access_read_settings(m.trust_dir, &settings) < 0))
         return -1;
     if (ctl_args_given(args, "prune"))
         return prune_timeline(&m, settings, ctl_args_string(args, "prune"),
-                              ctl_args_bool(args, "yes"));
+                              ctl_args_bool(args, "yes"), ctl_args_bool(args, "force"));
     if (is_change || is_now)
         return change(&m, args, settings, is_change);
     if (settings != NULL)
@@ -434,6 +436,7 @@ static const struct ctl_flag flags[] = {
     FLAG("ignore-absent", BOOL, "false",
          "go ahead although an unreachable member keeps the earlier location or keys"),
     FLAG("prune", STRING, "", "delete the earlier timeline with this number or ID"),
+    FLAG("force", BOOL, "false", "prune a timeline of release 0.3.0, whose cluster is gone"),
     FLAG("verify", BOOL, "false",
          "restore the newest state into a temporary directory, as a trial"),
     FLAG("identity", LINES, "", "with --verify: the file with the private key; may be repeated"),

@@ -45,12 +45,11 @@ static int confirm(const json_t *settings, const json_t *found, bool yes)
             : "");
 }
 
-int prune_timeline(const struct managed *m, const json_t *settings, const char *name, bool yes)
+int prune_timeline(const struct managed *m, const json_t *settings, const char *name, bool yes,
+                   bool force)
 {
     json_auto_t *found = NULL, *removed = NULL;
 
-    if (*name == '\0')
-        return admin_fail_usage("--prune takes the number or ID of a timeline");
     if (settings == NULL)
         return admin_fail(
             "off-host backups are off; only a cluster that uploads to a location can prune it");
@@ -59,6 +58,10 @@ int prune_timeline(const struct managed *m, const json_t *settings, const char *
     if (field_is(found, "timeline", ""))
         return admin_result(TAKE(found), "Timeline %s is already pruned.", name);
     name = field_text(found, "timeline");
+    if (field_flag(found, "may_be_idle") && !force)
+        return admin_fail(
+            "timeline %s may be live: its cluster did not rehearse, as under release 0.3.0, and can be silent until its next backup. Nothing was deleted. If that cluster is gone, add --force",
+            name);
     if (confirm(settings, found, yes) < 0 || run_prune(m, settings, name, true, &removed) < 0)
         return -1;
     return admin_result(TAKE(removed), "Timeline %s is pruned.", name);

@@ -5,6 +5,7 @@
 #include "admin/membership/managed.h"
 
 /* `settings` is NULL if off-host backups are off. Prints the result, or reports the failure. */
-int prune_timeline(const struct managed *m, const json_t *settings, const char *name, bool yes);
+int prune_timeline(const struct managed *m, const json_t *settings, const char *name, bool yes,
+                   bool force);
 
 #endif

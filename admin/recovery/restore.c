@@ -146,6 +146,19 @@ static int restore(struct managed *m, const struct restore_source *source, int64
     return managed_start(UNIT_MEMBER, false, m->timeout_ms) < 0 ? -1 : managed_wait_alone(m);
 }
 
+static char *advise_without_settings(const struct restore_source *source, const char *cluster_id)
+{
+    if (!source->expects_offsite)
+        return xstrdup("");
+    if (*cluster_id == '\0' || source->has_other_ca)
+        return xasprintf(
+            "\n\nOff-host backups are off. If you keep this %s, set them up; see conclave backup --help.",
+            source->has_other_ca ? "host's CA" : "cluster");
+    return xasprintf(
+        "\n\nOff-host backups are off. If this cluster replaces the former one, resume them with --continue %s; see conclave backup --help.",
+        cluster_id);
+}
+
 /* What follows the summary; free(). The cluster has a new ID, which the location may not accept. */
 static char *advise(const struct managed *m, const struct restore_source *source)
 {
@@ -156,11 +169,7 @@ static char *advise(const struct managed *m, const struct restore_source *source
     if (source->authority != NULL)
         return restore_ca_advise(m, source->authority, cluster_id, source->credentials_file);
     if (access_read_settings(m->trust_dir, &settings) < 0 || settings == NULL)
-        return *cluster_id == '\0' || source->has_other_ca
-                   ? xstrdup("")
-                   : xasprintf(
-                         "\n\nOff-host backups are off. If this cluster replaces the former one, resume them with --continue %s; see conclave backup --help.",
-                         cluster_id);
+        return advise_without_settings(source, cluster_id);
     if (access_check(settings, admin_socket(&m->settings), &err) == 0)
         return xstrdup(" Off-host backups continue.");
     return xasprintf(

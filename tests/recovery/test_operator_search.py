@@ -205,6 +205,7 @@ class Operator:
         is_unrelated = bool(before) and host.ca().domain != source.ca.domain
         expect(f"whether it ends with the warning: {said}", UNRELATED in said.splitlines()[-1], is_unrelated)
         expect(f"no advice to resume with another CA: {said}", not (is_unrelated and "--continue" in said))
+        expect_in("off-host backups", said.lower())
         expect(f"whether it names another cluster: {said}", "is of another cluster" in said,
                bool(before) and before.cluster_id != source.cluster_id)
         if before and before.timeline:
@@ -325,6 +326,9 @@ def test_the_ca_survives_an_init_and_a_fork():
         o.resume()
         o.forget_cas()
         o.check()
+        o.bucket.inject("deny", f"^GET .*{real.timeline}/backups/authority")
+        expect_in("cannot tell which CA", o.fetch("--timeline", 2).stderr)
+        o.bucket.heal()
         o.restore(real)
         expect("no doubt about a restored CA", "unrelated" not in o.resume())
         o.revoke(0)
@@ -349,7 +353,7 @@ def test_pruning():
         o.drill(second)
         refused("backups are off", 1)
         o.resume()
-        refused("number or ID", "", status=2)
+        refused("--prune is empty", "", status=2)
         refused("no other setting", 1, "--off", status=2)
         refused("has no timeline 9", 9)
         refused("own timeline", 3, "--yes")
@@ -357,6 +361,9 @@ def test_pruning():
         expect_in("outdated CA", o.prune(second))
         o.age(first)
         refused("Its CA is deleted too", 1)
+        with o.without([name for name in o.objects(first.timeline) if re.search("/rehearsal-|/receipts/", name)]):
+            refused("add --force", 1, "--yes")
+            refused("will be deleted", 1, "--force")
         o.live.host.execute("systemctl", "stop", "conclave-archive")
         backups = [name for name in o.objects(o.live.timeline) if name.endswith(".db.age")]
         with o.without(backups):
@@ -364,6 +371,12 @@ def test_pruning():
             o.bucket.objects.update(dict.fromkeys(backups, b"corrupt"))
             refused("no good backup", 1, "--yes")
         o.check()
+        copy = max(o.objects(f"{o.live.timeline}/backups/authority-"))
+        with o.without([copy]):
+            o.bucket.objects[copy] = b"corrupt"
+            archive("rehearse", o.bucket.url(), "--timeline", f"{o.live.timeline}/{now_ms()}/1", "--state", o.dir,
+                    "--settings", o.live.host.root / "var/lib/conclave_trust/authority/offsite.json")
+            refused("a rehearsal has found damage", 1, "--yes")
 
         o.boot(second)  # Its setting `continues` names the first cluster.
         unknown = f"prod/{first.timeline}/of/a-later-release"
