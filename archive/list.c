@@ -10,9 +10,38 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
+/* A restore does not fall back from a lost backup to an earlier one, which has earlier users. */
+static struct spans restorable_spans(const struct timeline *t)
+{
+    struct spans all = {0};
+
+    for (size_t first = 0, lost = 0; first < t->backup_count; first = ++lost) {
+        CLEANUP(spans_fini) struct spans part = {0};
+        struct timeline view = *t;
+
+        while (lost < t->backup_count && t->backups[lost].bytes > 0)
+            lost++;
+        view.backups += first;
+        view.backup_count = MIN(lost + 1, t->backup_count) - first;
+        part = spans_of(&view);
+        all.end = MAX(all.end, part.end);
+        for (size_t i = 0; i < part.count; i++) {
+            struct span s = part.list[i];
+
+            if (lost < t->backup_count) {
+                s.last = MIN(s.last, t->backups[lost].revision - 1);
+                s.last_ms = MIN(s.last_ms, t->backups[lost].time_ms - 1);
+            }
+            if (s.first <= s.last)
+                APPEND(all.list, all.count) = s;
+        }
+    }
+    return all;
+}
+
 static json_t *describe(const struct reader *r, const struct timeline *t)
 {
-    CLEANUP(spans_fini) struct spans spans = spans_of(t);
+    CLEANUP(spans_fini) struct spans spans = restorable_spans(t);
     json_t *backups = json_array(), *restorable = json_array(), *gaps = json_array();
 
     for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)

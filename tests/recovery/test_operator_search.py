@@ -195,7 +195,7 @@ class Operator:
             source = self.rng.choice(self.stored())
             first, last = next(claim[1:] for claim in self.claims() if claim[0] == source.timeline)
             revision = first + int(self.rng.random() * (last - first + 1))
-            keys, words = source.states[revision], [*words, *(["--to", revision] if revision < last else [])]
+            keys, words = source.states[revision], [*words, *(["--to", revision] if revision < max(source.states) else [])]
         before, host = self.live, self.live.host if self.live else self.new_host()
         said = host.conclave("restore", self.bucket.url(), "--identity", self.dir / "key", "--timeline", source.timeline, "--yes",
                              "--name", host.root.name, "--address", host.address, *words)
