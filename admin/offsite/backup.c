@@ -409,6 +409,8 @@ static int run(const struct ctl_args *args)
         return -1;
     if (is_off)
         mark_switch(admin_socket(&m.settings), false);
+    else
+        mark_warn_if_on(admin_socket(&m.settings));
     return admin_result(json_pack("{sb}", "enabled", false), "Off-host backups are off%s. %s",
                         m.host.has_authority ? "" : " on this host",
                         is_off ? "The credentials are deleted, and the existing copies stay."

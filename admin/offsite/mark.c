@@ -13,6 +13,8 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
+enum { ASK_MS = 3000 };
+
 void mark_switch(const char *socket, bool is_on)
 {
     json_auto_t *request =
@@ -24,6 +26,20 @@ void mark_switch(const char *socket, bool is_on)
         admin_warn(
             "the cluster has not recorded that off-host backups are %s, so repeat this command later: %s",
             is_on ? "on" : "off", e.text);
+}
+
+void mark_warn_if_on(const char *socket)
+{
+    json_auto_t *request = json_pack("{si}", "alarm", OFFSITE_MARK_ROW), *response = NULL;
+    const json_t *row;
+    struct trust_error e;
+
+    if (trust_call_member(socket, "/v3/maintenance/alarm", request, ASK_MS, &response, &e) < 0)
+        return;
+    row = json_array_get(json_object_get(response, "alarms"), 0);
+    if (strtoull(field_text(row, "memberID"), NULL, 10) % 2 == 1)
+        admin_warn(
+            "the cluster expects off-host backups: resume them with `conclave backup --to LOCATION`, or run `conclave backup --off`");
 }
 
 /* Such a file is LOCATION/TIMELINE/backups/NAME. */

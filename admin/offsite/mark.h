@@ -8,6 +8,8 @@
 /* Tells the cluster whether to expect off-host backups. A failure is only a warning, because the
  * credentials must be removable without a quorum. */
 void mark_switch(const char *socket, bool is_on);
+/* For a host without the settings. It is silent if the member does not respond soon. */
+void mark_warn_if_on(const char *socket);
 
 /* Whether a restore from `source` has to set the mark, even if the snapshot lacks it. `fetched` is
  * what fetch --json printed, or NULL. */
