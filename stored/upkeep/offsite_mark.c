@@ -22,16 +22,18 @@ struct stored_offsite_mark {
     struct loop_timer *timer;          /* runs until that is applied */
 };
 
-static uint64_t choose_mark(const struct stored_offsite_mark *m, const struct kv *kv)
+/* Returns false while it is too early: a service that starts with its member names no cluster yet. */
+static bool choose_mark(const struct stored_offsite_mark *m, const struct kv *kv, uint64_t *ret)
 {
     const char *path = m->args.conf->offsite_status;
     struct offsite_status status;
 
-    if (kv_offsite_mark(kv) == OFFSITE_MARK_NONE && path != NULL &&
-        offsite_status_load(path, &status) == 0 &&
-        status.cluster_id == stored_raftd_role(m->args.raftd)->cluster_id)
-        return OFFSITE_MARK_INFERRED;
-    return kv_offsite_mark(kv);
+    *ret = kv_offsite_mark(kv);
+    if (*ret != OFFSITE_MARK_NONE || path == NULL || offsite_status_load(path, &status) != 0)
+        return true;
+    if (status.cluster_id == stored_raftd_role(m->args.raftd)->cluster_id)
+        *ret = OFFSITE_MARK_INFERRED;
+    return status.cluster_id != 0;
 }
 
 static void on_timer(void *user)
@@ -41,9 +43,8 @@ static void on_timer(void *user)
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
     uint64_t mark;
 
-    if (kv == NULL || !stored_raftd_has_leader(m->args.raftd))
+    if (kv == NULL || !stored_raftd_has_leader(m->args.raftd) || !choose_mark(m, kv, &mark))
         return;
-    mark = choose_mark(m, kv);
     if (mark == OFFSITE_MARK_NONE || m->occasion.knows_of_earlier_release ||
         kv_offsite_stated_index(kv) > m->occasion.commit_index) {
         loop_timer_stop(m->timer);

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from tests.lib import Cluster, Target, expect, expect_in, options, released_build, until
+from tests.lib import Cluster, Target, expect, expect_in, options, released_build, throughout, until
 from tests.lib.cluster import Member
 from tests.parity.agreement import DEACTIVATE, OBSTACLE, snapshot, vote
 from tests.recovery.test_admin import Host, host
@@ -75,12 +75,14 @@ def test_restored_cluster_is_degraded_until_backups_run_or_are_switched_off() ->
         expect_in("Off-host:     off\n", h.run("status", "--timeout=30s", status=1))
         check = h.json("doctor", "--sample=0", "--timeout=30s")["checks"]["offsite"]
         expect("the doctor", (check["status"], check["text"]), ("warning", STOPPED))
+        expect_in("the cluster expects off-host backups", h.run("backup"))
 
         h.run("backup", "--to", h.root / "other")
         await_problems(h.member)
         lose_settings(h)
         await_problems(h.member, STOPPED)
         h.run("backup", "--off")
+        expect("a warning after --off", "expects" in h.run("backup"), False)
         await_problems(h.member)
         expect("a file from after --off", problems_after_restore(snapshot(h.member)), [])
 
@@ -89,10 +91,12 @@ def test_mark_outlives_the_member_with_the_settings() -> None:
     with Cluster(2, ["--strict-reconfig-check=false"]) as cluster:
         (first, second), files = cluster.members, give_status_files(cluster)
         cluster.start()
-        write_status(files[0], int(time.time() * 1000), cluster_id=f"{first.status().header.cluster_id:x}")
+        write_status(files[0], int(time.time() * 1000))
         await_problems(second, "off-host backups do not run on n2: run `conclave backup --to LOCATION` there")
         first.stop()  # No command has set the mark, as after an upgrade.
         first.start()
+        throughout("no mark while the service names no cluster", lambda: first.metric(EXPECTED) == 0, 2.5)
+        write_status(files[0], int(time.time() * 1000), cluster_id=f"{first.status().header.cluster_id:x}")
         await_mark(cluster, 1)
         first.stop()
         second.crash()
