@@ -222,6 +222,7 @@ groups:
     expr: >-
       (conclave_offsite_expected{job=~"conclave.*"} unless conclave_offsite_backup_timestamp_seconds{job=~"conclave.*"})
       and on (job) (conclave_offsite_expected{job=~"conclave.*"} == 1 or conclave_offsite_backup_timestamp_seconds{job=~"conclave.*"})
+      unless etcd_server_is_learner{job=~"conclave.*"} == 1
     for: 10m
     labels: {severity: warning}
     annotations:

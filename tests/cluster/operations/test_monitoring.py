@@ -157,7 +157,7 @@ def test_alerts_for_faults_that_come_back(target) -> None:
 def test_alerts_for_offsite_backups(target) -> None:
     rehearsed = {"timeline": 2, "restorable_first_revision": 5, "restorable_last_revision": 12345678, "rehearsal_timestamp_seconds": -2000,
                  "restorable_first_timestamp_seconds": 60, "restorable_last_timestamp_seconds": 120}
-    cases = [([{"expected": 0}], []), ([{"expected": 1}], ["Stopped"]),
+    cases = [([{"expected": 1}], []), ([{"expected": 0}], []), ([{"expected": 1}], ["Stopped"]),
              ([{"expected": 0}, {"expected": 0, "backup_timestamp_seconds": 1}], ["Stopped"]),
              ([{"restorable_last_revision": 0}], ["NotRestorable"]), ([rehearsed], ["NotRestorable"])]
     tests = [{"interval": "1m",
@@ -166,6 +166,7 @@ def test_alerts_for_offsite_backups(target) -> None:
               "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "11m",
                                     "exp_samples": [{"labels": f'{{alertname="ConclaveOffsite{name}"}}', "value": 1} for name in names]}]}
              for pages, names in cases]
+    tests[0]["input_series"].append({"series": 'etcd_server_is_learner{job="conclave",instance="0"}', "values": "1+0x12"})
     tests[-1]["alert_rule_test"] = [{"alertname": "ConclaveOffsiteNotRestorable", "eval_time": "11m", "exp_alerts": [{
         "exp_labels": {"job": "conclave", "severity": "warning"},
         "exp_annotations": {"summary": "No recent rehearsal could restore the newest state of conclave",
