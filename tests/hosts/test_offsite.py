@@ -124,7 +124,7 @@ def application_host_works_again(s):
 
 
 def backups_resume(s):
-    expect_in("off-host backups have stopped", s.n5.sh("conclave status", status=1))
+    expect_in("off-host backups have stopped", s.n5.sh("conclave status --timeout=30s", status=1))
     expect_in("--continue", s.n4.sh("conclave backup --to s3://backups/prod --credentials-file bucket.env", status=1))
     expect_in("CA:           included", s.n4.sh(s.resumption))
     s.n5.wait("systemctl is-active conclave-archive")
@@ -169,6 +169,7 @@ def mounted_directory_needs_no_drop_in(s):
     s.n4.sh(f"! grep -rF '{bucket.SECRET_ACCESS_KEY}' {TRUST}")
     s.n4.sh("conclave backup --off")
     eventually("the end of the reports", lambda: not offsite_status(s.n4))
+    expect("backups are still expected", "have stopped" not in s.n4.sh("conclave status --timeout=30s", status=None))
 
 
 STEPS = [
