@@ -134,6 +134,21 @@ def test_upgraded_member_learns_the_mark() -> None:
             member.expect_not_logged("differ")
 
 
+@options(needs=["install", "released:a17ae81"])
+def test_mark_is_disarmed_after_a_downgrade() -> None:
+    with Cluster(2) as cluster:
+        cluster.start()
+        vote(cluster.members[0], DEACTIVATE, OBSTACLE, OFF)
+        cluster.settle()
+        for member in cluster.members:
+            member.stop()
+            member.target = Target("conclave", released_build("a17ae81"))
+            member.start()
+            subprocess.run([f"{released_build('a17ae81')}/bin/conclavectl", "--endpoints", member.address, "--command-timeout=30s",
+                            "alarm", "disarm"], check=True)
+            until(f"{member} is healthy", lambda m=member: m.http("/health")[0] == 200)
+
+
 def test_reports_of_the_members_are_combined() -> None:
     with Cluster(2) as cluster:
         member, files = cluster.members[0], give_status_files(cluster)
