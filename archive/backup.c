@@ -36,6 +36,22 @@ static void limit_time(struct member *m, struct backup *b)
         b->time_ms = MIN(b->time_ms, next_ms);
 }
 
+/* A trial restore says nothing about other keys. */
+static int forget_trial(struct site *s, struct io_error *e)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    struct note trial = timeline_newest_note(&s->timeline, NOTE_TRIAL);
+    struct manifest m = {0};
+
+    if (trial.number == 0)
+        return 0;
+    if (b != NULL && manifest_get(s->store, b->name, &m, e) != 0 && !layout_is_absent(e))
+        return -1;
+    return m.recipients == site_recipients_digest(s)
+               ? 0
+               : store_delete(s->store, name_of_note(&s->timeline.id, &trial).text, e);
+}
+
 static int upload(struct site *s, struct bytes content, struct backup *b, uint64_t began_ms,
                   struct io_error *e)
 {
@@ -44,7 +60,8 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
     struct base base;
     struct name name;
 
-    if (base_open(content, &base, e) != 0 || timeline_load_backups(s->store, &s->timeline, e) != 0)
+    if (base_open(content, &base, e) != 0 ||
+        timeline_load_backups(s->store, &s->timeline, e) != 0 || forget_trial(s, e) != 0)
         return -1;
     authority = timeline_newest_authority(&s->timeline);
     m = (struct manifest){

@@ -233,6 +233,12 @@ static enum status put_timeline(struct changes *x, const struct arguments *a, st
     x->last = MIN(x->last, extent_of(x->timeline).last);
     status = check_end(x, extent_of(x->timeline).last, e);
     narrow(x);
+    if (x->to.revision == 0 && x->last == extent_of(x->timeline).last &&
+        plan_end_is_unknown(x->timeline)) {
+        fputs("Warning: the archive's head is lost, so its last changes may be missing too.\n",
+              stderr);
+        x->has_loss = true;
+    }
     while (status == STATUS_OK && x->next <= x->last && ferror(stdout) == 0)
         status = advance(x, e);
     if (status == STATUS_OK && x->has_loss)

@@ -25,21 +25,51 @@ struct fetch {
     struct lease_guesses guesses;
 };
 
+static enum status suggest_naming(const struct fetch *f, const struct timeline *t, const char *name,
+                                  struct io_error *e)
+{
+    CLEANUP(freep) char *to =
+        t->head.revision != 0
+            ? xasprintf(", with --to %" PRId64 " for the newest state", t->head.revision)
+            : xstrdup("");
+
+    return REFUSE(e, STATUS_NOT_RESTORABLE,
+                  "%s. To try a backup without its manifest, give it as the location%s: %s/%s",
+                  e->text, to, store_location(f->reader.store), name);
+}
+
+static void suggest_others(const struct fetch *f, struct io_error *e)
+{
+    const struct catalog *c = &f->reader.catalog;
+    const struct timeline *t = c->count > 0 ? &c->timelines[c->count - 1] : NULL;
+
+    if (t == NULL)
+        lone_file_suggest(f->reader.store, e);
+    else if (t->unverified_count > 0 && f->reader.backup_name == NULL)
+        suggest_naming(f, t, t->unverified[t->unverified_count - 1].name, e);
+}
+
 static enum status read_backup(struct fetch *f, const char *name, struct io_error *e)
 {
+    bool has_manifest = f->plan.backup != NULL;
     struct store_digest found = {0};
     struct bytes content;
     enum status status;
 
-    if (f->plan.backup != NULL && manifest_get(f->reader.store, name, &f->manifest, e) != 0)
-        return e->code == IO_CORRUPT ? STATUS_NOT_RESTORABLE : STATUS_FAILED;
+    if (has_manifest && manifest_get(f->reader.store, name, &f->manifest, e) != 0) {
+        if (!layout_is_absent(e))
+            return STATUS_FAILED;
+        if (f->reader.backup_name == NULL)
+            return suggest_naming(f, f->plan.timeline, name, e);
+        fprintf(stderr, "Warning: the backup is verified by its own checksum only: %s\n", e->text);
+        has_manifest = false;
+    }
     status = reader_download(&f->reader, name, &f->backup, &found, e);
     if (status != STATUS_OK)
         return status;
     if (scratch_view(&f->backup, &content, e) != 0)
         return STATUS_FAILED;
-    if (f->plan.backup != NULL &&
-        memcmp(found.sha256, f->manifest.packed.sha256, SHA256_BYTES) != 0)
+    if (has_manifest && memcmp(found.sha256, f->manifest.packed.sha256, SHA256_BYTES) != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s is not what was uploaded", name);
     if (base_open(content, &f->base, e) != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", name, e->text);
@@ -50,6 +80,9 @@ static enum status read_backup(struct fetch *f, const char *name, struct io_erro
         (uint64_t)f->base.raft_index > f->plan.lease_index)
         return REFUSE(e, STATUS_FAILED, "%s has later leases, which its manifest did not show",
                       name);
+    if (!has_manifest)
+        f->manifest = (struct manifest){.auth_revision = f->base.auth_revision,
+                                        .auth_enabled = f->base.auth_enabled};
     f->replay.revision = f->base.revision;
     return STATUS_OK;
 }
@@ -149,8 +182,8 @@ static enum status collect(struct fetch *f, struct io_error *e)
     status = heritage_identify(&f->reader, a->timeline != NULL, f->authority.dir, e);
     if (status == STATUS_OK)
         status = plan_make(&f->reader, &to, lease_index, a->timeline, &f->plan, e);
-    if (status != STATUS_OK && f->reader.catalog.count == 0)
-        lone_file_suggest(f->reader.store, e);
+    if (status == STATUS_NOT_RESTORABLE)
+        suggest_others(f, e);
     if (status == STATUS_OK && a->authority_output != NULL)
         status = heritage_fetch(&f->reader, f->plan.timeline, &f->authority, e);
     if (status == STATUS_OK)
@@ -232,6 +265,13 @@ static void warn_of_leases(const struct fetch *f)
             f->guesses.count, LEASE_INFER_UNKNOWN_TTL_S);
 }
 
+/* Members with a CA store it beside every encrypted backup. */
+static bool has_lost_ca(const struct fetch *f, const struct timeline *t)
+{
+    return f->args->authority_output != NULL && scratch_size(&f->authority) == 0 && t->ca != 0 &&
+           t->authority_count == 0 && name_is_encrypted(timeline_newest_backup(t)->name);
+}
+
 static void explain(const struct fetch *f)
 {
     const struct plan *p = &f->plan;
@@ -255,6 +295,10 @@ static void explain(const struct fetch *f)
                 " is that of its upload. It may have been made much earlier.\n",
                 f->replay.revision);
     warn_of_later_users(f);
+    if (has_lost_ca(f, p->timeline))
+        fputs(
+            "Warning: the location has lost the copy of the CA. After a restore on a new host, all hosts and clients need new certificates.\n",
+            stderr);
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
         fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",
                 f->reader.catalog.count);
@@ -272,6 +316,8 @@ static void print_context(const struct fetch *f, const struct timeline *t)
     if (t->ca != 0 && (f->args->authority_output != NULL ? scratch_size(&f->authority) > 0
                                                          : current_authority_of(t) != NULL))
         printf(",\"ca\":\"%" PRIx64 "\"", t->ca);
+    if (has_lost_ca(f, t))
+        fputs(",\"ca_lost\":true", stdout);
     printf(",\"end_ms\":%" PRId64 ",\"timelines\":[", extent_of(t).last_ms);
     for (size_t i = 0; i < c->count; i++)
         printf("%s{\"id\":\"%s\",\"cluster_id\":\"%" PRIx64 "\"}", i > 0 ? "," : "",

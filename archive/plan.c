@@ -231,8 +231,7 @@ static const struct backup *choose_backup(const struct reader *r, const struct t
     return NULL;
 }
 
-/* Whether segments were uploaded, but nothing says whether the last ones are there. */
-static bool end_is_unknown(const struct timeline *t)
+bool plan_end_is_unknown(const struct timeline *t)
 {
     if (t->head.revision != 0 || t->segment_count == 0)
         return false;
@@ -271,7 +270,7 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
     all = spans_of(t);
     if (is_newest)
         to.revision = all.end;
-    if (is_newest && r->backup_name == NULL && end_is_unknown(t))
+    if (is_newest && r->backup_name == NULL && plan_end_is_unknown(t))
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is missing or corrupt, so later segments may be missing too. The last "
                       "restorable point is revision %" PRId64 ": use --to %" PRId64,

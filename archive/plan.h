@@ -18,6 +18,9 @@ struct plan {
 /* Whether a timeline has a backup, and fits the location and `name`, which may be NULL. */
 bool plan_is_candidate(const struct reader *r, const struct timeline *t, const char *name);
 
+/* Whether segments were uploaded, but nothing says whether the last ones are there. */
+bool plan_end_is_unknown(const struct timeline *t);
+
 /* A zeroed moment is the newest. A revision may have a `lease_index`, or else that is 0.
  * `timeline` is an ID or its number, or NULL. */
 enum status plan_make(const struct reader *r, const struct moment *to, uint64_t lease_index,

@@ -68,6 +68,23 @@ static void drop_pruned(struct catalog *c)
     c->count = kept;
 }
 
+/* A backup whose manifest is lost counts if the operator names it. It has a SHA-256 of its own. */
+static void accept_named(struct timeline *t, const char *name)
+{
+    for (size_t i = 0; i < t->unverified_count; i++) {
+        struct backup b = t->unverified[i];
+        size_t at = t->backup_count;
+
+        if (strcmp(b.name, name) != 0)
+            continue;
+        b.name = xstrdup(name);
+        APPEND(t->backups, t->backup_count) = b;
+        for (; at > 0 && strcmp(t->backups[at - 1].name, name) > 0; at--)
+            t->backups[at] = t->backups[at - 1];
+        t->backups[at] = b;
+    }
+}
+
 static int load(struct reader *r, struct io_error *e)
 {
     CLEANUP(catalog_fini) struct catalog early = {0};
@@ -83,6 +100,8 @@ static int load(struct reader *r, struct io_error *e)
         unknown = load_after(r, &early, e);
     }
     drop_pruned(&r->catalog);
+    for (size_t i = 0; i < r->catalog.count && r->backup_name != NULL; i++)
+        accept_named(&r->catalog.timelines[i], r->backup_name);
     return unknown < 0 ? -1 : 0;
 }
 

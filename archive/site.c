@@ -107,7 +107,7 @@ int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e
         if (layout_ensure_json(s->store, name_of_wal(id, wals->list[i]).text, json_object(), e) !=
             0)
             return -1;
-    if (ca != 0 && layout_put_json(s->store, name_of_ca(id, ca).text, json_object(), e) != 0)
+    if (ca != 0 && layout_ensure_json(s->store, name_of_ca(id, ca).text, json_object(), e) != 0)
         return -1;
     s->enrolled = *wals;
     return 0;

@@ -3,11 +3,11 @@
 
 #include <libgen.h>
 #include <stdlib.h>
-#include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "lib/offsite/settings.h"
 #include "lib/proto/offsite_mark.h"
+#include "lib/stream/owner.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
@@ -45,11 +45,11 @@ void mark_warn_if_on(const char *socket)
 /* Such a file is LOCATION/TIMELINE/backups/NAME. */
 static bool is_in_location(const char *file)
 {
-    CLEANUP(freep) char *real = realpath(file, NULL);
+    CLEANUP(freep) char *real = owner_absolute_path(file);
     CLEANUP(freep) char *marker =
         real != NULL ? xasprintf("%s/../../" OFFSITE_MARKER, dirname(real)) : NULL;
 
-    return marker != NULL && access(marker, F_OK) == 0;
+    return marker != NULL && owner_stat(AT_FDCWD, marker, &(struct stat){0}) == 0;
 }
 
 bool mark_is_due(const char *source, const json_t *fetched, const char *trust_dir)

@@ -72,6 +72,10 @@ static int try_restore(struct restore_source *source)
         build_member(source, scratch.dir) < 0 ||
         (source->authority != NULL && issue_certificate(source->authority, scratch.dir) < 0))
         return admin_fail("the trial restore has FAILED");
+    if (field_flag(source->fetched, "ca_lost"))
+        return admin_fail(
+            "the trial restore has FAILED, because the CA is missing; conclave backup --now stores it again");
+    restore_source_explain(source, scratch.dir);
     return admin_result(json_pack("{sb sb sb sO*}", "verified", true, "ca_verified",
                                   source->authority != NULL, "recorded", record(source), "fetched",
                                   source->fetched),

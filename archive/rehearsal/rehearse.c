@@ -187,8 +187,9 @@ static void judge(struct rehearsal *x)
     drop_unencrypted(x);
     f->is_broken = !has_newest(x);
     keep_proven(t);
-    /* An uploader of release 0.3.0 records no leases and writes no receipts, so no backup helps then. */
-    if (f->is_broken || (t->head.leases.index != 0 && !is_whole(x, newest)))
+    /* A backup also writes the timeline's WALs again. An uploader of release 0.3.0 records no leases
+     * and writes no receipts, so none helps against that. */
+    if (f->is_broken || t->wal_count == 0 || (t->head.leases.index != 0 && !is_whole(x, newest)))
         f->mends = x->previous.mends +
                    (x->previous.mends == 0 || x->previous.newest_backup != f->newest_backup);
     if (ca != NULL && (findings_condemn(f, ca->name) || timeline_find_receipt(t, ca->name) == NULL))

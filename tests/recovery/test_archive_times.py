@@ -1,7 +1,7 @@
 """Restores to a time for which the archive lacks the cluster's times."""
 
 from tests.lib import Cluster, expect, until
-from tests.recovery.archiving import Site, at, now_ms
+from tests.recovery.archiving import Site, at, now_ms, rehearsed
 
 
 def test_a_time_within_a_late_backlog_is_refused() -> None:
@@ -28,3 +28,5 @@ def test_a_time_within_a_late_backlog_is_refused() -> None:
             archiver.reach(client.put("later").header.revision)
         expect("the refusal", "only when it received them" in site.refusal(at(moment)))
         expect("the revision itself", site.fetch(missed)["revision"], missed)
+        claim = rehearsed(archiver)
+        expect(f"{claim} has the revision, but not the time", claim["restorable_first_revision"] == 1 and claim["restorable_first_ms"] > moment)

@@ -6,7 +6,7 @@ import signal
 
 from tests.lib import Cluster, expect, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import Site, back_up, put, rehearsed, running
+from tests.recovery.archiving import Site, altered, archive, back_up, new_key, put, rehearsed, running
 from tests.recovery.test_admin import host
 
 
@@ -38,6 +38,24 @@ def test_a_forbidden_segment_and_a_head_that_nobody_writes_are_mended():
         del bucket.objects[f"prod/{archiver.status()['timeline']}/head.json"]
         archiver.start().wait("the second is mended", lambda s: claimed(s) == (3, 3) and not s["is_broken"])
         expect("the newest state", site.fetch()["revision"], 3)
+
+
+def test_lost_markers_manifests_and_heads():
+    with running() as (site, archiver, client):
+        archiver.reach(put(client, "key"))
+        archiver.stop()
+        (manifest,), (head,) = site.files("*/backups/0*.json"), site.files("*/head.json")
+        for content in None, b"{":
+            with altered({manifest: content}):
+                advice = re.search(r"--to (\d+) for the newest state: (\S+)", site.refusal())
+                expect("the advice works", site.fetch(advice[1], location=advice[2])["revision"], 2)
+        with altered({head: None}):
+            expect("the history may be cut", "head is lost" in archive("changes", site.location, "--since=3", status=3).stderr)
+        archiver.period_s = 0.05
+        rehearsed(archiver)
+        (marker,) = site.files("timelines/*/*")
+        os.remove(marker)
+        until("the marker is back", lambda: os.path.exists(marker))
 
 
 def test_a_corrupt_backup_displaces_no_good_one():
@@ -119,5 +137,11 @@ def test_trial_restore():
         until("the member shows it", lambda: h.json("backup")["status"]["trial_revision"] == 1)
         expect("on a member, it needs only the key", h.json("backup", "--verify", "--identity=key")["recorded"])
         expect("the files that are left", os.listdir(h.root / "tmp"), [])
+        marker = f"prod/timelines/{h.json('backup')['status']['timeline']}/1.ca"
+        bucket.objects[marker] = b"{}"
+        h.refuses(1, "the CA is missing", "backup", "--verify", "--identity=key")
+        del bucket.objects[marker]
+        said = h.run("backup", "--encrypt-to", h.recipient, "--encrypt-to", new_key(h.root / "other"))
+        expect(f"other keys are untried: {said}", "Last trial:   none" in said)
         bucket.inject("rot", r"^GET .*\.db\.zst\.age$")
         h.refuses(1, "FAILED", "backup", "--verify", "--identity=key")
