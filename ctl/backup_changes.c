@@ -10,7 +10,8 @@
 #include "ctl/backup_source.h"
 #include "lib/util/buf.h"
 
-enum { RECORD_BYTES_MAX = 256 << 20 }; /* A request has less than 64 MiB. */
+enum { RECORD_BYTES_MAX = 256 << 20 };  /* A request has less than 64 MiB. */
+enum { DOWNLOAD_MS_MAX = 3600 * 1000 }; /* A name has the time at which the download ended. */
 
 struct reading {
     const struct ctl_args *args;
@@ -87,7 +88,10 @@ static void read_daily(struct reading *r, struct daily_backups *d)
     struct moment to = backup_source_moment(r->args, "to");
     size_t last = daily_backups_choose(d, (struct moment){.revision = to.revision}), first;
 
-    while (to.time_ms != 0 && last > 0 && d->list[last - 1].time_ms >= to.time_ms)
+    if (since.time_ms > d->list[d->count - 1].time_ms)
+        ctl_die(CTL_EXIT_ERROR, "--since is after the newest backup, which was made at %s",
+                moment_format(d->list[d->count - 1].time_ms).text);
+    while (to.time_ms != 0 && last > 0 && d->list[last - 1].time_ms - DOWNLOAD_MS_MAX >= to.time_ms)
         last--;
     first = daily_backups_trace(d, last);
     if (first > 0)
@@ -97,7 +101,7 @@ static void read_daily(struct reading *r, struct daily_backups *d)
                 d->list[first - 1].path);
     r->next = MAX(since.revision, 1);
     r->last = to.revision;
-    for (size_t i = first; i <= last && d->list[i].time_ms < since.time_ms; i++)
+    for (size_t i = first; i <= last && d->list[i].time_ms + 1000 <= since.time_ms; i++)
         r->next = d->list[i].span.newest + 1;
     for (size_t i = first; i <= last && !r->is_stopped; i++)
         if (i == last || d->list[i].span.newest >= r->next)

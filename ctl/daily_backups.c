@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include <xxhash.h>
 #include "ctl/backup_dir.h"
 #include "ctl/backup_file.h"
 #include "lib/bbolt/snapshot_file.h"
@@ -49,22 +50,51 @@ void daily_backups_fini(struct daily_backups *d)
     free(d->list);
 }
 
-static struct snapshot_span span_of(struct daily_backup *b)
+struct walk {
+    struct daily_backup *backup;
+    const struct daily_backup *previous; /* NULL: none is compared */
+};
+
+static void take_record(void *user, const struct snapshot_record *r)
+{
+    const struct walk *w = user;
+    struct daily_backup *b = w->backup;
+    uint64_t seed = XXH3_64bits_withSeed(r->kv.key.data, r->kv.key.len,
+                                         2 * (uint64_t)r->revision + r->is_deletion);
+
+    b->last_revision = r->revision;
+    b->last_hash = XXH3_64bits_withSeed(r->kv.value.data, r->kv.value.len, seed);
+    b->has_previous_end |= w->previous != NULL && w->previous->last_hash == b->last_hash;
+}
+
+static void read_backup(struct daily_backup *b, const struct daily_backup *previous)
 {
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     char *why = NULL;
 
-    if (b->span.newest == 0 &&
-        (backup_file_open_input(b->path, &file, &why) != 0 || bbolt_check(&file.db, &why) != 0 ||
-         !snapshot_walk(&file, NULL, NULL, &b->span)))
+    if (backup_file_open_input(b->path, &file, &why) != 0 || bbolt_check(&file.db, &why) != 0 ||
+        !snapshot_walk(&file, take_record, &(struct walk){b, previous}, &b->span))
         ctl_die(CTL_EXIT_ERROR, "%s: %s; give another of the files as --from", b->path,
                 why != NULL ? why : SNAPSHOT_UNREADABLE);
+}
+
+static struct snapshot_span span_of(struct daily_backup *b)
+{
+    if (b->span.newest == 0)
+        read_backup(b, NULL);
     return b->span;
 }
 
+/* A restored cluster may have used the same revisions again, and passed them, by its next backup. */
 static bool follows_previous(struct daily_backup *b)
 {
-    return span_of(b - 1).newest <= span_of(b).newest && span_of(b - 1).oldest <= span_of(b).oldest;
+    if (span_of(b - 1).newest > span_of(b).newest || span_of(b - 1).oldest > span_of(b).oldest)
+        return false;
+    if (b[-1].last_revision <= b->span.oldest)
+        return true;
+    if (!b->has_previous_end)
+        read_backup(b, b - 1);
+    return b->has_previous_end;
 }
 
 size_t daily_backups_trace(struct daily_backups *d, size_t last)

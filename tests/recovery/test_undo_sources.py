@@ -68,6 +68,7 @@ def test_files_and_daily_backups():
             expect("the file is named", files[day].name in run("export", "--from", daily, *words).err)
         for moment in ("2019-12-31 12:00", 999):
             expect("the choices", files[0].name in run("export", "--from", daily, "--to", moment, status=1).err)
+        run("history", "--from", daily, "--since=1h ago", status=1)
         run("export", "--from", daily, "--timeline=1", status=128)
         run("history", "--from", files[0], "--since=1h ago", status=128)
 
@@ -96,6 +97,18 @@ def test_files_and_daily_backups():
         expect("the keys with a raised revision", exported("--from", daily), {"/k/a": "3"})
         (daily / "conclave-000004-20200104T030000Z.db").write_bytes(files[0].read_bytes())
         expect("an ambiguous revision", "restore" in run("export", "--from", daily, "--to", first, status=1).err)
+
+
+def test_daily_backups_with_reused_revisions():
+    with Cluster(1, QUICK) as old, Cluster(1, QUICK) as new:
+        daily = f"{old.dir}/daily"
+        for cluster, values in ((old, "ab"), (new, "axy")):
+            with cluster.start().client() as client:
+                for value in values:
+                    put(client, "/k/a", value)
+            Ctl(cluster.members, "snapshot", "backup", daily, "--min-free-mib=0").end()
+        expect("the changes of one history", changes("--from", daily), changes(members=new.members))
+        expect("an ambiguous revision", "restore" in run("export", "--from", daily, "--to=3", status=1).err)
 
 
 def test_location():
