@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "ctl/cmd.h"
-#include "ctl/ctl.h"
+#include "ctl/ctl_http.h"
 #include "lib/cli/terminal.h"
 #include "ctl/print_top.h"
 #include "lib/client/v2_http.h"
@@ -276,7 +276,6 @@ static void top_fini(struct top *t)
 static int run_top(struct ctl *c, struct ctl_args *a)
 {
     CLEANUP(top_fini) struct top t = {.ctl = c};
-    const char *token;
 
     if (a->argc != 0)
         ctl_die(CTL_EXIT_BAD_ARGS, "top takes no arguments");
@@ -291,11 +290,7 @@ static int run_top(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_BAD_FEATURE, "top writes simple, table or json");
     t.refreshes =
         !ctl_args_bool(a, "once") && c->format != CTL_FORMAT_JSON && isatty(STDOUT_FILENO);
-    token = ctl_args_string(a, "auth-jwt-token");
-    if (c->user != NULL)
-        t.authorization = v2_http_basic(c->user, c->password);
-    else if (*token != '\0')
-        t.authorization = xstrdup(token);
+    t.authorization = ctl_http_authorization(c);
     add_peers(&t);
     setvbuf(stdout, NULL, _IOFBF, BUFSIZ); /* A frame that is written line by line flickers. */
     if (t.refreshes)

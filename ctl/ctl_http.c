@@ -9,11 +9,13 @@
 
 enum { BODY_BYTES_MAX = 16 << 20 };
 
-static bool get_from(struct ctl *c, const char *endpoint, const char *path, struct v2_answer *ret)
+static bool get_from(struct ctl *c, const char *endpoint, const char *path,
+                     const char *authorization, struct v2_answer *ret)
 {
     CLEANUP(v2_peer_fini) struct v2_peer peer = {.url = endpoint};
     const struct v2_call call = {.method = "GET", .target = bytes_str(path)};
     struct v2_http http = {.loop = c->loop,
+                           .authorized = authorization,
                            .tls = c->tls,
                            .tls_name = c->tls_name,
                            .connect_ns = c->dial_ns,
@@ -30,12 +32,21 @@ static bool get_from(struct ctl *c, const char *endpoint, const char *path, stru
     return has_response;
 }
 
-char *ctl_http_get(struct ctl *c, const char *path)
+char *ctl_http_authorization(const struct ctl *c)
+{
+    const char *token = ctl_args_string(c->args, "auth-jwt-token");
+
+    if (c->user != NULL)
+        return v2_http_basic(c->user, c->password);
+    return *token != '\0' ? xstrdup(token) : NULL;
+}
+
+char *ctl_http_get(struct ctl *c, const char *path, const char *authorization)
 {
     CLEANUP(v2_answer_fini) struct v2_answer response = {0};
 
     for (size_t i = 0; i < c->endpoint_count; i++)
-        if (get_from(c, c->endpoints[i], path, &response))
+        if (get_from(c, c->endpoints[i], path, authorization, &response))
             break;
     buf_append_u8(&response.body, 0);
     return response.status == 200 ? (char *)TAKE(response.body.data) : NULL;
@@ -51,7 +62,7 @@ void ctl_http_warn_of_v2(struct ctl *c, struct key_range range)
     for (size_t i = key[0] == '/'; i < range.key.len && key[i] != 0; i++)
         buf_appendf(&path, isalnum(key[i]) || key[i] == '/' ? "%c" : "%%%02X", key[i]);
     buf_append_u8(&path, 0);
-    body = ctl_http_get(c, (const char *)path.data);
+    body = ctl_http_get(c, (const char *)path.data, NULL);
     /* The root always exists, but has no name. */
     if (body != NULL && strstr(body, "\"key\":") != NULL)
         fputs("Warning: this key exists in the v2 API, which this command does not cover. Read it "

@@ -1,11 +1,13 @@
-/* Asks the endpoints over HTTP for what the v3 API does not report. No password is sent. */
+/* Asks the endpoints over HTTP for what the v3 API does not report. */
 #ifndef CONCLAVE_CTL_CTL_HTTP_H
 #define CONCLAVE_CTL_CTL_HTTP_H
 
 #include "ctl/key_range.h"
 
 /* The body from the first endpoint that responds (free()), or NULL unless its status is 200. */
-char *ctl_http_get(struct ctl *c, const char *path);
+char *ctl_http_get(struct ctl *c, const char *path, const char *authorization);
+/* The user's password or token as that header (wipe it, and free()), or NULL. */
+char *ctl_http_authorization(const struct ctl *c);
 
 /* For a range in which nothing was found: warns if its first key exists in the v2 API. */
 void ctl_http_warn_of_v2(struct ctl *c, struct key_range range);

@@ -1,6 +1,7 @@
 /* See store_usage.h. */
 #include "ctl/store_usage.h"
 
+#include <jansson.h>
 #include <stdlib.h>
 #include "ctl/ctl_http.h"
 #include "ctl/ctl_retry.h"
@@ -20,7 +21,7 @@ static int64_t sample(const char *metrics, const char *name, int64_t otherwise)
 
 static void take_metrics(struct store_usage *u, struct ctl *c)
 {
-    CLEANUP(freep) char *text = ctl_http_get(c, "/metrics");
+    CLEANUP(freep) char *text = ctl_http_get(c, "/metrics", NULL);
     int64_t used = text != NULL ? sample(text, "etcd_mvcc_db_total_size_in_use_in_bytes", 0) : 0;
 
     if (used <= 0) /* A proxy may show its own. */
@@ -75,10 +76,32 @@ static int ask_status(struct store_usage *u, struct ctl *c, int64_t revision,
     return ret_error->code;
 }
 
+static int64_t smaller_limit(int64_t a, int64_t b)
+{
+    return b > 0 && (a <= 0 || b < a) ? b : a;
+}
+
+/* Any member can raise the alarm, and the quotas differ while they are being raised. */
+static int64_t ask_members_quota(struct ctl *c)
+{
+    CLEANUP(freep) char *login = ctl_http_authorization(c);
+    CLEANUP(freep) char *text = ctl_http_get(c, "/conclave/status", login);
+    json_auto_t *status = text != NULL ? json_loads(text, 0, NULL) : NULL;
+    const json_t *members = json_object_get(status, "members");
+    int64_t quota = -1;
+
+    if (login != NULL)
+        explicit_bzero(login, strlen(login));
+    for (size_t i = 0; i < json_array_size(members); i++)
+        quota = smaller_limit(
+            quota, json_integer_value(json_object_get(json_array_get(members, i), "quota_bytes")));
+    return quota;
+}
+
 char *store_usage_update(struct store_usage *u, struct ctl *c, int64_t revision)
 {
     CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-    struct store_usage now = {.quota = u->quota, .history = -1};
+    struct store_usage now = {.quota = u->quota, .members_quota = u->members_quota, .history = -1};
     uint64_t since_ns = loop_clock_ns();
     int code;
 
@@ -91,6 +114,9 @@ char *store_usage_update(struct store_usage *u, struct ctl *c, int64_t revision)
     if (code != 0 && now.used == 0 &&
         (u->quota > 0 || (code != GRPC_UNKNOWN && ctl_retry_helps(code, error.message))))
         return xasprintf("cannot tell how much of the quota is in use: %s", error.message);
+    if (now.members_quota == 0 && now.used > 0 && now.file == 0)
+        now.members_quota = ask_members_quota(c);
+    now.quota = smaller_limit(now.quota, now.members_quota);
     *u = now;
     return NULL;
 }

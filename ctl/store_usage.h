@@ -6,7 +6,8 @@
 
 /* Starts zeroed. Sizes are in bytes. */
 struct store_usage {
-    int64_t quota; /* 0: unknown; negative: no limit */
+    int64_t quota;         /* 0: unknown; negative: no limit */
+    int64_t members_quota; /* the smallest; 0: not asked for yet; negative: none is known */
     int64_t used;
     int64_t file;    /* etcd's database, which its quota counts; 0 for Conclave */
     int64_t history; /* the part of `used` that a compaction frees; negative: unknown */

@@ -66,6 +66,14 @@ def test_limited_user(kind):
             expect_no_alarm(client)
 
 
+def test_quota_raised_on_one_member():
+    with Cluster(2, FLAGS[2:]) as cluster:
+        cluster.members[0].flags.append(f"--quota-backend-bytes={2 * QUOTA}")
+        cluster.start().enable_auth()
+        with cluster.client() as client:
+            expect_refusal(cluster.members[0], client, "import", file_of(cluster, share(101)), "--user", ":".join(cluster.user))
+
+
 def test_early_compaction():
     with Cluster(1, [*FLAGS, "--quota-auto-compaction"]) as cluster, cluster.start().client() as client:
         way, values = cluster.add_proxy(["--proxy-namespace", "/ns"]), share(70, prefix=b"/ns/q/")
