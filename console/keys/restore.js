@@ -57,6 +57,8 @@ async function compare({id, prefix, open, lost = 0}, status, signal) {
   const {ranges, revision} = await listAt(prefix, 'readable', 0n, signal);
   if (earlier) await compareHistory(plan, earlier, revision, status, signal);
   else await plan.compare(await readSaved(id), status, signal);
+  // A lost response, or another client, may have completed the restore.
+  if (!earlier && plan.wanted.every(({lease}) => lease)) await discardSaved(id);
   return {plan, room: await Room.read(signal), deleted: new DeletedSince(ranges, revision)};
 }
 

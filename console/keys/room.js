@@ -1,5 +1,5 @@
 // The room that the quota leaves for many writes. One write that does not fit raises NOSPACE for every client, so the
-// writes leave a reserve, and the usage is read again before each page of them. Any user may read it, through any proxy.
+// writes leave a reserve, and the usage is read again before each page of them. The reserve is that of ctl/quota_budget.h.
 import {ApiError, call} from '../lib/api.js';
 import {readStatus} from '../lib/status.js';
 import {size} from '../lib/units.js';
@@ -8,10 +8,11 @@ import {size} from '../lib/units.js';
 
 /** At most what the quota counts besides a key and its value. */
 const RECORD_BYTES = 64;
-const RESERVE_SHARE = 0.05;
-/** The server admits a put as if it had 256 more bytes, and 512 puts are in flight. */
-const RESERVE_BYTES_MIN = 128 << 10;
-const RESERVE_BYTES_MAX = 64 << 20;
+const RESERVE_SHARE = 0.02;
+/** The server admits a put as if it had 256 more bytes, and a proxy may add a namespace. */
+const RESERVE_BYTES_MIN = 1024;
+const ETCD_PAGE_BYTES = 4096;
+const LARGE_BYTES = 1 << 20;
 /** quota-auto-compaction starts there. */
 const CROWDED_SHARE = 0.75;
 const PAGE_WRITES = 2000;
@@ -27,9 +28,14 @@ export const MAKE_ROOM = 'An administrator can raise quota-backend-bytes, or del
 /** A deletion frees nothing until it is compacted. @param {Write[]} writes @returns {number} */
 const costOf = (writes) => writes.reduce((sum, {key, value, deletes}) => deletes ? sum : sum + key.length + value.length + RECORD_BYTES, 0);
 
+/** Some releases of etcd show Status only to root. Others then get just a header. @param {AbortSignal} [signal] @returns {Promise<any>} */
+export const memberStatus = (signal) => call('maintenance/status', {}, {signal}).catch((error) =>
+  error instanceof ApiError && /permission denied/.test(error.text) ? call('kv/txn', {}, {signal}) : Promise.reject(error));
+
 export class Room {
   #quota = Infinity;
   #used = 0;
+  #isEtcd = false;
 
   /** Any member can raise the alarm, so the smallest quota counts. @param {AbortSignal} signal @returns {Promise<Room>} */
   static async read(signal) {
@@ -48,46 +54,53 @@ export class Room {
 
   /** @param {AbortSignal} signal */
   async #update(signal) {
-    const {dbSizeInUse, dbSizeQuota} = await call('maintenance/status', {}, {signal});
-    if (dbSizeInUse === undefined) throw new Error('The member cannot report the use of its quota now: see Overview.');
-    this.#used = Number(dbSizeInUse);
+    const {version, dbSize = 0, dbSizeInUse = 0, dbSizeQuota} = await memberStatus(signal);
+    if (version && !dbSizeInUse) throw new Error('The member cannot report the use of its quota now: see Overview.');
+    // Only etcd's sizes are whole pages, and its quota counts the file.
+    this.#isEtcd = dbSize % ETCD_PAGE_BYTES === 0 && dbSizeInUse % ETCD_PAGE_BYTES === 0;
+    this.#used = Number(this.#isEtcd ? dbSize : dbSizeInUse);
     this.#limitTo(dbSizeQuota);
   }
 
-  get #free() {
-    const reserve = Math.min(RESERVE_BYTES_MAX, Math.max(RESERVE_BYTES_MIN, RESERVE_SHARE * this.#quota));
+  /** @param {number} total the cost of all writes @returns {number} */
+  #free(total) {
+    const reserve = Math.max(RESERVE_BYTES_MIN, Math.min(total, RESERVE_SHARE * this.#quota));
     return Math.max(0, this.#quota - reserve - this.#used);
   }
 
-  /** @param {Write[]} writes @returns {string} a sentence if they do not fit */
-  shortage(writes) {
+  /** @param {Write[]} writes @param {number} [total] @returns {string} a sentence if they do not fit */
+  shortage(writes, total = costOf(writes)) {
     const cost = costOf(writes);
-    return cost <= this.#free ? ''
-      : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free)}, besides a reserve for other clients.`;
+    return cost <= this.#free(total) ? ''
+      : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free(total))}, besides a reserve for other clients.`;
   }
 
-  /** @param {Write[]} writes @returns {string} a sentence if they may cause a compaction */
+  /** @param {Write[]} writes @returns {string} a sentence if they may cause a compaction, or may not fit */
   crowding(writes) {
+    if (this.#isEtcd && this.#quota === Infinity && costOf(writes) >= LARGE_BYTES) {
+      return `This server does not report its quota, so it is unknown whether ${size(costOf(writes))} more fit. conclavectl can check that at a member.`;
+    }
     const share = (this.#used + costOf(writes)) / this.#quota;
     return share < CROWDED_SHARE ? '' : `About ${Math.round(100 * share)}% of the quota will be in use, so a compaction may discard the history.`;
   }
 
   /** Throws where the room ends. @param {Write[]} writes @param {AbortSignal} signal @returns {AsyncGenerator<Write[]>} */
   async *pages(writes, signal) {
+    const total = costOf(writes);
     for (let start = 0, end = 0; start < writes.length; start = end) {
       let bytes = costOf([writes[end++]]);
-      if (!await this.#waitFor(bytes, signal)) throw new Error(`${this.shortage(writes.slice(start))} ${MAKE_ROOM}`);
-      const limit = Math.min(PAGE_BYTES, PAGE_SHARE * this.#free);
+      if (!await this.#waitFor(bytes, total, signal)) throw new Error(`${this.shortage(writes.slice(start), total)} ${MAKE_ROOM}`);
+      const limit = Math.min(PAGE_BYTES, PAGE_SHARE * this.#free(total));
       while (end < writes.length && end - start < PAGE_WRITES && (bytes += costOf([writes[end]])) <= limit) end++;
       yield writes.slice(start, end);
     }
   }
 
-  /** @param {number} bytes @param {AbortSignal} signal @returns {Promise<boolean>} whether they are free */
-  async #waitFor(bytes, signal) {
+  /** @param {number} bytes @param {number} total @param {AbortSignal} signal @returns {Promise<boolean>} whether they are free */
+  async #waitFor(bytes, total, signal) {
     for (const deadline = performance.now() + WAIT_MS; ;) {
       await this.#update(signal);
-      if (bytes <= this.#free || performance.now() > deadline) return bytes <= this.#free;
+      if (bytes <= this.#free(total) || performance.now() > deadline) return bytes <= this.#free(total);
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
     }
   }

@@ -1,9 +1,9 @@
 // The values of unfinished restores, in the browser's IndexedDB. A restore's own writes can cause the compaction of
 // the history that it was read from, so this may be the only copy. It outlasts a reload and the tab, and is offered only
 // to the same user of the same cluster.
-import {call} from '../lib/api.js';
 import {messageOf} from '../lib/dom.js';
 import {session} from '../lib/session.js';
+import {memberStatus} from './room.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
 /** @typedef {{id: string, title: string, prefix: Uint8Array, count: number, lost: number, time: number}} Saved */
@@ -39,7 +39,7 @@ async function transact(mode, work) {
 }
 
 /** One address, such as that of an SSH tunnel, can lead to several clusters in turn. @returns {Promise<string>} */
-const keyspace = async () => `${(await call('maintenance/status')).header.cluster_id}${session.config.namespace ? ' namespace' : ''}`;
+const keyspace = async () => `${(await memberStatus()).header.cluster_id}${session.config.namespace ? ' namespace' : ''}`;
 
 /** An array sorts after every string and number. @param {...string} path @returns {IDBKeyRange} */
 const below = (...path) => IDBKeyRange.bound(path, [...path, []]);

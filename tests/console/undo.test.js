@@ -302,7 +302,7 @@ test('import-leaves-room-for-others', async (t) => {
   const file = (n) => JSON.stringify({format: 'conclave-export-1', keys: large('app/', n).map(([key, value]) => ({key, value}))});
   await allowChanges(page);
   await compareFile(page, file(200));
-  await see(page, /the quota of 4 MiB has room for 3.8 MiB.*raise quota-backend-bytes/);
+  await see(page, /the quota of 4 MiB has room for 3.92 MiB.*raise quota-backend-bytes/);
   await press(modal(page), 'Import');
   await see(page, 'Nothing was written');
   assert.equal(await cluster.count('n/'), 1);
@@ -321,6 +321,20 @@ test('import-leaves-room-for-others', async (t) => {
   assert.equal(String((await cluster.get('n/app/00000')).value), 'kept');
   await page.getByRole('link', {name: 'Keys before the import'}).click();
   await see(page, '1 key at revision');
+
+  await page.route('**/conclave/status', (route) => route.fulfill({status: 404}));
+  const judge = async (status, response, bytes) => {
+    await page.route('**/v3/maintenance/status', (route) => route.fulfill({status, json: response}));
+    return page.evaluate(async (length) => {
+      const room = await (await import('./keys/room.js')).Room.read(new AbortController().signal);
+      const writes = [{key: [], value: {length}}];
+      return room.shortage(writes) || room.crowding(writes);
+    }, bytes);
+  };
+  const sizes = {version: '3.6.0', dbSize: '4096000', dbSizeQuota: '4200000'};
+  assert.match(await judge(200, {...sizes, dbSizeInUse: '4150001'}, 100), /^About 99%/);
+  assert.match(await judge(200, {...sizes, dbSizeInUse: '4096'}, 200000), /has room for/);
+  assert.match(await judge(400, {code: 2, message: 'auth: permission denied'}, 2 << 20), /does not report its quota/);
 });
 
 test('of-a-live-prefix-by-keyboard', async (t) => {
