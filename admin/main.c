@@ -115,23 +115,30 @@ static int run(const struct ctl_args *args, const char *name)
     return command->run(args);
 }
 
-/* An unset variable in a script must not select a default, such as the newest state. This reads the
- * words, so it covers every flag and parser. "--config-file=" is the way to ask for no file. */
-static int refuse_empty_words(const char *command, int argc, char **argv)
+static bool is_blank(const char *value)
 {
+    return value != NULL && value[strspn(value, " \t\r\n")] == '\0';
+}
+
+/* An unset variable in a script must not choose the data or its place, such as the newest state. This
+ * reads the words, so it covers both parsers, and a flag that is repeated. `source` may be NULL. */
+static int refuse_empty_words(const char *command, const char *source, char **argv)
+{
+    static const char choosers[] = " to timeline credentials-file data-dir continue prune ";
+
     if (strcmp(command, "restore") != 0 && strcmp(command, "backup") != 0)
         return 0;
-    for (int i = 2; i < argc; i++) {
-        const char *sign = *argv[i] == '-' ? strchr(argv[i], '=') : NULL;
-        const char *value = sign != NULL ? sign + 1 : argv[i];
-        const char *flag = sign != NULL ? argv[i] : argv[i - 1];
+    if (is_blank(source))
+        return admin_fail_usage("argument 1 is empty; is a variable not set?");
+    for (; *argv != NULL; argv++) {
+        const char *name = *argv + strspn(*argv, "-");
+        int len = (int)strcspn(name, "=");
+        CLEANUP(freep) char *word = xasprintf(" %.*s ", len, name);
 
-        if (value[strspn(value, " \t\r\n")] != '\0' || strcmp(argv[i], "--config-file=") == 0)
-            continue;
-        if (sign == NULL && (*flag != '-' || strchr(flag, '=') != NULL))
-            return admin_fail_usage("argument %d is empty; is a variable not set?", i - 1);
-        return admin_fail_usage("the value after %.*s is empty; is a variable not set?",
-                                (int)strcspn(flag, "="), flag);
+        if (name != *argv && strstr(choosers, word) != NULL &&
+            is_blank(name[len] == '=' ? name + len + 1 : argv[1]))
+            return admin_fail_usage("the value after --%.*s is empty; is a variable not set?", len,
+                                    name);
     }
     return 0;
 }
@@ -147,7 +154,8 @@ static int run_from_table(int argc, char **argv)
     int r;
 
     admin_output_open(name, format != NULL && strcmp(format->text, "json") == 0);
-    r = parsed == CTL_PARSE_OK ? refuse_empty_words(name, argc, argv) : admin_fail_usage("%s", why);
+    r = parsed == CTL_PARSE_OK ? refuse_empty_words(name, args.argc > 0 ? args.argv[0] : NULL, argv)
+                               : admin_fail_usage("%s", why);
     return admin_output_close(r < 0 ? r : run(&args, name));
 }
 
@@ -157,7 +165,7 @@ static int run_standalone(int (*command)(int argc, char **argv), int argc, char 
     int r;
 
     admin_output_open(argv[1], false);
-    r = refuse_empty_words(argv[1], argc, argv);
+    r = refuse_empty_words(argv[1], argv[2], argv);
     return admin_output_close(r < 0 ? r : command(argc - 1, argv + 1));
 }
 
