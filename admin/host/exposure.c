@@ -5,10 +5,12 @@
 #include <sys/stat.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "lib/offsite/profiles.h"
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
 
 #define UNIT_INSTANCES "conclave@*.service"
+#define BACKUP_ENVIRONMENT "/etc/conclave/backup.env"
 
 static bool means_to_hide(const char *unit)
 {
@@ -33,22 +35,45 @@ static bool sees(const char *unit, const char *dir)
     return false;
 }
 
-static void warn_of_readable(const char *files)
+static bool has_secret(const char *path, const char *secret)
 {
-    CLEANUP(freep) char *paths = xstrdup(files);
+    CLEANUP(buf_fini_secret) struct buf file = BUF_INIT;
+    CLEANUP(assignments_fini) struct assignments lines = {0};
+    struct io_error e;
+    struct stat st;
+
+    if (stat(path, &st) < 0 || !S_ISREG(st.st_mode) || profiles_read_file(path, &file, &e) < 0)
+        return false;
+    assignments_parse(buf_bytes(&file), &lines);
+    for (size_t i = 0; i < lines.count; i++)
+        if (strcasestr(lines.list[i].name, "secret") != NULL &&
+            strcmp(lines.list[i].value, secret) == 0)
+            return true;
+    return false;
+}
+
+/* The units hide /home and /tmp, so a file's mode does not decide alone. */
+static int check_copies(const char *files, const char *secret)
+{
+    const char *shared = getenv("AWS_SHARED_CREDENTIALS_FILE");
+    CLEANUP(freep) char *paths = xasprintf("%s\n%s\n%s", files, shared != NULL ? shared : "",
+                                           admin_path(BACKUP_ENVIRONMENT));
 
     for (char *rest = paths, *path; (path = strsep(&rest, "\n")) != NULL;) {
         CLEANUP(freep) char *real = realpath(path, NULL);
-        const char *argv[] = {"test", "-f", real, "-a", "-r", real, NULL};
+        const char *argv[] = {"test", "-r", real, NULL};
 
-        if (real != NULL && admin_run(&(struct admin_run){.argv = argv, .as_service = true}) == 0)
-            admin_warn(
-                "the user conclave can read %s; delete that file, or give it to root with mode 0600",
+        if (real != NULL && has_secret(real, secret) &&
+            (sees(UNIT_MEMBER, real) || sees(UNIT_INSTANCES, real)) &&
+            admin_run(&(struct admin_run){.argv = argv, .as_service = true}) == 0)
+            return admin_fail(
+                "the member can read the bucket's credentials in %s. Nothing was changed. Give that file to root with mode 0600, and repeat this command",
                 real);
     }
+    return 0;
 }
 
-int exposure_check(const char *trust_dir, const char *files)
+int exposure_check(const char *trust_dir, const char *files, const char *secret)
 {
     static const char *const units[] = {UNIT_MEMBER, UNIT_INSTANCES, UNIT_BACKUP};
     CLEANUP(freep) char *dir = xasprintf("%s/authority", trust_dir);
@@ -67,9 +92,7 @@ int exposure_check(const char *trust_dir, const char *files)
         admin_warn("%s can read the bucket's credentials; add InaccessiblePaths=%s to that unit",
                    units[i], dir);
     }
-    if (*admin_path("") == '\0') /* Under CONCLAVE_ROOT the member is the caller's own. */
-        warn_of_readable(files);
-    return 0;
+    return check_copies(files, secret);
 }
 
 int exposure_check_instances(void)

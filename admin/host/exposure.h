@@ -5,9 +5,9 @@
 #ifndef CONCLAVE_ADMIN_EXPOSURE_H
 #define CONCLAVE_ADMIN_EXPOSURE_H
 
-/* Before credentials are stored: makes the directory, and fails while a unit has missed hiding it. Warns
- * if the service's user can read one of the operator's `files`, a path on each line. */
-int exposure_check(const char *trust_dir, const char *files);
+/* Before credentials are stored: makes the directory, and fails while a unit has missed hiding it, or
+ * the member can read `secret` in backup.env or in the operator's `files`, a path on each line. */
+int exposure_check(const char *trust_dir, const char *files, const char *secret);
 /* Before the trust directory is exchanged: fails while an instance runs, which would see the new one. */
 int exposure_check_instances(void);
 

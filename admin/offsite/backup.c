@@ -83,7 +83,8 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
     if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true) < 0)
         return -1;
     if (access_is_bucket(location) &&
-        exposure_check(m->trust_dir, ctl_args_string(args, "credentials-file")) < 0)
+        exposure_check(m->trust_dir, ctl_args_string(args, "credentials-file"),
+                       field_text(settings, "secret_access_key")) < 0)
         return -1;
     if (!field_is(settings, "session_token", ""))
         admin_warn(

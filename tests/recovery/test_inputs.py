@@ -103,11 +103,18 @@ def test_empty_values_are_refused():
         for root in h.root, h.root / "tmp":  # Without a configuration, restore has other flags and another parser.
             env = {"CONCLAVE_ROOT": str(root)}
             h.refuses(2, "argument 1 is empty", "restore", "", env=env)
-            for command, flags in ((["restore", "absent"], ["to", "timeline", "identity", "credentials-file", "data-dir", "name"]),
-                                   (["backup"], ["credentials-file", "continue"])):
+            h.refuses(2, "argument 1 is empty", "backup", "--verify", "", env=env)
+            for command, flags in ((["restore", "absent"], ["to", "timeline", "credentials-file", "data-dir"]),
+                                   (["backup"], ["credentials-file", "continue", "prune"]), (["backup", "--verify"], ["to", "timeline"])):
                 for flag in flags:
                     for words in [f"--{flag}="], [f"--{flag}", " ", f"--{flag}=1"]:
                         h.refuses(2, f"--{flag} is empty", *command, *words, env=env)
+        with h.member.client() as client:
+            client.put("key", "value")
+        h.run("backup", "--to", h.root / "location")
+        h.member.stop()
+        h.run("restore", h.root / "location", "--expel", "", "--wal-dir=", "--identity", "")  # These mean "none".
+        expect("the value", h.value(), b"value")
 
 
 @options(namespaces=True)
@@ -125,4 +132,8 @@ def test_credentials_are_stored_only_where_the_member_cannot_see_them():
         with subprocess.Popen(["unshare", "-m", "sh", "-ec", 'mount -t tmpfs none "$0"; echo $$ >main; exec cat', h.settings_file.parent],
                               cwd=h.root, stdin=subprocess.PIPE) as unit:
             until("the directory is hidden", lambda: (h.root / "main").read_text() == f"{unit.pid}\n")
-            h.run("backup", "--to", bucket.url(), env=bucket.environment())
+            for copy, flags in (h.root / "etc/conclave/backup.env", []), (h.root / "copy", ["--credentials-file=copy"]):
+                copy.write_text(f"AWS_ACCESS_KEY_ID={ACCESS_KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET_ACCESS_KEY}\n")
+                h.refuses(1, f"credentials in {copy}", "backup", "--to", bucket.url(), *flags, env=bucket.environment())
+                copy.write_text("no_proxy=*\n")
+            h.run("backup", "--to", bucket.url(), "--credentials-file=copy", env=bucket.environment())
