@@ -152,6 +152,8 @@ static void seed(struct fuzz_corpus *c)
         {MEMBERS, "a=192.0.2.1\nb=::1\n"},
         {ENVIRONMENT, "# a\n A = 'b'\r\nBACKUP_DIR=\"c\"\nexport aws_region=r\n"},
         {ENVIRONMENT, "AWS_CA_BUNDLE=environment\nAWS_ENDPOINT_URL=http://a\nCERTIFICATE-----"},
+        {ENVIRONMENT, "AWS_PROFILE=p\nhttp_proxy=http://u:w@h:1\n[profile p]\nservices = v\n"
+                      "[services v]\ns3 =\n  endpoint_url = http://a ; b\n[q]\nregion: r"},
         {FILE_NAME, "-000042-20260131T030000Z.db"},
         {FILE_NAME, "-1-20260131T030000Z-without-v2.db"},
         {FILE_NAME, "-2026-01-31T03-00-00.000.log.gz"},
