@@ -4,6 +4,7 @@
  */
 #include <assert.h>
 
+#include "archive/head.h"
 #include "archive/layout.h"
 #include "archive/store/xml.h"
 #include "tests/fuzz/fuzz_leases.h"
