@@ -151,8 +151,8 @@ static void seed(struct fuzz_corpus *c)
     add_listings(c, &id);
     uploads = c;
     fuzz_network.on_upload = add_upload;
-    head_put(store, &id, &head, &e);
-    witness_put(store, &id, BACKUP_NAME, &head, &e);
+    head_put(&(struct series){0}, store, &id, &head, &e);
+    witness_put(&(struct series){0}, store, &id, BACKUP_NAME, &head, &e);
     manifest_put(store, BACKUP_NAME, &(struct manifest){.processes = {{1, 2}, 2}}, &e);
     fuzz_network.on_upload = NULL;
 }
