@@ -488,7 +488,8 @@ static int parse_unix(struct parse *p, int64_t *ret_ms)
     int64_t seconds = strtoll(p->at, NULL, 10);
 
     p->at += digits;
-    if (digits == 0 || !take_fraction(p) || *p->at != '\0')
+    /* A short number is rather the rest of REVISION@INDEX. */
+    if (digits < UNIX_DIGITS - 1 || !take_fraction(p) || *p->at != '\0')
         return refuse_form(p);
     if (digits > UNIX_DIGITS)
         return refuse(p, "is too large for a Unix time in seconds");
