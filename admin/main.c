@@ -124,7 +124,8 @@ static bool is_blank(const char *value)
  * reads the words, so it covers both parsers, and a flag that is repeated. `source` may be NULL. */
 static int refuse_empty_words(const char *command, const char *source, char **argv)
 {
-    static const char choosers[] = " to timeline credentials-file data-dir continue prune ";
+    static const char choosers[] =
+        " to timeline credentials-file data-dir continue prune encrypt-to ";
 
     if (strcmp(command, "restore") != 0 && strcmp(command, "backup") != 0)
         return 0;

@@ -10,6 +10,7 @@
 #include "archive/lease_infer.h"
 #include "archive/lone_file.h"
 #include "archive/rebuild.h"
+#include "lib/stream/pack.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 

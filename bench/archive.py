@@ -2,7 +2,7 @@
 """What the continuous archive costs the puts, and how long a restore from it takes: archive.py --conclave PREFIX
 
 One member archives to a directory, compressed, and encrypted if age is installed. Bursts of puts go in turn to it and to
-a cluster without an archive. Then archives of --puts revisions and of ten times as many are fetched and restored,
+a cluster without an archive. Then archives of --puts revisions and of ten times as many are rehearsed, fetched and restored,
 and likewise those of --leases grants.
 """
 
@@ -109,11 +109,14 @@ def measure_restore(args: argparse.Namespace, count: int, of_leases: bool = Fals
                 setup.puts("--workload", "lease-grant", "--total", str(count))
             setup.puts("--total", "1" if of_leases else str(count))
             setup.catch_up()
+        timeline = os.listdir(f"{setup.dir}/location/timelines")[0]
+        first_s, later_s = (timed(setup.program, "rehearse", f"{setup.dir}/location", *setup.member[:2], "--state", setup.dir,
+                                  "--timeline", f"{timeline}/{time.time_ns() // 1000000}/1") for _ in range(2))
         file = f"{setup.dir}/fetched.db"
         fetch_s = timed(setup.program, "fetch", f"{setup.dir}/location", "--output", file, *setup.identity)
         restore_s = timed(f"{args.conclave}/bin/conclavectl", "snapshot", "restore", file, "--data-dir", f"{setup.dir}/new")
         print(f"{count:,} {'leases' if of_leases else 'revisions'}, {os.path.getsize(file) / 1e6:,.0f} MB: "
-              f"fetch {fetch_s:.1f} s, restore {restore_s:.1f} s")
+              f"fetch {fetch_s:.1f} s, restore {restore_s:.1f} s, rehearsal {first_s:.2f} s and then {later_s:.2f} s")
 
 
 def main() -> None:

@@ -35,6 +35,8 @@ static struct span span_from(const struct rehearsal *x, size_t backup)
 
     view.backups += backup;
     view.backup_count = 1;
+    if (view.head.leases.index == 0) /* The leases of its idle time are unknown. */
+        view.head.until_ms = 0;
     spans = spans_of(&view);
     return spans.count > 0 ? spans.list[0] : (struct span){0};
 }

@@ -227,10 +227,12 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         if ((r == 0 && (is_due || !was_bad)) || damaged[item->kind]++ >= DAMAGED_MAX)
             continue;
         json_object_set_new(f->damaged, item->name, json_true());
-        if (!was_bad && strstr(e->text, item->name) == NULL)
+        /* Retention may have removed it since the listing. The chains show whether it was needed. */
+        if (was_bad || (e->code == IO_NOT_FOUND && item->kind >= KIND_SEGMENT))
+            continue;
+        if (strstr(e->text, item->name) == NULL)
             io_fail(e, e->code, "%s: %s", item->name, e->text);
-        if (!was_bad)
-            findings_note_damage(f, e->text);
+        findings_note_damage(f, e->text);
     }
     return 0;
 }

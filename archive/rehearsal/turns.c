@@ -76,6 +76,7 @@ void turns_describe(const struct site *s, struct offsite_status *status)
 {
     const struct findings *f = &s->findings;
     const struct backup *first = find_first(&s->timeline, f);
+    const struct backup *newest = timeline_newest_backup(&s->timeline);
     struct note trial = timeline_newest_note(&s->timeline, NOTE_TRIAL);
 
     snprintf(status->timeline, sizeof(status->timeline), "%s", s->timeline.id.text);
@@ -91,6 +92,10 @@ void turns_describe(const struct site *s, struct offsite_status *status)
         status->restorable_first_ms = MAX(first->time_ms, f->undated_ms);
         status->restorable_last_revision = f->last_revision;
         status->restorable_last_ms = f->last_ms;
+    } else if (f->first_backup != 0 && newest != NULL && newest->number > f->newest_backup) {
+        /* It has displaced all rehearsed ones, and was read back before that. */
+        status->restorable_first_revision = status->restorable_last_revision = newest->revision;
+        status->restorable_first_ms = status->restorable_last_ms = newest->time_ms;
     }
     if (f->is_broken) {
         status->archive_revision = MAX(status->restorable_last_revision, status->backup_revision);

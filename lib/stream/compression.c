@@ -162,8 +162,7 @@ static const char *step_zip_trailer(struct codec *c, ZSTD_outBuffer *out)
         c->is_complete |= memcmp(entry, "PK\x01\x02", 4) == 0 &&
                           (load_le16(crc) | load_le16(crc + 2) << 16) == c->zip.crc;
     }
-    return c->is_complete ? NULL
-                          : "it has a wrong checksum or several files; unpack it yourself";
+    return c->is_complete ? NULL : "it has a wrong checksum or several files; unpack it yourself";
 }
 
 static const char *step_zip(struct codec *c, ZSTD_outBuffer *out)

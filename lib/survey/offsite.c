@@ -45,6 +45,11 @@ static void merge_rehearsal(struct survey_rehearsal *r, struct survey_rehearsal 
         *r = other;
     if (other.time_ms != r->time_ms || other.timeline != r->timeline)
         return;
+    /* One has seen a backup displace the whole range. */
+    if (other.last_revision != 0 && r->first_revision > other.last_revision)
+        return;
+    if (r->last_revision != 0 && other.first_revision > r->last_revision)
+        *r = other;
     r->first_revision = MAX(r->first_revision, other.first_revision);
     r->last_revision = MIN(r->last_revision, other.last_revision);
     r->first_ms = MAX(r->first_ms, other.first_ms);

@@ -6,7 +6,7 @@ import signal
 
 from tests.lib import Cluster, expect, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import Site, altered, archive, back_up, new_key, put, rehearsed, running
+from tests.recovery.archiving import Site, altered, archive, back_up, new_key, now_ms, put, rehearsed, running
 from tests.recovery.test_admin import host
 
 
@@ -80,6 +80,26 @@ def test_a_corrupt_backup_displaces_no_good_one():
         expect("only the last segment has a receipt", sum("/receipts/" in key for key in bucket.keys()), 1)
 
 
+def test_retention_raises_no_alarm():
+    with Bucket(page_size=100) as bucket, running(bucket, keep=1) as (_, archiver, client):
+        archiver.reach(put(client, "key"))
+        rehearsed(archiver)
+        bucket.inject("deny", "^PUT .*/rehearsal-")
+        segments = {key: bucket.objects[key] for key in bucket.keys() if ".seg" in key}
+        back_up(archiver)
+        archiver.wait("the only backup is the range", lambda s: claimed(s) == (2, 2) and not any("/claim" in key for key in bucket.keys()))
+        archiver.stop()
+        bucket.heal()
+        bucket.objects.update(segments)
+        slow, since = bucket.inject("slow", r"^GET .*\.seg", seconds=60), now_ms()
+        archiver.start()
+        until("a rehearsal has listed the outdated segment", lambda: slow.hits)
+        for key in segments:
+            del bucket.objects[key]
+        bucket.heal()
+        expect("the damage", archiver.wait("it ends", lambda s: s["rehearsed_ms"] > since)["damage"], "")
+
+
 def test_a_requested_backup_is_retried():
     with Bucket() as bucket, running(bucket) as (_, archiver, client):
         revision, denied = put(client, "key"), bucket.inject("deny", r"^PUT .*\.db\.zst$")
@@ -126,6 +146,7 @@ def test_trial_restore():
         expect(f"the setup has rehearsed: {said}", "revisions 1 to 1 can be restored" in said and "Last trial:   none" in said)
         h.refuses(2, "--verify", "backup", "--identity=key")
         h.refuses(2, "--verify", "backup", url)
+        h.refuses(2, "empty", "backup", "--encrypt-to", h.recipient, "--encrypt-to", "")
         h.refuses(2, "--keep", "backup", "--verify", "--keep=1")
         h.refuses(2, "empty", "backup", "--verify", "")
         h.refuses(1, "FAILED", "backup", "--verify")
