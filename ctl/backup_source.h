@@ -11,17 +11,13 @@
 
 /* The command must have these flags and "to". It may also have "since" or "rev". */
 #define BACKUP_SOURCE_FLAGS                                                                                            \
-    {.name = "credentials-file",                                                                                       \
-     .type = CTL_FLAG_LINES,                                                                                           \
-     .initial = "",                                                                                                    \
-     .usage = "file with the bucket's credentials, instead of the AWS_* variables"},                                   \
+    CTL_LINES("credentials-file",                                                                                      \
+              "file with the bucket's credentials, instead of the AWS_* variables"),                                   \
         CTL_STRING(                                                                                                    \
             "from", "",                                                                                                \
             "read a snapshot file (- for standard input), s3://BUCKET/PREFIX or a directory, instead of the history"), \
-        {.name = "identity",                                                                                           \
-         .type = CTL_FLAG_LINES,                                                                                       \
-         .initial = "",                                                                                                \
-         .usage = "file with the private key of an encrypted backup; can be repeated"},                                \
+        CTL_LINES("identity",                                                                                          \
+                  "file with the private key of an encrypted backup; can be repeated"),                                \
         CTL_STRING(                                                                                                    \
             "namespace", "",                                                                                           \
             "with --from through a proxy: its namespace, which the keys in the backup have"),                          \

@@ -181,6 +181,10 @@ static void warn_of_quota(const struct change_plan *p)
             "Warning: this endpoint does not report the quota, so it is unknown whether %" PRId64
             " more bytes fit. To have that checked, give a member as the endpoint.\n",
             p->budget.total.records);
+    else if (p->budget.usage.lacks_quotas && p->budget.total.records >= LARGE_BYTES)
+        fputs("Warning: not all members reported their quota. If one has a smaller quota, the keys "
+              "may not fit.\n",
+              stderr);
 }
 
 /* Returns NULL, or why the rest must not be written (free()). */

@@ -11,6 +11,10 @@
     {                                                                                              \
         .name = n, .type = CTL_FLAG_STRING, .initial = i, .usage = u                               \
     }
+#define CTL_LINES(n, u)                                                                            \
+    {                                                                                              \
+        .name = n, .type = CTL_FLAG_LINES, .initial = "", .usage = u                               \
+    }
 #define CTL_BOOL(n, u)                                                                             \
     {                                                                                              \
         .name = n, .type = CTL_FLAG_BOOL, .initial = "false", .usage = u                           \

@@ -41,30 +41,39 @@ char *ctl_http_authorization(const struct ctl *c)
     return *token != '\0' ? xstrdup(token) : NULL;
 }
 
+static void get(struct ctl *c, const char *path, const char *authorization, struct v2_answer *ret)
+{
+    for (size_t i = 0; i < c->endpoint_count; i++)
+        if (get_from(c, c->endpoints[i], path, authorization, ret))
+            break;
+    buf_append_u8(&ret->body, 0);
+}
+
 char *ctl_http_get(struct ctl *c, const char *path, const char *authorization)
 {
     CLEANUP(v2_answer_fini) struct v2_answer response = {0};
 
-    for (size_t i = 0; i < c->endpoint_count; i++)
-        if (get_from(c, c->endpoints[i], path, authorization, &response))
-            break;
-    buf_append_u8(&response.body, 0);
+    get(c, path, authorization, &response);
     return response.status == 200 ? (char *)TAKE(response.body.data) : NULL;
 }
 
 void ctl_http_warn_of_v2(struct ctl *c, struct key_range range)
 {
     CLEANUP(buf_fini) struct buf path = BUF_INIT;
-    CLEANUP(freep) char *body = NULL;
+    CLEANUP(v2_answer_fini) struct v2_answer response = {0};
     const uint8_t *key = range.key.data;
 
     buf_appendf(&path, "/v2/keys/");
     for (size_t i = key[0] == '/'; i < range.key.len && key[i] != 0; i++)
         buf_appendf(&path, isalnum(key[i]) || key[i] == '/' ? "%c" : "%%%02X", key[i]);
     buf_append_u8(&path, 0);
-    body = ctl_http_get(c, (const char *)path.data, NULL);
+    get(c, (const char *)path.data, NULL, &response);
+    if (response.status == 401)
+        fputs("Warning: the v2 API needs its own login, so it was not checked for this key. This "
+              "command does not cover v2 keys.\n",
+              stderr);
     /* The root always exists, but has no name. */
-    if (body != NULL && strstr(body, "\"key\":") != NULL)
+    if (response.status == 200 && strstr((const char *)response.body.data, "\"key\":") != NULL)
         fputs("Warning: this key exists in the v2 API, which this command does not cover. Read it "
               "with ETCDCTL_API=2, or export it in the console.\n",
               stderr);

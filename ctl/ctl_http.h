@@ -9,7 +9,7 @@ char *ctl_http_get(struct ctl *c, const char *path, const char *authorization);
 /* The user's password or token as that header (wipe it, and free()), or NULL. */
 char *ctl_http_authorization(const struct ctl *c);
 
-/* For a range in which nothing was found: warns if its first key exists in the v2 API. */
+/* For an empty range: warns if its first key exists in the v2 API, or if that needs a login. */
 void ctl_http_warn_of_v2(struct ctl *c, struct key_range range);
 
 #endif

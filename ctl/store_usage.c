@@ -81,27 +81,48 @@ static int64_t smaller_limit(int64_t a, int64_t b)
     return b > 0 && (a <= 0 || b < a) ? b : a;
 }
 
+static bool is_only_member(struct ctl *c)
+{
+    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
+    Etcdserverpb__MemberListRequest request = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
+    ProtobufCMessage *response;
+    size_t count;
+
+    if (ctl_try(c, &etcd_method_member_list, &request, &response, &error) != 0)
+        return false;
+    count = ((const Etcdserverpb__MemberListResponse *)(void *)response)->n_members;
+    ctl_answer_free(response);
+    return count == 1;
+}
+
 /* Any member can raise the alarm, and the quotas differ while they are being raised. */
-static int64_t ask_members_quota(struct ctl *c)
+static void ask_members_quota(struct store_usage *u, struct ctl *c)
 {
     CLEANUP(freep) char *login = ctl_http_authorization(c);
     CLEANUP(freep) char *text = ctl_http_get(c, "/conclave/status", login);
     json_auto_t *status = text != NULL ? json_loads(text, 0, NULL) : NULL;
     const json_t *members = json_object_get(status, "members");
-    int64_t quota = -1;
+    bool has_all = json_array_size(members) > 0;
 
     if (login != NULL)
         explicit_bzero(login, strlen(login));
-    for (size_t i = 0; i < json_array_size(members); i++)
-        quota = smaller_limit(
-            quota, json_integer_value(json_object_get(json_array_get(members, i), "quota_bytes")));
-    return quota;
+    u->members_quota = -1;
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        const json_t *quota = json_object_get(json_array_get(members, i), "quota_bytes");
+
+        has_all = has_all && quota != NULL;
+        u->members_quota = smaller_limit(u->members_quota, json_integer_value(quota));
+    }
+    u->lacks_quotas = !has_all && !is_only_member(c);
 }
 
 char *store_usage_update(struct store_usage *u, struct ctl *c, int64_t revision)
 {
     CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-    struct store_usage now = {.quota = u->quota, .members_quota = u->members_quota, .history = -1};
+    struct store_usage now = {.quota = u->quota,
+                              .members_quota = u->members_quota,
+                              .lacks_quotas = u->lacks_quotas,
+                              .history = -1};
     uint64_t since_ns = loop_clock_ns();
     int code;
 
@@ -115,8 +136,11 @@ char *store_usage_update(struct store_usage *u, struct ctl *c, int64_t revision)
         (u->quota > 0 || (code != GRPC_UNKNOWN && ctl_retry_helps(code, error.message))))
         return xasprintf("cannot tell how much of the quota is in use: %s", error.message);
     if (now.members_quota == 0 && now.used > 0 && now.file == 0)
-        now.members_quota = ask_members_quota(c);
-    now.quota = smaller_limit(now.quota, now.members_quota);
+        ask_members_quota(&now, c);
+    if (smaller_limit(now.quota, now.members_quota) != now.quota) {
+        now.quota = now.members_quota;
+        now.compacts = false; /* This member compacts only near its own quota. */
+    }
     *u = now;
     return NULL;
 }

@@ -13,6 +13,7 @@ struct store_usage {
     int64_t history; /* the part of `used` that a compaction frees; negative: unknown */
     bool compacts;   /* quota-auto-compaction */
     bool has_alarm;
+    bool lacks_quotas; /* of other members of Conclave */
 };
 
 /* Reads the usage of a member that has applied `revision`. Returns NULL or an error text (free()). */

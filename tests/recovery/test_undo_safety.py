@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import re
+import urllib.request
 
 from tests.lib import Cluster, expect, options, pb
 from tests.lib.wire.protobuf import msg
@@ -68,10 +69,26 @@ def test_limited_user(kind):
 
 def test_quota_raised_on_one_member():
     with Cluster(2, FLAGS[2:]) as cluster:
-        cluster.members[0].flags.append(f"--quota-backend-bytes={2 * QUOTA}")
+        cluster.members[0].flags += [f"--quota-backend-bytes={2 * QUOTA}", "--quota-auto-compaction"]
         cluster.start().enable_auth()
         with cluster.client() as client:
             expect_refusal(cluster.members[0], client, "import", file_of(cluster, share(101)), "--user", ":".join(cluster.user))
+            fill(client, share(60))
+            expect_refusal(cluster.members[0], client, "import", file_of(cluster, share(60, b"w")), "--user", ":".join(cluster.user))
+
+
+def test_unknown_quota_and_v2_login():
+    with Cluster(3, [*FLAGS[2:], "--enable-v2"]) as cluster:
+        way = cluster.start().members[0]
+        for path, body in (("users/root", {"user": "root", "password": "x"}), ("enable", {})):
+            urllib.request.urlopen(urllib.request.Request(f"http://{way.address}/v2/auth/{path}", json.dumps(body).encode(), method="PUT")).close()
+        urllib.request.urlopen(urllib.request.Request(f"http://{way.address}/v2/auth/roles/guest", method="DELETE",
+                                                      headers={"Authorization": "Basic cm9vdDp4"})).close()
+        expect("v2 is reported as unchecked", "not checked" in Ctl([way], "export", "/none").end().err)
+        cluster.members[2].stop()
+        for percent, warns in ((1, False), (30, True)):
+            run = Ctl([way], "import", file_of(cluster, share(percent)), "--dry-run").end()
+            expect(f"the warning at {percent}%", "not all members" in run.err, warns)
 
 
 def test_early_compaction():
