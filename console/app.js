@@ -53,7 +53,7 @@ function switchTheme() {
 /** The next user of this browser must not find them. @returns {Promise<boolean>} whether none are left */
 const dropSavedValues = async () => !await countSaved() || dialog({
   title: 'Discard the saved values?', action: 'Discard and log out', danger: true, run: () => discardSaved(),
-  body: h('p', {}, 'A restore is unfinished, and this browser may have the only copy of its values. You can continue it or export them in Keys.'),
+  body: h('p', {}, 'This browser may have the only copy of values from a restore or an import. You can export them in Keys.'),
 });
 
 async function logOut() {

@@ -20,6 +20,13 @@ const ABBREVIATIONS = {
   NST: -3.5, NDT: -2.5, AST: -4, ADT: -3, EST: -5, EDT: -4, MST: -7, MDT: -6,
   PDT: -7, AKST: -9, AKDT: -8, HST: -10,
 };
+/** People write CET in summer too, so these count only in their season. */
+const SEASONAL = Object.entries({
+  'Europe/London': /^(WES?|BS)T$/, 'Europe/Berlin': /^CES?T$/, 'Europe/Athens': /^EES?T$/, 'Asia/Jerusalem': /^IDT$/,
+  'Australia/Adelaide': /^AC[SD]T$/, 'Australia/Sydney': /^AE[SD]T$/, 'Pacific/Auckland': /^NZ[SD]T$/, 'America/St_Johns': /^N[SD]T$/,
+  'America/Halifax': /^A[SD]T$/, 'America/New_York': /^E[SD]T$/, 'America/Chicago': /^C[SD]T$/, 'America/Denver': /^M[SD]T$/,
+  'America/Los_Angeles': /^P[SD]T$/, 'America/Anchorage': /^AK[SD]T$/,
+});
 /** Others, such as CST, PST and IST, are accepted where one of these locales calls the browser's own zone so. */
 const LOCALES = ['en-US', 'en-IN', 'en-IE'];
 const OFFSET = /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?(?: [A-Z][A-Za-z]{2,})?$/;
@@ -61,6 +68,12 @@ export const formatTime = (ms) => withOffset(ms, -60000 * new Date(ms).getTimezo
 function offsetIfNamed(name, zone, ms) {
   const isNamed = LOCALES.some((locale) => new Date(ms).toLocaleString(locale, {timeZone: zone, timeZoneName: 'short'}).endsWith(` ${name}`));
   return isNamed && /^[A-Z]+$/.test(name) ? offsetsOf(zone)(ms) : null;
+}
+
+/** Some zones keep standard time all year. @param {string} name @param {number} offset @param {string} local @param {number} ms @returns {boolean} */
+function isInSeason(name, offset, local, ms) {
+  const [home] = SEASONAL.find(([, names]) => names.test(name)) ?? [];
+  return !home || offsetsOf(home)(ms) === offset || [0, 120, 240].every((days) => offsetsOf(local)(ms - days * DAY_MS) === offset);
 }
 
 /** @param {string} text @param {number} nowMs @returns {string} with YYYY-MM-DD and 24 hours, if it has the name of a month */
@@ -106,6 +119,7 @@ export function parseTime(typed, nowMs, local = localZone()) {
   if (new Date(wall).toJSON() !== written) throw refusal('names a date or a time of day that does not exist. The order is YYYY-MM-DD.');
   const weekday = WEEKDAY.exec(text)?.[1].toLowerCase();
   if (weekday && weekday !== WEEKDAYS[new Date(wall).getUTCDay()]) throw refusal(`names another day of the week than that of ${day}.`);
+  if (fixed !== null && !isInSeason(zone, fixed, local, wall - fixed)) throw refusal(`is ambiguous, because ${zone} is not in effect at that time. ${ZONES}`);
 
   // No offset exceeds a day, and no zone changes twice within two.
   const offsets = [...new Set([offsetAt(wall - DAY_MS), offsetAt(wall + DAY_MS)])];

@@ -1,11 +1,13 @@
 // The part of a dialog that shows a plan, lets the user choose from it, and writes the choice within the quota.
-import {show} from '../lib/bytes.js';
+import {call} from '../lib/api.js';
+import {show, toBase64} from '../lib/bytes.js';
 import {badge, button, fill, h, notice} from '../lib/dom.js';
 import {plural} from '../lib/units.js';
 import {namesOf, previewOf, writePages} from './bulk.js';
 import {exportEntries} from './export.js';
 import {addressIn} from './links.js';
-import {MAKE_ROOM, Room} from './room.js';
+import {Room} from './room.js';
+import {discardSaved, save} from './saved.js';
 
 /** @typedef {import('./plan.js').Action} Action */
 /** @typedef {import('./store.js').Write} Write */
@@ -14,10 +16,25 @@ const LISTED_PER_ACTION = 30;
 /** @type {Record<Action, import('../lib/dom.js').Tone>} */
 const TONES = {create: 'ok', overwrite: 'warning', delete: 'failure', leased: 'plain'};
 
+/** @param {Write[]} writes @returns {import('./store.js').Entry[]} */
+const replacedBy = (writes) => writes.flatMap(({expected}) => expected ?? []);
+
 /** A compaction may end the link to the earlier revision. @param {string} api @param {Write[]} writes @returns {HTMLElement | false} */
 function exportReplaced(api, writes) {
-  const replaced = writes.flatMap(({expected}) => expected ?? []);
+  const replaced = replacedBy(writes);
   return replaced.length > 0 && button('Export replaced values', () => exportEntries(api, new Uint8Array(), replaced));
+}
+
+/**
+ * v2 has no history, so its values are downloaded.
+ * @param {string} api @param {Write[]} writes @param {string} noun @param {Uint8Array} prefix @returns {Promise<string | void>} the ID of saved values
+ */
+async function secureReplaced(api, writes, noun, prefix) {
+  const [replaced, id] = [replacedBy(writes), `replaced ${Date.now()} ${Math.random()}`];
+  if (!replaced.length) return;
+  if (api === 'v2') return exportEntries(api, prefix, replaced);
+  await save({id, title: `Before the ${noun} of ${show(prefix) || 'keys'}`, prefix, lost: 0, isReplaced: true}, replaced);
+  return id;
 }
 
 export class Preview {
@@ -56,7 +73,7 @@ export class Preview {
     const [shortage, crowding] = [this.room.shortage(this.chosen), this.room.crowding(this.chosen)];
     const wayBack = exportReplaced(this.plan.store.api, this.chosen);
     if (!shortage) return fill(this.#quota, crowding ? notice('warning', crowding, wayBack) : null);
-    fill(this.#quota, notice('warning', `${shortage} ${MAKE_ROOM}${this.plan.command === 'revert' ? ' Export the values before anybody compacts.' : ''}`, wayBack),
+    fill(this.#quota, notice('warning', `${shortage}${this.plan.command === 'revert' ? ' Export the values before anybody compacts.' : ''}`, wayBack),
       h('label', {class: 'check'}, this.#partly, 'Write as many keys as fit. With quota-auto-compaction, that may be all.'));
   }
 
@@ -91,8 +108,15 @@ export class Preview {
       throw new Error(`Nothing was written, because the keys do not fit.${secure ? ' The values are saved in this browser, so you can continue after a compaction.' : ''}`);
     }
     const {revision} = await store.read(chosen[0].key, stop);
+    const savedId = await secureReplaced(store.api, chosen, noun, prefix);
+    const isCrowded = this.room.crowding(chosen);
     const pages = this.room.pages(chosen, stop);
     const outcome = await writePages(store, deleted?.mark(pages, stop) ?? pages, {verb, noun, total: chosen.length, omitted, status: this.#status, stop});
+    if (savedId && outcome.isComplete && !isCrowded && !this.room.crowding([])) {
+      // Unless the history can still be read, the values stay, and Keys shows that.
+      await call('kv/range', {key: toBase64(chosen[0].key), revision: String(revision), count_only: true}, {signal: stop})
+        .then(() => discardSaved(savedId)).catch(() => {});
+    }
     const wayBack = exportReplaced(store.api, chosen);
     if (wayBack || this.plan.command === 'import') {
       outcome.result.append(h('span', {class: 'actions'},

@@ -67,8 +67,11 @@ async function write({id, title, prefix, open}, {plan: {wanted, lost}, deleted},
   const isAllChosen = preview.chosen.filter(({deletes}) => !deletes).length === wanted.filter(({lease}) => !lease).length;
   const secure = async () => open && wanted.length ? save({id, title, prefix, lost}, wanted) : undefined;
   const {result, isComplete} = await preview.write({verb: 'Restored', noun: 'restore', prefix, stop, secure, deleted});
-  const remark = (/** @type {string} */ text) => result.firstElementChild?.append(` ${text}`);
-  if (deleted.hasGap) remark('The history was compacted after the preview, so a key that was created and deleted again meanwhile was not skipped.');
+  const remark = (/** @type {string} */ text) => {
+    result.firstElementChild?.append(` ${text}`);
+    result.classList.replace('ok', 'warning');
+  };
+  if (deleted.hasGap) remark('The history was compacted after the preview, so a key that was created and deleted again meanwhile may have been restored too.');
   if (isComplete && isAllChosen) await discardSaved(id).catch((error) => remark(`The saved values could not be discarded: ${messageOf(error)}`));
   return {result, isComplete: isComplete && isAllChosen};
 }

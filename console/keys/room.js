@@ -12,7 +12,6 @@ const RESERVE_SHARE = 0.02;
 /** The server admits a put as if it had 256 more bytes, and a proxy may add a namespace. */
 const RESERVE_BYTES_MIN = 1024;
 const ETCD_PAGE_BYTES = 4096;
-const LARGE_BYTES = 1 << 20;
 /** quota-auto-compaction starts there. */
 const CROWDED_SHARE = 0.75;
 const PAGE_WRITES = 2000;
@@ -23,8 +22,6 @@ const PAGE_SHARE = 1 / 8;
 const WAIT_MS = 4000;
 const POLL_MS = 200;
 
-export const MAKE_ROOM = 'An administrator can raise quota-backend-bytes, or delete keys and compact the history in Maintenance.';
-
 /** A deletion frees nothing until it is compacted. @param {Write[]} writes @returns {number} */
 const costOf = (writes) => writes.reduce((sum, {key, value, deletes}) => deletes ? sum : sum + key.length + value.length + RECORD_BYTES, 0);
 
@@ -34,6 +31,7 @@ export const memberStatus = (signal) => call('maintenance/status', {}, {signal})
 
 export class Room {
   #quota = Infinity;
+  #isKnown = false;
   #used = 0;
   #isEtcd = false;
 
@@ -49,6 +47,7 @@ export class Room {
 
   /** @param {number | string | undefined} quota */
   #limitTo(quota) {
+    this.#isKnown ||= quota !== undefined;
     if (Number(quota) > 0) this.#quota = Math.min(this.#quota, Number(quota));
   }
 
@@ -68,16 +67,17 @@ export class Room {
     return Math.max(0, this.#quota - reserve - this.#used);
   }
 
-  /** @param {Write[]} writes @param {number} [total] @returns {string} a sentence if they do not fit */
+  /** @param {Write[]} writes @param {number} [total] @returns {string} the cause and the remedies if they do not fit */
   shortage(writes, total = costOf(writes)) {
     const cost = costOf(writes);
     return cost <= this.#free(total) ? ''
-      : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free(total))}, besides a reserve for other clients.`;
+      : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free(total))}, besides a reserve for other clients. ` +
+        `An administrator can raise quota-backend-bytes, or delete keys and compact the history in Maintenance${this.#isEtcd ? ', and then defragment each member' : ''}.`;
   }
 
   /** @param {Write[]} writes @returns {string} a sentence if they may cause a compaction, or may not fit */
   crowding(writes) {
-    if (this.#isEtcd && this.#quota === Infinity && costOf(writes) >= LARGE_BYTES) {
+    if (!this.#isKnown && costOf(writes) > 0) {
       return `This server does not report its quota, so it is unknown whether ${size(costOf(writes))} more fit. conclavectl can check that at a member.`;
     }
     const share = (this.#used + costOf(writes)) / this.#quota;
@@ -89,7 +89,7 @@ export class Room {
     const total = costOf(writes);
     for (let start = 0, end = 0; start < writes.length; start = end) {
       let bytes = costOf([writes[end++]]);
-      if (!await this.#waitFor(bytes, total, signal)) throw new Error(`${this.shortage(writes.slice(start), total)} ${MAKE_ROOM}`);
+      if (!await this.#waitFor(bytes, total, signal)) throw new Error(this.shortage(writes.slice(start), total));
       const limit = Math.min(PAGE_BYTES, PAGE_SHARE * this.#free(total));
       while (end < writes.length && end - start < PAGE_WRITES && (bytes += costOf([writes[end]])) <= limit) end++;
       yield writes.slice(start, end);

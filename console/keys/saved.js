@@ -1,12 +1,12 @@
-// The values of unfinished restores, in the browser's IndexedDB. A restore's own writes can cause the compaction of
-// the history that it was read from, so this may be the only copy. It outlasts a reload and the tab, and is offered only
+// The values of unfinished restores, and those that restores and imports replace, in the browser's IndexedDB. Their writes
+// can cause a compaction, so this may be the only copy. It outlasts a reload and the tab, and is offered only
 // to the same user of the same cluster.
 import {messageOf} from '../lib/dom.js';
 import {session} from '../lib/session.js';
 import {memberStatus} from './room.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
-/** @typedef {{id: string, title: string, prefix: Uint8Array, count: number, lost: number, time: number}} Saved */
+/** @typedef {{id: string, title: string, prefix: Uint8Array, count: number, lost: number, time: number, isReplaced?: boolean}} Saved */
 
 const STORES = ['restores', 'values'];
 /** Browsers limit the size of one record. */
@@ -66,7 +66,7 @@ export async function save(restore, entries) {
     return restores.put({...restore, count: entries.length, time: Date.now()}, path);
   }).catch((error) => {
     throw new Error(`Nothing was written, because the browser could not save the values first (${messageOf(error) || error.name}). ` +
-      'Export the values and import that file, or use conclavectl revert.', {cause: error});
+      (restore.isReplaced ? 'Use conclavectl revert or import.' : 'Export the values and import that file, or use conclavectl revert.'), {cause: error});
   });
 }
 

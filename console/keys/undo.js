@@ -121,9 +121,12 @@ class Offers {
 
   /** @param {Saved} saved @returns {HTMLElement} */
   #ofSaved(saved) {
-    return notice('warning', h('span', {}, `Unfinished: ${saved.title}. This browser saved ${plural(saved.count, 'value')} at ${formatTime(saved.time)}.`),
-      h('span', {class: 'actions'}, h('span', {class: 'unless-writes'}, 'To continue, allow changes.'),
-        button('Continue', () => this.#restore(saved), {class: 'writes'}), exportButton(saved), button('Discard', () => discard(saved))));
+    const what = `${plural(saved.count, 'value')} at ${formatTime(saved.time)}`;
+    const text = saved.isReplaced ? `${saved.title}, this browser saved ${what}. To bring back what was replaced, export and import the values.`
+      : `Unfinished: ${saved.title}. This browser saved ${what}.`;
+    return notice(saved.isReplaced ? 'info' : 'warning', h('span', {}, text),
+      h('span', {class: 'actions'}, !saved.isReplaced && [h('span', {class: 'unless-writes'}, 'To continue, allow changes.'),
+        button('Continue', () => this.#restore(saved), {class: 'writes'})], exportButton(saved), button('Discard', () => discard(saved))));
   }
 }
 

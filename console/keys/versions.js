@@ -6,7 +6,7 @@ import {size} from '../lib/units.js';
 import {arrange} from './arrange.js';
 import {expires} from './expiry.js';
 import {formatsOf} from './formats.js';
-import {MAKE_ROOM, Room} from './room.js';
+import {Room} from './room.js';
 import {NO_TIMES, describeTimes} from './times.js';
 import {diffView} from './value.js';
 
@@ -93,7 +93,7 @@ export function restore(store, old, current) {
     async run(signal) {
       const writes = [{key: old.key, value: old.value, expected: current}];
       const shortage = (await Room.read(signal)).shortage(writes);
-      if (shortage) throw new Error(`${shortage} ${MAKE_ROOM}`);
+      if (shortage) throw new Error(shortage);
       if (!await store.writeAll(writes, 'keep')) {
         throw new Error('Another client has just changed this key, so nothing was written. Cancel to see the change.');
       }

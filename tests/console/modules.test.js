@@ -141,7 +141,7 @@ unit('moments', () => {
   for (const [text, time] of [
     ['0:10', '11-02T23:10:00.000'], ['13:55 UTC', '11-02T13:55:00.000'], ['1h30m ago', '11-02T22:00:00.000'], ['5ms ago', '11-02T23:29:59.995'],
     ['2026-07-01 13:55:07.1239', '07-01T11:55:07.123'], ['2026-03-02T13:55:07+01:00', '03-02T12:55:07.000'],
-    ['2026-10-25 02:30 +02:00 CEST', '10-25T00:30:00.000'], ['2026-10-25 03:00', '10-25T02:00:00.000'],
+    ['2026-10-25 02:30 +02:00 CEST', '10-25T00:30:00.000'], ['2026-10-25 02:30 CET', '10-25T01:30:00.000'], ['2026-10-25 03:00', '10-25T02:00:00.000'],
     ['2026-03-02 13:55 Asia/Kolkata', '03-02T08:25:00.000'], ['2026-03-02 13:55 -0330', '03-02T17:25:00.000'],
   ]) assert.equal(read(text), `2026-${time}Z`, text);
   for (const text of ['10m', '10 minutes ago', '9 min 60 s', '600 seconds ago']) assert.equal(read(text), '2026-11-02T23:20:00.000Z', text);
@@ -151,7 +151,7 @@ unit('moments', () => {
     'Mar 02 13:55:07.000123', 'Mon 2026-03-02 13:55:07 CET', '2026-03-02 18:25:07 +05:30 (Asia/Kolkata)', '2026-03-02 12:55:07 UTC (Europe/London)',
   ]) assert.equal(read(text), '2026-03-02T12:55:07.000Z', text);
   assert.equal(read('Dec 31 13:00:00'), '2025-12-31T12:00:00.000Z');
-  for (const [text, zone] of [['18:25:07 IST', 'Asia/Kolkata'], ['04:55:07 PST', 'America/Los_Angeles']]) {
+  for (const [text, zone] of [['18:25:07 IST', 'Asia/Kolkata'], ['22:55:07 AEST', 'Australia/Brisbane'], ['04:55:07 PST', 'America/Los_Angeles']]) {
     assert.equal(parseTime(`Mon Mar  2 ${text} 2026`, Date.parse('2026-07-01'), zone), 1772456107000, text);
   }
   for (const [text, message] of [
@@ -159,6 +159,7 @@ unit('moments', () => {
     ['2026-04-05 01:45 Australia/Lord_Howe', /occurs twice/], ['13:55', /future.*add the date/], ['2026-02-30 10:00', /does not exist/],
     ['24:00', /does not exist/], ['0:10 CST', /ambiguous/], ['0:10 Mars/Base', /unknown time zone/], ['1:55 pm', /24-hour/],
     ['10 months ago', /not a revision/], ['5M', /not a revision/], ['Tue 2026-03-02 13:55', /day of the week/], ['Feb 30 10:00:00', /does not exist/],
+    ['2026-07-01 13:55 CET', /not in effect/], ['0:10 CEST', /not in effect/], ['2026-07-01 13:55 EST', /not in effect/],
     ['ago', /not a revision/], ['2026-03-02', /not a revision/], ['03/02/2026 13:55', /not a revision/],
   ]) assert.throws(() => read(text), message, text);
 });

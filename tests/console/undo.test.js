@@ -293,6 +293,38 @@ test('saved-values-outlast-a-reload', async (t) => {
   }), /exceed 512 MiB.*conclavectl revert/);
 });
 
+test('replaced-values-outlast-a-reload', async (t) => {
+  const cluster = await t.startCluster();
+  await cluster.put('/s/a', 'first');
+  const page = await t.open('#/keys', {at: cluster.entry, user: null});
+  await allowChanges(page);
+  await compareFile(page, JSON.stringify({format: 'conclave-export-1', keys: [{key: '/s/a', value: 'second'}]}));
+  const firstBatch = await hold(page, 'kv/txn', /request_put/);
+  await press(modal(page), 'Import');
+  const release = await firstBatch();
+  await see(page, 'Before the import of /s/');
+  await release();
+  await page.getByText('Before the import of /s/').waitFor({state: 'detached'});
+
+  const revision = await cluster.put('/s/gone', '');
+  await cluster.delete('/s/gone');
+  await cluster.putAll([['/s/a', 'third'], ['/s/new', 'only']]);
+  await go(page, `#/keys?prefix=/s/&at=${revision}`);
+  await press(page, 'Restore prefix');
+  for (const label of ['Overwrite 1', 'Delete 1']) await page.getByLabel(label).check();
+  await cluster.put('other', '');
+  await compact(cluster);
+  const restoring = await hold(page, 'kv/txn', /request_put/);
+  await press(page, 'Restore');
+  const proceed = await restoring();
+  await compact(cluster);
+  await proceed();
+  await see(page.locator('.notice.warning'), 'Restored 3 of 3 keys. The history was compacted');
+  await page.reload();
+  const [download] = await Promise.all([page.waitForEvent('download'), press(page, 'Export saved values')]);
+  assert.deepEqual(JSON.parse(fs.readFileSync(await download.path())).keys.map(({value}) => value), ['third', 'only']);
+});
+
 test('import-leaves-room-for-others', async (t) => {
   const cluster = await t.startCluster({flags: QUOTA});
   await cluster.put('n/app/00000', 'kept');
@@ -333,7 +365,8 @@ test('import-leaves-room-for-others', async (t) => {
   };
   const sizes = {version: '3.6.0', dbSize: '4096000', dbSizeQuota: '4200000'};
   assert.match(await judge(200, {...sizes, dbSizeInUse: '4150001'}, 100), /^About 99%/);
-  assert.match(await judge(200, {...sizes, dbSizeInUse: '4096'}, 200000), /has room for/);
+  assert.match(await judge(200, {...sizes, dbSizeInUse: '4096'}, 200000), /has room for.*defragment/);
+  assert.match(await judge(200, {version: '3.5.0', dbSize: '5000', dbSizeInUse: '100'}, 100), /does not report its quota/);
   assert.match(await judge(400, {code: 2, message: 'auth: permission denied'}, 2 << 20), /does not report its quota/);
 });
 
