@@ -1,11 +1,11 @@
 /* It takes the steps of `conclave restore` on a new host, and stops before the member would start. */
-#include "admin/offsite/verify.h"
+#include "admin/backup/verify.h"
 
 #include <inttypes.h>
 #include <unistd.h>
 #include "admin/host/scratch.h"
 #include "admin/offsite/access.h"
-#include "admin/offsite/report.h"
+#include "admin/backup/report.h"
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
 #include "lib/trust/registry.h"

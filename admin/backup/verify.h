@@ -1,6 +1,6 @@
 /* `conclave backup --verify`: a complete trial restore into a temporary directory. */
-#ifndef CONCLAVE_ADMIN_OFFSITE_VERIFY_H
-#define CONCLAVE_ADMIN_OFFSITE_VERIFY_H
+#ifndef CONCLAVE_ADMIN_BACKUP_VERIFY_H
+#define CONCLAVE_ADMIN_BACKUP_VERIFY_H
 
 #include "admin/cli/admin.h"
 

@@ -1,5 +1,5 @@
 /* See prune.h. conclave-archive decides what may go, and does so again after the confirmation. */
-#include "admin/offsite/prune.h"
+#include "admin/backup/prune.h"
 
 #include <inttypes.h>
 #include "admin/cli/output.h"

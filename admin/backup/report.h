@@ -1,6 +1,6 @@
 /* What `conclave backup` prints: the settings without their secrets, and what can be restored. */
-#ifndef CONCLAVE_ADMIN_OFFSITE_REPORT_H
-#define CONCLAVE_ADMIN_OFFSITE_REPORT_H
+#ifndef CONCLAVE_ADMIN_BACKUP_REPORT_H
+#define CONCLAVE_ADMIN_BACKUP_REPORT_H
 
 #include "admin/membership/managed.h"
 #include "lib/offsite/status.h"

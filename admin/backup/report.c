@@ -1,5 +1,5 @@
 /* See report.h. */
-#include "admin/offsite/report.h"
+#include "admin/backup/report.h"
 
 #include <inttypes.h>
 #include "admin/cli/output.h"

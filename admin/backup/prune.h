@@ -1,6 +1,6 @@
 /* `conclave backup --prune`: removes an earlier timeline from the location. */
-#ifndef CONCLAVE_ADMIN_OFFSITE_PRUNE_H
-#define CONCLAVE_ADMIN_OFFSITE_PRUNE_H
+#ifndef CONCLAVE_ADMIN_BACKUP_PRUNE_H
+#define CONCLAVE_ADMIN_BACKUP_PRUNE_H
 
 #include "admin/membership/managed.h"
 
