@@ -23,6 +23,8 @@ static int scan_as_owner(struct backup_dir *dir)
 
     if (r != -EACCES || geteuid() != 0 || owner_stat(AT_FDCWD, dir->path, &st) != 0)
         return r;
+    if (!S_ISDIR(st.st_mode))
+        return -ENOTDIR;
     owner = owner_enter(st.st_uid, st.st_gid);
     return backup_dir_scan(dir);
 }
