@@ -39,7 +39,7 @@ static struct spans restorable_spans(const struct timeline *t)
     return all;
 }
 
-static json_t *describe(const struct reader *r, const struct timeline *t)
+static json_t *describe(const struct reader *r, const struct timeline *t, const struct findings *f)
 {
     CLEANUP(spans_fini) struct spans spans = restorable_spans(t);
     json_t *backups = json_array(), *restorable = json_array(), *gaps = json_array();
@@ -48,11 +48,12 @@ static json_t *describe(const struct reader *r, const struct timeline *t)
         if (b->bytes > 0)
             json_array_append_new(
                 backups,
-                json_pack("{so? sI sI sI sb ss}", "location",
+                json_pack("{so? sI sI sI sb ss so*}", "location",
                           json_sprintf("%s/%s", store_location(r->store), b->name), "revision",
                           (json_int_t)b->revision, "time_ms", (json_int_t)b->time_ms, "bytes",
                           (json_int_t)b->bytes, "encrypted", name_is_encrypted(b->name), "reason",
-                          reason_names[b->reason]));
+                          reason_names[b->reason], "later_leases_lost",
+                          list_has_text(f->leaseless, b->name) ? json_true() : NULL));
     for (size_t i = 0; i < spans.count; i++) {
         const struct span *s = &spans.list[i];
         int64_t missing = i + 1 < spans.count ? s[1].first - 1 : spans.end;
@@ -90,6 +91,11 @@ static void print_timeline(const json_t *t)
     json_array_foreach(json_object_get(t, "gaps"), i, item)
         printf("  gap: revisions %" PRId64 " to %" PRId64 "\n",
                field_number(item, "first_revision"), field_number(item, "last_revision"));
+    json_array_foreach(json_object_get(t, "backups"), i, item)
+        if (field_flag(item, "later_leases_lost"))
+            printf("  leases lost: from revision %" PRId64
+                   " to the next backup, a restore may need --guess-leases\n",
+                   field_number(item, "revision"));
     if (json_object_get(t, "fence_revision") != NULL)
         printf("  fence: all up to revision %" PRId64
                " is kept until you delete %s/backups/fence-*.json\n",
@@ -121,7 +127,7 @@ enum status command_list(const struct arguments *a, struct io_error *e)
         if (findings_load(r.store, &r.catalog.timelines[i], &f, e) != 0)
             return STATUS_FAILED;
         findings_apply(&f, &r.catalog.timelines[i]);
-        json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
+        json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i], &f));
         if (!a->json)
             print_timeline(json_array_get(timelines, i));
     }

@@ -3,6 +3,7 @@
 
 #include <stdlib.h>
 #include <strings.h>
+#include "lib/datadir/names.h"
 #include "lib/offsite/settings.h"
 #include "lib/stream/owner.h"
 #include "lib/util/xmalloc.h"
@@ -27,7 +28,7 @@ static int has_object(struct store_options o, const char *folder, const char *na
 /* If nothing can be read there, the name chooses the error message. */
 static bool looks_like_snapshot(const char *name)
 {
-    static const char *const ends[] = {".db", ".zst", ".gz", ".age", ".zip", ".snap"};
+    static const char *const ends[] = {".db", ".zst", ".gz", ".age", ".zip", DATA_SNAP_SUFFIX};
     const char *end = strrchr(name, '.');
 
     for (size_t i = 0; i < ARRAY_LEN(ends) && end != NULL; i++)

@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "archive/plan.h"
+#include "archive/rehearsal/rehearse.h"
 #include "archive/site.h"
 #include "lib/util/xmalloc.h"
 
@@ -98,31 +99,14 @@ static int find_own(const struct arguments *a, struct timeline_id *ret, struct i
     return site_find_timeline(&s, 0, ret, &is_new, e) == STATUS_OK ? 0 : -1;
 }
 
-static int verify_backup(struct store *store, const char *name, struct io_error *e)
-{
-    struct manifest m;
-
-    return manifest_get(store, name, &m, e) == 0 ? site_read_back(store, name, &m.packed, e) : -1;
-}
-
-/* Only a rehearsal reads the segments, the lease logs and the copy of the CA. */
-static int check_findings(struct store *store, const struct timeline *t, struct io_error *e)
-{
-    CLEANUP(findings_fini) struct findings f = {0};
-
-    if (findings_load(store, t, &f, e) != 0)
-        return -1;
-    return f.is_broken ? io_fail(e, IO_CORRUPT, "a rehearsal has found damage: %s", f.damage) : 0;
-}
-
-static int check_own(const struct reader *r, const struct timeline_id *id,
-                     const struct timeline *target, struct plan *ret, struct io_error *e)
+static int check_own(const struct arguments *a, const struct reader *r,
+                     const struct timeline_id *id, const struct timeline *target, struct plan *ret,
+                     struct io_error *e)
 {
     if (strcmp(id->text, target->id.text) == 0)
         return io_fail(e, IO_FAILED, "%s is this cluster's own timeline", id->text);
     if (plan_make(r, &(struct moment){0}, 0, id->text, ret, e) != STATUS_OK ||
-        check_findings(r->store, ret->timeline, e) != 0 ||
-        verify_backup(r->store, ret->backup->name, e) != 0)
+        (a->deletes && rehearse_newest(a, id, e) != 0))
         return io_fail(e, IO_FAILED,
                        "this cluster has no good backup of its own; run \"conclave backup --now\" "
                        "first: %s",
@@ -235,7 +219,7 @@ enum status command_prune(const struct arguments *a, struct io_error *e)
         puts("{\"objects\":0,\"bytes\":0}");
         return STATUS_OK;
     }
-    if (find_own(a, &id, e) != 0 || check_own(&r, &id, target, &own, e) != 0 ||
+    if (find_own(a, &id, e) != 0 || check_own(a, &r, &id, target, &own, e) != 0 ||
         inventory_load(r.store, &target->id, &v, e) != 0 ||
         check_silent(a, r.store, own.timeline, &v, e) != 0 ||
         check_dependents(&r, target, own.timeline, e) != 0)

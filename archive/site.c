@@ -128,8 +128,8 @@ uint64_t site_recipients_digest(const struct site *s)
     return sum;
 }
 
-int site_read_back(struct store *store, const char *name, const struct store_digest *written,
-                   struct io_error *e)
+static int read_back(struct store *store, const char *name, const struct store_digest *written,
+                     struct io_error *e)
 {
     struct store_digest found = {0};
 
@@ -158,7 +158,7 @@ int site_upload(struct site *s, const char *name, struct bytes content, struct s
 
     if (put_packed(s, name, content, false, ret, e) != 0)
         return -1;
-    if (site_read_back(s->store, name, ret, e) == 0)
+    if (read_back(s->store, name, ret, e) == 0)
         return 0;
     store_delete(s->store, name, &ignored);
     return -1;

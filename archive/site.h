@@ -64,9 +64,6 @@ int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e
 bool site_is_on_timeline(const struct site *s);
 
 uint64_t site_recipients_digest(const struct site *s);
-/* An object that differs from `written` is IO_CORRUPT. */
-int site_read_back(struct store *store, const char *name, const struct store_digest *written,
-                   struct io_error *e);
 /* Packs and stores an object, reads it back, and removes it if it differs. */
 int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e);

@@ -71,7 +71,8 @@ static int try_restore(struct restore_source *source)
     if (restore_source_open(source) < 0 || scratch_open(&scratch) < 0 ||
         build_member(source, scratch.dir) < 0 ||
         (source->authority != NULL && issue_certificate(source->authority, scratch.dir) < 0))
-        return admin_fail("the trial restore has FAILED");
+        return admin_fail(
+            "the trial restore has FAILED. If the location is damaged, run conclave backup --now on a member");
     if (field_flag(source->fetched, "ca_lost"))
         return admin_fail(
             "the trial restore has FAILED, because the CA is missing; conclave backup --now stores it again");

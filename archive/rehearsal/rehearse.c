@@ -2,6 +2,8 @@
  * rehearse: the service's child that does what a restore does, as far as that works without the
  * private key. It lists and plans with the code of fetch, and stores its findings.
  */
+#include "archive/rehearsal/rehearse.h"
+
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
@@ -9,6 +11,8 @@
 #include "archive/plan.h"
 #include "archive/rehearsal/scrub.h"
 #include "lib/stream/pack.h"
+#include "lib/stream/plain_file.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
@@ -19,6 +23,7 @@ enum {
 struct rehearsal {
     const struct arguments *args;
     bool has_archive;
+    bool is_private; /* It neither reads nor writes the stored findings. */
     struct reader reader;
     struct timeline *own;
     uint64_t *raft_indexes; /* of its backups */
@@ -74,6 +79,8 @@ static void find_losses(struct rehearsal *x)
         const struct backup *b = &t->backups[i];
         CLEANUP(freep) char *text = NULL;
 
+        if (b->bytes > 0 && !has_leases(x, i))
+            json_array_append_new(x->found.leaseless, json_string(b->name));
         if (b->bytes == 0 || b->revision < t->head.base ||
             b->number < (x->previous.first_backup != 0 ? x->previous.first_backup
                                                        : x->found.newest_backup) ||
@@ -276,15 +283,19 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     t = x->own = catalog_find(&x->reader.catalog, id->text);
     if (t == NULL || t->backup_count == 0)
         return io_fail(e, IO_FAILED, "a restore finds no backup of timeline %s", id->text);
-    if (findings_get(x->reader.store, t, &x->previous, e) != 0)
+    if (!x->is_private && findings_get(x->reader.store, t, &x->previous, e) != 0)
         return -1;
+    f->damaged = json_object();
+    f->activity = json_object();
+    f->leaseless = json_array();
     f->number = timeline_newest_note(t, NOTE_REHEARSAL).number + 1;
     f->damage_ms = x->previous.damage_ms;
     memcpy(f->damage, x->previous.damage, sizeof(f->damage));
     /* A listing is complete only up to the head, which was read before it. */
     DROP_OBJECTS(t->segments, t->segment_count, s,
                  t->head.revision != 0 && s->last > t->head.revision);
-    if (scrub(&x->reader, t, x->args->state, &x->previous, f, e) != 0)
+    if (scrub(&x->reader, t, x->is_private ? plain_file_default_dir() : x->args->state,
+              &x->previous, f, e) != 0)
         return -1;
     findings_apply(f, t);
     if (read_indexes(x, e) != 0)
@@ -293,7 +304,27 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     find_rival(x);
     if (f->damage_ms != x->previous.damage_ms && check_retention(x, e) != 0)
         return -1;
-    return findings_put(x->reader.store, t, f, e);
+    return x->is_private ? 0 : findings_put(x->reader.store, t, f, e);
+}
+
+static void rehearsal_fini(struct rehearsal *x)
+{
+    free(x->raft_indexes);
+    findings_fini(&x->previous);
+    findings_fini(&x->found);
+    reader_fini(&x->reader);
+}
+
+int rehearse_newest(const struct arguments *a, const struct timeline_id *id, struct io_error *e)
+{
+    CLEANUP(rehearsal_fini) struct rehearsal x = {
+        .args = a, .is_private = true, .found.time_ms = clock_unix_ns() / 1000000};
+
+    if (rehearse(&x, id, e) != 0)
+        return -1;
+    return x.found.is_broken
+               ? io_fail(e, IO_CORRUPT, "a rehearsal has found damage: %s", x.found.damage)
+               : 0;
 }
 
 enum status command_rehearse(const struct arguments *a, struct io_error *e)
@@ -307,16 +338,10 @@ enum status command_rehearse(const struct arguments *a, struct io_error *e)
         return REFUSE(e, STATUS_USAGE, "invalid --timeline");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     do {
-        struct rehearsal x = {
-            .args = a,
-            .has_archive = has_archive,
-            .found = {.time_ms = time_ms, .damaged = json_object(), .activity = json_object()}};
+        CLEANUP(rehearsal_fini) struct rehearsal x = {
+            .args = a, .has_archive = has_archive, .found.time_ms = time_ms};
 
         r = rehearse(&x, &id, e);
-        free(x.raft_indexes);
-        findings_fini(&x.previous);
-        findings_fini(&x.found);
-        reader_fini(&x.reader);
     } while (r != 0 && e->code == IO_NOT_FOUND && --attempts > 0);
     return r == 0 ? STATUS_OK : STATUS_FAILED;
 }

@@ -371,12 +371,11 @@ def test_pruning():
             o.bucket.objects.update(dict.fromkeys(backups, b"corrupt"))
             refused("no good backup", 1, "--yes")
         o.check()
-        copy = max(o.objects(f"{o.live.timeline}/backups/authority-"))
-        with o.without([copy]):
-            o.bucket.objects[copy] = b"corrupt"
-            archive("rehearse", o.bucket.url(), "--timeline", f"{o.live.timeline}/{now_ms()}/1", "--state", o.dir,
-                    "--settings", o.live.host.root / "var/lib/conclave_trust/authority/offsite.json")
-            refused("a rehearsal has found damage", 1, "--yes")
+        for part in "backups/authority-", "segments/":
+            newest = max(o.objects(f"{o.live.timeline}/{part}"))
+            with o.without([newest, *(n for name in backups[1:] for n in o.bucket.keys(name))]):
+                o.bucket.objects[newest] = b"corrupt"
+                refused("a rehearsal has found damage", 1, "--yes")
 
         o.boot(second)  # Its setting `continues` names the first cluster.
         unknown = f"prod/{first.timeline}/of/a-later-release"

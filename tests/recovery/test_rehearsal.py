@@ -6,7 +6,7 @@ import signal
 
 from tests.lib import Cluster, expect, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import Site, altered, archive, back_up, new_key, now_ms, put, rehearsed, running
+from tests.recovery.archiving import Site, altered, archive, back_up, grant, new_key, now_ms, put, rehearsed, running
 from tests.recovery.test_admin import host
 
 
@@ -38,6 +38,18 @@ def test_a_forbidden_segment_and_a_head_that_nobody_writes_are_mended():
         del bucket.objects[f"prod/{archiver.status()['timeline']}/head.json"]
         archiver.start().wait("the second is mended", lambda s: claimed(s) == (3, 3) and not s["is_broken"])
         expect("the newest state", site.fetch()["revision"], 3)
+
+
+def test_the_listing_names_lost_leases():
+    with running() as (site, archiver, client):
+        for lease in 1, 2:
+            grant(client, lease, 1000)
+            archiver.reach(put(client, "key", lease=lease))
+        os.remove(site.files("*/leases/*")[-2])
+        rehearsed(archiver)
+        archiver.wait("it is mended", lambda s: claimed(s) == (3, 3))
+        expect("the listing", "leases lost: from revision 1 " in archive("list", site.location).stdout)
+        expect("its advice works", site.fetch(2, "--guess-leases")["revision"], 2)
 
 
 def test_lost_markers_manifests_and_heads():
