@@ -45,7 +45,8 @@ static int forget_trial(struct site *s, struct io_error *e)
 
     if (trial.number == 0)
         return 0;
-    if (b != NULL && manifest_get(s->store, b->name, &m, e) != 0 && !layout_is_absent(e))
+    if (b != NULL && manifest_get(s->store, b->name, &m, e) != 0 && !layout_is_absent(e) &&
+        e->code != IO_DENIED)
         return -1;
     return m.recipients == site_recipients_digest(s)
                ? 0

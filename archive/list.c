@@ -52,7 +52,7 @@ static json_t *describe(const struct reader *r, const struct timeline *t, const 
                           json_sprintf("%s/%s", store_location(r->store), b->name), "revision",
                           (json_int_t)b->revision, "time_ms", (json_int_t)b->time_ms, "bytes",
                           (json_int_t)b->bytes, "encrypted", name_is_encrypted(b->name), "reason",
-                          reason_names[b->reason], "later_leases_lost",
+                          reason_names[b->reason], "later_leases_missing",
                           list_has_text(f->leaseless, b->name) ? json_true() : NULL));
     for (size_t i = 0; i < spans.count; i++) {
         const struct span *s = &spans.list[i];
@@ -92,8 +92,8 @@ static void print_timeline(const json_t *t)
         printf("  gap: revisions %" PRId64 " to %" PRId64 "\n",
                field_number(item, "first_revision"), field_number(item, "last_revision"));
     json_array_foreach(json_object_get(t, "backups"), i, item)
-        if (field_flag(item, "later_leases_lost"))
-            printf("  leases lost: from revision %" PRId64
+        if (field_flag(item, "later_leases_missing"))
+            printf("  leases missing: from revision %" PRId64
                    " to the next backup, a restore may need --guess-leases\n",
                    field_number(item, "revision"));
     if (json_object_get(t, "fence_revision") != NULL)

@@ -64,7 +64,8 @@ static bool record(const struct restore_source *source)
     return false;
 }
 
-static int try_restore(struct restore_source *source)
+/* `data_dir` is that of the host's member, or NULL. */
+static int try_restore(struct restore_source *source, const char *data_dir)
 {
     CLEANUP(scratch_dir_close) struct scratch_dir scratch = {0};
 
@@ -76,7 +77,7 @@ static int try_restore(struct restore_source *source)
     if (field_flag(source->fetched, "ca_lost"))
         return admin_fail(
             "the trial restore has FAILED, because the CA is missing; conclave backup --now stores it again");
-    restore_source_explain(source, scratch.dir);
+    restore_source_explain(source, data_dir != NULL ? data_dir : scratch.dir);
     return admin_result(json_pack("{sb sb sb sO*}", "verified", true, "ca_verified",
                                   source->authority != NULL, "recorded", record(source), "fetched",
                                   source->fetched),
@@ -102,7 +103,7 @@ int verify_offsite(const struct ctl_args *args)
     if (args->argc > 0 && ctl_args_given(args, "to"))
         return admin_fail_usage("give one location; --verify always restores its newest state");
     if (*source.name != '\0')
-        return try_restore(&source);
+        return try_restore(&source, NULL);
     if (managed_open(&m, args) < 0 || access_read_settings(m.trust_dir, &settings) < 0)
         return -1;
     if (settings == NULL)
@@ -113,5 +114,5 @@ int verify_offsite(const struct ctl_args *args)
     source.trust_dir = m.trust_dir;
     if (*source.timeline == '\0')
         source.timeline = status.timeline;
-    return try_restore(&source);
+    return try_restore(&source, m.data_dir);
 }

@@ -109,6 +109,20 @@ static bool has_newest(struct rehearsal *x)
     return false;
 }
 
+/* A restore reads all segments of a revision, and one that disagrees or is forbidden stops it. */
+static void drop_overlapping(struct timeline *t, const struct findings *f)
+{
+    CLEANUP(spans_fini) struct spans bad = {0};
+
+    for (size_t i = 0; i < t->segment_count; i++)
+        if (findings_condemn(f, t->segments[i].name))
+            APPEND(bad.list, bad.count) =
+                (struct span){.first = t->segments[i].first, .last = t->segments[i].last};
+    for (size_t i = 0; i < bad.count; i++)
+        DROP_OBJECTS(t->segments, t->segment_count, s,
+                     s->first <= bad.list[i].last && s->last >= bad.list[i].first);
+}
+
 /* Without a receipt, nothing tells whether an encrypted object is intact, or a lease log has a break. */
 static void keep_proven(struct timeline *t)
 {
@@ -297,6 +311,7 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     if (scrub(&x->reader, t, x->is_private ? plain_file_default_dir() : x->args->state,
               &x->previous, f, e) != 0)
         return -1;
+    drop_overlapping(t, f);
     findings_apply(f, t);
     if (read_indexes(x, e) != 0)
         return -1;

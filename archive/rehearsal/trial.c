@@ -12,6 +12,8 @@ enum status command_note_trial(const struct arguments *a, struct io_error *e)
 
     if (status != STATUS_OK)
         return status;
+    if (r.backup_name != NULL)
+        return REFUSE(e, STATUS_FAILED, "a single backup says nothing about the newest state");
     if (t == NULL || note.number < 1)
         return REFUSE(e, STATUS_USAGE, "invalid --timeline or --to");
     return note_replace(r.store, t, &note, json_object(), e) == 0 ? STATUS_OK : STATUS_FAILED;

@@ -48,7 +48,7 @@ def test_the_listing_names_lost_leases():
         os.remove(site.files("*/leases/*")[-2])
         rehearsed(archiver)
         archiver.wait("it is mended", lambda s: claimed(s) == (3, 3))
-        expect("the listing", "leases lost: from revision 1 " in archive("list", site.location).stdout)
+        expect("the listing", "leases missing: from revision 1 " in archive("list", site.location).stdout)
         expect("its advice works", site.fetch(2, "--guess-leases")["revision"], 2)
 
 
@@ -166,6 +166,8 @@ def test_trial_restore():
         h.refuses(0, "cannot be recorded", "backup", "--verify", url, "--identity=key", env=elsewhere)
         expect("no trial is shown", h.json("backup")["status"]["trial_ms"], 0)
         bucket.heal()
+        single = h.json("backup")["contents"]["timelines"][0]["backups"][0]["location"]
+        h.refuses(0, "will not show this trial", "backup", "--verify", single, "--identity=key")
         h.refuses(0, "has succeeded", "backup", "--verify", url, "--identity=key", env=elsewhere)
         until("the member shows it", lambda: h.json("backup")["status"]["trial_revision"] == 1)
         expect("on a member, it needs only the key", h.json("backup", "--verify", "--identity=key")["recorded"])
