@@ -76,8 +76,10 @@ static int choose_ca(const struct managed *m, struct restore_source *source,
     if (m->is_enrolled && ctl_args_bool(args, "new-ca") && !restore_ca_is_unused(m))
         return admin_fail_usage(
             "this host has a CA that others use. For a rehearsal, take a host that has not joined. Only if their cluster is gone, run `conclave leave --force` first");
-    source->has_other_ca = m->is_enrolled && !ctl_args_bool(args, "new-ca") &&
-                           succession_ca_differs(m, field_text(source->fetched, "ca"));
+    source->has_other_ca =
+        m->is_enrolled && !ctl_args_bool(args, "new-ca") &&
+        (source->authority != NULL ? !restore_ca_is_related(m, source->authority)
+                                   : succession_ca_differs(m, field_text(source->fetched, "ca")));
     if (source->has_other_ca)
         restore_ca_warn_unrelated(field_text(source->fetched, "timeline"));
     if (m->is_enrolled && source->authority != NULL && !restore_ca_compare(m, source->authority))

@@ -38,10 +38,14 @@ static bool is_successor(const struct managed *m, const json_t *authority)
     return registry_get(authority, "hosts", m->host.key_id) == NULL;
 }
 
+bool restore_ca_is_related(const struct managed *m, const json_t *authority)
+{
+    return field_is(registry_get(authority, "settings", "domain"), "value", m->host.domain);
+}
+
 bool restore_ca_compare(const struct managed *m, const json_t *authority)
 {
-    return field_is(registry_get(authority, "settings", "domain"), "value", m->host.domain) &&
-           is_successor(m, authority);
+    return restore_ca_is_related(m, authority) && is_successor(m, authority);
 }
 
 void restore_ca_warn_unrelated(const char *timeline)

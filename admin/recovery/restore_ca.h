@@ -6,6 +6,7 @@
 
 /* Whether this host's CA has certified no other host or client. */
 bool restore_ca_is_unused(const struct managed *m);
+bool restore_ca_is_related(const struct managed *m, const json_t *authority);
 /* Whether this host's CA was restored from `authority`. */
 bool restore_ca_compare(const struct managed *m, const json_t *authority);
 void restore_ca_warn_unrelated(const char *timeline);
