@@ -76,9 +76,10 @@ struct name name_of_manifest(const char *backup_name)
 
 struct name name_of_receipt(const struct timeline_id *id, const struct receipt *r)
 {
-    return NAME(
-        "%s/receipts/%016" PRIx64 "-%" PRIu64 "-%" PRIx64 "-%" PRIx64 "-%" PRIu64 "-%" PRId64,
-        id->text, r->key, r->bytes, r->checksum, r->wal, r->flaws.break_end, r->flaws.undated_ms);
+    return NAME("%s/receipts/%016" PRIx64 "-%" PRIu64 "-%" PRIx64 "-%" PRIx64 "-%" PRIu64
+                "-%" PRId64 "-%" PRIx64,
+                id->text, r->key, r->bytes, r->checksum, r->wal, r->flaws.break_end,
+                r->flaws.undated_ms, r->flaws.leader);
 }
 
 uint64_t receipt_key(const char *name)
@@ -178,9 +179,9 @@ static bool take_receipt(struct timeline *t, const char *name)
 
     if (sscanf(strchr(name, '/'),
                "/receipts/%16" SCNx64 "-%18" SCNu64 "-%16" SCNx64 "-%16" SCNx64 "-%18" SCNu64
-               "-%18" SCNd64,
-               &r.key, &r.bytes, &r.checksum, &r.wal, &r.flaws.break_end,
-               &r.flaws.undated_ms) != 6 ||
+               "-%18" SCNd64 "-%16" SCNx64,
+               &r.key, &r.bytes, &r.checksum, &r.wal, &r.flaws.break_end, &r.flaws.undated_ms,
+               &r.flaws.leader) != 7 ||
         strcmp(name_of_receipt(&t->id, &r).text, name) != 0)
         return false;
     APPEND(t->receipts, t->receipt_count) = r;

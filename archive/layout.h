@@ -78,10 +78,13 @@ struct authority_object {
     uint64_t bytes;
 };
 
-/* What an object lacks although it is intact; 0: nothing. */
+/* What can keep a restore from using an intact object. */
 struct flaws {
-    uint64_t break_end; /* the changes of leases up to this index */
-    int64_t undated_ms; /* the times of changes up to then */
+    uint64_t break_end; /* It lacks the changes of leases up to this index, */
+    int64_t undated_ms; /* and the times of changes up to then. 0: none. */
+    /* It may disagree with an overlapping one from under another leader, because disks can have been
+     * rolled back in between. This is the leader's process, or 0 if the head has asked for the object. */
+    uint64_t leader;
 };
 
 /* What was uploaded as a segment, a lease log or a copy of the CA. All of it is in the receipt's name. */

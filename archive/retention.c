@@ -14,9 +14,11 @@
 static int is_intact(struct store *store, const struct backup *b, struct manifest *ret,
                      struct io_error *e)
 {
+    if (b->bytes == 0)
+        return 0;
     if (manifest_get(store, b->name, ret, e) != 0)
         return e->code == IO_CORRUPT || e->code == IO_NOT_FOUND ? 0 : -1;
-    return b->bytes > 0 && ret->packed.bytes == b->bytes;
+    return ret->packed.bytes == b->bytes;
 }
 
 static int remove_backup(struct store *store, const struct backup *b, struct io_error *e)

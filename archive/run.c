@@ -176,14 +176,14 @@ static int step(struct service *v, struct io_error *e)
     if (schedule_step(&v->schedule, s, feed_of(v).is_checked, &is_requested, r == 0 ? e : &later) !=
         0)
         r = -1;
+    if (r == 0 && !s->member.seen.is_current)
+        r = io_fail(e, IO_TRANSIENT, "the member has no quorum");
     if (turns_step(&v->turns, &v->schedule, s, u->feed != NULL, r == 0 ? e : &later) != 0)
         r = -1;
     if (!s->settings.archive && continuity_step(s, r == 0 ? e : &later) != 0)
         return -1;
     if (r == 0 && v->schedule.failure.code != IO_OK)
         return io_fail(e, IO_FAILED, "%s", v->schedule.failure.text);
-    if (r == 0 && !s->member.seen.is_current)
-        return io_fail(e, IO_TRANSIENT, "the member has no quorum");
     return r;
 }
 

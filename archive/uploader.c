@@ -72,11 +72,17 @@ static int store_object(struct site *s, struct name name, struct bytes content, 
         &(struct errand){.site = s, .name = name, .content = content, .flaws = flaws, .error = e});
 }
 
+static uint64_t leader_of(const struct observation *o)
+{
+    return o->leader_generation != 0 ? o->leader_generation : o->generation;
+}
+
 static int store_segment(struct site *s, const struct sealed *sealed, struct io_error *e)
 {
-    return store_object(s,
-                        name_of_segment(&s->timeline.id, &sealed->object, pack_suffix(&s->packing)),
-                        sealed->content, (struct flaws){.undated_ms = sealed->undated_ms}, e);
+    return store_object(
+        s, name_of_segment(&s->timeline.id, &sealed->object, pack_suffix(&s->packing)),
+        sealed->content,
+        (struct flaws){.undated_ms = sealed->undated_ms, .leader = leader_of(&s->member.seen)}, e);
 }
 
 void uploader_fini(struct uploader *u)
@@ -309,13 +315,14 @@ static int store_leases(struct site *s, struct lease_feed_state *l, bool is_supp
                         struct io_error *e)
 {
     CLEANUP(buf_fini) struct buf content = BUF_INIT;
+    struct flaws flaws = lease_log_flaws(l->changes, member_now_ms(&s->member));
 
+    flaws.leader = is_supplied ? 0 : leader_of(&s->member.seen);
     l->object.wal = s->wal;
     lease_log_make(&(struct lease_log){l->changes, l->cursor.digest, is_supplied}, &s->timeline.id,
                    &l->object, &content);
     return store_object(s, name_of_leases(&s->timeline.id, &l->object, pack_suffix(&s->packing)),
-                        buf_bytes(&content), lease_log_flaws(l->changes, member_now_ms(&s->member)),
-                        e);
+                        buf_bytes(&content), flaws, e);
 }
 
 /* Precedes every segment, and every head that claims a later time. */

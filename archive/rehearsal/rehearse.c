@@ -123,9 +123,41 @@ static void drop_overlapping(struct timeline *t, const struct findings *f)
                      s->first <= bad.list[i].last && s->last >= bad.list[i].first);
 }
 
+static void doubt_overlap(const struct timeline *t, const char *name, const char *other,
+                          json_t *doubted)
+{
+    const struct receipt *a = timeline_find_receipt(t, name), *b = timeline_find_receipt(t, other);
+
+    if (a == NULL || b == NULL || a->flaws.leader == 0 || b->flaws.leader == 0 ||
+        (a->flaws.leader == b->flaws.leader && a->flaws.break_end == b->flaws.break_end))
+        return;
+    json_object_set_new(doubted, name, json_true());
+    json_object_set_new(doubted, other, json_true());
+}
+
+/* The objects that may disagree with one that they overlap. Segments in the clear were compared. */
+static json_t *find_doubted(const struct timeline *t)
+{
+    const struct segment_object *s = t->segments;
+    const struct lease_object *l = t->leases;
+    json_t *doubted = json_object();
+
+    for (size_t i = 0; i < t->segment_count; i++)
+        for (size_t k = i + 1; k < t->segment_count && s[k].first <= s[i].last; k++)
+            if (name_is_encrypted(s[k].name))
+                doubt_overlap(t, s[i].name, s[k].name, doubted);
+    for (size_t i = 0; i < t->lease_count; i++)
+        for (size_t k = i + 1; k < t->lease_count && l[k].after < l[i].last; k++)
+            doubt_overlap(t, l[i].name, l[k].name, doubted);
+    return doubted;
+}
+
 /* Without a receipt, nothing tells whether an encrypted object is intact, or a lease log has a break. */
 static void keep_proven(struct timeline *t)
 {
+    json_auto_t *doubted = find_doubted(t);
+
+    findings_apply(&(struct findings){.damaged = doubted}, t);
     DROP_OBJECTS(t->segments, t->segment_count, s, timeline_find_receipt(t, s->name) == NULL);
     DROP_OBJECTS(t->leases, t->lease_count, l, timeline_find_receipt(t, l->name) == NULL);
     for (size_t i = 0; i < t->lease_count; i++)
@@ -337,6 +369,8 @@ int rehearse_newest(const struct arguments *a, const struct timeline_id *id, str
 
     if (rehearse(&x, id, e) != 0)
         return -1;
+    if (!x.found.is_broken && x.found.mends > 0)
+        return io_fail(e, IO_FAILED, "a rehearsal cannot prove its newest state");
     return x.found.is_broken
                ? io_fail(e, IO_CORRUPT, "a rehearsal has found damage: %s", x.found.damage)
                : 0;

@@ -16,6 +16,7 @@
 enum {
     SHARE_BYTES = 1 << 20, /* of a group in one rehearsal, unless its pass would be too long */
     SHARE_OBJECTS = 128,
+    DENIALS_MAX = 3,
     DAMAGED_MAX = 2048, /* of each kind. Only the newest are kept, since they end the range. */
 };
 
@@ -134,7 +135,7 @@ static int check_other(const struct scrub *s, const struct item *item, bool is_d
 /* A denial is the object's fault, as with a lost KMS key, if it recurs while another can be read. */
 static int check(const struct scrub *s, const struct item *item, bool is_due, struct io_error *e)
 {
-    for (int attempt = 0; attempt < 2; attempt++) {
+    for (int attempt = 0; attempt < DENIALS_MAX; attempt++) {
         struct io_error ignored;
 
         if ((item->kind == KIND_BACKUP ? check_backup : check_other)(s, item, is_due, e) == 0)

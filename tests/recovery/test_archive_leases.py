@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import Cluster, RpcError, expect, options, until
 from tests.lib.bucket import Bucket, flipped
-from tests.recovery.archiving import JOURNAL_MAX, SAVED_MAX, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, replace_json, restart, restored, revoke, running, settle, time_after
+from tests.recovery.archiving import JOURNAL_MAX, SAVED_MAX, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, replace_json, rehearsed, restart, restored, revoke, running, settle, time_after
 from tests.recovery.reverting import Ctl, compact, delete, insist
 
 CHOSEN_IDS = (1, 2, 3, -1, 0xcd3e800000000005 - (1 << 64))  # The last one is in the range of the v2 TTLs.
@@ -161,7 +161,7 @@ def test_lost_logs_and_retention():
             Ctl([archiver.member], "revert", "key2", "--dry-run", "--from", site.location, "--to", last).end()
         settle(archiver.start())
         back_up(archiver)
-        expect("the logs before the only backup", site.files("*/leases/*"), [])
+        until("the logs before the only backup are removed", lambda: not site.files("*/leases/*"))
 
         # The location goes back to an older copy with the same revision.
         (head,) = site.files("*/head.json")
@@ -264,14 +264,17 @@ def test_a_log_of_a_history_that_was_rolled_back(case):
         with ThreadPoolExecutor(32) as pool:
             list(pool.map(lambda _: revoke(client, client.grant(600)), range(case)))
         restart(archiver.member)
+        bucket.inject("deny", r"^PUT .*\.db\.zst$")
         settle(archiver.start())
+        expect("the last revision that a rehearsal claims", rehearsed(archiver)["restorable_last_revision"], 1)
         if case:
             expect("the list after the break", leases_at(site), {1: 700, 2: 800, 9: 900})
         else:
             expect("two logs of the same entries", "disagrees" in site.refusal())
         expect("a moment before the second one's first change", "disagrees" in site.refusal(last + 10))
         expect("a guess takes nothing from those logs", site.fetch(last + 10, "--guess-leases") and fetched_leases(site), {1: 700})
-        back_up(archiver)
+        bucket.heal()
+        archiver.wait("a backup mends it", lambda s: s["restorable_last_revision"] == last + 50)
         expect("after a backup", leases_at(site), {1: 700, 2: 800, 9: 900})
 
 

@@ -255,7 +255,8 @@ class Operator:
         self.write()
         live.host.execute("systemctl", "stop", "conclave-archive")
         kind, since = self.rng.choice([r"\.seg\.age$", r"\.db\.age$", "/authority-"]), now_ms()
-        self.bucket.corrupt(max(name for name in self.objects(live.timeline) if re.search(kind, name)))
+        names = self.objects(live.timeline)
+        self.bucket.corrupt(max(name for name in names if re.search(kind, name) and (".db" not in name or f"{name}.json" in names)))
         live.host.execute("systemctl", "start", "conclave-archive")
         until(lambda: f"it is mended: {live.host.status()}",
               lambda: (s := live.host.status()).get("damage_ms", 0) >= since and not s["is_broken"], 60, 0.1)
