@@ -74,7 +74,7 @@ static int take_own_flags(struct restore *r, int argc, char **argv)
                 *value = ctl_lines_add(&identities, *value);
             else if (value == &r->source.credentials_file)
                 *value = ctl_lines_add(&credentials_files, *value);
-        } else if (strcmp(argv[i], "--yes") == 0)
+        } else if (strcmp(argv[i], "--yes") == 0 || strcmp(argv[i], "-y") == 0)
             r->is_confirmed = true;
         else if (strcmp(argv[i], "--guess-leases") == 0)
             r->source.guesses_leases = true;
