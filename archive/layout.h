@@ -44,7 +44,8 @@ struct backup {
     int64_t revision, number;
     int64_t time_ms; /* when the revision had certainly been made */
     enum reason reason;
-    uint64_t bytes; /* 0: only the manifest is left */
+    uint64_t bytes;      /* 0: only the manifest is left */
+    uint64_t raft_index; /* after timeline_load_indexes; 0: unknown */
 };
 
 struct segment_object {

@@ -39,7 +39,20 @@ static struct spans restorable_spans(const struct timeline *t)
     return all;
 }
 
-static json_t *describe(const struct reader *r, const struct timeline *t, const struct findings *f)
+/* The last revision of an encrypted segment that no rehearsal can verify, or NULL. */
+static json_t *find_unverified(const struct timeline *t)
+{
+    for (size_t i = t->segment_count; i-- > 0;) {
+        const struct segment_object *s = &t->segments[i];
+
+        if (s->last <= t->head.revision && name_is_encrypted(s->name) &&
+            timeline_find_receipt(t, s->name) == NULL)
+            return json_integer(s->last);
+    }
+    return NULL;
+}
+
+static json_t *describe(const struct reader *r, const struct timeline *t)
 {
     CLEANUP(spans_fini) struct spans spans = restorable_spans(t);
     json_t *backups = json_array(), *restorable = json_array(), *gaps = json_array();
@@ -53,7 +66,9 @@ static json_t *describe(const struct reader *r, const struct timeline *t, const 
                           (json_int_t)b->revision, "time_ms", (json_int_t)b->time_ms, "bytes",
                           (json_int_t)b->bytes, "encrypted", name_is_encrypted(b->name), "reason",
                           reason_names[b->reason], "later_leases_missing",
-                          list_has_text(f->leaseless, b->name) ? json_true() : NULL));
+                          !leases_reach(t, (size_t)(b - t->backups), t->head.leases.index)
+                              ? json_true()
+                              : NULL));
     for (size_t i = 0; i < spans.count; i++) {
         const struct span *s = &spans.list[i];
         int64_t missing = i + 1 < spans.count ? s[1].first - 1 : spans.end;
@@ -67,12 +82,13 @@ static json_t *describe(const struct reader *r, const struct timeline *t, const 
                                   json_pack("{sI sI}", "first_revision", (json_int_t)s->last + 1,
                                             "last_revision", (json_int_t)missing));
     }
-    return json_pack("{ss so so so so so* sb so*}", "id", t->id.text, "cluster_id",
+    return json_pack("{ss so so so so so* sb so* so*}", "id", t->id.text, "cluster_id",
                      json_sprintf("%" PRIx64, t->id.cluster_id), "backups", backups, "spans",
                      restorable, "gaps", gaps, "ca",
                      t->ca != 0 ? json_sprintf("%" PRIx64, t->ca) : NULL, "has_authority",
                      t->authority_count > 0, "fence_revision",
-                     t->fence.number != 0 ? json_integer(t->fence.revision) : NULL);
+                     t->fence.number != 0 ? json_integer(t->fence.revision) : NULL,
+                     "unverified_revision", find_unverified(t));
 }
 
 static void print_timeline(const json_t *t)
@@ -96,6 +112,10 @@ static void print_timeline(const json_t *t)
             printf("  leases missing: from revision %" PRId64
                    " to the next backup, a restore may need --guess-leases\n",
                    field_number(item, "revision"));
+    if (json_object_get(t, "unverified_revision") != NULL)
+        printf("  unverified: segments up to revision %" PRId64
+               " lack checksums, so only a restore shows whether they are intact\n",
+               field_number(t, "unverified_revision"));
     if (json_object_get(t, "fence_revision") != NULL)
         printf("  fence: all up to revision %" PRId64
                " is kept until you delete %s/backups/fence-*.json\n",
@@ -109,6 +129,25 @@ static void print_timeline(const json_t *t)
     }
 }
 
+/* A cluster's rehearsals also read the other timelines. Returns 0 or -1. */
+static int load_damage(struct reader *r, struct io_error *e)
+{
+    struct timeline *all = r->catalog.timelines;
+
+    for (size_t i = 0; i < r->catalog.count; i++) {
+        CLEANUP(findings_fini) struct findings f = {0};
+
+        if (findings_load(r->store, &all[i], &f, e) != 0)
+            return -1;
+        for (size_t k = 0; k < r->catalog.count; k++)
+            findings_apply(&f, &all[k]);
+    }
+    for (size_t i = 0; i < r->catalog.count; i++)
+        if (all[i].head.leases.index > 1 && timeline_load_indexes(r->store, &all[i], e) != 0)
+            return -1;
+    return 0;
+}
+
 enum status command_list(const struct arguments *a, struct io_error *e)
 {
     CLEANUP(reader_fini) struct reader r = {0};
@@ -120,14 +159,11 @@ enum status command_list(const struct arguments *a, struct io_error *e)
         return status;
     if (r.catalog.count == 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no archive", a->location);
+    if (load_damage(&r, e) != 0)
+        return STATUS_FAILED;
     has_authority = reader_find_authority(&r, r.catalog.timelines) != NULL;
     for (size_t i = 0; i < r.catalog.count; i++) {
-        CLEANUP(findings_fini) struct findings f = {0};
-
-        if (findings_load(r.store, &r.catalog.timelines[i], &f, e) != 0)
-            return STATUS_FAILED;
-        findings_apply(&f, &r.catalog.timelines[i]);
-        json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i], &f));
+        json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
         if (!a->json)
             print_timeline(json_array_get(timelines, i));
     }

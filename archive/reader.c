@@ -317,6 +317,30 @@ const struct authority_object *reader_find_authority(const struct reader *r,
     return current_authority_of(reader_find_heir(r, from, NULL));
 }
 
+int timeline_load_indexes(struct store *store, struct timeline *t, struct io_error *e)
+{
+    for (size_t i = 0; i < t->backup_count; i++) {
+        struct manifest m = {0};
+
+        if (t->backups[i].bytes > 0 && manifest_get(store, t->backups[i].name, &m, e) != 0 &&
+            !layout_is_absent(e))
+            return -1;
+        t->backups[i].raft_index = (uint64_t)m.raft_index;
+    }
+    return 0;
+}
+
+bool leases_reach(const struct timeline *t, size_t backup, uint64_t end)
+{
+    uint64_t index = MAX(t->backups[backup].raft_index, UINT64_C(1));
+    uint64_t next = backup + 1 < t->backup_count ? t->backups[backup + 1].raft_index : 0;
+
+    for (size_t i = 0; i < t->lease_count; i++)
+        if (t->leases[i].after <= index)
+            index = MAX(index, t->leases[i].last);
+    return index >= end || (next != 0 && index > next);
+}
+
 char *span_text(const struct span *s)
 {
     return xasprintf("revisions %" PRId64 " to %" PRId64 " (%s to %s)", s->first, s->last,

@@ -50,7 +50,6 @@ int findings_get(struct store *store, const struct timeline *t, struct findings 
     snprintf(ret->bad_authority.text, sizeof(ret->bad_authority.text), "%s",
              field_text(o, "bad_authority"));
     ret->damaged = json_incref(json_object_get(o, "damaged"));
-    ret->leaseless = json_incref(json_object_get(o, "leaseless"));
     ret->activity = json_incref(json_object_get(o, "activity"));
     return 0;
 }
@@ -70,9 +69,9 @@ int findings_load(struct store *store, const struct timeline *t, struct findings
 int findings_put(struct store *store, const struct timeline *t, const struct findings *f,
                  struct io_error *e)
 {
-    json_t *o = json_pack("{so? ss ss sO sO sO}", "damage", json_string(f->damage), "rival",
-                          f->rival, "bad_authority", f->bad_authority.text, "damaged", f->damaged,
-                          "leaseless", f->leaseless, "activity", f->activity);
+    json_t *o = json_pack("{so? ss ss sO sO}", "damage", json_string(f->damage), "rival", f->rival,
+                          "bad_authority", f->bad_authority.text, "damaged", f->damaged, "activity",
+                          f->activity);
 
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++)
         json_object_set_new(
@@ -85,7 +84,6 @@ int findings_put(struct store *store, const struct timeline *t, const struct fin
 void findings_fini(struct findings *f)
 {
     json_decref(f->damaged);
-    json_decref(f->leaseless);
     json_decref(f->activity);
     *f = (struct findings){0};
 }

@@ -21,7 +21,6 @@ struct findings {
     char damage[OFFSITE_ERROR_BYTES], rival[sizeof(((struct timeline_id *)0)->text)];
     struct name bad_authority; /* the newest copy of the CA, if it has to be stored again */
     json_t *damaged;           /* has the names of corrupt objects as its keys */
-    json_t *leaseless;         /* lists the backups after which a lease log is lost */
     json_t *activity;          /* for each other timeline, the time of its last upload */
 };
 

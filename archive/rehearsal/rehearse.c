@@ -26,7 +26,6 @@ struct rehearsal {
     bool is_private; /* It neither reads nor writes the stored findings. */
     struct reader reader;
     struct timeline *own;
-    uint64_t *raft_indexes; /* of its backups */
     struct findings previous, found;
 };
 
@@ -49,14 +48,7 @@ static struct span span_from(const struct rehearsal *x, size_t backup)
 /* Whether the lease logs lead from a backup to the next one, or to the head. */
 static bool has_leases(const struct rehearsal *x, size_t backup)
 {
-    const struct timeline *t = x->own;
-    uint64_t index = MAX(x->raft_indexes[backup], UINT64_C(1));
-
-    for (size_t i = 0; i < t->lease_count; i++)
-        if (t->leases[i].after <= index)
-            index = MAX(index, t->leases[i].last);
-    return index >= (uint64_t)x->found.read_index ||
-           (backup + 1 < t->backup_count && index > x->raft_indexes[backup + 1]);
+    return leases_reach(x->own, backup, (uint64_t)x->found.read_index);
 }
 
 /* Whether all moments from a backup up to the next one, or up to the head, can be restored. */
@@ -79,8 +71,6 @@ static void find_losses(struct rehearsal *x)
         const struct backup *b = &t->backups[i];
         CLEANUP(freep) char *text = NULL;
 
-        if (b->bytes > 0 && !has_leases(x, i))
-            json_array_append_new(x->found.leaseless, json_string(b->name));
         if (b->bytes == 0 || b->revision < t->head.base ||
             b->number < (x->previous.first_backup != 0 ? x->previous.first_backup
                                                        : x->found.newest_backup) ||
@@ -178,7 +168,7 @@ static void drop_unencrypted(struct rehearsal *x)
     DROP_OBJECTS(t->segments, t->segment_count, s,
                  !name_is_encrypted(s->name) && s->last > t->backups[first].revision);
     DROP_OBJECTS(t->leases, t->lease_count, l,
-                 !name_is_encrypted(l->name) && l->last > x->raft_indexes[first]);
+                 !name_is_encrypted(l->name) && l->last > t->backups[first].raft_index);
 }
 
 /* Another member may have uploaded the same changes with their times. */
@@ -289,22 +279,6 @@ static void find_rival(struct rehearsal *x)
 
 /* ---- the command ---- */
 
-static int read_indexes(struct rehearsal *x, struct io_error *e)
-{
-    const struct timeline *t = x->own;
-
-    x->raft_indexes = xcalloc(t->backup_count, sizeof(*x->raft_indexes));
-    for (size_t i = 0; i < t->backup_count && x->found.read_index > 1; i++) {
-        struct manifest m = {0};
-
-        if (t->backups[i].bytes > 0 &&
-            manifest_get(x->reader.store, t->backups[i].name, &m, e) != 0)
-            return -1;
-        x->raft_indexes[i] = (uint64_t)m.raft_index;
-    }
-    return 0;
-}
-
 /* Retention removes a backup before its segments, so this tells its work from a loss. */
 static int check_retention(struct rehearsal *x, struct io_error *e)
 {
@@ -333,7 +307,6 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
         return -1;
     f->damaged = json_object();
     f->activity = json_object();
-    f->leaseless = json_array();
     f->number = timeline_newest_note(t, NOTE_REHEARSAL).number + 1;
     f->damage_ms = x->previous.damage_ms;
     memcpy(f->damage, x->previous.damage, sizeof(f->damage));
@@ -345,7 +318,7 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
         return -1;
     drop_overlapping(t, f);
     findings_apply(f, t);
-    if (read_indexes(x, e) != 0)
+    if (f->read_index > 1 && timeline_load_indexes(x->reader.store, t, e) != 0)
         return -1;
     judge(x);
     find_rival(x);
@@ -356,7 +329,6 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
 
 static void rehearsal_fini(struct rehearsal *x)
 {
-    free(x->raft_indexes);
     findings_fini(&x->previous);
     findings_fini(&x->found);
     reader_fini(&x->reader);

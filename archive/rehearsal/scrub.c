@@ -26,6 +26,7 @@ static const uint64_t pass_max[GROUP_COUNT] = {256, 256, 2048}; /* 18 hours, and
 enum kind { KIND_BACKUP, KIND_AUTHORITY, KIND_SEGMENT, KIND_LEASES, KIND_COUNT };
 
 struct item {
+    const struct timeline *timeline;
     enum kind kind;
     const void *object;
     const char *name;
@@ -36,7 +37,8 @@ struct item {
 
 struct scrub {
     struct reader *reader;
-    const struct timeline *timeline;
+    const struct timeline *own;
+    bool is_first; /* There are no earlier findings. */
     const char *dir;
     struct item *items; /* the oldest of each kind first */
     size_t count;
@@ -45,10 +47,10 @@ struct scrub {
 /* ---- one object: these return 0 or -1 ---- */
 
 /* Replays the revisions that a segment shares with a neighbor, as if a backup preceded them. */
-static int compare_overlap(const struct scrub *s, const struct segment_object *o,
-                           struct io_error *e)
+static int compare_overlap(const struct scrub *s, const struct item *item, struct io_error *e)
 {
-    struct timeline view = *s->timeline;
+    const struct segment_object *o = item->object;
+    struct timeline view = *item->timeline;
     size_t at = (size_t)(o - view.segments), first = at, last = at;
     struct backup before = {.name = o->name, .revision = o->first - 1};
     CLEANUP(replay_fini) struct replay replay = {.events.dir = s->dir};
@@ -83,9 +85,9 @@ static int parse(const struct scrub *s, const struct item *item, struct store_di
         scratch_view(&file, &content, e) != 0)
         return -1;
     if (item->kind == KIND_LEASES)
-        return lease_log_parse(content, s->timeline, item->object, &(struct lease_log){0}, e);
-    return segment_parse(content, s->timeline, item->object, &segment, e) == 0
-               ? compare_overlap(s, item->object, e)
+        return lease_log_parse(content, item->timeline, item->object, &(struct lease_log){0}, e);
+    return segment_parse(content, item->timeline, item->object, &segment, e) == 0
+               ? compare_overlap(s, item, e)
                : -1;
 }
 
@@ -110,7 +112,7 @@ static int check_backup(const struct scrub *s, const struct item *item, bool is_
 static int check_other(const struct scrub *s, const struct item *item, bool is_due,
                        struct io_error *e)
 {
-    const struct timeline *t = s->timeline;
+    const struct timeline *t = item->timeline;
     const struct receipt *first = timeline_find_receipt(t, item->name), *r;
     struct store_digest found = {0};
 
@@ -149,47 +151,46 @@ static int check(const struct scrub *s, const struct item *item, bool is_due, st
 
 /* ---- all of them ---- */
 
-static void gather(struct scrub *s, const struct findings *previous)
+/* `is_needed`: by the newest state of its timeline. */
+static void add(struct scrub *s, struct item item, bool is_needed, bool is_new)
 {
-    const struct timeline *t = s->timeline;
+    bool is_own = item.timeline == s->own;
+
+    item.group = !is_own || !is_needed      ? GROUP_EARLIER
+                 : item.kind < KIND_SEGMENT ? GROUP_BASE
+                                            : GROUP_CHAIN;
+    item.is_new = is_own && (s->is_first ? is_needed : is_new);
+    APPEND(s->items, s->count) = item;
+}
+
+#define ITEM(t, k, o)                                                                              \
+    (struct item)                                                                                  \
+    {                                                                                              \
+        .timeline = (t), .kind = (k), .object = (o), .name = (o)->name, .bytes = (o)->bytes        \
+    }
+
+static void gather(struct scrub *s, const struct timeline *t, const struct findings *previous)
+{
     const struct backup *newest = &t->backups[t->backup_count - 1];
     const struct authority_object *a = timeline_newest_authority(t);
-    bool is_first = previous->number == 0;
 
-    /* Backups and copies of the CA are read back when they are uploaded. */
+    /* A backup is read back when it is uploaded. */
     for (const struct backup *b = t->backups; b <= newest; b++)
-        APPEND(s->items, s->count) = (struct item){KIND_BACKUP,
-                                                   b,
-                                                   b->name,
-                                                   b->bytes,
-                                                   b == newest ? GROUP_BASE : GROUP_EARLIER,
-                                                   is_first && b == newest};
+        add(s, ITEM(t, KIND_BACKUP, b), b == newest, false);
     if (a != NULL)
-        APPEND(s->items, s->count) =
-            (struct item){KIND_AUTHORITY, a, a->name, a->bytes, GROUP_BASE, true};
+        add(s, ITEM(t, KIND_AUTHORITY, a), true, true);
     for (size_t i = 0; i < t->segment_count; i++) {
         const struct segment_object *o = &t->segments[i];
-        bool is_needed = o->last > newest->revision;
 
-        APPEND(s->items, s->count) =
-            (struct item){KIND_SEGMENT,
-                          o,
-                          o->name,
-                          o->bytes,
-                          is_needed ? GROUP_CHAIN : GROUP_EARLIER,
-                          is_first ? is_needed : o->last > previous->read_revision};
+        add(s, ITEM(t, KIND_SEGMENT, o), o->last > newest->revision,
+            o->last > previous->read_revision);
     }
     for (size_t i = 0; i < t->lease_count; i++) {
         const struct lease_object *o = &t->leases[i];
-        bool is_needed = i + 1 == t->lease_count || o[1].revision >= newest->revision;
 
-        APPEND(s->items, s->count) =
-            (struct item){KIND_LEASES,
-                          o,
-                          o->name,
-                          o->bytes,
-                          is_needed ? GROUP_CHAIN : GROUP_EARLIER,
-                          is_first ? is_needed : o->last > (uint64_t)previous->read_index};
+        add(s, ITEM(t, KIND_LEASES, o),
+            i + 1 == t->lease_count || o[1].revision >= newest->revision,
+            o->last > (uint64_t)previous->read_index);
     }
 }
 
@@ -228,8 +229,9 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         if ((r == 0 && (is_due || !was_bad)) || damaged[item->kind]++ >= DAMAGED_MAX)
             continue;
         json_object_set_new(f->damaged, item->name, json_true());
-        /* Retention may have removed it since the listing. The chains show whether it was needed. */
-        if (was_bad || (e->code == IO_NOT_FOUND && item->kind >= KIND_SEGMENT))
+        /* Retention or pruning may have removed it since the listing. The chains show whether it was needed. */
+        if (was_bad ||
+            (e->code == IO_NOT_FOUND && (item->kind >= KIND_SEGMENT || item->timeline != s->own)))
             continue;
         if (strstr(e->text, item->name) == NULL)
             io_fail(e, e->code, "%s: %s", item->name, e->text);
@@ -241,10 +243,13 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
 int scrub(struct reader *r, const struct timeline *t, const char *dir,
           const struct findings *previous, struct findings *f, struct io_error *e)
 {
-    struct scrub s = {.reader = r, .timeline = t, .dir = dir};
+    struct scrub s = {.reader = r, .own = t, .is_first = previous->number == 0, .dir = dir};
     int result;
 
-    gather(&s, previous);
+    for (size_t i = 0; i < r->catalog.count; i++)
+        if (&r->catalog.timelines[i] != t && r->catalog.timelines[i].backup_count > 0)
+            gather(&s, &r->catalog.timelines[i], previous);
+    gather(&s, t, previous);
     result = check_all(&s, previous, f, e);
     if (length_of_pass(&s, GROUP_EARLIER) > 1)
         f->read_backup =

@@ -1,4 +1,4 @@
-/* Reads a timeline's new objects and a share of the others, to find those that are corrupt. */
+/* Reads a timeline's new objects and a share of all others in the location, to find those that are corrupt. */
 #ifndef CONCLAVE_ARCHIVE_REHEARSAL_SCRUB_H
 #define CONCLAVE_ARCHIVE_REHEARSAL_SCRUB_H
 

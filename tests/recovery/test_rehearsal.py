@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+from pathlib import Path
 
 from tests.lib import Cluster, expect, until
 from tests.lib.bucket import Bucket
@@ -50,6 +51,16 @@ def test_the_listing_names_lost_leases():
         archiver.wait("it is mended", lambda s: claimed(s) == (3, 3))
         expect("the listing", "leases missing: from revision 1 " in archive("list", site.location).stdout)
         expect("its advice works", site.fetch(2, "--guess-leases")["revision"], 2)
+
+
+def test_the_listing_names_segments_without_checksums():
+    with running() as (site, archiver, client):
+        site.set(recipients=[new_key(f"{site.dir}/key")])
+        until("the keys are in use", lambda: site.files("*/backups/0*.age.json"))
+        archiver.reach(put(client, "key"))
+        with altered(dict.fromkeys(site.files("*/receipts/*"))):
+            expect("the listing", "unverified: segments up to revision 2 " in archive("list", site.location).stdout)
+        expect("with their receipts", "unverified_revision" not in site.timelines()[0])
 
 
 def test_lost_markers_manifests_and_heads():
@@ -147,6 +158,10 @@ def test_two_clusters_report_each_other():
         first.wait("and so does the earlier one", lambda s: s["rival"] == theirs)
         second.stop()
         first.wait("the report ends", lambda s: not s["rival"])
+        for backup in site.files(f"{theirs}/backups/*.zst"):
+            Path(backup).write_bytes(Path(backup).read_bytes()[::-1])
+        expect("damage to the other timeline is found", theirs in rehearsed(first)["damage"])
+        expect("what is listed of it", site.timelines()[1]["spans"], [])
 
 
 def test_trial_restore():
