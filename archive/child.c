@@ -67,6 +67,7 @@ bool child_reap(struct child *c, const struct arguments *a)
                                      : text + (starts_with(text, "Error: ") ? 7 : 0));
     if (status != 0)
         c->retry_ms = clock_monotonic_ms() + (a->period_ms << MIN(c->failures, BACKOFF_SHIFT_MAX));
+    c->status = WIFEXITED(status) ? (enum status)WEXITSTATUS(status) : STATUS_FAILED;
     c->failures = status != 0 ? c->failures + 1 : 0;
     return true;
 }

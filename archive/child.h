@@ -10,6 +10,7 @@ struct child {
     int stderr_fd;
     uint64_t started_ms, retry_ms;
     unsigned int failures; /* in a row; each doubles the wait until `retry_ms` */
+    enum status status;    /* of the last one */
     char said[1024];       /* by the last one, as one line */
 };
 

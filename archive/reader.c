@@ -323,7 +323,7 @@ int timeline_load_indexes(struct store *store, struct timeline *t, struct io_err
         struct manifest m = {0};
 
         if (t->backups[i].bytes > 0 && manifest_get(store, t->backups[i].name, &m, e) != 0 &&
-            !layout_is_absent(e))
+            !layout_is_absent(e) && e->code != IO_DENIED)
             return -1;
         t->backups[i].raft_index = (uint64_t)m.raft_index;
     }

@@ -265,7 +265,7 @@ static void report(struct service *v, const struct io_error *failure)
 
     memset(&status, 0, sizeof(status)); /* It is compared as bytes. */
     describe(v, &status);
-    turns_describe(&v->site, &status);
+    turns_describe(&v->turns, &v->site, &status);
     if (failure != NULL) {
         snprintf(status.error, sizeof(status.error), "%.*s", (int)sizeof(status.error) - 1,
                  failure->text);

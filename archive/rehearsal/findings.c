@@ -94,11 +94,25 @@ void findings_note_damage(struct findings *f, const char *text)
     snprintf(f->damage, sizeof(f->damage), "%s", text);
 }
 
+/* A restore reads all segments of a revision, and one that disagrees or is forbidden stops it. */
+static void drop_segments(struct timeline *t, const struct findings *f)
+{
+    CLEANUP(freep) struct segment_object *bad = NULL;
+    size_t count = 0;
+
+    for (size_t i = 0; i < t->segment_count; i++)
+        if (findings_condemn(f, t->segments[i].name))
+            APPEND(bad, count) = t->segments[i];
+    for (size_t i = 0; i < count; i++)
+        DROP_OBJECTS(t->segments, t->segment_count, s,
+                     s->first <= bad[i].last && s->last >= bad[i].first);
+}
+
 void findings_apply(const struct findings *f, struct timeline *t)
 {
     for (size_t i = 0; i < t->backup_count; i++)
         if (findings_condemn(f, t->backups[i].name))
             t->backups[i].bytes = 0;
-    DROP_OBJECTS(t->segments, t->segment_count, s, findings_condemn(f, s->name));
+    drop_segments(t, f);
     DROP_OBJECTS(t->leases, t->lease_count, l, findings_condemn(f, l->name));
 }

@@ -99,20 +99,6 @@ static bool has_newest(struct rehearsal *x)
     return false;
 }
 
-/* A restore reads all segments of a revision, and one that disagrees or is forbidden stops it. */
-static void drop_overlapping(struct timeline *t, const struct findings *f)
-{
-    CLEANUP(spans_fini) struct spans bad = {0};
-
-    for (size_t i = 0; i < t->segment_count; i++)
-        if (findings_condemn(f, t->segments[i].name))
-            APPEND(bad.list, bad.count) =
-                (struct span){.first = t->segments[i].first, .last = t->segments[i].last};
-    for (size_t i = 0; i < bad.count; i++)
-        DROP_OBJECTS(t->segments, t->segment_count, s,
-                     s->first <= bad.list[i].last && s->last >= bad.list[i].first);
-}
-
 static void doubt_overlap(const struct timeline *t, const char *name, const char *other,
                           json_t *doubted)
 {
@@ -134,7 +120,7 @@ static json_t *find_doubted(const struct timeline *t)
 
     for (size_t i = 0; i < t->segment_count; i++)
         for (size_t k = i + 1; k < t->segment_count && s[k].first <= s[i].last; k++)
-            if (name_is_encrypted(s[k].name))
+            if (name_is_encrypted(s[i].name) || name_is_encrypted(s[k].name))
                 doubt_overlap(t, s[i].name, s[k].name, doubted);
     for (size_t i = 0; i < t->lease_count; i++)
         for (size_t k = i + 1; k < t->lease_count && l[k].after < l[i].last; k++)
@@ -292,7 +278,8 @@ static int check_retention(struct rehearsal *x, struct io_error *e)
     return 0;
 }
 
-/* IO_NOT_FOUND: another process has changed the location, and a repetition will tell. */
+/* IO_NOT_FOUND: another process has changed the location, and a repetition will tell.
+ * IO_CORRUPT: the stored findings are no longer true, and could not be replaced. */
 static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io_error *e)
 {
     struct findings *f = &x->found;
@@ -316,7 +303,6 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     if (scrub(&x->reader, t, x->is_private ? plain_file_default_dir() : x->args->state,
               &x->previous, f, e) != 0)
         return -1;
-    drop_overlapping(t, f);
     findings_apply(f, t);
     if (f->read_index > 1 && timeline_load_indexes(x->reader.store, t, e) != 0)
         return -1;
@@ -324,7 +310,11 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     find_rival(x);
     if (f->damage_ms != x->previous.damage_ms && check_retention(x, e) != 0)
         return -1;
-    return x->is_private ? 0 : findings_put(x->reader.store, t, f, e);
+    if (x->is_private || findings_put(x->reader.store, t, f, e) == 0)
+        return 0;
+    if (f->damage_ms != x->previous.damage_ms)
+        return io_fail(e, IO_CORRUPT, "%s. That cannot be recorded: %s", f->damage, e->text);
+    return -1;
 }
 
 static void rehearsal_fini(struct rehearsal *x)
@@ -364,5 +354,5 @@ enum status command_rehearse(const struct arguments *a, struct io_error *e)
 
         r = rehearse(&x, &id, e);
     } while (r != 0 && e->code == IO_NOT_FOUND && --attempts > 0);
-    return r == 0 ? STATUS_OK : STATUS_FAILED;
+    return r == 0 ? STATUS_OK : e->code == IO_CORRUPT ? STATUS_NOT_RESTORABLE : STATUS_FAILED;
 }

@@ -16,7 +16,7 @@
 enum {
     SHARE_BYTES = 1 << 20, /* of a group in one rehearsal, unless its pass would be too long */
     SHARE_OBJECTS = 128,
-    DENIALS_MAX = 3,
+    REFUSALS_MAX = 3,
     DAMAGED_MAX = 2048, /* of each kind. Only the newest are kept, since they end the range. */
 };
 
@@ -134,15 +134,16 @@ static int check_other(const struct scrub *s, const struct item *item, bool is_d
     return io_fail(e, IO_CORRUPT, "it is not what was uploaded");
 }
 
-/* A denial is the object's fault, as with a lost KMS key, if it recurs while another can be read. */
+/* A refusal is the object's fault, as with a lost KMS key, if it recurs while another can be read. */
 static int check(const struct scrub *s, const struct item *item, bool is_due, struct io_error *e)
 {
-    for (int attempt = 0; attempt < DENIALS_MAX; attempt++) {
+    for (int attempt = 0; attempt < REFUSALS_MAX; attempt++) {
         struct io_error ignored;
 
         if ((item->kind == KIND_BACKUP ? check_backup : check_other)(s, item, is_due, e) == 0)
             return 0;
-        if (e->code != IO_DENIED || layout_check_format(s->reader->store, &ignored) != 0)
+        if ((e->code != IO_DENIED && e->code != IO_FAILED) ||
+            layout_check_format(s->reader->store, &ignored) != 0)
             return -1;
     }
     e->code = IO_CORRUPT;
@@ -224,8 +225,12 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         bool was_bad = findings_condemn(previous, item->name);
         int r = check(s, item, is_due, e);
 
-        if (r != 0 && e->code != IO_CORRUPT && e->code != IO_NOT_FOUND)
-            return -1;
+        if (r != 0 && e->code != IO_CORRUPT && e->code != IO_NOT_FOUND) {
+            if (item->timeline == s->own)
+                return -1;
+            r = 0; /* It has to wait for its next turn, or it could stop all rehearsals. */
+            is_due = false;
+        }
         if ((r == 0 && (is_due || !was_bad)) || damaged[item->kind]++ >= DAMAGED_MAX)
             continue;
         json_object_set_new(f->damaged, item->name, json_true());

@@ -42,8 +42,12 @@ static int start(struct turns *t, const struct site *s, struct io_error *e)
 int turns_step(struct turns *t, struct schedule *c, struct site *s, bool is_uploader,
                struct io_error *e)
 {
-    if (child_reap(&t->child, s->args) && schedule_look(c, s, e) != 0)
-        return -1;
+    if (child_reap(&t->child, s->args)) {
+        if (t->child.status == STATUS_NOT_RESTORABLE)
+            t->refuted_ms = s->findings.time_ms;
+        if (schedule_look(c, s, e) != 0)
+            return -1;
+    }
     if (t->child.pid == 0 && is_due(t, c, s, is_uploader)) {
         t->time_ms = member_now_ms(&s->member);
         if (start(t, s, e) != 0)
@@ -72,7 +76,7 @@ static const struct backup *find_first(const struct timeline *t, const struct fi
     return first;
 }
 
-void turns_describe(const struct site *s, struct offsite_status *status)
+void turns_describe(const struct turns *t, const struct site *s, struct offsite_status *status)
 {
     const struct findings *f = &s->findings;
     const struct backup *first = find_first(&s->timeline, f);
@@ -87,7 +91,9 @@ void turns_describe(const struct site *s, struct offsite_status *status)
     status->is_broken = f->is_broken;
     status->trial_ms = trial.time_ms;
     status->trial_revision = trial.number;
-    if (first != NULL) {
+    if (f->time_ms != 0 && f->time_ms == t->refuted_ms) {
+        status->is_broken = true;
+    } else if (first != NULL) {
         status->restorable_first_revision = first->revision;
         status->restorable_first_ms = MAX(first->time_ms, f->undated_ms);
         status->restorable_last_revision = f->last_revision;
@@ -97,7 +103,7 @@ void turns_describe(const struct site *s, struct offsite_status *status)
         status->restorable_first_revision = status->restorable_last_revision = newest->revision;
         status->restorable_first_ms = status->restorable_last_ms = newest->time_ms;
     }
-    if (f->is_broken) {
+    if (status->is_broken) {
         status->archive_revision = MAX(status->restorable_last_revision, status->backup_revision);
         status->archive_ms = MAX(status->restorable_last_ms, status->backup_ms);
     }

@@ -8,9 +8,11 @@
 #include "archive/schedule.h"
 #include "lib/offsite/status.h"
 
-/* Zeroed for each timeline. */
+/* Begin with zeros. */
 struct turns {
     struct child child;
+    int64_t
+        refuted_ms;   /* the time of findings that this member has refuted, but could not replace */
     uint64_t uploads; /* the schedule's count when the last one began, */
     int64_t time_ms;  /* and the cluster's time */
 };
@@ -19,6 +21,6 @@ struct turns {
 int turns_step(struct turns *t, struct schedule *c, struct site *s, bool is_uploader,
                struct io_error *e);
 /* Adds the findings to a status that has the rest. */
-void turns_describe(const struct site *s, struct offsite_status *status);
+void turns_describe(const struct turns *t, const struct site *s, struct offsite_status *status);
 
 #endif

@@ -149,7 +149,7 @@ static const char *rehearsal_problem(struct survey *s)
     if (r->time_ms == 0)
         return "no restore from the off-host backups has been rehearsed yet";
     if (range == NULL)
-        return "nothing can be restored from the off-host backups";
+        return "no state of the off-host backups is known to be restorable";
     if (r->is_broken)
         return pool_printf(&s->pool,
                            "the off-host backups cannot restore the newest state, only %s", range);

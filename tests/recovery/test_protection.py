@@ -167,7 +167,7 @@ def test_reports_of_the_members_are_combined() -> None:
                     ({"rehearsed_ms": now_ms + 1, "restorable_last_revision": 99}, [5, 99], ""),
                     ({"rehearsed_ms": now_ms - 1, "restorable_last_revision": 6, "is_broken": True}, [5, 90], ""),
                     ({"restorable_first_revision": 7, "restorable_last_revision": 99}, [7, 90], ""),
-                    ({"restorable_first_revision": 0, "restorable_last_revision": 0}, [], "nothing can be restored"),
+                    ({"restorable_first_revision": 0, "restorable_last_revision": 0}, [], "is known to be restorable"),
                     ({"location": "/mnt/b"}, [5, 90], "different locations")):
                 write_status(order[0], now_ms)
                 write_status(order[1], now_ms, **changes)

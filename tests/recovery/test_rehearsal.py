@@ -58,6 +58,7 @@ def test_the_listing_names_segments_without_checksums():
         site.set(recipients=[new_key(f"{site.dir}/key")])
         until("the keys are in use", lambda: site.files("*/backups/0*.age.json"))
         archiver.reach(put(client, "key"))
+        archiver.stop()
         with altered(dict.fromkeys(site.files("*/receipts/*"))):
             expect("the listing", "unverified: segments up to revision 2 " in archive("list", site.location).stdout)
         expect("with their receipts", "unverified_revision" not in site.timelines()[0])
@@ -101,6 +102,18 @@ def test_a_corrupt_backup_displaces_no_good_one():
             expect("the good backups", revisions(), wanted)
         archiver.wait("the range follows retention", lambda s: claimed(s) == (3, 4))
         expect("only the last segment has a receipt", sum("/receipts/" in key for key in bucket.keys()), 1)
+
+
+def test_damage_in_a_full_location_ends_the_claim():
+    with Bucket(page_size=100) as bucket, running(bucket) as (_, archiver, client):
+        archiver.reach(put(client, "key"))
+        expect("the range", claimed(rehearsed(archiver)), (1, 2))
+        archiver.stop()
+        bucket.inject("deny", "^PUT ")
+        bucket.corrupt(next(key for key in bucket.keys() if ".seg" in key))
+        archiver.start().wait("nothing is claimed", lambda s: s["is_broken"] and claimed(s) == (0, 0))
+        bucket.heal()
+        archiver.wait("it is mended", lambda s: claimed(s) == (2, 2) and not s["is_broken"])
 
 
 def test_retention_raises_no_alarm():
