@@ -322,9 +322,12 @@ int timeline_load_indexes(struct store *store, struct timeline *t, struct io_err
     for (size_t i = 0; i < t->backup_count; i++) {
         struct manifest m = {0};
 
-        if (t->backups[i].bytes > 0 && manifest_get(store, t->backups[i].name, &m, e) != 0 &&
-            !layout_is_absent(e) && e->code != IO_DENIED)
-            return -1;
+        if (t->backups[i].bytes > 0 && manifest_get(store, t->backups[i].name, &m, e) != 0) {
+            if (!layout_is_absent(e) && e->code != IO_DENIED)
+                return -1;
+            fprintf(stderr, "Warning: %s\n", e->text);
+            t->backups[i].bytes = 0;
+        }
         t->backups[i].raft_index = (uint64_t)m.raft_index;
     }
     return 0;

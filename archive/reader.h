@@ -68,7 +68,7 @@ struct spans spans_of(const struct timeline *t);
 void spans_fini(struct spans *s);
 /* From the first restorable moment to the last known one, gaps included. Zero without a backup. */
 struct span extent_of(const struct timeline *t);
-/* Reads the manifests. Returns 0 or -1. */
+/* Reads the manifests, and takes a backup without a readable one for lost. Returns 0 or -1. */
 int timeline_load_indexes(struct store *store, struct timeline *t, struct io_error *e);
 /* Whether the lease logs then lead from a backup past the next one, or up to the index `end`. */
 bool leases_reach(const struct timeline *t, size_t backup, uint64_t end);

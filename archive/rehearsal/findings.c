@@ -101,8 +101,9 @@ static void drop_segments(struct timeline *t, const struct findings *f)
     size_t count = 0;
 
     for (size_t i = 0; i < t->segment_count; i++)
-        if (findings_condemn(f, t->segments[i].name))
+        if (json_is_true(json_object_get(f->damaged, t->segments[i].name)))
             APPEND(bad, count) = t->segments[i];
+    DROP_OBJECTS(t->segments, t->segment_count, s, findings_condemn(f, s->name));
     for (size_t i = 0; i < count; i++)
         DROP_OBJECTS(t->segments, t->segment_count, s,
                      s->first <= bad[i].last && s->last >= bad[i].first);

@@ -20,8 +20,8 @@ struct findings {
     int64_t damage_ms, rival_ms;       /* when these were last found: */
     char damage[OFFSITE_ERROR_BYTES], rival[sizeof(((struct timeline_id *)0)->text)];
     struct name bad_authority; /* the newest copy of the CA, if it has to be stored again */
-    json_t *damaged;           /* has the names of corrupt objects as its keys */
-    json_t *activity;          /* for each other timeline, the time of its last upload */
+    json_t *damaged;  /* for each corrupt object, whether it stops a restore despite a spare */
+    json_t *activity; /* for each other timeline, the time of its last upload */
 };
 
 /* Reads the newest ones that the timeline lists. Corrupt ones count as none. Returns 0 or -1, with

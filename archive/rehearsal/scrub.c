@@ -5,8 +5,9 @@
  */
 #include "archive/rehearsal/scrub.h"
 
-#include <stdio.h>
+#include <errno.h>
 #include <stdlib.h>
+#include <unistd.h>
 #include "archive/lease_log.h"
 #include "archive/replay.h"
 #include "archive/segment.h"
@@ -70,7 +71,7 @@ static int compare_overlap(const struct scrub *s, const struct item *item, struc
         s->reader, &(struct plan){.timeline = &view, .backup = &before, .revision = o->last},
         &replay, e);
     if (status == STATUS_NOT_RESTORABLE)
-        return io_fail(e, IO_CORRUPT, "it disagrees with another segment");
+        return io_fail(e, IO_FAILED, "it disagrees with another segment");
     return status == STATUS_OK ? 0 : -1;
 }
 
@@ -135,7 +136,8 @@ static int check_other(const struct scrub *s, const struct item *item, bool is_d
 }
 
 /* A refusal is the object's fault, as with a lost KMS key, if it recurs while another can be read. */
-static int check(const struct scrub *s, const struct item *item, bool is_due, struct io_error *e)
+static int check(const struct scrub *s, const struct item *item, bool is_due, bool *ret_is_refused,
+                 struct io_error *e)
 {
     for (int attempt = 0; attempt < REFUSALS_MAX; attempt++) {
         struct io_error ignored;
@@ -147,6 +149,7 @@ static int check(const struct scrub *s, const struct item *item, bool is_due, st
             return -1;
     }
     e->code = IO_CORRUPT;
+    *ret_is_refused = true;
     return -1;
 }
 
@@ -223,7 +226,8 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         bool is_due = item->is_new ||
                       (receipt_key(item->name) + (uint64_t)f->number) % passes[item->group] == 0;
         bool was_bad = findings_condemn(previous, item->name);
-        int r = check(s, item, is_due, e);
+        bool is_refused = json_is_true(json_object_get(previous->damaged, item->name));
+        int r = check(s, item, is_due, &is_refused, e);
 
         if (r != 0 && e->code != IO_CORRUPT && e->code != IO_NOT_FOUND) {
             if (item->timeline == s->own)
@@ -233,7 +237,7 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         }
         if ((r == 0 && (is_due || !was_bad)) || damaged[item->kind]++ >= DAMAGED_MAX)
             continue;
-        json_object_set_new(f->damaged, item->name, json_true());
+        json_object_set_new(f->damaged, item->name, json_boolean(is_refused));
         /* Retention or pruning may have removed it since the listing. The chains show whether it was needed. */
         if (was_bad ||
             (e->code == IO_NOT_FOUND && (item->kind >= KIND_SEGMENT || item->timeline != s->own)))
@@ -251,6 +255,8 @@ int scrub(struct reader *r, const struct timeline *t, const char *dir,
     struct scrub s = {.reader = r, .own = t, .is_first = previous->number == 0, .dir = dir};
     int result;
 
+    if (access(dir, W_OK) != 0) /* Otherwise the objects would get the blame. */
+        return io_fail_errno(e, errno, dir);
     for (size_t i = 0; i < r->catalog.count; i++)
         if (&r->catalog.timelines[i] != t && r->catalog.timelines[i].backup_count > 0)
             gather(&s, &r->catalog.timelines[i], previous);
