@@ -336,6 +336,7 @@ def test_leader_passes_a_key_on_only_with_a_quorum(target: Target) -> None:
         for host, pids in paused:
             host.resume(pids)
         until("the follower refuses it", lambda: not serves(site, follower, alice))
+        leader.stop()  # It would wait for its long election timeout if its successor stopped too.
         site.stop()
 
 
