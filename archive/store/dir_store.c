@@ -227,7 +227,7 @@ static int commit(int root, const char *partial, const char *name, struct io_err
 static int dir_put(struct store *s, const char *name, struct source *data, struct io_error *e)
 {
     CLEANUP(closep) int root = open_root(s, e);
-    CLEANUP(owner_leave) struct owner_scope writer = become_writer(root);
+    CLEANUP(owner_leave) struct owner_scope writer __attribute__((unused)) = become_writer(root);
     CLEANUP(freep) char *partial = NULL;
     int r, fd = root >= 0 ? create_partial(root, &partial, e) : -1;
 
@@ -291,7 +291,7 @@ static struct source *dir_get(struct store *s, const char *name, struct io_error
 static int dir_remove(struct store *s, const char *name, struct io_error *e)
 {
     CLEANUP(closep) int root = open_root(s, e);
-    CLEANUP(owner_leave) struct owner_scope writer = become_writer(root);
+    CLEANUP(owner_leave) struct owner_scope writer __attribute__((unused)) = become_writer(root);
     CLEANUP(freep) char *path = xstrdup(name);
 
     if (root < 0)
@@ -424,7 +424,7 @@ static int dir_clean(struct store *s, const char *prefix, unsigned int age_s, st
 {
     const struct store_listing partials = {.prefix = PARTIAL};
     CLEANUP(closep) int root = open_root(s, e);
-    CLEANUP(owner_leave) struct owner_scope writer = become_writer(root);
+    CLEANUP(owner_leave) struct owner_scope writer __attribute__((unused)) = become_writer(root);
     CLEANUP(entries_fini) struct entries entries = {0};
     time_t now = 0;
     struct stat st;
