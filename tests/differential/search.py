@@ -148,7 +148,7 @@ class Search:
         if not x.writes and x.method in ("HashKV", "Txn", "Range", "RangeStream") and all(
                 part.serializable for part in x.parts["RangeRequest"]):
             self.catch_up()
-        if x.method == "LeaseKeepAlive":  # As in etcd, its header has the revision of the member that received it.
+        if x.method in ("LeaseKeepAlive", "LeaseLeases"):  # As in etcd, the header and the list are those of the member that is asked.
             self.catch_up()
         outcome = self.conclave.connection(endpoint).begin(x.method, x.request, x.session.tokens.get(self.conclave), bool(meanwhile))
         if meanwhile:
