@@ -1,0 +1,21 @@
+/* The state of one rehearsal, and the steps that rehearse.c runs once the objects have been read. */
+#ifndef CONCLAVE_ARCHIVE_REHEARSAL_REHEARSE_INTERNAL_H
+#define CONCLAVE_ARCHIVE_REHEARSAL_REHEARSE_INTERNAL_H
+
+#include "archive/reader.h"
+#include "archive/rehearsal/findings.h"
+
+struct rehearsal {
+    const struct arguments *args;
+    bool has_archive;
+    bool is_private; /* It neither reads nor writes the stored findings. */
+    struct reader reader;
+    struct timeline *own;
+    struct findings previous, found;
+};
+
+/* Both add to `found`. The first also drops the objects from `own` that it cannot rely on. */
+void rehearsal_judge_chains(struct rehearsal *x);
+void rehearsal_find_rival(struct rehearsal *x);
+
+#endif

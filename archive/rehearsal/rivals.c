@@ -1,0 +1,36 @@
+/* Finds another cluster that uploads to the same location. */
+#include <stdio.h>
+#include "archive/rehearsal/rehearse_internal.h"
+
+/* Every live cluster uploads something in this time. */
+enum { RIVAL_PERIODS = 4 * REHEARSAL_PERIODS };
+
+/* Other clocks may be wrong, so only the first rehearsal compares their times with its own. */
+void rehearsal_find_rival(struct rehearsal *x)
+{
+    const struct catalog *c = &x->reader.catalog;
+    struct findings *f = &x->found;
+    int64_t recent_ms = f->time_ms - RIVAL_PERIODS * (int64_t)x->args->period_ms;
+
+    for (const struct timeline *t = c->timelines; t < c->timelines + c->count; t++) {
+        int64_t last_ms = MAX(MAX(extent_of(t).last_ms, t->head.until_ms),
+                              timeline_newest_note(t, NOTE_REHEARSAL).time_ms);
+        int64_t known_ms = field_number(x->previous.activity, t->id.text);
+        int64_t seen_ms =
+            strcmp(x->previous.rival, t->id.text) == 0 ? MIN(x->previous.rival_ms, f->time_ms) : 0;
+
+        if (t == x->own)
+            continue;
+        json_object_set_new(f->activity, t->id.text, json_integer(MAX(last_ms, known_ms)));
+        if (x->previous.number == 0)
+            known_ms = t->id.number == x->own->id.number
+                           ? recent_ms
+                           : MAX(recent_ms, x->own->backups[0].time_ms);
+        if (last_ms > known_ms)
+            seen_ms = f->time_ms;
+        if (seen_ms > MAX(f->rival_ms, recent_ms)) {
+            f->rival_ms = seen_ms;
+            snprintf(f->rival, sizeof(f->rival), "%s", t->id.text);
+        }
+    }
+}
