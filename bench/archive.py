@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import hashlib
 import json
 import os
 import shutil
@@ -18,6 +19,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import rounds
 from servers import Cluster, Server, find_program
@@ -87,6 +89,34 @@ def timed(*command: str) -> float:
     return time.monotonic() - began
 
 
+def rehearse(setup: Setup) -> float:
+    timeline = os.listdir(f"{setup.dir}/location/timelines")[0]
+    return timed(setup.program, "rehearse", f"{setup.dir}/location", *setup.member[:2], "--state", setup.dir,
+                 "--timeline", f"{timeline}/{time.time_ns() // 1000000}/1")
+
+
+def measure_segments(args: argparse.Namespace, count: int) -> None:
+    """Uploading so many would take days. A rehearsal cannot decrypt them, so random bytes with receipts stand in."""
+    with fresh(args) as setup:
+        with setup.archiving():
+            setup.puts("--total", str(count))
+            setup.catch_up()
+        location = Path(setup.dir, "location")
+        wal = next(location.glob("timelines/*/*"))
+        timeline, time_ms = location / wal.parent.name, time.time_ns() // 1000000
+        for real in timeline.glob("segments/*"):
+            real.unlink()
+        for revision in range(2, count + 2):
+            name, content = f"{timeline.name}/segments/{revision:018}-{revision:018}-{time_ms}.seg.zst.age", os.urandom(1000)
+            key = int.from_bytes(hashlib.sha256(name.encode()).digest()[:8], "little")
+            checksum = int.from_bytes(hashlib.sha256(content).digest()[:8], "big")
+            (location / name).write_bytes(content)
+            (timeline / f"receipts/{key:016x}-{len(content)}-{checksum:x}-{wal.name}-0-0-0").touch()
+        first_s, later_s = rehearse(setup), rehearse(setup)
+        found = json.loads(next(timeline.glob("backups/rehearsal-*")).read_text())["findings"]
+        print(f"{count:,} segments: rehearsal {first_s:.2f} s and then {later_s:.2f} s, up to revision {found['last_revision']:,}")
+
+
 def measure_cost(args: argparse.Namespace) -> None:
     """In short pairs, because the machine's speed drifts. An unfinished segment waits for its member's next burst."""
     for values, flags in (("text", ()), ("random", ("--random-values",))):
@@ -109,9 +139,7 @@ def measure_restore(args: argparse.Namespace, count: int, of_leases: bool = Fals
                 setup.puts("--workload", "lease-grant", "--total", str(count))
             setup.puts("--total", "1" if of_leases else str(count))
             setup.catch_up()
-        timeline = os.listdir(f"{setup.dir}/location/timelines")[0]
-        first_s, later_s = (timed(setup.program, "rehearse", f"{setup.dir}/location", *setup.member[:2], "--state", setup.dir,
-                                  "--timeline", f"{timeline}/{time.time_ns() // 1000000}/1") for _ in range(2))
+        first_s, later_s = rehearse(setup), rehearse(setup)
         file = f"{setup.dir}/fetched.db"
         fetch_s = timed(setup.program, "fetch", f"{setup.dir}/location", "--output", file, *setup.identity)
         restore_s = timed(f"{args.conclave}/bin/conclavectl", "snapshot", "restore", file, "--data-dir", f"{setup.dir}/new")
@@ -130,6 +158,7 @@ def main() -> None:
     parser.add_argument("--streams", type=int, default=32, help="puts in flight on each of 8 connections")
     parser.add_argument("--puts", type=int, default=300000, help="0 measures only the cost")
     parser.add_argument("--leases", type=int, default=0, help="also restores so many grants")
+    parser.add_argument("--segments", type=int, default=0, help="also rehearses an archive of so many; a busy day has 10,800")
     args = parser.parse_args()
     if args.bench is None:
         parser.error("conclave-bench was not found; give --bench")
@@ -139,6 +168,8 @@ def main() -> None:
         measure_restore(args, count)
     for count in (args.leases, 10 * args.leases) if args.leases else ():
         measure_restore(args, count, of_leases=True)
+    for count in (args.segments, 10 * args.segments) if args.segments else ():
+        measure_segments(args, count)
 
 
 if __name__ == "__main__":
