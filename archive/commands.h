@@ -22,6 +22,7 @@ struct arguments {
     const char *output, *to, *timeline, *identity, *authority_output;
     const char *credentials_file; /* This and the identity have a path on each line. */
     const char *reason, *since;
+    const char *overdue; /* a timeline whose last rehearsal may not have been recorded */
     uint64_t period_ms;
     bool json, guesses_leases, deletes;
 };

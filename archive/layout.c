@@ -2,6 +2,7 @@
  * gives the same name, so no foreign object passes. */
 #include "archive/layout.h"
 
+#include <endian.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -83,7 +84,7 @@ struct name name_of_receipt(const struct timeline_id *id, const struct receipt *
 
 uint64_t receipt_key(const char *name)
 {
-    return sha256_u64(bytes_str(name));
+    return le64toh(sha256_u64(bytes_str(name)));
 }
 
 uint64_t receipt_checksum(const struct store_digest *d)

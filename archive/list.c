@@ -3,10 +3,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "archive/reader.h"
-#include "archive/rehearsal/findings.h"
+#include "archive/rehearsal/scrub.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/cli/moment.h"
 #include "lib/stream/pack.h"
+#include "lib/stream/plain_file.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
@@ -129,18 +130,41 @@ static void print_timeline(const json_t *t)
     }
 }
 
-/* A cluster's rehearsals also read the other timelines. Returns 0 or -1. */
-static int load_damage(struct reader *r, struct io_error *e)
+/* The next rehearsal has the same share of objects until its findings are stored. So this finds what
+ * any member has found but could not record, as in a full location. Returns 0 or -1. */
+static int read_next_share(struct reader *r, const char *timeline, struct findings *ret,
+                           struct io_error *e)
 {
+    const struct timeline *t = timeline != NULL ? catalog_find(&r->catalog, timeline) : NULL;
+    CLEANUP(findings_fini) struct findings previous = {0};
+
+    if (t == NULL || t->backup_count == 0)
+        return 0;
+    if (findings_load(r->store, t, &previous, e) != 0)
+        return -1;
+    return scrub(r, t, plain_file_default_dir(), &previous, ret, e);
+}
+
+/* A cluster's rehearsals also read the other timelines. */
+static void apply_to_all(const struct findings *f, struct catalog *c)
+{
+    for (size_t i = 0; i < c->count; i++)
+        findings_apply(f, &c->timelines[i]);
+}
+
+/* Returns 0 or -1. */
+static int load_damage(struct reader *r, const char *overdue, struct io_error *e)
+{
+    CLEANUP(findings_fini) struct findings f = {0};
     struct timeline *all = r->catalog.timelines;
 
+    if (read_next_share(r, overdue, &f, e) != 0)
+        return -1;
+    apply_to_all(&f, &r->catalog);
     for (size_t i = 0; i < r->catalog.count; i++) {
-        CLEANUP(findings_fini) struct findings f = {0};
-
         if (findings_load(r->store, &all[i], &f, e) != 0)
             return -1;
-        for (size_t k = 0; k < r->catalog.count; k++)
-            findings_apply(&f, &all[k]);
+        apply_to_all(&f, &r->catalog);
     }
     for (size_t i = 0; i < r->catalog.count; i++)
         if (all[i].head.leases.index > 1 && timeline_load_indexes(r->store, &all[i], e) != 0)
@@ -159,7 +183,7 @@ enum status command_list(const struct arguments *a, struct io_error *e)
         return status;
     if (r.catalog.count == 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no archive", a->location);
-    if (load_damage(&r, e) != 0)
+    if (load_damage(&r, a->overdue, e) != 0)
         return STATUS_FAILED;
     has_authority = reader_find_authority(&r, r.catalog.timelines) != NULL;
     for (size_t i = 0; i < r.catalog.count; i++) {

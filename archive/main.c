@@ -14,6 +14,7 @@ static const char usage[] =
     "       conclave-archive check --settings FILE [MEMBER]\n"
     "       conclave-archive prune LOCATION --settings FILE --timeline NUMBER [--delete] [MEMBER]\n"
     "       conclave-archive list  LOCATION [--settings FILE] [--credentials-file FILE]... [--json]\n"
+    "           [--overdue TIMELINE]\n"
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE]... [--authority-output FILE] [--settings FILE] [--json]\n"
     "           [--guess-leases] [--credentials-file FILE]...\n"
@@ -37,6 +38,7 @@ static const struct option options[] = {
     {"credentials-file", required_argument, NULL, 'F'},
     {"authority-output", required_argument, NULL, 'c'},
     {"reason", required_argument, NULL, 'r'},
+    {"overdue", required_argument, NULL, 'O'},
     {"guess-leases", no_argument, NULL, 'g'},
     {"delete", no_argument, NULL, 'D'},
     {"json", no_argument, NULL, 'j'},
@@ -52,7 +54,7 @@ static const struct command {
 } commands[] = {
     {"run", "sd", "aep", command_run},
     {"check", "s", "ae", command_check},
-    {"list", "l", "sjF", command_list},
+    {"list", "l", "sjFO", command_list},
     {"fetch", "lo", "tnicsjgF", command_fetch},
     {"backup", "sdenr", "", command_backup},
     {"rehearse", "lsdn", "p", command_rehearse},
@@ -158,6 +160,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .credentials_file = given['F'],
                                       .authority_output = given['c'],
                                       .reason = given['r'],
+                                      .overdue = given['O'],
                                       .period_ms = (uint64_t)period_ns / 1000000,
                                       .guesses_leases = given['g'] != NULL,
                                       .deletes = given['D'] != NULL,

@@ -2,11 +2,15 @@
 #include "admin/backup/report.h"
 
 #include <inttypes.h>
+#include <stdlib.h>
 #include "admin/cli/output.h"
 #include "admin/offsite/access.h"
 #include "lib/cli/moment.h"
+#include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
+
+enum { REHEARSAL_INTERVAL_MS = 256000 }; /* at the period that the unit has */
 
 struct offsite_status report_read_status(const struct managed *m)
 {
@@ -66,8 +70,12 @@ static void put_findings(struct buf *b, const struct offsite_status *s)
     else
         buf_appendf(b, "\nLast trial:   none; conclave backup --verify tries a complete restore");
     if (s->damage_ms > 0)
-        buf_appendf(b, "\nDamage:       found at %s: %s",
-                    moment_format(s->damage_ms / 1000 * 1000).text, s->damage);
+        buf_appendf(b, "\nDamage:       found at %s%s: %s",
+                    moment_format(s->damage_ms / 1000 * 1000).text,
+                    !s->is_broken && s->restorable_first_revision > 0
+                        ? ", and does not affect the rehearsed range"
+                        : "",
+                    s->damage);
     if (*s->rival != '\0')
         buf_appendf(b,
                     "\nShared:       another cluster uploads to this location too, as timeline %s",
@@ -88,12 +96,30 @@ static void put_status(struct buf *b, const struct offsite_status *s)
                     moment_format(s->failing_since_ms / 1000 * 1000).text, s->error);
 }
 
+/* Returns the exit status of the listing. */
+static int list_location(const json_t *settings, const struct offsite_status *s, struct buf *out,
+                         struct buf *err)
+{
+    const char *words[6] = {"list", field_text(settings, "location")};
+    size_t count = 2;
+
+    if (admin_wants_json())
+        words[count++] = "--json";
+    /* This member or another may have found damage that it could not record. */
+    if (*s->timeline != '\0' &&
+        (s->failing_since_ms != 0 ||
+         llabs(clock_unix_ns() / 1000000 - s->rehearsed_ms) > REHEARSAL_INTERVAL_MS)) {
+        words[count++] = "--overdue";
+        words[count] = s->timeline;
+    }
+    admin_progress("Listing %s.", words[1]);
+    return access_run_archive(settings, words, (struct admin_run){.out = out, .err = err});
+}
+
 int report_offsite(const struct managed *m, json_t *settings, const struct offsite_status *reached)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf text = BUF_INIT, list = BUF_INIT, err = BUF_INIT;
-    const char *words[] = {"list", field_text(settings, "location"),
-                           admin_wants_json() ? "--json" : NULL, NULL};
     const struct offsite_status status = reached != NULL ? *reached : report_read_status(m);
     bool lists = reached == NULL;
     json_auto_t *shown = NULL;
@@ -112,11 +138,7 @@ int report_offsite(const struct managed *m, json_t *settings, const struct offsi
     put_settings(&text, &s);
     buf_appendf(&text, "CA:           %s\n", describe_ca(m, &s, &status));
     put_status(&text, &status);
-    if (lists)
-        admin_progress("Listing %s.", s.location);
-    failed =
-        lists ? access_run_archive(settings, words, (struct admin_run){.out = &list, .err = &err})
-              : 0;
+    failed = lists ? list_location(settings, &status, &list, &err) : 0;
     if (list.len > 0) {
         json_object_set_new(result, "contents", json_loads((const char *)list.data, 0, NULL));
         buf_appendf(&text, "\n\n%s", (const char *)list.data);

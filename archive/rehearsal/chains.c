@@ -120,7 +120,7 @@ static void keep_proven(struct timeline *t)
 static void drop_unencrypted(struct rehearsal *x)
 {
     struct timeline *t = x->own;
-    size_t first = t->backup_count;
+    size_t first = t->backup_count, count = t->segment_count + t->lease_count;
 
     while (first > 0 && name_is_encrypted(t->backups[first - 1].name))
         first--;
@@ -130,6 +130,9 @@ static void drop_unencrypted(struct rehearsal *x)
                  !name_is_encrypted(s->name) && s->last > t->backups[first].revision);
     DROP_OBJECTS(t->leases, t->lease_count, l,
                  !name_is_encrypted(l->name) && l->last > t->backups[first].raft_index);
+    if (t->segment_count + t->lease_count < count && !x->previous.is_broken &&
+        !is_whole(x, t->backup_count - 1))
+        findings_note_damage(&x->found, "a member has uploaded changes without encryption");
 }
 
 /* Another member may have uploaded the same changes with their times. */

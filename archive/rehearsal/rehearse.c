@@ -26,6 +26,20 @@ static int check_retention(struct rehearsal *x, struct io_error *e)
     return 0;
 }
 
+/* Whether damage has made the stored findings claim too much. It may also lie outside their range. */
+static bool is_refuted(const struct rehearsal *x)
+{
+    const struct findings *f = &x->found, *old = &x->previous;
+
+    if (f->damage_ms == old->damage_ms && !f->is_broken)
+        return false;
+    for (size_t i = 0; i < x->own->backup_count && old->first_backup != 0; i++)
+        if (x->own->backups[i].number >= old->first_backup &&
+            x->own->backups[i].number < f->first_backup)
+            return true;
+    return f->is_broken > old->is_broken || f->last_revision < old->last_revision;
+}
+
 /* IO_NOT_FOUND: another process has changed the location, and a repetition will tell.
  * IO_CORRUPT: the stored findings are no longer true, and could not be replaced. */
 static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io_error *e)
@@ -40,9 +54,7 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
         return io_fail(e, IO_FAILED, "a restore finds no backup of timeline %s", id->text);
     if (!x->is_private && findings_get(x->reader.store, t, &x->previous, e) != 0)
         return -1;
-    f->damaged = json_object();
     f->activity = json_object();
-    f->number = timeline_newest_note(t, NOTE_REHEARSAL).number + 1;
     f->damage_ms = x->previous.damage_ms;
     memcpy(f->damage, x->previous.damage, sizeof(f->damage));
     /* A listing is complete only up to the head, which was read before it. */
@@ -60,8 +72,8 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
         return -1;
     if (x->is_private || findings_put(x->reader.store, t, f, e) == 0)
         return 0;
-    if (f->damage_ms != x->previous.damage_ms)
-        return io_fail(e, IO_CORRUPT, "%s. That cannot be recorded: %s", f->damage, e->text);
+    if (is_refuted(x))
+        return io_fail(e, IO_CORRUPT, "%s. Recording that has failed: %s", f->damage, e->text);
     return -1;
 }
 

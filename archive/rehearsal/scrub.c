@@ -261,6 +261,8 @@ int scrub(struct reader *r, const struct timeline *t, const char *dir,
         if (&r->catalog.timelines[i] != t && r->catalog.timelines[i].backup_count > 0)
             gather(&s, &r->catalog.timelines[i], previous);
     gather(&s, t, previous);
+    f->number = timeline_newest_note(t, NOTE_REHEARSAL).number + 1;
+    f->damaged = json_object();
     result = check_all(&s, previous, f, e);
     if (length_of_pass(&s, GROUP_EARLIER) > 1)
         f->read_backup =

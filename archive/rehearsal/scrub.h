@@ -5,7 +5,7 @@
 #include "archive/reader.h"
 #include "archive/rehearsal/findings.h"
 
-/* Fills `damaged` and the `read_` fields of `f`, and its `damage` for a new fault. The timeline must
+/* Fills `number`, `damaged` and the `read_` fields of `f`, and its `damage` for a new fault. The timeline must
  * have a backup, and `dir` takes temporary files. Returns 0, or -1 if the store fails. */
 int scrub(struct reader *r, const struct timeline *t, const char *dir,
           const struct findings *previous, struct findings *f, struct io_error *e);

@@ -1,8 +1,10 @@
 """What the service's rehearsals find, mend and cost, and `conclave backup --verify`."""
 
+import json
 import os
 import re
 import signal
+import subprocess
 from pathlib import Path
 
 from tests.lib import Cluster, expect, until
@@ -114,6 +116,35 @@ def test_damage_in_a_full_location_ends_the_claim():
         archiver.start().wait("nothing is claimed", lambda s: s["is_broken"] and claimed(s) == (0, 0))
         bucket.heal()
         archiver.wait("it is mended", lambda s: claimed(s) == (2, 2) and not s["is_broken"])
+
+
+def test_the_listing_of_a_full_location_omits_what_is_refuted():
+    with Bucket(page_size=100) as bucket, host() as h, h.member.client() as client:
+        def status():
+            return json.loads(h.status_file.read_text())
+        h.run("backup", "--to", bucket.url(), "--encrypt-to", h.recipient, env=bucket.environment())
+        put(client, "key")
+        until("it is archived", lambda: status()["archive_revision"] == 2)
+        subprocess.run([h.root / "bin/systemctl", "stop"], env=h.env, check=True)
+        bucket.inject("deny", "^PUT ")
+        bucket.corrupt(next(key for key in bucket.keys() if re.search(r"02-\d+\.seg", key)))
+        subprocess.run([h.root / "bin/systemctl", "start"], env=h.env, check=True)
+        until("a rehearsal finds it", lambda: status()["is_broken"])
+        h.refuses(0, "gap: revisions 2 to 2", "backup")
+
+
+def test_the_listing_agrees_with_a_restore_about_spares_and_manifests():
+    with Bucket(page_size=100) as bucket, running(bucket) as (site, archiver, client):
+        grant(client, 1, 1000)
+        archiver.reach(put(client, "key", lease=1))
+        segment = next(key for key in bucket.keys() if re.search(r"02-\d+\.seg", key))
+        bucket.objects[re.sub(r"\d+(?=\.seg)", lambda time_ms: str(int(time_ms[0]) + 1), segment)] = b"rot"
+        expect("the spare is found corrupt", ".seg" in rehearsed(archiver)["damage"])
+        archiver.stop()
+        expect("it makes no gap", (site.timelines()[0]["gaps"], site.fetch()["revision"]), ([], 2))
+        bucket.inject("deny", r"^GET .*\.db\.zst\.json")
+        site.refusal(status=1)
+        expect("the backups whose manifest is forbidden", site.backups(), [])
 
 
 def test_retention_raises_no_alarm():
