@@ -70,6 +70,7 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
     bool is_given = ctl_args_given(args, "to");
     CLEANUP(freep) char *location =
         xstrdup(is_given ? ctl_args_string(args, "to") : field_text(settings, "location"));
+    CLEANUP(buf_fini) struct buf opened = BUF_INIT;
 
     /* Changing another setting must not pick up whichever credentials the shell happens to have. */
     if (!is_given && !ctl_args_given(args, "credentials-file"))
@@ -80,11 +81,11 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
         return -1;
     if (!field_is(settings, "location", location))
         json_object_del(settings, "continues");
-    if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true) < 0)
+    if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true,
+                      &opened) < 0)
         return -1;
     if (access_is_bucket(location) &&
-        exposure_check(m->trust_dir, ctl_args_string(args, "credentials-file"),
-                       field_text(settings, "secret_access_key")) < 0)
+        exposure_check(m->trust_dir, buf_bytes(&opened), settings) < 0)
         return -1;
     if (!field_is(settings, "session_token", ""))
         admin_warn(

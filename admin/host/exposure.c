@@ -7,6 +7,7 @@
 #include "admin/host/system.h"
 #include "lib/offsite/profiles.h"
 #include "lib/trust/files.h"
+#include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define UNIT_INSTANCES "conclave@*.service"
@@ -35,7 +36,21 @@ static bool sees(const char *unit, const char *dir)
     return false;
 }
 
-static bool has_secret(const char *path, const char *secret)
+/* The name counts too, because a weak secret may be the same word as a region or a key ID. */
+static bool is_secret(const struct assignment *a, const json_t *settings)
+{
+    const char *login = field_text(settings, "proxy_credentials");
+
+    if (*a->value == '\0')
+        return false;
+    if (strcasestr(a->name, "secret") != NULL)
+        return field_is(settings, "secret_access_key", a->value);
+    if (strcasestr(a->name, "token") != NULL)
+        return field_is(settings, "session_token", a->value);
+    return strchr(login, ':') != NULL && strstr(a->value, login) != NULL;
+}
+
+static bool has_secret(const char *path, const json_t *settings)
 {
     CLEANUP(buf_fini_secret) struct buf file = BUF_INIT;
     CLEANUP(assignments_fini) struct assignments lines = {0};
@@ -46,24 +61,23 @@ static bool has_secret(const char *path, const char *secret)
         return false;
     assignments_parse(buf_bytes(&file), &lines);
     for (size_t i = 0; i < lines.count; i++)
-        if (strcasestr(lines.list[i].name, "secret") != NULL &&
-            strcmp(lines.list[i].value, secret) == 0)
+        if (is_secret(&lines.list[i], settings))
             return true;
     return false;
 }
 
 /* The units hide /home and /tmp, so a file's mode does not decide alone. */
-static int check_copies(const char *files, const char *secret)
+static int check_copies(struct bytes files, const json_t *settings)
 {
-    const char *shared = getenv("AWS_SHARED_CREDENTIALS_FILE");
-    CLEANUP(freep) char *paths = xasprintf("%s\n%s\n%s", files, shared != NULL ? shared : "",
-                                           admin_path(BACKUP_ENVIRONMENT));
+    CLEANUP(buf_fini) struct buf paths = BUF_INIT;
 
-    for (char *rest = paths, *path; (path = strsep(&rest, "\n")) != NULL;) {
-        CLEANUP(freep) char *real = realpath(path, NULL);
+    buf_append_bytes(&paths, files);
+    buf_appendf(&paths, "%s%c", admin_path(BACKUP_ENVIRONMENT), '\0');
+    for (char *rest = (char *)paths.data, *path; (path = strsep(&rest, "\n")) != NULL;) {
+        CLEANUP(freep) char *real = realpath(strcmp(path, "-") == 0 ? "/dev/stdin" : path, NULL);
         const char *argv[] = {"test", "-r", real, NULL};
 
-        if (real != NULL && has_secret(real, secret) &&
+        if (real != NULL && has_secret(real, settings) &&
             (sees(UNIT_MEMBER, real) || sees(UNIT_INSTANCES, real)) &&
             admin_run(&(struct admin_run){.argv = argv, .as_service = true}) == 0)
             return admin_fail(
@@ -73,7 +87,7 @@ static int check_copies(const char *files, const char *secret)
     return 0;
 }
 
-int exposure_check(const char *trust_dir, const char *files, const char *secret)
+int exposure_check(const char *trust_dir, struct bytes files, const json_t *settings)
 {
     static const char *const units[] = {UNIT_MEMBER, UNIT_INSTANCES, UNIT_BACKUP};
     CLEANUP(freep) char *dir = xasprintf("%s/authority", trust_dir);
@@ -92,7 +106,7 @@ int exposure_check(const char *trust_dir, const char *files, const char *secret)
         admin_warn("%s can read the bucket's credentials; add InaccessiblePaths=%s to that unit",
                    units[i], dir);
     }
-    return check_copies(files, secret);
+    return check_copies(files, settings);
 }
 
 int exposure_check_instances(void)

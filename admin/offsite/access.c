@@ -64,9 +64,11 @@ static void warn(const char *text)
     admin_warn("%s", text);
 }
 
-int access_gather(json_t *settings, const char *location, const char *file, bool offers_change)
+int access_gather(json_t *settings, const char *location, const char *file, bool offers_change,
+                  struct buf *opened)
 {
-    const struct bucket_request request = {.location = location, .files = file, .warn = warn};
+    const struct bucket_request request = {
+        .location = location, .files = file, .warn = warn, .opened = opened};
     bool is_bucket = access_is_bucket(location), has_some;
     struct io_error e;
     int has_new;

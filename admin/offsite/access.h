@@ -20,8 +20,10 @@ bool access_is_bucket(const char *location);
 int access_read_settings(const char *trust_dir, json_t **ret);
 
 /* Points `settings` at the location, by lib/offsite/bucket.h with the value of ACCESS_FLAG as `file`.
- * Missing credentials are asked for. With `offers_change`, so are those that could stay. */
-int access_gather(json_t *settings, const char *location, const char *file, bool offers_change);
+ * Missing credentials are asked for. With `offers_change`, so are those that could stay. `opened` is
+ * that of a bucket_request. */
+int access_gather(json_t *settings, const char *location, const char *file, bool offers_change,
+                  struct buf *opened);
 /* Adds the public keys in the value of --encrypt-to. */
 int access_add_recipients(json_t *list, const char *text);
 

@@ -70,7 +70,7 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
     if (settings == NULL)
         settings = json_object();
     s->settings = json_incref(settings);
-    if (access_gather(settings, location, s->credentials_file, false) < 0)
+    if (access_gather(settings, location, s->credentials_file, false, NULL) < 0)
         return -1;
     for (size_t i = 0; i < ARRAY_LEN(options); i++)
         if (*options[i][1] != '\0') {

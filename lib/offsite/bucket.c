@@ -285,9 +285,12 @@ static int read_given(struct reading *r, struct io_error *e)
     if (p->lacks_named)
         note(r, "AWS_PROFILE", "is not used, because that profile is missing",
              *p->chosen != '\0' ? DOUBT_POSSIBLE : DOUBT_LIKELY, true);
-    for (size_t i = 0; i < LAYERS_MAX; i++)
+    for (size_t i = 0; i < LAYERS_MAX; i++) {
         if (read_layer(r, &p->layers[i], e) < 0)
             return -1;
+        if (p->layers[i].path != NULL && r->request->opened != NULL)
+            buf_appendf(r->request->opened, "%s\n", p->layers[i].path);
+    }
     if (strchr(field_text(r->given, "endpoint"), '@') != NULL)
         return io_fail(e, IO_FAILED, "AWS_ENDPOINT_URL must not contain credentials");
     return load_ca_bundle(r->given, e);

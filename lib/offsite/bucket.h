@@ -15,6 +15,7 @@ struct bucket_request {
     const char *location;
     const char *files;              /* a path on each line; NULL or "": none */
     void (*warn)(const char *text); /* NULL: to standard error */
+    struct buf *opened; /* Unless NULL, it gets a line with the path of each file of settings. */
 };
 
 /* Changes those fields of `settings`, the object of settings.h, but not its location. What is not given

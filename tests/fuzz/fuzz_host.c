@@ -91,7 +91,7 @@ static void parse_environment(struct bytes input)
     json_auto_t *offsite = json_object();
 
     admin_settings_try("", &settings, &why);
-    access_gather(offsite, "s3://b", path, false);
+    access_gather(offsite, "s3://b", path, false, NULL);
     status_newest_backup("", path, "");
 }
 

@@ -132,8 +132,23 @@ def test_credentials_are_stored_only_where_the_member_cannot_see_them():
         with subprocess.Popen(["unshare", "-m", "sh", "-ec", 'mount -t tmpfs none "$0"; echo $$ >main; exec cat', h.settings_file.parent],
                               cwd=h.root, stdin=subprocess.PIPE) as unit:
             until("the directory is hidden", lambda: (h.root / "main").read_text() == f"{unit.pid}\n")
-            for copy, flags in (h.root / "etc/conclave/backup.env", []), (h.root / "copy", ["--credentials-file=copy"]):
-                copy.write_text(f"AWS_ACCESS_KEY_ID={ACCESS_KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET_ACCESS_KEY}\n")
-                h.refuses(1, f"credentials in {copy}", "backup", "--to", bucket.url(), *flags, env=bucket.environment())
-                copy.write_text("no_proxy=*\n")
+            keys = f"AWS_ACCESS_KEY_ID={ACCESS_KEY_ID}\nAWS_SECRET_ACCESS_KEY={SECRET_ACCESS_KEY}\n"
+            profile = f"[default]\n{keys}"
+            (h.root / ".aws").mkdir()
+            (h.root / "config").write_text("[default]\noutput = json\n")
+            (h.root / "pointer").write_text("AWS_SHARED_CREDENTIALS_FILE=copy\n")
+            for name, text, given, env in (
+                    ("etc/conclave/backup.env", keys, None, {}),
+                    ("copy", keys, "copy", {}),
+                    ("copy", "AWS_SESSION_TOKEN=t\n", "copy", {"AWS_SESSION_TOKEN": "t"}),
+                    ("copy", f"http_proxy=http://me:word@{bucket.address}:{bucket.port}\n", "copy", {}),
+                    ("copy", profile, None, {"AWS_CONFIG_FILE": "copy"}),
+                    ("copy", profile, None, {"AWS_SHARED_CREDENTIALS_FILE": "copy"}),
+                    ("copy", profile, "pointer", {}),
+                    ("credentials", profile, "config", {}),
+                    (".aws/credentials", profile, None, {"AWS_PROFILE": "default", "HOME": str(h.root)})):
+                (h.root / name).write_text(text)
+                flags = [f"--credentials-file={given}"] if given else []
+                h.refuses(1, f"credentials in {h.root / name}", "backup", "--to", bucket.url(), *flags, env=bucket.environment() | env)
+                (h.root / name).write_text("no_proxy=*\n")
             h.run("backup", "--to", bucket.url(), "--credentials-file=copy", env=bucket.environment())

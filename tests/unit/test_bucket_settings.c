@@ -112,7 +112,8 @@ static void hear(const char *text)
 /* NULL if they are refused. */
 static json_t *settings_of(const struct row *row, enum form form)
 {
-    const struct bucket_request request = {"s3://b/p", row->file ? ".aws/credentials" : NULL, hear};
+    const struct bucket_request request = {
+        .location = "s3://b/p", .files = row->file ? ".aws/credentials" : NULL, .warn = hear};
     CLEANUP(freep) char *variables = xstrdup(row->variables);
     CLEANUP(freep) char *stored =
         xasprintf("{\"location\":\"s3://b\",%s}", row->stored ? row->stored : "\"keep\":1");
