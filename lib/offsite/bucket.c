@@ -320,7 +320,7 @@ static void set_proxy(json_t *settings, const json_t *given)
     const char *name =
         starts_with(field_text(settings, "endpoint"), "http://") ? "http_proxy" : "https_proxy";
 
-    if (field_is(given, name, "") && !field_is(given, "all_proxy", ""))
+    if (field_is(given, name, "") && json_object_get(given, "all_proxy") != NULL)
         name = "all_proxy";
     if (json_object_get(given, name) != NULL)
         drop_fields(settings, proxy_fields, ARRAY_LEN(proxy_fields));

@@ -94,20 +94,30 @@ static const struct {
 } standard[] = {[LAYER_CONFIG] = {"config", "AWS_CONFIG_FILE"},
                 [LAYER_CREDENTIALS] = {"credentials", "AWS_SHARED_CREDENTIALS_FILE"}};
 
+/* The path of the first given file with that name, or NULL. */
+static const char *find_given(const struct profiles *p, const char *name)
+{
+    for (const struct layer *l = &p->layers[LAYER_GIVEN]; l < p->layers + LAYERS_MAX; l++)
+        if (l->path != NULL && strcmp(basename(l->path), name) == 0)
+            return l->path;
+    return NULL;
+}
+
 /* Where one of AWS's two files would be, or NULL if nothing points to it. free() */
 static char *locate(const struct profiles *p, size_t which, const char *named)
 {
     const char *path = find(p, LAYER_ENVIRONMENT, "", standard[which].variable);
     const char *other = find(p, LAYER_ENVIRONMENT, "", standard[!which].variable);
-    const char *given = p->layers[LAYER_GIVEN].path, *home = getenv("HOME");
+    const char *sibling = find_given(p, standard[!which].name), *home = getenv("HOME");
     bool has_profiles = count_profiles(p, LAYER_GIVEN, NULL, NULL) > 0;
 
-    if (has_profiles && strcmp(basename(given), standard[which].name) == 0)
+    if (has_profiles && find_given(p, standard[which].name) != NULL)
         return NULL;
     if (is_set(path))
         return xstrdup(path);
-    if (has_profiles && strcmp(basename(given), standard[!which].name) == 0)
-        return xasprintf("%.*s%s", (int)(basename(given) - given), given, standard[which].name);
+    if (has_profiles && sibling != NULL)
+        return xasprintf("%.*s%s", (int)(basename(sibling) - sibling), sibling,
+                         standard[which].name);
     if ((is_set(named) || is_set(other)) && is_set(home))
         return xasprintf("%s/.aws/%s", home, standard[which].name);
     return NULL;

@@ -19,6 +19,7 @@ static const struct row {
     const char *file, *variables;
     const char *wanted; /* the fields in the order of `fields`, or "!" and a part of the messages */
     const char *config, *stored;
+    const char *paths; /* NULL: only that of `file` */
 } rows[] = {
     {KEYS, "", .wanted = "id hush *"},
     {NULL, KEYS URL "AWS_ENDPOINT_URL_S3=\n", .wanted = "id hush http://s *"},
@@ -49,6 +50,9 @@ static const struct row {
      .stored = "\"endpoint\":\"http://s\",\"proxy\":\"p\",\"session_token\":\"t\""},
     {KEYS, "https_proxy=\n", .wanted = "id hush *",
      .stored = "\"proxy\":\"p\",\"proxy_credentials\":\"c\""},
+    {KEYS, "all_proxy=\n", .wanted = "id hush *", .stored = "\"proxy\":\"p\""},
+    {"[p]\n" KEYS, "", .wanted = "id hush http://s *", "[profile p]\nendpoint_url=http://s",
+     .paths = "/dev/null\n.aws/credentials"},
     {KEYS URL "hush=\n", "", .wanted = "!line 4 of .aws/credentials is not a setting"},
     {KEYS URL "AWS_ENDPOINT_URL=http://t", "", .wanted = "!in lines 3 and 4"},
     {KEYS "AWS_REGION=$R", "", .wanted = "!line 3 of .aws/credentials refers to a variable"},
@@ -112,8 +116,11 @@ static void hear(const char *text)
 /* NULL if they are refused. */
 static json_t *settings_of(const struct row *row, enum form form)
 {
-    const struct bucket_request request = {
-        .location = "s3://b/p", .files = row->file ? ".aws/credentials" : NULL, .warn = hear};
+    const struct bucket_request request = {.location = "s3://b/p",
+                                           .files = row->paths  ? row->paths
+                                                    : row->file ? ".aws/credentials"
+                                                                : NULL,
+                                           .warn = hear};
     CLEANUP(freep) char *variables = xstrdup(row->variables);
     CLEANUP(freep) char *stored =
         xasprintf("{\"location\":\"s3://b\",%s}", row->stored ? row->stored : "\"keep\":1");
