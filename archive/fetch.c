@@ -200,24 +200,6 @@ static enum status collect(struct fetch *f, struct io_error *e)
     return status == STATUS_OK ? find_leases(f, e) : status;
 }
 
-/* Other timelines may have the same revision, so each one that an error advises gets its own. */
-static void add_timeline_to_advice(const struct timeline *t, struct io_error *e)
-{
-    CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    const char *rest = e->text;
-
-    for (const char *at; (at = strstr(rest, "--to ")) != NULL; rest = at) {
-        size_t digits = strspn(at + strlen("--to "), "0123456789@");
-
-        at += strlen("--to ") + digits;
-        buf_append(&text, rest, (size_t)(at - rest));
-        if (digits > 0)
-            buf_appendf(&text, " --timeline %s", t->id.text);
-    }
-    if (text.len > 0)
-        io_fail(e, e->code, "%.*s%s", (int)text.len, (const char *)text.data, rest);
-}
-
 /* A restore undoes later changes of users, so it can give back access that was revoked. */
 static void warn_of_later_users(const struct fetch *f)
 {
@@ -348,8 +330,6 @@ static enum status fetch(struct fetch *f, struct io_error *e)
     enum status status = collect(f, e);
     bool is_rebuilt = f->replay.revision > f->base.revision || f->leases.differs;
 
-    if (status != STATUS_OK && f->plan.timeline != NULL && f->reader.catalog.count > 1)
-        add_timeline_to_advice(f->plan.timeline, e);
     if (status != STATUS_OK)
         return status;
     if (is_rebuilt && rebuild_write(&f->base, &f->replay, &f->leases.set, &f->rebuilt, e) != 0)

@@ -86,8 +86,9 @@ static void explain_unknown_time(const struct walk *w, const char *cause)
 {
     io_fail(&w->result->why, IO_FAILED,
             "leases may have been granted or revoked by %s: %s. Use --to %" PRId64 "@%" PRIu64
-            " for the same keys with the last known leases",
-            moment_format(w->plan->time_ms).text, cause, w->replay->revision, w->index);
+            "%s for the same keys with the last known leases",
+            moment_format(w->plan->time_ms).text, cause, w->replay->revision, w->index,
+            w->plan->timeline_flag.text);
 }
 
 /* `last` is the change that has not happened, or the break before such a list. */
@@ -110,11 +111,12 @@ static void stop_before(struct walk *w, const struct lease_change *last,
     }
     io_fail(&r->why, IO_FAILED,
             "the archive lacks the leases of revisions %" PRId64 " to %" PRId64
-            ". Use --to %" PRId64,
-            MIN(covered_revision(w) + 1, w->replay->revision), next->revision, covered_revision(w));
+            ". Use --to %" PRId64 "%s",
+            MIN(covered_revision(w) + 1, w->replay->revision), next->revision, covered_revision(w),
+            w->plan->timeline_flag.text);
     if (next->revision <= extent_of(w->plan->timeline).last)
-        io_fail(&r->why, IO_FAILED, "%s or --to %" PRId64 "@%" PRIu64, r->why.text, next->revision,
-                next->index);
+        io_fail(&r->why, IO_FAILED, "%s or --to %" PRId64 "@%" PRIu64 "%s", r->why.text,
+                next->revision, next->index, w->plan->timeline_flag.text);
 }
 
 /* ---- the logs ---- */
@@ -441,9 +443,9 @@ static enum lease_record classify(const struct walk *w, struct reader *reader,
     if (has_lost_log(w) && !is_shown_by_backup(w, &next)) {
         io_fail(&w->result->why, IO_FAILED,
                 "%s, so the leases after revision %" PRId64 " are unknown. Use --to %" PRId64
-                " or a moment after a later backup",
+                "%s or a moment after a later backup",
                 w->bad.code != IO_OK ? w->bad.text : "a lease log is missing", covered_revision(w),
-                covered_revision(w));
+                covered_revision(w), w->plan->timeline_flag.text);
         return !is_newest_or_pinned && is_of_earlier_release(w, base, &next) ? LEASES_UNRECORDED
                                                                              : LEASES_MISSING;
     }

@@ -125,13 +125,14 @@ static bool ends_undated(const struct timeline *t, const struct span *s)
     return false;
 }
 
-static enum status refuse_moment(const struct timeline *t, const struct spans *all,
+static enum status refuse_moment(const struct plan *p, const struct spans *all,
                                  const struct moment *to, struct io_error *e)
 {
     CLEANUP(freep) char *moment = to->time_ms != 0 ? xstrdup(moment_format(to->time_ms).text)
                                                    : xasprintf("revision %" PRId64, to->revision);
     CLEANUP(freep) char *before = NULL;
     CLEANUP(freep) char *after = NULL;
+    const struct timeline *t = p->timeline;
     const struct span *s = NULL;
     int64_t missing = all->end;
 
@@ -151,14 +152,16 @@ static enum status refuse_moment(const struct timeline *t, const struct spans *a
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is after the end of timeline %s. The last restorable point is revision "
                       "%" PRId64 ": use --to %" PRId64
-                      ". The archive's times end at %s, which may be before that revision",
-                      moment, t->id.text, s->last, s->last, moment_format(s->last_ms).text);
+                      "%s. The archive's times end at %s, which may be before that revision",
+                      moment, t->id.text, s->last, s->last, p->timeline_flag.text,
+                      moment_format(s->last_ms).text);
     if (after == NULL && (missing == s->last || to->revision > missing))
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is after the end of timeline %s. The last restorable point is revision "
                       "%" PRId64 ", as of %s: use --to %" PRId64
-                      ", or that time to include later changes of leases",
-                      moment, t->id.text, s->last, moment_format(s->last_ms).text, s->last);
+                      "%s, or that time to include later changes of leases",
+                      moment, t->id.text, s->last, moment_format(s->last_ms).text, s->last,
+                      p->timeline_flag.text);
     return REFUSE(e, STATUS_NOT_RESTORABLE,
                   "%s is in a gap of timeline %s: no segment has revision %" PRId64
                   ". Restorable with --to: %s%s%s",
@@ -242,25 +245,41 @@ bool plan_end_is_unknown(const struct timeline *t)
     return true;
 }
 
+/* Fails if there may be later writes than the timeline's last ones. Returns 0 or -1. */
+static int check_newest(const struct reader *r, const struct plan *p, const struct spans *all,
+                        bool is_named, struct io_error *e)
+{
+    const struct timeline *t = p->timeline, *later = is_named ? NULL : find_baseless(r, t);
+
+    if (later != NULL)
+        return io_fail(e, IO_FAILED,
+                       "timeline %s has the newest writes, but no verified backup. For the state "
+                       "before it, use --timeline %s",
+                       later->id.text, t->id.text);
+    if (plan_end_is_unknown(t))
+        return io_fail(e, IO_FAILED,
+                       "%s is missing or corrupt, so later segments may be missing too. The last "
+                       "restorable point is revision %" PRId64 ": use --to %" PRId64 "%s",
+                       name_of_head(&t->id).text, all->list[all->count - 1].last,
+                       all->list[all->count - 1].last, p->timeline_flag.text);
+    return 0;
+}
+
 enum status plan_make(const struct reader *r, const struct moment *asked, uint64_t lease_index,
                       const char *timeline, struct plan *ret, struct io_error *e)
 {
     CLEANUP(spans_fini) struct spans all = {0};
     bool is_newest = asked->revision == 0 && asked->time_ms == 0;
     enum status status = choose_timeline(r, asked, timeline, &ret->timeline, e);
-    const struct timeline *t = ret->timeline, *later;
+    const struct timeline *t = ret->timeline;
     const struct span *span = NULL;
     struct moment to = *asked;
     int64_t near[2];
 
     if (status != STATUS_OK)
         return status;
-    if (is_newest && timeline == NULL && r->backup_name == NULL &&
-        (later = find_baseless(r, t)) != NULL)
-        return REFUSE(e, STATUS_NOT_RESTORABLE,
-                      "timeline %s has the newest writes, but no verified backup. For the state "
-                      "before it, use --timeline %s",
-                      later->id.text, t->id.text);
+    if (r->catalog.count > 1)
+        ret->timeline_flag = NAME(" --timeline %s", t->id.text);
     if (to.time_ms != 0 && is_ambiguous(t, to.time_ms, near))
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is ambiguous, because the times of timeline %s go backwards: they pass "
@@ -270,12 +289,8 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
     all = spans_of(t);
     if (is_newest)
         to.revision = all.end;
-    if (is_newest && r->backup_name == NULL && plan_end_is_unknown(t))
-        return REFUSE(e, STATUS_NOT_RESTORABLE,
-                      "%s is missing or corrupt, so later segments may be missing too. The last "
-                      "restorable point is revision %" PRId64 ": use --to %" PRId64,
-                      name_of_head(&t->id).text, all.list[all.count - 1].last,
-                      all.list[all.count - 1].last);
+    if (is_newest && r->backup_name == NULL && check_newest(r, ret, &all, timeline != NULL, e) != 0)
+        return STATUS_NOT_RESTORABLE;
     ret->backup = choose_backup(r, t, &to, lease_index);
     if (ret->backup == NULL && lease_index != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
@@ -291,7 +306,7 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
         if (all.list[i].first <= ret->backup->revision)
             span = &all.list[i];
     if (span == NULL || !span_has(span, &to))
-        return refuse_moment(t, &all, &to, e);
+        return refuse_moment(ret, &all, &to, e);
     ret->time_ms = to.time_ms;
     ret->lease_index =
         to.time_ms != 0 || (is_newest && r->backup_name == NULL) ? UINT64_MAX : lease_index;

@@ -13,6 +13,8 @@ struct plan {
     int64_t revision;     /* with a time: at most this one */
     int64_t time_ms;      /* 0: none was asked for */
     uint64_t lease_index; /* Changes of leases that follow the revision count up to this entry. */
+    /* For advice, after "--to REVISION": " --timeline ID" if other timelines may have that revision. */
+    struct name timeline_flag;
 };
 
 /* Whether a timeline has a backup, and fits the location and `name`, which may be NULL. */

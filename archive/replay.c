@@ -223,8 +223,9 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
     if (ret->revision < p.goal)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s. The last restorable point before that is revision %" PRId64
-                      ", made by %s: use --to %" PRId64,
-                      p.bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision);
+                      ", made by %s: use --to %" PRId64 "%s",
+                      p.bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision,
+                      plan->timeline_flag.text);
     if (p.bad.code != IO_OK)
         fprintf(stderr, "Warning: %s. Other segments have its revisions.\n", p.bad.text);
     return STATUS_OK;
