@@ -42,11 +42,14 @@ static enum status suggest_naming(const struct fetch *f, const struct timeline *
 static void suggest_others(const struct fetch *f, struct io_error *e)
 {
     const struct catalog *c = &f->reader.catalog;
-    const struct timeline *t = c->count > 0 ? &c->timelines[c->count - 1] : NULL;
+    const struct timeline *t = NULL;
 
-    if (t == NULL)
+    for (size_t i = 0; i < c->count; i++)
+        if (f->args->timeline == NULL || timeline_is_named(&c->timelines[i], f->args->timeline))
+            t = &c->timelines[i];
+    if (c->count == 0)
         lone_file_suggest(f->reader.store, e);
-    else if (t->unverified_count > 0 && f->reader.backup_name == NULL)
+    else if (t != NULL && t->unverified_count > 0 && f->reader.backup_name == NULL)
         suggest_naming(f, t, t->unverified[t->unverified_count - 1].name, e);
 }
 

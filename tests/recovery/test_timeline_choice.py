@@ -39,3 +39,7 @@ def test_rivals_need_a_choice():
         with other("0002-0-0", 9):
             advice = re.search("use (--to [^,]*)", site.refusal(at(time_after(archiver.status() | {"archive_ms": end_ms}))))[1]
             expect(f"the result of {advice}", site.fetch(None, *advice.split())["timeline"], own["id"])
+            for timeline in own["id"], "0002-0-0":
+                with altered(dict.fromkeys(site.files(f"{timeline}/backups/*.db*.json"))):
+                    said = site.refusal(last + 1, "--timeline", 1)
+                    expect(f"{said} offers a backup", f"{timeline}/backups/" in said, timeline == own["id"])
