@@ -3,9 +3,9 @@
 
 #include <inttypes.h>
 #include <unistd.h>
+#include "admin/backup/report.h"
 #include "admin/host/scratch.h"
 #include "admin/offsite/access.h"
-#include "admin/backup/report.h"
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
 #include "lib/trust/registry.h"
@@ -64,19 +64,23 @@ static bool record(const struct restore_source *source)
     return false;
 }
 
-/* `data_dir` is that of the host's member, or NULL. */
-static int try_restore(struct restore_source *source, const char *data_dir)
+/* `data_dir` is that of the host's member, or NULL. A new backup mends only the timeline that the
+ * member uploads to, which `is_own` tells. */
+static int try_restore(struct restore_source *source, const char *data_dir, bool is_own)
 {
     CLEANUP(scratch_dir_close) struct scratch_dir scratch = {0};
+    const char *remedy = is_own ? ". Run conclave backup --now, and repeat the trial" : "";
+    int r = restore_source_open(source);
 
-    if (restore_source_open(source) < 0 || scratch_open(&scratch) < 0 ||
-        build_member(source, scratch.dir) < 0 ||
+    if (source->is_refused)
+        return admin_fail(
+            "the trial restore has FAILED. The error above is what conclave restore would report, and its advice is for that command%s",
+            remedy);
+    if (r < 0 || scratch_open(&scratch) < 0 || build_member(source, scratch.dir) < 0 ||
         (source->authority != NULL && issue_certificate(source->authority, scratch.dir) < 0))
-        return admin_fail(
-            "the trial restore has FAILED. If the location is damaged, run conclave backup --now on a member");
+        return admin_fail("the trial restore has FAILED");
     if (field_flag(source->fetched, "ca_lost"))
-        return admin_fail(
-            "the trial restore has FAILED, because the CA is missing; conclave backup --now stores it again");
+        return admin_fail("the trial restore has FAILED, because the CA is missing%s", remedy);
     restore_source_explain(source, data_dir != NULL ? data_dir : scratch.dir);
     return admin_result(json_pack("{sb sb sb sO*}", "verified", true, "ca_verified",
                                   source->authority != NULL, "recorded", record(source), "fetched",
@@ -90,7 +94,7 @@ int verify_offsite(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
     CLEANUP(restore_source_close) struct restore_source source = {
-        .name = args->argc > 0 ? args->argv[0] : ctl_args_string(args, "to"),
+        .name = args->argc > 0 ? args->argv[0] : "",
         .moment = "",
         .timeline = ctl_args_string(args, "timeline"),
         .identity = ctl_args_string(args, "identity"),
@@ -100,10 +104,11 @@ int verify_offsite(const struct ctl_args *args)
     json_auto_t *settings = NULL;
     struct offsite_status status;
 
-    if (args->argc > 0 && ctl_args_given(args, "to"))
-        return admin_fail_usage("give one location; --verify always restores its newest state");
+    if (ctl_args_given(args, "to"))
+        return admin_fail_usage(
+            "--verify always restores the newest state, and does not take --to; give a location as the argument");
     if (*source.name != '\0')
-        return try_restore(&source, NULL);
+        return try_restore(&source, NULL, false);
     if (managed_open(&m, args) < 0 || access_read_settings(m.trust_dir, &settings) < 0)
         return -1;
     if (settings == NULL)
@@ -114,5 +119,6 @@ int verify_offsite(const struct ctl_args *args)
     source.trust_dir = m.trust_dir;
     if (*source.timeline == '\0')
         source.timeline = status.timeline;
-    return try_restore(&source, m.data_dir);
+    return try_restore(&source, m.data_dir,
+                       *status.timeline != '\0' && strcmp(source.timeline, status.timeline) == 0);
 }

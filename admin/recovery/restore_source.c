@@ -86,8 +86,8 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
         fputs((const char *)err.data, stderr);
     if (status == 0 && (s->fetched = json_loads((const char *)out.data, 0, NULL)) != NULL)
         return 0;
-    if (status == FETCH_EXIT_NOTHING && *s->moment == '\0' && !access_is_bucket(s->name) &&
-        !has_marker(location))
+    s->is_refused = status == FETCH_EXIT_NOTHING;
+    if (s->is_refused && *s->moment == '\0' && !access_is_bucket(s->name) && !has_marker(location))
         admin_fail("%s is not a snapshot file, nor a location that can be restored", s->name);
     return (status == FETCH_EXIT_USAGE ? admin_fail_usage : admin_fail)(
         "nothing was restored%s%s", err.len > 0 ? ": " : "",
@@ -110,8 +110,10 @@ static int fetch(struct restore_source *s)
     if ((fd = open(output, O_RDONLY | O_CLOEXEC)) < 0)
         return admin_fail_path(output, errno);
     if (s->wants_authority && field_flag(s->fetched, "authority") &&
-        !registry_has_signing_key(s->authority = json_load_file(authority, 0, NULL)))
+        !registry_has_signing_key(s->authority = json_load_file(authority, 0, NULL))) {
+        s->is_refused = true;
         return admin_fail("the stored CA is corrupt; to restore without it, add --new-ca");
+    }
     time_ms = field_number(s->fetched, "time_ms");
     s->point = xasprintf("revision %" PRId64 "%s%s", field_number(s->fetched, "revision"),
                          time_ms > 0 ? " of " : "", time_ms > 0 ? moment_format(time_ms).text : "");

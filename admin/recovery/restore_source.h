@@ -20,6 +20,7 @@ struct restore_source {
     bool has_other_ca; /* for the caller: the host keeps a CA that is unrelated to the stored one */
     char *point;       /* "revision N", with its time if that is known */
     bool expects_offsite;
+    bool is_refused; /* after a failure: the cause is what the location holds, not the way to it */
 };
 
 /* Reports a failure. If it has read standard input, that is the terminal afterwards. */

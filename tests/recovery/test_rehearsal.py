@@ -220,7 +220,10 @@ def test_trial_restore():
         h.refuses(2, "empty", "backup", "--encrypt-to", h.recipient, "--encrypt-to", "")
         h.refuses(2, "--keep", "backup", "--verify", "--keep=1")
         h.refuses(2, "empty", "backup", "--verify", "")
-        h.refuses(1, "FAILED", "backup", "--verify")
+        h.refuses(2, "does not take --to", "backup", "--verify", "--to=1")
+        for words in [], ["--identity=key", "--timeline=9"], ["--identity=key", f"{url}-mistyped"]:
+            said = h.run("backup", "--verify", *words, status=1)
+            expect(f"no backup helps against {said}", "FAILED" in said and "--now" not in said)
         bucket.inject("deny", "^PUT .*/trial-")
         h.refuses(0, "cannot be recorded", "backup", "--verify", url, "--identity=key", env=elsewhere)
         expect("no trial is shown", h.json("backup")["status"]["trial_ms"], 0)
@@ -238,4 +241,5 @@ def test_trial_restore():
         said = h.run("backup", "--encrypt-to", h.recipient, "--encrypt-to", new_key(h.root / "other"))
         expect(f"other keys are untried: {said}", "Last trial:   none" in said)
         bucket.inject("rot", r"^GET .*\.db\.zst\.age$")
-        h.refuses(1, "FAILED", "backup", "--verify", "--identity=key")
+        said = h.run("backup", "--verify", "--identity=key", status=1)
+        expect(said, re.search("FAILED.*conclave restore would report.*backup --now", said))
