@@ -131,21 +131,15 @@ static int read_flags(const struct ctl_args *args, json_t *settings)
 /* After a restore or --off the recipients are gone, and forgetting them must not end the encryption. */
 static int check_encryption(const json_t *settings)
 {
-    const char *words[] = {"list", field_text(settings, "location"), "--json", NULL};
-    CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
     json_auto_t *list = NULL;
     json_t *timeline, *backup;
     bool is_encrypted = false;
     size_t i, k;
-    int status;
 
     if (json_object_get(settings, "recipients") != NULL)
         return 0;
-    status = access_run_archive(settings, words, (struct admin_run){.out = &out, .err = &err});
-    if (status == ACCESS_EXIT_EMPTY)
-        return 0;
-    if (status != 0 || (list = json_loads((const char *)out.data, 0, NULL)) == NULL)
-        return admin_fail("cannot list the location: %s", (const char *)err.data);
+    if (access_list(settings, &list) < 0)
+        return -1;
     json_array_foreach(json_object_get(list, "timelines"), i, timeline)
         json_array_foreach(json_object_get(timeline, "backups"), k, backup)
             is_encrypted = field_flag(backup, "encrypted");

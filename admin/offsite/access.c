@@ -143,6 +143,18 @@ int access_run_archive(const json_t *settings, const char *const *words, struct 
     return status;
 }
 
+int access_list(const json_t *settings, json_t **ret)
+{
+    const char *words[] = {"list", field_text(settings, "location"), "--json", NULL};
+    CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+    int status = access_run_archive(settings, words, (struct admin_run){.out = &out, .err = &err});
+
+    *ret = status == 0 ? json_loads((const char *)out.data, 0, NULL) : NULL;
+    if (*ret == NULL && status != ACCESS_EXIT_EMPTY)
+        return admin_fail("cannot list the location: %s", (const char *)err.data);
+    return 0;
+}
+
 int access_check(const json_t *settings, const char *socket, struct buf *err)
 {
     const char *words[] = {"check", "--admin-socket", socket, NULL};

@@ -32,6 +32,8 @@ int access_add_recipients(json_t *list, const char *text);
 int access_run_archive(const json_t *settings, const char *const *words, struct admin_run run);
 /* How long later runs wait for a bucket that throttles or has gone away. The default is 10 minutes. */
 void access_set_timeout(uint64_t ms);
+/* What `conclave-archive list --json` prints. *ret is NULL if the location has no backup. */
+int access_list(const json_t *settings, json_t **ret);
 /* Whether the service could use the location: an exit status, and the reason in `err`. */
 int access_check(const json_t *settings, const char *socket, struct buf *err);
 enum {

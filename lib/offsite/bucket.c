@@ -68,14 +68,14 @@ static const char *const of_amazon[] = {
     "*endpoint_mode", "*endpoint_discovery*", "*ignore_configured_*"};
 
 /* Whether something that was not used has meant the bucket's server. */
-enum doubt { DOUBT_NONE, DOUBT_POSSIBLE, DOUBT_LIKELY };
+enum suspicion { SUSPICION_NONE, SUSPICION_POSSIBLE, SUSPICION_LIKELY };
 
 struct reading {
     const struct bucket_request *request;
     struct profiles profiles;
     json_t *given;
     size_t warning_count;
-    enum doubt doubt; /* the strongest, with its cause */
+    enum suspicion suspicion; /* the strongest, with its cause */
     char *cause;
 };
 
@@ -97,7 +97,7 @@ static bool matches(const char *name, const char *const *patterns, size_t count)
 }
 #define MATCHES(name, patterns) matches(name, patterns, ARRAY_LEN(patterns))
 
-static enum doubt doubt_of(const struct assignment *a)
+static enum suspicion suspicion_of(const struct assignment *a)
 {
     static const char *const of_buckets[] = {"", "*aws*", "*s3*", "*oint*"};
     static const char *const of_servers[] = {"*host*", "*url*", "*server*"};
@@ -106,14 +106,15 @@ static enum doubt doubt_of(const struct assignment *a)
 
     if (strstr(a->value, ".amazonaws.com") != NULL || MATCHES(a->name, of_amazon) ||
         strcasestr(a->name, "_proxy") != NULL)
-        return DOUBT_NONE;
+        return SUSPICION_NONE;
     if (strcasestr(*a->name != '\0' ? a->name : a->value, "endp") != NULL ||
         (is_url && (*a->section != '\0' || MATCHES(a->name, of_buckets))))
-        return DOUBT_LIKELY;
-    return is_url || *a->name == '\0' || MATCHES(a->name, of_servers) ? DOUBT_POSSIBLE : DOUBT_NONE;
+        return SUSPICION_LIKELY;
+    return is_url || *a->name == '\0' || MATCHES(a->name, of_servers) ? SUSPICION_POSSIBLE
+                                                                      : SUSPICION_NONE;
 }
 
-static void note(struct reading *r, const char *place, const char *what, enum doubt doubt,
+static void note(struct reading *r, const char *place, const char *what, enum suspicion suspicion,
                  bool warns)
 {
     CLEANUP(freep) char *text = xasprintf("%s %s", place, what);
@@ -127,22 +128,22 @@ static void note(struct reading *r, const char *place, const char *what, enum do
         else
             fprintf(stderr, "Warning: %s\n", shown);
     }
-    if (doubt > r->doubt) {
+    if (suspicion > r->suspicion) {
         free(r->cause);
         r->cause = TAKE(text);
-        r->doubt = doubt;
+        r->suspicion = suspicion;
     }
 }
 
 /* A key of Amazon's form shows that another program's URL in the same file is not the endpoint. */
-static int check_doubt(const struct reading *r, const json_t *settings, struct io_error *e)
+static int check_suspicion(const struct reading *r, const json_t *settings, struct io_error *e)
 {
     const char *id = field_text(settings, "access_key_id");
     bool is_amazons =
         strlen(id) == AMAZON_KEY_ID_CHARS && (starts_with(id, "AKIA") || starts_with(id, "ASIA"));
 
     if (!field_is(settings, "endpoint", "") ||
-        r->doubt < (is_amazons ? DOUBT_LIKELY : DOUBT_POSSIBLE))
+        r->suspicion < (is_amazons ? SUSPICION_LIKELY : SUSPICION_POSSIBLE))
         return 0;
     return io_fail(
         e, IO_FAILED,
@@ -172,13 +173,13 @@ static int find_name(const char *name, bool ignores_case)
 }
 
 /* A profile of a plain name is for another bucket. Other sections may be misspelled or left unlinked. */
-static enum doubt doubt_of_other_section(const struct assignment *a)
+static enum suspicion suspicion_of_other_section(const struct assignment *a)
 {
-    enum doubt doubt = doubt_of(a);
+    enum suspicion suspicion = suspicion_of(a);
 
     return strchr(a->section, ' ') != NULL && !starts_with(a->section, "services ")
-               ? doubt
-               : MIN(doubt, (enum doubt)DOUBT_POSSIBLE);
+               ? suspicion
+               : MIN(suspicion, (enum suspicion)SUSPICION_POSSIBLE);
 }
 
 /* Returns the line's index in `names`, or notes why it is not used and returns -1. */
@@ -194,13 +195,13 @@ static int classify(struct reading *r, const struct layer *l, const struct assig
     if (i < 0 && MATCHES(name, harmless))
         return -1;
     if (*a->section != '\0' && !is_service && strcmp(a->section, p->chosen) != 0)
-        note(r, place, "is outside the profile in use", doubt_of_other_section(a), false);
+        note(r, place, "is outside the profile in use", suspicion_of_other_section(a), false);
     else if (i < 0)
         note(r, place,
              *a->name != '\0' ? "is not a setting that Conclave uses" : "is not one NAME=value",
-             doubt_of(a), l->path != NULL);
+             suspicion_of(a), l->path != NULL);
     else if (*a->value == '\0' && strstr(names[i].field, "_proxy") == NULL)
-        note(r, place, "has an empty value", doubt_of(a),
+        note(r, place, "has an empty value", suspicion_of(a),
              l->path != NULL && strstr(names[i].field, "access_key") != NULL);
     else
         return i;
@@ -284,7 +285,7 @@ static int read_given(struct reading *r, struct io_error *e)
         return -1;
     if (p->lacks_named)
         note(r, "AWS_PROFILE", "is not used, because that profile is missing",
-             *p->chosen != '\0' ? DOUBT_POSSIBLE : DOUBT_LIKELY, true);
+             *p->chosen != '\0' ? SUSPICION_POSSIBLE : SUSPICION_LIKELY, true);
     for (size_t i = 0; i < LAYERS_MAX; i++) {
         if (read_layer(r, &p->layers[i], e) < 0)
             return -1;
@@ -361,7 +362,7 @@ int bucket_update_settings(const struct bucket_request *request, json_t *setting
         if (!field_is(r.given, plain_fields[i], ""))
             json_object_set(settings, plain_fields[i], json_object_get(r.given, plain_fields[i]));
     set_proxy(settings, r.given);
-    return check_doubt(&r, settings, e) < 0 ? -1 : count_keys(r.given) > 0;
+    return check_suspicion(&r, settings, e) < 0 ? -1 : count_keys(r.given) > 0;
 }
 
 int bucket_read_settings(const struct bucket_request *request, struct offsite_settings *s,
