@@ -1,11 +1,13 @@
-"""Which timeline a fetch takes, and when it asks."""
+"""Which timeline a fetch takes, when it asks, and what becomes of a pruned one."""
 
 import os
 import re
 import shutil
+import signal
+from pathlib import Path
 
-from tests.lib import expect, expect_in
-from tests.recovery.archiving import altered, at, put, running, time_after
+from tests.lib import Cluster, expect, expect_in
+from tests.recovery.archiving import Site, altered, archive, at, put, rehearsed, running, time_after, way_to
 
 
 def test_lost_markers_do_not_hide_the_head():
@@ -43,3 +45,30 @@ def test_rivals_need_a_choice():
                 with altered(dict.fromkeys(site.files(f"{timeline}/backups/*.db*.json"))):
                     said = site.refusal(last + 1, "--timeline", 1)
                     expect(f"{said} offers a backup", f"{timeline}/backups/" in said, timeline == own["id"])
+
+
+def test_a_pruned_cluster_that_returns_is_reported_on_both_sides():
+    for is_paused in False, True:
+        with running() as (site, first, client), Cluster(1, ["--election-timeout=500"]) as cluster, \
+                Site(cluster.start(), location=site.location, continues=first.status()["cluster_id"]) as other:
+            second = other.archiver(cluster.members[0])
+            first.period_s = second.period_s = 0.05
+            pruned = rehearsed(first)["timeline"]
+            if is_paused:  # It remembers objects that will be gone.
+                first.proc.send_signal(signal.SIGSTOP)
+            else:
+                first.stop()
+            theirs = second.start().wait("it is alone", lambda s: s["rehearsed_ms"] and not s["rival"])["timeline"]
+            for path in Path(site.location, pruned).rglob("*"):
+                os.utime(path, (0, 0))
+            archive("prune", site.location, "--settings", other.path, "--timeline", pruned, "--delete", *way_to(second.member))
+            expect("the timelines", [t["id"] for t in site.timelines()], [theirs])
+            if is_paused:
+                first.proc.send_signal(signal.SIGCONT)
+            else:
+                first.start()
+            second.wait("the successor reports it", lambda s, rival=pruned: s["rival"] == rival)
+            first.wait("and is reported", lambda s, rival=theirs: s["rival"] == rival)
+            last = first.reach(put(client, "key"))["archive_revision"]
+            expect_in("Choose one", site.refusal())
+            expect("its newest state", site.fetch(None, "--timeline", pruned)["revision"], last)
