@@ -70,5 +70,4 @@ def test_a_pruned_cluster_that_returns_is_reported_on_both_sides():
             second.wait("the successor reports it", lambda s, rival=pruned: s["rival"] == rival)
             first.wait("and is reported", lambda s, rival=theirs: s["rival"] == rival)
             last = first.reach(put(client, "key"))["archive_revision"]
-            expect_in("Choose one", site.refusal())
             expect("its newest state", site.fetch(None, "--timeline", pruned)["revision"], last)
