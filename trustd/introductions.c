@@ -38,25 +38,26 @@ json_t *introductions_make(const struct trustd *t)
 }
 
 /* Checked at each use, because a merge may have brought a removal. */
-static bool is_genuine(const struct trustd *t, const json_t *registry, const char *id,
-                       const json_t *introduction)
+static int64_t proven_generation(const struct trustd *t, const json_t *registry, const char *id,
+                                 const json_t *introduction)
 {
     const json_t *host = registry_get(registry, "hosts", id);
     const char *chain = field_text(introduction, "chain"), *anchor;
     CLEANUP(freep) char *text =
         statement(id, field_text(introduction, "name"), field_text(introduction, "address"));
+    int64_t generation = 0;
     json_t *authority;
 
     if (introduction == NULL || (host != NULL && !registry_is_live(host)) ||
         json_object_get(t->relayed, id) != NULL ||
         !pki_has_signed(chain, text, field_text(introduction, "signature")))
-        return false;
+        return 0;
     json_object_foreach(registry_table(registry, "authorities"), anchor, authority) {
         if (registry_trusts(registry, anchor) && !registry_is_exposed(registry, anchor) &&
             pki_leads_to(chain, field_text(authority, "certificate")))
-            return true;
+            generation = MAX(generation, field_number(authority, "generation"));
     }
-    return false;
+    return generation;
 }
 
 void introductions_prune(struct trustd *t)
@@ -71,7 +72,7 @@ void introductions_prune(struct trustd *t)
         if ((json_int_t)clock_monotonic_ms() >= field_number(introduction, "until_ms") ||
             (registry_is_keeper(host) &&
              field_number(host, "version") >= field_number(introduction, "version")) ||
-            !is_genuine(t, t->registry, id, introduction))
+            proven_generation(t, t->registry, id, introduction) == 0)
             json_object_del(t->introductions, id);
     }
 }
@@ -82,17 +83,18 @@ bool introductions_name_a_voter(const struct trustd *t, const char *id, const ch
     const json_t *member = cluster_find(t, "name", field_text(introduction, "name"));
 
     return member != NULL && member == cluster_find(t, "address", address) &&
-           !field_flag(member, "learner") && is_genuine(t, t->registry, id, introduction);
+           !field_flag(member, "learner") &&
+           proven_generation(t, t->registry, id, introduction) > 0;
 }
 
 bool introductions_convince(const struct trustd *t, const char *id, const json_t *registry)
 {
-    return is_genuine(t, registry, id, json_object_get(t->introductions, id));
+    return proven_generation(t, registry, id, json_object_get(t->introductions, id)) > 0;
 }
 
-bool introductions_is_genuine(const struct trustd *t, const struct request *r)
+int64_t introductions_proven_generation(const struct trustd *t, const struct request *r)
 {
-    return is_genuine(t, t->registry, r->caller, r->in);
+    return proven_generation(t, t->registry, r->caller, r->in);
 }
 
 int op_introduce(struct trustd *t, struct request *r)
@@ -104,7 +106,7 @@ int op_introduce(struct trustd *t, struct request *r)
         strcmp(r->caller, t->self.key_id) == 0)
         return trust_fail(&r->error, TRUST_INVALID,
                           "an introduction needs the name and address of another host");
-    if (!introductions_is_genuine(t, r))
+    if (introductions_proven_generation(t, r) == 0)
         return trust_fail(&r->error, TRUST_DENIED,
                           "the introduction is not signed by a CA that only members have");
     if (is_new && json_object_size(t->introductions) >= INTRODUCTIONS_MAX)

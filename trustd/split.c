@@ -250,7 +250,7 @@ static bool is_denied(const struct visit *v)
 }
 
 /* For the members that do not know this host (successors.c). A visit takes the second response if that
- * is no error. Waits. */
+ * says whether there is a split. Waits. */
 static int declare_lost(struct exchange *x, struct trustd *t, struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange calls = {0};
@@ -264,7 +264,7 @@ static int declare_lost(struct exchange *x, struct trustd *t, struct trust_error
     for (size_t i = 0; i < calls.count; i++) {
         struct visit *call = &calls.visits[i], *v = exchange_find(x, call->id);
 
-        if (call->error.code != TRUST_OK)
+        if (json_object_get(call->response, "split") == NULL)
             continue;
         json_decref(v->response);
         v->response = TAKE(call->response);
@@ -292,10 +292,10 @@ static bool majority_responds(const struct exchange *x, const struct trustd *t, 
     return 2 * responses > members;
 }
 
-/* One of 0.3.0, or one that has dropped the common CA, tells an unknown host nothing of its quorum. */
+/* A member of 0.3.0 tells an unknown host nothing of its quorum. */
 static bool survives(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
-    if (is_denied(v))
+    if (is_denied(v) && json_object_get(v->response, "split") == NULL)
         return majority_responds(x, t, v->id);
     return v->error.code == TRUST_REMOVED || field_flag(v->response, "split") ||
            field_flag(v->response, "dismissed");

@@ -3,8 +3,10 @@
  * restored the CA from a backup, or has joined after a restore or rescue.
  *
  * Such a successor proves that it has the CA key, as in an introduction. That makes this keeper report a
- * split for as long as the calls go on, and nothing else: it never gives way to an unknown host. The
- * table `splits` remembers the key, since removing a lost member here ends the trust in the common CA.
+ * split for as long as the calls continue, and nothing else: it never gives way to an unknown host.
+ *
+ * Removing or replacing a lost member here ends the trust in the common CA, but not the split. So the
+ * table `splits` remembers the proof, until an operator rotates the CA as after the theft of its key.
  */
 #include <time.h>
 #include "lib/log/log.h"
@@ -12,6 +14,8 @@
 #include "trustd/trustd.h"
 
 enum { SUCCESSORS_MAX = 32 };
+
+#define PROOF_SETTING "proof_generation_min"
 
 static bool is_recent(const json_t *successor)
 {
@@ -46,25 +50,44 @@ static int note(struct trustd *t, struct request *r, const char *name, const cha
     return 0;
 }
 
+void successors_expire_proofs(struct trustd *t)
+{
+    const json_t *signer = registry_get(t->registry, "authorities", registry_signer(t->registry));
+
+    registry_set(t->registry, PROOF_SETTING, json_integer(field_number(signer, "generation")),
+                 time(NULL));
+}
+
+static bool is_remembered(const struct trustd *t, const json_t *split)
+{
+    return split != NULL && field_number(split, "generation") >=
+                                json_integer_value(registry_setting(t->registry, PROOF_SETTING));
+}
+
 int op_declare_lost(struct trustd *t, struct request *r)
 {
     const char *name = field_text(r->in, "name"), *address = field_text(r->in, "address");
-    bool is_split = registry_get(t->registry, "splits", r->caller) != NULL;
+    const json_t *split = registry_get(t->registry, "splits", r->caller);
+    int64_t generation = introductions_proven_generation(t, r);
 
     if (!trust_is_name(name) || !trust_is_address(address) ||
         registry_get(t->registry, "hosts", r->caller) != NULL)
         return trust_fail(&r->error, TRUST_INVALID,
                           "this needs the name and address of a host that is not enrolled here");
-    if (!is_split && !introductions_is_genuine(t, r))
+    /* A refusal says so too: the caller knows this host's key, and `ca` reports a majority to anyone. */
+    json_object_set_new(r->out, "split", json_boolean(split != NULL || sync_is_fresh(t)));
+    if (generation == 0 && !is_remembered(t, split)) {
+        json_object_del(t->successors, r->caller);
         return trust_fail(&r->error, TRUST_DENIED,
                           "the declaration is not signed by a CA that only members have");
+    }
     if (note(t, r, name, address) < 0)
         return -1;
-    if (!is_split && sync_is_fresh(t)) {
-        registry_put(t->registry, "splits", r->caller, json_object(), time(NULL));
-        is_split = t->is_unsaved = true;
+    if (split == NULL && sync_is_fresh(t)) {
+        registry_put(t->registry, "splits", r->caller,
+                     json_pack("{sI}", "generation", (json_int_t)generation), time(NULL));
+        t->is_unsaved = true;
     }
-    json_object_set_new(r->out, "split", json_boolean(is_split));
     return 0;
 }
 

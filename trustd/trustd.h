@@ -191,8 +191,9 @@ void introductions_prune(struct trustd *t);
 bool introductions_name_a_voter(const struct trustd *t, const char *id, const char *address);
 /* Whether a keeper with this copy of the registry would take the introduction of the key `id`. */
 bool introductions_convince(const struct trustd *t, const char *id, const json_t *registry);
-/* Whether the request is signed by a CA that no former member is known to have. */
-bool introductions_is_genuine(const struct trustd *t, const struct request *r);
+/* Of the newest trusted CA that the request's signature leads to, and that no former member is known
+ * to have. 0: there is none. */
+int64_t introductions_proven_generation(const struct trustd *t, const struct request *r);
 int op_introduce(struct trustd *t, struct request *r);
 
 /* ---- unreached.c ---- */
@@ -236,6 +237,8 @@ void split_reconsider(const struct trustd *t);
 
 /* Appends to the array of split_describe. */
 void successors_describe(const struct trustd *t, json_t *list);
+/* From now on, a proof with an earlier CA than the signer counts only while it can be repeated. */
+void successors_expire_proofs(struct trustd *t);
 int op_declare_lost(struct trustd *t, struct request *r);
 
 /* ---- sync.c: the registry on disk and at the other keepers ---- */

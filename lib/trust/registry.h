@@ -22,7 +22,8 @@
  *   links        FROM:TO: from, to, and cross, the certificate of one authority that another has signed
  *   lost         key ID of a member that a rescue or restore has declared lost
  *   removals     key ID of a keeper that was removed; the version says when
- *   splits       key ID of a member that has declared the others lost although they had a quorum
+ *   splits       key ID of a member that has declared the others lost although they had a quorum;
+ *                if it is not in `hosts`, the generation of the CA whose key it has proved to have
  *   origins      ID of a cluster from whose off-host backups this registry was restored
  *   settings     name: value
  * A *keeper* is a host that has been given the registry, and has not been dismissed since for being

@@ -1,15 +1,17 @@
 """A new host has restored the CA, and the former members, which do not know its key, start again."""
 
 import json
+from pathlib import Path
 
-from tests.lib import expect, expect_in, options
-from tests.trust.estate import NEEDS, Estate, Host, insist, needs_driver, refuses, until
+from tests.lib import expect, expect_in, options, released_build
+from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, refuses, until
 from tests.trust.scenes import prepare, split_at
 
 
 def restore(e: Estate, source: Host, address: str = "") -> Host:
     """Its trustd is left stopped, so that it calls the former members as soon as it starts."""
     host = Host(e, "m1")
+    host.prefix = Estate.CURRENT
     host.address = address or host.address
     host.peer_url = f"https://{host.address}:2380"
     host.drive("restore", host.name, host.address, source.dir / "authority/registry.json")
@@ -74,8 +76,48 @@ def test_both_sides_report_the_split(case: str) -> None:
 
 
 @needs_driver
+def test_rotation_voids_the_proof() -> None:
+    with Estate(lifetime_s=600) as e:
+        n1, n2, n3 = e.three()
+        n1.stop()  # It keeps the rotation from ending, so that m1 proves itself in the middle of it.
+        m1 = restore(e, n1)
+        insist(lambda: n2.ask("rotate"))
+        m1.start()
+        until("both remember the proof", lambda: all(m1.key_id() in host.registry().get("splits", {}) for host in (n2, n3)))
+        until("both report it", lambda: split_at(n2) == split_at(n3) == {("m1", True)})
+        insist(lambda: n2.ask("remove", name="n1"))
+        until("both ignore m1", lambda: not split_at(n2) | split_at(n3))
+        until("m1 still knows of both", lambda: split_at(m1) == {("n2", False), ("n3", False)})
+
+
+@needs_driver
+def test_former_cluster_that_has_shrunk_is_reported() -> None:
+    with Estate(lifetime_s=600) as e:
+        n1, n2, n3 = e.three()
+        n1.stop()
+        for host in (n1, n3):
+            insist(lambda name=host.name: n2.ask("remove", name=name))
+        n3.stop()
+        m1 = restore(e, n1)
+        m1.start()
+        until("m1 knows of n2", lambda: split_at(m1) == {("n2", False)})
+
+
+@options(needs=[*NEEDS, "released:6f6fbf4"])
+def test_former_members_of_an_earlier_release_are_counted() -> None:
+    with Estate(prefix=Path(released_build("6f6fbf4")).resolve(), driver=DRIVER) as e:
+        n1, _, n3 = e.three()
+        n1.stop()
+        m1 = restore(e, n1)
+        m1.start()
+        until("m1 knows of both", lambda: split_at(m1) == {("n2", False), ("n3", False)})
+        n3.stop()
+        until("a minority is no split", lambda: not split_at(m1))
+
+
+@needs_driver
 def test_ca_of_a_removed_member_raises_no_alarm() -> None:
-    """The restored side gets only refusals, as from members of 0.3.0, and counts those."""
+    """The restored side gets only refusals, which say whether the members have a majority."""
     with Estate() as e:
         n1, n2, n3 = e.three()
         n1.stop()
