@@ -16,10 +16,7 @@ struct offsite_status report_read_status(const struct managed *m)
 {
     struct offsite_status status = {0};
 
-    (void)offsite_status_load(admin_setting_is_given(&m->settings, "offsite-status")
-                                  ? admin_setting(&m->settings, "offsite-status")
-                                  : admin_path(OFFSITE_STATE_DIR "/" OFFSITE_STATUS_FILE),
-                              &status);
+    (void)offsite_status_load(admin_offsite_status_path(&m->settings), &status);
     return status;
 }
 

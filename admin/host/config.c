@@ -7,6 +7,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
+#include "lib/offsite/status.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
@@ -129,6 +130,13 @@ bool admin_setting_is_on(const struct admin_settings *s, const char *name)
 const char *admin_trust_dir(const struct admin_settings *s)
 {
     return s->is_managed ? admin_setting(s, "cluster-trust-dir") : admin_path(ADMIN_TRUST_DIR);
+}
+
+const char *admin_offsite_status_path(const struct admin_settings *s)
+{
+    return admin_setting_is_given(s, "offsite-status")
+               ? admin_setting(s, "offsite-status")
+               : admin_path(OFFSITE_STATE_DIR "/" OFFSITE_STATUS_FILE);
 }
 
 const char *admin_socket(const struct admin_settings *s)

@@ -18,6 +18,7 @@ struct admin_settings {
 
 /* The path of the member's admin socket. */
 const char *admin_socket(const struct admin_settings *s);
+const char *admin_offsite_status_path(const struct admin_settings *s);
 /* The trust directory, or where it will be. */
 const char *admin_trust_dir(const struct admin_settings *s);
 
