@@ -6,6 +6,7 @@
 #include "admin/cluster/removal.h"
 #include "admin/status/status_problems.h"
 #include "admin/status/status_survey.h"
+#include "lib/offsite/status.h"
 #include "lib/survey/causes.h"
 #include "lib/survey/offsite.h"
 #include "lib/survey/survey_json.h"
@@ -198,8 +199,27 @@ static void put_backup(struct buf *b, const struct survey *s)
     buf_appendf(b, " on %s\n", s->backup_host);
 }
 
-static void put_offsite(struct buf *b, const struct survey_offsite *o)
+/* Metrics need no login, so only the failing host has the text of its error. */
+static void put_no_backup(struct buf *b, const struct host_survey *host)
 {
+    const char *failing_host = host->cluster.offsite.failing_host;
+    struct offsite_status own = {0};
+
+    if (host->settings.is_member)
+        (void)offsite_status_load(admin_offsite_status_path(&host->settings), &own);
+    buf_appendf(b, "Off-host:     no backup yet\n");
+    if (*own.error != '\0')
+        buf_appendf(b, "              failing on %s: %s\n", host->name, own.error);
+    else if (failing_host != NULL)
+        buf_appendf(b, "              failing on %s: see the journal of conclave-archive there\n",
+                    failing_host);
+    else if (*own.damage != '\0')
+        buf_appendf(b, "              %s\n", own.damage);
+}
+
+static void put_offsite(struct buf *b, const struct host_survey *host)
+{
+    const struct survey_offsite *o = &host->cluster.offsite;
     const int64_t times[] = {o->backup_time, o->archive_time, o->gap_time};
     static const char *const titles[] = {"Off-host:     backup of ", "              archive up to ",
                                          "              with a gap at "};
@@ -207,7 +227,7 @@ static void put_offsite(struct buf *b, const struct survey_offsite *o)
     if (!o->is_on && o->is_expected)
         buf_appendf(b, "Off-host:     off\n");
     if (o->is_on && o->backup_time == 0)
-        buf_appendf(b, "Off-host:     no backup yet\n");
+        put_no_backup(b, host);
     for (size_t i = 0; i < ARRAY_LEN(times) && times[i] > 0; i++) {
         buf_appendf(b, "%s", titles[i]);
         put_time(b, times[i]);
@@ -297,7 +317,7 @@ static void put_cluster(struct buf *b, struct host_survey *host)
                 : fact(s->replicated, M_ALARM_ACTIVE) == 0 ? "none"
                                                            : "unknown");
     put_backup(b, s);
-    put_offsite(b, &s->offsite);
+    put_offsite(b, host);
     put_restorable(b, s);
     put_next_expiry(b, s);
     if (host->rotation != NULL)

@@ -194,3 +194,12 @@ def test_status_and_doctor_show_the_rehearsal() -> None:
             expect_in(phrase, json.dumps(checks))
             expect(f"the grade for {changes}", checks["offsite"]["status"], grade)
         expect("a range of 0.3.0", ("Restorable" in screen, "restorable" in checks), (False, False))
+
+
+def test_status_says_why_there_is_no_backup() -> None:
+    with host() as h:
+        for changes, cause in (({"failing_since_ms": NOON_MS, "error": "the bucket is full"}, ": the bucket is full\n"),
+                               ({"failing_since_ms": NOON_MS}, ": see the journal of conclave-archive there\n"),
+                               ({"damage": "an object is missing"}, " an object is missing\n")):
+            write_status(h.status_file, 0, **changes)
+            expect_in(cause, h.run("status", "--timeout=30s", status=1).partition("Off-host:     no backup yet\n")[2])
