@@ -1,7 +1,6 @@
 /* See offsite_metrics.h. Metrics need no login, so they name neither the location nor an object. */
 #include "gatewayd/status/offsite_metrics.h"
 
-#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/metrics/metrics.h"
@@ -9,31 +8,6 @@
 #include "lib/util/buf.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
-
-/* A service that has stopped writing its status counts as failing. */
-static void put_uploads(const struct offsite_status *s, int64_t now_ms, struct buf *b)
-{
-    const int64_t silent_ms = 4 * OFFSITE_STATUS_PERIOD_S * 1000;
-    int64_t since_ms = s->failing_since_ms > 0              ? s->failing_since_ms
-                       : s->updated_ms < now_ms - silent_ms ? s->updated_ms
-                                                            : now_ms;
-
-    metrics_u64(b, "conclave_offsite_backup_timestamp_seconds", "gauge",
-                "Unix time of the newest verified off-host backup, or 0.",
-                (uint64_t)s->backup_ms / 1000);
-    metrics_u64(b, "conclave_offsite_backup_interval_seconds", "gauge",
-                "The time between off-host backups.", (uint64_t)s->interval_s);
-    metrics_u64(b, "conclave_offsite_failing_seconds", "gauge",
-                "For how long this host's conclave-archive has been failing, or 0.",
-                (uint64_t)MAX(now_ms - since_ms, 0) / 1000);
-    if (!s->archive)
-        return;
-    metrics_u64(b, "conclave_offsite_archive_timestamp_seconds", "gauge",
-                "Unix time up to which the off-host copies can be restored, or 0.",
-                (uint64_t)MAX(s->archive_ms, s->backup_ms) / 1000);
-    metrics_u64(b, "conclave_offsite_gap_timestamp_seconds", "gauge",
-                "Unix time of the newest gap in the archive, or 0.", (uint64_t)s->gap_ms / 1000);
-}
 
 static void put_number(struct buf *b, const char *name, const char *help, int64_t number)
 {
@@ -45,6 +19,30 @@ static void put_time(struct buf *b, const char *name, const char *help, int64_t 
 {
     metrics_family(b, name, "gauge", help);
     buf_appendf(b, "%s %.3f\n", name, (double)MAX(time_ms, 0) / 1000);
+}
+
+/* A service that has stopped writing its status counts as failing. */
+static void put_uploads(const struct offsite_status *s, int64_t now_ms, struct buf *b)
+{
+    const int64_t silent_ms = 4 * OFFSITE_STATUS_PERIOD_S * 1000;
+    int64_t since_ms = s->failing_since_ms > 0              ? s->failing_since_ms
+                       : s->updated_ms < now_ms - silent_ms ? s->updated_ms
+                                                            : now_ms;
+
+    put_number(b, "conclave_offsite_backup_timestamp_seconds",
+               "Unix time of the newest verified off-host backup, or 0.", s->backup_ms / 1000);
+    put_number(b, "conclave_offsite_backup_interval_seconds", "The time between off-host backups.",
+               s->interval_s);
+    put_number(b, "conclave_offsite_failing_seconds",
+               "For how long this host's conclave-archive has been failing, or 0.",
+               (now_ms - since_ms) / 1000);
+    if (!s->archive)
+        return;
+    put_number(b, "conclave_offsite_archive_timestamp_seconds",
+               "Unix time up to which the off-host copies can be restored, or 0.",
+               MAX(s->archive_ms, s->backup_ms) / 1000);
+    put_number(b, "conclave_offsite_gap_timestamp_seconds",
+               "Unix time of the newest gap in the archive, or 0.", s->gap_ms / 1000);
 }
 
 static void put_rehearsal(const struct offsite_status *s, struct buf *b)

@@ -229,7 +229,17 @@ static void check_backup(struct checkup *d)
                     d->survey->backup_host);
 }
 
-/* A gap stays until retention passes it, so it is a warning only while it is news. */
+/* A gap or a lost object stays until retention passes it, so it is a warning only while it is news. */
+static void warn_for_a_day(struct checkup *d, int64_t since, double weight, const char *what,
+                           const char *advice)
+{
+    int64_t age_s = MAX(time(NULL) - since, 0);
+
+    if (since > 0 && age_s < 24 * HOUR_S)
+        checkup_add(d, GRADE_WARNING, weight, "%s %.1f h ago", what, (double)age_s / HOUR_S)
+            ->advice = advice;
+}
+
 static void check_offsite(struct checkup *d)
 {
     const struct survey_offsite *o = &d->survey->offsite;
@@ -245,17 +255,12 @@ static void check_offsite(struct checkup *d)
     if (o->is_on && o->problem_count == 0)
         checkup_add(d, GRADE_OK, 0, "the newest verified copy is %.1f min old",
                     MAX(now - (double)MAX(o->backup_time, o->archive_time), 0.0) / 60);
-    if (o->gap_time > 0 && now - (double)o->gap_time < 24 * HOUR_S)
-        checkup_add(d, GRADE_WARNING, 0, "the archive has had a gap %.1f h ago",
-                    MAX(now - (double)o->gap_time, 0.0) / HOUR_S)
-            ->advice =
-            "The moments in a gap cannot be restored; conclave backup lists them. To prevent gaps, keep the history for longer than an outage of the location lasts.";
-    if (o->damage_time > 0 && now - (double)o->damage_time < 24 * HOUR_S)
-        checkup_add(d, GRADE_WARNING, 0.5,
-                    "a lost or corrupt object was found in the location %.1f h ago",
-                    MAX(now - (double)o->damage_time, 0.0) / HOUR_S)
-            ->advice =
-            "Some earlier moments cannot be restored; conclave backup names the object. Find out what deletes or changes objects there.";
+    warn_for_a_day(
+        d, o->gap_time, 0, "the archive has had a gap",
+        "The moments in a gap cannot be restored; conclave backup lists them. To prevent gaps, keep the history for longer than an outage of the location lasts.");
+    warn_for_a_day(
+        d, o->damage_time, 0.5, "a lost or corrupt object was found in the location",
+        "Some earlier moments cannot be restored; conclave backup names the object. Find out what deletes or changes objects there.");
 }
 
 /* The next two only inform, so that check_offsite's warnings do not hide them. */

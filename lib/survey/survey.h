@@ -76,7 +76,7 @@ struct survey_offsite {
     const char *failing_host;
     struct survey_rehearsal rehearsal;
     int64_t damage_time, trial_time, trial_revision;
-    /* The worst comes first. A gap or mended damage is none, since nothing could end it. */
+    /* The worst comes first. A gap or past corruption is none, since nothing could end it. */
     struct offsite_problem *problems;
     size_t problem_count;
 };
