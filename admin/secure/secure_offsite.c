@@ -31,7 +31,7 @@ void secure_report_offsite(const struct secure_host *h)
     const json_t *settings = registry_setting(registry, OFFSITE_REGISTRY_SETTING);
 
     if (json_is_object(settings))
-        admin_progress("All members now make %s off-host backups to %s.",
+        admin_progress("The cluster now has the settings for %s off-host backups to %s.",
                        json_array_size(json_object_get(settings, "recipients")) > 0 ? "encrypted"
                                                                                     : "unencrypted",
                        field_text(settings, "location"));
