@@ -25,6 +25,7 @@ struct arguments {
     const char *overdue; /* a timeline whose last rehearsal may not have been recorded */
     uint64_t period_ms;
     bool json, guesses_leases, deletes;
+    bool is_for_keys; /* The caller uses no users, leases or v2 keys. */
 };
 
 enum status command_run(const struct arguments *a, struct io_error *e);

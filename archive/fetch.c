@@ -258,6 +258,15 @@ static bool has_lost_ca(const struct fetch *f, const struct timeline *t)
            t->authority_count == 0 && name_is_encrypted(timeline_newest_backup(t)->name);
 }
 
+static void explain_metadata(const struct fetch *f)
+{
+    fprintf(stderr,
+            "Users, roles and v2 keys are those of the backup of revision %" PRId64 ", from %s.\n",
+            f->plan.backup->revision, moment_format(f->plan.backup->time_ms).text);
+    warn_of_later_users(f);
+    warn_of_leases(f);
+}
+
 static void explain(const struct fetch *f)
 {
     const struct plan *p = &f->plan;
@@ -270,17 +279,15 @@ static void explain(const struct fetch *f)
         fprintf(stderr, "%s is revision ", moment_format(p->time_ms).text);
     else
         fputs("Revision ", stderr);
-    fprintf(stderr,
-            "%" PRId64 " of timeline %s, made by %s.\nUsers, roles and v2 keys are those of the "
-            "backup of revision %" PRId64 ", from %s.\n",
-            f->replay.revision, p->timeline->id.text, moment_format(f->replay.time_ms).text,
-            p->backup->revision, moment_format(p->backup->time_ms).text);
+    fprintf(stderr, "%" PRId64 " of timeline %s, made by %s.\n", f->replay.revision,
+            p->timeline->id.text, moment_format(f->replay.time_ms).text);
+    if (!f->args->is_for_keys)
+        explain_metadata(f);
     if (f->replay.is_arrival)
         fprintf(stderr,
                 "The time of revision %" PRId64
                 " is that of its upload. It may have been made much earlier.\n",
                 f->replay.revision);
-    warn_of_later_users(f);
     if (has_lost_ca(f, p->timeline))
         fputs(
             "Warning: the location has lost the copy of the CA. After a restore on a new host, all hosts and clients need new certificates.\n",
@@ -291,7 +298,6 @@ static void explain(const struct fetch *f)
     if (f->args->to == NULL && f->reader.backup_name == NULL && p->timeline->head.revision == 0)
         fputs("Warning: the timeline has no archive, so any write after that backup is missing.\n",
               stderr);
-    warn_of_leases(f);
 }
 
 /* The fields by which a host tells how the timeline relates to its own cluster, and to the present. */

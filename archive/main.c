@@ -17,7 +17,7 @@ static const char usage[] =
     "           [--overdue TIMELINE]\n"
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE]... [--authority-output FILE] [--settings FILE] [--json]\n"
-    "           [--guess-leases] [--credentials-file FILE]...\n"
+    "           [--guess-leases] [--keys-only] [--credentials-file FILE]...\n"
     "       conclave-archive changes LOCATION [--since MOMENT] [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE] [--settings FILE]\n"
     "--timeout DURATION limits the wait for an unavailable bucket (10m with a LOCATION).\n"
@@ -40,6 +40,7 @@ static const struct option options[] = {
     {"reason", required_argument, NULL, 'r'},
     {"overdue", required_argument, NULL, 'O'},
     {"guess-leases", no_argument, NULL, 'g'},
+    {"keys-only", no_argument, NULL, 'k'},
     {"delete", no_argument, NULL, 'D'},
     {"json", no_argument, NULL, 'j'},
     {"timeout", required_argument, NULL, 'T'},
@@ -55,7 +56,7 @@ static const struct command {
     {"run", "sd", "aep", command_run},
     {"check", "s", "ae", command_check},
     {"list", "l", "sjFO", command_list},
-    {"fetch", "lo", "tnicsjgF", command_fetch},
+    {"fetch", "lo", "tnicsjgkF", command_fetch},
     {"backup", "sdenr", "", command_backup},
     {"rehearse", "lsdn", "p", command_rehearse},
     {"note-trial", "lnt", "s", command_note_trial},
@@ -162,7 +163,8 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .reason = given['r'],
                                       .overdue = given['O'],
                                       .period_ms = (uint64_t)period_ns / 1000000,
-                                      .guesses_leases = given['g'] != NULL,
+                                      .guesses_leases = given['g'] != NULL || given['k'] != NULL,
+                                      .is_for_keys = given['k'] != NULL,
                                       .deletes = given['D'] != NULL,
                                       .json = given['j'] != NULL},
                   e);

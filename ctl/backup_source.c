@@ -174,9 +174,8 @@ static void fetch(const struct ctl_args *a, const char *from, bool with_moments,
     if (why != NULL)
         ctl_die(CTL_EXIT_ERROR, "%s", why);
     output = xasprintf("%s/snapshot.db", scratch.dir);
-    /* No TTL is taken from the file. */
     is_fetched = backup_source_wait(
-        spawn(a, (const char *[]){"fetch", from, "--output", output, "--guess-leases", NULL},
+        spawn(a, (const char *[]){"fetch", from, "--output", output, "--keys-only", NULL},
               with_moments, -1));
     r = is_fetched ? snapshot_file_open(output, ret, &why) : 0;
     scratch_dir_close(&scratch);
