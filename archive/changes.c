@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "archive/heritage.h"
 #include "archive/records.h"
 #include "archive/replay.h"
 #include "lib/offsite/change_stream.h"
@@ -177,16 +178,31 @@ static enum status advance(struct changes *x, struct io_error *e)
     return STATUS_OK;
 }
 
-/* The newest one that had begun by --to. The others are named, since the change may be in them. */
-static void choose_timeline(struct changes *x, const char *name)
+/* The newest one that had begun by --to. */
+static enum status choose_timeline(struct changes *x, const struct arguments *a, struct io_error *e)
 {
     const struct catalog *all = &x->reader.catalog;
+    const char *name = a->timeline;
+    enum status status = heritage_identify(&x->reader, name != NULL, plain_file_default_dir(), e);
 
+    if (status != STATUS_OK)
+        return status;
     for (size_t i = 0; i < all->count; i++)
         if (plan_is_candidate(&x->reader, &all->timelines[i], name) &&
             (x->timeline == NULL || x->to.time_ms == 0 ||
              extent_of(&all->timelines[i]).first_ms <= x->to.time_ms))
             x->timeline = &all->timelines[i];
+    if (x->timeline == NULL)
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no backup%s", a->location,
+                      name != NULL ? " in that timeline" : "");
+    return plan_refuse_rivals(&x->reader, &x->to, name, x->timeline, e);
+}
+
+/* The change that the user looks for may be in another one. */
+static void name_timelines(const struct changes *x)
+{
+    const struct catalog *all = &x->reader.catalog;
+
     for (size_t i = 0; i < all->count; i++) {
         const struct timeline *t = &all->timelines[i];
         struct span extent = extent_of(t);
@@ -224,12 +240,11 @@ static enum status check_end(const struct changes *x, int64_t end, struct io_err
 
 static enum status put_timeline(struct changes *x, const struct arguments *a, struct io_error *e)
 {
-    enum status status;
+    enum status status = choose_timeline(x, a, e);
 
-    choose_timeline(x, a->timeline);
-    if (x->timeline == NULL)
-        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no backup%s", a->location,
-                      a->timeline != NULL ? " in that timeline" : "");
+    if (status != STATUS_OK)
+        return status;
+    name_timelines(x);
     x->last = MIN(x->last, extent_of(x->timeline).last);
     status = check_end(x, extent_of(x->timeline).last, e);
     narrow(x);

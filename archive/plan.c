@@ -50,8 +50,8 @@ static const char *why_rival(const struct timeline *chosen, const struct timelin
                : NULL;
 }
 
-static enum status refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
-                                 const struct timeline *chosen, struct io_error *e)
+enum status plan_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
+                               const struct timeline *chosen, struct io_error *e)
 {
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
     const char *reason = NULL, *why;
@@ -109,7 +109,7 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
                       (int)choices.len, (const char *)choices.data);
     if (matches == 0)
         *ret = nearest;
-    return refuse_rivals(r, to, name, *ret, e);
+    return plan_refuse_rivals(r, to, name, *ret, e);
 }
 
 /* A segment that was closed without a quorum repeats the time of what precedes it. */

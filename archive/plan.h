@@ -20,6 +20,10 @@ struct plan {
 /* Whether a timeline has a backup, and fits the location and `name`, which may be NULL. */
 bool plan_is_candidate(const struct reader *r, const struct timeline *t, const char *name);
 
+/* Fails if another candidate may be of another cluster. Call heritage_identify first. */
+enum status plan_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
+                               const struct timeline *chosen, struct io_error *e);
+
 /* Whether segments were uploaded, but nothing says whether the last ones are there. */
 bool plan_end_is_unknown(const struct timeline *t);
 
