@@ -81,19 +81,30 @@ static void read_file(struct reading *r, const char *path, bool is_last)
         backup_source_warn_of_v2(&file);
 }
 
+/* The last one that may have a change from before `to`. A restore after that time ends the search. */
+static size_t choose_last(struct daily_backups *d, struct moment to)
+{
+    size_t last = daily_backups_choose(d, (struct moment){.revision = to.revision}), first;
+
+    if (to.time_ms == 0)
+        return last;
+    while (last > 0 && d->list[last - 1].time_ms - DOWNLOAD_MS_MAX >= to.time_ms)
+        last--;
+    while ((first = daily_backups_trace(d, last)) > 0 && d->list[first - 1].time_ms >= to.time_ms)
+        last = first - 1;
+    return last;
+}
+
 /* Times are widened to the backups around them, so that no change between them is missed. */
 static void read_daily(struct reading *r, struct daily_backups *d)
 {
     struct moment since = backup_source_moment(r->args, "since");
     struct moment to = backup_source_moment(r->args, "to");
-    size_t last = daily_backups_choose(d, (struct moment){.revision = to.revision}), first;
+    size_t last = choose_last(d, to), first = daily_backups_trace(d, last);
 
     if (since.time_ms > d->list[d->count - 1].time_ms)
         ctl_die(CTL_EXIT_ERROR, "--since is after the newest backup, which was made at %s",
                 moment_format(d->list[d->count - 1].time_ms).text);
-    while (to.time_ms != 0 && last > 0 && d->list[last - 1].time_ms - DOWNLOAD_MS_MAX >= to.time_ms)
-        last--;
-    first = daily_backups_trace(d, last);
     if (first > 0)
         fprintf(stderr,
                 "Warning: the revisions go back after %s, as by a restore. To read that backup or "

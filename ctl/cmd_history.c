@@ -40,7 +40,7 @@ struct history {
     struct ctl *c;
     struct ctl times; /* its loop is NULL if the server has no times */
     bool is_short, is_cut, only_deletions;
-    bool has_times, has_shortened, has_leased_deletion;
+    bool has_times, has_shortened, has_leased_deletion, has_unknown_lease;
     struct hmap leases; /* by the hash of a key whose last put had one */
     int64_t end, oldest;
     uint64_t limit, shown;
@@ -136,6 +136,7 @@ static void add_line(struct history *h, struct line line)
         line.kv.value.len = MIN(line.value_len, (size_t)SHORT_VALUE_BYTES);
     h->has_shortened |= line.type == SUMMARY || line.kv.value.len < line.value_len;
     h->has_leased_deletion |= line.type == DELETE && line.kv.lease != 0;
+    h->has_unknown_lease |= line.type == DELETE && line.kv.lease == 0 && line.kv.version == 0;
     line.kv.key = keep(h, line.kv.key);
     line.kv.value = keep(h, line.kv.value);
     h->revisions[h->count] = line.kv.mod_revision;
@@ -240,20 +241,28 @@ static void connect_for_times(struct history *h)
         ctl_die(CTL_EXIT_ERROR, "no descriptors left");
 }
 
-static void finish(struct history *h, struct key_range range)
+static void print_rest(struct history *h)
 {
-    int64_t last = h->summary.kv.mod_revision;
-
     end_revision(h);
     print_group(h);
-    if (h->shown == 0)
-        fprintf(stderr, "No change was found.%s\n", key_range_hint(range));
-    if (h->has_shortened)
-        fputs("--full shows whole values, and all keys of a revision.\n", stderr);
     if (h->has_leased_deletion && h->c->format == CTL_FORMAT_SIMPLE)
         fputs(
             "A key that had a lease may have expired with it; \"conclavectl audit\" shows the cause.\n",
             stderr);
+    if (h->has_unknown_lease)
+        fputs("Not all leases of the deleted keys are known, so a deletion may be an expiry.\n",
+              stderr);
+}
+
+static void finish(struct history *h, struct key_range range)
+{
+    int64_t last = h->summary.kv.mod_revision;
+
+    print_rest(h);
+    if (h->shown == 0)
+        fprintf(stderr, "No change was found.%s\n", key_range_hint(range));
+    if (h->has_shortened)
+        fputs("--full shows whole values, and all keys of a revision.\n", stderr);
     if (h->oldest != 0)
         fprintf(stderr, "Changes before revision %" PRId64 " have been compacted.\n", h->oldest);
     if (h->is_cut)
@@ -311,8 +320,7 @@ static int print_from_cluster(struct history *h, struct key_range range)
 static int print_from_backups(struct history *h, struct key_range range)
 {
     if (!backup_changes_read(h->c->args, range, on_frame, h)) {
-        end_revision(h);
-        print_group(h);
+        print_rest(h);
         return CTL_EXIT_ERROR;
     }
     finish(h, range);

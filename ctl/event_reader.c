@@ -132,9 +132,12 @@ static bool deliver(struct event_reader *r, struct bytes event)
     if ((r->args.only_deletions && !is_deletion) || ++r->stream.seen <= r->delivered)
         return true;
     r->delivered++;
-    if (is_deletion)
-        kv.lease =
-            (int64_t)pb_find_u64(pb_find_bytes(event, PB_EVENT__PREV_KV), PB_KEY_VALUE__LEASE);
+    if (is_deletion) {
+        struct bytes previous = pb_find_bytes(event, PB_EVENT__PREV_KV);
+
+        kv.lease = (int64_t)pb_find_u64(previous, PB_KEY_VALUE__LEASE);
+        kv.version = (int64_t)pb_find_u64(previous, PB_KEY_VALUE__VERSION);
+    }
     r->is_stopped = !r->args.on_event(r->args.user, is_deletion, &kv);
     return true;
 }

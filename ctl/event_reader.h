@@ -17,7 +17,8 @@ struct event_reader_args {
     bool only_deletions;
     /* Asks for large revisions in fragments, which costs etcd quadratic time. */
     bool in_fragments;
-    /* A deletion has the lease that its key had. The server then also sends the previous values. */
+    /* A deletion has its key's lease and version, or 0 for both if they were compacted. The server
+     * then also sends the previous values. */
     bool with_leases;
     bool (*on_event)(void *user, bool is_deletion, const struct key_value *kv); /* false: stop */
     /* Events before this revision are lost, and the reader continues there. */

@@ -4,6 +4,7 @@ import gzip
 import hashlib
 import json
 import pathlib
+import shutil
 import struct
 import subprocess
 import types
@@ -109,6 +110,9 @@ def test_daily_backups_with_reused_revisions():
             Ctl(cluster.members, "snapshot", "backup", daily, "--min-free-mib=0").end()
         expect("the changes of one history", changes("--from", daily), changes(members=new.members))
         expect("an ambiguous revision", "restore" in run("export", "--from", daily, "--to=3", status=1).err)
+        for day, file in enumerate(sorted(pathlib.Path(daily).glob("*.db")), 1):
+            file.rename(f"{daily}/conclave-{day:06}-202001{day:02}T030000Z.db")
+        expect("the changes before the restore", changes("--from", daily, "--to=2020-01-01 02:30"), changes(members=old.members))
 
 
 def test_location():
@@ -124,6 +128,7 @@ def test_location():
             archiver.reach(deletion := delete(client, b"/k/a"))
             archiver.reach(put(client, "/k/b"))
             oracle = changes(members=[member])
+            expect("the cluster knows the leases", "expiry" not in run("history", members=[member]).err)
             compact(client)
             back_up(archiver)
         member.stop()
@@ -133,9 +138,15 @@ def test_location():
             expect(f"the changes with {words}", changes(*source, *words), wanted)
         (line,) = run("history", *source, "--deletions", "-w", "json").lines()
         expect("the keys at the deletion's time", exported(*source, "--to", line["time"]), {"/k/a": "1"})
+        expect("a segment lacks the lease", "may be an expiry" in run("history", *source, "--since", deletion).err)
+        expect("an export has no users", "Users" not in run("export", *source).err)
         expect("the missing key is named", "--identity" in run("history", *source[:2], status=1).err)
         for words in (["--timeline=2"], ["--to=999"]):
             run("history", *source, *words, status=1)
         for content in (None, b"corrupt"):
             with altered(dict.fromkeys(site.files(f"*/segments/{deletion:018}-*"), content)):
                 expect("what remains after a loss", changes(*source, status=1), oracle[:2] + oracle[3:])
+        (own,) = site.timelines()
+        shutil.copytree(f"{site.location}/{own['id']}/backups", f"{site.location}/0001-0-0/backups")
+        expect("a choice is needed", "different clusters" in run("history", *source, status=1).err)
+        expect("the chosen timeline", changes(*source, "--timeline", own["id"]), oracle)
