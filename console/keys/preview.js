@@ -40,6 +40,7 @@ async function secureReplaced(api, writes, noun, prefix) {
 export class Preview {
   #quota = h('div', {class: 'stack'});
   #partly = h('input', {type: 'checkbox'});
+  #regardless = h('input', {type: 'checkbox'});
   #status = h('div');
   #choices;
 
@@ -70,11 +71,13 @@ export class Preview {
   }
 
   #drawQuota() {
-    const [shortage, crowding] = [this.room.shortage(this.chosen), this.room.crowding(this.chosen)];
-    const wayBack = exportReplaced(this.plan.store.api, this.chosen);
-    if (!shortage) return fill(this.#quota, crowding ? notice('warning', crowding, wayBack) : null);
-    fill(this.#quota, notice('warning', `${shortage}${this.plan.command === 'revert' ? ' Export the values before anybody compacts.' : ''}`, wayBack),
-      h('label', {class: 'check'}, this.#partly, 'Write as many keys as fit. With quota-auto-compaction, that may be all.'));
+    const {room, chosen, plan} = this;
+    const [shortage, uncertainty] = [room.shortage(chosen), room.uncertainty(chosen)];
+    const text = [shortage || room.crowding(chosen), shortage && plan.command === 'revert' && 'Export the values before anybody compacts.', uncertainty]
+      .filter(Boolean).join(' ');
+    fill(this.#quota, text !== '' && notice('warning', text, exportReplaced(plan.store.api, chosen)),
+      shortage !== '' && h('label', {class: 'check'}, this.#partly, 'Write as many keys as fit. With quota-auto-compaction, that may be all.'),
+      uncertainty !== '' && h('label', {class: 'check'}, this.#regardless, 'Write without knowing the quota. Exceeding it stops the writes of all clients.'));
   }
 
   /** @returns {{count: number, remarks: string[]}} what is not chosen or cannot be; `count` is of the keys that a complete result would have */
@@ -107,12 +110,13 @@ export class Preview {
     if (this.room.shortage(chosen) && !this.#partly.checked) {
       throw new Error(`Nothing was written, because the keys do not fit.${secure ? ' The values are saved in this browser, so you can continue after a compaction.' : ''}`);
     }
+    if (this.room.uncertainty(chosen) && !this.#regardless.checked) throw new Error('Nothing was written, because the quota is unknown.');
     const {revision} = await store.read(chosen[0].key, stop);
     const savedId = await secureReplaced(store.api, chosen, noun, prefix);
-    const isCrowded = this.room.crowding(chosen);
+    const mayCompact = this.room.crowding(chosen) || this.room.uncertainty(chosen);
     const pages = this.room.pages(chosen, stop);
     const outcome = await writePages(store, deleted?.mark(pages, stop) ?? pages, {verb, noun, total: chosen.length, omitted, status: this.#status, stop});
-    if (savedId && outcome.isComplete && !isCrowded && !this.room.crowding([])) {
+    if (savedId && outcome.isComplete && !mayCompact && !this.room.crowding([])) {
       // Unless the history can still be read, the values stay, and Keys shows that.
       await call('kv/range', {key: toBase64(chosen[0].key), revision: String(revision), count_only: true}, {signal: stop})
         .then(() => discardSaved(savedId)).catch(() => {});

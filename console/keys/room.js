@@ -1,7 +1,7 @@
 // The room that the quota leaves for many writes. One write that does not fit raises NOSPACE for every client, so the
 // writes leave a reserve, and the usage is read again before each page of them. The reserve is that of ctl/quota_budget.h.
-import {ApiError, call} from '../lib/api.js';
-import {readStatus} from '../lib/status.js';
+import {ApiError} from '../lib/api.js';
+import {memberStatus, readStatus} from '../lib/status.js';
 import {size} from '../lib/units.js';
 
 /** @typedef {import('./store.js').Write} Write */
@@ -14,6 +14,8 @@ const RESERVE_BYTES_MIN = 1024;
 const ETCD_PAGE_BYTES = 4096;
 /** quota-auto-compaction starts there. */
 const CROWDED_SHARE = 0.75;
+/** Less than this is no more than any client may put at once. */
+const ONE_PUT_BYTES = 1 << 20;
 const PAGE_WRITES = 2000;
 const PAGE_BYTES = 4 << 20;
 /** Of the free bytes. The rest covers what is not known here: other writers, a proxy's namespace, the v2 event history. */
@@ -25,13 +27,19 @@ const POLL_MS = 200;
 /** A deletion frees nothing until it is compacted. @param {Write[]} writes @returns {number} */
 const costOf = (writes) => writes.reduce((sum, {key, value, deletes}) => deletes ? sum : sum + key.length + value.length + RECORD_BYTES, 0);
 
-/** Some releases of etcd show Status only to root. Others then get just a header. @param {AbortSignal} [signal] @returns {Promise<any>} */
-export const memberStatus = (signal) => call('maintenance/status', {}, {signal}).catch((error) =>
-  error instanceof ApiError && /permission denied/.test(error.text) ? call('kv/txn', {}, {signal}) : Promise.reject(error));
+/** Stands in for what etcd's Status lacks. A grpc-proxy serves a member's metrics. @param {AbortSignal} signal @returns {Promise<Record<string, number | undefined>>} */
+async function sizesInMetrics(signal) {
+  const text = await fetch('../metrics', {signal: AbortSignal.any([signal, AbortSignal.timeout(WAIT_MS)])}).then((response) => response.text()).catch(() => '');
+  signal.throwIfAborted();
+  const [dbSize, dbSizeInUse, dbSizeQuota] = ['mvcc_db_total_size_in_bytes', 'mvcc_db_total_size_in_use_in_bytes', 'server_quota_backend_bytes']
+    .map((name) => text.match(new RegExp(`^etcd_${name} (.+)`, 'm'))?.map(Number)[1]);
+  return dbSizeInUse ? {dbSize, dbSizeInUse, dbSizeQuota} : {};
+}
 
 export class Room {
   #quota = Infinity;
   #isKnown = false;
+  #hasAllMembers = false;
   #used = 0;
   #isEtcd = false;
 
@@ -41,6 +49,7 @@ export class Room {
     // etcd and earlier releases lack this route, and report only the quota of the member that responds.
     const {members} = await readStatus(signal).catch((error) => error instanceof ApiError && !error.isUncertain ? {members: []} : Promise.reject(error));
     for (const member of members) room.#limitTo(member.quota_bytes);
+    room.#hasAllMembers = members.length > 0 && members.every((member) => member.quota_bytes !== undefined);
     await room.#update(signal);
     return room;
   }
@@ -53,8 +62,10 @@ export class Room {
 
   /** @param {AbortSignal} signal */
   async #update(signal) {
-    const {version, dbSize = 0, dbSizeInUse = 0, dbSizeQuota} = await memberStatus(signal);
-    if (version && !dbSizeInUse) throw new Error('The member cannot report the use of its quota now: see Overview.');
+    const status = await memberStatus(signal);
+    const lacksSizes = !status.version || (!status.dbSizeQuota && !this.#isKnown);
+    const {version, dbSize = 0, dbSizeInUse = 0, dbSizeQuota} = {...lacksSizes && await sizesInMetrics(signal), ...status};
+    if ((version || this.#isKnown) && !dbSizeInUse) throw new Error('The member cannot report the use of its quota now: see Overview.');
     // Only etcd's sizes are whole pages, and its quota counts the file.
     this.#isEtcd = dbSize % ETCD_PAGE_BYTES === 0 && dbSizeInUse % ETCD_PAGE_BYTES === 0;
     this.#used = Number(this.#isEtcd ? dbSize : dbSizeInUse);
@@ -75,11 +86,16 @@ export class Room {
         `An administrator can raise quota-backend-bytes, or delete keys and compact the history in Maintenance${this.#isEtcd ? ', and then defragment each member' : ''}.`;
   }
 
-  /** @param {Write[]} writes @returns {string} a sentence if they may cause a compaction, or may not fit */
+  /** @param {Write[]} writes @returns {string} the cause and the remedy if it is unknown whether they fit */
+  uncertainty(writes) {
+    const cost = costOf(writes);
+    return !cost || this.#hasAllMembers || (this.#isKnown && cost < ONE_PUT_BYTES) ? ''
+      : `${this.#isKnown ? 'A member' : 'This server'} does not report its quota, so it is unknown whether ${size(cost)} more fit. ` +
+        'With conclavectl, --quota-bytes states it.';
+  }
+
+  /** @param {Write[]} writes @returns {string} a sentence if they may cause a compaction */
   crowding(writes) {
-    if (!this.#isKnown && costOf(writes) > 0) {
-      return `This server does not report its quota, so it is unknown whether ${size(costOf(writes))} more fit. conclavectl can check that at a member.`;
-    }
     const share = (this.#used + costOf(writes)) / this.#quota;
     return share < CROWDED_SHARE ? '' : `About ${Math.round(100 * share)}% of the quota will be in use, so a compaction may discard the history.`;
   }

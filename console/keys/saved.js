@@ -3,7 +3,7 @@
 // to the same user of the same cluster.
 import {messageOf} from '../lib/dom.js';
 import {session} from '../lib/session.js';
-import {memberStatus} from './room.js';
+import {memberStatus} from '../lib/status.js';
 
 /** @typedef {import('./store.js').Entry} Entry */
 /** @typedef {{id: string, title: string, prefix: Uint8Array, count: number, lost: number, time: number, isReplaced?: boolean}} Saved */

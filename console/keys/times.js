@@ -56,22 +56,27 @@ export class UnknownTime extends Error {
 /** @param {number} ms @returns {string} */
 const withZoneName = (ms) => formatTime(ms) + (localZone() === 'UTC' ? '' : ` (${localZone()})`);
 
-/** Addresses name only the revision, which does not move as "10m ago" does. @type {Moment | undefined} */
+/** @param {number} ms @param {AbortSignal} signal @returns {Promise<bigint>} 0 if none is known */
+const revisionAt = async (ms, signal) => ms > 0 ? BigInt((await times({times_ms: [String(ms)]}, signal))?.revisions?.[0] ?? 0) : 0n;
+
+/** Addresses name only the revision, which does not move as "10m ago" does. @type {(Moment & {ms: number}) | undefined} */
 let lastTyped;
 
 /** Throws an error that names the cause. @param {string} text a revision or a time @param {AbortSignal} signal @returns {Promise<Moment>} */
 export async function resolveMoment(text, signal) {
   const named = parseRevision(text);
   if (named !== null) {
-    if (named === lastTyped?.revision) return lastTyped;
+    const typed = lastTyped;
+    // A restored cluster uses the same revisions again.
+    if (named === typed?.revision && named === await revisionAt(typed.ms, signal)) return typed;
     const made = await timesOf([named], signal);
     return {revision: named, meaning: !made ? NO_TIMES : made[0] ? `It was made at about ${withZoneName(made[0])}.` : 'Its time is unknown.'};
   }
   const clock = await times({}, signal);
   if (!clock) throw new Error(`${NO_TIMES} Enter a revision.`);
   const ms = parseTime(text, Number(clock.now_ms));
-  const {revisions = []} = ms > 0 ? await times({times_ms: [String(ms)]}, signal) ?? {} : clock;
-  const revision = BigInt(revisions[0] ?? 0);
+  const revision = await revisionAt(ms, signal);
   if (!revision) throw new UnknownTime(text.trim(), clock);
-  return lastTyped = {revision, meaning: `It was current at ${withZoneName(ms)}.`};
+  lastTyped = {revision, ms, meaning: `It was current at ${withZoneName(ms)}.`};
+  return lastTyped;
 }

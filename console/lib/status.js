@@ -1,5 +1,5 @@
 // The cluster's status as /conclave/status reports it (gatewayd/status/README.md), and the cells that show a member.
-import {get} from './api.js';
+import {ApiError, call, get} from './api.js';
 import {showName} from './bytes.js';
 import {badge, h, meter} from './dom.js';
 import {count, latency, size} from './units.js';
@@ -46,6 +46,10 @@ export async function readStatus(signal) {
   status.members.sort((a, b) => nameOf(a).localeCompare(nameOf(b), 'en', {numeric: true}));
   return status;
 }
+
+/** Some releases of etcd show Status only to root. Others then get just a header. @param {AbortSignal} [signal] @returns {Promise<any>} */
+export const memberStatus = (signal) => call('maintenance/status', {}, {signal}).catch((error) =>
+  error instanceof ApiError && /permission denied/.test(error.text) ? call('kv/txn', {}, {signal}) : Promise.reject(error));
 
 /** @param {{name?: string, id: string}} member @returns {string} a member that has not started has no name */
 export const nameOf = (member) => showName(member.name || member.id);

@@ -136,6 +136,9 @@ test('at-an-earlier-time', async (t) => {
   await travel(page, time);
   await see(page, new RegExp(`Read-only: revision ${revision}. It was current at \\d{4}-`));
   assert.ok(page.url().endsWith(`&at=${revision}`));
+  await page.route('**/history/times', (route) => route.fulfill({json: {}})); // as after a restore
+  assert.equal(await page.evaluate(async (text) => (await (await import('./keys/times.js')).resolveMoment(text)).meaning, String(revision)), 'Its time is unknown.');
+  await page.unroute('**/history/times');
   await see(row(page, 'z'), 'deleted');
   assert.equal(await page.getByText(/New key|Import|Delete prefix/).filter({visible: true}).count(), 0);
   const file = await exportFile(page, 'json');
@@ -360,14 +363,27 @@ test('import-leaves-room-for-others', async (t) => {
     return page.evaluate(async (length) => {
       const room = await (await import('./keys/room.js')).Room.read(new AbortController().signal);
       const writes = [{key: [], value: {length}}];
-      return room.shortage(writes) || room.crowding(writes);
+      return room.shortage(writes) || room.uncertainty(writes) || room.crowding(writes);
     }, bytes);
   };
   const sizes = {version: '3.6.0', dbSize: '4096000', dbSizeQuota: '4200000'};
   assert.match(await judge(200, {...sizes, dbSizeInUse: '4150001'}, 100), /^About 99%/);
   assert.match(await judge(200, {...sizes, dbSizeInUse: '4096'}, 200000), /has room for.*defragment/);
+  assert.match(await judge(200, {...sizes, dbSizeInUse: '100'}, 2 << 20), /A member does not report its quota/);
+  // A grpc-proxy serves a member's metrics.
+  await page.route(new URL('/metrics', page.url()).href, async (route) => route.fulfill({response: await route.fetch({url: `${cluster.members[0].url}/metrics`})}));
+  assert.match(await judge(400, {code: 2, message: 'auth: permission denied'}, 1 << 30), /has room for/);
+  await page.route('**/metrics', (route) => route.fulfill({status: 404}));
   assert.match(await judge(200, {version: '3.5.0', dbSize: '5000', dbSizeInUse: '100'}, 100), /does not report its quota/);
   assert.match(await judge(400, {code: 2, message: 'auth: permission denied'}, 2 << 20), /does not report its quota/);
+
+  await go(page, '#/keys?prefix=app/');
+  await compareFile(page, JSON.stringify({format: 'conclave-export-1', keys: [{key: 'app/small', value: ''}]}));
+  await press(modal(page), 'Import');
+  await see(page, 'Nothing was written, because the quota is unknown.');
+  await page.getByLabel('Write without knowing the quota').check();
+  await press(modal(page), 'Import');
+  await see(page, 'Imported 1');
 });
 
 test('of-a-live-prefix-by-keyboard', async (t) => {
