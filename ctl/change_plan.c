@@ -19,7 +19,6 @@
 enum {
     SAMPLE_KEYS = 10,     /* of each kind */
     CROWDED_PERCENT = 75, /* of the quota; quota-auto-compaction starts there */
-    LARGE_BYTES = 1 << 20,
 };
 
 enum kind {
@@ -77,6 +76,7 @@ struct change_plan *change_plan_new(struct ctl *c)
                               .deletes = deletes != NULL && deletes->b,
                               .lists_all = ctl_args_bool(c->args, "list"),
                               .is_dry = ctl_args_bool(c->args, "dry-run"),
+                              .budget.usage.stated_quota = ctl_args_int(c->args, "quota-bytes"),
                               .progress = {.verb = "Compared"}};
     return p;
 }
@@ -175,16 +175,6 @@ static void warn_of_quota(const struct change_plan *p)
                 "Warning: about %.0f%% of the quota will be in use, so a compaction may discard "
                 "the history.\n",
                 MIN(quota_budget_percent(&p->budget), 100.0));
-    if (p->budget.usage.quota == 0 && p->budget.total.records >= LARGE_BYTES)
-        fprintf(
-            stderr,
-            "Warning: this endpoint does not report the quota, so it is unknown whether %" PRId64
-            " more bytes fit. To have that checked, give a member as the endpoint.\n",
-            p->budget.total.records);
-    else if (p->budget.usage.lacks_quotas && p->budget.total.records >= LARGE_BYTES)
-        fputs("Warning: not all members reported their quota. If one has a smaller quota, the keys "
-              "may not fit.\n",
-              stderr);
 }
 
 /* Returns NULL, or why the rest must not be written (free()). */
@@ -329,8 +319,9 @@ static void release_copies(struct change_plan *p, bool is_complete, int64_t revi
 static void refuse(const struct change_plan *p, const struct change_plan_origin *origin,
                    uint64_t total, const char *why)
 {
+    bool is_full = p->budget.usage.has_alarm || quota_budget_missing_bytes(&p->budget) > 0;
     CLEANUP(freep) char *advice =
-        origin->input != NULL
+        origin->input != NULL || !is_full
             ? xstrdup("")
             : xasprintf(". A compaction discards the values to revert to, so first save them with "
                         "\"export --to %" PRId64 "\", and \"import%s\" them afterwards",

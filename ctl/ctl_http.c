@@ -57,6 +57,25 @@ char *ctl_http_get(struct ctl *c, const char *path, const char *authorization)
     return response.status == 200 ? (char *)TAKE(response.body.data) : NULL;
 }
 
+char *ctl_http_get_at(struct ctl *c, const char *url, const char *path)
+{
+    CLEANUP(v2_answer_fini) struct v2_answer response = {0};
+
+    if (!get_from(c, url, path, NULL, &response) || response.status != 200)
+        return NULL;
+    buf_append_u8(&response.body, 0);
+    return (char *)TAKE(response.body.data);
+}
+
+int64_t ctl_http_metric(const char *metrics, const char *name, int64_t otherwise)
+{
+    CLEANUP(freep) char *start = xasprintf("\n%s ", name);
+    const char *line = metrics != NULL ? strstr(metrics, start) : NULL;
+    double value = line != NULL ? strtod(line + strlen(start), NULL) : 0;
+
+    return line == NULL ? otherwise : value >= 0 && value < 1e18 ? (int64_t)value : -1;
+}
+
 void ctl_http_warn_of_v2(struct ctl *c, struct key_range range)
 {
     CLEANUP(buf_fini) struct buf path = BUF_INIT;

@@ -14,6 +14,7 @@ enum {
     PAGE_BYTES = 4096,      /* of bbolt, */
     PAGE_FILL_BYTES = 3670, /* which etcd fills to 90%, but with at least two records */
     PAGE_ENTRY_BYTES = 34,
+    ONE_PUT_BYTES = 1 << 20, /* A plan below this is no more than any client may put at once. */
 };
 
 static struct footprint footprint_of(const struct guarded_change *change)
@@ -108,10 +109,35 @@ static const char *way_to_free(const struct store_usage *u, int64_t missing)
     if (u->compacts)
         return "delete other keys";
     if (u->file > 0)
-        return "free space with \"compaction --physical REVISION\" and \"defrag\"";
+        return "free space with \"compaction --physical REVISION\" and \"defrag --cluster\"";
     return u->history >= missing || u->history < 0
                ? "discard the history with \"compaction --physical REVISION\""
                : "delete other keys and run \"compaction --physical REVISION\"";
+}
+
+static bool is_unknown(const struct quota_budget *b)
+{
+    const struct store_usage *u = &b->usage;
+
+    if (bytes_in(b, b->rest) == 0 || u->stated_quota < 0)
+        return false;
+    return u->quota == 0 ||
+           (!u->members.is_complete && u->stated_quota == 0 && b->total.records >= ONE_PUT_BYTES);
+}
+
+static char *explain_unknown(const struct store_usage *u)
+{
+    CLEANUP(freep) char *known =
+        u->quota != 0 ? xasprintf(", which is %" PRId64 " among the others", u->quota)
+                      : xstrdup("");
+
+    if (!u->has_members)
+        return xstrdup("the endpoint does not report how much of the quota is in use. Give a "
+                       "member as the endpoint, log in as root, or add --quota-bytes=-1 to accept "
+                       "the risk of a NOSPACE alarm for all clients");
+    return xasprintf("not all members report their quota, so the keys may not fit. Add "
+                     "--quota-bytes with the smallest quota-backend-bytes of all members%s",
+                     known);
 }
 
 char *quota_budget_refusal(const struct quota_budget *b)
@@ -127,7 +153,7 @@ char *quota_budget_refusal(const struct quota_budget *b)
         return xstrdup("etcdserver: mvcc: database space exceeded; raise the quota or free space, "
                        "and clear the NOSPACE alarm with \"alarm disarm\"");
     if (missing == 0)
-        return NULL;
+        return is_unknown(b) ? explain_unknown(u) : NULL;
     /* The suggested quota stays below the warning at 80%. */
     return xasprintf("the keys do not fit in the quota: they need about %s, %s of %s are in use, "
                      "and %s more must be free for other clients to keep writing. Raise "

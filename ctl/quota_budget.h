@@ -17,7 +17,7 @@ struct footprint {
     int64_t pages;   /* in etcd */
 };
 
-/* Starts zeroed. Callers may read `usage`. */
+/* Starts zeroed. Callers may read `usage`, and set its `stated_quota`. */
 struct quota_budget {
     struct store_usage usage;
     struct footprint total, rest;

@@ -1,7 +1,6 @@
 /* See store_usage.h. */
 #include "ctl/store_usage.h"
 
-#include <jansson.h>
 #include <stdlib.h>
 #include "ctl/ctl_http.h"
 #include "ctl/ctl_retry.h"
@@ -10,26 +9,18 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 
-static int64_t sample(const char *metrics, const char *name, int64_t otherwise)
-{
-    CLEANUP(freep) char *start = xasprintf("\n%s ", name);
-    const char *line = strstr(metrics, start);
-    double value = line != NULL ? strtod(line + strlen(start), NULL) : 0;
-
-    return line == NULL ? otherwise : value >= 0 && value < 1e18 ? (int64_t)value : -1;
-}
-
 static void take_metrics(struct store_usage *u, struct ctl *c)
 {
     CLEANUP(freep) char *text = ctl_http_get(c, "/metrics", NULL);
-    int64_t used = text != NULL ? sample(text, "etcd_mvcc_db_total_size_in_use_in_bytes", 0) : 0;
+    int64_t used = ctl_http_metric(text, "etcd_mvcc_db_total_size_in_use_in_bytes", 0);
 
     if (used <= 0) /* A proxy may show its own. */
         return;
     u->used = MAX(u->used, used);
-    u->quota = sample(text, "etcd_server_quota_backend_bytes", u->quota);
-    u->history = sample(text, "conclave_stored_history_bytes", -1);
-    u->file = u->history >= 0 ? 0 : sample(text, "etcd_mvcc_db_total_size_in_bytes", u->file);
+    u->quota = member_quotas_smaller(u->quota, member_quotas_of_metrics(text));
+    u->history = ctl_http_metric(text, "conclave_stored_history_bytes", -1);
+    u->file =
+        u->history >= 0 ? 0 : ctl_http_metric(text, "etcd_mvcc_db_total_size_in_bytes", u->file);
     u->compacts = strstr(text, "\"quota-auto-compaction\",value=\"true\"") != NULL;
 }
 
@@ -43,7 +34,7 @@ static void take_status(struct store_usage *u, const Etcdserverpb__StatusRespons
     for (size_t i = 0; i < r->n_errors; i++)
         u->has_alarm = u->has_alarm || strstr(r->errors[i], "NOSPACE") != NULL;
     if (space.data == NULL) {
-        u->quota = r->dbsizequota != 0 ? r->dbsizequota : u->quota;
+        u->quota = r->dbsizequota;
         /* Only etcd's sizes are whole pages. */
         u->file = (r->dbsize | u->used) % 4096 == 0 ? r->dbsize : 0;
         return;
@@ -76,52 +67,26 @@ static int ask_status(struct store_usage *u, struct ctl *c, int64_t revision,
     return ret_error->code;
 }
 
-static int64_t smaller_limit(int64_t a, int64_t b)
+static void take_members(struct store_usage *u, struct ctl *c)
 {
-    return b > 0 && (a <= 0 || b < a) ? b : a;
-}
+    int64_t own = u->quota;
 
-static bool is_only_member(struct ctl *c)
-{
-    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-    Etcdserverpb__MemberListRequest request = ETCDSERVERPB__MEMBER_LIST_REQUEST__INIT;
-    ProtobufCMessage *response;
-    size_t count;
-
-    if (ctl_try(c, &etcd_method_member_list, &request, &response, &error) != 0)
-        return false;
-    count = ((const Etcdserverpb__MemberListResponse *)(void *)response)->n_members;
-    ctl_answer_free(response);
-    return count == 1;
-}
-
-/* Any member can raise the alarm, and the quotas differ while they are being raised. */
-static void ask_members_quota(struct store_usage *u, struct ctl *c)
-{
-    CLEANUP(freep) char *login = ctl_http_authorization(c);
-    CLEANUP(freep) char *text = ctl_http_get(c, "/conclave/status", login);
-    json_auto_t *status = text != NULL ? json_loads(text, 0, NULL) : NULL;
-    const json_t *members = json_object_get(status, "members");
-    bool has_all = json_array_size(members) > 0;
-
-    if (login != NULL)
-        explicit_bzero(login, strlen(login));
-    u->members_quota = -1;
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *quota = json_object_get(json_array_get(members, i), "quota_bytes");
-
-        has_all = has_all && quota != NULL;
-        u->members_quota = smaller_limit(u->members_quota, json_integer_value(quota));
-    }
-    u->lacks_quotas = !has_all && !is_only_member(c);
+    if (!u->has_members)
+        u->members = member_quotas_read(c, own != 0);
+    u->has_members = true;
+    u->quota =
+        member_quotas_smaller(own, member_quotas_smaller(u->members.smallest, u->stated_quota));
+    u->compacts = u->compacts && u->quota == own; /* A member compacts only near its own quota. */
+    if (u->file > 0)
+        u->file = MAX(u->file, u->members.largest_file);
 }
 
 char *store_usage_update(struct store_usage *u, struct ctl *c, int64_t revision)
 {
     CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-    struct store_usage now = {.quota = u->quota,
-                              .members_quota = u->members_quota,
-                              .lacks_quotas = u->lacks_quotas,
+    struct store_usage now = {.stated_quota = u->stated_quota,
+                              .has_members = u->has_members,
+                              .members = u->members,
                               .history = -1};
     uint64_t since_ns = loop_clock_ns();
     int code;
@@ -135,12 +100,10 @@ char *store_usage_update(struct store_usage *u, struct ctl *c, int64_t revision)
     if (code != 0 && now.used == 0 &&
         (u->quota > 0 || (code != GRPC_UNKNOWN && ctl_retry_helps(code, error.message))))
         return xasprintf("cannot tell how much of the quota is in use: %s", error.message);
-    if (now.members_quota == 0 && now.used > 0 && now.file == 0)
-        ask_members_quota(&now, c);
-    if (smaller_limit(now.quota, now.members_quota) != now.quota) {
-        now.quota = now.members_quota;
-        now.compacts = false; /* This member compacts only near its own quota. */
-    }
+    if (now.quota == 0)
+        now.quota = u->quota;
+    if (code == 0 || now.used > 0)
+        take_members(&now, c);
     *u = now;
     return NULL;
 }

@@ -258,7 +258,7 @@ def test_commands(kind):
 
 
 def source_is_compacted(cluster, client, kind):
-    """The revert dies after its first write, and a compaction follows. etcd 3.4 does not report its quota."""
+    """The revert dies after its first write, and a compaction follows."""
     values = {key: key * (2400 if kind == "conclave" else 700) for key in numbered(b"/q/", 200)}
     before = fill(client, values, per_txn=1)
     delete(client, b"/q/", prefix=True)

@@ -7,6 +7,7 @@ import re
 import urllib.request
 
 from tests.lib import Cluster, expect, options, pb
+from tests.lib.harness import grpc
 from tests.lib.wire.protobuf import msg
 from tests.recovery.reverting import Ctl, Relay, compact, contents, delete, fill, numbered, target
 
@@ -89,6 +90,31 @@ def test_unknown_quota_and_v2_login():
         for percent, warns in ((1, False), (30, True)):
             run = Ctl([way], "import", file_of(cluster, share(percent)), "--dry-run").end()
             expect(f"the warning at {percent}%", "not all members" in run.err, warns)
+        words = ["import", file_of(cluster, share(30)), "--yes"]
+        expect("the advice", f"which is {QUOTA}" in Ctl([way], *words).end(1).err)
+        Ctl([way], *words, f"--quota-bytes={QUOTA}").end()
+
+
+def test_quotas_of_etcd_behind_a_grpc_relay():
+    with Cluster(2, FLAGS[2:], target=target("etcd")) as cluster:
+        cluster.members[0].flags += [f"--quota-backend-bytes={2 * QUOTA}"]
+        with cluster.start().client() as client, Relay(cluster.members[0]) as relay:
+            for way in (relay, cluster.members[0]):
+                expect_refusal(way, client, "import", file_of(cluster, share(101)))
+            Ctl([relay], "import", file_of(cluster, share(30)), "--yes").end()
+
+            def wrong_id(*_):
+                return msg((2, msg((1, 7), (4, cluster.members[0].client_url))))
+
+            def deny_always(_, context):
+                relay.hooks["Status"] = deny_always
+                context.abort(grpc.StatusCode.UNKNOWN, "auth: permission denied")
+            for i, (hooks, quota, error) in enumerate((
+                    ({}, 0, "--quota-bytes with"), ({}, 1000, "do not fit"), ({}, QUOTA, ""),
+                    ({"Status": deny_always}, QUOTA, "--quota-bytes=-1"), ({"Status": deny_always}, -1, ""))):
+                relay.hooks = {"MemberList": wrong_id, **hooks}
+                run = Ctl([relay], "import", file_of(cluster, {b"/%d" % i: b"v"}), "--yes", f"--quota-bytes={quota}").end(int(bool(error)))
+                expect(f"case {i}: {run.err}", (error in run.err, len(contents(client, f"/{i}"))), (True, int(not error)))
 
 
 def test_early_compaction():
