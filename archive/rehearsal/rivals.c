@@ -23,7 +23,7 @@ void rehearsal_find_rival(struct rehearsal *x)
             continue;
         json_object_set_new(f->activity, t->id.text, json_integer(MAX(last_ms, known_ms)));
         if (x->previous.number == 0)
-            known_ms = t->id.number == x->own->id.number
+            known_ms = t->id.number >= x->own->id.number
                            ? recent_ms
                            : MAX(recent_ms, x->own->backups[0].time_ms);
         if (last_ms > known_ms)
