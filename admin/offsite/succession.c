@@ -36,27 +36,35 @@ static enum relation compare_ca(const struct managed *m, const json_t *timeline)
     return registry_setting(registry, OFFSITE_REGISTRY_SETTING) == NULL ? CA_UNRELATED : CA_UNKNOWN;
 }
 
+static bool is_continued(const json_t *timeline, const json_t *settings)
+{
+    return field_is(timeline, "cluster_id", field_text(settings, "continues")) &&
+           field_flag(timeline, "has_authority");
+}
+
+/* An init at the same address gives the same cluster ID, so that ID can stand for several CAs. */
 int succession_check(const struct managed *m, const json_t *settings, const json_t *own_id)
 {
-    const json_t *continued = json_object_get(settings, "continues"), *last = NULL;
+    bool is_own = json_equal(json_object_get(settings, "continues"), own_id);
     json_auto_t *list = NULL;
-    enum relation relation;
-    json_t *timeline;
+    json_t *t;
     size_t i;
 
     if (!m->host.has_authority)
         return 0;
     if (access_list(settings, &list) < 0)
         return -1;
-    json_array_foreach(json_object_get(list, "timelines"), i, timeline)
-        if (json_equal(json_object_get(timeline, "cluster_id"), continued) &&
-            field_flag(timeline, "has_authority"))
-            last = timeline;
-    relation = last != NULL ? compare_ca(m, last) : CA_SAME;
-    if (relation == CA_SAME || (relation == CA_UNKNOWN && json_equal(continued, own_id)))
-        return 0;
-    admin_warn(
-        "this cluster's CA %s unrelated to that of timeline %s. The hosts and clients of another CA cannot connect, now or after a restore of the new backups, and restores then need --timeline. To get that CA back, run `conclave leave --force` here, and restore with --timeline %s",
-        relation == CA_UNRELATED ? "is" : "may be", field_text(last, "id"), field_text(last, "id"));
+    json_array_foreach(json_object_get(list, "timelines"), i, t)
+        if (is_continued(t, settings) && compare_ca(m, t) == CA_SAME)
+            return 0;
+    json_array_foreach(json_object_get(list, "timelines"), i, t) {
+        enum relation relation = compare_ca(m, t);
+
+        if (!is_continued(t, settings) || (relation == CA_UNKNOWN && is_own))
+            continue;
+        admin_warn(
+            "this cluster's CA %s unrelated to that of timeline %s. The hosts and clients of another CA cannot connect, now or after a restore of the new backups, and restores then need --timeline. To get that CA back, run `conclave leave --force` here, and restore with --timeline %s",
+            relation == CA_UNRELATED ? "is" : "may be", field_text(t, "id"), field_text(t, "id"));
+    }
     return 0;
 }

@@ -343,6 +343,17 @@ def test_the_ca_survives_an_init_and_a_fork():
 
 
 @options(namespaces=True)
+def test_a_mistaken_init_is_not_advised_as_the_real_ca():
+    with operator() as o:
+        real = o.live
+        o.init()
+        expect("the ID at the same address", o.live.cluster_id, real.cluster_id)
+        o.resume()
+        o.restore(real)
+        expect("no advice to leave", "conclave leave" not in o.resume())
+
+
+@options(namespaces=True)
 def test_pruning():
     with operator() as o:
         def refused(phrase, *words, status=1):
