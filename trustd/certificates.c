@@ -338,6 +338,7 @@ int op_rotate(struct trustd *t, struct request *r)
         return -1;
     if ((field_flag(r->in, "finish") ? finish(t, r) : rotate(t, "on request", &r->error)) < 0)
         return -1;
-    successors_expire_proofs(t);
+    if (!field_flag(r->in, "finish")) /* That may end the rotation after a mere removal. */
+        successors_expire_proofs(t);
     return sync_after(t, r);
 }
