@@ -69,10 +69,12 @@ static bool has_secret(const char *path, const json_t *settings)
 /* The units hide /home and /tmp, so a file's mode does not decide alone. */
 static int check_copies(struct bytes files, const json_t *settings)
 {
+    const char *shared = getenv("AWS_SHARED_CREDENTIALS_FILE");
     CLEANUP(buf_fini) struct buf paths = BUF_INIT;
 
     buf_append_bytes(&paths, files);
-    buf_appendf(&paths, "%s%c", admin_path(BACKUP_ENVIRONMENT), '\0');
+    buf_appendf(&paths, "%s\n%s%c", shared != NULL ? shared : "", admin_path(BACKUP_ENVIRONMENT),
+                '\0');
     for (char *rest = (char *)paths.data, *path; (path = strsep(&rest, "\n")) != NULL;) {
         CLEANUP(freep) char *real = realpath(strcmp(path, "-") == 0 ? "/dev/stdin" : path, NULL);
         const char *argv[] = {"test", "-r", real, NULL};
