@@ -130,21 +130,6 @@ static void print_timeline(const json_t *t)
     }
 }
 
-/* The next rehearsal has the same share of objects until its findings are stored. So this finds what
- * any member has found but could not record, as in a full location. Returns 0 or -1. */
-static int read_next_share(struct reader *r, const char *timeline, struct findings *ret,
-                           struct io_error *e)
-{
-    const struct timeline *t = timeline != NULL ? catalog_find(&r->catalog, timeline) : NULL;
-    CLEANUP(findings_fini) struct findings previous = {0};
-
-    if (t == NULL || t->backup_count == 0)
-        return 0;
-    if (findings_load(r->store, t, &previous, e) != 0)
-        return -1;
-    return scrub(r, t, plain_file_default_dir(), &previous, ret, e);
-}
-
 /* A cluster's rehearsals also read the other timelines. */
 static void apply_to_all(const struct findings *f, struct catalog *c)
 {
@@ -152,15 +137,28 @@ static void apply_to_all(const struct findings *f, struct catalog *c)
         findings_apply(f, &c->timelines[i]);
 }
 
+/* The next rehearsal has the same share of objects until its findings are stored. So this finds what
+ * any member has found but could not record, as in a full location. Returns 0 or -1. */
+static int read_next_share(struct reader *r, const char *timeline, struct io_error *e)
+{
+    const struct timeline *t = timeline != NULL ? catalog_find(&r->catalog, timeline) : NULL;
+    CLEANUP(findings_fini) struct findings previous = {0}, found = {0};
+
+    if (t == NULL || t->backup_count == 0)
+        return 0;
+    if (findings_load(r->store, t, &previous, e) != 0 ||
+        scrub(r, t, plain_file_default_dir(), &previous, &found, e) != 0)
+        return -1;
+    apply_to_all(&found, &r->catalog);
+    return 0;
+}
+
 /* Returns 0 or -1. */
-static int load_damage(struct reader *r, const char *overdue, struct io_error *e)
+static int load_damage(struct reader *r, struct io_error *e)
 {
     CLEANUP(findings_fini) struct findings f = {0};
     struct timeline *all = r->catalog.timelines;
 
-    if (read_next_share(r, overdue, &f, e) != 0)
-        return -1;
-    apply_to_all(&f, &r->catalog);
     for (size_t i = 0; i < r->catalog.count; i++) {
         if (findings_load(r->store, &all[i], &f, e) != 0)
             return -1;
@@ -177,13 +175,15 @@ enum status command_list(const struct arguments *a, struct io_error *e)
     CLEANUP(reader_fini) struct reader r = {0};
     enum status status = reader_open(a, &r, e);
     json_auto_t *timelines = json_array();
-    bool has_authority;
+    bool has_authority, is_confirmed;
+    struct io_error why;
 
     if (status != STATUS_OK)
         return status;
     if (r.catalog.count == 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no archive", a->location);
-    if (load_damage(&r, a->overdue, e) != 0)
+    is_confirmed = read_next_share(&r, a->overdue, &why) == 0;
+    if (load_damage(&r, e) != 0)
         return STATUS_FAILED;
     has_authority = reader_find_authority(&r, r.catalog.timelines) != NULL;
     for (size_t i = 0; i < r.catalog.count; i++) {
@@ -200,5 +200,10 @@ enum status command_list(const struct arguments *a, struct io_error *e)
     } else {
         printf("The CA is %s.\n", has_authority ? "stored, encrypted" : "not stored");
     }
+    if (!is_confirmed)
+        return REFUSE(
+            e, STATUS_FAILED,
+            "the ranges above are unconfirmed, because an overdue rehearsal has failed: %s",
+            why.text);
     return STATUS_OK;
 }

@@ -145,5 +145,7 @@ int report_offsite(const struct managed *m, json_t *settings, const struct offsi
             &text,
             "\n\nOnly this host is configured. Run the same command on each other member, and on a standby once it is promoted.");
     admin_result(result, "%.*s", (int)text.len, (const char *)text.data);
-    return failed != 0 ? admin_fail("cannot list the location: %s", (const char *)err.data) : 0;
+    return failed != 0 ? admin_fail("%s%s", list.len > 0 ? "" : "cannot list the location: ",
+                                    (const char *)err.data)
+                       : 0;
 }

@@ -37,7 +37,8 @@ static bool is_refuted(const struct rehearsal *x)
         if (x->own->backups[i].number >= old->first_backup &&
             x->own->backups[i].number < f->first_backup)
             return true;
-    return f->is_broken > old->is_broken || f->last_revision < old->last_revision;
+    return f->is_broken > old->is_broken || f->last_revision < old->last_revision ||
+           f->last_ms < old->last_ms || f->undated_ms > old->undated_ms;
 }
 
 /* IO_NOT_FOUND: another process has changed the location, and a repetition will tell.

@@ -131,6 +131,8 @@ def test_the_listing_of_a_full_location_omits_what_is_refuted():
         subprocess.run([h.root / "bin/systemctl", "start"], env=h.env, check=True)
         until("a rehearsal finds it", lambda: status()["is_broken"])
         h.refuses(0, "gap: revisions 2 to 2", "backup")
+        said = h.run("backup", status=1, env={"TMPDIR": str(h.root / "missing")})
+        expect(f"it lists with a warning if it cannot tell: {said}", "backup: revision 1" in said and "unconfirmed" in said)
 
 
 def test_the_listing_agrees_with_a_restore_about_spares_and_manifests():
