@@ -1,4 +1,4 @@
-// A point in the history as a person names it: a revision or a time. The forms are those of lib/cli/moment.h.
+// A point in the history as a person names it: a revision or a time. The forms are the usual ones of lib/cli/moment.h.
 // Keys are restored to what is named, so a text with two meanings is refused.
 
 const DAY_MS = 86400000;
@@ -12,12 +12,12 @@ const WEEKDAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat'];
 const WEEKDAY = new RegExp(`^(${WEEKDAYS.join('|')}),? `, 'i');
 /** As date and journalctl print it in English: the month or the day first, and the year before the time, last, or absent. */
 const NAMED_DATE = /^(?:([a-z]{3}) (\d\d?)|(\d\d?) ([a-z]{3})),?(?: (\d{4}),?)? (\d\d?)(:[\d:.,]+)(?: ([ap])m\b)?(.*?)(?: (\d{4}))?$/i;
-/** The hours of those that have one meaning in the tz database. Browsers have no such table. @type {Record<string, number>} */
+/** The hours of those that have one common meaning. Browsers have no such table. @type {Record<string, number>} */
 const ABBREVIATIONS = {
-  WET: 0, WEST: 1, BST: 1, CET: 1, CEST: 2, EET: 2, EEST: 3, MSK: 3, WAT: 1, CAT: 2, SAST: 2, EAT: 3,
+  WET: 0, WEST: 1, CET: 1, CEST: 2, EET: 2, EEST: 3, MSK: 3, WAT: 1, CAT: 2, SAST: 2, EAT: 3,
   IDT: 3, PKT: 5, WIB: 7, WITA: 8, WIT: 9, HKT: 8, JST: 9, KST: 9,
   AWST: 8, ACST: 9.5, ACDT: 10.5, AEST: 10, AEDT: 11, NZST: 12, NZDT: 13,
-  NST: -3.5, NDT: -2.5, AST: -4, ADT: -3, EST: -5, EDT: -4, MST: -7, MDT: -6,
+  NST: -3.5, NDT: -2.5, ADT: -3, EST: -5, EDT: -4, MST: -7, MDT: -6,
   PDT: -7, AKST: -9, AKDT: -8, HST: -10,
 };
 /** People write CET in summer too, so these count only in their season. */
@@ -28,7 +28,7 @@ const SEASONAL = Object.entries({
   'America/Los_Angeles': /^P[SD]T$/, 'America/Anchorage': /^AK[SD]T$/,
 });
 /** Others, such as CST, PST and IST, are accepted where one of these locales calls the browser's own zone so. */
-const LOCALES = ['en-US', 'en-IN', 'en-IE'];
+const LOCALES = ['en-US', 'en-GB', 'en-IN', 'en-IE'];
 const OFFSET = /^([+-])([01]\d|2[0-3])(?::?([0-5]\d))?(?: [A-Z][A-Za-z]{2,})?$/;
 const ZONES = 'Use UTC, an offset such as +01:00, or a name such as Europe/Berlin.';
 
@@ -90,8 +90,8 @@ function withNumericDate(text, nowMs) {
 
 /** @param {string} text @param {number} nowMs @returns {string} in the form of TIME, if it is one of those that programs print */
 function normalized(text, nowMs) {
-  if (/^@\d{1,11}(?:\.\d+)?$/.test(text)) return new Date(1000 * Number(text.slice(1))).toISOString();
-  return withNumericDate(text.replace(WEEKDAY, '').replace(/(?<=UTC|[+-]\d\d:?\d\d) \([\w/+-]+\)\.?$/, ''), nowMs);
+  if (/^(?:@\d{1,11}(?:\.\d+)?|\d{10}\.\d{6})$/.test(text)) return new Date(1000 * Number(text.replace('@', ''))).toISOString();
+  return withNumericDate(text.replace(WEEKDAY, '').replace(/; [\w ]+ ago$/, '').replace(/(?<=UTC|[+-]\d\d:?\d\d) \([\w/+-]+\)\.?$/, ''), nowMs);
 }
 
 /** Throws an error that names the cause. @param {string} typed @param {number} nowMs @param {string} [local] a zone @returns {number} */

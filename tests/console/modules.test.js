@@ -148,6 +148,7 @@ unit('moments', () => {
   for (const text of [
     'Mon Mar  2 13:55:07 CET 2026', 'Mon Mar  2 12:55:07 PM UTC 2026', 'Mon 02 Mar 2026 07:55:07 AM EST', 'Mon  2 Mar 12:55:07 GMT 2026',
     'Mon Mar  2 09:55:07 -03 2026', 'Mon, 02 Mar 2026 13:55:07 +0100', '2026-03-02T13:55:07,000000000+01:00', '@1772456107', 'Mar 02 13:55:07',
+    '1772456107.000123', 'Mon 2026-03-02 13:55:07 CET; 3h ago',
     'Mar 02 13:55:07.000123', 'Mon 2026-03-02 13:55:07 CET', '2026-03-02 18:25:07 +05:30 (Asia/Kolkata)', '2026-03-02 12:55:07 UTC (Europe/London)',
   ]) assert.equal(read(text), '2026-03-02T12:55:07.000Z', text);
   assert.equal(read('Dec 31 13:00:00'), '2025-12-31T12:00:00.000Z');
@@ -159,6 +160,7 @@ unit('moments', () => {
     ['2026-04-05 01:45 Australia/Lord_Howe', /occurs twice/], ['13:55', /future.*add the date/], ['2026-02-30 10:00', /does not exist/],
     ['24:00', /does not exist/], ['0:10 CST', /ambiguous/], ['0:10 Mars/Base', /unknown time zone/], ['1:55 pm', /24-hour/],
     ['10 months ago', /not a revision/], ['5M', /not a revision/], ['Tue 2026-03-02 13:55', /day of the week/], ['Feb 30 10:00:00', /does not exist/],
+    ['2026-01-10 13:55 AST', /ambiguous/], ['2026-07-01 13:55 BST', /ambiguous/],
     ['2026-07-01 13:55 CET', /not in effect/], ['0:10 CEST', /not in effect/], ['2026-07-01 13:55 EST', /not in effect/],
     ['ago', /not a revision/], ['2026-03-02', /not a revision/], ['03/02/2026 13:55', /not a revision/],
   ]) assert.throws(() => read(text), message, text);
