@@ -285,8 +285,9 @@ static void save_copies(struct change_plan *p, const struct change_plan_origin *
             change_spool_export(&p->puts, "revert", origin->wanted_revision, origin->range);
         fprintf(stderr,
                 "The values are kept in a file until all are written. If this run does not finish "
-                "and the history is gone, add its connection flags to:\n"
+                "and the history is gone, add its connection flags%s to:\n"
                 "  conclavectl import %s%s\n",
+                ctl_args_given(p->c->args, "quota-bytes") ? " and --quota-bytes" : "",
                 p->overwrites ? "" : "--overwrite=false ", p->puts_path);
     }
 }

@@ -24,7 +24,8 @@ static bool get_from(struct ctl *c, const char *endpoint, const char *path,
     struct v2_failure failure = {0};
     bool has_response = false;
 
-    if (http_endpoint_parse(&peer.at, endpoint, &failure.text) == 0) {
+    if (http_endpoint_parse(&peer.at, endpoint, &failure.text) == 0 &&
+        (!peer.at.tls || c->tls != NULL)) {
         peer.at.tls = peer.at.tls || (c->tls != NULL && !peer.at.plain);
         has_response = v2_http_do(&http, &peer, &call, ret, &failure) == 0;
     }
