@@ -74,7 +74,7 @@ static int try_restore(struct restore_source *source, const char *data_dir, bool
 
     if (source->is_refused)
         return admin_fail(
-            "the trial restore has FAILED. The error above is what conclave restore would report, and its advice is for that command%s",
+            "the trial restore has FAILED. The error above is what a real restore would report, and its advice is for that%s",
             remedy);
     if (r < 0 || scratch_open(&scratch) < 0 || build_member(source, scratch.dir) < 0 ||
         (source->authority != NULL && issue_certificate(source->authority, scratch.dir) < 0))
