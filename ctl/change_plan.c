@@ -14,6 +14,7 @@
 #include "ctl/quota_budget.h"
 #include "ctl/range_reader.h"
 #include "lib/cli/ctl_text.h"
+#include "lib/conf/size.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -60,6 +61,17 @@ struct change_plan {
     struct ctl_progress progress;
 };
 
+static int64_t read_stated_quota(const struct ctl *c)
+{
+    const char *text = ctl_args_string(c->args, "quota-bytes"), *why;
+    char *end;
+    int64_t bytes = strtoll(text, &end, 10);
+
+    if ((end == text || *end != '\0') && (why = size_parse(text, &bytes)) != NULL)
+        ctl_die(CTL_EXIT_BAD_ARGS, "--quota-bytes: %s", why);
+    return bytes;
+}
+
 struct change_plan *change_plan_new(struct ctl *c)
 {
     struct change_plan *p = xmalloc(sizeof(*p));
@@ -76,7 +88,7 @@ struct change_plan *change_plan_new(struct ctl *c)
                               .deletes = deletes != NULL && deletes->b,
                               .lists_all = ctl_args_bool(c->args, "list"),
                               .is_dry = ctl_args_bool(c->args, "dry-run"),
-                              .budget.usage.stated_quota = ctl_args_int(c->args, "quota-bytes"),
+                              .budget.usage.stated_quota = read_stated_quota(c),
                               .progress = {.verb = "Compared"}};
     return p;
 }

@@ -20,8 +20,9 @@
 #define CHANGE_PLAN_FLAGS                                                                          \
     CTL_BOOL("dry-run", "show what would change, and change nothing"),                             \
         CTL_BOOL("list", "list all keys that differ, instead of a sample"),                        \
-        CTL_INT("quota-bytes", "0",                                                                \
-                "the quota of members that do not report theirs; -1 means no limit"),              \
+        CTL_STRING(                                                                                \
+            "quota-bytes", "0",                                                                    \
+            "the quota of members that do not report theirs, such as 8GiB; -1 means no limit"),    \
         CTL_BOOL("yes", "do not ask for confirmation")
 
 struct change_plan;

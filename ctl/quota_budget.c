@@ -14,6 +14,10 @@ enum {
     PAGE_BYTES = 4096,      /* of bbolt, */
     PAGE_FILL_BYTES = 3670, /* which etcd fills to 90%, but with at least two records */
     PAGE_ENTRY_BYTES = 34,
+    /* Each commit copies bbolt's last leaf, which splits only at five records however large they are.
+     * The file keeps the holes. So it grows by about so many of the largest records besides the data: */
+    COMMIT_COPIES = 6,       /* in one commit, */
+    PLAN_COPIES = 32,        /* and during a plan, with the next commits of other clients */
     ONE_PUT_BYTES = 1 << 20, /* A plan below this is no more than any client may put at once. */
 };
 
@@ -21,9 +25,12 @@ static struct footprint footprint_of(const struct guarded_change *change)
 {
     int64_t record = (int64_t)(change->key.len + change->value.len) + RECORD_BYTES;
     int64_t entry = record + PAGE_ENTRY_BYTES, count = MAX(PAGE_FILL_BYTES / entry, 2);
+    int64_t pages = (count * entry / PAGE_BYTES + 1) * PAGE_BYTES / count;
 
-    return (struct footprint){.records = change->deletes ? 0 : record,
-                              .pages = (count * entry / PAGE_BYTES + 1) * PAGE_BYTES / count};
+    if (entry >
+        PAGE_BYTES) /* Such leaves need runs of pages, and leave holes that are too short. */
+        pages += pages / 4;
+    return (struct footprint){.records = change->deletes ? 0 : record, .pages = pages};
 }
 
 static int64_t bytes_in(const struct quota_budget *b, struct footprint f)
@@ -39,6 +46,17 @@ static int64_t cost_of(const struct quota_budget *b, const struct guarded_change
 static int64_t reserve_bytes(const struct quota_budget *b)
 {
     return MAX(MIN(b->usage.quota / RESERVE_SHARE, bytes_in(b, b->total)), ADMISSION_BYTES);
+}
+
+static int64_t copied_bytes(const struct quota_budget *b)
+{
+    int64_t record = MIN(b->largest_bytes, b->total.pages / 8);
+
+    if (b->usage.file == 0)
+        return 0;
+    /* A second reserve covers the inner pages, so that an accepted plan does not stop midway. */
+    return b->rest.pages < b->total.pages ? COMMIT_COPIES * record
+                                          : PLAN_COPIES * record + reserve_bytes(b);
 }
 
 static int64_t free_bytes(const struct quota_budget *b)
@@ -65,7 +83,7 @@ char *quota_budget_measure(struct quota_budget *b, struct ctl *c, int64_t revisi
     char *why;
 
     /* etcd's size changes only when it commits, every 100 ms. */
-    if (b->usage.file > 0 && b->unseen_bytes > free_bytes(b) / 2) {
+    if (b->usage.file > 0 && b->unseen_bytes > (free_bytes(b) - copied_bytes(b)) / 2) {
         ctl_retry_pause(c);
         b->unseen_bytes = 0;
     }
@@ -93,9 +111,9 @@ void quota_budget_spend(struct quota_budget *b, const struct guarded_change *cha
 int64_t quota_budget_missing_bytes(const struct quota_budget *b)
 {
     const struct store_usage *u = &b->usage;
-    /* etcd reuses the free pages of its file, but admits a put only if the file could grow by it. */
-    int64_t needed = MAX(u->used + bytes_in(b, b->rest) + reserve_bytes(b),
-                         u->file + MIN(b->largest_bytes, b->rest.records + ADMISSION_BYTES));
+    /* The free pages of etcd's file may be too scattered for these values. */
+    int64_t needed =
+        MAX(u->used, u->file) + bytes_in(b, b->rest) + reserve_bytes(b) + copied_bytes(b);
 
     if (u->quota <= 0 || bytes_in(b, b->rest) == 0)
         return 0;

@@ -12,6 +12,10 @@ const RESERVE_SHARE = 0.02;
 /** The server admits a put as if it had 256 more bytes, and a proxy may add a namespace. */
 const RESERVE_BYTES_MIN = 1024;
 const ETCD_PAGE_BYTES = 4096;
+const ETCD_PAGE_FILL_BYTES = 3670;
+/** Of the largest record, which etcd's commits add to its file. ctl/quota_budget.c gives the reason. */
+const COMMIT_COPIES = 6;
+const PLAN_COPIES = 32;
 /** quota-auto-compaction starts there. */
 const CROWDED_SHARE = 0.75;
 /** Less than this is no more than any client may put at once. */
@@ -24,8 +28,14 @@ const PAGE_SHARE = 1 / 8;
 const WAIT_MS = 4000;
 const POLL_MS = 200;
 
-/** A deletion frees nothing until it is compacted. @param {Write[]} writes @returns {number} */
-const costOf = (writes) => writes.reduce((sum, {key, value, deletes}) => deletes ? sum : sum + key.length + value.length + RECORD_BYTES, 0);
+/** @returns {Promise<void>} */
+const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
+
+/** As footprint_of in ctl/quota_budget.c. @param {number} bytes of one @returns {number} its share of the pages */
+function inEtcdPages(bytes) {
+  const count = Math.max(2, Math.floor(ETCD_PAGE_FILL_BYTES / bytes));
+  return Math.ceil(count * bytes / ETCD_PAGE_BYTES) * ETCD_PAGE_BYTES / count * (bytes > ETCD_PAGE_BYTES ? 1.25 : 1);
+}
 
 /** Stands in for what etcd's Status lacks. A grpc-proxy serves a member's metrics. @param {AbortSignal} signal @returns {Promise<Record<string, number | undefined>>} */
 async function sizesInMetrics(signal) {
@@ -72,23 +82,41 @@ export class Room {
     this.#limitTo(dbSizeQuota);
   }
 
-  /** @param {number} total the cost of all writes @returns {number} */
-  #free(total) {
+  /** A deletion frees nothing until it is compacted. @param {Write[]} writes @returns {number} */
+  #cost(writes) {
+    return Math.ceil(writes.reduce((sum, {key, value, deletes}) => {
+      if (deletes) return sum;
+      const bytes = key.length + value.length + RECORD_BYTES;
+      return sum + (this.#isEtcd ? inEtcdPages(bytes) : bytes);
+    }, 0));
+  }
+
+  /** @param {Write[]} writes all of them @param {boolean} isAccepted as a whole @returns {number} the bytes that they must leave */
+  #reserve(writes, isAccepted) {
+    const total = this.#cost(writes);
+    const largest = writes.reduce((most, write) => Math.max(most, this.#cost([write])), 0);
     const reserve = Math.max(RESERVE_BYTES_MIN, Math.min(total, RESERVE_SHARE * this.#quota));
+    const record = Math.min(largest, Math.ceil(total / 8));
+    if (!this.#isEtcd) return reserve;
+    return isAccepted ? reserve + COMMIT_COPIES * record : 2 * reserve + PLAN_COPIES * record;
+  }
+
+  /** @param {number} reserve @returns {number} */
+  #free(reserve) {
     return Math.max(0, this.#quota - reserve - this.#used);
   }
 
-  /** @param {Write[]} writes @param {number} [total] @returns {string} the cause and the remedies if they do not fit */
-  shortage(writes, total = costOf(writes)) {
-    const cost = costOf(writes);
-    return cost <= this.#free(total) ? ''
-      : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free(total))}, besides a reserve for other clients. ` +
+  /** @param {Write[]} writes @param {number} [reserve] @returns {string} the cause and the remedies if they do not fit */
+  shortage(writes, reserve = this.#reserve(writes, false)) {
+    const cost = this.#cost(writes);
+    return cost <= this.#free(reserve) ? ''
+      : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free(reserve))}, besides a reserve for other clients. ` +
         `An administrator can raise quota-backend-bytes, or delete keys and compact the history in Maintenance${this.#isEtcd ? ', and then defragment each member' : ''}.`;
   }
 
   /** @param {Write[]} writes @returns {string} the cause and the remedy if it is unknown whether they fit */
   uncertainty(writes) {
-    const cost = costOf(writes);
+    const cost = this.#cost(writes);
     return !cost || this.#hasAllMembers || (this.#isKnown && cost < ONE_PUT_BYTES) ? ''
       : `${this.#isKnown ? 'A member' : 'This server'} does not report its quota, so it is unknown whether ${size(cost)} more fit. ` +
         'With conclavectl, --quota-bytes states it.';
@@ -96,28 +124,31 @@ export class Room {
 
   /** @param {Write[]} writes @returns {string} a sentence if they may cause a compaction */
   crowding(writes) {
-    const share = (this.#used + costOf(writes)) / this.#quota;
+    const share = (this.#used + this.#cost(writes)) / this.#quota;
     return share < CROWDED_SHARE ? '' : `About ${Math.round(100 * share)}% of the quota will be in use, so a compaction may discard the history.`;
   }
 
   /** Throws where the room ends. @param {Write[]} writes @param {AbortSignal} signal @returns {AsyncGenerator<Write[]>} */
   async *pages(writes, signal) {
-    const total = costOf(writes);
+    const reserve = this.#reserve(writes, !this.shortage(writes));
+    const total = this.#cost(writes);
     for (let start = 0, end = 0; start < writes.length; start = end) {
-      let bytes = costOf([writes[end++]]);
-      if (!await this.#waitFor(bytes, total, signal)) throw new Error(this.shortage(writes.slice(start), total));
-      const limit = Math.min(PAGE_BYTES, PAGE_SHARE * this.#free(total));
-      while (end < writes.length && end - start < PAGE_WRITES && (bytes += costOf([writes[end]])) <= limit) end++;
+      let bytes = this.#cost([writes[end++]]);
+      // etcd's size changes only when it commits, every 100 ms.
+      if (this.#isEtcd && 2 * total > this.#free(reserve)) await pause();
+      if (!await this.#waitFor(bytes, reserve, signal)) throw new Error(this.shortage(writes.slice(start), reserve));
+      const limit = Math.min(PAGE_BYTES, PAGE_SHARE * this.#free(reserve));
+      while (end < writes.length && end - start < PAGE_WRITES && (bytes += this.#cost([writes[end]])) <= limit) end++;
       yield writes.slice(start, end);
     }
   }
 
-  /** @param {number} bytes @param {number} total @param {AbortSignal} signal @returns {Promise<boolean>} whether they are free */
-  async #waitFor(bytes, total, signal) {
+  /** @param {number} bytes @param {number} reserve @param {AbortSignal} signal @returns {Promise<boolean>} whether they are free */
+  async #waitFor(bytes, reserve, signal) {
     for (const deadline = performance.now() + WAIT_MS; ;) {
       await this.#update(signal);
-      if (bytes <= this.#free(total) || performance.now() > deadline) return bytes <= this.#free(total);
-      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+      if (bytes <= this.#free(reserve) || performance.now() > deadline) return bytes <= this.#free(reserve);
+      await pause();
     }
   }
 }

@@ -1,8 +1,10 @@
 """revert and import never raise NOSPACE, and no compaction takes the values that they write or replace."""
 
+import bisect
 import json
 import os
 import pathlib
+import random
 import re
 import urllib.request
 
@@ -68,6 +70,28 @@ def test_limited_user(kind):
             expect_no_alarm(client)
 
 
+@options(seeds=[1, 2], long_seeds=range(1, 25))
+def test_what_fits_in_etcd_is_written_whole(seed):
+    """The largest plan that is accepted. etcd's file grows most if it commits often, and a compaction leaves holes in it."""
+    rng = random.Random(seed)
+    size, commit_ms = [100_000, 300_000, 30_000, 5000][seed % 4], rng.choice([1, 5, 100])
+    values = [(key, b"v" * (size if seed % 3 else rng.randint(1, size))) for key in share(200, size=size)]
+    with Cluster(1, [*FLAGS, f"--backend-batch-interval={commit_ms}ms"], target=target("etcd")) as cluster, cluster.start().client() as client:
+        fill(client, old := share(rng.choice([1, 10]), prefix=b"/old/"))
+        for key in list(old)[::2]:
+            delete(client, key)
+        client.call("KV/Compact", pb.CompactionRequest(revision=client.get("any")[1], physical=True))
+        client.call("Maintenance/Hash", b"")  # It forces a commit.
+
+        def run(count, flag):
+            return Ctl(cluster.members, "import", file_of(cluster, dict(values[:count])), flag, "-w", "json").end()
+        count = bisect.bisect(range(1, len(values)), False, key=lambda n: "do not fit" in run(n, "--dry-run").err)
+        expect("the result", run(count, "--yes").counts("result"), {"written": count})
+        for _ in range(4):
+            client.call("Maintenance/Hash", b"")
+            expect_no_alarm(client)
+
+
 def test_quota_raised_on_one_member():
     with Cluster(2, FLAGS[2:]) as cluster:
         cluster.members[0].flags += [f"--quota-backend-bytes={2 * QUOTA}", "--quota-auto-compaction"]
@@ -110,7 +134,7 @@ def test_quotas_of_etcd_behind_a_grpc_relay():
                 relay.hooks["Status"] = deny_always
                 context.abort(grpc.StatusCode.UNKNOWN, "auth: permission denied")
             for i, (hooks, quota, error) in enumerate((
-                    ({}, 0, "--quota-bytes with"), ({}, 1000, "do not fit"), ({}, QUOTA, ""),
+                    ({}, 0, "--quota-bytes with"), ({}, 1000, "do not fit"), ({}, "1KiB", "do not fit"), ({}, QUOTA, ""),
                     ({"Status": deny_always}, QUOTA, "--quota-bytes=-1"), ({"Status": deny_always}, -1, ""))):
                 relay.hooks = {"MemberList": wrong_id, **hooks}
                 run = Ctl([relay], "import", file_of(cluster, {b"/%d" % i: b"v"}), "--yes", f"--quota-bytes={quota}").end(int(bool(error)))
