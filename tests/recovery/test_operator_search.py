@@ -224,7 +224,8 @@ class Operator:
         source = self.live.source or (self.stored() and self.rng.choice(self.stored()))
         said = self.live.host.conclave("backup", "--to", self.bucket.url(), "--encrypt-to", self.recipient, "--compress=false",
                                        *(["--continue", source.cluster_id] if source else []))
-        if source and self.live.host.ca().domain != source.ca.domain:
+        # An init at the same address repeats an ID, and --continue then names each timeline that has it.
+        if source and self.live.host.ca().domain not in {h.ca.domain for h in self.stored() if h.cluster_id == source.cluster_id}:
             expect(f"a warning in {said}", re.search(f"CA (is|may be) unrelated to that of timeline {source.timeline}", said))
         else:
             expect(f"no false warning in {said}", "CA is unrelated" not in said)

@@ -244,4 +244,4 @@ def test_trial_restore():
         expect(f"other keys are untried: {said}", "Last trial:   none" in said)
         bucket.inject("rot", r"^GET .*\.db\.zst\.age$")
         said = h.run("backup", "--verify", "--identity=key", status=1)
-        expect(said, re.search("FAILED.*conclave restore would report.*backup --now", said))
+        expect(said, re.search("FAILED.*a real restore would report.*backup --now", said))
