@@ -126,6 +126,8 @@ static const char *way_to_free(const struct store_usage *u, int64_t missing)
 {
     if (u->compacts)
         return "delete other keys";
+    if (u->file - u->used >= missing)
+        return "free space with \"defrag --cluster\"";
     if (u->file > 0)
         return "free space with \"compaction --physical REVISION\" and \"defrag --cluster\"";
     return u->history >= missing || u->history < 0

@@ -82,11 +82,11 @@ export class Room {
     this.#limitTo(dbSizeQuota);
   }
 
-  /** A deletion frees nothing until it is compacted. @param {Write[]} writes @returns {number} */
+  /** A deletion frees nothing until it is compacted, and adds to etcd's file. @param {Write[]} writes @returns {number} */
   #cost(writes) {
     return Math.ceil(writes.reduce((sum, {key, value, deletes}) => {
-      if (deletes) return sum;
-      const bytes = key.length + value.length + RECORD_BYTES;
+      if (deletes && !this.#isEtcd) return sum;
+      const bytes = key.length + (deletes ? 0 : value.length) + RECORD_BYTES;
       return sum + (this.#isEtcd ? inEtcdPages(bytes) : bytes);
     }, 0));
   }
@@ -111,7 +111,7 @@ export class Room {
     const cost = this.#cost(writes);
     return cost <= this.#free(reserve) ? ''
       : `The keys to write need ${size(cost)}, but the quota of ${size(this.#quota)} has room for ${size(this.#free(reserve))}, besides a reserve for other clients. ` +
-        `An administrator can raise quota-backend-bytes, or delete keys and compact the history in Maintenance${this.#isEtcd ? ', and then defragment each member' : ''}.`;
+        `An administrator can raise quota-backend-bytes, or delete keys and compact the history in Maintenance${this.#isEtcd ? ', and then defragment each member. Try defragmenting first, which keeps the history' : ''}.`;
   }
 
   /** @param {Write[]} writes @returns {string} the cause and the remedy if it is unknown whether they fit */

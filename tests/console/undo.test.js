@@ -370,6 +370,10 @@ test('import-leaves-room-for-others', async (t) => {
   assert.match(await judge(200, {...sizes, dbSizeInUse: '4150001'}, 100), /^About 99%/);
   assert.match(await judge(200, {...sizes, dbSizeInUse: '4096'}, 200000), /has room for.*defragment/);
   assert.match(await judge(200, {...sizes, dbSizeInUse: '4096'}, 30000), /has room for/, 'etcd copies the value at its next commits');
+  assert.match(await page.evaluate(async () => {
+    const room = await (await import('./keys/room.js')).Room.read(new AbortController().signal);
+    return room.shortage(new Array(2000).fill({key: [1], value: [], deletes: true}));
+  }), /has room for/, 'deletions grow the file of etcd');
   assert.match(await judge(200, {...sizes, dbSizeInUse: '100'}, 2 << 20), /A member does not report its quota/);
   // A grpc-proxy serves a member's metrics.
   await page.route(new URL('/metrics', page.url()).href, async (route) => route.fulfill({response: await route.fetch({url: `${cluster.members[0].url}/metrics`})}));
