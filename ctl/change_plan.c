@@ -336,9 +336,14 @@ static void refuse(const struct change_plan *p, const struct change_plan_origin 
     CLEANUP(freep) char *advice =
         origin->input != NULL || !is_full
             ? xstrdup("")
-            : xasprintf(". A compaction discards the values to revert to, so first save them with "
-                        "\"export --to %" PRId64 "\", and \"import%s\" them afterwards",
-                        origin->wanted_revision, p->overwrites ? "" : " --overwrite=false");
+            : xasprintf(
+                  ". A compaction discards the values to revert to, so first save them with "
+                  "\"export --to %" PRId64
+                  "\" for the same keys, and \"import%s\" them afterwards%s",
+                  origin->wanted_revision, p->overwrites ? "" : " --overwrite=false",
+                  p->deletes
+                      ? ". An import deletes nothing, so note the newer keys beforehand with --dry-run --list"
+                      : "");
 
     if (p->is_dry) {
         fprintf(stderr, "Warning: a real run would be refused: %s%s.\n", why, advice);

@@ -164,7 +164,7 @@ char *quota_budget_refusal(const struct quota_budget *b)
 {
     const struct store_usage *u = &b->usage;
     int64_t missing = quota_budget_missing_bytes(b);
-    CLEANUP(freep) char *rest = ctl_text_size((uint64_t)bytes_in(b, b->rest));
+    CLEANUP(freep) char *rest = ctl_text_size((uint64_t)(bytes_in(b, b->rest) + copied_bytes(b)));
     CLEANUP(freep) char *used = ctl_text_size((uint64_t)MAX(u->used, u->file));
     CLEANUP(freep) char *quota = ctl_text_size((uint64_t)MAX(u->quota, 0));
     CLEANUP(freep) char *lack = ctl_text_size((uint64_t)missing);
