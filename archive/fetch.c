@@ -10,6 +10,7 @@
 #include "archive/lease_infer.h"
 #include "archive/lone_file.h"
 #include "archive/rebuild.h"
+#include "archive/rehearsal/findings.h"
 #include "lib/stream/pack.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
@@ -164,6 +165,23 @@ static enum status find_leases(struct fetch *f, struct io_error *e)
     return STATUS_OK;
 }
 
+/* A corrupt object may have been repaired, so it is tried. But a refusal does not recommend it. */
+static enum status make_plan(struct fetch *f, const struct moment *to, uint64_t lease_index,
+                             struct io_error *e)
+{
+    struct reader *r = &f->reader;
+    enum status status = plan_make(r, to, lease_index, f->args->timeline, &f->plan, e);
+    struct io_error why;
+
+    if (status != STATUS_NOT_RESTORABLE)
+        return status;
+    if (findings_apply_stored(r->store, &r->catalog, &why) != 0)
+        fprintf(stderr, "Warning: the ranges below may include corrupt objects: %s\n", why.text);
+    else if (plan_make(r, to, lease_index, f->args->timeline, &f->plan, &why) == status)
+        *e = why;
+    return status;
+}
+
 static enum status collect(struct fetch *f, struct io_error *e)
 {
     const struct arguments *a = f->args;
@@ -185,7 +203,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
                             a->location);
     status = heritage_identify(&f->reader, a->timeline != NULL, f->authority.dir, e);
     if (status == STATUS_OK)
-        status = plan_make(&f->reader, &to, lease_index, a->timeline, &f->plan, e);
+        status = make_plan(f, &to, lease_index, e);
     if (status == STATUS_NOT_RESTORABLE)
         suggest_others(f, e);
     if (status == STATUS_OK && a->authority_output != NULL)

@@ -130,13 +130,6 @@ static void print_timeline(const json_t *t)
     }
 }
 
-/* A cluster's rehearsals also read the other timelines. */
-static void apply_to_all(const struct findings *f, struct catalog *c)
-{
-    for (size_t i = 0; i < c->count; i++)
-        findings_apply(f, &c->timelines[i]);
-}
-
 /* The next rehearsal has the same share of objects until its findings are stored. So this finds what
  * any member has found but could not record, as in a full location. Returns 0 or -1. */
 static int read_next_share(struct reader *r, const char *timeline, struct io_error *e)
@@ -149,21 +142,18 @@ static int read_next_share(struct reader *r, const char *timeline, struct io_err
     if (findings_load(r->store, t, &previous, e) != 0 ||
         scrub(r, t, plain_file_default_dir(), &previous, &found, e) != 0)
         return -1;
-    apply_to_all(&found, &r->catalog);
+    for (size_t i = 0; i < r->catalog.count; i++)
+        findings_apply(&found, &r->catalog.timelines[i]);
     return 0;
 }
 
 /* Returns 0 or -1. */
 static int load_damage(struct reader *r, struct io_error *e)
 {
-    CLEANUP(findings_fini) struct findings f = {0};
     struct timeline *all = r->catalog.timelines;
 
-    for (size_t i = 0; i < r->catalog.count; i++) {
-        if (findings_load(r->store, &all[i], &f, e) != 0)
-            return -1;
-        apply_to_all(&f, &r->catalog);
-    }
+    if (findings_apply_stored(r->store, &r->catalog, e) != 0)
+        return -1;
     for (size_t i = 0; i < r->catalog.count; i++)
         if (all[i].head.leases.index > 1 && timeline_load_indexes(r->store, &all[i], e) != 0)
             return -1;

@@ -117,3 +117,17 @@ void findings_apply(const struct findings *f, struct timeline *t)
     drop_segments(t, f);
     DROP_OBJECTS(t->leases, t->lease_count, l, findings_condemn(f, l->name));
 }
+
+/* A cluster's rehearsals also read the other timelines. */
+int findings_apply_stored(struct store *store, struct catalog *c, struct io_error *e)
+{
+    CLEANUP(findings_fini) struct findings f = {0};
+
+    for (size_t i = 0; i < c->count; i++) {
+        if (findings_load(store, &c->timelines[i], &f, e) != 0)
+            return -1;
+        for (size_t k = 0; k < c->count; k++)
+            findings_apply(&f, &c->timelines[k]);
+    }
+    return 0;
+}

@@ -44,5 +44,7 @@ static inline bool findings_condemn(const struct findings *f, const char *name)
 
 /* Makes the timeline look as if its corrupt backups, segments and lease logs were lost. */
 void findings_apply(const struct findings *f, struct timeline *t);
+/* Does so for the whole location, with the findings of all timelines. Returns 0 or -1. */
+int findings_apply_stored(struct store *store, struct catalog *c, struct io_error *e);
 
 #endif

@@ -149,6 +149,19 @@ def test_the_listing_agrees_with_a_restore_about_spares_and_manifests():
         expect("the backups whose manifest is forbidden", site.backups(), [])
 
 
+def test_a_refusal_recommends_nothing_that_is_known_to_be_corrupt():
+    with running() as (site, archiver, client):
+        for _ in range(3):
+            archiver.reach(put(client, "key"))
+        Path(site.files("*/segments/*")[1]).write_bytes(b"rot")
+        rehearsed(archiver)
+        archiver.wait("it is mended", lambda s: claimed(s) == (4, 4))
+        archiver.reach(put(client, "key"))
+        archiver.stop()
+        os.remove(site.files("*/segments/*")[-1])
+        expect("the advice", re.findall(r"revisions (\d+) to (\d+)", site.refusal()), [("4", "4")])
+
+
 def test_retention_raises_no_alarm():
     with Bucket(page_size=100) as bucket, running(bucket, keep=1) as (_, archiver, client):
         archiver.reach(put(client, "key"))
