@@ -17,6 +17,7 @@
 #define LAYOUT_MANIFEST_SUFFIX ".json"
 enum { LAYOUT_FORMAT = 1 };
 enum { LAYOUT_TIME_ERROR_MS = 3000 }; /* by so much the recorded time of a change can be late */
+enum { LAYOUT_SETBACK_MS = 60000 };   /* times that go back by less can be those of late arrivals */
 
 struct name {
     char text[200];

@@ -181,19 +181,23 @@ static bool was_made_by(const struct timeline *t, const struct backup *b, int64_
            (before == NULL || before->until_ms - LAYOUT_TIME_ERROR_MS <= time_ms);
 }
 
-/* Whether the times of the segments pass this one twice, and near which revisions. */
+/* Whether the times of the segments pass this one twice, and near which revisions. The clock has
+ * run on for a while after the last time that was recorded. */
 static bool is_ambiguous(const struct timeline *t, int64_t time_ms, int64_t ret[2])
 {
     int64_t peak_ms = 0;
 
     ret[0] = ret[1] = 0;
     for (const struct segment_object *s = t->segments; s < t->segments + t->segment_count; s++) {
-        if (s->until_ms > time_ms) {
-            ret[0] = peak_ms == 0 ? s->first - 1 : ret[0];
-            peak_ms = MAX(peak_ms, s->until_ms);
-        } else if (s->until_ms != 0 && peak_ms - s->until_ms > PLAN_SETBACK_MS) {
+        bool repeats = s->until_ms != 0 && s->until_ms <= time_ms &&
+                       peak_ms - s->until_ms > LAYOUT_SETBACK_MS &&
+                       time_ms < peak_ms + LAYOUT_SETBACK_MS;
+
+        if (ret[0] == 0 && (repeats || s->until_ms > time_ms))
+            ret[0] = s->first - 1;
+        if (repeats)
             ret[1] = s->last;
-        }
+        peak_ms = MAX(peak_ms, s->until_ms);
     }
     return ret[1] > ret[0];
 }

@@ -5,8 +5,6 @@
 #include "archive/reader.h"
 #include "lib/cli/moment.h"
 
-enum { PLAN_SETBACK_MS = 60000 }; /* times that go back by less can be those of late arrivals */
-
 struct plan {
     const struct timeline *timeline;
     const struct backup *backup;

@@ -424,18 +424,40 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     return r;
 }
 
-/* An empty segment takes over what the head says about the quiet time before the gap. */
-static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct io_error *e)
+/* An empty segment keeps a time up to which the head's revision was current. */
+static int store_idle_time(struct site *s, int64_t until_ms, struct io_error *e)
 {
-    struct head *head = &s->timeline.head;
+    const struct head *head = &s->timeline.head;
     CLEANUP(scratch_fini) struct scratch file = {.dir = s->args->state};
-    struct sealed empty = {.object = {.first = head->revision + 1,
-                                      .last = head->revision,
-                                      .until_ms = head->until_ms}};
+    struct sealed empty = {
+        .object = {.first = head->revision + 1, .last = head->revision, .until_ms = until_ms}};
 
     segment_begin(&file.pending);
     if (segment_end(&file, &s->timeline.id, s->wal, &empty.object, 0, e) != 0 ||
-        scratch_view(&file, &empty.content, e) != 0 || store_segment(s, &empty, e) != 0)
+        scratch_view(&file, &empty.content, e) != 0)
+        return -1;
+    return store_segment(s, &empty, e);
+}
+
+/* A restore must know from when to when the clock was set back, to refuse the repeated times. */
+static int record_setback(struct site *s, struct io_error *e)
+{
+    int64_t now_ms = s->member.seen.is_current ? s->member.seen.confirmed_ms : 0;
+    int64_t reached_ms = s->timeline.head.until_ms;
+
+    if (now_ms <= LAYOUT_SETBACK_MS || reached_ms - now_ms <= LAYOUT_SETBACK_MS)
+        return 0;
+    /* A backup may have been dated by the new clock a little earlier. */
+    return store_idle_time(s, reached_ms, e) == 0
+               ? store_idle_time(s, now_ms - LAYOUT_SETBACK_MS, e)
+               : -1;
+}
+
+static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct io_error *e)
+{
+    struct head *head = &s->timeline.head;
+
+    if (store_idle_time(s, head->until_ms, e) != 0)
         return -1;
     log_to_stderr(LOG_LEVEL_WARN,
                   "the archive has a gap: revisions %" PRId64 " to %" PRId64
@@ -486,6 +508,8 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
     if (!is_proven && continuity_ensure(s, e) != 0)
         return -1;
     u->has_compared = true;
+    if (record_setback(s, e) != 0)
+        return -1;
     if (has_segment)
         return upload_segment(u, s, e);
     if (upload_leases(u, s, e) != 0)

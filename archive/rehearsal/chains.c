@@ -156,8 +156,8 @@ static int64_t find_undated(const struct timeline *t)
 
         time_ms = MAX(time_ms, timeline_find_receipt(t, s->name)->flaws.undated_ms);
         peak_ms = MAX(peak_ms, s->until_ms);
-        if (s->until_ms != 0 && peak_ms - s->until_ms > PLAN_SETBACK_MS)
-            time_ms = MAX(time_ms, peak_ms);
+        if (s->until_ms != 0 && peak_ms - s->until_ms > LAYOUT_SETBACK_MS)
+            time_ms = MAX(time_ms, peak_ms + LAYOUT_SETBACK_MS);
     }
     for (size_t i = 0; i < t->lease_count; i++)
         time_ms = MAX(time_ms, undated_until(t, &t->leases[i]));
@@ -182,6 +182,8 @@ static void find_range(struct rehearsal *x)
     x->found.last_revision = end.last;
     x->found.last_ms = end.last_ms;
     x->found.undated_ms = find_undated(t);
+    if (end.last_ms - x->found.time_ms > LAYOUT_SETBACK_MS) /* It lies in the future now. */
+        x->found.undated_ms = MAX(x->found.undated_ms, end.last_ms + LAYOUT_SETBACK_MS);
 }
 
 void rehearsal_judge_chains(struct rehearsal *x)

@@ -1,7 +1,14 @@
-"""Restores to a time for which the archive lacks the cluster's times."""
+"""Restores to a time for which the archive lacks the cluster's times, or that its clock has passed twice."""
 
-from tests.lib import Cluster, expect, until
-from tests.recovery.archiving import Site, at, now_ms, rehearsed
+import json
+import random
+from pathlib import Path
+
+from tests.lib import Cluster, expect, options, until
+from tests.recovery.archiving import Site, at, back_up, grant, now_ms, put, rehearsed, restart
+from tests.recovery.revision_times import set_clock
+
+HOUR_MS = 3600000
 
 
 def test_a_time_within_a_late_backlog_is_refused() -> None:
@@ -30,3 +37,42 @@ def test_a_time_within_a_late_backlog_is_refused() -> None:
         expect("the revision itself", site.fetch(missed)["revision"], missed)
         claim = rehearsed(archiver)
         expect(f"{claim} has the revision, but not the time", claim["restorable_first_revision"] == 1 and claim["restorable_first_ms"] > moment)
+
+
+def soon_after(time_ms, read_ms):
+    return until("the present time is recorded", lambda: time_ms < (ms := read_ms()) < time_ms + HOUR_MS / 2 and ms, 60)
+
+
+@options(seeds=[1, 4], long_seeds=range(1, 17))
+def test_a_clock_that_steps(seed: int) -> None:
+    """No time gives a later state than it had, and the claimed ones can be restored."""
+    rng, revision, seen = random.Random(seed), 1, []
+    with Cluster(1, ["--heartbeat-interval=10", "--election-timeout=100"]) as cluster, Site(cluster) as site:
+        (member,) = cluster.members
+        archiver = site.archiver(member)
+        for step, hours in enumerate([-2, -3, -1, 0] if seed == 1 else rng.sample(range(-6, 1), 5)):
+            archiver.stop()
+            set_clock(member, hours * 3600)
+            if step == 0:
+                site.check(cluster.start().members[0])
+            elif seed % 5 != 0:
+                restart(member)
+            archiver.start().reach(revision)
+            with member.client() as client:
+                if seed == 1 or rng.random() < 0.7:
+                    if lease := rng.choice([0, step + 1]):
+                        grant(client, lease, 100000)
+                    archiver.reach(revision := put(client, "key", lease=lease))
+            if rng.random() < 0.2:
+                back_up(archiver)
+            seen.append((soon_after(now_ms() + hours * HOUR_MS, lambda: json.loads(Path(site.files("*/head.json")[0]).read_text())["until_ms"]), revision))
+            archiver.stop()
+            archiver.start()
+            soon_after(seen[-1][0], lambda: archiver.status()["rehearsed_ms"])
+            first, last = map(archiver.status().get, ("restorable_first_ms", "restorable_last_ms"))
+            for ms in (first, (first + last) // 2, last) if 0 < first <= last else ():
+                expect("a claimed time has passed", ms < now_ms() + hours * HOUR_MS + 1000)
+                site.fetch(at(ms))
+            for ms, made in seen:
+                done = site.run_fetch(at(ms), [], None, None)
+                expect(f"at most revision {made} in step {step}: {done.stderr}", done.returncode == 3 or json.loads(done.stdout)["revision"] <= made)
