@@ -242,6 +242,10 @@ static enum status put_timeline(struct changes *x, const struct arguments *a, st
 {
     enum status status = choose_timeline(x, a, e);
 
+    if (status == STATUS_OK)
+        status = plan_refuse_repeated(x->timeline, x->since.time_ms, "--since", e);
+    if (status == STATUS_OK)
+        status = plan_refuse_repeated(x->timeline, x->to.time_ms, "--to", e);
     if (status != STATUS_OK)
         return status;
     name_timelines(x);

@@ -181,25 +181,41 @@ static bool was_made_by(const struct timeline *t, const struct backup *b, int64_
            (before == NULL || before->until_ms - LAYOUT_TIME_ERROR_MS <= time_ms);
 }
 
-/* Whether the times of the segments pass this one twice, and near which revisions. The clock has
- * run on for a while after the last time that was recorded. */
-static bool is_ambiguous(const struct timeline *t, int64_t time_ms, int64_t ret[2])
+bool plan_follows_setback(const struct timeline *t, const struct segment_object *s,
+                          int64_t *peak_ms)
 {
-    int64_t peak_ms = 0;
+    const struct segment_object *end = t->segments + t->segment_count;
 
-    ret[0] = ret[1] = 0;
+    *peak_ms = MAX(*peak_ms, s->until_ms);
+    /* Of the empty ones that record a setback, that with the time before it sorts last. */
+    for (const struct segment_object *o = s; o < end && o->first == s->first && o->last < o->first;
+         o++)
+        *peak_ms = MAX(*peak_ms, o->until_ms);
+    return s->until_ms != 0 && *peak_ms - s->until_ms > LAYOUT_SETBACK_MS;
+}
+
+/* The clock has run on for a while after the last time that was recorded. */
+enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, const char *flag,
+                                 struct io_error *e)
+{
+    int64_t peak_ms = 0, first = 0, again = 0;
+
     for (const struct segment_object *s = t->segments; s < t->segments + t->segment_count; s++) {
-        bool repeats = s->until_ms != 0 && s->until_ms <= time_ms &&
-                       peak_ms - s->until_ms > LAYOUT_SETBACK_MS &&
+        bool repeats = plan_follows_setback(t, s, &peak_ms) && s->until_ms <= time_ms &&
                        time_ms < peak_ms + LAYOUT_SETBACK_MS;
 
-        if (ret[0] == 0 && (repeats || s->until_ms > time_ms))
-            ret[0] = s->first - 1;
-        if (repeats)
-            ret[1] = s->last;
-        peak_ms = MAX(peak_ms, s->until_ms);
+        if (first == 0 && (repeats || s->until_ms > time_ms))
+            first = s->first - 1;
+        if (repeats) /* Even without a revision in between, users and leases can differ. */
+            again = s->last;
     }
-    return ret[1] > ret[0];
+    if (again == 0)
+        return STATUS_OK;
+    return REFUSE(e, STATUS_NOT_RESTORABLE,
+                  "%s is ambiguous, because the times of timeline %s go backwards: they pass "
+                  "it after revision %" PRId64 ", and again after revision %" PRId64
+                  ". Give a revision with %s",
+                  moment_format(time_ms).text, t->id.text, first, again, flag);
 }
 
 /* A later timeline with writes that cannot be restored, because it has no backup; or NULL. */
@@ -278,18 +294,13 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
     const struct timeline *t = ret->timeline;
     const struct span *span = NULL;
     struct moment to = *asked;
-    int64_t near[2];
 
     if (status != STATUS_OK)
         return status;
     if (r->catalog.count > 1)
         ret->timeline_flag = NAME(" --timeline %s", t->id.text);
-    if (to.time_ms != 0 && is_ambiguous(t, to.time_ms, near))
-        return REFUSE(e, STATUS_NOT_RESTORABLE,
-                      "%s is ambiguous, because the times of timeline %s go backwards: they pass "
-                      "it after revision %" PRId64 ", and again after revision %" PRId64
-                      ". Give a revision with --to",
-                      moment_format(to.time_ms).text, t->id.text, near[0], near[1]);
+    if (plan_refuse_repeated(t, to.time_ms, "--to", e) != STATUS_OK)
+        return STATUS_NOT_RESTORABLE;
     all = spans_of(t);
     if (is_newest)
         to.revision = all.end;

@@ -442,7 +442,7 @@ static int store_idle_time(struct site *s, int64_t until_ms, struct io_error *e)
 /* A restore must know from when to when the clock was set back, to refuse the repeated times. */
 static int record_setback(struct site *s, struct io_error *e)
 {
-    int64_t now_ms = s->member.seen.is_current ? s->member.seen.confirmed_ms : 0;
+    int64_t now_ms = s->member.seen.is_current ? member_now_ms(&s->member) : 0;
     int64_t reached_ms = s->timeline.head.until_ms;
 
     if (now_ms <= LAYOUT_SETBACK_MS || reached_ms - now_ms <= LAYOUT_SETBACK_MS)

@@ -4,6 +4,7 @@
 #include "archive/plan.h"
 #include "archive/rehearsal/rehearse_internal.h"
 #include "lib/stream/pack.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 
 /* What a restore reaches from one backup. */
@@ -155,8 +156,7 @@ static int64_t find_undated(const struct timeline *t)
         const struct segment_object *s = &t->segments[i];
 
         time_ms = MAX(time_ms, timeline_find_receipt(t, s->name)->flaws.undated_ms);
-        peak_ms = MAX(peak_ms, s->until_ms);
-        if (s->until_ms != 0 && peak_ms - s->until_ms > LAYOUT_SETBACK_MS)
+        if (plan_follows_setback(t, s, &peak_ms))
             time_ms = MAX(time_ms, peak_ms + LAYOUT_SETBACK_MS);
     }
     for (size_t i = 0; i < t->lease_count; i++)
@@ -167,6 +167,7 @@ static int64_t find_undated(const struct timeline *t)
 static void find_range(struct rehearsal *x)
 {
     const struct timeline *t = x->own;
+    int64_t now_ms = x->found.time_ms + (int64_t)(clock_monotonic_ms() - x->began_ms);
     size_t first = t->backup_count - 1;
     const struct backup *newest = &t->backups[first];
     struct span end = has_leases(x, first)
@@ -182,7 +183,7 @@ static void find_range(struct rehearsal *x)
     x->found.last_revision = end.last;
     x->found.last_ms = end.last_ms;
     x->found.undated_ms = find_undated(t);
-    if (end.last_ms - x->found.time_ms > LAYOUT_SETBACK_MS) /* It lies in the future now. */
+    if (end.last_ms - now_ms > LAYOUT_SETBACK_MS) /* It lies in the future now. */
         x->found.undated_ms = MAX(x->found.undated_ms, end.last_ms + LAYOUT_SETBACK_MS);
 }
 

@@ -87,8 +87,10 @@ static void rehearsal_fini(struct rehearsal *x)
 
 int rehearse_newest(const struct arguments *a, const struct timeline_id *id, struct io_error *e)
 {
-    CLEANUP(rehearsal_fini) struct rehearsal x = {
-        .args = a, .is_private = true, .found.time_ms = clock_unix_ns() / 1000000};
+    CLEANUP(rehearsal_fini) struct rehearsal x = {.args = a,
+                                                  .began_ms = clock_monotonic_ms(),
+                                                  .is_private = true,
+                                                  .found.time_ms = clock_unix_ns() / 1000000};
 
     if (rehearse(&x, id, e) != 0)
         return -1;
@@ -101,6 +103,7 @@ int rehearse_newest(const struct arguments *a, const struct timeline_id *id, str
 
 enum status command_rehearse(const struct arguments *a, struct io_error *e)
 {
+    uint64_t began_ms = clock_monotonic_ms();
     struct timeline_id id;
     int has_archive, r, attempts = 3;
     int64_t time_ms;
@@ -111,7 +114,7 @@ enum status command_rehearse(const struct arguments *a, struct io_error *e)
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     do {
         CLEANUP(rehearsal_fini) struct rehearsal x = {
-            .args = a, .has_archive = has_archive, .found.time_ms = time_ms};
+            .args = a, .began_ms = began_ms, .has_archive = has_archive, .found.time_ms = time_ms};
 
         r = rehearse(&x, &id, e);
     } while (r != 0 && e->code == IO_NOT_FOUND && --attempts > 0);

@@ -7,6 +7,7 @@
 
 struct rehearsal {
     const struct arguments *args;
+    uint64_t began_ms; /* the monotonic clock at found.time_ms */
     bool has_archive;
     bool is_private; /* It neither reads nor writes the stored findings. */
     struct reader reader;

@@ -5,7 +5,7 @@ import random
 from pathlib import Path
 
 from tests.lib import Cluster, expect, options, until
-from tests.recovery.archiving import Site, at, back_up, grant, now_ms, put, rehearsed, restart
+from tests.recovery.archiving import Site, archive, at, back_up, grant, now_ms, put, rehearsed, restart
 from tests.recovery.revision_times import set_clock
 
 HOUR_MS = 3600000
@@ -39,6 +39,10 @@ def test_a_time_within_a_late_backlog_is_refused() -> None:
         expect(f"{claim} has the revision, but not the time", claim["restorable_first_revision"] == 1 and claim["restorable_first_ms"] > moment)
 
 
+def head_ms(site):
+    return json.loads(Path(site.files("*/head.json")[0]).read_text())["until_ms"]
+
+
 def soon_after(time_ms, read_ms):
     return until("the present time is recorded", lambda: time_ms < (ms := read_ms()) < time_ms + HOUR_MS / 2 and ms, 60)
 
@@ -65,7 +69,7 @@ def test_a_clock_that_steps(seed: int) -> None:
                     archiver.reach(revision := put(client, "key", lease=lease))
             if rng.random() < 0.2:
                 back_up(archiver)
-            seen.append((soon_after(now_ms() + hours * HOUR_MS, lambda: json.loads(Path(site.files("*/head.json")[0]).read_text())["until_ms"]), revision))
+            seen.append((soon_after(now_ms() + hours * HOUR_MS, lambda: head_ms(site)), revision))
             archiver.stop()
             archiver.start()
             soon_after(seen[-1][0], lambda: archiver.status()["rehearsed_ms"])
@@ -76,3 +80,20 @@ def test_a_clock_that_steps(seed: int) -> None:
             for ms, made in seen:
                 done = site.run_fetch(at(ms), [], None, None)
                 expect(f"at most revision {made} in step {step}: {done.stderr}", done.returncode == 3 or json.loads(done.stdout)["revision"] <= made)
+
+
+def test_times_that_an_idle_cluster_has_passed_twice_are_refused() -> None:
+    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster) as site:
+        (member,) = cluster.members
+        set_clock(member, -5 * 3600)
+        site.check(cluster.start().members[0])
+        archiver = site.archiver(member).start()
+        archiver.reach(1)
+        for hours in (-1, -3, 0):
+            set_clock(member, hours * 3600)
+            soon_after(now_ms() + hours * HOUR_MS, lambda: head_ms(site))
+        twice = at(now_ms() - 2 * HOUR_MS)
+        expect("the restore", "is ambiguous" in site.refusal(twice))
+        for flag in ("--since", "--to"):
+            expect("the history", f"Give a revision with {flag}" in archive("changes", site.location, flag, twice, status=3).stderr)
+        expect("a later time", site.fetch(at(head_ms(site)))["revision"], 1)
