@@ -23,7 +23,10 @@
         CTL_STRING(                                                                                \
             "quota-bytes", "0",                                                                    \
             "the quota of members that do not report theirs, such as 8GiB; -1 means no limit"),    \
-        CTL_BOOL("yes", "do not ask for confirmation")
+    {                                                                                              \
+        .name = "yes", .type = CTL_FLAG_BOOL, .initial = "false", .shorthand = 'y',                \
+        .usage = "do not ask for confirmation"                                                     \
+    }
 
 struct change_plan;
 

@@ -74,6 +74,13 @@ static void check_flags(const struct ctl_args *a)
     (void)backup_source_check_flags(a);
 }
 
+static bool is_same_file(const char *a, const char *b)
+{
+    struct stat x, y;
+
+    return stat(a, &x) == 0 && stat(b, &y) == 0 && x.st_dev == y.st_dev && x.st_ino == y.st_ino;
+}
+
 static int run_export(struct ctl *c, struct ctl_args *a)
 {
     const char *given = ctl_args_string(a, "output");
@@ -91,6 +98,8 @@ static int run_export(struct ctl *c, struct ctl_args *a)
     check_flags(a);
     if (*given == '\0')
         ctl_die(CTL_EXIT_BAD_ARGS, "--output needs a file name");
+    if (!is_stdout && is_same_file(path, ctl_args_string(a, "from")))
+        ctl_die(CTL_EXIT_BAD_ARGS, "--output would overwrite the backup that --from names");
     fd = is_stdout ? STDOUT_FILENO : open_output(path);
     check_written(path, fd < 0 ? -errno : 0);
     key_source_init(&source, c, range);

@@ -86,7 +86,7 @@ def test_what_fits_in_etcd_is_written_whole(seed):
         def run(count, flag):
             return Ctl(cluster.members, "import", file_of(cluster, dict(values[:count])), flag, "-w", "json").end()
         count = bisect.bisect(range(1, len(values)), False, key=lambda n: "do not fit" in run(n, "--dry-run").err)
-        expect("the result", run(count, "--yes").counts("result"), {"written": count})
+        expect("the result", run(count, "-y").counts("result"), {"written": count})
         for _ in range(4):
             client.call("Maintenance/Hash", b"")
             expect_no_alarm(client)
