@@ -53,6 +53,15 @@ static json_t *find_unverified(const struct timeline *t)
     return NULL;
 }
 
+static json_t *find_repeated(const struct timeline *t)
+{
+    struct span s = repeated_times_of(t);
+
+    return s.last_ms != 0 ? json_pack("{sI sI}", "first_ms", (json_int_t)s.first_ms, "last_ms",
+                                      (json_int_t)s.last_ms)
+                          : NULL;
+}
+
 static json_t *describe(const struct reader *r, const struct timeline *t)
 {
     CLEANUP(spans_fini) struct spans spans = restorable_spans(t);
@@ -83,13 +92,13 @@ static json_t *describe(const struct reader *r, const struct timeline *t)
                                   json_pack("{sI sI}", "first_revision", (json_int_t)s->last + 1,
                                             "last_revision", (json_int_t)missing));
     }
-    return json_pack("{ss so so so so so* sb so* so*}", "id", t->id.text, "cluster_id",
+    return json_pack("{ss so so so so so* sb so* so* so*}", "id", t->id.text, "cluster_id",
                      json_sprintf("%" PRIx64, t->id.cluster_id), "backups", backups, "spans",
                      restorable, "gaps", gaps, "ca",
                      t->ca != 0 ? json_sprintf("%" PRIx64, t->ca) : NULL, "has_authority",
                      t->authority_count > 0, "fence_revision",
                      t->fence.number != 0 ? json_integer(t->fence.revision) : NULL,
-                     "unverified_revision", find_unverified(t));
+                     "unverified_revision", find_unverified(t), "repeated_times", find_repeated(t));
 }
 
 static void print_timeline(const json_t *t)
@@ -113,6 +122,10 @@ static void print_timeline(const json_t *t)
             printf("  leases missing: from revision %" PRId64
                    " to the next backup, a restore may need --guess-leases\n",
                    field_number(item, "revision"));
+    if ((item = json_object_get(t, "repeated_times")) != NULL)
+        printf("  clock set back: from %s to %s, a restore may need a revision instead of a time\n",
+               moment_format(field_number(item, "first_ms")).text,
+               moment_format(field_number(item, "last_ms")).text);
     if (json_object_get(t, "unverified_revision") != NULL)
         printf("  unverified: segments up to revision %" PRId64
                " lack checksums, so only a restore shows whether they are intact\n",

@@ -181,27 +181,13 @@ static bool was_made_by(const struct timeline *t, const struct backup *b, int64_
            (before == NULL || before->until_ms - LAYOUT_TIME_ERROR_MS <= time_ms);
 }
 
-bool plan_follows_setback(const struct timeline *t, const struct segment_object *s,
-                          int64_t *peak_ms)
-{
-    const struct segment_object *end = t->segments + t->segment_count;
-
-    *peak_ms = MAX(*peak_ms, s->until_ms);
-    /* Of the empty ones that record a setback, that with the time before it sorts last. */
-    for (const struct segment_object *o = s; o < end && o->first == s->first && o->last < o->first;
-         o++)
-        *peak_ms = MAX(*peak_ms, o->until_ms);
-    return s->until_ms != 0 && *peak_ms - s->until_ms > LAYOUT_SETBACK_MS;
-}
-
-/* The clock has run on for a while after the last time that was recorded. */
 enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, const char *flag,
                                  struct io_error *e)
 {
     int64_t peak_ms = 0, first = 0, again = 0;
 
     for (const struct segment_object *s = t->segments; s < t->segments + t->segment_count; s++) {
-        bool repeats = plan_follows_setback(t, s, &peak_ms) && s->until_ms <= time_ms &&
+        bool repeats = segment_follows_setback(t, s, &peak_ms) && s->until_ms <= time_ms &&
                        time_ms < peak_ms + LAYOUT_SETBACK_MS;
 
         if (first == 0 && (repeats || s->until_ms > time_ms))

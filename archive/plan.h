@@ -22,10 +22,6 @@ bool plan_is_candidate(const struct reader *r, const struct timeline *t, const c
 enum status plan_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
                                const struct timeline *chosen, struct io_error *e);
 
-/* Whether the clock had been ahead of this segment's time. Call it for each in order, with `*peak_ms`
- * at 0 before the first; that becomes the latest time so far. */
-bool plan_follows_setback(const struct timeline *t, const struct segment_object *s,
-                          int64_t *peak_ms);
 /* Fails if the cluster's clock has passed that time twice. The time 0 means none. */
 enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, const char *flag,
                                  struct io_error *e);

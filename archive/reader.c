@@ -223,28 +223,68 @@ void reader_download_all(struct reader *r, struct download *list, size_t count)
     reader_run_all(r, download_one, list, count, &(struct io_error){0});
 }
 
+bool segment_follows_setback(const struct timeline *t, const struct segment_object *s,
+                             int64_t *peak_ms)
+{
+    const struct segment_object *end = t->segments + t->segment_count;
+
+    *peak_ms = MAX(*peak_ms, s->until_ms);
+    /* Of the empty ones that record a setback, that with the time before it sorts last. */
+    for (const struct segment_object *o = s; o < end && o->first == s->first && o->last < o->first;
+         o++)
+        *peak_ms = MAX(*peak_ms, o->until_ms);
+    return s->until_ms != 0 && *peak_ms - s->until_ms > LAYOUT_SETBACK_MS;
+}
+
+/* The clock has run on for a while after the last time that was recorded. */
+struct span repeated_times_of(const struct timeline *t)
+{
+    struct span all = {0};
+    int64_t peak_ms = 0;
+
+    for (const struct segment_object *s = t->segments; s < t->segments + t->segment_count; s++)
+        if (segment_follows_setback(t, s, &peak_ms)) {
+            all.first_ms = all.first_ms != 0 ? MIN(all.first_ms, s->until_ms) : s->until_ms;
+            all.last_ms = peak_ms + LAYOUT_SETBACK_MS;
+        }
+    return all;
+}
+
+/* A time from before the clock was set back must not move the timeline's end into the future. */
+static int64_t cap_time(const struct timeline *t, const struct span *repeated, int64_t time_ms)
+{
+    int64_t head_ms = t->head.until_ms;
+
+    return head_ms != 0 && time_ms - head_ms > LAYOUT_SETBACK_MS && time_ms <= repeated->last_ms
+               ? head_ms
+               : time_ms;
+}
+
 struct spans spans_of(const struct timeline *t)
 {
+    const struct span repeated = repeated_times_of(t);
     struct spans all = {.end = t->head.revision};
     struct span *s = NULL;
     size_t next = 0;
 
     for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++) {
+        int64_t time_ms = cap_time(t, &repeated, b->time_ms);
+
         all.end = MAX(all.end, b->revision);
         if (b->bytes == 0)
             continue;
         if (s == NULL || b->revision > s->last) {
             s = &APPEND(all.list, all.count);
-            *s = (struct span){b->revision, b->revision, b->time_ms, b->time_ms};
+            *s = (struct span){b->revision, b->revision, time_ms, time_ms};
         }
         for (; next < t->segment_count && t->segments[next].first <= s->last + 1; next++) {
             if (t->segments[next].last < s->last)
                 continue;
             s->last = t->segments[next].last;
-            s->last_ms = MAX(s->last_ms, t->segments[next].until_ms);
+            s->last_ms = MAX(s->last_ms, cap_time(t, &repeated, t->segments[next].until_ms));
         }
-        s->first_ms = MIN(s->first_ms, b->time_ms);
-        s->last_ms = MAX(s->last_ms, b->time_ms);
+        s->first_ms = MIN(s->first_ms, time_ms);
+        s->last_ms = MAX(s->last_ms, time_ms);
         if (t->head.revision == s->last)
             s->last_ms = MAX(s->last_ms, t->head.until_ms);
     }

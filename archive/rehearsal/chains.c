@@ -150,15 +150,10 @@ static int64_t undated_until(const struct timeline *t, const struct lease_object
 /* A restore refuses a time that it cannot resolve, or that the cluster's clock has passed twice. */
 static int64_t find_undated(const struct timeline *t)
 {
-    int64_t time_ms = 0, peak_ms = 0;
+    int64_t time_ms = repeated_times_of(t).last_ms;
 
-    for (size_t i = 0; i < t->segment_count; i++) {
-        const struct segment_object *s = &t->segments[i];
-
-        time_ms = MAX(time_ms, timeline_find_receipt(t, s->name)->flaws.undated_ms);
-        if (plan_follows_setback(t, s, &peak_ms))
-            time_ms = MAX(time_ms, peak_ms + LAYOUT_SETBACK_MS);
-    }
+    for (size_t i = 0; i < t->segment_count; i++)
+        time_ms = MAX(time_ms, timeline_find_receipt(t, t->segments[i].name)->flaws.undated_ms);
     for (size_t i = 0; i < t->lease_count; i++)
         time_ms = MAX(time_ms, undated_until(t, &t->leases[i]));
     return time_ms;

@@ -21,6 +21,8 @@ void rehearsal_find_rival(struct rehearsal *x)
 
         if (t == x->own)
             continue;
+        if (repeated_times_of(t).last_ms > last_ms) /* Its clock was set back. */
+            known_ms = MIN(known_ms, last_ms);
         json_object_set_new(f->activity, t->id.text, json_integer(MAX(last_ms, known_ms)));
         if (x->previous.number == 0)
             known_ms = t->id.number >= x->own->id.number

@@ -77,6 +77,7 @@ def test_a_clock_that_steps(seed: int) -> None:
             for ms in (first, (first + last) // 2, last) if 0 < first <= last else ():
                 expect("a claimed time has passed", ms < now_ms() + hours * HOUR_MS + 1000)
                 site.fetch(at(ms))
+            expect("the listed end has passed", site.timelines()[0]["spans"][-1]["last_ms"] < now_ms() + hours * HOUR_MS + 1000)
             for ms, made in seen:
                 done = site.run_fetch(at(ms), [], None, None)
                 expect(f"at most revision {made} in step {step}: {done.stderr}", done.returncode == 3 or json.loads(done.stdout)["revision"] <= made)
@@ -94,6 +95,7 @@ def test_times_that_an_idle_cluster_has_passed_twice_are_refused() -> None:
             soon_after(now_ms() + hours * HOUR_MS, lambda: head_ms(site))
         twice = at(now_ms() - 2 * HOUR_MS)
         expect("the restore", "is ambiguous" in site.refusal(twice))
+        expect("the listing", "clock set back" in archive("list", site.location).stdout)
         for flag in ("--since", "--to"):
             expect("the history", f"Give a revision with {flag}" in archive("changes", site.location, flag, twice, status=3).stderr)
         expect("a later time", site.fetch(at(head_ms(site)))["revision"], 1)
