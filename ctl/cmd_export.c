@@ -9,6 +9,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl_http.h"
 #include "ctl/ctl_progress.h"
+#include "ctl/daily_backups.h"
 #include "ctl/export_file.h"
 #include "ctl/key_source.h"
 #include "lib/cli/moment.h"
@@ -81,6 +82,16 @@ static bool is_same_file(const char *a, const char *b)
     return stat(a, &x) == 0 && stat(b, &y) == 0 && x.st_dev == y.st_dev && x.st_ino == y.st_ino;
 }
 
+static bool is_source(const char *path, const char *from)
+{
+    CLEANUP(daily_backups_fini) struct daily_backups daily = daily_backups_list(from);
+
+    for (size_t i = 0; i < daily.count; i++)
+        if (is_same_file(path, daily.list[i].path))
+            return true;
+    return is_same_file(path, from);
+}
+
 static int run_export(struct ctl *c, struct ctl_args *a)
 {
     const char *given = ctl_args_string(a, "output");
@@ -98,7 +109,7 @@ static int run_export(struct ctl *c, struct ctl_args *a)
     check_flags(a);
     if (*given == '\0')
         ctl_die(CTL_EXIT_BAD_ARGS, "--output needs a file name");
-    if (!is_stdout && is_same_file(path, ctl_args_string(a, "from")))
+    if (!is_stdout && ctl_args_given(a, "from") && is_source(path, ctl_args_string(a, "from")))
         ctl_die(CTL_EXIT_BAD_ARGS, "--output would overwrite the backup that --from names");
     fd = is_stdout ? STDOUT_FILENO : open_output(path);
     check_written(path, fd < 0 ? -errno : 0);

@@ -70,7 +70,8 @@ def test_files_and_daily_backups():
         for moment in ("2019-12-31 12:00", 999):
             expect("the choices", files[0].name in run("export", "--from", daily, "--to", moment, status=1).err)
         run("history", "--from", daily, "--since=1h ago", status=1)
-        expect("the source is kept", "overwrite" in run("export", "--from", files[0], "-o", files[0], status=128).err)
+        for source in (files[0], daily):
+            expect("the source is kept", "overwrite" in run("export", "--from", source, "-o", files[0], status=128).err)
         run("export", "--from", daily, "--timeline=1", status=128)
         run("history", "--from", files[0], "--since=1h ago", status=128)
 
