@@ -11,6 +11,7 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
+enum { SETBACK_MS_MIN = 10000 }; /* as for the cluster's own record of times */
 enum { SILENCE_MS = 10000 }; /* Only a new connection leaves a frozen host behind a shared name. */
 
 int member_init(struct member *m, const char *endpoint, struct io_error *e)
@@ -214,8 +215,23 @@ static bool confirm(struct member *m, struct observation *o)
     return true;
 }
 
+/* Only the time between two observations counts as elapsed, so a slow one is no setback. */
+static void follow_clock(struct member *m, int64_t began_ms)
+{
+    int64_t expected_ms = m->confirmed_ms + began_ms - m->confirmed_at_ms;
+    int64_t now_ms = m->seen.confirmed_ms;
+    struct setback *b = &m->setback;
+
+    if (m->confirmed_ms != 0 && expected_ms - now_ms > SETBACK_MS_MIN)
+        *b = (struct setback){MAX(b->from_ms, expected_ms),
+                              b->to_ms != 0 ? MIN(b->to_ms, now_ms) : now_ms, m->seen.revision};
+    m->confirmed_ms = now_ms;
+    m->confirmed_at_ms = (int64_t)clock_monotonic_ms();
+}
+
 int member_observe(struct member *m, struct io_error *e)
 {
+    int64_t began_ms = (int64_t)clock_monotonic_ms();
     struct observation before = {0}, o = {0};
     bool has_leader;
 
@@ -232,6 +248,8 @@ int member_observe(struct member *m, struct io_error *e)
                        m->endpoint);
     o.is_current = o.is_current && has_leader;
     m->seen = o;
+    if (o.is_current && m->has_clock)
+        follow_clock(m, began_ms);
     return 0;
 }
 

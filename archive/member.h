@@ -42,13 +42,20 @@ struct observation {
     bool auth_enabled;
 };
 
+/* The cluster's clock was set back, at or before a revision. */
+struct setback {
+    int64_t from_ms, to_ms, revision; /* zero: none */
+};
+
 struct member {
     const char *endpoint;
     struct loop *loop;
     struct grpc_channel *channel;
     struct observation seen; /* the latest */
     bool has_clock;
-    int64_t clock_offset_ms; /* from the monotonic clock to the cluster's */
+    int64_t clock_offset_ms;               /* from the monotonic clock to the cluster's */
+    int64_t confirmed_ms, confirmed_at_ms; /* the last such time, and the monotonic one after it */
+    struct setback setback; /* covers all that were observed since a caller has zeroed it */
 };
 
 /* These return 0 or -1. The endpoint is borrowed. */

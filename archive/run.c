@@ -70,6 +70,7 @@ static void detach(struct service *v)
     timeline_fini(&v->site.timeline);
     findings_fini(&v->site.findings);
     v->site.continuity.is_broken = false;
+    v->site.member.setback = (struct setback){0};
 }
 
 static int attach(struct service *v, struct io_error *e)

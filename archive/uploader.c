@@ -306,6 +306,11 @@ static int stand_by(struct uploader *u, struct site *s, struct io_error *e)
         return 0;
     if (look(u, s, e) != 0)
         return -1;
+    /* The uploader has gone on past the step, so it has recorded it. */
+    if (s->timeline.head.uploader != s->member.seen.member_id &&
+        s->timeline.head.until_ms > s->member.setback.to_ms &&
+        s->timeline.head.until_ms <= s->member.seen.confirmed_ms && !is_overdue(u, s))
+        s->member.setback = (struct setback){0};
     return !u->is_displaced && is_overdue(u, s) ? take_over(u, s, e) : 0;
 }
 
@@ -440,17 +445,29 @@ static int store_idle_time(struct site *s, int64_t until_ms, struct io_error *e)
 }
 
 /* A restore must know from when to when the clock was set back, to refuse the repeated times. */
+static int store_setback(struct site *s, int64_t from_ms, int64_t to_ms, struct io_error *e)
+{
+    if (store_idle_time(s, from_ms, e) != 0)
+        return -1;
+    /* Readers ignore smaller steps, and a backup may have been dated a little earlier. */
+    return store_idle_time(s, MAX(to_ms - LAYOUT_SETBACK_MS, 1), e);
+}
+
+/* The head also shows a large step that this process has not seen. */
 static int record_setback(struct site *s, struct io_error *e)
 {
-    int64_t now_ms = s->member.seen.is_current ? member_now_ms(&s->member) : 0;
-    int64_t reached_ms = s->timeline.head.until_ms;
+    const struct head *head = &s->timeline.head;
+    struct setback *seen = &s->member.setback;
+    int64_t now_ms = member_now_ms(&s->member);
 
-    if (now_ms <= LAYOUT_SETBACK_MS || reached_ms - now_ms <= LAYOUT_SETBACK_MS)
-        return 0;
-    /* A backup may have been dated by the new clock a little earlier. */
-    return store_idle_time(s, reached_ms, e) == 0
-               ? store_idle_time(s, now_ms - LAYOUT_SETBACK_MS, e)
-               : -1;
+    if (seen->revision != 0 && head->revision >= seen->revision) {
+        if (store_setback(s, seen->from_ms, seen->to_ms, e) != 0)
+            return -1;
+        *seen = (struct setback){0};
+    }
+    if (s->member.seen.is_current && head->until_ms - now_ms > LAYOUT_SETBACK_MS)
+        return store_setback(s, head->until_ms, now_ms, e);
+    return 0;
 }
 
 static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct io_error *e)

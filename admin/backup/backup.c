@@ -245,7 +245,7 @@ static int await_copy(const struct managed *m, const json_t *settings, int64_t k
         bool has_backup = s.backup_ms != 0 && s.backup_ms != known_ms;
         const char *awaited;
 
-        if (has_backup && first_ms == 0)
+        if (has_backup && (first_ms == 0 || s.backup_ms < first_ms))
             first_ms = s.backup_ms;
         awaited = !has_backup                                      ? "a verified backup"
                   : needs_ca && !s.has_authority                   ? "the copy of the CA"

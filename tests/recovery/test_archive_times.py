@@ -99,3 +99,14 @@ def test_times_that_an_idle_cluster_has_passed_twice_are_refused() -> None:
         for flag in ("--since", "--to"):
             expect("the history", f"Give a revision with {flag}" in archive("changes", site.location, flag, twice, status=3).stderr)
         expect("a later time", site.fetch(at(head_ms(site)))["revision"], 1)
+
+
+def test_a_small_step_back_is_noticed() -> None:
+    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster) as site:
+        (member,) = cluster.members
+        set_clock(member, 0)
+        site.check(cluster.start().members[0])
+        before = site.archiver(member).start().reach(1, now_ms())["archive_ms"]
+        set_clock(member, -40)
+        until("it is recorded", lambda: "repeated_times" in site.timelines()[0], 60)
+        expect("the restore", "is ambiguous" in site.refusal(at(before - 1000)))
