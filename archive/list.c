@@ -53,6 +53,16 @@ static json_t *find_unverified(const struct timeline *t)
     return NULL;
 }
 
+/* The time up to which objects lack exact times, or NULL. */
+static json_t *find_undated(const struct timeline *t)
+{
+    int64_t time_ms = 0;
+
+    for (size_t i = 0; i < t->receipt_count; i++)
+        time_ms = MAX(time_ms, t->receipts[i].flaws.undated_ms);
+    return time_ms > extent_of(t).first_ms ? json_integer(time_ms) : NULL;
+}
+
 static json_t *find_repeated(const struct timeline *t)
 {
     struct span s = repeated_times_of(t);
@@ -92,13 +102,13 @@ static json_t *describe(const struct reader *r, const struct timeline *t)
                                   json_pack("{sI sI}", "first_revision", (json_int_t)s->last + 1,
                                             "last_revision", (json_int_t)missing));
     }
-    return json_pack("{ss so so so so so* sb so* so* so*}", "id", t->id.text, "cluster_id",
-                     json_sprintf("%" PRIx64, t->id.cluster_id), "backups", backups, "spans",
-                     restorable, "gaps", gaps, "ca",
-                     t->ca != 0 ? json_sprintf("%" PRIx64, t->ca) : NULL, "has_authority",
-                     t->authority_count > 0, "fence_revision",
-                     t->fence.number != 0 ? json_integer(t->fence.revision) : NULL,
-                     "unverified_revision", find_unverified(t), "repeated_times", find_repeated(t));
+    return json_pack(
+        "{ss so so so so so* sb so* so* so* so*}", "id", t->id.text, "cluster_id",
+        json_sprintf("%" PRIx64, t->id.cluster_id), "backups", backups, "spans", restorable, "gaps",
+        gaps, "ca", t->ca != 0 ? json_sprintf("%" PRIx64, t->ca) : NULL, "has_authority",
+        t->authority_count > 0, "fence_revision",
+        t->fence.number != 0 ? json_integer(t->fence.revision) : NULL, "unverified_revision",
+        find_unverified(t), "repeated_times", find_repeated(t), "undated_ms", find_undated(t));
 }
 
 static void print_timeline(const json_t *t)
@@ -122,6 +132,9 @@ static void print_timeline(const json_t *t)
             printf("  leases missing: from revision %" PRId64
                    " to the next backup, a restore may need --guess-leases\n",
                    field_number(item, "revision"));
+    if (json_object_get(t, "undated_ms") != NULL)
+        printf("  times missing: up to %s, a restore may need a revision instead of a time\n",
+               moment_format(field_number(t, "undated_ms")).text);
     if ((item = json_object_get(t, "repeated_times")) != NULL)
         printf("  clock set back: from %s to %s, a restore may need a revision instead of a time\n",
                moment_format(field_number(item, "first_ms")).text,
@@ -190,6 +203,7 @@ enum status command_list(const struct arguments *a, struct io_error *e)
         return STATUS_FAILED;
     has_authority = reader_find_authority(&r, r.catalog.timelines) != NULL;
     for (size_t i = 0; i < r.catalog.count; i++) {
+        leases_skip_breaks(&r.catalog.timelines[i]);
         json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
         if (!a->json)
             print_timeline(json_array_get(timelines, i));

@@ -373,6 +373,16 @@ int timeline_load_indexes(struct store *store, struct timeline *t, struct io_err
     return 0;
 }
 
+void leases_skip_breaks(struct timeline *t)
+{
+    for (struct lease_object *l = t->leases; l < t->leases + t->lease_count; l++) {
+        const struct receipt *r = timeline_find_receipt(t, l->name);
+
+        if (r != NULL)
+            l->after = MAX(l->after, r->flaws.break_end);
+    }
+}
+
 bool leases_reach(const struct timeline *t, size_t backup, uint64_t end)
 {
     uint64_t index = MAX(t->backups[backup].raft_index, UINT64_C(1));

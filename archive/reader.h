@@ -72,6 +72,8 @@ struct span extent_of(const struct timeline *t);
 int timeline_load_indexes(struct store *store, struct timeline *t, struct io_error *e);
 /* Whether the lease logs then lead from a backup past the next one, or up to the index `end`. */
 bool leases_reach(const struct timeline *t, size_t backup, uint64_t end);
+/* Lets each lease log begin after the last break that its receipt shows. */
+void leases_skip_breaks(struct timeline *t);
 /* "revisions 1 to 9 (TIME to TIME)"; free() */
 char *span_text(const struct span *s);
 

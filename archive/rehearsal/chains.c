@@ -112,9 +112,7 @@ static void keep_proven(struct timeline *t)
     findings_apply(&(struct findings){.damaged = doubted}, t);
     DROP_OBJECTS(t->segments, t->segment_count, s, timeline_find_receipt(t, s->name) == NULL);
     DROP_OBJECTS(t->leases, t->lease_count, l, timeline_find_receipt(t, l->name) == NULL);
-    for (size_t i = 0; i < t->lease_count; i++)
-        t->leases[i].after =
-            MAX(t->leases[i].after, timeline_find_receipt(t, t->leases[i].name)->flaws.break_end);
+    leases_skip_breaks(t);
 }
 
 /* A restore refuses an object in the clear after an encrypted backup, unless a later one is in the clear. */

@@ -12,6 +12,7 @@
 #include "archive/rehearsal/scrub.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/clock.h"
+#include "lib/util/text.h"
 
 /* Retention removes a backup before its segments, so this tells its work from a loss. */
 static int check_retention(struct rehearsal *x, struct io_error *e)
@@ -48,11 +49,15 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     struct findings *f = &x->found;
     struct timeline *t;
 
-    if (reader_open(x->args, &x->reader, e) != STATUS_OK)
+    if (reader_open(x->args, &x->reader, e) != STATUS_OK) {
+        /* A restore waits for a bucket, but a directory that is missing may be gone. */
+        if (e->code != IO_TRANSIENT || !starts_with(x->args->location, "s3://"))
+            e->code = IO_CORRUPT;
         return -1;
+    }
     t = x->own = catalog_find(&x->reader.catalog, id->text);
     if (t == NULL || t->backup_count == 0)
-        return io_fail(e, IO_FAILED, "a restore finds no backup of timeline %s", id->text);
+        return io_fail(e, IO_CORRUPT, "a restore finds no backup of timeline %s", id->text);
     if (!x->is_private && findings_get(x->reader.store, t, &x->previous, e) != 0)
         return -1;
     f->activity = json_object();

@@ -213,6 +213,13 @@ static uint64_t length_of_pass(const struct scrub *s, enum group group)
     return length;
 }
 
+/* Without its receipt, any content passes. */
+static bool can_verify(const struct item *item)
+{
+    return item->kind == KIND_BACKUP || !name_is_encrypted(item->name) ||
+           timeline_find_receipt(item->timeline, item->name) != NULL;
+}
+
 static int check_all(const struct scrub *s, const struct findings *previous, struct findings *f,
                      struct io_error *e)
 {
@@ -235,7 +242,9 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
             r = 0; /* It has to wait for its next turn, or it could stop all rehearsals. */
             is_due = false;
         }
-        if ((r == 0 && (is_due || !was_bad)) || damaged[item->kind]++ >= DAMAGED_MAX)
+        if (r == 0 && (!was_bad || (is_due && (is_refused || can_verify(item)))))
+            continue;
+        if (damaged[item->kind]++ >= DAMAGED_MAX)
             continue;
         json_object_set_new(f->damaged, item->name, json_boolean(is_refused));
         /* Retention or pruning may have removed it since the listing. The chains show whether it was needed. */

@@ -35,6 +35,7 @@ def test_a_time_within_a_late_backlog_is_refused() -> None:
             archiver.reach(client.put("later").header.revision)
         expect("the refusal", "only when it received them" in site.refusal(at(moment)))
         expect("the revision itself", site.fetch(missed)["revision"], missed)
+        expect("the listing warns of it", site.timelines()[0]["undated_ms"] > moment)
         claim = rehearsed(archiver)
         expect(f"{claim} has the revision, but not the time", claim["restorable_first_revision"] == 1 and claim["restorable_first_ms"] > moment)
 

@@ -64,6 +64,27 @@ def test_the_listing_names_segments_without_checksums():
         with altered(dict.fromkeys(site.files("*/receipts/*"))):
             expect("the listing", "unverified: segments up to revision 2 " in archive("list", site.location).stdout)
         expect("with their receipts", "unverified_revision" not in site.timelines()[0])
+        segment = Path(site.files("*/segments/*")[-1])
+        archiver.start().reach(put(client, "key"))
+        segment.write_bytes(segment.read_bytes()[::-1])
+        rehearsed(archiver)
+        archiver.wait("it is mended", lambda s: claimed(s) == (3, 3))
+        with altered(dict.fromkeys(site.files("*/receipts/*"))):
+            rehearsed(archiver)
+            expect("known damage outlasts the receipts", site.timelines()[0]["gaps"], [{"first_revision": 2, "last_revision": 2}])
+
+
+def test_an_emptied_directory_ends_the_claim():
+    with running() as (site, archiver, _):
+        archiver.period_s = 0.05
+        rehearsed(archiver)
+        for is_missing in (False, True):
+            os.rename(site.location, f"{site.dir}/away")
+            if not is_missing:
+                os.mkdir(site.location)
+            archiver.wait("nothing is claimed", lambda s: claimed(s) == (0, 0))
+            os.rename(f"{site.dir}/away", site.location)
+            archiver.wait("the range returns", lambda s: claimed(s) == (1, 1))
 
 
 def test_lost_markers_manifests_and_heads():
