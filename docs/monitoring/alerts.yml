@@ -237,9 +237,11 @@ groups:
     annotations:
       summary: "The members of {{ $labels.job }} have different locations for off-host backups"
       description: Run `conclave backup --to LOCATION` on each.
+  # A member that cannot read the location reports an old rehearsal, so only those with the newest one count.
   - alert: ConclaveOffsiteNotRestorable
     expr: >-
-      max by (job) (conclave_offsite_broken{job=~"conclave.*"}) == 1
+      max by (job) (conclave_offsite_broken{job=~"conclave.*"} and conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"}
+      == on (job) group_left max by (job) (conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"})) == 1
       or max by (job) (conclave_offsite_restorable_last_revision{job=~"conclave.*"}) == 0
       or time() - max by (job) (conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"}) > 1800
     for: 5m
@@ -247,12 +249,14 @@ groups:
     annotations:
       summary: "No recent rehearsal could restore the newest state of {{ $labels.job }}"
       description: &restorable >-
+        {{ $time := printf "conclave_offsite_rehearsal_timestamp_seconds{job='%s'}" $labels.job -}}
+        {{ $newest := printf "and %s == scalar(max(%s))" $time $time -}}
         Run `conclave doctor`. The rehearsed range (0: none) is from revision
-        {{ range printf "max(conclave_offsite_restorable_first_revision{job='%s'})" $labels.job | query }}{{ printf "%.0f" .Value }}{{ end }} at
-        {{ range printf "max(conclave_offsite_restorable_first_timestamp_seconds{job='%s'})" $labels.job | query }}{{ humanizeTimestamp .Value }}{{ end }}
+        {{ range printf "max(conclave_offsite_restorable_first_revision{job='%s'} %s)" $labels.job $newest | query }}{{ printf "%.0f" .Value }}{{ end }} at
+        {{ range printf "max(conclave_offsite_restorable_first_timestamp_seconds{job='%s'} %s)" $labels.job $newest | query }}{{ humanizeTimestamp .Value }}{{ end }}
         to revision
-        {{ range printf "min(conclave_offsite_restorable_last_revision{job='%s'})" $labels.job | query }}{{ printf "%.0f" .Value }}{{ end }} at
-        {{ range printf "min(conclave_offsite_restorable_last_timestamp_seconds{job='%s'})" $labels.job | query }}{{ humanizeTimestamp .Value }}{{ end }}
+        {{ range printf "min(conclave_offsite_restorable_last_revision{job='%s'} %s)" $labels.job $newest | query }}{{ printf "%.0f" .Value }}{{ end }} at
+        {{ range printf "min(conclave_offsite_restorable_last_timestamp_seconds{job='%s'} %s)" $labels.job $newest | query }}{{ humanizeTimestamp .Value }}{{ end }}
         of timeline
         {{ range printf "max(conclave_offsite_timeline{job='%s'})" $labels.job | query }}{{ printf "%.0f" .Value }}{{ end }}.
   - alert: ConclaveOffsiteRival

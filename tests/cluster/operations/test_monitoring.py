@@ -157,9 +157,11 @@ def test_alerts_for_faults_that_come_back(target) -> None:
 def test_alerts_for_offsite_backups(target) -> None:
     rehearsed = {"timeline": 2, "restorable_first_revision": 5, "restorable_last_revision": 12345678, "rehearsal_timestamp_seconds": -2000,
                  "restorable_first_timestamp_seconds": 60, "restorable_last_timestamp_seconds": 120}
+    cut_off = {"broken": 1, "restorable_last_timestamp_seconds": 0, "rehearsal_timestamp_seconds": -3000}
     cases = [([{"expected": 1}], []), ([{"expected": 0}], []), ([{"expected": 1}], ["Stopped"]),
              ([{"expected": 0}, {"expected": 0, "backup_timestamp_seconds": 1}], ["Stopped"]),
-             ([{"restorable_last_revision": 0}], ["NotRestorable"]), ([rehearsed], ["NotRestorable"])]
+             ([{"restorable_last_revision": 0}], ["NotRestorable"]), ([{"broken": 0, "rehearsal_timestamp_seconds": 9}, cut_off], []),
+             ([rehearsed, cut_off], ["NotRestorable"])]
     tests = [{"interval": "1m",
               "input_series": [{"series": f'conclave_offsite_{name}{{job="conclave",instance="{i}"}}', "values": f"{value}+0x12"}
                                for i, page in enumerate(pages) for name, value in page.items()],
