@@ -145,6 +145,11 @@ struct timeline {
     struct head head;   /* zero until somebody reads it */
 };
 
+/* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
+struct span {
+    int64_t first, last, first_ms, last_ms;
+};
+
 struct catalog {
     struct timeline *timelines;
     size_t count;

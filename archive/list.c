@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include "archive/reader.h"
 #include "archive/rehearsal/scrub.h"
+#include "archive/times.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/cli/moment.h"
 #include "lib/stream/pack.h"
@@ -56,10 +57,8 @@ static json_t *find_unverified(const struct timeline *t)
 /* The time up to which objects lack exact times, or NULL. */
 static json_t *find_undated(const struct timeline *t)
 {
-    int64_t time_ms = 0;
+    int64_t time_ms = undated_time_of(t);
 
-    for (size_t i = 0; i < t->receipt_count; i++)
-        time_ms = MAX(time_ms, t->receipts[i].flaws.undated_ms);
     return time_ms > extent_of(t).first_ms ? json_integer(time_ms) : NULL;
 }
 

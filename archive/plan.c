@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "archive/times.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -187,8 +188,7 @@ enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, cons
     int64_t peak_ms = 0, first = 0, again = 0;
 
     for (const struct segment_object *s = t->segments; s < t->segments + t->segment_count; s++) {
-        bool repeats = segment_follows_setback(t, s, &peak_ms) && s->until_ms <= time_ms &&
-                       time_ms < peak_ms + LAYOUT_SETBACK_MS;
+        bool repeats = time_ms < segment_repeats_until(t, s, &peak_ms) && s->until_ms <= time_ms;
 
         if (first == 0 && (repeats || s->until_ms > time_ms))
             first = s->first - 1;

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include "archive/lone_file.h"
 #include "archive/site.h"
+#include "archive/times.h"
 #include "lib/cli/moment.h"
 #include "lib/offsite/bucket.h"
 #include "lib/util/text.h"
@@ -221,33 +222,6 @@ static int download_one(struct reader *r, void *list, size_t i, struct io_error 
 void reader_download_all(struct reader *r, struct download *list, size_t count)
 {
     reader_run_all(r, download_one, list, count, &(struct io_error){0});
-}
-
-bool segment_follows_setback(const struct timeline *t, const struct segment_object *s,
-                             int64_t *peak_ms)
-{
-    const struct segment_object *end = t->segments + t->segment_count;
-
-    *peak_ms = MAX(*peak_ms, s->until_ms);
-    /* Of the empty ones that record a setback, that with the time before it sorts last. */
-    for (const struct segment_object *o = s; o < end && o->first == s->first && o->last < o->first;
-         o++)
-        *peak_ms = MAX(*peak_ms, o->until_ms);
-    return s->until_ms != 0 && *peak_ms - s->until_ms > LAYOUT_SETBACK_MS;
-}
-
-/* The clock has run on for a while after the last time that was recorded. */
-struct span repeated_times_of(const struct timeline *t)
-{
-    struct span all = {0};
-    int64_t peak_ms = 0;
-
-    for (const struct segment_object *s = t->segments; s < t->segments + t->segment_count; s++)
-        if (segment_follows_setback(t, s, &peak_ms)) {
-            all.first_ms = all.first_ms != 0 ? MIN(all.first_ms, s->until_ms) : s->until_ms;
-            all.last_ms = peak_ms + LAYOUT_SETBACK_MS;
-        }
-    return all;
 }
 
 /* A time from before the clock was set back must not move the timeline's end into the future. */

@@ -53,11 +53,6 @@ struct download {
 };
 void reader_download_all(struct reader *r, struct download *list, size_t count);
 
-/* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
-struct span {
-    int64_t first, last, first_ms, last_ms;
-};
-
 struct spans {
     struct span *list;
     size_t count;
@@ -76,12 +71,5 @@ bool leases_reach(const struct timeline *t, size_t backup, uint64_t end);
 void leases_skip_breaks(struct timeline *t);
 /* "revisions 1 to 9 (TIME to TIME)"; free() */
 char *span_text(const struct span *s);
-
-/* Whether the clock had been ahead of this segment's time. Call it for each in order, with `*peak_ms`
- * at 0 before the first; that becomes the latest time so far. */
-bool segment_follows_setback(const struct timeline *t, const struct segment_object *s,
-                             int64_t *peak_ms);
-/* From the first to the last time that the clock may have passed twice, without revisions; or zero. */
-struct span repeated_times_of(const struct timeline *t);
 
 #endif

@@ -393,42 +393,6 @@ static int supply_leases(struct uploader *u, struct site *s, struct io_error *e)
 
 /* ---- uploading ---- */
 
-static int upload_segment(struct uploader *u, struct site *s, struct io_error *e)
-{
-    struct head *head = &s->timeline.head;
-    uint64_t began_ms = clock_monotonic_ms();
-    const struct sealed *sealed;
-    bool is_last;
-    int r;
-
-    if (feed_sealed(u->feed) == NULL) {
-        u->sealed_ms = began_ms;
-        if (feed_seal(u->feed, &s->timeline.id, s->wal, e) != 0) {
-            upload_leases(u, s, e);
-            feed_free(TAKE(u->feed));
-            return -1;
-        }
-    }
-    sealed = feed_sealed(u->feed);
-    is_last = sealed->is_last;
-    if (upload_leases(u, s, e) != 0 || store_segment(s, sealed, e) != 0)
-        return -1;
-    head->revision = sealed->object.last;
-    head->until_ms = sealed->object.until_ms;
-    head->tail = sealed->tail;
-    head->made_ms = sealed->made_ms;
-    u->uploaded = sealed->object;
-    u->is_unpublished = true;
-    feed_release(u->feed);
-    /* After a slow upload another member may be further. */
-    r = clock_monotonic_ms() - began_ms > s->args->period_ms / 4 ? look(u, s, e) : 0;
-    if (r == 0 && u->feed != NULL && !u->is_displaced)
-        r = publish(u, s, e);
-    if (is_last)
-        feed_free(TAKE(u->feed));
-    return r;
-}
-
 /* An empty segment keeps a time up to which the head's revision was current. */
 static int store_idle_time(struct site *s, int64_t until_ms, struct io_error *e)
 {
@@ -468,6 +432,42 @@ static int record_setback(struct site *s, struct io_error *e)
     if (s->member.seen.is_current && head->until_ms - now_ms > LAYOUT_SETBACK_MS)
         return store_setback(s, head->until_ms, now_ms, e);
     return 0;
+}
+
+static int upload_segment(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct head *head = &s->timeline.head;
+    uint64_t began_ms = clock_monotonic_ms();
+    const struct sealed *sealed;
+    bool is_last;
+    int r;
+
+    if (feed_sealed(u->feed) == NULL) {
+        u->sealed_ms = began_ms;
+        if (feed_seal(u->feed, &s->timeline.id, s->wal, e) != 0) {
+            upload_leases(u, s, e);
+            feed_free(TAKE(u->feed));
+            return -1;
+        }
+    }
+    sealed = feed_sealed(u->feed);
+    is_last = sealed->is_last;
+    if (upload_leases(u, s, e) != 0 || store_segment(s, sealed, e) != 0)
+        return -1;
+    head->revision = sealed->object.last;
+    head->until_ms = sealed->object.until_ms;
+    head->tail = sealed->tail;
+    head->made_ms = sealed->made_ms;
+    u->uploaded = sealed->object;
+    u->is_unpublished = true;
+    feed_release(u->feed);
+    /* After a slow upload another member may be further. */
+    r = clock_monotonic_ms() - began_ms > s->args->period_ms / 4 ? look(u, s, e) : 0;
+    if (r == 0 && u->feed != NULL && !u->is_displaced)
+        r = record_setback(s, e) == 0 ? publish(u, s, e) : -1;
+    if (is_last)
+        feed_free(TAKE(u->feed));
+    return r;
 }
 
 static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct io_error *e)

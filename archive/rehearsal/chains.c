@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include "archive/plan.h"
 #include "archive/rehearsal/rehearse_internal.h"
+#include "archive/times.h"
 #include "lib/stream/pack.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
@@ -134,29 +135,6 @@ static void drop_unencrypted(struct rehearsal *x)
         findings_note_damage(&x->found, "a member has uploaded changes without encryption");
 }
 
-/* Another member may have uploaded the same changes with their times. */
-static int64_t undated_until(const struct timeline *t, const struct lease_object *l)
-{
-    int64_t time_ms = timeline_find_receipt(t, l->name)->flaws.undated_ms;
-
-    for (size_t i = 0; i < t->lease_count && time_ms != 0; i++)
-        if (t->leases[i].after <= l->after && t->leases[i].last >= l->last)
-            time_ms = MIN(time_ms, timeline_find_receipt(t, t->leases[i].name)->flaws.undated_ms);
-    return time_ms;
-}
-
-/* A restore refuses a time that it cannot resolve, or that the cluster's clock has passed twice. */
-static int64_t find_undated(const struct timeline *t)
-{
-    int64_t time_ms = repeated_times_of(t).last_ms;
-
-    for (size_t i = 0; i < t->segment_count; i++)
-        time_ms = MAX(time_ms, timeline_find_receipt(t, t->segments[i].name)->flaws.undated_ms);
-    for (size_t i = 0; i < t->lease_count; i++)
-        time_ms = MAX(time_ms, undated_until(t, &t->leases[i]));
-    return time_ms;
-}
-
 static void find_range(struct rehearsal *x)
 {
     const struct timeline *t = x->own;
@@ -175,7 +153,7 @@ static void find_range(struct rehearsal *x)
     x->found.first_backup = t->backups[first].number;
     x->found.last_revision = end.last;
     x->found.last_ms = end.last_ms;
-    x->found.undated_ms = find_undated(t);
+    x->found.undated_ms = MAX(undated_time_of(t), repeated_times_of(t).last_ms);
     if (end.last_ms - now_ms > LAYOUT_SETBACK_MS) /* It lies in the future now. */
         x->found.undated_ms = MAX(x->found.undated_ms, end.last_ms + LAYOUT_SETBACK_MS);
 }

@@ -20,7 +20,9 @@ struct findings {
     int64_t damage_ms, rival_ms;       /* when these were last found: */
     char damage[OFFSITE_ERROR_BYTES], rival[sizeof(((struct timeline_id *)0)->text)];
     struct name bad_authority; /* the newest copy of the CA, if it has to be stored again */
-    json_t *damaged;  /* for each corrupt object, whether it stops a restore despite a spare */
+    /* For each corrupt object, whether it stops a restore despite a spare. Null is for one that has no
+     * receipt and could not be read. */
+    json_t *damaged;
     json_t *activity; /* for each other timeline, the time of its last upload */
 };
 

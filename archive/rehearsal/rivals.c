@@ -1,6 +1,7 @@
 /* Finds another cluster that uploads to the same location. */
 #include <stdio.h>
 #include "archive/rehearsal/rehearse_internal.h"
+#include "archive/times.h"
 
 /* Every live cluster uploads something in this time. */
 enum { RIVAL_PERIODS = 4 * REHEARSAL_PERIODS };

@@ -233,6 +233,7 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         bool is_due = item->is_new ||
                       (receipt_key(item->name) + (uint64_t)f->number) % passes[item->group] == 0;
         bool was_bad = findings_condemn(previous, item->name);
+        bool was_altered = json_is_false(json_object_get(previous->damaged, item->name));
         bool is_refused = json_is_true(json_object_get(previous->damaged, item->name));
         int r = check(s, item, is_due, &is_refused, e);
 
@@ -242,11 +243,13 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
             r = 0; /* It has to wait for its next turn, or it could stop all rehearsals. */
             is_due = false;
         }
-        if (r == 0 && (!was_bad || (is_due && (is_refused || can_verify(item)))))
+        if (r == 0 && (!was_bad || (is_due && (!was_altered || can_verify(item)))))
             continue;
         if (damaged[item->kind]++ >= DAMAGED_MAX)
             continue;
-        json_object_set_new(f->damaged, item->name, json_boolean(is_refused));
+        json_object_set_new(f->damaged, item->name,
+                            is_refused || was_altered || can_verify(item) ? json_boolean(is_refused)
+                                                                          : json_null());
         /* Retention or pruning may have removed it since the listing. The chains show whether it was needed. */
         if (was_bad ||
             (e->code == IO_NOT_FOUND && (item->kind >= KIND_SEGMENT || item->timeline != s->own)))

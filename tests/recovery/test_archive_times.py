@@ -5,8 +5,9 @@ import random
 from pathlib import Path
 
 from tests.lib import Cluster, expect, options, until
+from tests.lib.bucket import Bucket
 from tests.recovery.archiving import Site, archive, at, back_up, grant, now_ms, put, rehearsed, restart
-from tests.recovery.revision_times import set_clock
+from tests.recovery.revision_times import ask, set_clock
 
 HOUR_MS = 3600000
 
@@ -102,12 +103,22 @@ def test_times_that_an_idle_cluster_has_passed_twice_are_refused() -> None:
         expect("a later time", site.fetch(at(head_ms(site)))["revision"], 1)
 
 
-def test_a_small_step_back_is_noticed() -> None:
-    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster) as site:
+def test_a_small_step_during_an_outage_costs_only_its_own_times() -> None:
+    with Bucket(page_size=100) as bucket, Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster, bucket) as site:
         (member,) = cluster.members
-        set_clock(member, 0)
+        set_clock(member, -7200)
         site.check(cluster.start().members[0])
-        before = site.archiver(member).start().reach(1, now_ms())["archive_ms"]
-        set_clock(member, -40)
-        until("it is recorded", lambda: "repeated_times" in site.timelines()[0], 60)
-        expect("the restore", "is ambiguous" in site.refusal(at(before - 1000)))
+        archiver = site.archiver(member).start()
+        before = archiver.reach(1)["archive_ms"]
+        denied = bucket.inject("deny", "^PUT ")
+        with member.client() as client:
+            for offset_s in (-7200, -7240, 0):
+                revision = put(client, "key")
+                set_clock(member, offset_s)
+                until("the cluster has that clock", lambda s=offset_s: abs(ask(client).now_ms - now_ms() - 1000 * s) < 10000)
+                hits = denied.hits
+                until("the uploader has tried since", lambda hits=hits: denied.hits > hits + 10, 60)
+        bucket.heal()
+        archiver.reach(revision, now_ms())
+        expect("a repeated time", "is ambiguous" in site.refusal(at(before)))
+        expect("the end of those", site.timelines()[0]["repeated_times"]["last_ms"] < before + HOUR_MS)
