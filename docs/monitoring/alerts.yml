@@ -240,8 +240,8 @@ groups:
   # A member that cannot read the location reports an old rehearsal, so only those with the newest one count.
   - alert: ConclaveOffsiteNotRestorable
     expr: >-
-      max by (job) (conclave_offsite_broken{job=~"conclave.*"} and conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"}
-      == on (job) group_left max by (job) (conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"})) == 1
+      max by (job) (conclave_offsite_broken{job=~"conclave.*"} unless conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"}
+      < on (job) group_left max by (job) (conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"} <= time() + 60)) == 1
       or max by (job) (conclave_offsite_restorable_last_revision{job=~"conclave.*"}) == 0
       or time() - max by (job) (conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"}) > 1800
     for: 5m
