@@ -11,7 +11,6 @@
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
-enum { SETBACK_MS_MIN = 10000 }; /* as for the cluster's own record of times */
 enum { SILENCE_MS = 10000 }; /* Only a new connection leaves a frozen host behind a shared name. */
 
 int member_init(struct member *m, const char *endpoint, struct io_error *e)

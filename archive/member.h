@@ -42,6 +42,8 @@ struct observation {
     bool auth_enabled;
 };
 
+enum { SETBACK_MS_MIN = 10000 }; /* as for the cluster's own record of times */
+
 /* The cluster's clock was set back, at or before a revision. */
 struct setback {
     int64_t from_ms, to_ms, revision; /* zero: none */

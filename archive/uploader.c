@@ -417,7 +417,7 @@ static int store_setback(struct site *s, int64_t from_ms, int64_t to_ms, struct 
     return store_idle_time(s, MAX(to_ms - LAYOUT_SETBACK_MS, 1), e);
 }
 
-/* The head also shows a large step that this process has not seen. */
+/* The head also shows a step that this process has not seen. */
 static int record_setback(struct site *s, struct io_error *e)
 {
     const struct head *head = &s->timeline.head;
@@ -429,7 +429,7 @@ static int record_setback(struct site *s, struct io_error *e)
             return -1;
         *seen = (struct setback){0};
     }
-    if (s->member.seen.is_current && head->until_ms - now_ms > LAYOUT_SETBACK_MS)
+    if (s->member.seen.is_current && head->until_ms - now_ms > SETBACK_MS_MIN)
         return store_setback(s, head->until_ms, now_ms, e);
     return 0;
 }

@@ -122,3 +122,18 @@ def test_a_small_step_during_an_outage_costs_only_its_own_times() -> None:
         archiver.reach(revision, now_ms())
         expect("a repeated time", "is ambiguous" in site.refusal(at(before)))
         expect("the end of those", site.timelines()[0]["repeated_times"]["last_ms"] < before + HOUR_MS)
+
+
+def test_a_small_step_across_a_restart_is_noticed() -> None:
+    with Cluster(1, ["--election-timeout=500"]) as cluster, Site(cluster) as site:
+        (member,) = cluster.members
+        set_clock(member, 0)
+        site.check(cluster.start().members[0])
+        archiver = site.archiver(member).start()
+        before = archiver.reach(1, now_ms())["archive_ms"]
+        archiver.stop()
+        set_clock(member, -58)
+        restart(member)
+        archiver.start()
+        until("it is recorded", lambda: "repeated_times" in site.timelines()[0], 60)
+        expect("the restore", "is ambiguous" in site.refusal(at(before - 1000)))
