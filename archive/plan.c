@@ -192,7 +192,8 @@ enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, cons
 
         if (first == 0 && (repeats || s->until_ms > time_ms))
             first = s->first - 1;
-        if (repeats) /* Even without a revision in between, users and leases can differ. */
+        /* Even without a revision in between, users and leases can differ. */
+        if (repeats || (again != 0 && s->until_ms != 0 && s->until_ms <= time_ms))
             again = s->last;
     }
     if (again == 0)
@@ -200,7 +201,7 @@ enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, cons
     return REFUSE(e, STATUS_NOT_RESTORABLE,
                   "%s is ambiguous, because the times of timeline %s go backwards: they pass "
                   "it after revision %" PRId64 ", and again after revision %" PRId64
-                  ". Give a revision with %s",
+                  ". Give a revision with %s; \"history --from\" shows the time of each",
                   moment_format(time_ms).text, t->id.text, first, again, flag);
 }
 

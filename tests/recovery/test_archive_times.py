@@ -2,11 +2,12 @@
 
 import json
 import random
+import re
 from pathlib import Path
 
 from tests.lib import Cluster, expect, options, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import Site, archive, at, back_up, grant, now_ms, put, rehearsed, restart
+from tests.recovery.archiving import Site, archive, at, back_up, grant, now_ms, put, rehearsed, restart, settle
 from tests.recovery.revision_times import ask, set_clock
 
 HOUR_MS = 3600000
@@ -137,3 +138,9 @@ def test_a_small_step_across_a_restart_is_noticed() -> None:
         archiver.start()
         until("it is recorded", lambda: "repeated_times" in site.timelines()[0], 60)
         expect("the restore", "is ambiguous" in site.refusal(at(before - 1000)))
+        set_clock(member, 0)
+        with member.client() as client:
+            archiver.reach(1, now_ms())
+            archiver.reach(revision := put(client, "key"))
+        done = site.run_fetch(at(settle(archiver)), [], None, None)
+        expect(f"the revision after the correction: {done.stderr}", re.search(f"(is|again after) revision {revision}", done.stderr))
