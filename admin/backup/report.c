@@ -81,13 +81,18 @@ static void put_findings(struct buf *b, const struct offsite_status *s)
 
 static void put_status(struct buf *b, const struct offsite_status *s)
 {
-    if (s->backup_ms > 0)
+    bool is_unread = s->backup_ms == 0 && *s->timeline == '\0';
+
+    if (is_unread && s->failing_since_ms > 0)
+        buf_appendf(b, "Last backup:  unknown: " UNIT_ARCHIVE " has not read the location");
+    else if (s->backup_ms > 0)
         buf_appendf(b, "Last backup:  revision %" PRId64 ", %s, verified", s->backup_revision,
                     moment_format(s->backup_ms / 1000 * 1000).text);
     else
         buf_appendf(b, "Last backup:  %s",
                     s->updated_ms > 0 ? "none yet" : "unknown: " UNIT_ARCHIVE " does not run here");
-    put_findings(b, s);
+    if (!is_unread)
+        put_findings(b, s);
     if (s->failing_since_ms > 0)
         buf_appendf(b, "\nFailing:      since %s: %s",
                     moment_format(s->failing_since_ms / 1000 * 1000).text, s->error);

@@ -207,7 +207,8 @@ static void put_no_backup(struct buf *b, const struct host_survey *host)
 
     if (host->settings.is_member)
         (void)offsite_status_load(admin_offsite_status_path(&host->settings), &own);
-    buf_appendf(b, "Off-host:     no backup yet\n");
+    buf_appendf(b, "Off-host:     %s\n",
+                host->cluster.offsite.is_unread ? "unknown" : "no backup yet");
     if (*own.error != '\0')
         buf_appendf(b, "              failing on %s: %s\n", host->name, own.error);
     else if (failing_host != NULL)

@@ -237,7 +237,8 @@ groups:
     annotations:
       summary: "The members of {{ $labels.job }} have different locations for off-host backups"
       description: Run `conclave backup --to LOCATION` on each.
-  # A member that cannot read the location reports an old rehearsal, so only those with the newest one count.
+  # A member that cannot read the location reports an old rehearsal, so it does not count beside one with a later
+  # rehearsal, unless that lies in the future by the clock of Prometheus.
   - alert: ConclaveOffsiteNotRestorable
     expr: >-
       max by (job) (conclave_offsite_broken{job=~"conclave.*"} unless conclave_offsite_rehearsal_timestamp_seconds{job=~"conclave.*"}

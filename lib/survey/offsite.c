@@ -8,6 +8,7 @@ enum {
     FAILING_S_MAX = 60,
     ARCHIVE_AGE_S_MAX = 300,
     BACKUP_GRACE_S = 600,
+    AHEAD_S_MAX = 60,
     REHEARSAL_AGE_S_MAX = 1800
 };
 
@@ -38,10 +39,19 @@ static struct survey_rehearsal rehearsal_of(const struct facts *f)
     };
 }
 
+static bool is_ahead(const struct survey_rehearsal *r)
+{
+    return r->time_ms / 1000 > time(NULL) + AHEAD_S_MAX;
+}
+
 /* Members learn of a rehearsal at different times, and of what has narrowed its range since. */
 static void merge_rehearsal(struct survey_rehearsal *r, struct survey_rehearsal other)
 {
-    if (other.time_ms != r->time_ms ? other.time_ms > r->time_ms : other.timeline > r->timeline)
+    /* A member that is cut off from the location keeps one from before the clock was set back. */
+    if (r->time_ms != 0 && other.time_ms != 0 && is_ahead(r) != is_ahead(&other))
+        *r = is_ahead(r) ? other : *r;
+    else if (other.time_ms != r->time_ms ? other.time_ms > r->time_ms
+                                         : other.timeline > r->timeline)
         *r = other;
     if (other.time_ms != r->time_ms || other.timeline != r->timeline)
         return;
@@ -128,7 +138,9 @@ static const char *upload_problem(struct survey *s)
         return pool_printf(&s->pool, "%s: off-host backups have been failing for %" PRId64 " min",
                            o->failing_host, o->failing_s / 60);
     if (o->backup_time == 0)
-        return "there is no verified off-host backup yet";
+        return o->is_unread
+                   ? "the off-host backups are unknown, because no member has read their location"
+                   : "there is no verified off-host backup yet";
     if ((double)(now - o->backup_time) > 1.5 * (double)o->interval_s + BACKUP_GRACE_S)
         return pool_printf(&s->pool, "the newest off-host backup is %.1f h old",
                            (double)(now - o->backup_time) / 3600);
@@ -218,6 +230,7 @@ void offsite_conclude(struct survey *s)
     FOR_EACH(m, s->members, s->member_count)
         merge_member(o, m);
     o->is_on = o->backup_time >= 0;
+    o->is_unread = o->backup_time == 0 && o->rehearsal.timeline == 0 && o->failing_host != NULL;
     if (o->is_on) {
         add_problem(
             s, rival_problem(s),

@@ -69,6 +69,7 @@ struct offsite_problem {
 
 /* The newest that any member knows of the off-host backups. Times are Unix seconds; 0: none. */
 struct survey_offsite {
+    bool is_unread; /* The services have failed since their start, so there may be backups. */
     bool is_on, is_expected;
     int64_t backup_time, gap_time, interval_s;
     int64_t archive_time; /* -1: there are only backups */

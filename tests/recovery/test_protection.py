@@ -201,5 +201,7 @@ def test_status_says_why_there_is_no_backup() -> None:
         for changes, cause in (({"failing_since_ms": NOON_MS, "error": "the bucket is full"}, ": the bucket is full\n"),
                                ({"failing_since_ms": NOON_MS}, ": see the journal of conclave-archive there\n"),
                                ({"damage": "an object is missing"}, " an object is missing\n")):
-            write_status(h.status_file, 0, **changes)
+            write_status(h.status_file, 0, timeline="0001-1-0", **changes)
             expect_in(cause, h.run("status", "--timeout=30s", status=1).partition("Off-host:     no backup yet\n")[2])
+        write_status(h.status_file, 0, timeline="", failing_since_ms=NOON_MS, error="the bucket is down")
+        expect_in("Off-host:     unknown\n", h.run("status", "--timeout=30s", status=1))

@@ -161,6 +161,7 @@ def test_alerts_for_offsite_backups(target) -> None:
     cases = [([{"expected": 1}], []), ([{"expected": 0}], []), ([{"expected": 1}], ["Stopped"]),
              ([{"expected": 0}, {"expected": 0, "backup_timestamp_seconds": 1}], ["Stopped"]),
              ([{"restorable_last_revision": 0}], ["NotRestorable"]), ([{"broken": 0, "rehearsal_timestamp_seconds": 9}, cut_off], []),
+             ([{"broken": 0, "rehearsal_timestamp_seconds": 9999}, {"broken": 1, "rehearsal_timestamp_seconds": 9}], ["NotRestorable"]),
              ([rehearsed, cut_off], ["NotRestorable"])]
     tests = [{"interval": "1m",
               "input_series": [{"series": f'conclave_offsite_{name}{{job="conclave",instance="{i}"}}', "values": f"{value}+0x12"}
