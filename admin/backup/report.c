@@ -84,7 +84,7 @@ static void put_status(struct buf *b, const struct offsite_status *s)
     bool is_unread = s->backup_ms == 0 && *s->timeline == '\0';
 
     if (is_unread && s->failing_since_ms > 0)
-        buf_appendf(b, "Last backup:  unknown: " UNIT_ARCHIVE " has not read the location");
+        buf_appendf(b, "Last backup:  unknown: " UNIT_ARCHIVE " fails, and has reported none");
     else if (s->backup_ms > 0)
         buf_appendf(b, "Last backup:  revision %" PRId64 ", %s, verified", s->backup_revision,
                     moment_format(s->backup_ms / 1000 * 1000).text);

@@ -39,17 +39,24 @@ static struct survey_rehearsal rehearsal_of(const struct facts *f)
     };
 }
 
-static bool is_ahead(const struct survey_rehearsal *r)
+/* The cluster's clock is not later than all of its members', whatever this host's says. */
+static int64_t find_future_ms(const struct survey *s)
 {
-    return r->time_ms / 1000 > time(NULL) + AHEAD_S_MAX;
+    int64_t now = time(NULL);
+
+    FOR_EACH(m, s->members, s->member_count)
+        now = MAX(now, time_ms_of(m->facts, M_TIME) / 1000);
+    return (now + AHEAD_S_MAX) * 1000;
 }
 
 /* Members learn of a rehearsal at different times, and of what has narrowed its range since. */
-static void merge_rehearsal(struct survey_rehearsal *r, struct survey_rehearsal other)
+static void merge_rehearsal(struct survey_rehearsal *r, struct survey_rehearsal other,
+                            int64_t future_ms)
 {
     /* A member that is cut off from the location keeps one from before the clock was set back. */
-    if (r->time_ms != 0 && other.time_ms != 0 && is_ahead(r) != is_ahead(&other))
-        *r = is_ahead(r) ? other : *r;
+    if (r->time_ms != 0 && other.time_ms != 0 &&
+        (r->time_ms > future_ms) != (other.time_ms > future_ms))
+        *r = r->time_ms > future_ms ? other : *r;
     else if (other.time_ms != r->time_ms ? other.time_ms > r->time_ms
                                          : other.timeline > r->timeline)
         *r = other;
@@ -72,7 +79,7 @@ static void merge_rehearsal(struct survey_rehearsal *r, struct survey_rehearsal 
         r->first_ms = r->last_ms = 0;
 }
 
-static void merge_member(struct survey_offsite *o, const struct survey_member *m)
+static void merge_member(struct survey_offsite *o, const struct survey_member *m, int64_t future_ms)
 {
     o->is_expected |= fact_is(m->facts, M_OFFSITE_EXPECTED);
     o->backup_time = MAX(o->backup_time, fact_count(m->facts, M_OFFSITE_BACKUP));
@@ -88,7 +95,7 @@ static void merge_member(struct survey_offsite *o, const struct survey_member *m
         o->trial_time = fact_count(m->facts, M_OFFSITE_TRIAL);
         o->trial_revision = fact_count(m->facts, M_OFFSITE_TRIAL_REVISION);
     }
-    merge_rehearsal(&o->rehearsal, rehearsal_of(m->facts));
+    merge_rehearsal(&o->rehearsal, rehearsal_of(m->facts), future_ms);
 }
 
 /* ---- the range ---- */
@@ -139,7 +146,7 @@ static const char *upload_problem(struct survey *s)
                            o->failing_host, o->failing_s / 60);
     if (o->backup_time == 0)
         return o->is_unread
-                   ? "the off-host backups are unknown, because no member has read their location"
+                   ? "the off-host backups are unknown, because conclave-archive fails and has reported none"
                    : "there is no verified off-host backup yet";
     if ((double)(now - o->backup_time) > 1.5 * (double)o->interval_s + BACKUP_GRACE_S)
         return pool_printf(&s->pool, "the newest off-host backup is %.1f h old",
@@ -225,10 +232,11 @@ static void add_problem(struct survey *s, const char *text, const char *advice)
 void offsite_conclude(struct survey *s)
 {
     struct survey_offsite *o = &s->offsite;
+    int64_t future_ms = find_future_ms(s);
 
     *o = (struct survey_offsite){.backup_time = -1, .archive_time = -1};
     FOR_EACH(m, s->members, s->member_count)
-        merge_member(o, m);
+        merge_member(o, m, future_ms);
     o->is_on = o->backup_time >= 0;
     o->is_unread = o->backup_time == 0 && o->rehearsal.timeline == 0 && o->failing_host != NULL;
     if (o->is_on) {

@@ -10,6 +10,7 @@ from typing import Any
 from tests.lib import Cluster, Target, expect, expect_in, options, released_build, throughout, until
 from tests.lib.cluster import Member
 from tests.parity.agreement import DEACTIVATE, OBSTACLE, snapshot, vote
+from tests.recovery.revision_times import set_clock
 from tests.recovery.test_admin import Host, host
 
 EXPECTED = "conclave_offsite_expected"
@@ -166,12 +167,24 @@ def test_reports_of_the_members_are_combined() -> None:
             for changes, wanted, phrase in (
                     ({"rehearsed_ms": now_ms + 1, "restorable_last_revision": 99}, [5, 99], ""),
                     ({"rehearsed_ms": now_ms - 1, "restorable_last_revision": 6, "is_broken": True}, [5, 90], ""),
+                    ({"rehearsed_ms": now_ms + 3600000, "restorable_last_revision": 6}, [5, 90], ""),
                     ({"restorable_first_revision": 7, "restorable_last_revision": 99}, [7, 90], ""),
                     ({"restorable_first_revision": 0, "restorable_last_revision": 0}, [], "is known to be restorable"),
                     ({"location": "/mnt/b"}, [5, 90], "different locations")):
                 write_status(order[0], now_ms)
                 write_status(order[1], now_ms, **changes)
                 await_range(wanted, phrase)
+
+
+def test_a_slow_clock_hides_no_new_rehearsal() -> None:
+    with Cluster(2) as cluster:
+        member, files = cluster.members[0], give_status_files(cluster)
+        set_clock(member, -600)
+        cluster.start()
+        now_ms = int(time.time() * 1000)
+        write_status(files[0], now_ms - 700000)
+        write_status(files[1], now_ms, restorable_last_revision=6)
+        until("the new one counts", lambda: console(member)["offsite"]["restorable"]["last_revision"] == 6, despite=(KeyError, ValueError))
 
 
 def test_status_and_doctor_show_the_rehearsal() -> None:
