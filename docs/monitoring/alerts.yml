@@ -237,7 +237,7 @@ groups:
     annotations:
       summary: "The members of {{ $labels.job }} have different locations for off-host backups"
       description: Run `conclave backup --to LOCATION` on each.
-  # A member that cannot read the location reports an old rehearsal, so it does not count beside one with a later
+  # A member that cannot read the location reports an old rehearsal, so it does not count if another has a later
   # rehearsal, unless that lies in the future by the clock of Prometheus.
   - alert: ConclaveOffsiteNotRestorable
     expr: >-
@@ -251,7 +251,7 @@ groups:
       summary: "No recent rehearsal could restore the newest state of {{ $labels.job }}"
       description: &restorable >-
         {{ $time := printf "conclave_offsite_rehearsal_timestamp_seconds{job='%s'}" $labels.job -}}
-        {{ $newest := printf "and %s == scalar(max(%s))" $time $time -}}
+        {{ $newest := printf "unless %s < scalar(max(%s <= time() + 60))" $time $time -}}
         Run `conclave doctor`. The rehearsed range (0: none) is from revision
         {{ range printf "max(conclave_offsite_restorable_first_revision{job='%s'} %s)" $labels.job $newest | query }}{{ printf "%.0f" .Value }}{{ end }} at
         {{ range printf "max(conclave_offsite_restorable_first_timestamp_seconds{job='%s'} %s)" $labels.job $newest | query }}{{ humanizeTimestamp .Value }}{{ end }}

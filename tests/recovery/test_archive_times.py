@@ -142,5 +142,6 @@ def test_a_small_step_across_a_restart_is_noticed() -> None:
         with member.client() as client:
             archiver.reach(1, now_ms())
             archiver.reach(revision := put(client, "key"))
-        done = site.run_fetch(at(settle(archiver)), [], None, None)
-        expect(f"the revision after the correction: {done.stderr}", re.search(f"(is|again after) revision {revision}", done.stderr))
+        archiver.reach(revision, moment := settle(archiver))
+        done = site.run_fetch(at(moment), [], None, None)
+        expect(f"the revision after the correction: {done.stderr}", re.search(f"is revision {revision} of|again after revision {revision}", done.stderr))
