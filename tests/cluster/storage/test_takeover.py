@@ -340,7 +340,11 @@ def test_takeover_removed_member(target):
     with Cluster(Target("etcd"), 2, [*QUICK, "--strict-reconfig-check=false"]) as cluster:
         cluster.start()
         removed = cluster.wait_leader()  # A follower may exit before it learns that the entry is committed.
-        ctl(removed, "member", "remove", f"{removed.status().header.member_id:x}")
+        try:
+            ctl(removed, "member", "remove", f"{removed.status().header.member_id:x}")
+        except Failure as e:  # etcd may stop before it responds to its own removal.
+            if "etcdserver: server stopped" not in str(e):
+                raise
         until("etcd exits", lambda: removed.proc.poll() is not None)
         removed.proc = None
         cluster.target = target
