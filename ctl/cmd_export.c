@@ -14,6 +14,7 @@
 #include "ctl/key_source.h"
 #include "lib/cli/moment.h"
 #include "lib/util/atomic_file.h"
+#include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { WRITE_BYTES = 256 << 10 };
@@ -75,21 +76,14 @@ static void check_flags(const struct ctl_args *a)
     (void)backup_source_check_flags(a);
 }
 
-static bool is_same_file(const char *a, const char *b)
-{
-    struct stat x, y;
-
-    return stat(a, &x) == 0 && stat(b, &y) == 0 && x.st_dev == y.st_dev && x.st_ino == y.st_ino;
-}
-
 static bool is_source(const char *path, const char *from)
 {
     CLEANUP(daily_backups_fini) struct daily_backups daily = daily_backups_list(from);
 
     for (size_t i = 0; i < daily.count; i++)
-        if (is_same_file(path, daily.list[i].path))
+        if (paths_are_same_file(path, daily.list[i].path))
             return true;
-    return is_same_file(path, from);
+    return paths_are_same_file(path, from);
 }
 
 static int run_export(struct ctl *c, struct ctl_args *a)

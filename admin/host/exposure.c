@@ -8,6 +8,7 @@
 #include "lib/offsite/profiles.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
 
 #define UNIT_INSTANCES "conclave@*.service"
@@ -27,10 +28,8 @@ static bool sees(const char *unit, const char *dir)
 
     for (char *rest = pids, *pid; (pid = strsep(&rest, "\n")) != NULL;) {
         CLEANUP(freep) char *path = xasprintf("/proc/%s/root%s", pid, dir);
-        struct stat ours, theirs;
 
-        if (stat(dir, &ours) == 0 && stat(path, &theirs) == 0 && ours.st_dev == theirs.st_dev &&
-            ours.st_ino == theirs.st_ino)
+        if (paths_are_same_file(dir, path))
             return true;
     }
     return false;
