@@ -101,6 +101,38 @@ need_node() { # FOLDER...
 
 need_debs() { /usr/bin/python3 -B -m tests.hosts.packages; }
 
+# from_conda_forge DIRECTORY PACKAGE... : for programs that Debian lacks
+from_conda_forge() {
+    local dir=$1
+    shift
+    [ "$(cat "$dir/installed" 2>/dev/null)" != "$*" ] || return 0
+    command -v micromamba >/dev/null || decline "Debian lacks $*, and there is no micromamba to fetch it from conda-forge"
+    rm -rf "$dir"
+    micromamba create -qy -p "$top/$dir" --override-channels -c conda-forge "$@" || decline "micromamba could not fetch $*"
+    echo "$*" >"$dir/installed"
+}
+
+# build/helm/bin/helm
+need_helm() {
+    if [ ! -x build/helm/bin/helm ] && command -v helm >/dev/null; then
+        mkdir -p build/helm/bin
+        ln -sf "$(command -v helm)" build/helm/bin/helm
+    fi
+    [ -x build/helm/bin/helm ] || from_conda_forge build/helm kubernetes-helm
+}
+
+# The programs of kubernetes/node. Debian's are only unpacked, because they would displace a Docker or a busybox.
+need_kubelet() {
+    from_conda_forge build/kubernetes/env kubernetes-{server,node,client}=1.34 coredns
+    [ ! -e build/kubernetes/root ] || return 0
+    local work deb
+    work=$(mktemp -d -p build/kubernetes)
+    (cd "$work" && apt-get -q download busybox-static containerd containernetworking-plugins runc)
+    for deb in "$work"/*.deb; do dpkg-deb -x "$deb" "$work/root"; done
+    mv "$work/root" build/kubernetes
+    rm -r "$work"
+}
+
 need=$1
 shift
 mkdir -p build

@@ -11,6 +11,7 @@ BUILD = TOP / "build"
 GCC_BUILD, ASAN_BUILD = BUILD / "check-gcc", BUILD / "check-asan"
 OWN_PREFIX, ASAN_PREFIX = BUILD / "check-root", BUILD / "check-asan-root"
 LOGS = BUILD / "check"
+HELM = BUILD / "helm/bin/helm"  # with the need "helm"
 
 
 def released_build(commit):

@@ -13,9 +13,9 @@ from .process import SKIP_STATUS
 
 SCRIPT = TESTS / "needs.sh"
 BUILD_TIMEOUT_S = 3600
-AFTER = {"debs": ["install"]}
+AFTER = {"debs": ["install"], "kubelet": ["helm"]}
 AS_ROOT = {"debs"}
-PACKAGES = {"debs": "hosts", "node": "npm"}
+PACKAGES = {"debs": "hosts", "node": "npm", "kubelet": "kubelet"}
 
 
 def names(test):
