@@ -1,0 +1,110 @@
+{{/*
+What the release has now, and what may follow from it.
+
+The ConfigMap NAME-members has a record of the last installation or upgrade, which the next one looks up. Helm
+cannot look anything up under `helm template`, which is how Argo CD renders. Nothing that must stay the same is made
+up then: the values have to name all Secrets and the end of the bootstrap.
+*/}}
+
+{{/*
+Returns, as JSON:
+  online  whether lookups work
+  claims  the ordinals of the members' existing volume claims
+  last    the record, on an upgrade
+  isNew   whether this is an installation that finds no volume
+*/}}
+{{- define "conclave.found" -}}
+{{- $name := include "conclave.fullname" . }}
+{{- $listing := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" }}
+{{- $found := dict "online" (not (empty $listing)) "claims" list "last" dict }}
+{{- range $listing.items }}
+  {{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name }}
+    {{- $_ := set $found "claims" (append $found.claims (splitList "-" .metadata.name | last | atoi)) }}
+  {{- end }}
+{{- end }}
+{{- if and $found.online .Release.IsUpgrade }}
+  {{- $record := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) | dig "data" "record.json" "" }}
+  {{- if not $record }}
+    {{- fail (printf "The ConfigMap %s-members does not exist. If you have changed nameOverride or fullnameOverride, set it back, because the members' names cannot change. If it was deleted, %s" $name (include "conclave.recreate" .)) }}
+  {{- end }}
+  {{- $_ := set $found "last" (fromJson $record) }}
+{{- end }}
+{{- set $found "isNew" (and .Release.IsInstall (empty $found.claims)) | toJson }}
+{{- end }}
+
+{{- define "conclave.recreate" -}}
+`helm rollback --namespace {{ .Release.Namespace }} {{ .Release.Name }} {{ max 1 (sub .Release.Revision 1) }}` creates it again as it was.
+{{- end }}
+
+{{/*
+Returns the new record as JSON, or refuses the change:
+  size            the number of listed members, which is the last value of replicas other than 0
+  bootstrapUntil  the server's setting, or empty
+  requestedUntil  the last value of bootstrap.until, which acts only once
+  generation      the highest tls.generation so far
+  restore         the location, moment and timeline to restore
+  fixed, volume   the values that cannot change
+*/}}
+{{- define "conclave.record" -}}
+{{- $found := include "conclave.found" . | fromJson }}
+{{- $last := $found.last }}
+{{- $replicas := int .Values.replicas }}
+{{- $size := $replicas | default (int $last.size) }}
+{{- if not $size }}
+  {{- fail "replicas=0 keeps the list of members, so it needs an upgrade that can look that list up. Install with at least one replica. With `helm template` or Argo CD, stop the members with `kubectl scale`." }}
+{{- end }}
+{{- if le (mul 2 $size) (int $last.size) }}
+  {{- fail (printf "replicas=%d would leave no majority of the %d members running. Choose at least %d, and wait until the others have left the member list before the next step. replicas=0 stops all members and keeps the data." $size (int $last.size) (add1 (div $last.size 2))) }}
+{{- end }}
+
+{{- $fixed := dict "nameOverride" (include "conclave.name" .) "clusterDomain" .Values.clusterDomain "auth.enabled" .Values.auth.enabled }}
+{{- range $key, $was := $last.fixed }}
+  {{- if ne $was (get $fixed $key) }}
+    {{- fail (printf "%s cannot change after the installation. Repeat the upgrade with --set %s=%v. See docs/kubernetes.md#values-that-cannot-change." $key $key $was) }}
+  {{- end }}
+{{- end }}
+{{- $volume := dict }}
+{{- range $key, $value := .Values.persistence }}
+  {{- if $value }}{{ $_ := set $volume $key $value }}{{ end }}
+{{- end }}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "conclave.fullname" .) }}
+{{- if and $last $set (ne (toJson $volume) (toJson $last.volume)) }}
+  {{- fail (printf "persistence cannot change while the StatefulSet exists. Repeat the upgrade with its earlier values, %s, or see docs/kubernetes.md#values-that-cannot-change." (toJson $last.volume)) }}
+{{- end }}
+
+{{- /* Members that have data ignore a restore, which must not look like a success. */}}
+{{- $restore := "" }}
+{{- if .Values.restore.location }}
+  {{- $restore = pick .Values.restore "location" "to" "timeline" | toJson }}
+  {{- if and .Release.IsInstall $found.claims }}
+    {{- fail (printf "A restore needs empty volumes, but the claims data-%s-N exist. Remove restore.location to use their data, or restore under another release name. See docs/kubernetes.md#restore." (include "conclave.fullname" .)) }}
+  {{- else if and $last (ne $restore $last.restore) (dig "status" "readyReplicas" 0 $set) }}
+    {{- fail "The restore values have changed, but the cluster already serves, and only a new release can be restored. See docs/kubernetes.md#restore." }}
+  {{- end }}
+{{- end }}
+
+{{- /*
+The members create a cluster only if all listed ones are empty, so they cannot know of data on an unlisted volume.
+Hence there is no bootstrap after a change of the list, nor at an installation that finds such a volume.
+*/}}
+{{- $requested := .Values.bootstrap.until }}
+{{- $until := "" }}
+{{- if and $requested (ne $requested ($last.requestedUntil | default "")) }}
+  {{- if (mustToDate "2006-01-02T15:04:05Z07:00" $requested).After (now | dateModify "24h") }}
+    {{- fail "bootstrap.until is more than 24 hours away. Until that time, members that have all lost their volumes would start an empty cluster, so choose a time within the next hours." }}
+  {{- end }}
+  {{- $until = $requested }}
+{{- else if not $found.online }}
+  {{- fail "Helm cannot look up the release here, as with `helm template` or Argo CD, so the values must have bootstrap.until and name existing Secrets. See docs/kubernetes.md#gitops. For a preview, use --dry-run=server." }}
+{{- else if .Release.IsInstall }}
+  {{- $until = dateInZone "2006-01-02T15:04:05Z" (now | dateModify "1h") "UTC" }}
+  {{- range $found.claims }}
+    {{- if ge (int .) $size }}{{ $until = "" }}{{ end }}
+  {{- end }}
+{{- else if eq $replicas (int $last.size) }}
+  {{- $until = $last.bootstrapUntil }}
+{{- end }}
+
+{{- dict "size" $size "bootstrapUntil" $until "requestedUntil" ($requested | default $last.requestedUntil | default "")
+    "generation" (max .Values.tls.generation ($last.generation | default 0)) "restore" $restore "fixed" $fixed "volume" $volume | toJson }}
+{{- end }}

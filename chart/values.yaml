@@ -1,0 +1,191 @@
+# The manual is docs/kubernetes.md. Unknown keys are refused.
+
+# The number of members. An upgrade must keep more than half of them, or set 0, which stops all and keeps the data.
+replicas: 3
+
+image:
+  repository: localhost/conclave
+  # If empty: the chart's appVersion.
+  tag: ""
+  # Such as sha256:..., instead of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# These three cannot change after the installation.
+nameOverride: ""
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# Any setting of docs/configuration.md, except those that the chart manages. A change restarts the members one by one.
+config:
+  cors: []
+  auto-compaction-retention: 24h
+  quota-auto-compaction: true
+
+bootstrap:
+  # Members that are all empty create a cluster only before this time, such as 2030-01-31T15:00:00Z. If empty: an hour
+  # after the installation. Each value acts once, and can be at most a day ahead.
+  until: ""
+
+auth:
+  # Require logins from the start. It cannot change after the installation.
+  enabled: true
+  # A Secret with root's first password. If empty, the chart generates NAME-root.
+  existingSecret: ""
+  existingSecretKey: password
+
+tls:
+  # Each existingSecret has tls.crt, tls.key and ca.crt, as from cert-manager. If empty, the chart generates one.
+  peer:
+    existingSecret: ""
+  client:
+    enabled: true
+    existingSecret: ""
+    # Admit only clients with a certificate from the CA in existingSecret.
+    requireCertificates: false
+    # Further names for the generated certificate. After the installation, raise generation too.
+    extraDnsNames: []
+  # The lifetime of generated certificates. Their CAs last 30 years.
+  validityDays: 1825
+  # An upgrade with a higher number than before renews the generated certificates, and keeps their CAs.
+  generation: 1
+
+# The members' volume claims. They cannot change while the StatefulSet exists.
+persistence:
+  size: 8Gi
+  # If empty: the default class. "-" means no class.
+  storageClass: ""
+  accessModes: [ReadWriteOnce]
+  labels: {}
+  annotations: {}
+
+# Off-host backups and the archive, with the options of `conclave backup`.
+backup:
+  enabled: false
+  # s3://BUCKET/PREFIX, or a directory that extraVolumeMounts gives all pods.
+  location: ""
+  # A Secret with the bucket's variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
+  existingSecret: ""
+  # Public keys of age or SSH.
+  encryptTo: []
+  # Stop encrypting in a location that has encrypted backups.
+  noEncryption: false
+  keep: 7
+  interval: 24h
+  compress: true
+  archive: true
+  # The ID of the cluster whose location this one takes over, if a message asks for it.
+  continue: ""
+  extraEnv: []
+  resources: {}
+
+# Start a new release from off-host backups, with the options of `conclave restore`.
+restore:
+  location: ""
+  # A time in UTC or a revision. If empty: the newest state.
+  to: ""
+  timeline: ""
+  guessLeases: false
+  # A Secret with private keys, and their names in it. Delete it after the restore.
+  identitySecret: ""
+  identityKeys: [backup.key]
+  # If empty: those of backup.
+  existingSecret: ""
+  extraEnv: []
+  resources: {}
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  clusterIP: ""
+  annotations: {}
+
+# A proxy on every node. It serves plain HTTP to the pods of its node.
+proxy:
+  enabled: false
+  readOnly: false
+  # The proxies' client certificate, without a common name. Only with tls.client.requireCertificates.
+  existingSecret: ""
+  config:
+    cors: []
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+  podLabels: {}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  priorityClassName: ""
+
+# These need the Prometheus operator. The labels are those by which it selects the objects.
+metrics:
+  serviceMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+  prometheusRule:
+    enabled: false
+    labels: {}
+
+# Only members reach the peer port. The lists are the `from` of a rule, and an empty one admits nobody.
+networkPolicy:
+  enabled: false
+  # Who reaches the client port. By default, the pods of this namespace.
+  clients:
+  - podSelector: {}
+  # Who reaches the metrics port. By default, all pods.
+  scrapers:
+  - namespaceSelector: {}
+
+podDisruptionBudget:
+  enabled: true
+
+# Whether members run on different nodes: preferred, required or none. affinity.podAntiAffinity replaces it.
+spread: preferred
+affinity: {}
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+resources:
+  requests: {cpu: 100m, memory: 256Mi}
+
+readinessProbe:
+  httpGet: {path: /readyz, port: metrics}
+  periodSeconds: 2
+  timeoutSeconds: 5
+# The supervisor restarts a daemon that hangs. A restart by the kubelet would interrupt a repair, or the wait for a quorum.
+livenessProbe: {}
+startupProbe: {}
+# How long a restarted member must be ready before a rollout stops the next one.
+minReadySeconds: 3
+terminationGracePeriodSeconds: 60
+
+# These meet the restricted Pod Security Standard. Where the platform assigns IDs, as OpenShift does, set them to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+
+commonLabels: {}
+commonAnnotations: {}
+podLabels: {}
+podAnnotations: {}
+# The variables and mounts are given to all containers of a member's pod.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
