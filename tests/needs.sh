@@ -133,6 +133,18 @@ need_kubelet() {
     rm -r "$work"
 }
 
+# build/image/conclave.tar, from the objects of the usual build. Only the few that contain the prefix are compiled again,
+# because they depend on install_dirs.h.
+need_image() {
+    local dir=$top/build/image
+    configure_in "$dir" "$(compiler gcc)" "-O2 -g1" --enable-werror --prefix=/usr
+    (cd build/check-gcc && flock -s ../gcc.lock find . -mindepth 2 ! -path './tests/*' \
+        \( -name '*.[och]' -o -name .dirstamp \) -exec cp -p --parents -t "$dir" {} +)
+    rm -rf "$dir/install_dirs.h" "$dir/root"
+    DESTDIR=$dir/root make_in "$dir" install
+    oci/make-image "$dir/conclave.tar" "$dir/root"
+}
+
 need=$1
 shift
 mkdir -p build

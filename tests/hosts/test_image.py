@@ -135,6 +135,24 @@ def discovery_can_be_stopped(image):
     podman("rm waiting")
 
 
+def age_encrypts(image):
+    files = volume("age")
+    shell("age-keygen -o key; echo hello >plain", cwd=files)
+    age = f"{RUN} --rm {READ_ONLY} -v {files}:/data {image} age"
+    podman(f"{age} --encrypt -i key -o sealed plain")
+    expect_in("hello", shell("age --decrypt -i key sealed", cwd=files))
+    podman(f"create --pull=never --name licensed {image}")
+    podman(f"cp licensed:/usr/share/doc/age/copyright {files}")
+    podman("rm licensed")
+    expect_in("Upstream-Name: age", (files / "copyright").read_text())
+
+
+def both_names_work(image):
+    expect("the host in the name", image.split("/")[0], "localhost")
+    for name in (image, image.removeprefix("localhost/")):
+        expect_in("etcd Version:", podman(f"{RUN} --rm {name} etcd --version"))
+
+
 def image_runs_as_etcds_does(_groups):
     if reason := why_no_container_runs():
         raise Skip(f"this machine cannot run containers: {reason}")
@@ -142,9 +160,10 @@ def image_runs_as_etcds_does(_groups):
     image = shell('"$1" "$2" conclave_*.deb conclave-client_*.deb', TOP / "oci/make-image", archive,
                   cwd=DEBS / "new").split()[-1]
     podman(f"load -i {archive}")
+    both_names_work(image)
     podman(f"pull docker-archive:{archive}")
     for step in (data_volume_keeps_working, etcds_volume_is_migrated, any_user_saves_and_restores,
-                 public_cas_are_trusted, commands_know_their_names, discovery_can_be_stopped):
+                 public_cas_are_trusted, commands_know_their_names, discovery_can_be_stopped, age_encrypts):
         step(image)
     return f"{archive.stat().st_size / 1e6:.1f} MB"
 

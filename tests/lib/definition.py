@@ -10,7 +10,7 @@ from typing import Callable
 from .checks import Failure, Skip
 
 # The needs that are built, in their order: first what lets the most waiting begin.
-BUILDS = ["helm", "install", "node", "kubelet", "debs", "released", "gcc", "asan", "libfuzzer"]
+BUILDS = ["helm", "install", "node", "kubelet", "image", "debs", "released", "gcc", "asan", "libfuzzer"]
 
 
 @dataclass

@@ -13,9 +13,9 @@ from .process import SKIP_STATUS
 
 SCRIPT = TESTS / "needs.sh"
 BUILD_TIMEOUT_S = 3600
-AFTER = {"debs": ["install"], "kubelet": ["helm"]}
+AFTER = {"debs": ["install"], "kubelet": ["helm"], "image": ["install"]}
 AS_ROOT = {"debs"}
-PACKAGES = {"debs": "hosts", "node": "npm", "kubelet": "kubelet"}
+PACKAGES = {"debs": "hosts", "node": "npm", "kubelet": "kubelet", "image": "bundle"}
 
 
 def names(test):
