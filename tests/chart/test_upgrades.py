@@ -1,0 +1,131 @@
+"""What an upgrade or a second installation keeps, changes and refuses."""
+
+import datetime
+import time
+
+from cryptography import x509
+
+from tests.chart.release import NAME, NEEDS, OWN_CERTIFICATES, Release, expect_refusal
+from tests.lib import expect, options
+
+
+def in_hours(hours):
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + hours * 3600))
+
+
+def bootstrap_of(objects):
+    return objects.settings().get("bootstrap-until")
+
+
+def pods(count):
+    return [f"{NAME}-{ordinal}" for ordinal in range(count)]
+
+
+@options(needs=NEEDS)
+def test_scaling_restarts_no_pod_and_keeps_a_majority():
+    with Release(OWN_CERTIFICATES) as release:
+        expect_refusal(release.attempt(replicas=0), "at least one replica")
+        first = release.apply()
+        grown = release.apply(replicas=6)
+        expect("the members", (first.listed(), grown.listed()), (pods(3), pods(6)))
+        expect_refusal(release.attempt(replicas=3), "no majority of the 6", "at least 4")
+        stopped = release.apply(replicas=0)
+        expect("the list of a stopped cluster", (stopped["StatefulSet", NAME]["spec"]["replicas"], stopped.listed()), (0, pods(6)))
+        expect_refusal(release.attempt(replicas=3), "no majority of the 6")
+        shrunk = release.apply(replicas=4)
+        expect("the members", shrunk.listed(), pods(4))
+        expect("the pod templates", [one.template() for one in (grown, stopped, shrunk)], [first.template()] * 3)
+        expect("a setting changes the template", release.apply("config.pre-vote=false", replicas=4).template() != first.template())
+
+
+@options(needs=NEEDS, cases={"grow": 5, "shrink": 2, "stop": 0})
+def test_bootstrap_ends_with_a_change_of_replicas(replicas):
+    with Release(OWN_CERTIFICATES) as release:
+        earliest, until, latest = in_hours(1), bootstrap_of(release.apply()), in_hours(1)
+        expect(f"{until} is an hour after the installation", earliest <= until <= latest)
+        expect("the bootstrap after scaling", bootstrap_of(release.apply(replicas=replicas)), None)
+        expect("the bootstrap after scaling back", bootstrap_of(release.apply()), None)
+
+
+@options(needs=NEEDS)
+def test_explicit_bootstrap_acts_once():
+    asked, again = in_hours(5), in_hours(6)
+    with Release(OWN_CERTIFICATES) as release:
+        first = release.apply(f"bootstrap.until={asked}")
+        expect("the bootstrap", (bootstrap_of(first), bootstrap_of(release.apply())), (asked, asked))
+        expect("with the reused value, after scaling", bootstrap_of(release.apply(f"bootstrap.until={asked}", replicas=2)), None)
+        expect("with the reused value, later", bootstrap_of(release.apply(f"bootstrap.until={asked}", replicas=2)), None)
+        renewed = release.apply(f"bootstrap.until={again}", replicas=2)
+        expect("with a new value", (bootstrap_of(renewed), renewed.template()), (again, first.template()))
+        expect_refusal(release.attempt(f"bootstrap.until={in_hours(48)}", replicas=2), "more than 24 hours")
+
+
+@options(needs=NEEDS)
+def test_secrets_outlast_upgrades_and_the_release():
+    with Release() as release:
+        first = release.apply()
+        expect("the Secrets", sorted(first.secrets()), [f"{NAME}-{end}" for end in ("client-ca", "client-tls", "peer-ca", "peer-tls", "root")])
+        expect("an upgrade without changes", release.apply(), first)
+        release.uninstall()
+        expect("the Secrets of the next installation", release.apply().secrets(), first.secrets())
+        for suffix, advice in (("root", "auth.existingSecret"), ("peer-ca", "tls.generation=2"), ("client-tls", "tls.generation=2")):
+            secret = release.objects.pop(("Secret", f"{NAME}-{suffix}"))
+            expect_refusal(release.attempt(), f"{NAME}-{suffix} does not exist", advice, "helm rollback")
+            release.objects["Secret", f"{NAME}-{suffix}"] = secret
+        release.uninstall()
+        del release.objects["Secret", f"{NAME}-root"]
+        expect_refusal(release.attempt(), "earlier installation", "auth.existingSecret")
+        expect("the Secrets with an own password", f"{NAME}-root" not in release.apply("auth.existingSecret=own").secrets())
+
+
+@options(needs=NEEDS)
+def test_renewal_keeps_the_cas():
+    with Release() as release:
+        first = release.apply()
+        renewed = release.apply("tls.generation=2", "tls.validityDays=9", "tls.client.extraDnsNames={store.example}")
+        before, after = first.secrets(), renewed.secrets()
+        expect("what has changed", [(name, key) for name in sorted(before) for key in sorted(before[name]) if before[name][key] != after[name][key]],
+               [(f"{NAME}-{kind}-tls", key) for kind in ("client", "peer") for key in ("tls.crt", "tls.key")])
+        expect("the pod template", renewed.template(), first.template())
+        expect("the two CAs differ", after[f"{NAME}-peer-tls"]["ca.crt"] != after[f"{NAME}-client-tls"]["ca.crt"])
+        certificate = x509.load_pem_x509_certificate(after[f"{NAME}-client-tls"]["tls.crt"])
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value.get_values_for_type(x509.DNSName)
+        expect(f"{names} has the new name", "store.example" in names)
+        expect("the lifetime in days", round((certificate.not_valid_after - certificate.not_valid_before) / datetime.timedelta(days=1)), 9)
+        expect("the Secrets with the default again", release.apply().secrets(), after)
+        expect("the Secrets with the same number again", release.apply("tls.generation=2").secrets(), after)
+
+
+@options(needs=NEEDS)
+def test_installation_respects_kept_volumes():
+    with Release(OWN_CERTIFICATES) as release:
+        release.apply()
+        release.uninstall()
+        expect_refusal(release.attempt("restore.location=s3://bucket/prod"), "needs empty volumes")
+        expect("the bootstrap while a volume is not listed", bootstrap_of(release.apply(replicas=2)), None)
+        release.uninstall()
+        expect("the bootstrap while the members see all volumes", bootstrap_of(release.apply()))
+
+
+@options(needs=NEEDS)
+def test_restore_changes_only_until_the_cluster_serves():
+    with Release(OWN_CERTIFICATES) as release:
+        release.apply("restore.location=s3://bucket/wrong")
+        release.apply("restore.location=s3://bucket/prod")
+        release.objects["StatefulSet", NAME]["status"] = {"readyReplicas": 3}
+        expect_refusal(release.attempt("restore.location=s3://bucket/prod", "restore.to=7"), "already serves")
+        expect("the status with the same values", release.attempt("restore.location=s3://bucket/prod").returncode, 0)
+        expect("the containers without them", list(release.apply().containers()), ["member"])
+
+
+@options(needs=NEEDS)
+def test_fixed_values():
+    with Release(OWN_CERTIFICATES | {"fullnameOverride": NAME}) as release:
+        first = release.apply()
+        for change, advice in (("clusterDomain=other", "--set clusterDomain=cluster.local"), ("auth.enabled=false", "--set auth.enabled=true"),
+                               ("nameOverride=other", "--set nameOverride=conclave"), ("fullnameOverride=other", "set it back"),
+                               ("persistence.size=9Gi", '"size":"8Gi"')):
+            expect_refusal(release.attempt(change), advice)
+        del release.objects["StatefulSet", NAME]
+        expect_refusal(release.attempt("persistence.size=9Gi", replicas=1), "no majority")
+        expect("the Secrets after the manual's change of the volumes", release.apply("persistence.size=9Gi").secrets(), first.secrets())
