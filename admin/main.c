@@ -9,6 +9,7 @@
 #include "admin/host/system.h"
 #include "lib/survey/survey_run.h"
 #include "lib/util/buf.h"
+#include "lib/util/pod.h"
 #include "lib/util/process_one.h"
 #include "lib/util/xmalloc.h"
 
@@ -26,6 +27,22 @@ static const struct ctl_command *const commands[] = {
 
 static const struct admin_command top = {
     .cli = {.use = "conclave", .summary = "Administer a Conclave cluster", .children = commands},
+};
+
+static const struct ctl_command *const pod_commands[] = {
+    &admin_status.cli,
+    &admin_doctor.cli,
+    &admin_backup.cli,
+    &admin_rescue.cli,
+    &admin_pod_restore.cli,
+    &admin_reset_password.cli,
+    NULL,
+};
+
+static const struct admin_command pod_top = {
+    .cli = {.use = "conclave",
+            .summary = "Administer a Conclave cluster",
+            .children = pod_commands},
 };
 
 static const struct ctl_flag globals[] = {
@@ -110,7 +127,7 @@ static int run(const struct ctl_args *args, const char *name)
                                 command->cli.use + strcspn(command->cli.use, " "));
     if (command->changes_host && admin_lock_host() < 0)
         return -1;
-    if (!command->runs_on_copy && standing_require_home() < 0)
+    if (!command->runs_on_copy && !in_pod() && standing_require_home() < 0)
         return -1;
     return command->run(args);
 }
@@ -144,19 +161,50 @@ static int refuse_empty_words(const char *command, const char *source, char **ar
     return 0;
 }
 
+static int check_container(const char *command)
+{
+    bool is_known = false;
+
+    for (size_t i = 0; pod_commands[i] != NULL; i++) {
+        const char *name;
+        size_t len = ctl_command_name(pod_commands[i], &name);
+
+        is_known |= strlen(command) == len && strncmp(command, name, len) == 0;
+    }
+    if (!is_known)
+        return admin_fail(
+            "this command is for hosts. In a pod, the members and certificates follow the Helm values, such as replicas (docs/kubernetes.md)");
+    if (strcmp(command, "restore") == 0)
+        return in_container("restore")
+                   ? 0
+                   : admin_fail(
+                         "in a pod, a restore is a new release: install one with the Helm values restore.location and restore.to (docs/kubernetes.md)");
+    if (in_container("member") || (in_container("archive") && strcmp(command, "rescue") != 0))
+        return 0;
+    return admin_fail(
+        "run this command in a member's own container: `kubectl exec POD -- conclave %s`", command);
+}
+
 static int run_from_table(int argc, char **argv)
 {
     CLEANUP(ctl_args_fini) struct ctl_args args = {0};
     CLEANUP(freep) char *why = NULL;
-    enum ctl_parse parsed = ctl_args_parse(&top.cli, globals, (const char *const *)argv + 1,
-                                           (size_t)argc - 1, &args, &why);
+    enum ctl_parse parsed =
+        ctl_args_parse(in_pod() ? &pod_top.cli : &top.cli, globals, (const char *const *)argv + 1,
+                       (size_t)argc - 1, &args, &why);
     const struct ctl_flag_value *format = ctl_args_find(&args, "write-out");
     CLEANUP(freep) char *name = command_name(&args);
     int r;
 
     admin_output_open(name, format != NULL && strcmp(format->text, "json") == 0);
-    r = parsed == CTL_PARSE_OK ? refuse_empty_words(name, args.argc > 0 ? args.argv[0] : NULL, argv)
-                               : admin_fail_usage("%s", why);
+    if (in_pod() && argc > 1 && check_container(argv[1]) < 0)
+        r = -1;
+    else if (parsed != CTL_PARSE_OK)
+        r = admin_fail_usage("%s", why);
+    else if (ctl_args_find(&args, "serve") != NULL && ctl_args_bool(&args, "serve"))
+        r = 0; /* The sidecar must not exit, and refuses empty values itself. */
+    else
+        r = refuse_empty_words(name, args.argc > 0 ? args.argv[0] : NULL, argv);
     return admin_output_close(r < 0 ? r : run(&args, name));
 }
 
@@ -176,6 +224,8 @@ int main(int argc, char **argv)
     survey_prepare_process();
     umask(022); /* The service's user has to read what root writes. */
     signal(SIGPIPE, SIG_IGN);
+    if (in_pod())
+        return run_from_table(argc, argv);
     if (argc > 1 && strcmp(argv[1], "setup") == 0)
         return run_standalone(setup_run, argc, argv);
     if (argc > 1 && strcmp(argv[1], "restore") == 0 && restore_is_unmanaged(argc - 1, argv + 1))

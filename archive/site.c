@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/offsite/authority.h"
+#include "lib/util/pod.h"
 
 enum { BUSY_SEGMENT_BYTES = 8 << 20 }; /* Only a member under load fills one so far. */
 
@@ -86,11 +87,13 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
         return REFUSE(e, STATUS_FOREIGN,
                       "%s has the backups of another cluster%s, %" PRIx64
                       ". Choose another location, or if this cluster was restored from there or "
-                      "has replaced all members since, "
-                      "run \"conclave backup\" with --continue %" PRIx64,
+                      "has replaced all members since, %s %" PRIx64,
                       store_location(s->store),
                       newest.cluster_id == o->cluster_id ? " with the same ID" : "",
-                      newest.cluster_id, newest.cluster_id);
+                      newest.cluster_id,
+                      host_or_pod("run \"conclave backup\" with --continue",
+                                  "set the Helm value backup.continue to"),
+                      newest.cluster_id);
     *ret_is_new = own.number == 0;
     *ret = own.number != 0
                ? own

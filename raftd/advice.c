@@ -8,6 +8,7 @@
 #include "lib/util/advice.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
+#include "lib/util/pod.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/table.h"
@@ -70,12 +71,33 @@ static char *managed_steps(const struct raftd_self *self)
                      name);
 }
 
+/* An empty member is added by the leader, in place of its former self. */
+static char *automatic_steps(const struct raftd_self *self)
+{
+    CLEANUP(freep) char *aside = advice_set_aside(self->conf->data_dir, self->conf->wal_dir);
+
+    if (in_pod())
+        return xstrdup(
+            "To replace this member, run " POD_REPLACE
+            ", after copying the volume if it may have the last copy of some writes. It joins again once the others have a quorum");
+    return xasprintf(
+        "To replace this member, stop it, run `%s` and start it again. It joins again once the others have a quorum",
+        aside);
+}
+
+static bool is_automatic(const struct raftd_self *self)
+{
+    return in_pod();
+}
+
 char *raftd_advice_join(const struct raftd_self *self, const struct raftd_members *members)
 {
     CLEANUP(freep) char *steps = NULL;
 
     if (is_managed(self))
         return managed_steps(self);
+    if (is_automatic(self))
+        return automatic_steps(self);
     steps = join_steps(self, members);
     return xasprintf("To join as a new member, run %s", steps);
 }
@@ -89,6 +111,8 @@ char *raftd_advice_replace(const struct raftd_self *self, const struct raftd_mem
 
     if (is_managed(self))
         return managed_steps(self);
+    if (is_automatic(self))
+        return automatic_steps(self);
     if (own == NULL || !own->removed) {
         steps = join_steps(self, members);
         return xasprintf(
@@ -119,6 +143,8 @@ char *raftd_advice_restore(const struct raftd_self *self)
 
     if (is_managed(self))
         return xstrdup("conclave restore FILE");
+    if (in_pod())
+        return xstrdup("helm install NEW_RELEASE CHART --set restore.location=LOCATION");
     return xasprintf("conclave restore FILE --config-file= --name=%s --data-dir=%s%s%s "
                      "--initial-advertise-peer-urls=%s",
                      name, data, has_wal_dir ? " --wal-dir=" : "", has_wal_dir ? wal : "", urls);

@@ -6,6 +6,7 @@
 #define CONCLAVE_RAFTD_MEMBERS_ADVICE_H
 
 #include <inttypes.h>
+#include "lib/util/pod.h"
 
 struct raftd_members;
 struct raftd_self;
@@ -16,6 +17,9 @@ char *raftd_advice_replace(const struct raftd_self *self, const struct raftd_mem
 char *raftd_advice_join(const struct raftd_self *self, const struct raftd_members *members);
 /* The command, without backquotes, that restores a backup as a cluster of this member alone. */
 char *raftd_advice_restore(const struct raftd_self *self);
+
+#define RAFTD_ADVICE_POD_RESCUE                                                                    \
+    "run " POD_RESCUE " for one member, and delete the claims and pods of the others"
 
 /* How to choose the member to force. Takes this member's last term and index. A deposed leader can
  * have the longest WAL, and a keyspace without a WAL can be ahead of every WAL. */

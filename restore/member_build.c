@@ -15,7 +15,7 @@
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/util/tree.h"
-#include "raftd/identity/record.h"
+#include "lib/datadir/identity_record.h"
 #include "restore/etcd_password.h"
 #include "restore/report.h"
 #include "stored/engine/engine_leveldb.h"

@@ -7,6 +7,7 @@
 #include "lib/datadir/member_files.h"
 #include "stored/state/state.h"
 #include "stored/stored.h"
+#include "lib/util/pod.h"
 
 struct stored_process {
     struct stored stored;
@@ -23,8 +24,8 @@ static void on_bus_error(int number, siginfo_t *info, void *context)
     (void)context;
     if (info->si_code == BUS_ADRERR)
         daemon_fatal(bus_error_daemon,
-                     "cannot read a mapped file: it was truncated, or the disk failed "
-                     "(see journalctl -k)");
+                     "cannot read a mapped file: it was truncated, or the disk failed%s",
+                     host_or_pod(" (see journalctl -k)", ""));
     (void)signal(number, SIG_DFL);
     (void)raise(number);
 }

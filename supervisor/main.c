@@ -26,6 +26,7 @@
 #include "supervisor/logfiles/log_rotation.h"
 #include "lib/settings/admin_commands.h"
 #include "supervisor/commands/grpc_proxy.h"
+#include "supervisor/rescue.h"
 #include "supervisor/systemd/socket_store.h"
 #include "lib/settings/drift.h"
 #include "supervisor/name_wait.h"
@@ -289,12 +290,15 @@ static struct supervisor_end serve(struct supervisor_args args)
         return end;
     }
     args.rundir = &rundir;
+    rescue_begin(args.settings);
     if (data_dir != NULL && (errno = -datadir_note(args.datadir)) != 0)
         log_error("cannot write %s/" DATA_LOCK ": %s", data_dir, strerror(errno));
     else if (restore_revoked_keys(&args, &why) < 0)
         log_refusal(why);
     else if ((sv = supervisor_new(&args)) != NULL)
         end = supervisor_run(sv);
+    if (end.exit_status != 0)
+        rescue_end(args.settings);
     supervisor_free(sv);
     rundir_close(&rundir);
     return end;

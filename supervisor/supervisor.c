@@ -30,6 +30,7 @@
 #include "supervisor/children/child.h"
 #include "supervisor/children/daemons.h"
 #include "supervisor/logfiles/log_rotation.h"
+#include "supervisor/rescue.h"
 #include "supervisor/systemd/notify.h"
 #include "lib/settings/drift.h"
 #include "supervisor/standby.h"
@@ -127,6 +128,7 @@ static void announce_ready(struct supervisor *sv)
 
     sv->told_ready = true;
     drift_note_data_dir(sv->args.settings);
+    rescue_end(sv->args.settings);
     /* Scripts wait for these lines, in the wording of various etcd releases (docs/etcd-differences.md). */
     log_info("ready to serve client requests");
     if (sv->role == ROLE_PROXY)

@@ -1,9 +1,11 @@
 /*
  * `conclave backup`: sets up, changes and shows the off-host backups. Settings take effect only after
  * the location has passed a check. With managed certificates they travel in the registry, so they
- * reach members that are down now or join later, and no other host.
+ * reach members that are down now or join later, and no other host. In a pod they are the flags of the
+ * sidecar, and no other command changes them.
  */
 #include <errno.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include "admin/cli/admin.h"
@@ -20,8 +22,11 @@
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/pod.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
+#include "admin/pod/origin.h"
+#include "admin/pod/sidecar.h"
 
 static const char *const setting_flags[] = {"to",      "encrypt-to", "no-encryption",
                                             "keep",    "interval",   "compress",
@@ -50,7 +55,7 @@ static int check_directory(const struct managed *m, const char *dir)
 
     if (*dir != '/')
         return admin_fail_usage("--to must be s3://BUCKET/PREFIX or an absolute path");
-    for (size_t i = 0; i < ARRAY_LEN(hidden) && *admin_path("") == '\0'; i++)
+    for (size_t i = 0; i < ARRAY_LEN(hidden) && *admin_path("") == '\0' && !in_pod(); i++)
         if (starts_with(path, hidden[i]))
             return admin_fail_usage(
                 UNIT_ARCHIVE
@@ -84,7 +89,7 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
     if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true,
                       &opened) < 0)
         return -1;
-    if (access_is_bucket(location) &&
+    if (access_is_bucket(location) && !in_pod() &&
         exposure_check(m->trust_dir, buf_bytes(&opened), settings) < 0)
         return -1;
     if (!field_is(settings, "session_token", ""))
@@ -145,7 +150,9 @@ static int check_encryption(const json_t *settings)
             is_encrypted = field_flag(backup, "encrypted");
     if (is_encrypted)
         return admin_fail(
-            "the backups there are encrypted: add --encrypt-to, or --no-encryption. Nothing was changed");
+            "the backups there are encrypted: %s",
+            host_or_pod("add --encrypt-to, or --no-encryption. Nothing was changed",
+                        "set the Helm value backup.encryptTo, or backup.noEncryption"));
     return 0;
 }
 
@@ -163,6 +170,8 @@ static int check_settings(const struct managed *m, json_t *settings)
     if (status == 0)
         return check_encryption(settings);
     admin_fail("%s", (const char *)err.data);
+    if (in_pod())
+        return -1;
     if (status == ACCESS_EXIT_FOREIGN)
         return admin_fail(
             "Nothing was changed. Each cluster needs its own location. Only if this one was restored from that cluster and replaces it, add --continue with that ID");
@@ -262,7 +271,8 @@ static int await_copy(const struct managed *m, const json_t *settings, int64_t k
                                : s.is_uploader                    ? "this member makes it"
                                                                   : "another member makes it"))
             return admin_fail(
-                "The settings are in force, and the members keep trying; see conclave status, and the journal of conclave-archive on each");
+                "The settings are in force, and the members keep trying; see conclave status, and %s on each",
+                host_or_pod("the journal of conclave-archive", POD_ARCHIVE_LOGS));
     }
 }
 
@@ -344,6 +354,62 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     return report_offsite(m, settings, &status);
 }
 
+/* ---- in a pod ---- */
+
+static int prepare_sidecar(const struct managed *m, const struct ctl_args *args, json_t *settings)
+{
+    if (*ctl_args_string(args, "to") == '\0')
+        return admin_fail("the Helm value backup.location is empty");
+    if (read_location(m, args, settings) < 0 || read_flags(args, settings) < 0)
+        return -1;
+    origin_apply(&m->settings, settings);
+    return sidecar_save(settings) < 0 ? -1 : check_settings(m, settings);
+}
+
+static int back_up_in_pod(const struct managed *m, json_t *settings)
+{
+    struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
+    struct offsite_status status;
+
+    if (sidecar_signal(m, 0) < 0)
+        return -1;
+    /* Until the service has read the location, an old backup would look like the requested one. */
+    while (*(status = report_read_status(m)).timeline == '\0')
+        if (!cluster_wait_more(&w, "the location", status.error))
+            return -1;
+    if (sidecar_signal(m, SIGUSR1) < 0 || await_copy(m, settings, status.backup_ms, &status) < 0)
+        return -1;
+    return report_offsite(m, settings, &status);
+}
+
+/* Only the sidecar has the settings, so that the member cannot read the credentials. */
+static int check_pod(const struct ctl_args *args, bool is_change)
+{
+    CLEANUP(managed_fini) struct managed m = {0};
+    bool has_sidecar;
+
+    if (is_change)
+        return admin_fail(
+            "in a pod, these settings are Helm values: change backup.enabled, backup.location, backup.encryptTo and the others with `helm upgrade` (docs/kubernetes.md)");
+    if (managed_open(&m, args) < 0)
+        return -1;
+    has_sidecar = in_container("archive") || report_read_status(&m).updated_ms != 0;
+    if (ctl_args_bool(args, "off"))
+        return has_sidecar
+                   ? admin_fail(
+                         "first set the Helm value backup.enabled to false, and wait until all pods are replaced. Then run " POD_BACKUP_OFF)
+                   : 0;
+    if (in_container("archive"))
+        return trust_file_exists(m.trust_dir, OFFSITE_SETTINGS_FILE) ? 0 : sidecar_signal(&m, 0);
+    if (has_sidecar)
+        return admin_fail("run this command in the container archive: `" POD_BACKUP "`");
+    if (ctl_args_bool(args, "now") || ctl_args_bool(args, "verify") ||
+        ctl_args_given(args, "prune"))
+        return admin_fail(
+            "off-host backups are off; the Helm value backup.enabled switches them on");
+    return 0;
+}
+
 /* ---- the command ---- */
 
 static int check_host(const struct managed *m)
@@ -378,13 +444,19 @@ static int run(const struct ctl_args *args)
     json_auto_t *settings = NULL;
 
     access_set_timeout(cluster_timeout_ms(args));
+    if (ctl_args_bool(args, "serve"))
+        return in_container("archive")
+                   ? sidecar_serve(args, prepare_sidecar)
+                   : admin_fail_usage("--serve is for the container archive of the Helm chart");
+    for (size_t i = 0; i < ARRAY_LEN(setting_flags); i++)
+        is_change |= ctl_args_given(args, setting_flags[i]);
+    if (in_pod() && check_pod(args, is_change && !ctl_args_bool(args, "verify")) < 0)
+        return -1;
     if (ctl_args_bool(args, "verify"))
         return verify(args);
     if (args->argc > 0 || ctl_args_given(args, "identity") || ctl_args_given(args, "timeline"))
         return admin_fail_usage(
             "only --verify takes an argument, --identity or --timeline; to set the location, use --to");
-    for (size_t i = 0; i < ARRAY_LEN(setting_flags); i++)
-        is_change |= ctl_args_given(args, setting_flags[i]);
     if (is_off && (is_change || is_now))
         return admin_fail_usage("--off takes no other setting");
     if (ctl_args_given(args, "prune") && (is_change || is_off || is_now))
@@ -397,16 +469,22 @@ static int run(const struct ctl_args *args)
     if (ctl_args_given(args, "prune"))
         return prune_timeline(&m, settings, ctl_args_string(args, "prune"),
                               ctl_args_bool(args, "yes"), ctl_args_bool(args, "force"));
+    if (is_now && in_pod())
+        return back_up_in_pod(&m, settings);
     if (is_change || is_now)
         return change(&m, args, settings, is_change);
     if (settings != NULL)
         return report_offsite(&m, settings, NULL);
-    if (is_off && distribute(&m, args, NULL, NULL) < 0)
+    if (is_off && !in_pod() && distribute(&m, args, NULL, NULL) < 0)
         return -1;
-    if (is_off)
-        mark_switch(admin_socket(&m.settings), false);
-    else
+    if (!is_off)
         mark_warn_if_on(admin_socket(&m.settings));
+    else if (!mark_switch(admin_socket(&m.settings), false) && in_pod())
+        return admin_fail("nothing was changed");
+    if (in_pod())
+        return admin_result(
+            json_pack("{sb}", "enabled", false),
+            "Off-host backups are off. The Helm value backup.enabled switches them on.");
     return admin_result(json_pack("{sb}", "enabled", false), "Off-host backups are off%s. %s",
                         m.host.has_authority ? "" : " on this host",
                         is_off ? "The credentials are deleted, and the existing copies stay."
@@ -439,6 +517,11 @@ static const struct ctl_flag flags[] = {
          "restore the newest state into a temporary directory, as a trial"),
     FLAG("identity", LINES, "", "with --verify: the file with the private key; may be repeated"),
     FLAG("timeline", STRING, "", "with --verify: which of the location's histories"),
+    {.name = "serve",
+     .type = CTL_FLAG_BOOL,
+     .initial = "false",
+     .usage = "be the sidecar of a pod",
+     .hidden = true},
     ADMIN_FLAG_TIMEOUT("10m"),
     ADMIN_FLAG_YES,
     {0},

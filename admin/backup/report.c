@@ -8,6 +8,7 @@
 #include "lib/cli/moment.h"
 #include "lib/util/clock.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { REHEARSAL_INTERVAL_MS = 256000 }; /* at the period that the unit has */
@@ -84,13 +85,16 @@ static void put_status(struct buf *b, const struct offsite_status *s)
     bool is_unread = s->backup_ms == 0 && *s->timeline == '\0';
 
     if (is_unread && s->failing_since_ms > 0)
-        buf_appendf(b, "Last backup:  unknown: " UNIT_ARCHIVE " fails, and has reported none");
+        buf_appendf(b, "Last backup:  unknown: %s fails, and has reported none",
+                    host_or_pod(UNIT_ARCHIVE, "the container archive"));
     else if (s->backup_ms > 0)
         buf_appendf(b, "Last backup:  revision %" PRId64 ", %s, verified", s->backup_revision,
                     moment_format(s->backup_ms / 1000 * 1000).text);
     else
         buf_appendf(b, "Last backup:  %s",
-                    s->updated_ms > 0 ? "none yet" : "unknown: " UNIT_ARCHIVE " does not run here");
+                    s->updated_ms > 0 ? "none yet"
+                                      : host_or_pod("unknown: " UNIT_ARCHIVE " does not run here",
+                                                    "unknown: the container archive is starting"));
     if (!is_unread)
         put_findings(b, s);
     if (s->failing_since_ms > 0)
@@ -145,7 +149,7 @@ int report_offsite(const struct managed *m, json_t *settings, const struct offsi
         json_object_set_new(result, "contents", json_loads((const char *)list.data, 0, NULL));
         buf_appendf(&text, "\n\n%s", (const char *)list.data);
     }
-    if (!lists && !m->host.has_authority)
+    if (!lists && !m->host.has_authority && !in_pod())
         buf_appendf(
             &text,
             "\n\nOnly this host is configured. Run the same command on each other member, and on a standby once it is promoted.");

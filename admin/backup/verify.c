@@ -1,7 +1,9 @@
 /* It takes the steps of `conclave restore` on a new host, and stops before the member would start. */
 #include "admin/backup/verify.h"
 
+#include <errno.h>
 #include <inttypes.h>
+#include <sys/mman.h>
 #include <unistd.h>
 #include "admin/backup/report.h"
 #include "admin/host/scratch.h"
@@ -9,7 +11,9 @@
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
 #include "lib/trust/registry.h"
+#include "lib/util/atomic_file.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/pod.h"
 
 static int build_member(const struct restore_source *source, const char *dir)
 {
@@ -90,6 +94,27 @@ static int try_restore(struct restore_source *source, const char *data_dir, bool
                         source->authority != NULL ? "with the CA" : "without a CA");
 }
 
+/* A pod has no shell for <(COMMAND), and must not store the key. The file stays open for the children. */
+static int take_identity(char **ret_path)
+{
+    int fd = memfd_create("identity", 0);
+    ssize_t n = 1;
+    char chunk[1024];
+    int r = fd < 0 ? -errno : 0;
+
+    while (r == 0 && n > 0) {
+        n = read(STDIN_FILENO, chunk, sizeof(chunk));
+        r = n < 0 ? -errno : file_write_all(fd, (struct bytes){(const uint8_t *)chunk, (size_t)n});
+    }
+    explicit_bzero(chunk, sizeof(chunk));
+    if (r < 0)
+        return admin_fail_path("standard input", r);
+    if (lseek(fd, 0, SEEK_CUR) == 0)
+        return admin_fail_usage("standard input has no key; kubectl exec needs -i to pass it on");
+    *ret_path = xasprintf("/proc/self/fd/%d", fd);
+    return 0;
+}
+
 int verify_offsite(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
@@ -102,11 +127,17 @@ int verify_offsite(const struct ctl_args *args)
         .trust_dir = admin_path(ADMIN_TRUST_DIR),
         .wants_authority = true};
     json_auto_t *settings = NULL;
+    CLEANUP(freep) char *identity = NULL;
     struct offsite_status status;
 
     if (ctl_args_given(args, "to"))
         return admin_fail_usage(
             "--verify always restores the newest state, and does not take --to; give a location as the argument");
+    if (in_pod() && strcmp(source.identity, "-") == 0) {
+        if (take_identity(&identity) < 0)
+            return -1;
+        source.identity = identity;
+    }
     if (*source.name != '\0')
         return try_restore(&source, NULL, false);
     if (managed_open(&m, args) < 0 || access_read_settings(m.trust_dir, &settings) < 0)

@@ -32,7 +32,7 @@ extern const struct admin_command admin_init, admin_join, admin_leave, admin_rem
     admin_restore;
 extern const struct admin_command admin_renumber, admin_reset;
 extern const struct admin_command admin_secure, admin_backup;
-extern const struct admin_command admin_adopt;
+extern const struct admin_command admin_adopt, admin_pod_restore;
 extern const struct admin_command admin_token, admin_cert, admin_ca;
 
 /* These parse their own flags, and return as admin_command.run does. argv[0] is the command. */

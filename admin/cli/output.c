@@ -10,14 +10,15 @@
 #include <unistd.h>
 #include "lib/util/buf.h"
 #include "lib/util/go_text.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { WAITING_REPEAT_S = 10 };
 
 static struct {
     const char *command;
-    bool json, has_result, is_usage;
-    struct buf errors;
+    bool json, has_result, is_usage, is_catching;
+    struct buf errors, warnings;
     char *waiting;
     time_t waiting_since;
 } output = {.command = ""};
@@ -72,12 +73,19 @@ bool admin_wants_json(void)
 void admin_progress(const char *fmt, ...)
 {
     FORMAT_TEXT(text, fmt);
-    fprintf(stderr, "%s\n", text);
+    if (!output.is_catching)
+        fprintf(stderr, "%s\n", text);
 }
 
 void admin_warn(const char *fmt, ...)
 {
     FORMAT_TEXT(text, fmt);
+    if (output.is_catching) {
+        if (output.warnings.len > 0 &&
+            memmem(output.warnings.data, output.warnings.len, text, strlen(text)) != NULL)
+            return;
+        buf_appendf(&output.warnings, "%s\n", text);
+    }
     fprintf(stderr, "Warning: %s\n", text);
 }
 
@@ -96,7 +104,9 @@ void admin_waiting(const char *fmt, ...)
 int admin_fail(const char *fmt, ...)
 {
     FORMAT_TEXT(text, fmt);
-    fprintf(stderr, "conclave%s%s: %s\n", *output.command != '\0' ? " " : "", output.command, text);
+    if (!output.is_catching)
+        fprintf(stderr, "conclave%s%s: %s\n", *output.command != '\0' ? " " : "", output.command,
+                text);
     buf_appendf(&output.errors, "%s%s", output.errors.len > 0 ? "\n" : "", text);
     return -1;
 }
@@ -110,8 +120,27 @@ int admin_fail_usage(const char *fmt, ...)
 
 int admin_fail_path(const char *path, int error)
 {
-    return admin_fail("%s: %s%s", path, strerror(abs(error)),
-                      abs(error) == EACCES && geteuid() != 0 ? "; run this command as root" : "");
+    return admin_fail(
+        "%s: %s%s", path, strerror(abs(error)),
+        abs(error) == EACCES && geteuid() != 0 && !in_pod() ? "; run this command as root" : "");
+}
+
+void admin_catch_begin(void)
+{
+    output.is_catching = true;
+}
+
+char *admin_catch_end(void)
+{
+    char *text;
+
+    buf_append_u8(&output.errors, '\0');
+    text = xstrdup((const char *)output.errors.data);
+    buf_clear(&output.errors);
+    output.is_catching = false;
+    for (char *p = text; (p = strchr(p, '\n')) != NULL;)
+        *p = ' ';
+    return text;
 }
 
 int admin_result(json_t *object, const char *fmt, ...)

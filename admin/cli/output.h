@@ -29,6 +29,11 @@ int admin_fail(const char *fmt, ...) PRINTF_LIKE(1, 2);
 int admin_fail_usage(const char *fmt, ...) PRINTF_LIKE(1, 2); /* Exit status 2. */
 int admin_fail_path(const char *path, int error);             /* `error` is an errno of any sign. */
 
+/* For a caller that tries again. In between, failures are collected and progress is dropped, and a
+ * warning is printed only the first time. The end returns the failures as one line; free(). */
+void admin_catch_begin(void);
+char *admin_catch_end(void);
+
 /* Prints `object` with `-w json`, and otherwise the text and a newline. Takes `object`. Returns 0. */
 int admin_result(json_t *object, const char *fmt, ...) PRINTF_LIKE(2, 3);
 

@@ -10,6 +10,7 @@
 #include "lib/offsite/status.h"
 #include "lib/util/atomic_file.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 #define DROP_IN "/etc/systemd/system/conclave.service.d/data-dir.conf"
@@ -56,7 +57,10 @@ static void make_absolute(const struct admin_settings *s, const char *name)
 
 int admin_settings_try(const char *path, struct admin_settings *ret, char **ret_why)
 {
-    const char *argv[] = {admin_program("conclave"), "--print-config", "--config-file",
+    /* A container's processes all have the member's variables, which name its file. */
+    bool inherits = path == NULL && in_pod();
+    const char *argv[] = {admin_program("conclave"), "--print-config",
+                          inherits ? NULL : "--config-file",
                           path != NULL ? path : admin_path(ADMIN_CONFIG), NULL};
     char *env[VARIABLES_MAX + 3] = {
         xasprintf("STATE_DIRECTORY=%s", admin_path(ADMIN_STATE_DIR)),
@@ -66,13 +70,14 @@ int admin_settings_try(const char *path, struct admin_settings *ret, char **ret_
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
     int status = admin_run(&(struct admin_run){
-        .argv = argv, .env = (const char *const *)env, .out = &out, .err = &err});
+        .argv = argv, .env = inherits ? NULL : (const char *const *)env, .out = &out, .err = &err});
     json_t *json = status == 0 ? json_loads((const char *)out.data, 0, NULL) : NULL;
 
     while (count > 0)
         free(env[--count]);
     if (json == NULL) {
-        *ret_why = xasprintf("cannot use %s: %s", argv[3], (const char *)err.data);
+        *ret_why = xasprintf("cannot use %s: %s", inherits ? "the settings" : argv[3],
+                             (const char *)err.data);
         return -1;
     }
     *ret = (struct admin_settings){
@@ -150,7 +155,7 @@ const char *admin_socket(const struct admin_settings *s)
 
 bool admin_config_exists(void)
 {
-    return access(admin_path(ADMIN_CONFIG), F_OK) == 0 || errno != ENOENT;
+    return in_pod() || access(admin_path(ADMIN_CONFIG), F_OK) == 0 || errno != ENOENT;
 }
 
 char *config_file_read(const char *path)

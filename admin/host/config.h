@@ -23,7 +23,7 @@ const char *admin_offsite_status_path(const struct admin_settings *s);
 const char *admin_trust_dir(const struct admin_settings *s);
 
 bool admin_config_exists(void);
-/* `path` NULL: this host's file. The variables of /etc/default/conclave apply. */
+/* `path` NULL: this host's file. The variables of /etc/default/conclave apply, or in a pod its own. */
 int admin_settings_load(const char *path, struct admin_settings *ret);
 /* The same, but it reports nothing: -1 and *ret_why (free()). */
 int admin_settings_try(const char *path, struct admin_settings *ret, char **ret_why);

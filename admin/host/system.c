@@ -17,6 +17,7 @@
 #include "admin/cli/output.h"
 #include "install_dirs.h"
 #include "lib/util/atomic_file.h"
+#include "lib/util/pod.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -68,6 +69,8 @@ static int lock_host(int operation)
     CLEANUP(freep) char *path = xstrdup(admin_path(LOCK_FILE));
     int fd;
 
+    if (in_pod()) /* No command edits a pod's settings or units. */
+        return 0;
     if (geteuid() != 0 && *admin_path("") == '\0')
         return admin_fail("run this command as root");
     (void)tree_make_parents(path, 0755); /* open reports what matters. */
@@ -232,7 +235,8 @@ char *admin_unit_property(const char *unit, const char *property)
     const char *argv[] = {"systemctl", "show", "--value", "--property", property, unit, NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
-    int status = admin_run(&(struct admin_run){.argv = argv, .out = &out, .err = &err});
+    int status = in_pod() ? EXIT_NOT_EXECUTED
+                          : admin_run(&(struct admin_run){.argv = argv, .out = &out, .err = &err});
 
     return xstrdup(status == 0 ? (const char *)out.data : "");
 }

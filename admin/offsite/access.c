@@ -10,6 +10,7 @@
 #include "lib/stream/keys.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/pod.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -52,7 +53,8 @@ static int ask_for_credentials(json_t *settings, bool has_some)
         return 0;
     if (secret == NULL || *secret == '\0')
         return admin_fail(
-            "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give --credentials-file");
+            "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY%s",
+            host_or_pod(", or give --credentials-file", " in the Secret, and restart the pods"));
     offsite_settings_drop_keys(settings);
     return set_text(settings, "access_key_id", id, "the key ID") < 0
                ? -1
@@ -99,8 +101,8 @@ int access_add_recipients(json_t *list, const char *text)
 
     if (keys_split_public(text, &keys, &e) < 0)
         return admin_fail_usage(
-            "--encrypt-to takes a public key, which begins with age1 or ssh-; age-keygen makes one. %s",
-            e.text);
+            "%s takes a public key, which begins with age1 or ssh-; age-keygen makes one. %s",
+            host_or_pod("--encrypt-to", "the Helm value backup.encryptTo"), e.text);
     for (const char *key = (char *)keys.data; key < (char *)keys.data + keys.len;
          key += strlen(key) + 1)
         if (!list_has_text(list, key) && json_array_append_new(list, json_string(key)) < 0)

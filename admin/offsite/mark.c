@@ -11,21 +11,24 @@
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { ASK_MS = 3000 };
 
-void mark_switch(const char *socket, bool is_on)
+bool mark_switch(const char *socket, bool is_on)
 {
     json_auto_t *request =
         json_pack("{si si si}", "action", OFFSITE_MARK_ACTION, "alarm", OFFSITE_MARK_ROW,
                   "memberID", is_on ? OFFSITE_MARK_SWITCH_ON : OFFSITE_MARK_SWITCH_OFF);
     struct trust_error e;
 
-    if (trust_call_member(socket, "/v3/maintenance/alarm", request, CLUSTER_CALL_MS, NULL, &e) < 0)
-        admin_warn(
-            "the cluster has not recorded that off-host backups are %s, so repeat this command later: %s",
-            is_on ? "on" : "off", e.text);
+    if (trust_call_member(socket, "/v3/maintenance/alarm", request, CLUSTER_CALL_MS, NULL, &e) >= 0)
+        return true;
+    admin_warn(
+        "the cluster has not recorded that off-host backups are %s, so repeat this command later: %s",
+        is_on ? "on" : "off", e.text);
+    return false;
 }
 
 void mark_warn_if_on(const char *socket)
@@ -39,7 +42,10 @@ void mark_warn_if_on(const char *socket)
     row = json_array_get(json_object_get(response, "alarms"), 0);
     if (strtoull(field_text(row, "memberID"), NULL, 10) % 2 == 1)
         admin_warn(
-            "the cluster expects off-host backups: resume them with `conclave backup --to LOCATION`, or run `conclave backup --off`");
+            "%s",
+            host_or_pod(
+                "the cluster expects off-host backups: resume them with `conclave backup --to LOCATION`, or run `conclave backup --off`",
+                "the cluster expects off-host backups: set the Helm value backup.enabled, or run " POD_BACKUP_OFF));
 }
 
 /* Such a file is LOCATION/TIMELINE/backups/NAME. */

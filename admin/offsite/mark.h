@@ -6,8 +6,8 @@
 #include <stdbool.h>
 
 /* Tells the cluster whether to expect off-host backups. A failure is only a warning, because the
- * credentials must be removable without a quorum. */
-void mark_switch(const char *socket, bool is_on);
+ * credentials must be removable without a quorum. Returns whether it has succeeded. */
+bool mark_switch(const char *socket, bool is_on);
 /* For a host without the settings. It is silent if the member does not respond soon. */
 void mark_warn_if_on(const char *socket);
 

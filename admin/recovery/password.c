@@ -10,6 +10,7 @@
 #include "lib/cli/password.h"
 #include "lib/client/request.h"
 #include "lib/util/json_fields.h"
+#include "lib/util/pod.h"
 #include "lib/util/utf8.h"
 #include "lib/util/xmalloc.h"
 
@@ -26,8 +27,8 @@ static int find_socket(char **ret_url)
     path = admin_settings_try(NULL, &settings, &why) == 0 ? admin_socket(&settings)
                                                           : admin_path(ADMIN_SOCKET);
     if (access(path, W_OK) < 0)
-        return admin_fail("%s: %s; this needs root on a host whose member is running", path,
-                          strerror(errno));
+        return admin_fail("%s: %s; this needs %s whose member is running", path, strerror(errno),
+                          host_or_pod("root on a host", "a pod"));
     *ret_url = xasprintf("unix://%s", path);
     return 0;
 }

@@ -1,7 +1,8 @@
 /*
  * `conclave rescue`: after a lost quorum, makes this member a cluster of its own by one start with
  * force-new-cluster (docs/repair.md). The setting stays in the file until the former members are
- * revoked, which is how a repeated command recognizes an interrupted one.
+ * revoked, which is how a repeated command recognizes an interrupted one. In a pod, the supervisor
+ * makes that start.
  */
 #include <inttypes.h>
 #include <stdlib.h>
@@ -11,18 +12,24 @@
 #include "admin/membership/managed.h"
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
+#include "admin/pod/request.h"
 #include "admin/recovery/guard.h"
 #include "admin/recovery/revocations.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/util/clock.h"
 #include "lib/trust/presence.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE "force-new-cluster"
 #define KEEP_OFF_MANAGED                                                                           \
     "Keep the former members off. To bring them back, start one at a time and join it again before the next: a majority of them is a second cluster, even if it reaches this host, and acknowledges writes that will be lost."
 #define KEEP_OFF "Keep the other members stopped: a majority of them would be a second cluster."
+
+#define KEEP_OFF_POD                                                                               \
+    "Members with empty volumes join by themselves. For each other one, run " POD_REPLACE          \
+    ": a majority of them would be a second cluster."
 
 /* Several election timeouts: time for a member that has just started to find its leader. */
 enum { ELECTION_PATIENCE_MS = 5000 };
@@ -160,8 +167,10 @@ static int confirm(const struct managed *m, const struct ctl_args *args, bool as
     voters = g.host.cluster.voters;
     if (g.host.cluster.led != NULL)
         return admin_fail("the cluster has a quorum: %s has a leader. A rescue would split it. To "
-                          "drop a lost member, see conclave remove --help",
-                          g.host.cluster.led);
+                          "%s",
+                          g.host.cluster.led,
+                          host_or_pod("drop a lost member, see conclave remove --help",
+                                      "replace a lost member, run " POD_REPLACE));
     if (!insists && s.self.lacks_keyspace)
         return admin_fail(
             "this member's keyspace is corrupt; run this command on another surviving "
@@ -207,7 +216,8 @@ static int confirm(const struct managed *m, const struct ctl_args *args, bool as
                          "%s will become the only member. Writes that had not reached it are lost, "
                          "acknowledged ones too.\n%s",
                          s.survivors, voters, s.lines, verdict, admin_setting(&m->settings, "name"),
-                         m->settings.is_managed ? KEEP_OFF_MANAGED : KEEP_OFF);
+                         m->settings.is_managed ? KEEP_OFF_MANAGED
+                                                : host_or_pod(KEEP_OFF, KEEP_OFF_POD));
 }
 
 /* ---- the forced start ---- */
@@ -270,6 +280,21 @@ static int force(const struct managed *m, const struct ctl_args *args, const cha
     return restart(m, true) < 0 ? disarm() : managed_wait_alone(m);
 }
 
+static int force_in_pod(const struct managed *m, const struct ctl_args *args)
+{
+    const char *name = admin_setting(&m->settings, "name");
+
+    (void)await_election(m, false);
+    if (confirm(m, args, true) < 0 ||
+        (!ctl_args_bool(args, "yes") && confirm(m, args, false) < 0) ||
+        request_rescue(m->data_dir) < 0)
+        return -1;
+    return admin_result(
+        json_pack("{ss}", "name", name),
+        "The container restarts now, with %s as the only member. `kubectl exec %s -- conclave status` shows when it serves.",
+        name, name);
+}
+
 /* The repetition of an interrupted command asks nothing. A standby that has meanwhile become a member
  * of the former cluster has to be revoked all the same. free() */
 static char *list_expelled(const struct managed *m, const struct ctl_args *args)
@@ -296,7 +321,11 @@ static int run(const struct ctl_args *args)
         return -1;
     if (!m.settings.is_member || !datadir_has_data(m.data_dir, m.wal_dir))
         return admin_fail("this host has no member's data; run this command on a surviving member, "
-                          "or see conclave restore --help");
+                          "or %s",
+                          host_or_pod("see conclave restore --help",
+                                      "install a release with the Helm value restore.location"));
+    if (in_pod())
+        return force_in_pod(&m, args);
     if (m.settings.is_managed && m.host.is_removed && is_forced(&m)) {
         (void)managed_give_way(&m);
         return disarm();

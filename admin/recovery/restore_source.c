@@ -21,6 +21,7 @@
 #include "lib/stream/plain_file.h"
 #include "lib/trust/authority.h"
 #include "lib/trust/files.h"
+#include "lib/util/atomic_file.h"
 #include "lib/util/json_fields.h"
 #include "lib/util/xmalloc.h"
 
@@ -196,6 +197,25 @@ int restore_source_open(struct restore_source *s)
         return -1;
     s->expects_offsite = mark_is_due(s->name, s->fetched, s->trust_dir);
     return 0;
+}
+
+int restore_source_save(const struct restore_source *s, const char *path)
+{
+    CLEANUP(freep) char *draft = xasprintf("%s.tmp", path);
+    CLEANUP(closep) int fd = open(draft, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    CLEANUP(source_freep) struct source *in = NULL;
+    struct io_error e;
+    int r;
+
+    if (fd < 0)
+        return admin_fail_path(draft, errno);
+    if ((in = source_open(s->path, &e)) == NULL || source_copy(in, fd, draft, &e) < 0)
+        r = admin_fail("%s", e.text);
+    else if ((r = fsync(fd) < 0 ? -errno : atomic_file_commit(draft, path, true)) < 0)
+        r = admin_fail_path(path, r);
+    if (r < 0)
+        unlink(draft);
+    return r;
 }
 
 static char *format_age(int64_t time_ms)

@@ -25,6 +25,8 @@ struct restore_source {
 
 /* Reports a failure. If it has read standard input, that is the terminal afterwards. */
 int restore_source_open(struct restore_source *s);
+/* Copies the snapshot to a private file, which appears only when it is complete. Reports a failure. */
+int restore_source_save(const struct restore_source *s, const char *path);
 /* Of a location: says how old its newest state is, and warns if `data_dir` is of another cluster. */
 void restore_source_explain(const struct restore_source *s, const char *data_dir);
 void restore_source_close(struct restore_source *s);

@@ -244,15 +244,21 @@ static const struct check checks_of_causes[] = {
 };
 
 #define ADVICE_CONFIG "Correct /etc/conclave/conclave.yml; it counts from the next start."
+#define POD_CONFIG                                                                                  \
+    "The leader changes the members to match the Helm value replicas. If this lasts, see " POD_LOGS \
+    ", also of the leader."
 
 static const struct check checks_of_host[] = {
     {"members", .run_each = check_peer_port},
     {"open", .run = check_open_proxy, .advice = ADVICE_OPEN},
-    {"config", .run = check_file, .advice = ADVICE_CONFIG},
-    {"config", .run = check_file_with_cluster, .advice = ADVICE_CONFIG},
+    {"config", .run = check_file, .advice = ADVICE_CONFIG,
+     .pod_advice = "Correct the Helm values."},
+    {"config", .run = check_file_with_cluster, .advice = ADVICE_CONFIG, .pod_advice = POD_CONFIG},
     {"data", .run = check_data,
      .advice =
-         "If its disk is not mounted, mount it. Only if the data is lost, replace this member (docs/operations.md); with managed certificates, see --replace in conclave join --help."},
+         "If its disk is not mounted, mount it. Only if the data is lost, replace this member (docs/operations.md); with managed certificates, see --replace in conclave join --help.",
+     .pod_advice =
+         "With an empty volume, it joins again once the others have a quorum. See " POD_LOGS "."},
     {"restart", .run = check_restart,
      .advice =
          "Restart the member when the cluster can spare it (docs/packages.md), or undo the change."},

@@ -12,6 +12,7 @@
 #include "lib/survey/survey_json.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/buf.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { COLUMNS = 7, PROBLEMS_SHOWN = 6, NAMES_SHOWN = 8, MIB = 1 << 20, GIB = 1 << 30 };
@@ -212,8 +213,8 @@ static void put_no_backup(struct buf *b, const struct host_survey *host)
     if (*own.error != '\0')
         buf_appendf(b, "              failing on %s: %s\n", host->name, own.error);
     else if (failing_host != NULL)
-        buf_appendf(b, "              failing on %s: see the journal of conclave-archive there\n",
-                    failing_host);
+        buf_appendf(b, "              failing on %s: see %s there\n", failing_host,
+                    host_or_pod("the journal of conclave-archive", POD_ARCHIVE_LOGS));
     else if (*own.damage != '\0')
         buf_appendf(b, "              %s\n", own.damage);
 }
@@ -257,7 +258,7 @@ static void put_restorable(struct buf *b, struct survey *s)
                     o->trial_revision);
         put_time(b, o->trial_time);
     } else {
-        buf_appendf(b, "\n              " OFFSITE_NO_TRIAL);
+        buf_appendf(b, "\n              %s", OFFSITE_NO_TRIAL);
     }
     buf_append_u8(b, '\n');
 }
@@ -317,7 +318,8 @@ static void put_cluster(struct buf *b, struct host_survey *host)
                 s->alarms.count > 0                        ? texts_join(&s->pool, &s->alarms, ", ")
                 : fact(s->replicated, M_ALARM_ACTIVE) == 0 ? "none"
                                                            : "unknown");
-    put_backup(b, s);
+    if (!in_pod() || !s->offsite.is_on) /* A pod makes no local backups. */
+        put_backup(b, s);
     put_offsite(b, host);
     put_restorable(b, s);
     put_next_expiry(b, s);

@@ -12,6 +12,7 @@
 #include "lib/survey/causes.h"
 #include "lib/survey/verdict.h"
 #include "lib/trust/files.h"
+#include "lib/util/pod.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -43,6 +44,8 @@ char *status_data_problem(const struct host_survey *s)
     const char *dir = admin_setting(&s->settings, "data-dir");
     const char *wal_dir = admin_setting(&s->settings, "wal-dir");
 
+    if (in_container("archive")) /* It does not see the volume. */
+        return NULL;
     if (!s->settings.is_member || *dir != '/' || is_hidden(dir) || is_hidden(wal_dir) ||
         datadir_has_data(dir, wal_dir))
         return NULL;
@@ -149,9 +152,9 @@ void status_judge(struct host_survey *s)
     if (data != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, data);
     if (is_offsite_unreported(s))
-        problems_add(
-            cluster, STATUS_DEGRADED,
-            "off-host backups are configured, but no member reports them: see the journal of conclave-archive");
+        problems_add(cluster, STATUS_DEGRADED,
+                     "off-host backups are configured, but no member reports them: see %s",
+                     host_or_pod("the journal of conclave-archive", POD_ARCHIVE_LOGS));
     if (proxy != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, proxy);
     FOR_EACH(m, cluster->members, cluster->member_count) {

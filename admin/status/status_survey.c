@@ -19,6 +19,7 @@
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
 #include "lib/datadir/member_files.h"
+#include "lib/util/pod.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -284,8 +285,11 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
         s->is_removed = true;
         host_survey_fail(
             s, "this host's member was removed from the cluster",
-            "Run `conclave leave`, with --keep-proxy if applications use this host's proxy. "
-            "To return, see docs/membership.md.");
+            host_or_pod(
+                "Run `conclave leave`, with --keep-proxy if applications use this host's proxy. "
+                "To return, see docs/membership.md.",
+                "It joins again by itself if the Helm value replicas includes it. See " POD_LOGS
+                "."));
     }
 }
 

@@ -74,6 +74,7 @@ const struct datadir_entry datadir_entries[] = {
     {IN_PROXY(DATA_DISCOVERY), .writer = "supervisor"},
     {IN_PROXY(DATA_SPARE), .writer = "supervisor"},
     {IN_PROXY(DATA_CALLS), .writer = "supervisor"},
+    {DATA_RESCUE "*", TOP, "admin, supervisor", .movers = COMMANDS | STANDBY},
     /* A restore sets this mark before it moves anything. */
     {DATA_RESTORE_MARK, TOP, "admin", .movers = DATADIR_RESET | UNDO},
     {DATA_RESTORE_COPY, TOP, "admin", .movers = UNDO},

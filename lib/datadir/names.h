@@ -17,6 +17,7 @@
 #define DATA_RESTORE_MARK "restore-unfinished"
 #define DATA_RESTORE_COPY ".restore-copy"
 #define DATA_RESTORING "restoring"
+#define DATA_RESCUE "rescue-requested"
 #define DATA_RETURN_SNAPSHOT "for-etcd.db"
 
 /* In the data directory and in the WAL's. */

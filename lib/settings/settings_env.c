@@ -10,6 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/conf/settings_mask.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 static const char etcd_prefix[] = "ETCD_";
@@ -18,7 +19,8 @@ static const char own_prefix[] = "CONCLAVE_";
 /* Variables with our prefixes that are not settings: where files are, and what etcd demands
  * on processors it does not know. */
 static const char *const other_variables[] = {"CONCLAVE_LIBEXECDIR", "CONCLAVE_IMAGE_VOLUMES",
-                                              "CONCLAVE_CONSOLE_DIR", "ETCD_UNSUPPORTED_ARCH"};
+                                              "CONCLAVE_CONSOLE_DIR", POD_VARIABLE,
+                                              "ETCD_UNSUPPORTED_ARCH"};
 
 static int find_variable(const char *name, size_t len, const char *prefix)
 {

@@ -40,8 +40,30 @@ const char *cause_advice(enum cause cause)
             "A clock is wrong, so certificates are refused. Compare the hosts' clocks, and run `timedatectl set-ntp true` on the wrong one.",
         [CAUSE_SPLIT] = "The cluster is split; resolve that first.",
     };
+    static const char *const in_pods[ARRAY_LEN(advice)] = {
+        [CAUSE_UNWELL] = (POD_SEE),
+        [CAUSE_NO_LEADER] =
+            ("It needs the peer ports of a majority, so check the network policies. " POD_SEE),
+        [CAUSE_LOG_CONFLICT] = (POD_LOG_CONFLICT),
+        [CAUSE_NOT_STARTED] = ("It has yet to join. " POD_SEE),
+        [CAUSE_UNREACHABLE] =
+            "Check with `kubectl get pods -o wide` that its pod and node run, and check the network policies.",
+        [CAUSE_STOPPED] =
+            ("Its pod is there, but the member does not listen. Check that its volume is not full. " POD_SEE),
+        [CAUSE_SILENT] = ("It hangs, or the link is slow. " POD_SEE),
+        [CAUSE_RUNS_ETCD] = "Give that pod Conclave's image.",
+        [CAUSE_UNRESOLVED] =
+            "Its name does not resolve. Check with `kubectl get pods -o wide` that its pod has an address, and check the cluster's DNS.",
+        [CAUSE_CLIENT_PORT] =
+            "The member runs, but its client port is blocked. Check the network policies.",
+        [CAUSE_PEER_PORT] =
+            "The member runs, but a peer port is blocked. Check the network policies.",
+        [CAUSE_DISK_FULL] = "Its volume is full. Enlarge the claim with `kubectl edit pvc CLAIM`.",
+        [CAUSE_CLOCK] =
+            "A clock is wrong, so certificates are refused. Compare the clocks of the nodes.",
+    };
 
-    return advice[cause];
+    return host_or_pod(advice[cause], in_pods[cause]);
 }
 
 static enum cause cause_of_refusal(const struct source *s)

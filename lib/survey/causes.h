@@ -3,6 +3,7 @@
 #define CONCLAVE_SURVEY_CAUSES_H
 
 #include "lib/survey/survey.h"
+#include "lib/util/pod.h"
 
 /* A later cause can explain an earlier one, at the same member or at another. */
 enum cause {
@@ -35,6 +36,13 @@ enum cause {
 
 #define ADVICE_LOG_CONFLICT                                                                        \
     "Members ignore each other because of their logs, and their journals say why. After a fork or a rollback of disks, decide which side has the right data (docs/repair.md). " ADVICE_KEEP_DATA
+
+#define POD_KEEP_DATA                                                                              \
+    "Before you replace a member, read " POD_LOGS                                                  \
+    " and keep a copy of its volume: it may have the only copy of some writes."
+#define POD_LOG_CONFLICT                                                                           \
+    "Members ignore each other because of their logs. After a fork or a rollback of volumes, decide which side has the right data (docs/repair.md). " POD_KEEP_DATA
+#define POD_SEE "See " POD_LOGS " and `kubectl describe pod POD`."
 
 #define RUNS_ETCD_TEXT "it still runs etcd"
 

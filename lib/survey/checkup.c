@@ -4,6 +4,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+#include "lib/util/pod.h"
 
 struct finding *checkup_add(struct checkup *d, enum grade grade, double badness, const char *fmt,
                             ...)
@@ -24,7 +25,7 @@ struct finding *checkup_add(struct checkup *d, enum grade grade, double badness,
                           .badness = badness,
                           .subject = d->subject,
                           .text = pool_printf(&d->survey->pool, "%s", text),
-                          .advice = d->check->advice};
+                          .advice = host_or_pod(d->check->advice, d->check->pod_advice)};
     return f;
 }
 

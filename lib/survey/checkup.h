@@ -28,7 +28,8 @@ struct check {
     void (*run_each)(struct checkup *d, const struct survey_member *m); /* Either may be NULL. */
     void (*run)(struct checkup *d);                                     /* after run_each */
     const char *advice;
-    bool needs_metrics; /* Without a finding, it is reported as skipped. */
+    const char *pod_advice; /* NULL: the same */
+    bool needs_metrics;     /* Without a finding, it is reported as skipped. */
 };
 
 struct finding {

@@ -31,8 +31,12 @@ static const char *advise_on_quorum(const struct checkup *d)
         return cause_advice(cause);
     FOR_EACH(m, d->survey->members, d->survey->member_count)
         if (m->rival != NULL)
-            return ADVICE_LOG_CONFLICT
-                " If only one member's log is lost or outdated, start the others, or see \"Recover from quorum loss\" in docs/operations.md.";
+            return in_pod() ? POD_LOG_CONFLICT
+                            : ADVICE_LOG_CONFLICT
+                       " If only one member's log is lost or outdated, start the others, or see \"Recover from quorum loss\" in docs/operations.md.";
+    if (in_pod())
+        return "A majority of the members must run with their volumes, and reach each other. See `kubectl get pods` and " POD_LOGS
+               ", and run `conclave status` in the other pods. Only if their volumes are lost for good, see the recovery from quorum loss in docs/kubernetes.md.";
     if (d->visit != NULL && d->host == NULL)
         return "Check --endpoints, and start a majority of the members. If they run, their logs say why they do not serve.";
     if (cause > CAUSE_UNREACHABLE)
@@ -154,7 +158,8 @@ static void check_redundancy(struct checkup *d)
     if (cause == CAUSE_SPLIT || cause == CAUSE_RUNS_ETCD)
         f->advice = cause_advice(cause);
     else if (s->voters_available == s->voters)
-        f->advice = "Add members until there are three.";
+        f->advice =
+            host_or_pod("Add members until there are three.", "Set the Helm value replicas to 3.");
 }
 
 /* A learner is a step on the way to a voter. The member list does not say since when it is one. */
@@ -220,6 +225,8 @@ static void check_backup(struct checkup *d)
 
     if (d->backup_age_s_max == 0)
         checkup_add(d, GRADE_SKIPPED, 0, "--max-backup-age is 0");
+    else if (d->survey->backup_time == 0 && in_pod() && d->survey->offsite.is_on)
+        checkup_add(d, GRADE_SKIPPED, 0, "a pod has only off-host backups");
     else if (d->survey->backup_time == 0)
         checkup_add(d, d->host != NULL ? GRADE_WARNING : GRADE_SKIPPED, 0,
                     "%sno member reports one", d->host != NULL ? "none on this host, and " : "");
@@ -283,29 +290,38 @@ static void check_trial(struct checkup *d)
         checkup_add(d, GRADE_OK, 0, "a trial restore of revision %" PRId64 " succeeded %.1f h ago",
                     o->trial_revision, (double)MAX(time(NULL) - o->trial_time, 0) / HOUR_S);
     else if (o->rehearsal.timeline != 0)
-        checkup_add(d, GRADE_SKIPPED, 0, OFFSITE_NO_TRIAL);
+        checkup_add(d, GRADE_SKIPPED, 0, "%s", OFFSITE_NO_TRIAL);
 }
 
 const struct check checks_of_cluster[] = {
     {"quorum", .run = check_quorum},
     {"split", .run = check_split,
      .advice =
-         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md). " ADVICE_KEEP_DATA},
+         "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md). " ADVICE_KEEP_DATA,
+     .pod_advice =
+         "Each side with a quorum accepts writes. Decide which has the right data, and for each member of the other run " POD_REPLACE
+         ". " POD_KEEP_DATA},
     {"members", check_member, .run = count_members},
     {"redundancy", .run = check_redundancy,
      .advice =
-         "Bring the missing members back, or replace them (docs/operations.md). Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " ADVICE_KEEP_DATA},
+         "Bring the missing members back, or replace them (docs/operations.md). Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " ADVICE_KEEP_DATA,
+     .pod_advice =
+         "Bring the missing members back, or replace one with " POD_REPLACE
+         ". Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " POD_KEEP_DATA},
     {"learners", check_learner, count_learners,
      .advice =
-         "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md). " ADVICE_KEEP_DATA},
+         "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md). " ADVICE_KEEP_DATA,
+     .pod_advice = "The leader promotes it once it has caught up. " POD_SEE},
     {"access", .run = check_access,
      .advice = "Give --user and the TLS flags; /metrics must be at the client URL."},
     {"open", check_open, .advice = ADVICE_OPEN},
     {"backup", .run = check_backup,
      .advice =
-         "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`."},
+         "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`.",
+     .pod_advice = "Set the Helm values backup.enabled and backup.location (docs/kubernetes.md)."},
     {"offsite", .run = check_offsite,
-     .advice = "The journal of conclave-archive on the members has the cause (docs/backup.md)."},
+     .advice = "The journal of conclave-archive on the members has the cause (docs/backup.md).",
+     .pod_advice = "See " POD_ARCHIVE_LOGS " for the cause."},
     {"restorable", .run = check_restorable},
     {"trial", .run = check_trial},
     {0},

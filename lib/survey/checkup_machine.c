@@ -93,6 +93,7 @@ const struct check checks_of_machine[] = {
     {"local-space", .run = check_space,
      .advice = "Choose a larger disk, or lower quota-backend-bytes."},
     {"local-files", .run = check_files,
-     .advice = "Raise `ulimit -Hn`, or use the systemd unit, which sets its own."},
+     .advice = "Raise `ulimit -Hn`, or use the systemd unit, which sets its own.",
+     .pod_advice = "Raise the container runtime's limit."},
     {0},
 };

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "lib/survey/causes.h"
+#include "lib/util/pod.h"
 
 enum { CLOCK_OFFSET_S_MAX = 1, HOUR_S = 3600, RECENT_S = 7 * 24 * HOUR_S };
 static const double share_warning = 0.8, share_failed = 0.95, default_heartbeat_s = 0.1;
@@ -251,18 +252,27 @@ const struct check checks_of_members[] = {
      OF_METRICS = "That member found corruption. Check its log and its disk."},
     {"disk-sync", check_sync,
      OF_METRICS =
-         "Writes wait for this. Give the WAL an SSD of its own: stop the member, move its *.wal files there, and set wal-dir."},
+         "Writes wait for this. Give the WAL an SSD of its own: stop the member, move its *.wal files there, and set wal-dir.",
+     .pod_advice = "Writes wait for this. Use a storage class with faster disks."},
     {"round-trip", check_round_trips,
      OF_METRICS = "Raise heartbeat-interval to this, and election-timeout to ten times it."},
-    {"clock", check_clock, OF_METRICS = "Run `timedatectl set-ntp true` on both hosts."},
+    {"clock", check_clock, OF_METRICS = "Run `timedatectl set-ntp true` on both hosts.",
+     .pod_advice = "Synchronize the clocks of both nodes."},
     {"open-files", check_files,
-     OF_METRICS = "Raise LimitNOFILE, or find the client that leaks connections."},
+     OF_METRICS = "Raise LimitNOFILE, or find the client that leaks connections.",
+     .pod_advice =
+         "Raise the container runtime's limit, or find the client that leaks connections."},
     {"quota", check_quota,
      OF_METRICS = "Delete keys, compact, set quota-auto-compaction, or raise quota-backend-bytes."},
-    {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes."},
+    {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes.",
+     .pod_advice =
+         "Enlarge the claim with `kubectl edit pvc CLAIM`, or lower quota-backend-bytes."},
     {"kept-data", check_kept,
      OF_METRICS =
-         "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. If removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md). Otherwise delete member/db.kept-* and member/entries.kept-* in its data directory; it can keep running."},
+         "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. If removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md). Otherwise delete member/db.kept-* and member/entries.kept-* in its data directory; it can keep running.",
+     .pod_advice =
+         "That member has kept a copy of its earlier data. If volumes were rolled back or the members have differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise, while all members are healthy, replace that one with " POD_REPLACE
+         "."},
     {"certificates", check_member_certificates, check_other_certificates,
      OF_METRICS = "Renew the certificate or its authority; no restart is needed."},
     {"versions", .run = check_versions, OF_METRICS = "Finish the upgrade, one member at a time."},

@@ -13,6 +13,8 @@ enum {
 };
 
 #define SET_UP "`conclave backup --to LOCATION`"
+#define POD_SETTINGS                                                                               \
+    "All pods need the same Helm values, so let a rollout finish. See " POD_ARCHIVE_LOGS "."
 #define ADVICE_SETTINGS                                                                            \
     "Without managed certificates, run the command on each member. If a member has the settings, see the journal of conclave-archive there (docs/backup.md)."
 
@@ -200,8 +202,9 @@ static const char *coverage_problem(struct survey *s)
             texts_add(&s->pool, &names, m->name);
     if (names.count == 0)
         return NULL;
-    return pool_printf(&s->pool, "off-host backups do not run on %s: run " SET_UP " there",
-                       texts_join(&s->pool, &names, ", "));
+    return pool_printf(&s->pool, "off-host backups do not run on %s%s",
+                       texts_join(&s->pool, &names, ", "),
+                       host_or_pod(": run " SET_UP " there", ""));
 }
 
 static const char *location_problem(struct survey *s)
@@ -214,10 +217,9 @@ static const char *location_problem(struct survey *s)
         if (location >= 0 && first == NULL)
             first = m;
         if (location >= 0 && location != fact_count(first->facts, M_OFFSITE_LOCATION))
-            return pool_printf(
-                &s->pool,
-                "%s and %s have different locations for off-host backups: choose one with " SET_UP,
-                first->name, m->name);
+            return pool_printf(&s->pool,
+                               "%s and %s have different locations for off-host backups%s",
+                               first->name, m->name, host_or_pod(": choose one with " SET_UP, ""));
     }
     return NULL;
 }
@@ -245,8 +247,13 @@ void offsite_conclude(struct survey *s)
             "Former members or a restored copy may be running. Stop that cluster, or give it a location of its own; conclave backup lists the timelines.");
         add_problem(s, upload_problem(s), NULL);
         add_problem(s, rehearsal_problem(s), NULL);
-        add_problem(s, location_problem(s), ADVICE_SETTINGS);
-        add_problem(s, coverage_problem(s), ADVICE_SETTINGS);
+        add_problem(s, location_problem(s), host_or_pod(ADVICE_SETTINGS, POD_SETTINGS));
+        add_problem(s, coverage_problem(s), host_or_pod(ADVICE_SETTINGS, POD_SETTINGS));
+    } else if (o->is_expected && in_pod()) {
+        add_problem(
+            s,
+            "off-host backups have stopped: set the Helm value backup.enabled, or run " POD_BACKUP_OFF,
+            "If that value is set, see " POD_ARCHIVE_LOGS ".");
     } else if (o->is_expected) {
         add_problem(s,
                     "off-host backups have stopped: resume them with " SET_UP

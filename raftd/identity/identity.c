@@ -14,7 +14,7 @@
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/identity/pairing.h"
-#include "raftd/identity/record.h"
+#include "lib/datadir/identity_record.h"
 #include "raftd/advice.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"

@@ -8,7 +8,7 @@
 #include "lib/datadir/member_files.h"
 #include "lib/util/same_file.h"
 #include "lib/util/xmalloc.h"
-#include "raftd/identity/record.h"
+#include "lib/datadir/identity_record.h"
 #include "raftd/wal/wal.h"
 
 static bool peek(const char *dir, struct wal_head *ret)

@@ -597,10 +597,14 @@ static void advise_without_quorum(struct peer_logs *l)
     if (is_lost && !l->quorum_loss_logged)
         log_error(
             "%zu of %" PRIu32 " voters do not have the WAL that this member knows them by, so "
-            "it can be part of no quorum. If they have a leader among themselves, this member may hold "
-            "the only copy of some writes: keep its files when you replace it. If not, restart one member with "
-            "--force-new-cluster and add the others to it again. " RAFTD_ADVICE_SURVIVOR,
-            refused, conf.voter_count, term, last);
+            "it can be part of no quorum. %s. " RAFTD_ADVICE_SURVIVOR,
+            refused, conf.voter_count,
+            host_or_pod(
+                "If they have a leader among themselves, this member may hold "
+                "the only copy of some writes: keep its files when you replace it. If not, restart one member with "
+                "--force-new-cluster and add the others to it again",
+                "If they have a leader among themselves, this member may hold the only copy of some writes: copy its volume before you replace it. If not, " RAFTD_ADVICE_POD_RESCUE),
+            term, last);
     l->quorum_loss_logged = is_lost;
 }
 

@@ -238,8 +238,9 @@ static void ask(struct rejoin *j)
         peers_end(j->args.peers);
     }
     if (raftd_members_is_one_of_two_voters(roster_members(j->args.roster), j->args.self->member_id))
-        remark =
-            ", but there is only one: restart that other member, not this one, with --force-new-cluster";
+        remark = host_or_pod(
+            ", but there is only one: restart that other member, not this one, with --force-new-cluster",
+            ", but there is only one: run " POD_RESCUE " for that other member, not for this one");
     else if (outdated != 0)
         remark = ", led by a release that supports repair";
     condition_set_repair(j->args.condition,
@@ -266,8 +267,11 @@ void rejoin_tick(struct rejoin *j)
         daemon_blocked(j->args.self->daemon);
     if (j->ticks == advise_at)
         log_warn(
-            "the repair needs a quorum of the other voters. If they cannot have one again, "
-            "restart one member with --force-new-cluster and add the others to it again. " RAFTD_ADVICE_SURVIVOR,
+            "%s. " RAFTD_ADVICE_SURVIVOR,
+            host_or_pod(
+                "the repair needs a quorum of the other voters. If they cannot have one again, "
+                "restart one member with --force-new-cluster and add the others to it again",
+                "the repair needs a quorum of the other voters. If they cannot have one again, " RAFTD_ADVICE_POD_RESCUE),
             j->keyspace_term, j->keyspace_index);
     if (j->ticks++ % ASK_EVERY_TICKS == 0 && !condition_backs_off(j->args.condition))
         ask(j);

@@ -7,6 +7,7 @@
 #include <sys/wait.h>
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
+#include "lib/util/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -41,9 +42,11 @@ static const char *advice(const struct death *death)
         return " Its own lines before this one say why.";
     switch (WTERMSIG(death->wait_status)) {
     case SIGKILL:
-        return " If nobody killed it, the kernel ran out of memory: see journalctl -k.";
+        return host_or_pod(" If nobody killed it, the kernel ran out of memory: see journalctl -k.",
+                           " If nobody killed it, it ran out of memory: raise the pod's limit.");
     case SIGBUS:
-        return " A file could not be read, or the disk is full: see journalctl -k.";
+        return host_or_pod(" A file could not be read, or the disk is full: see journalctl -k.",
+                           " A file could not be read, or the volume is full.");
     case SIGTERM:
     case SIGINT:
         return " Somebody signals it.";

@@ -10,7 +10,7 @@
 #include "lib/offsite/status.h"
 #include "lib/trust/member_keys.h"
 #include "lib/util/small_file.h"
-#include "raftd/identity/record.h"
+#include "lib/datadir/identity_record.h"
 #include "raftd/members/known_tables.h"
 #include "stored/auth_store/auth_store.h"
 #include "stored/state/user_ages.h"

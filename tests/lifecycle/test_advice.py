@@ -93,6 +93,8 @@ ELSEWHERE = {
 }
 # Advice that no test follows, and why.
 UNTESTED = {
+    "`kubectl ": "needs a kubelet; recovery/pod runs the commands of Conclave that these name, and empties the volumes",
+    "with `helm upgrade`": "names no complete command",
     "ExecStop=-+/bin/sh": "a line of a drop-in, and no message",
     "this host is adopted, but": "only reads",
     "`journalctl -u conclave-adopt`": "only reads",
@@ -396,7 +398,7 @@ def test_learner_ahead_of_the_only_voter(s):
     expect("the write is kept", "late9" in insist(keeper.versions, keeper), True)
 
 
-@follows("so it can be part of no quorum")
+@follows("so it can be part of no quorum", "keep its files when you replace it")
 def test_all_disks_rolled_back(s):
     *members, newest = s.bootstrap(3)
     images = {}

@@ -1,6 +1,6 @@
 /* The file member/identity, which says what a member directory belongs to (docs/repair.md). */
-#ifndef CONCLAVE_RAFTD_IDENTITY_RECORD_H
-#define CONCLAVE_RAFTD_IDENTITY_RECORD_H
+#ifndef CONCLAVE_DATADIR_IDENTITY_RECORD_H
+#define CONCLAVE_DATADIR_IDENTITY_RECORD_H
 
 #include <stdbool.h>
 #include <stddef.h>

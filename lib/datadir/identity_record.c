@@ -1,5 +1,5 @@
 /* Encodes the record as `key=value` lines with a checksum, so that an operator can read it. */
-#include "raftd/identity/record.h"
+#include "lib/datadir/identity_record.h"
 
 #include <assert.h>
 #include <errno.h>
