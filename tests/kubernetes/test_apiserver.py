@@ -1,7 +1,7 @@
 """Runs a real kube-apiserver on three members with client certificates, directly and through a proxy, while the
 leader is killed and restarted. A migration begins on Debian's etcd, or on the one in CLUSTER_ETCD.
 
-    ./check kubernetes --with programs=DIRECTORY
+    ./check tests/kubernetes/test_apiserver.py --with programs=DIRECTORY
 
 The directory has kube-apiserver and kube-controller-manager 1.34. Each mode takes six minutes, most of them idle.
 """

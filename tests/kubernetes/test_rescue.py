@@ -1,0 +1,72 @@
+"""Two of three volumes are lost, and the manual's steps bring the cluster back."""
+
+import time
+
+from tests.kubernetes.kubelet import Node, scenario, take, wait
+from tests.kubernetes.release import Release, member
+from tests.kubernetes.writer import Writer
+from tests.lib import expect, expect_in, throughout
+
+SURVIVOR, LOST = member(2), [member(0), member(1)]
+WITHOUT_QUORUM_S = 30
+
+
+def healthy_cluster_is_not_rescued(release):
+    release.create_namespace()
+    release.install()
+    ids = release.wait_whole(3)
+    release.writer = Writer(release)
+    print(release.execute(SURVIVOR, "conclave", "rescue", "--yes", status=1))
+    expect("the members", release.wait_whole(3), ids)
+    return release.writer.check(ids)
+
+
+def empty_majority_waits(release):
+    """The bootstrap has not ended, and the first listed member is empty. A rescue keeps only what the survivor has, so the
+    writer pauses during the loss."""
+    release.writer.stop()
+    release.writer.expect_kept([SURVIVOR])
+    release.cut_off(LOST)
+    release.change_volumes(dict.fromkeys(LOST))
+    release.node.heal()
+    lost_at = time.monotonic()
+    release.writer.start()
+    for pod in LOST:
+        release.wait_output(pod, "rescue")
+    wait("no pod is ready", lambda: not release.ready())
+    runs = release.runs()
+    throughout("nothing is served", lambda: not release.writer.since(lost_at) and not release.ready(), WITHOUT_QUORUM_S, 1)
+    expect("the containers", release.runs(), runs)
+    for pod in (SURVIVOR, LOST[0]):
+        status = release.execute(pod, "conclave", "status", status=None)
+        print(status)
+        expect_in("rescue", status)
+        expect("advice for hosts", [word for word in ("systemctl", "journalctl", "sudo") if word in status], [])
+
+
+def empty_member_is_not_rescued(release):
+    print(release.execute(LOST[0], "conclave", "rescue", "--yes", status=1))
+
+
+def survivor_is_rescued(release):
+    print(release.execute(SURVIVOR, "conclave", "rescue", "--yes"))
+    remark = release.writer.check(release.wait_whole(3), clusters=2)
+    release.wait_healthy(member(0))
+    return remark
+
+
+def rescue_happens_once(release):
+    ids = release.wait_whole(3)
+    release.kubectl("delete", "pod", SURVIVOR)
+    expect("the members", release.wait_whole(3), ids)
+    return release.writer.check(ids, clusters=2)
+
+
+STEPS = [healthy_cluster_is_not_rescued, empty_majority_waits, empty_member_is_not_rescued, survivor_is_rescued,
+         rescue_happens_once]
+
+
+@scenario("rescue", STEPS)
+def test_rescue():
+    with Node() as node, Release(node) as release:
+        take(STEPS, node, release)
