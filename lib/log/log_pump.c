@@ -57,6 +57,7 @@ int log_file_open(const char *path, mode_t mode)
 
 /* ---- on the thread ---- */
 
+/* Does nothing unless somebody has asked for it. */
 static void open_anew(struct log_pump *p)
 {
     uint64_t ignored;
@@ -122,8 +123,11 @@ static size_t write_lines(struct log_pump *p, const char *data, size_t len)
 static void copy_to_file(struct log_pump *p, const char *data, size_t len)
 {
     while (len > 0) {
-        size_t n = write_lines(p, data, len);
+        size_t n;
 
+        /* The last poll is too old: these lines may have been logged after a later request. */
+        open_anew(p);
+        n = write_lines(p, data, len);
         data += n;
         len -= n;
         if (len > 0 && wait_for_input(p, 0, RETRY_MS))

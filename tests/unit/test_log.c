@@ -2,6 +2,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -317,6 +318,33 @@ Test(log, renamed_file)
     log_close();
     cr_assert_null(strstr(read_file(), "one"));
     cr_assert_eq(unlink(old), 0);
+}
+
+static struct log_pump *rotated_pump;
+
+/* The file is rotated when the pump has read more than it has written. */
+static ssize_t write_and_rotate(int fd, const void *data, size_t len)
+{
+    log_pump_write = write;
+    unlink(path);
+    log_pump_reopen(rotated_pump);
+    return write(fd, data, len);
+}
+
+Test(log, no_line_follows_a_reopen_into_the_old_file)
+{
+    char lines[PIPE_BUF + sizeof("after\n")];
+    int fd;
+
+    memset(lines, 'x', PIPE_BUF - 1);
+    strcpy(lines + PIPE_BUF - 1, "\nafter\n");
+    log_pump_write = write_and_rotate;
+    cr_assert_eq(log_pump_to_file(path, &rotated_pump, &fd), 0);
+    cr_assert_eq(write(fd, lines, strlen(lines)), (ssize_t)strlen(lines));
+    close(fd);
+    while (!log_pump_finish(rotated_pump))
+        continue;
+    cr_assert_str_eq(read_file(), "after\n");
 }
 
 Test(log, file_that_cannot_be_opened_anew)
