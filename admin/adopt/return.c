@@ -62,8 +62,9 @@ struct job {
     const struct return_request *request;
     struct admin_settings settings;
     struct vote vote;
-    bool must_join;  /* The operator has asked, and the cluster has yet to hear of it. */
-    json_t *pending; /* for NEXT_WAIT */
+    bool must_join;   /* The operator has asked, and the cluster has yet to hear of it. */
+    bool has_revived; /* This host's row came after a cancellation, which has to be repeated. */
+    json_t *pending;  /* for NEXT_WAIT */
     unsigned int export_failures;
     uint64_t served_ms, exported_ms, peers_asked_ms;
 };
@@ -484,6 +485,27 @@ static bool confirm_rows(struct job *j)
     return is_intact || vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_STATE, 0);
 }
 
+/* A cancellation leaves no row by which to tell it later, so the response decides: it has the rows
+ * as of this host's entry. */
+static int join(struct job *j)
+{
+    if (!j->must_join && !vote_has_any(&j->vote, FREEZE_READY))
+        return NEXT_CANCELED;
+    if (vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_READY, 0) &&
+        vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
+        j->has_revived = !j->must_join && vote_count(&j->vote, FREEZE_READY) == 1;
+        j->must_join = false;
+    }
+    return NEXT_AGAIN;
+}
+
+/* Other hosts may have followed this one's row meanwhile. */
+static int cancel_again(struct job *j)
+{
+    return vote_send(&j->vote, VOTE_DEACTIVATE, FREEZE_STATE, 0) && !is_final(j) ? NEXT_CANCELED
+                                                                                 : NEXT_AGAIN;
+}
+
 static int step(struct job *j)
 {
     if (!vote_read(&j->vote) ||
@@ -492,12 +514,10 @@ static int step(struct job *j)
     j->served_ms = clock_monotonic_ms();
     if (is_giving_up(j) && !is_final(j))
         return step_giving_up(j);
-    if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id)) {
-        if (!j->must_join && !vote_has_any(&j->vote, FREEZE_READY))
-            return NEXT_CANCELED;
-        (void)vote_send(&j->vote, VOTE_ACTIVATE, FREEZE_READY, 0);
-        return NEXT_AGAIN;
-    }
+    if (j->has_revived && !is_final(j))
+        return cancel_again(j);
+    if (!is_final(j) && !vote_has(&j->vote, FREEZE_READY, j->vote.member_id))
+        return join(j);
     j->must_join = false;
     return vote_has_any(&j->vote, FREEZE_FROZEN) ? step_frozen(j) : step_open(j);
 }

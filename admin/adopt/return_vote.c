@@ -72,6 +72,15 @@ bool vote_has(const struct vote *v, enum freeze_row row, uint64_t number)
     return find(v, row, &number) != NULL;
 }
 
+size_t vote_count(const struct vote *v, enum freeze_row row)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < json_array_size(v->rows); i++)
+        count += field_number(json_array_get(v->rows, i), "alarm") == row;
+    return count;
+}
+
 uint64_t vote_number(const struct vote *v, enum freeze_row row)
 {
     return vote_field(find(v, row, NULL), "memberID");

@@ -25,6 +25,7 @@ bool vote_read(struct vote *v);
 
 bool vote_has_any(const struct vote *v, enum freeze_row row);
 bool vote_has(const struct vote *v, enum freeze_row row, uint64_t number);
+size_t vote_count(const struct vote *v, enum freeze_row row);
 /* Of a type with at most one row; 0 without it. */
 uint64_t vote_number(const struct vote *v, enum freeze_row row);
 
