@@ -13,6 +13,9 @@ from tests.parity import chains
 from tests.parity.commands import command_line, ctl, must, refused
 from tests.parity.proxies import Proxy
 
+# A proxy that came earlier would report a refused connection, and the real cause only 30 s later.
+READY = "ready to serve client requests"
+
 
 def grpc_proxy(cluster, name, *flags):
     return Proxy(cluster, name, "grpc-proxy", "start", "--listen-addr={}", "--endpoints", cluster.members[0].client_url, *flags)
@@ -100,6 +103,7 @@ def test_names_of_a_certificate_stay_hidden():
     with Cluster(1) as cluster:
         ca = certify(cluster, "hidden", "DNS:hidden.example.test")
         cluster.members[0].launch()
+        cluster.members[0].wait_log(READY)
         for proxy, cause, logged in ((grpc_proxy(cluster, "trusting", "--cacert", ca), "not valid for the host", "hidden.example"),
                                      (grpc_proxy(cluster, "distrusting"), "not trusted", "common name hidden")):
             proxy.launch()
@@ -113,6 +117,7 @@ def test_one_refused_endpoint_leaves_an_outage_an_outage():
         member, ca = cluster.members[0], certify(cluster, "good", chains.HERE)
         certify(other, "other", chains.HERE)
         other.members[0].launch()
+        other.members[0].wait_log(READY)
         proxy = Proxy(cluster, "p", "grpc-proxy", "start", "--listen-addr={}", "--cacert", ca,
                       f"--endpoints={member.client_url},{other.members[0].client_url}")
         proxy.launch()

@@ -405,11 +405,12 @@ Test(ipc, start_errors)
 
 /* ---- what the log says ---- */
 
-/* Runs the loop until the log has the text. */
-static void until_logged(struct loop *loop, const char *log, const char *text)
+/* Runs the loop until the log has the text, and returns the log. */
+static const char *until_logged(struct loop *loop, const char *log, const char *text)
 {
-    char content[4096] = "";
+    static char content[4096];
 
+    content[0] = '\0';
     while (strstr(content, text) == NULL) {
         FILE *f = fopen(log, "re");
 
@@ -417,6 +418,23 @@ static void until_logged(struct loop *loop, const char *log, const char *text)
         cr_assert_not_null(f);
         content[fread(content, 1, sizeof(content) - 1, f)] = '\0';
         fclose(f);
+    }
+    return content;
+}
+
+/* A link warns only once a minute, and on a busy machine its time may be up before it has met the
+ * cause. Then a new one gets more time, but less than a second, which would show in the text. */
+static void start_until_warned(struct ipc_link_args args, const char *log, const char *text)
+{
+    CLEANUP(freep) char *warning = xasprintf("%s has not been up", args.name);
+    struct end *e = args.user;
+
+    for (;; args.late_ms = MIN(2 * args.late_ms, 500U)) {
+        cr_assert_eq(truncate(log, 0), 0);
+        cr_assert_eq(ipc_link_start(&args, &e->link), 0);
+        if (strstr(until_logged(args.loop, log, warning), text) != NULL)
+            return;
+        ipc_link_stop(e->link, 0);
     }
 }
 
@@ -430,13 +448,11 @@ Test(ipc, a_link_that_does_not_come_up_says_why)
 
     cr_assert_eq(log_open("test", LOG_LEVEL_INFO, LOG_FORMAT_TEXT, log), 0);
     b.hello = "dialer";
-    cr_assert_eq(ipc_link_start(&args, &b.link), 0);
-    until_logged(loop, log, "link a-b has not been up for 0 s: nobody listens (ipc:///");
+    start_until_warned(args, log, "link a-b has not been up for 0 s: nobody listens (ipc:///");
     ipc_link_stop(b.link, 0);
     start(&a, loop, true, "listener", 0);
     args.late_ms = 50;
-    cr_assert_eq(ipc_link_start(&args, &b.link), 0);
-    until_logged(loop, log, "s: the other side is of another version (");
+    start_until_warned(args, log, "s: the other side is of another version (");
     b.refusals = 0;
     until_logged(loop, log, "link a-b is up");
     ipc_link_stop(b.link, 0);
@@ -481,8 +497,7 @@ static void fail_to_dial(void)
     CLEANUP(freep) char *log = xasprintf("%s/log", dir);
 
     cr_assert_eq(log_open("test", LOG_LEVEL_INFO, LOG_FORMAT_TEXT, log), 0);
-    cr_assert_eq(ipc_link_start(&args, &e.link), 0);
-    until_logged(e.loop, log, "nobody listens");
+    start_until_warned(args, log, "nobody listens");
     ipc_link_stop(e.link, 0);
     log_close();
     unlink(log);
