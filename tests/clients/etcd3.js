@@ -8,7 +8,7 @@
  */
 'use strict';
 
-const { Etcd3, EtcdLockFailedError } = require('etcd3');
+const { Etcd3, EtcdLeaseInvalidError, EtcdLockFailedError } = require('etcd3');
 
 const client = new Etcd3({ hosts: process.argv[2] });
 
@@ -113,8 +113,14 @@ async function leases() {
   say('no such lease', await failure(client.put('x').value('y').lease('123456')));
   const gone = await client.watch().key('short').create();
   const seen = collect(gone, 2);
-  const short = client.lease(1, { autoKeepAlive: false });
-  await short.put('short').value('x');
+  for (let attempts = 10; ; attempts--) { /* On a busy machine the lease may expire before the put. */
+    try {
+      await client.lease(1, { autoKeepAlive: false }).put('short').value('x');
+      break;
+    } catch (e) {
+      if (!(e instanceof EtcdLeaseInvalidError) || attempts === 1) throw e;
+    }
+  }
   say('expired', await seen);
   await gone.cancel();
 }

@@ -21,7 +21,8 @@ run() {
     echo "status ${PIPESTATUS[0]}"
 }
 
-ctl() { run etcdctl "$@"; }
+# Its own timeouts of 2 and 5 s would assert a speed.
+ctl() { run etcdctl --timeout 30s --total-timeout 60s "$@"; }
 
 ctl set /a/b value
 ctl get /a/b

@@ -35,7 +35,6 @@ async function keys() {
   say('set again', await ask('set', '/foo', 'é'));
   say('get', await ask('get', 'foo'));
   say('absent', await ask('get', 'nothing'));
-  say('ttl', (await ask('set', 'brief', 'x', { ttl: 600 }))[1].ttl);
   say('new', await ask('set', 'foo', 'x', { prevExist: false }));
   say('swap', await ask('compareAndSwap', 'foo', 'y', 'é'));
   say('swap again', await ask('compareAndSwap', 'foo', 'y', 'é'));
@@ -94,7 +93,16 @@ async function others() {
     resolve(error ? error.message : reply.node.value))));
 }
 
-keys().then(watches).then(others).then(() => process.exit(0), (e) => {
+/* A write that takes a second reports less. This comes last, because each attempt uses up an index. */
+async function ttl() {
+  let left;
+  for (let i = 0; i < 10 && left !== 600; i++) {
+    left = (await ask('set', 'brief', 'x', { ttl: 600 }))[1].ttl;
+  }
+  say('ttl', left);
+}
+
+keys().then(watches).then(others).then(ttl).then(() => process.exit(0), (e) => {
   console.error(e);
   process.exit(1);
 });
