@@ -66,10 +66,11 @@ def main():
             nodes = json.loads(ask(token_url)[1])["node"]["nodes"]
             say("members", sorted(node["value"].partition("=")[0] for node in nodes))
             late = member("late", token_url, directory, (free_port(), free_port()))
+            processes.append(late)
             say("too late", late.wait(30))
         finally:
             for p in processes:
-                p.terminate()
+                p.kill()
             for p in processes:
                 p.wait()
 

@@ -26,7 +26,7 @@ from tests.lib import until
 from tests.lib.harness import reap
 from tests.lib.observation import Log
 from tests.lib.ports import free_port
-from tests.lib.processes import processes
+from tests.lib.processes import kill_descendants, processes
 
 PATIENCE_S = 180  # A node that returns runs a crash recovery and pg_rewind first.
 
@@ -178,15 +178,13 @@ def main():
     # PostgreSQL outlives whoever started it and becomes a child of this process; dead but not reaped it would
     # look alive to Patroni, which then waits for its end without end
     signal.signal(signal.SIGCHLD, lambda *_: reap())
-    with tempfile.TemporaryDirectory(prefix="ct-patroni-") as directory:
+    with tempfile.TemporaryDirectory(prefix="ct-patroni-", ignore_cleanup_errors=True) as directory:
         os.chmod(directory, 0o755)
         nodes = [Node(name, sys.argv[1], directory) for name in ("a", "b")]
         try:
             run(sys.argv[1], *nodes)
         finally:
-            for node in nodes:
-                if node.proc is not None:
-                    node.kill()
+            kill_descendants(os.getpid())  # Any program that Patroni has started may still write to the directory.
 
 
 if __name__ == "__main__":

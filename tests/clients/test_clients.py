@@ -58,7 +58,8 @@ def observe(target, size, script):
                     member.kill_and_recover(json.loads(line)[1])
                     print("done", file=p.stdin, flush=True)
             timer.cancel()
-        cluster.stop()
+        if not target.is_etcd:  # etcd is killed, because its way of stopping is not under test.
+            cluster.stop()
     return p.returncode, lines
 
 

@@ -13,7 +13,7 @@ import urllib.error
 import urllib.request
 
 from tests.compat.comparison import HERE, program_of_35, verdict
-from tests.lib import Failure, Skip, options, until
+from tests.lib import Failure, Skip, options, processes, until
 from tests.lib.ports import free_port
 
 START_S = 60  # a bound, not an expectation: a row ends when the server serves or ends
@@ -66,12 +66,7 @@ def start(program, words, work):
         pass  # reported below, with the log
     finally:
         ended = process.poll() is not None
-        process.terminate()
-        try:
-            process.wait(START_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
+        processes.end(process, START_S)
     with open(log, encoding="utf-8", errors="replace") as f:
         lines = [line.strip() for line in f if line.strip()]
     if not ended:

@@ -2,10 +2,13 @@
 Patroni. They run outside the hosts, and are told nothing of the change."""
 
 import base64
+import contextlib
 import glob
 import http.client
 import json
+import os
 import shutil
+import signal
 import ssl
 import subprocess
 import threading
@@ -14,7 +17,7 @@ import urllib.request
 
 from tests.hosts.machines import eventually
 from tests.hosts.workspace import SCRATCH
-from tests.lib import Failure, expect, throughout
+from tests.lib import Failure, expect, processes, throughout
 from tests.lib.observation import Log
 from tests.lib.wire import b64
 
@@ -243,5 +246,8 @@ class Patroni(Log):
         throughout(lambda: f"Patroni has not demoted:\n{self.log().partition(DEMOTION)[0][-5000:]}", lambda: DEMOTION not in self.log(), 0)
 
     def end(self):
-        self.proc.terminate()
-        self.proc.wait(120)
+        """A Patroni that had to be killed leaves its PostgreSQL running."""
+        processes.end(self.proc)
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if words := (self.directory / "data/postmaster.pid").read_text().split():
+                os.kill(int(words[0]), signal.SIGQUIT)

@@ -8,7 +8,7 @@ from tests.hosts.isolation import isolated
 from tests.hosts.machines import eventually
 from tests.hosts.scenario import on_hosts
 from tests.hosts.workspace import DEBS, SCRATCH, run, shell
-from tests.lib import TOP, Failure, Skip, expect, expect_in
+from tests.lib import TOP, Failure, Skip, expect, expect_in, processes
 
 FLAGS = ("-name etcd0 -advertise-client-urls http://10.0.0.254:2379 -listen-client-urls http://0.0.0.0:2379 "
          "-initial-advertise-peer-urls http://10.0.0.254:2380 -listen-peer-urls http://0.0.0.0:2380 "
@@ -79,7 +79,7 @@ def etcds_volume_is_migrated(image):
         try:
             eventually("etcd", lambda: "OK" in run(["etcdctl", "--endpoints=10.0.0.254:2379", "put", "greeting", "hello"]))
         finally:
-            etcd.terminate()
+            processes.end(etcd)
     # Kubernetes replaces the entry point with the command.
     with member(f"{READ_ONLY} -v {old}:/var/lib/etcd --entrypoint /usr/local/bin/etcd {image}"):
         expect_greeting()

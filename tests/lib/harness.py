@@ -273,7 +273,11 @@ class Member(Log, Metrics):
         try:
             code = self.proc.wait(timeout_s)
         except subprocess.TimeoutExpired:
-            raise Failure(f"{self.name} did not stop within {timeout_s} s of SIGTERM") from None
+            if not self.cluster.target.is_etcd:
+                raise Failure(f"{self.name} did not stop within {timeout_s} s of SIGTERM") from None
+            self.destroy()  # etcd's way of stopping is not under test.
+            self.proc = None
+            return
         left = lambda: reap() or self.processes()
         until(f"{self.name}: processes left behind: {left()}", lambda: not left(), 5)
         self.proc = None

@@ -4,9 +4,10 @@ import contextlib
 import ctypes
 import os
 import signal
+import subprocess
 import time
 
-from tests.lib.checks import until
+from tests.lib.checks import WAIT_S, until
 
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 DYING_S = 10  # A hung disk can hold a killed process.
@@ -72,6 +73,16 @@ def nearby():
         else:
             found.append(st)
     return found
+
+
+def end(process, patience_s=WAIT_S):
+    """Ends a Popen object of a third-party program, whose way of stopping is not under test: it may hang in its handler."""
+    process.terminate()
+    try:
+        process.wait(patience_s)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
 
 
 def kill_descendants(root):

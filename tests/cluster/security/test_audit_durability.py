@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from tests.cluster.shared.audit_lines import FLAGS, parse, path_of, read, wait_line
 from tests.cluster.shared.damage import hanging_syncs
-from tests.lib import Cluster, RpcError, error_of, expect, options, until, wire
+from tests.lib import Cluster, RpcError, error_of, expect, options, processes, until, wire
 from tests.lib.harness import Client, Member
 from tests.lib.wire.calls import PUT as PUT_OP, op, txn
 
@@ -144,7 +144,7 @@ def test_a_line_is_written_once_after_a_failed_sync() -> None:
                 expect("a further write is sent away", connection.call(PUT, wire.msg((1, "refused"))).reset, REFUSED_STREAM)
                 expect("the acknowledgement", call.ended, False)
             finally:
-                tracer.terminate()
+                processes.end(tracer)
         expect("the response", connection.finish(call).code, 0)
         expect("the lines", keys_in(m), ["before", "held"])
 

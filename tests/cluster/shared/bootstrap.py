@@ -7,7 +7,7 @@ import tempfile
 import urllib.parse
 import urllib.request
 
-from tests.lib import Failure, until
+from tests.lib import Failure, processes, until
 from tests.lib.harness import pb
 
 END_S = 30
@@ -61,8 +61,7 @@ def name_server():
 
     def stop():
         while names:
-            names[0].terminate()
-            names.pop().wait()
+            processes.end(names.pop())
 
     def start(address, *records):
         stop()
