@@ -388,8 +388,10 @@ int managed_stop_all(void)
     if (admin_systemctl("stop", UNIT_PROXY, UNIT_MEMBER, UNIT_TRUST) < 0)
         return -1;
     admin_unit_reset_failed(UNIT_PROXY); /* systemd cleans no failed unit. */
-    /* If this fails, the proxy is slower to accept another cluster, or keeps to its former one. */
-    (void)admin_run(&(struct admin_run){.argv = argv, .err = &err});
+    /* With its state, the proxy is slower to accept another cluster, or keeps to its former one.
+     * The systemd of RHEL 8 lacks this verb. */
+    if (admin_run(&(struct admin_run){.argv = argv, .err = &err}) != 0)
+        tree_remove(admin_path("/var/lib/private/conclave_proxy"));
     return 0;
 }
 
