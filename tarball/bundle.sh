@@ -1,5 +1,6 @@
 # What tarball/make-tarball and oci/make-image share: both bundle the Debian packages with this machine's libraries.
 # Sourced by bash. Expects $top, the root of the sources.
+# shellcheck disable=SC2154
 . "$top/tests/build.sh"
 
 # build_packages DIRECTORY : builds a copy of the sources there, and leaves conclave_*.deb and conclave-client_*.deb in it

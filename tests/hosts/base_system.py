@@ -1,4 +1,4 @@
-"""The root file system that all hosts boot from: a minimal Debian of this machine's release."""
+"""The root file systems that hosts boot from: a minimal Debian of this machine's release, and bare ones of any release."""
 
 import functools
 import hashlib
@@ -20,6 +20,7 @@ SLIM = """
     find system/{sysinit,multi-user,sockets,timers}.target.wants -type l \\
         ! -name '*journal*' ! -name '*tmpfiles-setup*' ! -name '*sysusers*' ! -name '*user-sessions*' ! -name 'dbus*' -delete
 """
+BARE_PACKAGES = "systemd,systemd-sysv,dbus"
 
 
 @functools.cache
@@ -32,29 +33,41 @@ def root_packages():
                      *libraries])
 
 
+def _place(name, recipe):
+    """A root is named after its contents, so that checkouts can share the directory CONCLAVE_HOSTS_ROOTS."""
+    return Path(os.environ.get("CONCLAVE_HOSTS_ROOTS", WORK)) / f"{name}-{hashlib.sha256(recipe.encode()).hexdigest()[:8]}"
+
+
 def root():
-    """Is named after its contents, so that checkouts can share the directory CONCLAVE_HOSTS_ROOTS."""
-    digest = hashlib.sha256((root_packages() + SLIM).encode()).hexdigest()[:8]
-    return Path(os.environ.get("CONCLAVE_HOSTS_ROOTS", WORK)) / f"root-{digest}"
+    return _place("root", root_packages() + SLIM)
 
 
-def make_root():
-    """Takes the sources and settings of this machine's apt. The root is kept for the next run. Debian's etcd packages
-    are in its /opt/etcd."""
-    target = root()
+def _bootstrap(target, release, sources, script, *options):
+    """Takes the settings of this machine's apt. The root is kept for the next run."""
     with locked(target.with_suffix(".lock")):
         if target.exists():
             return
-        apt, partial, settings = Path("/etc/apt"), fresh(target.with_suffix(".partial")), target.with_suffix(".conf")
-        sources = [*apt.glob("sources.list"), *apt.glob("sources.list.d/*.list"),
-                   *apt.glob("sources.list.d/*.sources")]
+        partial, settings = fresh(target.with_suffix(".partial")), target.with_suffix(".conf")
         settings.write_text(shell("apt-config dump | grep -i '^Acquire::' | grep -v IndexTargets")
                             + 'Acquire::Retries "5";\n')
-        release = platform.freedesktop_os_release()["VERSION_CODENAME"]
-        fetch_etcd = ('mkdir "$1/opt/etcd" && cd "$1/opt/etcd" && '
-                      'APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get download etcd-server etcd-client')
-        run(["unshare", "--mount", "mmdebstrap", "--variant=apt", f"--include={root_packages()}",
-             f"--aptopt={settings}", f"--customize-hook={fetch_etcd}", "--dpkgopt=force-unsafe-io", release,
-             partial, *sources], timeout=1800)
-        shell(SLIM, cwd=partial)
+        run(["unshare", "--mount", "mmdebstrap", "--variant=apt", f"--aptopt={settings}", "--dpkgopt=force-unsafe-io",
+             *options, release, partial, *sources], timeout=1800)
+        shell(script, cwd=partial)
         partial.rename(target)
+
+
+def make_root():
+    """Takes the sources of this machine's apt. Debian's etcd packages are in the root's /opt/etcd."""
+    apt = Path("/etc/apt")
+    sources = [*apt.glob("sources.list"), *apt.glob("sources.list.d/*.list"), *apt.glob("sources.list.d/*.sources")]
+    fetch_etcd = ('mkdir "$1/opt/etcd" && cd "$1/opt/etcd" && '
+                  'APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get download etcd-server etcd-client')
+    _bootstrap(root(), platform.freedesktop_os_release()["VERSION_CODENAME"], sources, SLIM,
+               f"--include={root_packages()}", f"--customize-hook={fetch_etcd}")
+
+
+def bare_root(release):
+    """Makes a root of a Debian release with nothing that Conclave's packages depend on, beyond what systemd needs."""
+    target = _place(release, BARE_PACKAGES)
+    _bootstrap(target, release, ["http://deb.debian.org/debian"], "true", f"--include={BARE_PACKAGES}")
+    return target
