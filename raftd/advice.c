@@ -85,18 +85,13 @@ static char *automatic_steps(const struct raftd_self *self)
         aside);
 }
 
-static bool is_automatic(const struct raftd_self *self)
-{
-    return in_pod();
-}
-
 char *raftd_advice_join(const struct raftd_self *self, const struct raftd_members *members)
 {
     CLEANUP(freep) char *steps = NULL;
 
     if (is_managed(self))
         return managed_steps(self);
-    if (is_automatic(self))
+    if (self->conf->auto_membership)
         return automatic_steps(self);
     steps = join_steps(self, members);
     return xasprintf("To join as a new member, run %s", steps);
@@ -111,7 +106,7 @@ char *raftd_advice_replace(const struct raftd_self *self, const struct raftd_mem
 
     if (is_managed(self))
         return managed_steps(self);
-    if (is_automatic(self))
+    if (self->conf->auto_membership)
         return automatic_steps(self);
     if (own == NULL || !own->removed) {
         steps = join_steps(self, members);
@@ -148,4 +143,24 @@ char *raftd_advice_restore(const struct raftd_self *self)
     return xasprintf("conclave restore FILE --config-file= --name=%s --data-dir=%s%s%s "
                      "--initial-advertise-peer-urls=%s",
                      name, data, has_wal_dir ? " --wal-dir=" : "", has_wal_dir ? wal : "", urls);
+}
+
+char *raftd_advice_quorum(void)
+{
+    return xasprintf(
+        "The leader adds it, if it has auto-membership and lists this member too. That needs a "
+        "quorum, so start the members that have data. If a majority has lost its data for good, %s",
+        host_or_pod("restart the member with the newest data with --force-new-cluster",
+                    "run " POD_RESCUE " for the member with the newest data"));
+}
+
+char *raftd_advice_bootstrap(bool are_all_empty)
+{
+    return xasprintf(
+        "%s. If the data is lost for good, or this is a new cluster, %s",
+        are_all_empty ? "If the cluster's data is on other disks, put those back"
+                      : "Start the members that have data",
+        host_or_pod("set bootstrap-until to a time in the near future, and bootstrap-snapshot to "
+                    "begin with a backup",
+                    "restore a backup or allow a new bootstrap, as docs/kubernetes.md describes"));
 }

@@ -6,6 +6,7 @@
 #define CONCLAVE_RAFTD_MEMBERS_ADVICE_H
 
 #include <inttypes.h>
+#include <stdbool.h>
 #include "lib/util/pod.h"
 
 struct raftd_members;
@@ -17,6 +18,10 @@ char *raftd_advice_replace(const struct raftd_self *self, const struct raftd_mem
 char *raftd_advice_join(const struct raftd_self *self, const struct raftd_members *members);
 /* The command, without backquotes, that restores a backup as a cluster of this member alone. */
 char *raftd_advice_restore(const struct raftd_self *self);
+/* For a member with auto-membership and no data: what to do if it is not added, and if no cluster may
+ * be created. `are_all_empty`: every listed member has responded, and has no data. */
+char *raftd_advice_quorum(void);
+char *raftd_advice_bootstrap(bool are_all_empty);
 
 #define RAFTD_ADVICE_POD_RESCUE                                                                    \
     "run " POD_RESCUE " for one member, and delete the claims and pods of the others"

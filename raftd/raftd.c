@@ -21,6 +21,7 @@
 #include "lib/util/tcp.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/birth/applicant.h"
 #include "raftd/birth/birth.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
@@ -39,6 +40,7 @@
 #include "raftd/members/healer.h"
 #include "raftd/members/known_tables.h"
 #include "raftd/members/notices.h"
+#include "raftd/members/registrar.h"
 #include "raftd/members/roster.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd_ipc.h"
@@ -113,6 +115,8 @@ static int raftd_init(void *state, struct daemon *d)
     if (e == 0)
         e = parse_urls("initial-advertise-peer-urls", r->self.conf->initial_advertise_peer_urls,
                        &r->self.advertise_urls);
+    if (e == 0)
+        e = wanted_load(&r->wanted, &r->self);
     if (e != 0)
         return e;
     r->disk = disk_new(&(struct disk_args){.self = &r->self});
@@ -283,6 +287,7 @@ static void make_members(struct raftd *r)
         .peers = r->peers,
         .members = roster_members(r->roster),
         .first = &r->first,
+        .wanted = &r->wanted,
         .roster = r->roster,
         .notices = r->notices,
         .logs = r->logs,
@@ -663,6 +668,14 @@ static void make_upkeep(struct raftd *r)
         .is_under_repair = is_under_repair,
         .repair_user = r,
     });
+    r->registrar = registrar_new(&(struct registrar_args){
+        .self = &r->self,
+        .members = roster_members(r->roster),
+        .wanted = &r->wanted,
+        .healer = r->healer,
+        .propose = changes_append_own,
+        .user = r->changes,
+    });
 }
 
 static int raftd_start(void *state, struct daemon *d)
@@ -695,6 +708,16 @@ static int raftd_start(void *state, struct daemon *d)
     return 0;
 }
 
+static int raftd_reload(void *state, struct daemon *d)
+{
+    struct raftd *r = state;
+    int e = wanted_load(&r->wanted, &r->self);
+
+    if (e == 0 && birth_applicant(r->birth) != NULL)
+        applicant_on_reload(birth_applicant(r->birth));
+    return e;
+}
+
 /* ---- the end ---- */
 
 static void raftd_handover(void *state)
@@ -724,6 +747,7 @@ static void free_objects(struct raftd *r)
     refetch_free(r->refetch);
     condition_free(r->condition);
     repair_history_fini(&r->history);
+    registrar_free(r->registrar);
     healer_free(r->healer);
     scrub_free(r->scrub);
     reach_free(r->reach);
@@ -797,6 +821,7 @@ static void raftd_fini(void *state)
     free(r->listeners);
     loop_timer_free(r->tick);
     boot_cluster_fini(&r->first);
+    wanted_fini(&r->wanted);
     url_list_fini(&r->listen_urls);
     url_list_fini(&r->self.advertise_urls);
     disk_free(r->disk);
@@ -810,6 +835,7 @@ const struct daemon_info raftd_info = {
     .state_size = sizeof(struct raftd),
     .init = raftd_init,
     .start = raftd_start,
+    .reload = raftd_reload,
     .handover = raftd_handover,
     .stop = raftd_stop,
     .fini = raftd_fini,

@@ -12,6 +12,7 @@
 #include "raftd/keyspace/transfers.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/revocations.h"
+#include "raftd/members/wanted.h"
 #include "raftd/raftd_state.h"
 #include "raftd/repair/history.h"
 #include "raftd/requests/reports.h"
@@ -44,6 +45,8 @@ struct raftd {
     struct contacts *contacts;
     struct revocations revocations;
     struct healer *healer;
+    struct registrar *registrar;
+    struct wanted wanted;
     struct forks *forks;
     struct peer_logs *logs;
     struct predecessors predecessors;

@@ -28,6 +28,10 @@ struct raftd_conf {
     uint64_t leader_priority;
     uint64_t replace_after_ns; /* 0: never */
     bool standby;
+    bool auto_membership;
+    char *wanted_members; /* initial-cluster as it is now */
+    char *bootstrap_until, *bootstrap_snapshot, *root_password_file;
+    uint64_t bcrypt_cost;
     char *cluster_name, *standby_hosts; /* members/admission.h */
     bool initial_corrupt_check;
     uint64_t corrupt_check_ns;  /* 0: never */

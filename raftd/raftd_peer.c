@@ -6,6 +6,8 @@
 
 #include <errno.h>
 #include <inttypes.h>
+#include "lib/util/xmalloc.h"
+#include "raftd/birth/applicant.h"
 #include "raftd/birth/birth.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
@@ -20,6 +22,7 @@
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
 #include "raftd/members/known_tables.h"
+#include "raftd/members/registrar.h"
 #include "raftd/members/roster.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -61,6 +64,25 @@ static int on_hello(struct raftd *r, const struct peer_header *h, struct bytes b
     if (has_lost_log)
         rejoin_on_caller(r->rejoin, h->from);
     return e;
+}
+
+static int on_query(struct raftd *r, const struct peer_header *h, struct bytes body)
+{
+    struct applicant *applicant = birth_applicant(r->birth);
+    CLEANUP(url_list_fini) struct url_list urls = {0};
+    CLEANUP(freep) char *error = NULL;
+    struct wire_reader reader = wire_reader(body);
+    struct bytes text = wire_get_bytes(&reader);
+    uint64_t dialed;
+
+    if (applicant != NULL)
+        return applicant_on_query(applicant, h->cluster_id == 0 ? h->from : 0, body);
+    if (wire_reader_done(&reader) != 0 || url_list_parse(text, &urls, &error) != 0)
+        return -EBADMSG;
+    dialed = contacts_on_query(r->contacts, &urls, has_empty_log(r));
+    if (h->cluster_id == 0 && h->from != 0 && peers_applicant_at(r->peers, dialed) == h->from)
+        registrar_on_application(r->registrar, h->from, &urls);
+    return 0;
 }
 
 static int on_hash(struct raftd *r, uint64_t from, struct bytes body)
@@ -120,7 +142,7 @@ static int dispatch(struct raftd *r, const struct peer_header *h, const struct p
     case PEER_PROPOSE_FAILED_IN_TERM:
         return proposals_on_refused(r->proposals, f);
     case PEER_MEMBERS_QUERY:
-        return contacts_on_query(r->contacts, f->body, has_empty_log(r));
+        return on_query(r, h, f->body);
     case PEER_MEMBERS:
         return birth_on_members(r->birth, h->from, f->body);
     case PEER_SNAP_META:
@@ -259,7 +281,8 @@ static struct identity_peer describe(const struct raftd *r, uint64_t id)
 {
     const struct raftd_member *m = raftd_members_find(roster_members(r->roster), id);
 
-    return (struct identity_peer){id, m != NULL && !m->removed, peer_logs_known_log(r->logs, id)};
+    return (struct identity_peer){id, m != NULL && !m->removed, peer_logs_known_log(r->logs, id),
+                                  m != NULL && m->removed};
 }
 
 static bool introduce(void *user, uint64_t caller, struct peer_introduction *ret)
@@ -274,8 +297,15 @@ static bool accepts(void *user, uint64_t id, const struct peer_introduction *the
 {
     struct raftd *r = user;
     const struct identity_peer peer = describe(r, id);
+    struct identity *identity = disk_identity(r->disk);
 
-    return identity_accepts(disk_identity(r->disk), &peer, theirs);
+    /* Old disks return by themselves here, and a majority of them would serve beside the rescued cluster. */
+    if (r->self.conf->auto_membership && theirs->has_dropped_caller &&
+        identity_has_incarnation(identity) && !identity_is_forcing(identity) &&
+        !theirs->is_presumed && theirs->incarnation != 0 &&
+        theirs->incarnation != identity_incarnation(identity))
+        forks_stop_for_rescue(r->forks, id);
+    return identity_accepts(identity, &peer, theirs);
 }
 
 /* The leader and the log's end are for a `conclave rescue` that the client port refuses. */

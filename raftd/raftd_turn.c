@@ -22,6 +22,7 @@
 #include "raftd/members/contacts.h"
 #include "raftd/members/healer.h"
 #include "raftd/members/notices.h"
+#include "raftd/members/registrar.h"
 #include "raftd/members/roster.h"
 #include "raftd/raftd.h"
 #include "raftd/repair/condition.h"
@@ -136,7 +137,8 @@ static void tell_role(struct raftd *r)
 {
     /* A waiting membership change would never get its turn if the grant were given again. */
     bool grant = role_may_grant(r->role) && !forwarded_change_waits(r->forwarded) &&
-                 !proposals_change_waits(r->proposals) && !publisher_change_waits(r->publisher);
+                 !proposals_change_waits(r->proposals) && !publisher_change_waits(r->publisher) &&
+                 !registrar_change_waits(r->registrar);
 
     peer_logs_make_marks(r->logs);
     if (!role_push(r->role, grant))
@@ -248,6 +250,7 @@ void raftd_tick(void *user)
     refetch_tick(r->refetch);
     condition_tick(r->condition);
     healer_tick(r->healer, raft, self_now_ms(&r->self));
+    registrar_tick(r->registrar, raft);
     judge_removal_notice(r);
     roster_tick(r->roster);
     consensus_arm(r->consensus);

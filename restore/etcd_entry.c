@@ -18,7 +18,7 @@
 #include "restore/etcd_members.h"
 #include "restore/etcd_password.h"
 #include "restore/etcd_tree.h"
-#include "stored/auth_store/auth_password.h"
+#include "lib/auth/auth_password.h"
 #include "stored/kv/store_alarms.h"
 
 static int refuse(const struct etcd_entry *e, const char *why, char **ret_error)

@@ -6,7 +6,7 @@
 #include "lib/util/go_text.h"
 #include "lib/util/macros.h"
 #include "restore/report.h"
-#include "stored/auth_store/auth_password.h"
+#include "lib/auth/auth_password.h"
 
 /* etcd stores any hash that a client sends, and one of a higher cost could take days to check. */
 static bool is_affordable(struct bytes hash)

@@ -20,6 +20,7 @@ enum option_code {
     OPTION_CLUSTER,
     OPTION_TOKEN,
     OPTION_PEER_URLS,
+    OPTION_MEMBER_IDS,
     OPTION_SKIP_HASH_CHECK,
     OPTION_BUMP_REVISION,
     OPTION_MARK_COMPACTED,
@@ -45,6 +46,7 @@ static const struct option options[] = {
     {"initial-cluster", required_argument, NULL, OPTION_CLUSTER},
     {"initial-cluster-token", required_argument, NULL, OPTION_TOKEN},
     {"initial-advertise-peer-urls", required_argument, NULL, OPTION_PEER_URLS},
+    {"member-ids", required_argument, NULL, OPTION_MEMBER_IDS},
     {"skip-hash-check", optional_argument, NULL, OPTION_SKIP_HASH_CHECK},
     {"bump-revision", required_argument, NULL, OPTION_BUMP_REVISION},
     {"mark-compacted", optional_argument, NULL, OPTION_MARK_COMPACTED},
@@ -101,6 +103,9 @@ static bool take_option(struct restore_args *a, struct takeover_args *take_over,
         return true;
     case OPTION_PEER_URLS:
         a->advertise_peer_urls = value;
+        return true;
+    case OPTION_MEMBER_IDS:
+        a->member_ids = value;
         return true;
     case OPTION_SKIP_HASH_CHECK:
         return read_bool(value, &a->skip_hash_check);

@@ -15,6 +15,7 @@
 #include "lib/stream/plain_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
+#include "lib/util/member_id.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/boot_cluster.h"
 #include "restore/member_build.h"
@@ -48,6 +49,26 @@ static int fail(struct restore *r, int err, const char *what)
 
 /* ---- who ---- */
 
+static int take_ids(struct restore *r)
+{
+    CLEANUP(freep) char *copy = xstrdup(r->args->member_ids);
+    uint64_t ids[RAFT_MEMBERS_MAX];
+    char *rest = copy;
+
+    for (size_t i = 0; i < r->cluster.count; i++) {
+        const char *name = strsep(&rest, "="), *id = strsep(&rest, ",");
+
+        ids[i] = r->cluster.list[i].id = id != NULL ? strtoull(id, NULL, 16) : 0;
+        if (ids[i] == 0 || strcmp(name, r->cluster.list[i].name) != 0 ||
+            (rest == NULL) != (i + 1 == r->cluster.count)) {
+            *r->error = xstrdup("--member-ids does not match --initial-cluster");
+            return -EINVAL;
+        }
+    }
+    r->cluster_id = cluster_id_derive(ids, r->cluster.count);
+    return 0;
+}
+
 static int plan_cluster(struct restore *r)
 {
     const struct restore_args *a = r->args;
@@ -62,6 +83,8 @@ static int plan_cluster(struct restore *r)
     if (e != 0)
         return e;
     r->cluster_id = boot_cluster_derive(&r->cluster, a->initial_cluster_token);
+    if (a->member_ids != NULL && (e = take_ids(r)) != 0)
+        return e;
     r->member_id = boot_cluster_find(&r->cluster, a->name)->id;
     boot_cluster_members(&r->cluster, &r->members);
     return 0;
@@ -199,7 +222,8 @@ static int build(struct restore *r)
                                     .hard_state = {.term = FIRST_TERM, .commit = r->cluster.count},
                                     .members = buf_bytes(&r->members),
                                     .is_restore = true,
-                                    .has_peers = r->cluster.count > 1,
+                                    .has_peers =
+                                        r->cluster.count > 1 && r->args->member_ids == NULL,
                                     .bump_revision = r->args->bump_revision,
                                     .without_v3 = r->args->without_v3,
                                     .expects_offsite = r->args->expects_offsite,

@@ -13,6 +13,8 @@ struct restore_args {
     const char *name, *data_dir;
     const char *wal_dir; /* NULL or "": in the data directory */
     const char *initial_cluster, *initial_cluster_token, *advertise_peer_urls;
+    /* NULL, or NAME=ID,... in hexadecimal. The other members then start empty, and get a snapshot. */
+    const char *member_ids;
     bool skip_hash_check;
     uint64_t bump_revision;
     bool mark_compacted; /* with bump_revision, and only then */

@@ -19,6 +19,7 @@
 #include "lib/util/process_one.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
+#include "supervisor/auto_member.h"
 #include "supervisor/check_config.h"
 #include "supervisor/children/daemons.h"
 #include "supervisor/children/discovery.h"
@@ -301,6 +302,13 @@ static struct supervisor_end serve(struct supervisor_args args)
         rescue_end(args.settings);
     supervisor_free(sv);
     rundir_close(&rundir);
+    if (end.starts_again &&
+        (end.exit_status != 0 ||
+         auto_member_prepare(args.datadir, args.settings, end.founder_ids, args.libexec_dir) < 0)) {
+        end.starts_again = false;
+        end.exit_status = 1;
+    }
+    free(TAKE(end.founder_ids));
     return end;
 }
 
@@ -408,28 +416,41 @@ static int prepare(struct settings *s, struct daemon_programs *programs)
     return daemon_programs_open(programs, libexec_dir(), s);
 }
 
-static struct supervisor_end start(struct settings *s, int argc, char **argv, char **env)
+static struct supervisor_end run(struct settings *s, const struct daemon_programs *programs,
+                                 int argc, char **argv, char **env)
 {
     struct supervisor_end end = {.exit_status = 1};
     struct listener_set listeners = {0};
-    struct daemon_programs programs;
     struct datadir datadir;
 
     datadir_init_absent(&datadir);
-    if (prepare(s, &programs) == 0 && acquire_in_final_role(s, &datadir, &listeners) == 0)
+    if (acquire_in_final_role(s, &datadir, &listeners) == 0)
         end = serve((struct supervisor_args){
             .settings = s,
             .role = first_role(s, &datadir),
             .datadir = &datadir,
             .listeners = &listeners,
             .libexec_dir = libexec_dir(),
-            .programs = &programs,
+            .programs = programs,
             .argc = argc,
             .argv = argv,
             .env = env,
         });
     listener_set_close(&listeners);
     datadir_close(&datadir);
+    return end;
+}
+
+static struct supervisor_end start(struct settings *s, int argc, char **argv, char **env)
+{
+    struct supervisor_end end = {.exit_status = 1};
+    struct daemon_programs programs;
+
+    if (prepare(s, &programs) < 0)
+        return end;
+    do
+        end = run(s, &programs, argc, argv, env);
+    while (end.starts_again);
     return end;
 }
 

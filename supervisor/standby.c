@@ -110,8 +110,7 @@ static void remove_kept(const struct datadir *d, const char *name)
     tree_remove(segments);
 }
 
-/* A second run completes one that a crash has cut short. */
-static int set_data_aside(struct datadir *d, char **ret_why)
+int standby_set_data_aside(struct datadir *d, char **ret_why)
 {
     bool is_learner = datadir_has(d->path, DATA_PROXY "/" DATA_CALLS);
     enum datadir_mover mover = is_learner ? DATADIR_DISMISS : DATADIR_REPLACE;
@@ -135,7 +134,7 @@ static int become_spare(struct settings *s, struct datadir *d, const char *clust
     int r = write_note(d, cluster);
 
     if (r == 0)
-        r = set_data_aside(d, &why);
+        r = standby_set_data_aside(d, &why);
     if (r < 0) {
         log_error("%s cannot become the directory of a standby: %s", d->path,
                   why != NULL ? why : strerror(-r));
@@ -150,7 +149,7 @@ static int become_learner(struct settings *s, struct datadir *d, const char *cal
 {
     const char *cluster = strchr(call, ' ');
     CLEANUP(freep) char *why = NULL;
-    int r = cluster != NULL ? set_data_aside(d, &why) : -EBADMSG;
+    int r = cluster != NULL ? standby_set_data_aside(d, &why) : -EBADMSG;
 
     if (r == 0)
         r = note_call(d, call);

@@ -24,6 +24,10 @@ void standby_recall(struct settings *s);
  * member that lags behind may repeat an earlier call at any time. */
 bool standby_call_is_new(const struct datadir *d, const char *call);
 
+/* A second call completes one that a crash has cut short. Returns 0 or a negative errno, and may set
+ * *ret_why (free()). */
+int standby_set_data_aside(struct datadir *d, char **ret_why);
+
 /* Prepares the next role, once the daemons that it lacks have ended. `cluster` has the form of
  * initial-cluster; for a learner it is the call. Returns 0, or a negative errno that was logged. */
 int standby_enter(struct settings *s, struct datadir *d, enum host_role role, const char *cluster);

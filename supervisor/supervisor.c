@@ -29,6 +29,7 @@
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/child.h"
 #include "supervisor/children/daemons.h"
+#include "supervisor/config_watch.h"
 #include "supervisor/logfiles/log_rotation.h"
 #include "supervisor/rescue.h"
 #include "supervisor/systemd/notify.h"
@@ -69,6 +70,7 @@ struct supervisor {
     bool refuses_clients;
     uint64_t signal_at_ns; /* of the first that asked for the end */
     struct supervisor_end end;
+    struct config_watch config_watch;
 };
 
 static bool is_gateway(const char *kind)
@@ -255,6 +257,11 @@ static const char *signal_name(int signum) /* as etcd has them */
 
 static void on_stop_signal(struct supervisor *sv, int signum)
 {
+    if (sv->end.starts_again) {
+        sv->end.starts_again = false;
+        sv->end.signal = signum;
+        sv->signal_at_ns = loop_clock_ns();
+    }
     if (sv->phase != PHASE_RUNNING) {
         if (loop_clock_ns() - sv->signal_at_ns < IMPATIENCE_NS)
             return; /* timeout(1) and shells signal the process and then its group */
@@ -428,10 +435,21 @@ static bool is_superseded(const struct supervisor *sv, const char *call)
            child_state(sv->leader) != CHILD_READY && standby_call_is_new(sv->args.datadir, call);
 }
 
+static void stop_to_start_again(struct supervisor *sv)
+{
+    sv->end.starts_again = true;
+    stop_now(sv);
+}
+
 static void on_role(void *user, struct child *c, const char *role, const char *cluster)
 {
     struct supervisor *sv = user;
 
+    if (strcmp(role, DAEMON_ROLE_FOUNDER) == 0 && sv->phase == PHASE_RUNNING) {
+        sv->end.founder_ids = xstrdup(cluster);
+        stop_to_start_again(sv);
+        return;
+    }
     if (strcmp(role, DAEMON_ROLE_LEARNER) == 0 && sv->role == ROLE_PROXY)
         change_role(sv, ROLE_LEARNER, cluster);
     else if (strcmp(role, DAEMON_ROLE_LEARNER) == 0 && is_superseded(sv, cluster))
@@ -478,6 +496,11 @@ static void on_removed(void *user, struct child *c, const char *text)
 
     if (sv->next_role == ROLE_PROXY)
         return;
+    if (sv->phase == PHASE_RUNNING && settings_bool(sv->args.settings, "auto-membership")) {
+        log_warn("%s: %s", child_name(c), text);
+        stop_to_start_again(sv);
+        return;
+    }
     log_warn("%s: %s; stopping", child_name(c), text);
     if (sv->phase != PHASE_RUNNING)
         return;
@@ -511,10 +534,16 @@ static void on_sigchld(void *user)
         child_reap(sv->children[i]);
 }
 
+static void reload(struct supervisor *sv);
+
 static void on_watch(void *user)
 {
     struct supervisor *sv = user;
+    const struct settings *s = sv->args.settings;
 
+    if (s->file != NULL && settings_bool(s, "watch-config") &&
+        config_watch_poll(&sv->config_watch, s->file))
+        reload(sv);
     log_tell_trouble();
     notify_again();
     rundir_keep(sv->args.rundir);

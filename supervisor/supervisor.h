@@ -29,6 +29,10 @@ struct supervisor_args {
 struct supervisor_end {
     int exit_status;
     int signal; /* the signal that asked for the end, 0: none */
+    /* The data directory is to be changed (auto_member.h): restored if there are IDs (free()), and
+     * otherwise cleared. */
+    bool starts_again;
+    char *founder_ids;
 };
 
 struct supervisor *supervisor_new(const struct supervisor_args *args); /* NULL: logged why */

@@ -207,6 +207,22 @@ const struct setting_def setting_defs[] = {
      .series = "", .group = "Clustering",
      .help = "Run this proxy as a standby, which becomes a member when the cluster replaces a "
              "lost one."},
+    {.name = "auto-membership", .type = SETTING_BOOL, .def = "false", .daemons = FOR_RAFTD,
+     .series = "", .group = "Clustering",
+     .help = "Keep the membership equal to initial-cluster, which can then be reloaded. A member "
+             "without data replaces its former self. Needs peer-client-cert-auth."},
+    {.name = "bootstrap-until", .type = SETTING_STRING, .daemons = FOR_RAFTD, .reloadable = true,
+     .series = "", .group = "Clustering",
+     .help = "With auto-membership, create a cluster if no listed member has data before this "
+             "time, such as 2027-01-31T12:00:00Z."},
+    {.name = "bootstrap-snapshot", .type = SETTING_STRING, .daemons = FOR_RAFTD, .series = "",
+     .group = "Clustering",
+     .help = "With auto-membership, a snapshot file on the first listed member, from which a new "
+             "cluster is restored."},
+    {.name = "root-password-file", .type = SETTING_STRING, .daemons = FOR_RAFTD, .series = "",
+     .group = "Clustering",
+     .help = "With auto-membership, a file with the password of root. A new cluster has logins "
+             "enabled before it serves a client."},
     {.name = "pre-vote", .type = SETTING_BOOL, .def = "true", .daemons = FOR_RAFTD,
      .series = "3.4-", .group = "Clustering",
      .help = "Hold a Raft pre-vote before each election, so that a reconnecting member does not "
@@ -327,7 +343,7 @@ const struct setting_def setting_defs[] = {
      .daemons = FOR_STORED | FOR_GATEWAYD, .series = "3.2-", .group = "Auth",
      .help = "Token type: simple, or jwt,sign-method=ALG,priv-key=FILE,pub-key=FILE,ttl=DURATION."},
     {.name = "bcrypt-cost", .type = SETTING_UINT, .def = "10",
-     .daemons = FOR_STORED, .series = "3.4-", .group = "Auth",
+     .daemons = FOR_RAFTD | FOR_STORED, .series = "3.4-", .group = "Auth",
      .help = "Work factor of bcrypt password hashes, from 4 to 31."},
     {.name = "auth-token-ttl", .type = SETTING_UINT, .def = "300",
      .daemons = FOR_STORED, .series = "3.3-", .group = "Auth",
@@ -787,6 +803,8 @@ const struct setting_def setting_defs[] = {
      .group = "General",
      .help = "YAML file to read settings from. Flags and CONCLAVE_* variables override it; ETCD_* "
              "variables are then ignored."},
+    {.name = "watch-config", .type = SETTING_BOOL, .def = "false", .series = "", .group = "General",
+     .help = "Reload the settings, as on SIGHUP, whenever the configuration file changes."},
     {.name = "version", .type = SETTING_BOOL, .def = "false", .no_yaml = true, .series = "2.3-",
      .group = "General", .help = "Print the version and exit."},
     /* clang-format on */

@@ -93,6 +93,7 @@ void daemon_change_role(struct daemon *d, const char *role, const char *cluster)
 #define DAEMON_ROLE_SPARE "spare"
 #define DAEMON_ROLE_LEARNER "learner"
 #define DAEMON_ROLE_VOTER "voter"
+#define DAEMON_ROLE_FOUNDER "founder"  /* with NAME=ID,... (supervisor/auto_member.h) */
 void daemon_stopped(struct daemon *d); /* drained: the loop may end */
 /* Tells the supervisor, which logs it, and ends the process with status 1 without running fini. For
  * disk errors after which no further write may happen. Any thread. */

@@ -42,6 +42,7 @@
 #define DATA_SELF "self"
 #define DATA_PEERS "peers"
 #define DATA_MET_CLUSTER "met-cluster"
+#define DATA_APPLICANT "applicant"
 #define DATA_SERVED "served"
 #define DATA_KNOWN_LOGS "known-logs"
 #define DATA_KNOWN_TABLES "known-tables"

@@ -495,6 +495,8 @@ static void write_lines(const struct settings *s, unsigned int daemon, bool all,
         if (all || d->reloadable)
             buf_appendf(out, "%s=%s\n", d->name, settings_text(s, d->name));
     }
+    if (daemon == FOR_RAFTD && settings_bool(s, "auto-membership"))
+        buf_appendf(out, "wanted-members=%s\n", settings_text(s, "initial-cluster"));
 }
 
 void settings_write(const struct settings *s, unsigned int daemon, struct buf *out)
@@ -533,7 +535,10 @@ void settings_reload(struct settings *s, const struct settings *newer, char **re
             (strcmp(d->name, "initial-cluster") == 0 ||
              strcmp(d->name, "initial-cluster-state") == 0))
             continue;
-        if (!d->reloadable) {
+        /* A file that turns auto-membership off has a list with another meaning. */
+        if (!d->reloadable &&
+            !(strcmp(d->name, "initial-cluster") == 0 && settings_bool(s, "auto-membership") &&
+              settings_bool(newer, "auto-membership"))) {
             buf_appendf(&ignored, "%s%s", ignored.len > 0 ? ", " : "", d->name);
             continue;
         }

@@ -185,6 +185,8 @@ void settings_warn_of_certificates(const struct settings *s);
 void settings_set(struct settings *s, const char *name, char *text);
 /* Replaces a value by one that the cluster or the data directory dictates. A reload ignores it. */
 void settings_override(struct settings *s, const char *name, const char *text);
+/* Called by settings_check: the rules for auto-membership and the settings that need it. */
+int settings_check_auto_membership(const struct settings *s, struct settings_error *ret_error);
 /* Rules that hold only for a member that has no data yet. */
 int settings_check_birth(const struct settings *s, struct settings_error *ret_error);
 

@@ -1,13 +1,14 @@
 /*
  * What must hold when a member is born, that is when it has no log yet: the initial cluster names
  * it, with the URLs it advertises, and no two members share a URL. Later starts take the membership
- * from the data directory and do not look at these settings.
+ * from the data directory and do not look at these settings, except with auto-membership.
  */
 #include "lib/settings/settings.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
+#include "lib/util/go_text.h"
 #include "lib/util/hosts.h"
 #include "lib/util/url_match.h"
 #include "lib/util/xmalloc.h"
@@ -175,6 +176,8 @@ int settings_check_birth(const struct settings *s, struct settings_error *e)
     CLEANUP(freep) char *names = NULL;
     bool found = false;
 
+    if (settings_bool(s, "auto-membership"))
+        return 0; /* Its list has been checked, and a member that is not in it waits. */
     if (!joins && check_block(s, e) < 0)
         return -EINVAL;
     if (cluster_parse(settings_text(s, "initial-cluster"), &c, &why) < 0)
@@ -200,4 +203,93 @@ int settings_check_birth(const struct settings *s, struct settings_error *e)
                                  all);
     }
     return 0;
+}
+
+/* ---- auto-membership ---- */
+
+static bool is_set(const struct settings *s, const char *name)
+{
+    const char *text = settings_text(s, name);
+
+    return settings_is_given(s, name) && *text != '\0' && strcmp(text, "false") != 0 &&
+           strcmp(text, "off") != 0;
+}
+
+/* An application removes a member and receives all data, so it has to come from a verified peer. */
+static int check_peers_are_verified(const struct settings *s, struct settings_error *e)
+{
+    CLEANUP(setting_urls_fini) struct setting_urls listens = settings_urls(s, "listen-peer-urls");
+
+    if (!settings_bool(s, "peer-client-cert-auth") || !is_set(s, "peer-trusted-ca-file"))
+        return settings_error_at(s, "auto-membership", e,
+                                 "auto-membership needs peer-client-cert-auth and "
+                                 "peer-trusted-ca-file: otherwise any host could become a member");
+    for (size_t i = 0; i < listens.count; i++)
+        if (strcmp(listens.items[i].scheme, "https") != 0)
+            return settings_error_at(s, "listen-peer-urls", e,
+                                     "auto-membership needs https:// in listen-peer-urls, not %s",
+                                     listens.items[i].text);
+    return 0;
+}
+
+/* The members compare URLs as texts, because names come and go with the hosts. */
+static int check_wanted(const struct settings *s, struct settings_error *e)
+{
+    const char *advertised = settings_text(s, "initial-advertise-peer-urls");
+    CLEANUP(url_list_fini) struct url_list own = {0}, listed = {0};
+    CLEANUP(cluster_fini) struct cluster c = {0};
+    CLEANUP(freep) char *why = NULL;
+
+    if (cluster_parse(settings_text(s, "initial-cluster"), &c, &why) < 0)
+        return settings_error_at(s, "initial-cluster", e, "initial-cluster: %s", why);
+    if (c.count == 0 || !settings_is_given(s, "initial-cluster"))
+        return settings_error_at(s, "auto-membership", e,
+                                 "auto-membership needs the list of members in initial-cluster");
+    if (has_duplicate_url(&c))
+        return settings_error_at(s, "initial-cluster", e, "initial-cluster has a URL twice");
+    for (size_t i = 0; i < c.count; i++) {
+        if (strcmp(c.items[i].url.scheme, "https") != 0)
+            return settings_error_at(s, "initial-cluster", e,
+                                     "auto-membership needs https:// in initial-cluster, not %s",
+                                     c.items[i].url.text);
+        if (strcmp(c.items[i].name, settings_text(s, "name")) == 0)
+            url_list_add(&listed, bytes_str(c.items[i].url.text));
+    }
+    url_list_split(bytes_str(advertised), &own);
+    if (listed.count != 0 && !url_list_eq(&listed, &own))
+        return settings_error_at(s, "initial-cluster", e,
+                                 "with auto-membership, initial-cluster must spell the URLs of %s "
+                                 "as initial-advertise-peer-urls does: %s",
+                                 settings_text(s, "name"), advertised);
+    return 0;
+}
+
+int settings_check_auto_membership(const struct settings *s, struct settings_error *e)
+{
+    static const char *const dependent[] = {"bootstrap-until", "bootstrap-snapshot",
+                                            "root-password-file"};
+    static const char *const excluded[] = {"cluster-members", "cluster-trust-dir",   "discovery",
+                                           "discovery-srv",   "discovery-endpoints", "proxy",
+                                           "standby",         "peer-auto-tls"};
+    bool is_auto = settings_bool(s, "auto-membership");
+
+    for (size_t i = 0; i < ARRAY_LEN(dependent) && !is_auto; i++)
+        if (is_set(s, dependent[i]))
+            return settings_error_at(s, dependent[i], e, "%s needs auto-membership", dependent[i]);
+    if (!is_auto)
+        return 0;
+    for (size_t i = 0; i < ARRAY_LEN(excluded); i++)
+        if (is_set(s, excluded[i]))
+            return settings_error_at(s, "auto-membership", e,
+                                     "auto-membership cannot be combined with %s", excluded[i]);
+    if (settings_duration_ms(s, "replace-after") != 0)
+        return settings_error_at(s, "auto-membership", e,
+                                 "auto-membership cannot be combined with replace-after");
+    if (is_set(s, "bootstrap-until") && go_text_read_time(settings_text(s, "bootstrap-until")) == 0)
+        return settings_error_at(s, "bootstrap-until", e,
+                                 "bootstrap-until must be a time such as 2027-01-31T12:00:00Z");
+    if (is_set(s, "bootstrap-snapshot") && is_set(s, "wal-dir"))
+        return settings_error_at(s, "bootstrap-snapshot", e,
+                                 "bootstrap-snapshot cannot be combined with wal-dir");
+    return check_peers_are_verified(s, e) < 0 ? -EINVAL : check_wanted(s, e);
 }

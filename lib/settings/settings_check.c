@@ -474,7 +474,7 @@ int settings_check(struct settings *s, struct settings_error *e)
         (r = check_times(s, e)) < 0 || (r = check_advertise_given(s, e)) < 0 ||
         (r = check_compaction(s, e)) < 0 || (r = check_auth(s, e)) < 0 ||
         (r = check_limits(s, e)) < 0 || (r = check_standby(s, e)) < 0 ||
-        (r = check_console_urls(s, e)) < 0)
+        (r = check_console_urls(s, e)) < 0 || (r = settings_check_auto_membership(s, e)) < 0)
         return r;
     r = settings_check_tls(s, e);
     if (r == 0)

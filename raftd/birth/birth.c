@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/daemon/daemon.h"
-#include "lib/datadir/layout.h"
+#include "lib/datadir/member_files.h"
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
 #include "lib/loop/loop.h"
@@ -15,8 +15,10 @@
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "raftd/birth/applicant.h"
 #include "raftd/birth/join.h"
 #include "raftd/birth/roll_call.h"
+#include "raftd/birth/root_login.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/identity/identity.h"
@@ -46,6 +48,7 @@ struct birth {
     uint64_t deadline_ms;        /* of a new cluster's member */
     struct join *join;           /* NULL: there is a log, or nobody to ask */
     uint64_t heard[RAFT_MEMBERS_MAX]; /* by place in `first`: the member whose list has come */
+    struct applicant *applicant;
     struct loop_timer *timer;
     struct log_pace other_cluster, waiting;
 };
@@ -65,6 +68,8 @@ void birth_identify(struct raftd_self *self, struct wal *wal, struct boot_cluste
         self->member_id = wal_info(wal)->metadata.member_id;
         return;
     }
+    if (self->conf->auto_membership)
+        return;
     e = boot_cluster_parse(self->conf->initial_cluster, first, &error);
     if (e == 0)
         e = boot_cluster_check(first, self->name, &self->advertise_urls, &error);
@@ -90,6 +95,7 @@ void birth_free(struct birth *bi)
     if (bi == NULL)
         return;
     loop_timer_free(bi->timer);
+    applicant_free(bi->applicant);
     join_free(bi->join);
     roll_call_free(bi->roll_call);
     free(bi);
@@ -138,6 +144,21 @@ static void create_log(struct birth *bi)
     roll_call_forget(disk_member_dir(bi->args.disk));
 }
 
+/* The applicant's file outlasts a crash between the creation of a cluster's log and these entries. In
+ * term 1 there has been no leader, so no other member has seen the log. */
+static void complete_log(struct birth *bi)
+{
+    const char *dir = disk_member_dir(bi->args.disk);
+    struct wal *wal = disk_wal(bi->args.disk);
+
+    if (!datadir_has(dir, DATA_APPLICANT))
+        return;
+    if (*bi->args.self->conf->root_password_file != '\0' && wal_info(wal)->hard_state.term == 1 &&
+        wal_info(wal)->last_index != 0)
+        root_login_append(bi->args.self, wal);
+    finding_remove(dir, DATA_APPLICANT);
+}
+
 static void finish(struct birth *bi)
 {
     if (peer_logs_had_log(bi->args.logs))
@@ -146,6 +167,7 @@ static void finish(struct birth *bi)
         loop_timer_stop(bi->timer);
     if (disk_wal(bi->args.disk) == NULL)
         create_log(bi);
+    complete_log(bi);
     bi->asking = false;
     bi->args.done(bi->args.user);
 }
@@ -268,10 +290,37 @@ static void dial_listed(struct birth *bi)
     }
 }
 
+static void on_application_done(void *user, uint64_t sponsor)
+{
+    struct birth *bi = user;
+
+    applicant_free(TAKE(bi->applicant));
+    bi->joins = sponsor != 0;
+    bi->sponsor = sponsor;
+    finish(bi);
+}
+
+struct applicant *birth_applicant(const struct birth *bi)
+{
+    return bi->applicant;
+}
+
 void birth_start(struct birth *bi)
 {
     struct raftd_self *self = bi->args.self;
 
+    if (disk_wal(bi->args.disk) == NULL && self->conf->auto_membership) {
+        bi->applicant = applicant_start(&(struct applicant_args){
+            .self = self,
+            .disk = bi->args.disk,
+            .peers = bi->args.peers,
+            .wanted = bi->args.wanted,
+            .first = bi->args.first,
+            .done = on_application_done,
+            .user = bi,
+        });
+        return;
+    }
     if (disk_wal(bi->args.disk) != NULL || (bi->args.first->count == 1 && !bi->joins)) {
         finish(bi);
         return;
@@ -410,7 +459,9 @@ int birth_on_members(struct birth *bi, uint64_t from, struct bytes body)
 
     if (peer_members_decode(body, &m) != 0 || raftd_members_load(&members, m.members) != 0)
         return -EBADMSG;
-    if (!bi->asking) {
+    if (bi->applicant != NULL) {
+        applicant_on_members(bi->applicant, from, m.cluster_id, &members);
+    } else if (!bi->asking) {
         const struct raftd_member *own = raftd_members_find(&members, bi->args.self->member_id);
 
         if (m.cluster_id != bi->args.self->cluster_id || own == NULL || !own->removed ||

@@ -11,6 +11,7 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 
+struct applicant;
 struct birth;
 struct boot_cluster;
 struct disk;
@@ -21,6 +22,7 @@ struct raftd_members;
 struct raftd_self;
 struct roster;
 struct wal;
+struct wanted;
 
 struct birth_args {
     struct raftd_self *self;
@@ -28,6 +30,7 @@ struct birth_args {
     struct peers *peers;
     const struct raftd_members *members;
     struct boot_cluster *first;
+    struct wanted *wanted;
     struct roster *roster;
     struct notices *notices;
     struct peer_logs *logs;
@@ -43,6 +46,8 @@ struct birth *birth_new(const struct birth_args *args);
 void birth_free(struct birth *bi);
 /* Calls `done` at once if there is a log, or no other member to ask. */
 void birth_start(struct birth *bi);
+/* NULL unless this member has auto-membership, and waits for its log. */
+struct applicant *birth_applicant(const struct birth *bi);
 /* Takes a peer's MEMBERS frame. After the birth, the list matters only if it shows this member
  * as removed. Returns 0 or -EBADMSG. */
 int birth_on_members(struct birth *bi, uint64_t from, struct bytes body);

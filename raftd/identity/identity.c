@@ -295,6 +295,7 @@ bool identity_introduce(const struct identity *id, const struct identity_peer *c
         .caller_log = is_ours ? identity_log_digest(caller->log) : 0,
         .is_presumed = id->record.origin == ORIGIN_UNKNOWN && !id->is_forcing,
         .vouches = is_ours && id->record.origin == ORIGIN_FORCE,
+        .has_dropped_caller = caller->is_removed || identity_is_former_peer(id, caller->id),
     };
     return id->is_settled;
 }

@@ -70,6 +70,7 @@ struct identity_peer {
     uint64_t id;
     bool is_member; /* in this member's table, and not removed */
     uint64_t log;   /* the WAL by which it is known, or 0 */
+    bool is_removed;
 };
 
 /* Fills in what a caller is told. Returns false before this member has an incarnation. */

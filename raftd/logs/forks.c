@@ -342,11 +342,37 @@ static char *advise_replacement(const struct forks *f)
 
 /* Both sides may have acknowledged writes, and a fork can make the same removals as the cluster. So
  * nothing proves which side is right, and no file is given up. */
-NORETURN static void stop(const struct forks *f, const struct other *rival)
+static char *mark_path(const struct forks *f)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORKED, disk_member_dir(f->args.disk));
+
+    return advice_path(path);
+}
+
+NORETURN static void stop_with(const struct forks *f, const char *text)
 {
     const char *dir = disk_member_dir(f->args.disk);
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_FORKED, dir);
-    CLEANUP(freep) char *mark = advice_path(path);
+    int e = finding_write(dir, DATA_FORKED, text, !f->args.self->conf->unsafe_no_fsync);
+
+    if (e != 0)
+        log_error("cannot write %s/" DATA_FORKED ": %s", dir, strerror(-e));
+    daemon_exit(f->args.self->daemon, DAEMON_EXIT_CORRUPT, "%s", text);
+}
+
+NORETURN void forks_stop_for_rescue(const struct forks *f, uint64_t rescued)
+{
+    CLEANUP(freep) char *advice = advise_replacement(f);
+    CLEANUP(freep) char *text = xasprintf(
+        "this member has stopped, because the cluster was rescued without it, as member %016" PRIx64
+        " reports. Its data may have writes that the rescued cluster lacks. %s",
+        rescued, advice);
+
+    stop_with(f, text);
+}
+
+NORETURN static void stop(const struct forks *f, const struct other *rival)
+{
+    CLEANUP(freep) char *mark = mark_path(f);
     CLEANUP(freep) char *advice = advise_replacement(f);
     CLEANUP(freep) char *side = rival != NULL ? xasprintf("member %016" PRIx64, rival->id)
                                               : xstrdup("members with removals that it lacks");
@@ -359,11 +385,8 @@ NORETURN static void stop(const struct forks *f, const struct other *rival)
                           "quorum of this side, or else --force-new-cluster. "
                         : "",
         advice);
-    int e = finding_write(dir, DATA_FORKED, text, !f->args.self->conf->unsafe_no_fsync);
 
-    if (e != 0)
-        log_error("cannot write %s: %s", path, strerror(-e));
-    daemon_exit(f->args.self->daemon, DAEMON_EXIT_CORRUPT, "%s", text);
+    stop_with(f, text);
 }
 
 void forks_check_accusers(const struct forks *f, const struct notices *notices)

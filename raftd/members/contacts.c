@@ -13,7 +13,6 @@
 #include "lib/util/small_file.h"
 #include "lib/util/url.h"
 #include "lib/util/xmalloc.h"
-#include "lib/wire/wire.h"
 #include "raftd/identity/identity.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/table.h"
@@ -282,21 +281,13 @@ static uint64_t find_asker(struct contacts *c, const struct url_list *urls)
     return id;
 }
 
-int contacts_on_query(struct contacts *c, struct bytes body, bool has_empty_log)
+uint64_t contacts_on_query(struct contacts *c, const struct url_list *urls, bool has_empty_log)
 {
-    CLEANUP(freep) char *error = NULL;
-    struct wire_reader reader = wire_reader(body);
-    struct bytes text = wire_get_bytes(&reader);
-    struct url_list urls;
-    uint64_t id;
+    uint64_t id = find_asker(c, urls);
 
-    if (wire_reader_done(&reader) != 0 || url_list_parse(text, &urls, &error) != 0)
-        return -EBADMSG;
-    id = find_asker(c, &urls);
-    url_list_fini(&urls);
     if (id != c->args.self->member_id)
         tell_members(c, id, PEER_LANE_MAIN, has_empty_log);
-    return 0;
+    return id;
 }
 
 bool contacts_tell_removed(struct contacts *c, uint64_t id)

@@ -18,6 +18,7 @@ struct peer_header;
 struct peers;
 struct raftd_members;
 struct raftd_self;
+struct url_list;
 
 struct contacts_args {
     const struct raftd_self *self;
@@ -39,8 +40,9 @@ int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct by
  * directory names other URLs too, but it gets no votes there. */
 void contacts_find_leader(struct contacts *c, uint64_t leader, struct bytes hello_body);
 /* Answers a starting member's MEMBERS_QUERY. With an empty log, this member has no list until there is a
- * leader, which may take the asker's vote, so it says that it knows of no member. */
-int contacts_on_query(struct contacts *c, struct bytes body, bool has_empty_log);
+ * leader, which may take the asker's vote, so it says that it knows of no member. Returns the peer
+ * that is dialed at the asker's URLs. */
+uint64_t contacts_on_query(struct contacts *c, const struct url_list *urls, bool has_empty_log);
 /* Sends the list to a connected peer if it is a removed member, and returns whether it is one.
  * The leader no longer sends entries to such a member, so it may have missed its removal. */
 bool contacts_tell_removed(struct contacts *c, uint64_t id);

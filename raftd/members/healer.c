@@ -138,7 +138,7 @@ static void move_goal(struct healer *h, uint64_t now_ms)
     h->goal_until_ms = now_ms + h->args.election_ms;
 }
 
-static struct replacement_health health_of(void *user, uint64_t id)
+struct replacement_health healer_health_of(void *user, uint64_t id)
 {
     const struct healer *h = user;
     struct raft_progress progress;
@@ -273,7 +273,7 @@ void healer_tick(struct healer *h, const struct raft *raft, uint64_t now_ms)
     const struct replacement_view view = {
         .members = h->args.members,
         .after_ms = h->args.replace_after_ms,
-        .health = health_of,
+        .health = healer_health_of,
         .risks_fork = risks_fork,
         .user = h,
     };

@@ -9,6 +9,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
+#include "raftd/members/replacement.h"
 
 struct healer;
 struct proto_conf_change;
@@ -37,6 +38,8 @@ void healer_on_offer(struct healer *h, struct bytes peer_urls, const char *refus
                      uint64_t now_ms);
 /* To be called once per heartbeat interval. */
 void healer_tick(struct healer *h, const struct raft *raft, uint64_t now_ms);
+/* `user` is the healer. This holds from a tick as the leader until the end of that turn. */
+struct replacement_health healer_health_of(void *user, uint64_t id);
 size_t healer_spare_count(const struct healer *h);
 /* Returns their number. `ret` has room for SPARES_MAX, and is valid during this turn. */
 size_t healer_list_spares(const struct healer *h, const struct spare **ret);

@@ -197,7 +197,8 @@ NORETURN void roster_end_removed(struct roster *ro, const struct raftd_members *
     if ((self->conf->standby && !awaits_revocation) ||
         (self->conf->replace_after_ns != 0 && is_replaced))
         become_spare(ro, members);
-    advice = raftd_advice_replace(self, members);
+    advice = self->conf->auto_membership ? xstrdup("It applies again as a new member")
+                                         : raftd_advice_replace(self, members);
     daemon_exit(self->daemon, DAEMON_EXIT_REMOVED,
                 "the member has been permanently removed from the cluster. %s", advice);
 }

@@ -228,6 +228,11 @@ uint64_t peers_responder(const struct peers *p, uint64_t id)
     return peers_is_up(p, id) ? peers_find(p, id)->answered_as : 0;
 }
 
+uint64_t peers_applicant_at(const struct peers *p, uint64_t id)
+{
+    return peers_cluster_of(p, id) == 0 ? peers_responder(p, id) : 0;
+}
+
 bool peers_knows_logs(const struct peers *p, uint64_t id)
 {
     const struct peer *peer = peers_find(p, id);
@@ -339,10 +344,17 @@ void peers_get_totals(const struct peers *p, struct peers_totals *ret)
     *ret = p->totals;
 }
 
+static bool is_applicant(const struct peers *p)
+{
+    return p->self.cluster_id == 0 && p->self.from != 0;
+}
+
 void peers_set_identity(struct peers *p, uint64_t cluster_id, uint64_t member_id)
 {
     if (p->self.cluster_id == cluster_id && p->self.from == member_id)
         return;
+    if (is_applicant(p))
+        peers_callers_end(p); /* They know this process only by the header of its response. */
     p->self.cluster_id = cluster_id;
     p->self.from = member_id;
     for (size_t i = 0; i < p->count; i++) {
@@ -368,7 +380,8 @@ static void on_check(void *user)
 {
     struct peers *p = user;
     uint64_t now = loop_now_ms(p->loop);
-    bool ping_due = now - p->last_ping_ms >= PING_MS;
+    /* A member ends the connection after a ping without a cluster ID. */
+    bool ping_due = now - p->last_ping_ms >= PING_MS && !is_applicant(p);
 
     if (ping_due)
         p->last_ping_ms = now;

@@ -104,6 +104,8 @@ bool peers_is_at_former_url(const struct peers *p, uint64_t id);
 uint64_t peers_cluster_of(const struct peers *p, uint64_t id); /* 0: it is down, or is joining */
 /* The ID of the member that responds at the URLs of `id`, or 0 likewise. */
 uint64_t peers_responder(const struct peers *p, uint64_t id);
+/* Likewise, if that process has an ID but no cluster (raftd/birth/applicant.h). */
+uint64_t peers_applicant_at(const struct peers *p, uint64_t id);
 bool peers_knows_logs(const struct peers *p, uint64_t id);  /* up, and takes PEER_LOGS */
 bool peers_knows_terms(const struct peers *p, uint64_t id); /* up, and takes PEER_PROPOSE_IN_TERM */
 bool peers_knows_repair(const struct peers *p, uint64_t id); /* up, and takes part in repairs */

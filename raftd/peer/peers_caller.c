@@ -122,7 +122,8 @@ static int answer(struct caller *c)
              PEER_HEADER_TAKES_OFFERS | PEER_HEADER_KNOWS_RENEWALS |
              PEER_HEADER_KNOWS_RESERVED_LEASES | PEER_HEADER_KNOWS_FORKS |
              (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
-             (introduces ? PEER_HEADER_INTRODUCES : 0);
+             (introduces ? PEER_HEADER_INTRODUCES : 0) |
+             (introduces && introduction.has_dropped_caller ? PEER_HEADER_HAS_DROPPED : 0);
     h.generation = c->peers->process;
     peer_header_encode(&b, &h);
     if (introduces)
@@ -719,6 +720,17 @@ void peers_callers_check(struct peers *p)
     }
     LIST_FOREACH(it, &p->callers) {
         rest(LIST_ENTRY(it, struct caller, link));
+    }
+}
+
+void peers_callers_end(struct peers *p)
+{
+    struct list *lists[] = {&p->strangers, &p->callers};
+
+    for (size_t i = 0; i < ARRAY_LEN(lists); i++) {
+        LIST_FOREACH(it, lists[i]) {
+            shutdown(LIST_ENTRY(it, struct caller, link)->conn.transport.fd, SHUT_RDWR);
+        }
     }
 }
 

@@ -164,6 +164,7 @@ void peers_caller_adopt(struct peers *p, struct peer_conn *conn,
 bool peers_caller_is_missing(const struct peers *p, uint64_t id, enum peer_lane kind);
 void peers_callers_check(struct peers *p); /* now and then: deadlines, memory */
 void peers_callers_resume(struct peers *p);
+void peers_callers_end(struct peers *p); /* Each one is freed by its own callback. */
 void peers_callers_free(struct peers *p);
 
 /* ---- peers_port.c ---- */

@@ -333,7 +333,8 @@ bool states_misses_quorum(const struct states *s)
             continue;
         voters++;
         unknown += peers_get_stats(s->args.peers, m->id, &stats) && !states_hears(s, m->id) &&
-                   (stats.up || !stats.is_port_closed);
+                   (stats.up || !stats.is_port_closed) &&
+                   peers_applicant_at(s->args.peers, m->id) == 0;
     }
     return unknown > voters / 2;
 }

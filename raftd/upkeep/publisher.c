@@ -177,7 +177,8 @@ static void warn_of_second_bootstrap(const struct publisher *p)
     CLEANUP(freep) char *token = finding_read(conf->data_dir, DATA_DISCOVERY);
 
     if (strcmp(conf->initial_cluster_state, "new") == 0 && *conf->tls.trust_dir == '\0' &&
-        token == NULL && raftd_members_count_others(p->args.members, p->args.self->member_id) != 0)
+        !conf->auto_membership && token == NULL &&
+        raftd_members_count_others(p->args.members, p->args.self->member_id) != 0)
         log_warn("the cluster is bootstrapped, so set initial-cluster-state to existing on every "
                  "member; that needs no restart. With new, a majority of initial-cluster that "
                  "loses its data and reaches no other member starts a second, empty cluster");

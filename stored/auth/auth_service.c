@@ -32,7 +32,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/auth_store/auth_check.h"
-#include "stored/auth_store/auth_password.h"
+#include "lib/auth/auth_password.h"
 #include "stored/auth/auth_snapshot.h"
 #include "stored/auth_store/auth_store.h"
 #include "stored/auth_store/auth_tokens.h"

@@ -9,7 +9,7 @@
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
-#include "stored/auth_store/auth_password.h"
+#include "lib/auth/auth_password.h"
 
 /* A sum, because etcd does not keep the order of the permissions of one key. */
 static uint64_t sum_permissions(const struct auth_store *auth)

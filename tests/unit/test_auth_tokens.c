@@ -16,7 +16,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/auth_store/auth_password.h"
+#include "lib/auth/auth_password.h"
 
 #define B(s) BYTES_LIT(s)
 

@@ -593,7 +593,7 @@ Test(settings, a_daemon_gets_its_part)
     cr_assert_not_null(strstr((char *)raftd.data, "initial-cluster=a=http://localhost:2380\n"));
     cr_assert_null(strstr((char *)gatewayd.data, "initial-cluster="));
     cr_assert_not_null(strstr((char *)gatewayd.data, "grpc-keepalive-min-time=5s\n"));
-    cr_assert_null(strstr((char *)raftd.data, "password"));
+    cr_assert_null(strstr((char *)raftd.data, "password="));
     buf_fini(&raftd);
     buf_fini(&gatewayd);
     settings_fini(&s);

@@ -20,7 +20,7 @@
 #include "restore/etcd_tree.h"
 #include "restore/takeover_place.h"
 #include "lib/util/tree.h"
-#include "stored/auth_store/auth_password.h"
+#include "lib/auth/auth_password.h"
 
 /* ---- a log as etcd writes it ---- */
 

@@ -1,4 +1,5 @@
-#include "stored/auth_store/auth_password.h"
+/* See auth_password.h. */
+#include "lib/auth/auth_password.h"
 
 #include <crypt.h>
 #include <openssl/crypto.h>

@@ -2,8 +2,8 @@
  * bcrypt ($2b$, libcrypt): the hash of a new password, and whether one fits a hash. Slow by
  * intention (cost 10: some 50 ms), so only for workers. What is needed in between is wiped.
  */
-#ifndef CONCLAVE_STORED_AUTH_PASSWORD_H
-#define CONCLAVE_STORED_AUTH_PASSWORD_H
+#ifndef CONCLAVE_AUTH_PASSWORD_H
+#define CONCLAVE_AUTH_PASSWORD_H
 
 #include <stdbool.h>
 #include "lib/util/buf.h"

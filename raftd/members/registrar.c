@@ -1,0 +1,135 @@
+/* See registrar.h. */
+#include "raftd/members/registrar.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/log/log.h"
+#include "lib/log/log_pace.h"
+#include "lib/util/xmalloc.h"
+#include "raftd/members/enrollment.h"
+#include "raftd/members/healer.h"
+#include "raftd/members/wanted.h"
+#include "raftd/self.h"
+
+enum {
+    UNLISTED_MS = 5000, /* longer than the restart of a daemon */
+    PATIENCE_MS = 10000,
+    REMIND_MS = 60000,
+};
+
+struct registrar {
+    struct registrar_args args;
+    uint64_t waited_ms; /* for which all steps have been refused */
+    struct log_pace wait_pace, unlisted_pace;
+};
+
+struct registrar *registrar_new(const struct registrar_args *args)
+{
+    struct registrar *re = xcalloc(1, sizeof(*re));
+
+    re->args = *args;
+    return re;
+}
+
+void registrar_free(struct registrar *re)
+{
+    free(re);
+}
+
+void registrar_on_application(struct registrar *re, uint64_t id, const struct url_list *urls)
+{
+    const struct raftd_self *self = re->args.self;
+    int place = wanted_find(re->args.wanted, urls);
+
+    if (place >= 0)
+        wanted_note_applicant(re->args.wanted, self, place, id);
+    else if (log_pace_every(&re->unlisted_pace, REMIND_MS, self_now_ms(self), NULL))
+        log_warn("the host at %s has no data and waits to be added, but %s", urls->items[0],
+                 self->conf->auto_membership ? "initial-cluster does not list it here"
+                                             : "auto-membership is not set here");
+}
+
+static char *describe(const struct enrollment_step *step)
+{
+    if (step->op == PROTO_CONF_ADD_LEARNER)
+        return xasprintf("adding %s as learner %" PRIx64, step->place->name, step->id);
+    if (step->op == PROTO_CONF_PROMOTE)
+        return xasprintf("promoting learner %" PRIx64 " (%s)", step->id, step->place->name);
+    if (step->place != NULL)
+        return xasprintf("removing member %" PRIx64 ", because %s has returned without its data",
+                         step->id, step->place->name);
+    return xasprintf("removing member %" PRIx64 ", which is unreachable and no longer listed",
+                     step->id);
+}
+
+static bool propose(struct registrar *re, const struct enrollment_step *step)
+{
+    bool adds = step->op == PROTO_CONF_ADD_LEARNER;
+    CLEANUP(freep) char *urls = adds ? url_list_join(&step->place->urls) : xstrdup("");
+    const struct proto_conf_change change = {
+        .op = step->op,
+        .member = {.id = step->id, .is_learner = adds, .peer_urls = bytes_str(urls)},
+    };
+    CLEANUP(freep) char *text = NULL;
+
+    if (!re->args.propose(re->args.user, &change))
+        return false;
+    text = describe(step);
+    log_warn("auto-membership: %s", text);
+    return true;
+}
+
+static void note_wait(struct registrar *re, const struct enrollment_step *step)
+{
+    const struct raftd_self *self = re->args.self;
+    CLEANUP(freep) char *text = NULL;
+
+    re->waited_ms += self->conf->heartbeat_ms;
+    if (re->waited_ms < self_scaled_ms(self, PATIENCE_MS) ||
+        !log_pace_every(&re->wait_pace, REMIND_MS, self_now_ms(self), NULL))
+        return;
+    text = describe(step);
+    log_warn("auto-membership has waited for %" PRIu64 " s before %s: that is not safe until more "
+             "members are healthy. Start those that are down",
+             re->waited_ms / 1000, text);
+}
+
+/* Returns whether all steps that are due have been refused. */
+static bool take_step(struct registrar *re)
+{
+    const struct wanted *wanted = re->args.wanted;
+    uint64_t applicants[RAFT_MEMBERS_MAX];
+    const struct enrollment_view view = {
+        .members = re->args.members,
+        .wanted = &wanted->list,
+        .applicants = applicants,
+        .unlisted_ms = self_scaled_ms(re->args.self, UNLISTED_MS),
+        .health = healer_health_of,
+        .user = re->args.healer,
+    };
+    struct enrollment_step steps[ENROLLMENT_STEPS_MAX];
+    size_t count;
+
+    for (size_t i = 0; i < wanted->list.count; i++)
+        applicants[i] = wanted_applicant(wanted, re->args.self, i);
+    count = enrollment_list_steps(&view, steps);
+    for (size_t i = 0; i < count; i++)
+        if (propose(re, &steps[i]))
+            return false;
+    if (count != 0)
+        note_wait(re, &steps[0]);
+    return count != 0;
+}
+
+void registrar_tick(struct registrar *re, const struct raft *raft)
+{
+    /* While a change is under way, the member table does not show it. */
+    if (!re->args.self->conf->auto_membership || raft_get_state(raft) != RAFT_LEADER ||
+        raft_conf_change_allowed(raft) != 0 || !take_step(re))
+        re->waited_ms = 0;
+}
+
+bool registrar_change_waits(const struct registrar *re)
+{
+    return re->waited_ms != 0;
+}

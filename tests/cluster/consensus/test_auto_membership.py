@@ -1,0 +1,222 @@
+"""auto-membership, case by case: the bootstrap, replacements, a changing list, and the rescue."""
+
+import os
+import subprocess
+
+from tests.cluster.shared.auto_membership import OPEN, PAST, AutoCluster, Writer
+from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib.certificates import etcdctl
+from tests.lib.client import ROOT
+
+WAITS = "waits to join: "
+
+
+def has_log(member):
+    return os.path.isdir(f"{member.data_dir}/member/wal") and bool(os.listdir(f"{member.data_dir}/member/wal"))
+
+
+def expect_waiting(members, reason):
+    for member in members:
+        member.wait_log(reason, member.start_mark(), timeout_s=90)
+        expect(f"{member} runs and has no log", (member.is_running, has_log(member)), (True, False))
+
+
+def test_empty_disk_replaces_its_former_self():
+    with AutoCluster(logins=True).start() as cluster, Writer(cluster) as writer:
+        for role in ("leader", "follower"):
+            lost = cluster.pick(role)
+            before = {m: m.id for m in cluster.members}
+            writer.check()
+            cluster.take_disk(lost)
+            lost.launch()
+            cluster.wait_complete()
+            expect("the members with a new ID", [m for m in cluster.members if m.id != before[m]], [lost])
+        writer.check()
+
+
+def test_no_client_is_served_before_logins_are_enabled():
+    with AutoCluster(logins=True) as cluster:
+        clients = [member.client(user=None) for member in cluster.members]
+        for member in cluster.members:
+            member.launch()
+        for client in clients:
+            def is_denied(client=client):
+                errors = [error_of(client.get, "key", serializable=True), error_of(client.put, "key")]
+                expect("requests without a login fail", None not in errors)
+                return errors == ["etcdserver: permission denied"] * 2
+            until("a request is denied", is_denied, 90, pause_s=0.005)
+        cluster.wait_complete()
+        cluster.client().put("key")
+
+
+def test_bootstrap_continues_after_a_bad_password_file():
+    with AutoCluster(1, logins=True) as cluster:
+        member, = cluster.members
+        os.rename(cluster.password_file, f"{cluster.dir}/good")
+        for text, error in ((None, "cannot read"), ("\n", "must have one line"), ("x" * 73, "must have one line")):
+            if text:
+                with open(cluster.password_file, "w", encoding="ascii") as file:
+                    file.write(text)
+            member.launch()
+            expect("the exit status", member.proc.wait(90), 1)
+            member.wait_log(error, member.start_mark())
+        os.rename(f"{cluster.dir}/good", cluster.password_file)
+        cluster.start()
+        expect("an anonymous put", error_of(member.client(user=None).put, "key"), "etcdserver: permission denied")
+
+
+def test_bootstrap_needs_all_members_one_list_and_the_permission():
+    with AutoCluster() as cluster:
+        first, second, third = cluster.members
+        first.launch()
+        second.launch()
+        expect_waiting([first, second], "n3 does not respond")
+        cluster.configure([third], listed=[third, second, first])
+        third.launch()
+        expect_waiting([third], "n1 has no data, and another initial-cluster")
+        cluster.set_until(PAST)
+        for member in cluster.members:
+            member.stop()
+            member.launch()
+        expect_waiting(cluster.members, "set bootstrap-until")
+        cluster.set_until(OPEN)
+        cluster.wait_complete()
+
+
+def test_empty_majority_waits_until_its_disks_return():
+    with AutoCluster().start() as cluster, Writer(cluster) as writer:
+        writer.check()
+        *lost, survivor = cluster.members
+        survivor.crash()
+        disks = [cluster.take_disk(member) for member in lost]
+        for member in lost:
+            member.launch()
+        expect_waiting(lost, "n3 does not respond")
+        survivor.launch()
+        survivor.wait_state("no-quorum")
+        lost[0].stop()
+        lost[0].launch()
+        expect_waiting(lost[:1], "n3 has data. The leader adds it")
+        cluster.put_disk(lost[1], disks[1])
+        lost[1].launch()
+        cluster.wait_complete()
+        writer.check()
+
+
+def test_membership_follows_the_list():
+    with AutoCluster(1, hosts=5).start() as cluster, Writer(cluster) as writer:
+        cluster.hosts[2].launch()
+        expect_waiting(cluster.hosts[2:3], "initial-cluster does not list n3")
+        for size in (5, 3, 5):
+            cluster.set_size(size)
+            for host in cluster.hosts:
+                if host not in cluster.members:
+                    host.stop()
+                elif not host.is_running:
+                    host.launch()
+            cluster.wait_complete()
+            writer.check()
+        expect("the data of the removed member is kept", os.path.isdir(f"{cluster.hosts[4].data_dir}/replaced-member/wal"))
+
+
+def test_running_member_stays_although_it_is_not_listed():
+    with AutoCluster().start() as cluster:
+        leader = cluster.wait_leader()
+        cluster.configure([leader], listed=[leader])
+        leader.wait_log("settings reloaded", leader.log_mark())
+        throughout("all three are members", lambda: len(cluster.listed()) in (0, 3), 8)
+        cluster.wait_complete()
+
+
+def test_application_needs_a_certificate_for_the_listed_host():
+    with AutoCluster().start() as cluster:
+        lost, former = cluster.members[2], cluster.members[2].id
+        cluster.tls.authority("other")
+        cluster.tls.sign("foreign", "other", "member")
+        cluster.tls.sign("misnamed", "ca", "member", "subjectAltName=IP:127.0.0.2")
+        cluster.take_disk(lost)
+        good = [f"--peer-client-{kind}-file={cluster.tls.path(name)}" for kind, name in (("cert", "server.pem"), ("key", "server.key"))]
+        for name, more in (("foreign", []), ("misnamed", good)):
+            lost.flags = [f"--peer-cert-file={cluster.tls.path(name)}.pem", f"--peer-key-file={cluster.tls.path(name)}.key", *more]
+            lost.launch()
+            expect_waiting([lost], WAITS)
+            expect("the former member is listed", former in [m.ID for m in until("a list", cluster.listed)])
+            lost.stop()
+        lost.flags = []
+        lost.launch()
+        expect("the former member is replaced", former not in cluster.wait_complete())
+
+
+def test_old_majority_stops_after_a_rescue():
+    with AutoCluster().start() as cluster:
+        survivor, *lost = cluster.members
+        survivor.client(wait_for_ready=True).put("kept")
+        cluster.settle()
+        survivor.stop()
+        disks = [cluster.take_disk(member) for member in lost]
+        survivor.flags = ["--force-new-cluster"]
+        survivor.start()
+        for member, disk in zip(lost, disks):
+            cluster.put_disk(member, disk)
+            member.launch()
+        for member in lost:
+            expect(f"the exit status of {member}", member.proc.wait(90) != 0)
+            member.wait_log("the cluster was rescued without it", member.start_mark())
+        survivor.stop()
+        for member in lost:
+            member.launch()
+            expect(f"{member} remembers that", member.proc.wait(90) != 0)
+            cluster.take_disk(member)
+        cluster.start()
+        expect("the key", lost[0].client(wait_for_ready=True).get("kept")[0] is not None)
+
+
+@options(cases={"with-logins": True, "without-logins": False})
+def test_bootstrap_from_a_snapshot(has_logins):
+    with Cluster(1, tls=True).start() as source, AutoCluster(logins=True) as cluster:
+        revision = source.client().put("key", "value").header.revision
+        login = ["--user", ":".join(ROOT)] if has_logins else []
+        if has_logins:
+            source.enable_auth()
+            with open(cluster.password_file, "w", encoding="ascii") as file:
+                file.write("not the password of the snapshot")
+        snapshot = f"{cluster.dir}/snapshot.db"
+        cluster.flags.append(f"--bootstrap-snapshot={snapshot}")
+        for member in cluster.members:
+            member.launch()
+        expect_waiting(cluster.members[:1], "(bootstrap-snapshot): No such file")
+        expect("snapshot save", etcdctl(source.tls, source.members[0], *login, "snapshot", "save", snapshot).returncode, 0)
+        cluster.wait_complete()
+        cluster.client().put("later")
+        cluster.take_disk(cluster.members[0])
+        cluster.members[0].launch()
+        cluster.wait_complete()
+        for member in cluster.members:
+            client = member.client(wait_for_ready=True)
+            expect("the revisions", [client.get(key)[0].mod_revision for key in ("key", "later")], [revision, revision + 1])
+            expect("an anonymous get", error_of(member.client(user=None, wait_for_ready=True).get, "key"),
+                   "etcdserver: permission denied")
+
+
+def test_corrupt_snapshot_creates_no_cluster():
+    with AutoCluster(1) as cluster:
+        member, = cluster.members
+        member.flags = [f"--bootstrap-snapshot={member.dir}/conclave.yml"]
+        member.launch()
+        expect("the exit status", member.proc.wait(90), 1)
+        member.wait_log("so no cluster was created")
+        expect("it has a log", has_log(member), False)
+
+
+def test_unsafe_settings_are_refused():
+    with AutoCluster() as cluster:
+        member = cluster.members[0]
+        for flag, error in (("--peer-client-cert-auth=false", "needs peer-client-cert-auth"),
+                            ("--listen-peer-urls=http://127.0.0.1:1", "needs https:// in listen-peer-urls"),
+                            ("--initial-cluster=n2=http://127.0.0.1:1", "needs https:// in initial-cluster"),
+                            ("--initial-cluster=n1=https://localhost:1", "must spell the URLs of n1"),
+                            ("--bootstrap-until=tomorrow", "must be a time such as"),
+                            ("--replace-after=1h", "cannot be combined with replace-after"),
+                            ("--auto-membership=false", "bootstrap-until needs auto-membership")):
+            result = subprocess.run([*member.args(), flag, "--check-config"], capture_output=True, text=True, check=False)
+            expect(f"{flag} is refused: {result.stderr}", result.returncode != 0 and error in result.stderr)
