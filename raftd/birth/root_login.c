@@ -60,7 +60,10 @@ static void encode(const struct request *r, struct bytes hash, struct buf *out)
         pb_put_bytes(&body, r->role, BYTES_LIT("root"));
     if (r->hash != 0)
         pb_put_bytes(&body, r->hash, hash);
-    proto_payload_encode(out, &(struct proto_payload){.kind = r->kind, .body = buf_bytes(&body)});
+    /* Without a generation it would be a daemon's entry, which needs no permission. */
+    proto_payload_encode(
+        out,
+        &(struct proto_payload){.kind = r->kind, .origin_generation = 1, .body = buf_bytes(&body)});
 }
 
 void root_login_append(const struct raftd_self *self, struct wal *wal)
