@@ -56,7 +56,7 @@ void guard_keep_to_cluster(struct guard *g, const struct history *old)
     struct survey *s = &g->host.cluster;
     const struct survey seen = *s;
 
-    *s = (struct survey){.pool = seen.pool};
+    *s = (struct survey){.pool = seen.pool, .has_auto_membership = seen.has_auto_membership};
     FOR_EACH(it, seen.sources, seen.source_count) {
         struct source *source = survey_add_source(s, (*it)->url, (*it)->port);
 
@@ -107,6 +107,8 @@ const char *guard_sign_of_life(struct guard *g, const struct survey_member *m)
     struct arena *pool = &g->host.cluster.pool;
     enum reach reach = survey_reach_of(m);
 
+    if (m->state == STATE_EMPTY) /* It has nothing to lose, and cannot vote. */
+        return NULL;
     if (m->facts != NULL)
         return "it responds";
     for (size_t i = 0; i < PORT_COUNT && reach >= REACH_SILENT; i++) {

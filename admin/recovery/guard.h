@@ -35,7 +35,7 @@ void guard_look(struct guard *g, const struct managed *m, enum guard_command com
  * cluster whose data is replaced. */
 void guard_keep_to_cluster(struct guard *g, const struct history *old);
 bool guard_is_self(const struct guard *g, const struct survey_member *m);
-/* NULL: it was asked, and shows none. */
+/* NULL: it was asked, and shows none or is empty. */
 const char *guard_sign_of_life(struct guard *g, const struct survey_member *m);
 /* Refuses, with admin_fail, if another host says that this one was removed. Nothing overrides that. */
 int guard_check_removal(struct guard *g, const struct managed *m);

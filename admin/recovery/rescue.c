@@ -112,7 +112,8 @@ static struct ranking rank(struct guard *g)
             s.lines = pool_printf(&survey->pool, "%s  %s: does not respond as a member (%s)\n",
                                   s.lines, one.name, sign);
         else
-            s.lines = pool_printf(&survey->pool, "%s  %s: does not respond\n", s.lines, one.name);
+            s.lines = pool_printf(&survey->pool, "%s  %s: %s\n", s.lines, one.name,
+                                  m->state == STATE_EMPTY ? "has no data" : "does not respond");
         s.has_unranked |= sign != NULL;
         s.survivors += one.responds && !one.is_learner;
         s.electors += one.responds && !one.is_learner && !one.lacks_wal;

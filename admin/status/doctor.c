@@ -43,9 +43,11 @@ static void check_way_back(struct checkup *d)
 static void check_data(struct checkup *d)
 {
     CLEANUP(freep) char *problem = status_data_problem(d->host);
+    struct finding *f = problem != NULL ? checkup_add(d, GRADE_WARNING, 0, "%s", problem) : NULL;
 
-    if (problem != NULL)
-        checkup_add(d, GRADE_WARNING, 0, "%s", problem);
+    if (f != NULL && d->survey->has_auto_membership)
+        f->advice =
+            "If its data is on a disk that is not mounted, mount that. Otherwise it joins by itself, once the others have a quorum or all members are empty before bootstrap-until.";
 }
 
 static void check_fork(struct checkup *d)
@@ -256,9 +258,7 @@ static const struct check checks_of_host[] = {
     {"config", .run = check_file_with_cluster, .advice = ADVICE_CONFIG, .pod_advice = POD_CONFIG},
     {"data", .run = check_data,
      .advice =
-         "If its disk is not mounted, mount it. Only if the data is lost, replace this member (docs/operations.md); with managed certificates, see --replace in conclave join --help.",
-     .pod_advice =
-         "With an empty volume, it joins again once the others have a quorum. See " POD_LOGS "."},
+         "If its disk is not mounted, mount it. Only if the data is lost, replace this member (docs/operations.md); with managed certificates, see --replace in conclave join --help."},
     {"restart", .run = check_restart,
      .advice =
          "Restart the member when the cluster can spare it (docs/packages.md), or undo the change."},

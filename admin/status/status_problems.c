@@ -49,6 +49,9 @@ char *status_data_problem(const struct host_survey *s)
     if (!s->settings.is_member || *dir != '/' || is_hidden(dir) || is_hidden(wal_dir) ||
         datadir_has_data(dir, wal_dir))
         return NULL;
+    if (s->cluster.has_auto_membership && s->socket != NULL)
+        return xasprintf("this member has no data, and waits to join; %s says for what",
+                         host_or_pod("its log", POD_LOGS));
     FOR_EACH(m, s->cluster.members, s->cluster.member_count)
         if (m->state == STATE_DOWN && status_is_own_member(s, m))
             return xasprintf("%s does not hold the data of the member %s",

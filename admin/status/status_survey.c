@@ -91,6 +91,7 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
     const char *name;
     json_t *address;
 
+    s->cluster.has_auto_membership = admin_setting_is_on(settings, "auto-membership");
     s->args.timeout_ms = (uint64_t)timeout_ms;
     s->args.access[PORT_CLIENT].tls = probe_tls(settings, PORT_CLIENT);
     s->args.access[PORT_PEER].tls = probe_tls(settings, PORT_PEER);

@@ -10,6 +10,8 @@ const char *cause_advice(enum cause cause)
             "It needs the peer ports of a majority. See `systemctl status conclave` there, and check the firewall.",
         [CAUSE_LOG_CONFLICT] = (ADVICE_LOG_CONFLICT),
         [CAUSE_NOT_STARTED] = "Start it, or remove it (docs/membership.md).",
+        [CAUSE_EMPTY] =
+            "The leader adds it again once the others have a quorum. Its log says what it waits for.",
         [CAUSE_UNREACHABLE] =
             "Check that its host is on, and the network and the firewall on both sides.",
         [CAUSE_STOPPED] =
@@ -46,6 +48,8 @@ const char *cause_advice(enum cause cause)
             ("It needs the peer ports of a majority, so check the network policies. " POD_SEE),
         [CAUSE_LOG_CONFLICT] = (POD_LOG_CONFLICT),
         [CAUSE_NOT_STARTED] = ("It has yet to join. " POD_SEE),
+        [CAUSE_EMPTY] =
+            ("The leader adds it again once the others have a quorum. See " POD_LOGS "."),
         [CAUSE_UNREACHABLE] =
             "Check with `kubectl get pods -o wide` that its pod and node run, and check the network policies.",
         [CAUSE_STOPPED] =
@@ -108,6 +112,8 @@ enum cause cause_of_member(const struct survey_member *m)
     /* This host may lack a peer certificate, so that port's refusal counts only if it names a date. */
     if (!m->is_available && cause_of_refusal(m->ports[PORT_PEER]) >= CAUSE_EXPIRED)
         refusal = MAX(refusal, cause_of_refusal(m->ports[PORT_PEER]));
+    if (m->state == STATE_EMPTY)
+        return CAUSE_EMPTY;
     if (m->is_displaced)
         return CAUSE_SPLIT;
     if (m->runs_etcd)
@@ -169,5 +175,10 @@ int survey_count_unseen(const struct survey *s)
 
 bool survey_majority_may_work(const struct survey *s)
 {
-    return s->led != NULL || s->voters == 0 || 2 * survey_count_unseen(s) > s->voters;
+    int unseen = survey_count_unseen(s), empty = 0;
+
+    FOR_EACH(m, s->members, s->member_count)
+        empty += !m->listed->is_learner && m->state == STATE_EMPTY;
+    /* What an empty member has acknowledged may be left only at another one that is not seen. */
+    return s->led != NULL || s->voters == 0 || (2 * unseen > s->voters && unseen > empty);
 }

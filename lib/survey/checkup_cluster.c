@@ -90,6 +90,8 @@ static const char *absence_of(const struct checkup *d, const struct survey_membe
 {
     const struct source *failed = survey_failure_of(m);
 
+    if (m->state == STATE_EMPTY)
+        return "it has no data, and waits to join";
     if (m->ports[PORT_CLIENT] == NULL || m->state == STATE_NOT_STARTED)
         return "it was added but has never started";
     if (m->is_displaced)

@@ -51,6 +51,7 @@ const char *survey_state_name(enum survey_state state)
         [STATE_DOWN] = "down",
         [STATE_NOT_STARTED] = "not started",
         [STATE_FOREIGN] = "foreign",
+        [STATE_EMPTY] = "empty",
     };
 
     return names[state];
@@ -129,10 +130,19 @@ static bool is_connected(const struct subject *subject, const struct survey_memb
     return witness != NULL && source_hears(witness, m->id) > 0;
 }
 
+/* A member with any data names its cluster. */
+static bool is_empty(const struct source *port)
+{
+    return port != NULL && port->peer.is_conclave && port->peer.cluster_id == 0 &&
+           port->peer.last_log_index == 0 && port->view.count == 0;
+}
+
 static enum survey_state state_of(const struct subject *subject, const struct survey_member *m)
 {
     const struct facts *f = m->facts;
 
+    if (f == NULL && subject->survey->has_auto_membership && is_empty(m->ports[PORT_PEER]))
+        return STATE_EMPTY;
     if (f == NULL)
         return is_connected(subject, m)            ? STATE_CONNECTED
                : m->is_displaced                   ? STATE_FOREIGN

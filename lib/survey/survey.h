@@ -17,6 +17,7 @@ enum survey_state {
     STATE_DOWN,
     STATE_NOT_STARTED,
     STATE_FOREIGN,
+    STATE_EMPTY, /* Its host runs without data, and waits to be added again. */
 };
 
 struct survey_member {
@@ -90,6 +91,7 @@ struct survey {
     struct arena pool;
     struct source *sources[SOURCES_MAX];
     size_t source_count;
+    bool has_auto_membership; /* as far as the caller knows; set before the run */
 
     /* The conclusions: */
     struct history history;

@@ -20,7 +20,7 @@ void problems_add_text(struct survey *s, enum status_verdict verdict, const char
 /* A member that refuses this host's certificate, or has no /metrics at its URL, serves all the same. */
 static void judge_member(struct survey *s, const struct survey_member *m, const char *unreachable)
 {
-    const struct source *failed = survey_failure_of(m);
+    const struct source *failed = m->state != STATE_EMPTY ? survey_failure_of(m) : NULL;
     const char *why = failed != NULL ? failed->contact.why : "";
 
     if (m->runs_etcd)
