@@ -43,7 +43,8 @@ flags that are only named here. A flag is shown with its default, or with a plac
 ## conclave
 
 Without a command, `conclave` runs a member or a proxy with its [settings](configuration.md). The second form of `restore`
-applies without managed certificates, or with `--config-file`. Several commands share these flags:
+applies without managed certificates, or with `--config-file`. The [chart's pods](kubernetes.md) have only `status`, `doctor`,
+`backup`, `rescue` and `reset-password`. Several commands share these flags:
 
 {shared}
 

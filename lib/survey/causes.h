@@ -63,7 +63,7 @@ enum reach survey_reach_of(const struct survey_member *m);
 /* The voters that are not known to be without a leader. */
 int survey_count_unseen(const struct survey *s);
 /* False only if so many voters are seen without a leader that the rest is no majority. Then each
- * acknowledged write is at a member that responds. */
+ * acknowledged write is at a member that responds, or was lost with the disks of the empty ones. */
 bool survey_majority_may_work(const struct survey *s);
 
 #endif
