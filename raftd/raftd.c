@@ -673,6 +673,7 @@ static void make_upkeep(struct raftd *r)
         .members = roster_members(r->roster),
         .wanted = &r->wanted,
         .healer = r->healer,
+        .find_fork_risk = changes_find_fork_risk,
         .propose = changes_append_own,
         .user = r->changes,
     });

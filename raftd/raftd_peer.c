@@ -281,8 +281,7 @@ static struct identity_peer describe(const struct raftd *r, uint64_t id)
 {
     const struct raftd_member *m = raftd_members_find(roster_members(r->roster), id);
 
-    return (struct identity_peer){id, m != NULL && !m->removed, peer_logs_known_log(r->logs, id),
-                                  m != NULL && m->removed};
+    return (struct identity_peer){id, m != NULL && !m->removed, peer_logs_known_log(r->logs, id)};
 }
 
 static bool introduce(void *user, uint64_t caller, struct peer_introduction *ret)
@@ -298,14 +297,12 @@ static bool accepts(void *user, uint64_t id, const struct peer_introduction *the
     struct raftd *r = user;
     const struct identity_peer peer = describe(r, id);
     struct identity *identity = disk_identity(r->disk);
+    bool is_accepted = identity_accepts(identity, &peer, theirs);
 
     /* Old disks return by themselves here, and a majority of them would serve beside the rescued cluster. */
-    if (r->self.conf->auto_membership && theirs->has_dropped_caller &&
-        identity_has_incarnation(identity) && !identity_is_forcing(identity) &&
-        !theirs->is_presumed && theirs->incarnation != 0 &&
-        theirs->incarnation != identity_incarnation(identity))
+    if (r->self.conf->auto_membership && identity_is_superseded(identity, theirs))
         forks_stop_for_rescue(r->forks, id);
-    return identity_accepts(identity, &peer, theirs);
+    return is_accepted;
 }
 
 /* The leader and the log's end are for a `conclave rescue` that the client port refuses. */

@@ -248,7 +248,7 @@ static int complete(struct build *b, const char *member_dir)
 
     if (e == 0)
         e = write_identity(b, member_dir);
-    if (e == 0 && (!b->args->is_restore || b->args->has_peers) &&
+    if (e == 0 && (!b->args->is_restore || (b->args->has_peers && !b->args->are_peers_empty)) &&
         (e = finding_write(member_dir, DATA_UNCOMPARED, mark, true)) != 0)
         fail(b, e, member_dir);
     if (e == 0 && ((e = tree_sync(member_dir)) != 0 || (e = tree_sync(b->args->dir)) != 0))

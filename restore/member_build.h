@@ -26,6 +26,7 @@ struct member_build_args {
     struct bytes members; /* proto_member list */
     bool is_restore;      /* begins a new incarnation; a migration continues the first one */
     bool has_peers;       /* with is_restore: other members are restored too */
+    bool are_peers_empty; /* They get a copy of this keyspace, so there is nothing to compare. */
     uint64_t bump_revision;
     bool without_v3, expects_offsite;
     bool accepts_inconsistency; /* as in kv_import_args */

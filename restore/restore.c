@@ -222,8 +222,8 @@ static int build(struct restore *r)
                                     .hard_state = {.term = FIRST_TERM, .commit = r->cluster.count},
                                     .members = buf_bytes(&r->members),
                                     .is_restore = true,
-                                    .has_peers =
-                                        r->cluster.count > 1 && r->args->member_ids == NULL,
+                                    .has_peers = r->cluster.count > 1,
+                                    .are_peers_empty = r->args->member_ids != NULL,
                                     .bump_revision = r->args->bump_revision,
                                     .without_v3 = r->args->without_v3,
                                     .expects_offsite = r->args->expects_offsite,

@@ -270,7 +270,7 @@ int settings_check_auto_membership(const struct settings *s, struct settings_err
                                             "root-password-file"};
     static const char *const excluded[] = {"cluster-members", "cluster-trust-dir",   "discovery",
                                            "discovery-srv",   "discovery-endpoints", "proxy",
-                                           "standby",         "peer-auto-tls"};
+                                           "standby",         "peer-auto-tls",       "wal-dir"};
     bool is_auto = settings_bool(s, "auto-membership");
 
     for (size_t i = 0; i < ARRAY_LEN(dependent) && !is_auto; i++)
@@ -288,8 +288,5 @@ int settings_check_auto_membership(const struct settings *s, struct settings_err
     if (is_set(s, "bootstrap-until") && go_text_read_time(settings_text(s, "bootstrap-until")) == 0)
         return settings_error_at(s, "bootstrap-until", e,
                                  "bootstrap-until must be a time such as 2027-01-31T12:00:00Z");
-    if (is_set(s, "bootstrap-snapshot") && is_set(s, "wal-dir"))
-        return settings_error_at(s, "bootstrap-snapshot", e,
-                                 "bootstrap-snapshot cannot be combined with wal-dir");
     return check_peers_are_verified(s, e) < 0 ? -EINVAL : check_wanted(s, e);
 }

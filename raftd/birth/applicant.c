@@ -35,13 +35,14 @@ struct applicant {
     struct applicant_args args;
     struct loop_timer *timer;
     size_t dialed_count;
-    bool has_other_list[RAFT_MEMBERS_MAX]; /* by place, as of the last query from there */
+    const char *obstacles[RAFT_MEMBERS_MAX]; /* by place, as of the last query from there */
+    uint64_t founder; /* the first member's ID, if this one's was drawn for its bootstrap */
     struct log_pace status_pace, log_pace;
 };
 
 /* ---- the ID ---- */
 
-static void draw_id(struct applicant *a)
+static void draw_id(struct applicant *a, uint64_t founder)
 {
     struct raftd_self *self = a->args.self;
     const char *dir = disk_member_dir(a->args.disk);
@@ -58,16 +59,8 @@ static void draw_id(struct applicant *a)
     if (e != 0)
         daemon_fatal(self->daemon, "cannot write %s/" DATA_APPLICANT ": %s", dir, strerror(-e));
     self->member_id = id;
-}
-
-/* A damaged file gives another ID, which costs one more replacement at most. */
-static void load_id(struct applicant *a)
-{
-    CLEANUP(freep) char *text = finding_read(disk_member_dir(a->args.disk), DATA_APPLICANT);
-
-    a->args.self->member_id = text != NULL ? strtoull(text, NULL, 16) : 0;
-    if (a->args.self->member_id <= RAFT_MEMBERS_MAX)
-        draw_id(a);
+    a->founder = founder;
+    peers_set_identity(a->args.peers, 0, id);
 }
 
 /* ---- the others ---- */
@@ -78,6 +71,31 @@ static int own_place(const struct applicant *a)
     int place = wanted_find(w, &a->args.self->advertise_urls);
 
     return place >= 0 && strcmp(w->list.list[place].name, a->args.self->name) == 0 ? place : -1;
+}
+
+/* A damaged file gives another ID, which costs one more replacement at most. The first member's ID
+ * names one attempt to bootstrap, so an older copy of its disk must not repeat it. */
+static void load_id(struct applicant *a)
+{
+    CLEANUP(freep) char *text = finding_read(disk_member_dir(a->args.disk), DATA_APPLICANT);
+
+    a->args.self->member_id = text != NULL && own_place(a) != 0 ? strtoull(text, NULL, 16) : 0;
+    if (a->args.self->member_id <= RAFT_MEMBERS_MAX)
+        draw_id(a, 0);
+    peers_set_identity(a->args.peers, 0, a->args.self->member_id);
+}
+
+/* While another member may have data, the present ID may be one that its quorum needs. */
+static void follow_founder(struct applicant *a)
+{
+    uint64_t founder = peers_applicant_at(a->args.peers, 1);
+    int own = own_place(a);
+
+    for (size_t i = 0; i < a->dialed_count; i++)
+        if (i != (size_t)own && peers_applicant_at(a->args.peers, i + 1) == 0)
+            return;
+    if (own > 0 && founder != a->founder)
+        draw_id(a, founder);
 }
 
 static void hang_up(struct applicant *a)
@@ -92,7 +110,7 @@ void applicant_on_reload(struct applicant *a)
     int own = own_place(a);
 
     hang_up(a);
-    memset(a->has_other_list, 0, sizeof(a->has_other_list));
+    memset(a->obstacles, 0, sizeof(a->obstacles));
     a->dialed_count = own >= 0 ? list->count : 0;
     for (size_t i = 0; i < a->dialed_count; i++)
         if (i != (size_t)own)
@@ -118,8 +136,10 @@ static void ask_all(struct applicant *a)
         if (b == NULL)
             continue;
         wire_put_str(b, urls);
-        if (peers_applicant_at(a->args.peers, i + 1) != 0)
+        if (peers_applicant_at(a->args.peers, i + 1) != 0) {
             wire_put_str(b, list);
+            wire_put_u64(b, a->founder);
+        }
         peers_end(a->args.peers);
     }
 }
@@ -130,19 +150,27 @@ int applicant_on_query(struct applicant *a, uint64_t from, struct bytes body)
     CLEANUP(freep) char *own = list_text(a);
     struct wire_reader reader = wire_reader(body);
     struct bytes list;
+    uint64_t founder;
     int place;
 
     url_list_split(wire_get_bytes(&reader), &urls);
     if (wire_reader_done(&reader) == 0)
         return 0; /* The caller is no applicant, and learns nothing here. */
     list = wire_get_bytes(&reader);
+    founder = wire_get_u64(&reader);
     if (wire_reader_done(&reader) != 0)
         return -EBADMSG;
     place = wanted_find(a->args.wanted, &urls);
     if (place < 0 || from == 0 || peers_applicant_at(a->args.peers, (uint64_t)place + 1) != from)
         return 0;
-    a->has_other_list[place] = !bytes_eq(list, bytes_str(own));
-    wanted_note_applicant(a->args.wanted, a->args.self, place, a->has_other_list[place] ? 0 : from);
+    if (!bytes_eq(list, bytes_str(own)))
+        a->obstacles[place] = "another initial-cluster";
+    else if (own_place(a) == 0 && founder != a->args.self->member_id)
+        a->obstacles[place] = "does not reach all others";
+    else
+        a->obstacles[place] = NULL;
+    wanted_note_applicant(a->args.wanted, a->args.self, place,
+                          a->obstacles[place] == NULL ? from : 0);
     return 0;
 }
 
@@ -210,8 +238,7 @@ void applicant_on_members(struct applicant *a, uint64_t from, uint64_t cluster_i
     /* An ID with client URLs has had a log, so this disk is an older copy. */
     if (own->removed || *own->client_urls != '\0' ||
         !url_list_eq(&own->peer_urls, &self->advertise_urls)) {
-        draw_id(a);
-        peers_set_identity(a->args.peers, 0, self->member_id);
+        draw_id(a, 0);
         return;
     }
     copy_list(a);
@@ -244,8 +271,8 @@ static void count_member(const struct applicant *a, size_t place, struct census 
         buf_appendf(&c->text, "has no data");
     } else if (applicant != 0) {
         buf_appendf(&c->text, "has no data, and %s",
-                    a->has_other_list[place] ? "another initial-cluster"
-                                             : "does not reach this member");
+                    a->obstacles[place] != NULL ? a->obstacles[place]
+                                                : "does not reach this member");
     } else if (peers_is_up(a->args.peers, place + 1)) {
         bool has_log = identity_peer_has_log(disk_identity(a->args.disk),
                                              peers_responder(a->args.peers, place + 1));
@@ -313,6 +340,7 @@ static void tick(void *user)
         return;
     }
     ask_all(a);
+    follow_founder(a);
     if (log_pace_allows(&a->status_pace, now_ms, NULL))
         daemon_status(daemon, "no data, waiting to join: %s", why);
     if (log_pace_every(&a->log_pace, REMIND_MS, now_ms, NULL)) {
@@ -328,7 +356,6 @@ struct applicant *applicant_start(const struct applicant_args *args)
     a->args = *args;
     a->log_pace.next_ms = self_now_ms(args->self) + QUIET_MS;
     load_id(a);
-    peers_set_identity(args->peers, 0, args->self->member_id);
     applicant_on_reload(a);
     a->timer = loop_timer_new(args->self->loop, "raftd_applicant", tick, a);
     loop_timer_start(a->timer, 10, ASK_MS);

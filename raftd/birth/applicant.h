@@ -6,8 +6,9 @@
  * disk, and no empty disk can take the place of a member that has voted, not even of a founder.
  *
  * Only the first listed member creates a cluster, and only from the IDs of all listed members, which
- * must be applicants with the same list at that moment. An applicant joins one cluster at most, so two
- * attempts cannot both get a quorum. Empty disks do not show whether a cluster has existed elsewhere
+ * must be applicants with the same list at that moment. Each has drawn its ID for that process of the
+ * first member, and has given up the ID before. So no applicant can join an earlier attempt any more,
+ * and that has no quorum. Empty disks do not show whether a cluster has existed elsewhere
  * or earlier, which is why the operator has to allow the bootstrap, and only until a given time.
  */
 #ifndef CONCLAVE_RAFTD_BIRTH_APPLICANT_H

@@ -20,11 +20,10 @@ static const struct request {
     enum proto_kind kind;
     uint32_t user, role, hash;
 } requests[] = {
+    /* A snapshot without logins may have that user already, even as one that takes no password. */
+    {PROTO_KIND_USER_DELETE, .user = PB_AUTH_USER_DELETE_REQUEST__NAME},
     {PROTO_KIND_USER_ADD, .user = PB_AUTH_USER_ADD_REQUEST__NAME,
      .hash = PB_AUTH_USER_ADD_REQUEST__HASHED_PASSWORD},
-    /* A snapshot without logins may have that user already. */
-    {PROTO_KIND_USER_CHANGE_PASSWORD, .user = PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__NAME,
-     .hash = PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__HASHED_PASSWORD},
     {PROTO_KIND_ROLE_ADD, .role = PB_AUTH_ROLE_ADD_REQUEST__NAME},
     {PROTO_KIND_USER_GRANT_ROLE, .user = PB_AUTH_USER_GRANT_ROLE_REQUEST__USER,
      .role = PB_AUTH_USER_GRANT_ROLE_REQUEST__ROLE},

@@ -20,6 +20,11 @@
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
 
+/* The bits of an incarnation above the random ones count forced starts. The count wraps, and begins
+ * anywhere after a restore, so only a small difference shows an order. */
+enum { INCARNATION_RANDOM_BITS = 40, FORCED_STARTS_MAX = 64 };
+static const uint64_t random_mask = (UINT64_C(1) << INCARNATION_RANDOM_BITS) - 1;
+
 struct met {
     uint64_t member_id, incarnation;
     bool is_presumed, has_log;
@@ -97,10 +102,10 @@ static uint64_t draw_incarnation(const struct identity *id)
 {
     uint64_t number = 0;
 
-    while (number == 0)
+    while ((number & random_mask) == 0)
         if (getrandom(&number, sizeof(number), 0) < 0 && errno != EINTR)
             daemon_fatal(id->self->daemon, "getrandom: %s", strerror(errno));
-    return number;
+    return (id->record.incarnation | random_mask) + 1 + (number & random_mask);
 }
 
 /* Returns whether the record has changed. */
@@ -295,7 +300,6 @@ bool identity_introduce(const struct identity *id, const struct identity_peer *c
         .caller_log = is_ours ? identity_log_digest(caller->log) : 0,
         .is_presumed = id->record.origin == ORIGIN_UNKNOWN && !id->is_forcing,
         .vouches = is_ours && id->record.origin == ORIGIN_FORCE,
-        .has_dropped_caller = caller->is_removed || identity_is_former_peer(id, caller->id),
     };
     return id->is_settled;
 }
@@ -361,6 +365,16 @@ bool identity_accepts(struct identity *id, const struct identity_peer *peer,
             peer->id, theirs->incarnation, identity_incarnation(id), join);
     }
     return peer->is_member && !id->is_forcing && has_bootstrapped_again(peer, theirs);
+}
+
+bool identity_is_superseded(const struct identity *id, const struct peer_introduction *theirs)
+{
+    uint64_t ahead =
+        ((theirs->incarnation | random_mask) - (identity_incarnation(id) | random_mask)) >>
+        INCARNATION_RANDOM_BITS;
+
+    return id->is_settled && !id->is_forcing && !theirs->is_presumed && ahead != 0 &&
+           ahead <= FORCED_STARTS_MAX;
 }
 
 uint64_t identity_incarnation_of(const struct identity *id, uint64_t member_id)

@@ -70,7 +70,6 @@ struct identity_peer {
     uint64_t id;
     bool is_member; /* in this member's table, and not removed */
     uint64_t log;   /* the WAL by which it is known, or 0 */
-    bool is_removed;
 };
 
 /* Fills in what a caller is told. Returns false before this member has an incarnation. */
@@ -79,6 +78,8 @@ bool identity_introduce(const struct identity *id, const struct identity_peer *c
 /* Judges a dialled member of this cluster, and logs a refusal once. */
 bool identity_accepts(struct identity *id, const struct identity_peer *peer,
                       const struct peer_introduction *theirs);
+/* After identity_accepts: whether more forced starts have led to their incarnation than to this one. */
+bool identity_is_superseded(const struct identity *id, const struct peer_introduction *theirs);
 /* For a member without a WAL: whether a dialled member is of a restored or rescued cluster. */
 bool identity_has_met_later_incarnation(const struct identity *id);
 /* Likewise: whether that member had a WAL when it was dialled. */

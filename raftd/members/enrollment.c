@@ -3,6 +3,7 @@
 
 #include <assert.h>
 #include <string.h>
+#include "lib/util/macros.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/table.h"
 
@@ -34,6 +35,16 @@ static const struct raftd_member *holder_of(const struct enrollment_view *v,
     return NULL;
 }
 
+static struct enrollment_step removal(const struct enrollment_view *v, uint64_t id,
+                                      const struct boot_member *place)
+{
+    uint64_t absent = v->find_fork_risk(v->user, id);
+
+    if (absent != 0 && v->health(v->user, absent).away_ms >= v->unlisted_ms)
+        return (struct enrollment_step){.op = PROTO_CONF_REMOVE, .id = absent, .hindered = id};
+    return (struct enrollment_step){.op = PROTO_CONF_REMOVE, .id = id, .place = place};
+}
+
 static struct enrollment_step step_for_member(const struct enrollment_view *v,
                                               const struct raftd_member *m)
 {
@@ -41,11 +52,11 @@ static struct enrollment_step step_for_member(const struct enrollment_view *v,
     struct replacement_health health = v->health(v->user, m->id);
 
     if (place == NULL && health.away_ms >= v->unlisted_ms)
-        return (struct enrollment_step){PROTO_CONF_REMOVE, m->id, NULL};
+        return removal(v, m->id, NULL);
     /* A member publishes its name once its keyspace has applied its own addition. */
     if (place != NULL && m->is_learner && health.away_ms == 0 && health.caught_up &&
         m->name[0] != '\0')
-        return (struct enrollment_step){PROTO_CONF_PROMOTE, m->id, place};
+        return (struct enrollment_step){.op = PROTO_CONF_PROMOTE, .id = m->id, .place = place};
     return (struct enrollment_step){0};
 }
 
@@ -58,9 +69,9 @@ static struct enrollment_step step_for_applicant(const struct enrollment_view *v
     if (id == 0 || raftd_members_find(v->members, id) != NULL)
         return (struct enrollment_step){0};
     if (holder == NULL)
-        return (struct enrollment_step){PROTO_CONF_ADD_LEARNER, id, place};
+        return (struct enrollment_step){.op = PROTO_CONF_ADD_LEARNER, .id = id, .place = place};
     if (v->health(v->user, holder->id).away_ms != 0)
-        return (struct enrollment_step){PROTO_CONF_REMOVE, holder->id, place};
+        return removal(v, holder->id, place);
     return (struct enrollment_step){0};
 }
 
@@ -73,7 +84,7 @@ size_t enrollment_list_steps(const struct enrollment_view *v,
     size_t count = 0;
 
     assert(v->unlisted_ms != 0);
-    for (size_t k = 0; k < sizeof(order) / sizeof(*order); k++) {
+    for (size_t k = 0; k < ARRAY_LEN(order); k++) {
         for (size_t i = 0; i < v->wanted->count + v->members->count; i++) {
             const struct raftd_member *m =
                 i >= v->wanted->count ? &v->members->list[i - v->wanted->count] : NULL;

@@ -5,6 +5,9 @@
  *   an applicant is listed -> remove its former self -> add it as a learner -> promote it
  *   a member is not listed, and stays away -> remove it
  *
+ * If an absent member forbids a removal (reconfig.h), that one is removed first. It joins again when it
+ * returns, and a replacement thus needs only a quorum.
+ *
  * No member is removed while it takes part. A list that is wrong or outdated on one leader therefore
  * costs no running member, and the lists need not change everywhere at once.
  */
@@ -28,6 +31,7 @@ struct enrollment_view {
     const uint64_t *applicants; /* by place in `wanted`: the ID that applies there, or 0 */
     uint64_t unlisted_ms;       /* how long an unlisted member has to be away; not 0 */
     struct replacement_health (*health)(void *user, uint64_t id);
+    uint64_t (*find_fork_risk)(void *user, uint64_t id); /* as in reconfig.h */
     void *user;
 };
 
@@ -35,6 +39,7 @@ struct enrollment_step {
     enum proto_conf_op op;
     uint64_t id;
     const struct boot_member *place; /* NULL: the member is removed because it has none */
+    uint64_t hindered; /* Unless 0, it is removed because its absence forbids this one's removal. */
 };
 
 /* Lists the steps that are due, in the order in which to try them, and returns their number. One may

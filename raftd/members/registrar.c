@@ -55,6 +55,10 @@ static char *describe(const struct enrollment_step *step)
         return xasprintf("adding %s as learner %" PRIx64, step->place->name, step->id);
     if (step->op == PROTO_CONF_PROMOTE)
         return xasprintf("promoting learner %" PRIx64 " (%s)", step->id, step->place->name);
+    if (step->hindered != 0)
+        return xasprintf("removing member %" PRIx64 ", which has been absent for so many changes "
+                         "that it prevents the removal of %" PRIx64,
+                         step->id, step->hindered);
     if (step->place != NULL)
         return xasprintf("removing member %" PRIx64 ", because %s has returned without its data",
                          step->id, step->place->name);
@@ -94,6 +98,20 @@ static void note_wait(struct registrar *re, const struct enrollment_step *step)
              re->waited_ms / 1000, text);
 }
 
+static struct replacement_health health_of(void *user, uint64_t id)
+{
+    const struct registrar *re = user;
+
+    return healer_health_of(re->args.healer, id);
+}
+
+static uint64_t find_fork_risk(void *user, uint64_t id)
+{
+    const struct registrar *re = user;
+
+    return re->args.find_fork_risk(re->args.user, id);
+}
+
 /* Returns whether all steps that are due have been refused. */
 static bool take_step(struct registrar *re)
 {
@@ -104,8 +122,9 @@ static bool take_step(struct registrar *re)
         .wanted = &wanted->list,
         .applicants = applicants,
         .unlisted_ms = self_scaled_ms(re->args.self, UNLISTED_MS),
-        .health = healer_health_of,
-        .user = re->args.healer,
+        .health = health_of,
+        .find_fork_risk = find_fork_risk,
+        .user = re,
     };
     struct enrollment_step steps[ENROLLMENT_STEPS_MAX];
     size_t count;

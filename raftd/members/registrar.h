@@ -21,7 +21,8 @@ struct registrar_args {
     const struct raftd_self *self;
     const struct raftd_members *members;
     struct wanted *wanted;
-    struct healer *healer; /* It watches the members' health. */
+    struct healer *healer;                               /* It watches the members' health. */
+    uint64_t (*find_fork_risk)(void *user, uint64_t id); /* as in reconfig.h */
     /* True: the change has entered the log. */
     bool (*propose)(void *user, const struct proto_conf_change *change);
     void *user;

@@ -30,7 +30,7 @@ enum peer_type {
     PEER_RAFT = 2,           /* a raft_msg */
     PEER_PROPOSE = 3,        /* a proto_payload for the leader, as gatewayd made it */
     PEER_PROPOSE_FAILED = 4, /* peer_propose_failed: it did not enter the log */
-    /* bytes: the asker's peer URLs; between applicants, then its list. It alone needs no cluster id */
+    /* bytes: the asker's peer URLs; between applicants, then its list and the u64 founder. It alone needs no cluster id */
     PEER_MEMBERS_QUERY = 5,
     PEER_MEMBERS = 6,        /* peer_members */
     PEER_SNAP_META = 7,      /* peer_snap_meta. From the leader, bulk connection: */
@@ -86,7 +86,6 @@ enum peer_type {
 /* Its stored takes PROTO_FORWARD_RENEWALS. */
 #define PEER_HEADER_KNOWS_RENEWALS 0x00100000u
 #define PEER_HEADER_KNOWS_FORKS 0x00008000u
-#define PEER_HEADER_HAS_DROPPED 0x00004000u /* has_dropped_caller of its introduction */
 #define PEER_HEADER_TAKES_OFFERS 0x00020000u
 /* In `lane` of the first header, to a member that takes offers: the receiver may use this connection
  * as its own lane of that kind. `generation` is the port at which the sender listens. */
@@ -111,8 +110,6 @@ struct peer_introduction {
     uint64_t caller_log; /* that of the WAL by which the caller is known; 0: none */
     bool is_presumed;    /* The incarnation is 0 only for want of a record. */
     bool vouches;        /* The caller's ID was created in this incarnation. */
-    /* The caller was removed, or left behind by a forced start. This travels in the header. */
-    bool has_dropped_caller;
 };
 void peer_introduction_encode(struct buf *b, const struct peer_introduction *m);
 int peer_introduction_read(struct bytes in, struct peer_introduction *ret); /* 1; 0: incomplete */

@@ -59,6 +59,11 @@ static struct replacement_health health_of(void *user, uint64_t id)
                    : (struct replacement_health){0, true};
 }
 
+static uint64_t find_fork_risk(void *user, uint64_t id)
+{
+    return 0;
+}
+
 static void change(struct raftd_members *members, enum proto_conf_op op, uint64_t id,
                    const char *name)
 {
@@ -80,8 +85,8 @@ static void check(const struct row *row)
     CLEANUP(freep) char *error = NULL;
     struct replacement_health health = row->health;
     const uint64_t applicants[] = {0, 0, row->applicant};
-    const struct enrollment_view view = {&members,    &wanted,   applicants,
-                                         UNLISTED_MS, health_of, &health};
+    const struct enrollment_view view = {&members,  &wanted,        applicants, UNLISTED_MS,
+                                         health_of, find_fork_risk, &health};
     struct enrollment_step steps[ENROLLMENT_STEPS_MAX];
 
     cr_assert_eq(boot_cluster_parse(row->wanted, &wanted, &error), 0);

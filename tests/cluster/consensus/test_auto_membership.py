@@ -1,12 +1,15 @@
 """auto-membership, case by case: the bootstrap, replacements, a changing list, and the rescue."""
 
 import os
+import shutil
 import subprocess
+from pathlib import Path
 
-from tests.cluster.shared.auto_membership import OPEN, PAST, AutoCluster, Writer
+from tests.cluster.shared.auto_membership import OPEN, PAST, SETTLE_S, AutoCluster, Writer
 from tests.lib import Cluster, error_of, expect, options, throughout, until
 from tests.lib.certificates import etcdctl
 from tests.lib.client import ROOT
+from tests.lib.wire.protobuf import msg
 
 WAITS = "waits to join: "
 
@@ -83,6 +86,35 @@ def test_bootstrap_needs_all_members_one_list_and_the_permission():
         cluster.wait_complete()
 
 
+def test_abandoned_bootstrap_gets_no_quorum():
+    """The first attempt fails after it has created its log. Its disk returns when another attempt has succeeded."""
+    with AutoCluster(logins=True) as cluster:
+        first, second, third = cluster.members
+        os.rename(cluster.password_file, f"{cluster.dir}/good")
+        for member in cluster.members:
+            member.launch()
+        expect("the exit status", first.proc.wait(90), 1)
+        abandoned = cluster.take_disk(first)
+        offered = [Path(f"{m.data_dir}/member/applicant").read_text(encoding="ascii") for m in (second, third)]
+        os.rename(f"{cluster.dir}/good", cluster.password_file)
+        first.launch()
+        expect("the IDs of both attempts", {int(text, 16) for text in offered} & set(cluster.wait_complete()), set())
+        expect("the first attempt has a log", bool(os.listdir(f"{abandoned}/member/wal")))
+
+
+def test_replacements_need_only_a_quorum():
+    with AutoCluster(5).start() as cluster, Writer(cluster) as writer:
+        *others, absent = cluster.members
+        absent.stop()
+        for lost in others[:2]:
+            cluster.take_disk(lost)
+            lost.launch()
+            until(f"{lost} serves", lost.healthy, SETTLE_S)
+        absent.launch()
+        cluster.wait_complete()
+        writer.check()
+
+
 def test_empty_majority_waits_until_its_disks_return():
     with AutoCluster().start() as cluster, Writer(cluster) as writer:
         writer.check()
@@ -147,12 +179,21 @@ def test_application_needs_a_certificate_for_the_listed_host():
         expect("the former member is replaced", former not in cluster.wait_complete())
 
 
-def test_old_majority_stops_after_a_rescue():
+@options(cases={"known": False, "unknown": True})
+def test_old_majority_stops_after_a_rescue(is_from_an_older_disk):
     with AutoCluster().start() as cluster:
         survivor, *lost = cluster.members
         survivor.client(wait_for_ready=True).put("kept")
         cluster.settle()
         survivor.stop()
+        if is_from_an_older_disk:
+            older = shutil.copytree(survivor.data_dir, f"{survivor.dir}/older")
+            survivor.start()
+            for member in lost:
+                cluster.take_disk(member)
+                member.launch()
+                cluster.wait_complete()
+            cluster.put_disk(survivor, older)
         disks = [cluster.take_disk(member) for member in lost]
         survivor.flags = ["--force-new-cluster"]
         survivor.start()
@@ -180,6 +221,8 @@ def test_bootstrap_from_a_snapshot(has_logins):
             source.enable_auth()
             with open(cluster.password_file, "w", encoding="ascii") as file:
                 file.write("not the password of the snapshot")
+        else:
+            source.client().call("Auth/UserAdd", msg((1, "root"), (3, msg((1, True)))))  # without a password
         snapshot = f"{cluster.dir}/snapshot.db"
         cluster.flags.append(f"--bootstrap-snapshot={snapshot}")
         for member in cluster.members:
@@ -216,6 +259,7 @@ def test_unsafe_settings_are_refused():
                             ("--initial-cluster=n2=http://127.0.0.1:1", "needs https:// in initial-cluster"),
                             ("--initial-cluster=n1=https://localhost:1", "must spell the URLs of n1"),
                             ("--bootstrap-until=tomorrow", "must be a time such as"),
+                            ("--wal-dir=wal", "cannot be combined with wal-dir"),
                             ("--replace-after=1h", "cannot be combined with replace-after"),
                             ("--auto-membership=false", "bootstrap-until needs auto-membership")):
             result = subprocess.run([*member.args(), flag, "--check-config"], capture_output=True, text=True, check=False)
