@@ -74,6 +74,10 @@ instead, which also keeps clients out if one CA has issued both kinds of certifi
 - {name: CONCLAVE_NAME, value: "$(POD_NAME)"}
 - {name: CONCLAVE_INITIAL_ADVERTISE_PEER_URLS, value: "https://{{ $host }}:2380"}
 - {name: CONCLAVE_ADVERTISE_CLIENT_URLS, value: "{{ include "conclave.clientScheme" $ }}://{{ $host }}:2379"}
+{{- if $.Values.tls.client.enabled }}
+{{- /* status, doctor and rescue verify the other members with it. trusted-ca-file would demand certificates of all clients. */}}
+- {name: ETCDCTL_CACERT, value: /etc/conclave-tls/client/ca.crt}
+{{- end }}
 {{- range $.Values.extraEnv }}
   {{- if and (hasPrefix "CONCLAVE_" .name) (trimPrefix "CONCLAVE_" .name | lower | replace "_" "-" | include "conclave.isOwned") }}
     {{- fail (printf "extraEnv must not have %s, because the chart manages that setting." .name) }}
