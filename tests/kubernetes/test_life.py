@@ -1,5 +1,7 @@
 """The life of a release with the default values, under a writer."""
 
+import re
+
 from tests.kubernetes.kubelet import Node, scenario, take, wait
 from tests.kubernetes.release import NAME, Release, member
 from tests.kubernetes.writer import Writer
@@ -22,10 +24,12 @@ def chart_installs(release):
 
 def status_and_doctor_work(release):
     status = release.wait_healthy(member(1))
-    for ordinal in range(3):
-        expect_in(member(ordinal), status)
-    doctor = release.execute(member(1), "conclave", "doctor")
-    print(status, doctor)
+    doctor = release.execute(member(1), "conclave", "doctor", status=1)
+    expect("the members that report their details", len(re.findall(rf"(?m)^{NAME}-\d .* up .*iB", status)), 3)
+    expect_in("backup.enabled", doctor)
+    # A busy machine may add warnings about its disk.
+    passed = set(re.findall(r"(?m)^ok +(\S+)", doctor))
+    expect(f"checks that do not pass in\n{doctor}", {"members", "quorum", "config", "certificates"} - passed, set())
     expect("advice for hosts", [word for word in ("systemctl", "journalctl", "sudo") if word in status + doctor], [])
     release.execute(member(2), "conclavectl", "--admin", "put", "greeting", "hello")
 

@@ -1,5 +1,6 @@
 """Two of three volumes are lost, and the manual's steps bring the cluster back."""
 
+import textwrap
 import time
 
 from tests.kubernetes.kubelet import Node, scenario, take, wait
@@ -38,10 +39,10 @@ def empty_majority_waits(release):
     throughout("nothing is served", lambda: not release.writer.since(lost_at) and not release.ready(), WITHOUT_QUORUM_S, 1)
     expect("the containers", release.runs(), runs)
     for pod in (SURVIVOR, LOST[0]):
-        status = release.execute(pod, "conclave", "status", status=None)
-        print(status)
-        expect_in("rescue", status)
-        expect("advice for hosts", [word for word in ("systemctl", "journalctl", "sudo") if word in status], [])
+        advice = release.execute(pod, "conclave", "doctor", status=2)
+        print(textwrap.indent(advice, "  "))
+        expect_in("conclave rescue", advice)
+        expect("advice for hosts", [word for word in ("systemctl", "journalctl", "sudo") if word in advice], [])
 
 
 def empty_member_is_not_rescued(release):
