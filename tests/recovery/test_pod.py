@@ -1,0 +1,204 @@
+"""The commands and containers of the chart's pod, on plain processes. Pod.exec also checks every output for advice of hosts."""
+
+from pathlib import Path
+
+from tests.lib import expect, options, until
+from tests.lib.bucket import Bucket
+from tests.recovery.archiving import new_key
+from tests.recovery.pods import Release, in_seconds
+
+
+def says(text, *wanted):
+    for phrase in wanted:
+        expect(f"'{phrase}' is in: {text}", phrase in text)
+
+
+def test_commands_of_hosts_are_refused():
+    with Release(1) as release:
+        pod = release.members[0]
+        for words in (["init"], ["join", "TOKEN"], ["adopt"], ["setup", "a"], ["leave"], ["token", "create"], ["secure"]):
+            says(pod.exec(*words, status=1), "is for hosts", "Helm values")
+        says(pod.exec("restore", "file.db", status=1), "restore.location")
+        says(pod.exec("rescue", "--yes", container="archive", status=1), "kubectl exec POD -- conclave rescue")
+        says(pod.exec("rescue", "--yes", status=1), "no member's data")
+        says(pod.exec("backup", "--to", "/mnt/backups", status=1), "backup.location")
+        says(pod.exec("backup", "--now", status=1), "backup.enabled")
+        says(pod.exec("backup", "--serve", status=2), "container archive")
+        expect("what they have left in the volume", list(Path(pod.data_dir).iterdir()), [])
+
+
+def test_status_and_doctor_in_every_state():
+    with Release(3) as release:
+        first, second, third = release.members
+        first.launch()
+        until("the admin socket exists", first.socket.exists)
+        says(first.wait_output("waits", "status"), "kubectl logs")
+        expect("the exit status while it waits", first.exit_status, 2)
+        says(first.exec("doctor", status=2), "waits to join", "bootstrap-until")
+        second.launch()
+        third.launch()
+        first.wait_voters(3)
+        says(second.wait_output(": healthy", "status"), "3 of 3 available")
+        says(second.wait_output("(?s)ok +quorum.*ok +members.*ok +open.*ok +config", "doctor"), "backup.enabled")
+        third.stop()
+        first.wait_output("kubectl delete pvc", "doctor")
+        second.stop()
+        first.wait_output("no quorum", "status")
+        first.wait_output("(?s)FAILED: quorum.*kubectl get pods", "doctor")
+
+
+def test_rescue_acts_once_and_again():
+    with Release(3) as release:
+        first, second, third = release.install()
+        says(first.wait_output("has a quorum", "rescue", "--yes"), "kubectl delete pvc")
+        keys, incarnations = [], {first.incarnation()}
+        for key in "a", "b":
+            keys.append(key)
+            first.put(key)
+            second.lose_volume()
+            third.lose_volume()
+            says(first.wait_output("refuses connections", "rescue", "--yes"), "--expel")
+            second.launch()
+            third.launch()
+            says(first.wait_output("add --yes", "rescue"), "store-1: has no data")
+            first.wait_output("store-2: empty", "status")
+            request = Path(first.data_dir, "rescue-requested")
+            expect("a refusal leaves no request", not request.exists())
+            first.wait_output("restarts now", "rescue", "--yes")
+            expect("the exit status", first.exit_status, 0)
+            first.restart_after_exit()
+            first.wait_voters(3)
+            until("the request is gone", lambda path=request: not path.exists())
+            expect("the keys", third.keys(), keys)
+            incarnations.add(first.incarnation())
+        expect("the number of incarnations", len(incarnations), 3)
+
+
+def test_rescue_refuses_the_older_survivor():
+    with Release(3) as release:
+        first, second, third = release.install()
+        first.stop()
+        second.put("newer")
+        third.lose_volume()
+        second.wait_output("no quorum", "status")
+        second.stop()
+        # Each then dials the other in vain, while commands still reach the client ports.
+        second.environment["CONCLAVE_LISTEN_PEER_URLS"] = third.peer_url
+        first.environment["CONCLAVE_LISTEN_PEER_URLS"] = f"https://127.0.0.1:{third.client_port}"
+        first.launch()
+        second.launch()
+        first.wait_output("store-1 has the newest data", "rescue")
+        says(first.exec("rescue", "--yes", status=1), "store-1")
+        expect("no request is left", not Path(first.data_dir, "rescue-requested").exists())
+
+
+def test_expelled_member_is_told_how_to_return():
+    with Release(2) as release:
+        first, second = release.install()
+        first.put("a")
+        second.stop()
+        first.wait_output("restarts now", "rescue", "--yes", "--expel", second.name)
+        first.restart_after_exit()
+        first.put("b")
+        second.launch()
+        second.wait_log("kubectl delete pvc", second.start_mark(), timeout_s=120)
+        second.lose_volume()
+        second.launch()
+        expect("the keys", second.keys(), ["a", "b"])
+
+
+def test_rescue_request_survives_crashes():
+    """The files are those that a crash leaves before and after raftd has acted."""
+    with Release(1) as release:
+        pod, = release.install()
+        pod.put("a")
+        request, old = Path(pod.data_dir, "rescue-requested"), pod.incarnation()
+        bound = f"member={pod.ctl('member', 'list')['header']['member_id']:x}\nincarnation={old}\n"
+
+        def start_with_request():
+            pod.stop()
+            request.write_text(bound, encoding="utf-8")
+            pod.launch()
+            expect("the keys", pod.keys(), ["a"])
+            until("the request is gone", lambda: not request.exists())
+            return pod.incarnation()
+        new = start_with_request()
+        expect("a request that was bound acts", new != old)
+        expect("the incarnation after a spent request", start_with_request(), new)
+
+
+def test_sidecar_reports_wrong_settings():
+    with Release(1) as release, Bucket() as bucket:
+        pod, = release.install()
+        to, aws = f"--to={bucket.url()}", bucket.environment()
+        for flags, variables, wanted in (
+                (["--to="], aws, "backup.location is empty"),
+                ([to, "--encrypt-to="], aws, "backup.encryptTo takes a public key"),
+                ([to, "--interval=soon"], aws, "must be a duration"),
+                ([to], aws | {"AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": ""}, "needs credentials"),
+                ([to], aws | {"AWS_SECRET_ACCESS_KEY": "wrong"}, "SignatureDoesNotMatch")):
+            pod.run_sidecar(*flags, variables=variables)
+            pod.sidecar.wait_log(wanted)
+            pod.wait_output(f"(?s): degraded.*{wanted}", "status")
+            pod.wait_output(wanted, "backup", "--now", container="archive")
+            expect("the exit status of --now", pod.exit_status, 1)
+        expect("the bucket's objects", bucket.keys(), [])
+        bucket.down()
+        pod.run_sidecar(to, variables=aws)
+        pod.sidecar.wait_log("are tried again")
+        bucket.up()
+        pod.wait_output("Off-host: +backup of", "status")
+
+
+@options(timeout_s=600)
+def test_new_release_starts_from_the_bucket():
+    with Bucket() as bucket, Release(1) as old, Release(3, restores=True) as new, Release(1) as unrelated:
+        aws, identity = bucket.environment(), Path(old.dir, "backup.key")
+        flags = [f"--to={bucket.url()}", f"--encrypt-to={new_key(identity)}"]
+        pod, = old.install()
+        pod.run_sidecar(*flags, variables=aws)
+        pod.wait_output("Off-host: +backup of", "status")
+        wanted = pod.put("kept")
+        last = pod.put("mistake")
+        says(pod.exec("backup", status=1), "-c archive")
+        says(pod.exec("backup", "--off", status=1), "backup.enabled")
+        pod.wait_output(f'"archive_revision":{last}', "backup", "-w", "json", container="archive")
+        says(pod.exec("backup", "--now", container="archive"), f"Last backup:  revision {last}")
+        verify = "backup", "--verify", "--identity", "-"
+        says(pod.exec(*verify, container="archive", status=2), "needs -i")
+        says(pod.exec(*verify, container="archive", stdin=identity.read_text(encoding="utf-8")), "has succeeded")
+        pod.remove_sidecar()
+        pod.wait_output("off-host backups have stopped", "status")
+        pod.wait_output("Off-host backups are off", "backup", "--off")
+        pod.wait_output(": healthy", "status")
+        pod.stop()
+
+        def restore(member, *words, status=0):
+            return member.exec("restore", bucket.url() + "/", f"--to={wanted}", *words, container="restore", variables=aws, status=status)
+        first, second, _ = new.members
+        says(restore(second), "only the first member")
+        new.configure(in_seconds(-1))
+        says(restore(first), "bootstrap-until has passed")
+        new.configure(in_seconds(3600))
+        says(restore(first, status=1), "nothing was restored")
+        expect("a failed fetch leaves no file", not first.snapshot.exists())
+        says(restore(first, f"--identity={identity}"), f"will start from revision {wanted}")
+        new.install()
+        expect("the restored keys", second.keys(), ["kept"])
+        for member in new.members:
+            member.run_sidecar(*flags, variables=aws)
+        for member in new.members:
+            member.sidecar.wait_log("the uploads begin", timeout_s=120)
+        second.wait_output(r"(?s): healthy.*of timeline 2", "status")
+
+        pod, = unrelated.install()
+        pod.run_sidecar(*flags, variables=aws)
+        says(pod.wait_output("backups of another cluster", "status"), "backup.continue")
+
+        bucket.down()
+        says(restore(first), "this member has data")
+        expect("the plain copy is gone", not first.snapshot.exists())
+        first.lose_volume()
+        bucket.up()
+        first.wait_output("the cluster runs", "restore", bucket.url(), container="restore", variables=aws)
+        expect("the exit status of the init container", first.exit_status, 0)
