@@ -7,6 +7,7 @@
 
 #include <inttypes.h>
 #include <stdbool.h>
+#include "lib/datadir/names.h"
 #include "lib/util/pod.h"
 
 struct raftd_members;
@@ -25,6 +26,16 @@ char *raftd_advice_bootstrap(bool are_all_empty);
 
 #define RAFTD_ADVICE_POD_RESCUE                                                                    \
     "run " POD_RESCUE " for one member, and delete the claims and pods of the others"
+
+/* Sentences that end a message about force-new-cluster, which a pod cannot be given. The first is for
+ * members that differ and keep running, and the second for one that has stopped. */
+#define RAFTD_ADVICE_POD_CHOOSE                                                                    \
+    host_or_pod("",                                                                                \
+                ". In pods, delete the claims and pods of all others at once, and run " POD_RESCUE \
+                " for that member")
+#define RAFTD_ADVICE_POD_FORCE                                                                     \
+    host_or_pod("", ". In a pod, a forced start is requested by an empty file " DATA_RESCUE        \
+                    " in the volume, which another pod has to create")
 
 /* How to choose the member to force. Takes this member's last term and index. A deposed leader can
  * have the longest WAL, and a keyspace without a WAL can be ahead of every WAL. */

@@ -15,6 +15,7 @@
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "raftd/advice.h"
 
 enum { FILE_VERSION = 1 };
 
@@ -102,7 +103,8 @@ void differences_refuse(struct differences *d, enum difference_kind kind)
     assert(d->indexes[kind] != 0);
     if (d->refused_kinds == 0)
         log_error(
-            "this member's keyspace was found to differ from another's, so it refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, stop all members, start the member whose data is right with force-new-cluster, disarm the alarm, and replace the others");
+            "this member's keyspace was found to differ from another's, so it refuses linearizable reads and writes until a majority of the voters agrees with it or its keyspace is replaced. Start any missing members. If that decides nothing, stop all members, start the member whose data is right with force-new-cluster, disarm the alarm, and replace the others%s",
+            RAFTD_ADVICE_POD_CHOOSE);
     d->refused_kinds |= 1U << kind;
 }
 

@@ -376,15 +376,20 @@ NORETURN static void stop(const struct forks *f, const struct other *rival)
     CLEANUP(freep) char *advice = advise_replacement(f);
     CLEANUP(freep) char *side = rival != NULL ? xasprintf("member %016" PRIx64, rival->id)
                                               : xstrdup("members with removals that it lacks");
-    CLEANUP(freep) char *text = xasprintf(
-        "this member has stopped, because its log has forked from that of %s. "
-        "Each side may have the only copy of some writes. To keep this side, stop "
-        "the members of the other, run `rm %s` and start again. %s%s",
-        side, mark,
-        f->is_in_repair ? "Its WAL is corrupt or an older copy, so it then needs a repair by a "
-                          "quorum of this side, or else --force-new-cluster. "
-                        : "",
-        advice);
+    CLEANUP(freep) char *text =
+        in_pod()
+            ? xasprintf(
+                  "this member has stopped, because its log has forked from that of %s. Each side may have the only copy of some writes. To keep this side, stop the members of the other, and let another pod that mounts this volume remove %s. %s",
+                  side, mark, advice)
+            : xasprintf("this member has stopped, because its log has forked from that of %s. "
+                        "Each side may have the only copy of some writes. To keep this side, stop "
+                        "the members of the other, run `rm %s` and start again. %s%s",
+                        side, mark,
+                        f->is_in_repair
+                            ? "Its WAL is corrupt or an older copy, so it then needs a repair by a "
+                              "quorum of this side, or else --force-new-cluster. "
+                            : "",
+                        advice);
 
     stop_with(f, text);
 }

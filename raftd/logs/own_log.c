@@ -320,6 +320,6 @@ void own_log_check_leader(const struct raftd_self *self, const struct raftd_memb
         "the leader %" PRIx64 " lacks entries up to %" PRIu64 " that were committed here, as "
         "after a rollback of the other members' disks, or of this one's. This member may have the last copy "
         "of those writes. To keep them, and lose what the others have accepted since, stop "
-        "the others and start this member with --force-new-cluster. %s",
-        m->from, status.commit_index, advice);
+        "the others and start this member with --force-new-cluster%s. %s",
+        m->from, status.commit_index, RAFTD_ADVICE_POD_FORCE, advice);
 }

@@ -14,6 +14,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
+#include "raftd/advice.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/hashes.h"
@@ -109,7 +110,8 @@ static void judge_tie(struct divergence *d)
         "the keyspaces of the members differ, and no majority agrees: this member refuses "
         "linearizable reads, and the leader raises the CORRUPT alarm if it sees the same. Start any missing members, and check that all reach each other. If that "
         "decides nothing, stop all members, start the member whose data is right with "
-        "force-new-cluster, disarm the alarm, and replace the others");
+        "force-new-cluster, disarm the alarm, and replace the others%s",
+        RAFTD_ADVICE_POD_CHOOSE);
     d->must_raise = true;
 }
 

@@ -101,8 +101,8 @@ NORETURN static void give_up(const struct rejoin *j, const char *finding, uint64
                     finding, restore);
     if (applied_index != 0)
         salvage = xasprintf(". Or start once with --force-new-cluster to continue from the "
-                            "keyspace, without any writes after entry %" PRIu64,
-                            applied_index);
+                            "keyspace, without any writes after entry %" PRIu64 "%s",
+                            applied_index, RAFTD_ADVICE_POD_FORCE);
     daemon_exit(j->args.self->daemon, DAEMON_EXIT_CORRUPT,
                 "%s. No other voter is known to have a copy, and the WAL was left as it is. "
                 "Restore a backup with `%s`, which keeps the old files%s",

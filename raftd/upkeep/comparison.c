@@ -13,6 +13,7 @@
 #include "lib/util/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "raftd/advice.h"
 #include "raftd/file_saver.h"
 #include "raftd/keyspace/differences.h"
 #include "raftd/keyspace/feed.h"
@@ -309,9 +310,10 @@ static void report_no_majority(struct comparison *c, struct tally t, uint64_t in
     log_error(
         "as of entry %" PRIu64 ", only %zu of %zu members have the contents of this one, and "
         "no majority has others; unconfirmed copies do not count. %s start the "
-        "member whose data is right with force-new-cluster, disarm any CORRUPT alarm, and replace the others",
+        "member whose data is right with force-new-cluster, disarm any CORRUPT alarm, and replace the others%s",
         index, t.same - t.copies, t.members,
-        t.up < t.members ? "Start the missing members, or" : "Stop all members,");
+        t.up < t.members ? "Start the missing members, or" : "Stop all members,",
+        RAFTD_ADVICE_POD_CHOOSE);
     if (!c->is_awaited && t.different_voters > 0 &&
         raftd_member_is_voter(raftd_members_find(c->args.members, c->args.self->member_id)))
         corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
@@ -342,8 +344,8 @@ static void report_dispute(struct comparison *c)
     log_error("as of entry %" PRIu64 ", the voters differ in their permissions, leases or other "
               "metadata, and no majority agrees; unconfirmed copies do not count. Stop "
               "all members, start the member whose data is right with force-new-cluster, disarm "
-              "the alarm, and replace the others",
-              index);
+              "the alarm, and replace the others%s",
+              index, RAFTD_ADVICE_POD_CHOOSE);
     corruption_raise_alarm(c->args.corruption, c->args.self->member_id);
 }
 
