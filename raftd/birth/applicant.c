@@ -300,7 +300,7 @@ static char *explain_no_bootstrap(const struct applicant *a, bool are_all_ready)
                          a->args.wanted->list.list[0].name);
     if (identity_names_log(disk_identity(a->args.disk)))
         return xasprintf("%s/" DATA_IDENTITY " shows that this host has been a member: put its WAL "
-                         "and keyspace back, or empty the data directory",
+                         "and keyspace back, or give it a new, empty disk",
                          disk_member_dir(a->args.disk));
     if (*conf->bootstrap_snapshot != '\0' && access(conf->bootstrap_snapshot, R_OK) != 0)
         return xasprintf("The cluster is to be restored from %s (bootstrap-snapshot): %s",
