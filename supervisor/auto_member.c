@@ -10,6 +10,7 @@
 #include "lib/datadir/member_files.h"
 #include "lib/log/log.h"
 #include "lib/settings/settings.h"
+#include "lib/util/pod.h"
 #include "lib/util/process_one.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
@@ -85,6 +86,9 @@ static int restore(const struct datadir *d, const struct settings *s, const char
     if (r == 0)
         r = put_in_place(d, stage);
     tree_remove(stage);
+    /* There it is a decrypted copy on the node's own disk, which the pod has fetched itself. */
+    if (r == 0 && in_pod())
+        (void)unlink(settings_text(s, "bootstrap-snapshot"));
     if (r < 0)
         log_error("%s cannot be restored into %s, so no cluster was created: %s",
                   settings_text(s, "bootstrap-snapshot"), d->path,

@@ -217,8 +217,8 @@ const struct setting_def setting_defs[] = {
              "time, such as 2027-01-31T12:00:00Z."},
     {.name = "bootstrap-snapshot", .type = SETTING_STRING, .daemons = FOR_RAFTD, .series = "",
      .group = "Clustering",
-     .help = "With auto-membership, a snapshot file on the first listed member, from which a new "
-             "cluster is restored."},
+     .help = "With auto-membership, a snapshot file from which a new cluster is restored. Only "
+             "the first listed member reads it."},
     {.name = "root-password-file", .type = SETTING_STRING, .daemons = FOR_RAFTD, .series = "",
      .group = "Clustering",
      .help = "With auto-membership, a file with the password of root. A new cluster has logins "

@@ -546,6 +546,12 @@ void settings_reload(struct settings *s, const struct settings *newer, char **re
         s->values[i].text = xstrdup(value);
         s->values[i].source = newer->values[i].source;
     }
+    /* Until the restart, a new cluster would not be what the file asks for. */
+    if (strcmp(settings_text(s, "bootstrap-snapshot"),
+               settings_text(newer, "bootstrap-snapshot")) != 0 ||
+        strcmp(settings_text(s, "root-password-file"),
+               settings_text(newer, "root-password-file")) != 0)
+        settings_set(s, "bootstrap-until", xstrdup(""));
     if (ignored.len > 0)
         buf_append_u8(&ignored, '\0');
     *ret_ignored = (char *)ignored.data;

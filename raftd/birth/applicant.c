@@ -36,6 +36,7 @@ struct applicant {
     struct loop_timer *timer;
     size_t dialed_count;
     const char *obstacles[RAFT_MEMBERS_MAX]; /* by place, as of the last query from there */
+    bool is_id_inherited;                    /* from an earlier process */
     uint64_t founder; /* the first member's ID, if this one's was drawn for its bootstrap */
     struct log_pace status_pace, log_pace;
 };
@@ -60,6 +61,7 @@ static void draw_id(struct applicant *a, uint64_t founder)
         daemon_fatal(self->daemon, "cannot write %s/" DATA_APPLICANT ": %s", dir, strerror(-e));
     self->member_id = id;
     a->founder = founder;
+    a->is_id_inherited = false;
     peers_set_identity(a->args.peers, 0, id);
 }
 
@@ -80,6 +82,7 @@ static void load_id(struct applicant *a)
     CLEANUP(freep) char *text = finding_read(disk_member_dir(a->args.disk), DATA_APPLICANT);
 
     a->args.self->member_id = text != NULL && own_place(a) != 0 ? strtoull(text, NULL, 16) : 0;
+    a->is_id_inherited = true;
     if (a->args.self->member_id <= RAFT_MEMBERS_MAX)
         draw_id(a, 0);
     peers_set_identity(a->args.peers, 0, a->args.self->member_id);
@@ -117,12 +120,14 @@ void applicant_on_reload(struct applicant *a)
             peers_set(a->args.peers, i + 1, &list->list[i].urls);
 }
 
-/* The order decides who bootstraps. */
+/* What the members of a new cluster have to agree on. The order decides who bootstraps. */
 static char *list_text(const struct applicant *a)
 {
+    const struct raftd_conf *conf = a->args.self->conf;
     CLEANUP(freep) char *sorted = boot_cluster_text(&a->args.wanted->list);
 
-    return xasprintf("%s %s", a->args.wanted->list.list[0].name, sorted);
+    return xasprintf("%s\n%s\n%s\n%d", a->args.wanted->list.list[0].name, sorted,
+                     conf->bootstrap_snapshot, *conf->root_password_file != '\0');
 }
 
 static void ask_all(struct applicant *a)
@@ -164,7 +169,7 @@ int applicant_on_query(struct applicant *a, uint64_t from, struct bytes body)
     if (place < 0 || from == 0 || peers_applicant_at(a->args.peers, (uint64_t)place + 1) != from)
         return 0;
     if (!bytes_eq(list, bytes_str(own)))
-        a->obstacles[place] = "another initial-cluster";
+        a->obstacles[place] = "another initial-cluster, bootstrap-snapshot or root-password-file";
     else if (own_place(a) == 0 && founder != a->args.self->member_id)
         a->obstacles[place] = "does not reach all others";
     else
@@ -235,8 +240,9 @@ void applicant_on_members(struct applicant *a, uint64_t from, uint64_t cluster_i
     if (own == NULL || cluster_id == 0 || own_place(a) < 0 || !loop_timer_active(a->timer) ||
         !identity_peer_has_log(disk_identity(a->args.disk), from))
         return;
-    /* An ID with client URLs has had a log, so this disk is an older copy. */
-    if (own->removed || *own->client_urls != '\0' ||
+    /* An ID with client URLs has had a log, so this disk is an older copy. That of a learner may have
+     * had one, and is cheap to replace. */
+    if (own->removed || *own->client_urls != '\0' || (own->is_learner && a->is_id_inherited) ||
         !url_list_eq(&own->peer_urls, &self->advertise_urls)) {
         draw_id(a, 0);
         return;
@@ -303,8 +309,9 @@ static char *explain_no_bootstrap(const struct applicant *a, bool are_all_ready)
                          "and keyspace back, or give it a new, empty disk",
                          disk_member_dir(a->args.disk));
     if (*conf->bootstrap_snapshot != '\0' && access(conf->bootstrap_snapshot, R_OK) != 0)
-        return xasprintf("The cluster is to be restored from %s (bootstrap-snapshot): %s",
-                         conf->bootstrap_snapshot, strerror(errno));
+        return xasprintf("The cluster is to be restored from %s (bootstrap-snapshot): %s%s",
+                         conf->bootstrap_snapshot, strerror(errno),
+                         host_or_pod("", ". Delete this pod, so that it fetches the file"));
     return NULL;
 }
 

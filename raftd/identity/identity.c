@@ -10,6 +10,7 @@
 #include "lib/daemon/daemon.h"
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/sha256.h"
 #include "lib/util/xmalloc.h"
@@ -20,10 +21,9 @@
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
 
-/* The bits of an incarnation above the random ones count forced starts. The count wraps, and begins
- * anywhere after a restore, so only a small difference shows an order. */
-enum { INCARNATION_RANDOM_BITS = 40, FORCED_STARTS_MAX = 64 };
-static const uint64_t random_mask = (UINT64_C(1) << INCARNATION_RANDOM_BITS) - 1;
+/* The incarnation of a forced start is a tag, its time in units of 16 s, and random bits. The time is
+ * always above that of the incarnation before, so the clock orders only starts from different disks. */
+enum { FORCE_TAG = 0xf5c, FORCE_TIME_BITS = 28, FORCE_RANDOM_BITS = 24, FORCE_UNIT_S = 16 };
 
 struct met {
     uint64_t member_id, incarnation;
@@ -98,14 +98,25 @@ void identity_free(struct identity *id)
 
 /* ---- the WAL ---- */
 
+/* Returns 0 for an incarnation of another origin. */
+static uint64_t force_time(uint64_t incarnation)
+{
+    uint64_t stamp = incarnation >> FORCE_RANDOM_BITS;
+
+    return stamp >> FORCE_TIME_BITS == FORCE_TAG ? stamp % (UINT64_C(1) << FORCE_TIME_BITS) : 0;
+}
+
 static uint64_t draw_incarnation(const struct identity *id)
 {
+    uint64_t now = (uint64_t)MAX(clock_unix_ns(), 0) / 1000000000 / FORCE_UNIT_S;
+    uint64_t time = MAX(now, force_time(id->record.incarnation) + 1);
     uint64_t number = 0;
 
-    while ((number & random_mask) == 0)
+    while (number == 0)
         if (getrandom(&number, sizeof(number), 0) < 0 && errno != EINTR)
             daemon_fatal(id->self->daemon, "getrandom: %s", strerror(errno));
-    return (id->record.incarnation | random_mask) + 1 + (number & random_mask);
+    return (((uint64_t)FORCE_TAG << FORCE_TIME_BITS) + time) << FORCE_RANDOM_BITS |
+           number >> (64 - FORCE_RANDOM_BITS);
 }
 
 /* Returns whether the record has changed. */
@@ -369,12 +380,8 @@ bool identity_accepts(struct identity *id, const struct identity_peer *peer,
 
 bool identity_is_superseded(const struct identity *id, const struct peer_introduction *theirs)
 {
-    uint64_t ahead =
-        ((theirs->incarnation | random_mask) - (identity_incarnation(id) | random_mask)) >>
-        INCARNATION_RANDOM_BITS;
-
-    return id->is_settled && !id->is_forcing && !theirs->is_presumed && ahead != 0 &&
-           ahead <= FORCED_STARTS_MAX;
+    return id->is_settled && !id->is_forcing && !theirs->is_presumed &&
+           force_time(theirs->incarnation) > force_time(identity_incarnation(id));
 }
 
 uint64_t identity_incarnation_of(const struct identity *id, uint64_t member_id)

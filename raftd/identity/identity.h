@@ -78,7 +78,7 @@ bool identity_introduce(const struct identity *id, const struct identity_peer *c
 /* Judges a dialled member of this cluster, and logs a refusal once. */
 bool identity_accepts(struct identity *id, const struct identity_peer *peer,
                       const struct peer_introduction *theirs);
-/* After identity_accepts: whether more forced starts have led to their incarnation than to this one. */
+/* After identity_accepts: whether their incarnation began with a later forced start than this one. */
 bool identity_is_superseded(const struct identity *id, const struct peer_introduction *theirs);
 /* For a member without a WAL: whether a dialled member is of a restored or rescued cluster. */
 bool identity_has_met_later_incarnation(const struct identity *id);

@@ -37,6 +37,7 @@ struct contacts {
     size_t leaving_count;
     struct buf places; /* the trust directory's file `members`, as a C string */
     uint64_t places_due_ms;
+    uint64_t knock_due_ms;
 };
 
 struct contacts *contacts_new(const struct contacts_args *args)
@@ -174,11 +175,23 @@ void contacts_sync(struct contacts *c)
     }
 }
 
-/* A member that was away when it was removed is dialled once more, to be sent the list. */
-static void dial_removed(struct contacts *c, uint64_t id, const struct url_list *urls)
+static void dial_briefly(struct contacts *c, uint64_t id, const struct url_list *urls)
 {
     if (!peers_has(c->args.peers, id) && drop_later(c, id, LINGER_MS))
         peers_set(c->args.peers, id, urls);
+}
+
+void contacts_knock(struct contacts *c, const struct boot_cluster *listed)
+{
+    bool is_first = c->knock_due_ms == 0; /* The leader usually calls before long. */
+
+    if (c->args.members->count != 0 || c->args.first->count != 0 ||
+        self_now_ms(c->args.self) < c->knock_due_ms)
+        return;
+    c->knock_due_ms = deadline_after(c, is_first ? LINGER_MS : GUEST_MS);
+    for (size_t i = 0; i < listed->count && !is_first; i++)
+        if (strcmp(listed->list[i].name, c->args.self->name) != 0)
+            dial_briefly(c, i + 1, &listed->list[i].urls);
 }
 
 int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct bytes body)
@@ -195,8 +208,9 @@ int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct by
     if (peer_hello_decode(body, &hello) != 0)
         return -EBADMSG;
     url_list_split(hello.peer_urls, &urls);
+    /* A member that was away when it was removed is dialled once more, to be sent the list. */
     if (urls.count != 0 && known != NULL && known->removed)
-        dial_removed(c, h->from, &urls);
+        dial_briefly(c, h->from, &urls);
     else if (urls.count != 0 && peers_set(c->args.peers, h->from, &urls) == 0)
         log_info("learned of member %016" PRIx64 " from its own message", h->from);
     url_list_fini(&urls);

@@ -77,12 +77,41 @@ def test_bootstrap_needs_all_members_one_list_and_the_permission():
         cluster.configure([third], listed=[third, second, first])
         third.launch()
         expect_waiting([third], "n1 has no data, and another initial-cluster")
+        cluster.stop(settle=False)
         cluster.set_until(PAST)
         for member in cluster.members:
-            member.stop()
             member.launch()
         expect_waiting(cluster.members, "set bootstrap-until")
         cluster.set_until(OPEN)
+        cluster.wait_complete()
+
+
+def test_reload_allows_no_bootstrap_with_former_settings():
+    with AutoCluster(1) as cluster:
+        member, = cluster.members
+        cluster.set_until(PAST)
+        member.launch()
+        expect_waiting([member], "set bootstrap-until")
+        Path(f"{member.dir}/new.yml").write_text(f"initial-cluster: n1={member.peer_url}\nbootstrap-until: '{OPEN}'\n"
+                                                 "bootstrap-snapshot: backup.db\n", encoding="ascii")
+        os.rename(f"{member.dir}/new.yml", f"{member.dir}/conclave.yml")
+        member.wait_log("need a restart: bootstrap-snapshot")
+        throughout("it creates no log", lambda: not has_log(member), 2)
+
+
+def test_member_that_was_removed_before_its_first_entry_joins_again():
+    with AutoCluster(hosts=4).start() as cluster:
+        late = cluster.hosts[3]
+        late.launch()
+        expect_waiting([late], "does not list n4")
+        late.pause(["stored"])  # Its raftd takes no entry without it.
+        cluster.set_size(4)
+        late.wait_log("starting member", timeout_s=90)
+        late.crash()
+        cluster.set_size(3)
+        cluster.wait_complete()
+        cluster.set_size(4)
+        late.launch()
         cluster.wait_complete()
 
 
@@ -154,8 +183,10 @@ def test_membership_follows_the_list():
 def test_running_member_stays_although_it_is_not_listed():
     with AutoCluster().start() as cluster:
         leader = cluster.wait_leader()
+        leader.wait_log("settings reloaded")  # The first contents count as new.
+        since = leader.log_mark()
         cluster.configure([leader], listed=[leader])
-        leader.wait_log("settings reloaded", leader.log_mark())
+        leader.wait_log("settings reloaded", since)
         throughout("all three are members", lambda: len(cluster.listed()) in (0, 3), 8)
         cluster.wait_complete()
 
