@@ -304,18 +304,21 @@ static void add_service_line(struct planner *p, const char *key, const char *val
 }
 
 /* They may be all that protects a cluster without TLS. */
-static void carry_address_filters(struct planner *p)
+static int carry_address_filters(struct planner *p)
 {
     static const char *const properties[] = {"IPAddressAllow", "IPAddressDeny"};
 
     for (size_t i = 0; i < ARRAY_LEN(properties); i++) {
-        CLEANUP(freep) char *prefixes = admin_unit_property(p->unit.name, properties[i]);
+        CLEANUP(freep) char *prefixes = etcd_unit_prefixes(p->unit.name, properties[i]);
         char *rest = prefixes;
 
+        if (prefixes == NULL)
+            return admin_fail("cannot read %s= of %s", properties[i], p->unit.name);
         for (const char *prefix; (prefix = strsep(&rest, " \n")) != NULL;)
             if (*prefix != '\0')
                 add_service_line(p, properties[i], prefix);
     }
+    return 0;
 }
 
 /* Returns NULL if Conclave can use the file where it is. */
@@ -712,9 +715,9 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
     };
     ret->old_wal_dir = wal_dir_of(&p, ret->old_data_dir);
     if (check_member(&p) < 0 || adopt_data_check(ret, *request->data_dir != '\0') < 0 ||
-        check_settings(&p) < 0 || check_nothing_opens(&p) < 0 || write_config(&p) < 0)
+        check_settings(&p) < 0 || check_nothing_opens(&p) < 0 || write_config(&p) < 0 ||
+        carry_address_filters(&p) < 0)
         return -1;
-    carry_address_filters(&p);
     ret->drop_in = drop_in(&p);
     ret->peer_cert = peer_file(&p, "cert");
     ret->peer_key = peer_file(&p, "key");

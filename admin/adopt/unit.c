@@ -1,5 +1,6 @@
 #include "admin/adopt/unit.h"
 
+#include <arpa/inet.h>
 #include <elf.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -111,21 +112,69 @@ static int read_process(struct etcd_unit *u, pid_t main_pid)
     return process_file(u->pid, "environ", &u->env);
 }
 
+/* ---- the bus ---- */
+
+static bool ask_bus(const char *unit, const char *property, const char *option, struct buf *out)
+{
+    CLEANUP(freep) char *object = NULL;
+
+    return sd_bus_path_encode("/org/freedesktop/systemd1/unit", unit, &object) >= 0 &&
+           admin_run(&(struct admin_run){
+               .argv =
+                   (const char *[]){"busctl", option, "get-property", "org.freedesktop.systemd1",
+                                    object, "org.freedesktop.systemd1.Service", property, NULL},
+               .out = out}) == 0;
+}
+
+/* The reply is "a(iayu) COUNT", and for each prefix its family, size, bytes and length in bits. */
+static bool read_prefixes(char *reply, struct buf *out)
+{
+    char *rest = reply;
+
+    if (strcmp(strsep(&rest, " "), "a(iayu)") != 0 || rest == NULL)
+        return false;
+    for (long count = strtol(rest, &rest, 10); count > 0; count--) {
+        int family = (int)strtol(rest, &rest, 10);
+        size_t size = strtoul(rest, &rest, 10);
+        unsigned char address[sizeof(struct in6_addr)] = {0};
+        char text[INET6_ADDRSTRLEN];
+
+        if (size > sizeof(address))
+            return false;
+        for (size_t i = 0; i < size; i++)
+            address[i] = (unsigned char)strtoul(rest, &rest, 10);
+        if (*rest == '\0' || inet_ntop(family, address, text, sizeof(text)) == NULL)
+            return false;
+        buf_appendf(out, "%s/%lu ", text, strtoul(rest, &rest, 10));
+    }
+    return *rest == '\0';
+}
+
+char *etcd_unit_prefixes(const char *name, const char *property)
+{
+    CLEANUP(freep) char *shown = admin_unit_property(name, property);
+    CLEANUP(buf_fini) struct buf reply = BUF_INIT;
+    CLEANUP(buf_fini) struct buf prefixes = BUF_INIT;
+
+    /* In RHEL 8, systemctl cannot print this type, and busctl has no JSON. */
+    if (strstr(shown, "[unprintable]") == NULL)
+        return xstrdup(shown);
+    if (!ask_bus(name, property, "--system", &reply) ||
+        !read_prefixes((char *)reply.data, &prefixes))
+        return NULL;
+    buf_append_u8(&prefixes, '\0');
+    return xstrdup((const char *)prefixes.data);
+}
+
 /* ---- stopped ---- */
 
 /* Unlike `systemctl show`, the bus keeps the boundaries between words. */
 static json_t *service_property(const char *unit, const char *property)
 {
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
-    CLEANUP(freep) char *object = NULL;
     json_t *reply, *data;
 
-    if (sd_bus_path_encode("/org/freedesktop/systemd1/unit", unit, &object) < 0 ||
-        admin_run(&(struct admin_run){
-            .argv = (const char *[]){"busctl", "--json=short", "get-property",
-                                     "org.freedesktop.systemd1", object,
-                                     "org.freedesktop.systemd1.Service", property, NULL},
-            .out = &out}) != 0)
+    if (!ask_bus(unit, property, "--json=short", &out))
         return NULL;
     reply = json_loads((const char *)out.data, 0, NULL);
     data = json_incref(json_object_get(reply, "data"));

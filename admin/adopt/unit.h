@@ -22,6 +22,9 @@ int etcd_unit_read(const char *name, struct etcd_unit *ret);
 void etcd_unit_fini(struct etcd_unit *u);
 /* The server that the unit starts (free()), or NULL if it starts a script. Reports nothing. */
 char *etcd_unit_server(const char *name);
+/* The addresses of IPAddressAllow= or IPAddressDeny=, between blanks or line ends (free()), or NULL
+ * if they cannot be read. */
+char *etcd_unit_prefixes(const char *name, const char *property);
 /* The word after `word`, or the first one for NULL. Returns NULL after the last. */
 const char *words_next(const struct buf *words, const char *word);
 /* Both return "" if there is none. `lead` is the name and its equals sign. */

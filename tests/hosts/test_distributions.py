@@ -31,11 +31,12 @@ PORTABLE_ETCD = """
     patchelf --set-interpreter "/srv/etcd/${loader##*/}" etcd"""
 
 ETCD_UNIT = """
-    useradd --system etcd
+    echo u etcd | systemd-sysusers -
     cat >/etc/systemd/system/etcd.service <<END
 [Service]
 User=etcd
 StateDirectory=etcd
+IPAddressDeny=192.0.2.0/24 2001:db8::/32
 Environment=LD_LIBRARY_PATH=/srv/etcd
 ExecStart=/srv/etcd/etcd --name {name} --data-dir /var/lib/etcd --initial-cluster {cluster} \\\\
     --listen-client-urls http://0.0.0.0:2379 --advertise-client-urls http://{address}:2379 \\\\
@@ -125,6 +126,8 @@ def etcd_is_adopted(s):
         member.wait("systemctl is-active conclave && ! systemctl is-active etcd")
         eventually("etcd's key", lambda member=member: expect_in("from\netcd", member.sh("conclavectl get from")))
         expect_running(member, "new", "conclave")
+        expect("the address filters", sorted(member.sh("grep IPAddress /etc/systemd/system/conclave.service.d/adopted.conf").split()),
+               ["IPAddressDeny=192.0.2.0/24", "IPAddressDeny=2001:db8::/32"])
 
 
 STEPS = [bare_hosts_install, cluster_forms, encrypted_backups_reach_a_bucket_that_the_host_trusts,
