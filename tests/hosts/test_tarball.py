@@ -1,7 +1,7 @@
 """The tarball's installer, on the usual hosts without the packages that Conclave's depend on."""
 
 from tests.hosts import machines, tarballs
-from tests.hosts.admin import TRUST, result
+from tests.hosts.admin import PATIENT, TRUST, result
 from tests.hosts.machines import at_once, eventually, kill_before
 from tests.hosts.scenario import live, scenario
 from tests.hosts.tarballs import HOME, directory, expect_running
@@ -19,7 +19,7 @@ IN_EMPTY_ROOT = f"""
         chroot empty conclave --data-dir /data >member.log 2>&1 &
         until chroot empty conclavectl put greeting alone; do kill -0 $! || {{ cat member.log; false; }}; sleep 0.5; done
         chroot empty age-keygen -o /key
-        chroot empty conclavectl snapshot save /saved.db
+        chroot empty conclavectl {PATIENT} snapshot save /saved.db
         chroot empty age -e -i /key /saved.db | chroot empty age -d -i /key -o /decrypted.db
         chroot empty conclavectl snapshot restore /decrypted.db --data-dir /restored
         kill $!; wait $! || [ $? = 143 ]
@@ -77,7 +77,8 @@ def tarball_and_packages_exclude_each_other(s):
 
 def cluster_forms(s):
     s.n1.sh(f"old/install; systemctl is-enabled conclave; test $(stat -c %a {TRUST}) = 755")
-    s.app.sh(f"conclave join --proxy {result(s.n1, 'init')['proxy_token']}; conclavectl put greeting hello")
+    s.app.sh(f"conclave join --proxy {result(s.n1, 'init')['proxy_token']}")
+    s.app.wait("conclavectl put greeting hello")
     expect_running(s.n1, "old", "conclave", "conclave-proxy", "conclave-trust")
 
 
