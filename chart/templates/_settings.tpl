@@ -58,7 +58,8 @@ instead, which also keeps clients out if one CA has issued both kinds of certifi
   {{- $_ := set $own "root-password-file" "/etc/conclave-root/password" }}
 {{- end }}
 {{- if .Values.restore.location }}
-  {{- $_ := set $own "bootstrap-snapshot" "/restore/snapshot.db" }}
+  {{- /* The members create a cluster only if they agree on this name, so a pod with earlier values restores nothing. */}}
+  {{- $_ := set $own "bootstrap-snapshot" (printf "/restore/%s.db" (include "conclave.restoreId" .)) }}
 {{- end }}
 {{- include "conclave.lines" $own | trim }}
 {{- include "conclave.lines" .Values.config }}

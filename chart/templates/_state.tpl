@@ -33,7 +33,7 @@ Returns, as JSON:
 {{- end }}
 
 {{- define "conclave.recreate" -}}
-`helm rollback --namespace {{ .Release.Namespace }} {{ .Release.Name }} {{ max 1 (sub .Release.Revision 1) }}` creates it again as it was.
+`helm rollback --namespace {{ .Release.Namespace }} {{ .Release.Name }} {{ max 1 (sub .Release.Revision 1) }}` creates it again. If `helm history` shows that revision as failed, use the deployed one.
 {{- end }}
 
 {{/*
@@ -42,7 +42,10 @@ Returns the new record as JSON, or refuses the change:
   bootstrapUntil  the server's setting, or empty
   requestedUntil  the last value of bootstrap.until, which acts only once
   generation      the highest tls.generation so far
-  restore         the location, moment and timeline to restore
+  restore         conclave.restoreId
+  hasServed       whether an upgrade has ever found a ready member
+  hasBackups      backup.enabled
+  pod             a checksum of the pod template
   fixed, volume   the values that cannot change
 */}}
 {{- define "conclave.record" -}}
@@ -72,20 +75,29 @@ Returns the new record as JSON, or refuses the change:
   {{- fail (printf "persistence cannot change while the StatefulSet exists. Repeat the upgrade with its earlier values, %s, or see docs/kubernetes.md#values-that-cannot-change." (toJson $last.volume)) }}
 {{- end }}
 
+{{- /* The StatefulSet would restart a remaining member while the others are gone, but still count for the quorum. */}}
+{{- $pod := include "conclave.memberPod" . | sha256sum }}
+{{- if and (lt $size (int $last.size)) (ne $pod $last.pod) }}
+  {{- fail "This upgrade would remove members and restart the others at once, which can cost the quorum. Change replicas alone, with --reuse-values and the installed chart, and the rest in another upgrade." }}
+{{- end }}
+
+{{- if and $last.hasBackups (not .Values.backup.location) }}
+  {{- fail "This upgrade lacks the backup values, so it would end the backups. Add --reuse-values, or your values file. To end them, set backup.enabled=false and keep backup.location." }}
+{{- end }}
+
 {{- /* Members that have data ignore a restore, which must not look like a success. */}}
-{{- $restore := "" }}
-{{- if .Values.restore.location }}
-  {{- $restore = pick .Values.restore "location" "to" "timeline" | toJson }}
-  {{- if and .Release.IsInstall $found.claims }}
-    {{- fail (printf "A restore needs empty volumes, but the claims data-%s-N exist. Remove restore.location to use their data, or restore under another release name. See docs/kubernetes.md#restore." (include "conclave.fullname" .)) }}
-  {{- else if and $last (ne $restore $last.restore) (dig "status" "readyReplicas" 0 $set) }}
-    {{- fail "The restore values have changed, but the cluster already serves, and only a new release can be restored. See docs/kubernetes.md#restore." }}
-  {{- end }}
+{{- $restore := include "conclave.restoreId" . }}
+{{- $hasServed := or $last.hasServed (dig "status" "readyReplicas" 0 $set) | empty | not }}
+{{- if and $restore .Release.IsInstall $found.claims }}
+  {{- fail (printf "A restore needs empty volumes, but the claims data-%s-N exist. Remove restore.location to use their data, or restore under another release name. See docs/kubernetes.md#restore." (include "conclave.fullname" .)) }}
+{{- else if and $restore $last (ne $restore $last.restore) (or $hasServed (not $last.restore)) }}
+  {{- fail "Only a new release can be restored. An upgrade can only correct the values of a restore that has not succeeded yet. See docs/kubernetes.md#restore." }}
 {{- end }}
 
 {{- /*
 The members create a cluster only if all listed ones are empty, so they cannot know of data on an unlisted volume.
-Hence there is no bootstrap after a change of the list, nor at an installation that finds such a volume.
+Hence there is no bootstrap after a change of the list, nor at an installation that finds such a volume. Neither
+does an empty cluster take the place of an unfinished restore.
 */}}
 {{- $requested := .Values.bootstrap.until }}
 {{- $until := "" }}
@@ -101,10 +113,11 @@ Hence there is no bootstrap after a change of the list, nor at an installation t
   {{- range $found.claims }}
     {{- if ge (int .) $size }}{{ $until = "" }}{{ end }}
   {{- end }}
-{{- else if eq $replicas (int $last.size) }}
+{{- else if and (eq $replicas (int $last.size)) (or $restore (not $last.restore)) }}
   {{- $until = $last.bootstrapUntil }}
 {{- end }}
 
 {{- dict "size" $size "bootstrapUntil" $until "requestedUntil" ($requested | default $last.requestedUntil | default "")
-    "generation" (max .Values.tls.generation ($last.generation | default 0)) "restore" $restore "fixed" $fixed "volume" $volume | toJson }}
+    "generation" (max .Values.tls.generation ($last.generation | default 0)) "restore" $restore
+    "hasServed" $hasServed "hasBackups" .Values.backup.enabled "pod" $pod "fixed" $fixed "volume" $volume | toJson }}
 {{- end }}

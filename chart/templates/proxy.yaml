@@ -14,6 +14,8 @@ no node gets a peer's key, and find the members by one DNS name, so that scaling
 {{- end }}
 {{- if ne $tls.requireCertificates (not (empty .existingSecret)) }}
   {{- fail "The proxies need proxy.existingSecret with tls.client.requireCertificates, and only then." }}
+{{- else if and .existingSecret (not (or $.Values.auth.enabled $.Values.networkPolicy.enabled)) }}
+  {{- fail "The proxies ask for no certificate, so they would open the cluster despite tls.client.requireCertificates. Set auth.enabled or networkPolicy.enabled." }}
 {{- else if .existingSecret }}
   {{- $_ := merge $own (dict "peer-cert-file" "/etc/conclave-tls/tls.crt" "peer-key-file" "/etc/conclave-tls/tls.key") }}
 {{- end }}
@@ -60,7 +62,7 @@ spec:
       labels:
         {{- include "conclave.podLabels" (list $ "proxy") | nindent 8 }}
       annotations:
-        {{- merge (dict "checksum/settings" (sha256sum $settings)) .podAnnotations | toYaml | nindent 8 }}
+        {{- merge (dict "checksum/settings" (sha256sum $settings)) (.podAnnotations | default dict) | toYaml | nindent 8 }}
     spec:
       {{- include "conclave.pod" (list $ .) | nindent 6 }}
       containers:

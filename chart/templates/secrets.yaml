@@ -15,7 +15,7 @@ Secrets that no pod mounts.
   {{- else if and (not $password) .Release.IsUpgrade }}
     {{- fail (printf "The Secret %s-root does not exist, and the members would not accept a new password. Set auth.existingSecret to a Secret with root's password. If it was deleted, %s" $name (include "conclave.recreate" .)) }}
   {{- else if and (not $password) (not $found.isNew) }}
-    {{- fail (printf "The volumes data-%s-N of an earlier installation exist, but the Secret %s-root does not, and the members would not accept a new password. Set auth.existingSecret to a Secret with root's password. See docs/kubernetes.md#uninstall." $name $name) }}
+    {{- fail (printf "The volumes data-%s-N of an earlier installation exist, but the Secret %s-root does not, and the members would not accept a new password. Set auth.existingSecret to a Secret with root's password. If that installation had logins off, they stay off until you run `conclavectl --admin auth enable` in a pod. See docs/kubernetes.md#uninstall." $name $name) }}
   {{- end }}
   {{- $_ := set $secrets "root" (dict "type" "Opaque" "data" (dict "password" ($password | default (randAlphaNum 32 | b64enc)))) }}
 {{- end }}
@@ -25,7 +25,7 @@ Secrets that no pod mounts.
 {{- $hosts := dict "peer" (list (printf "*.%s" $domain)) }}
 {{- if .Values.tls.client.enabled }}
   {{- $_ := set $hosts "client" (list (printf "*.%s" $domain) $domain $name $service (printf "%s.svc" $service)
-      (printf "%s.svc.%s" $service .Values.clusterDomain) "localhost" | concat .Values.tls.client.extraDnsNames) }}
+      (printf "%s.svc.%s" $service .Values.clusterDomain) "localhost" | concat (.Values.tls.client.extraDnsNames | default list)) }}
 {{- end }}
 {{- $renews := and $found.last (gt (int .Values.tls.generation) (int $found.last.generation)) }}
 
@@ -35,13 +35,15 @@ Secrets that no pod mounts.
   {{- $own := (lookup "v1" "Secret" $.Release.Namespace (printf "%s-%s-tls" $name $kind)).data }}
   {{- if not $found.online }}
     {{- fail (printf $offline (printf "tls.%s.existingSecret" $kind)) }}
-  {{- else if and $.Release.IsUpgrade (not $renews) (not (and $ca $own)) }}
-    {{- fail (printf "The Secret %s-%s-%s does not exist. To generate it, add --set tls.generation=%d. If it was deleted, %s" $name $kind (empty $ca | ternary "ca" "tls") (add1 $found.last.generation) (include "conclave.recreate" $)) }}
+  {{- else if and $own (not $ca) }}
+    {{- $remedy := $.Release.IsUpgrade | ternary (include "conclave.recreate" $) (printf "Set tls.%s.existingSecret=%s-%s-tls to keep the certificate." $kind $name $kind) }}
+    {{- fail (printf "The Secret %s-%s-ca does not exist, and nobody would trust a new CA. %s" $name $kind $remedy) }}
+  {{- else if and $.Release.IsUpgrade (not $renews) (not $own) }}
+    {{- fail (printf "The Secret %s-%s-tls does not exist. To generate it%s, add --set tls.generation=%d. If it was deleted, %s" $name $kind (empty $ca | ternary " with a new CA" "") (add1 $found.last.generation) (include "conclave.recreate" $)) }}
   {{- end }}
   {{- if not $ca }}
     {{- $made := genCA (printf "Conclave %s CA" $kind) 10950 }}
     {{- $ca = dict "tls.crt" (b64enc $made.Cert) "tls.key" (b64enc $made.Key) }}
-    {{- $own = dict }}
   {{- end }}
   {{- if or $renews (not $own) }}
     {{- $addresses := eq $kind "client" | ternary (list "127.0.0.1" "::1") list }}

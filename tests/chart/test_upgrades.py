@@ -32,6 +32,7 @@ def test_scaling_restarts_no_pod_and_keeps_a_majority():
         stopped = release.apply(replicas=0)
         expect("the list of a stopped cluster", (stopped["StatefulSet", NAME]["spec"]["replicas"], stopped.listed()), (0, pods(6)))
         expect_refusal(release.attempt(replicas=3), "no majority of the 6")
+        expect_refusal(release.attempt("podAnnotations.a=b", replicas=4), "Change replicas alone")
         shrunk = release.apply(replicas=4)
         expect("the members", shrunk.listed(), pods(4))
         expect("the pod templates", [one.template() for one in (grown, stopped, shrunk)], [first.template()] * 3)
@@ -68,13 +69,17 @@ def test_secrets_outlast_upgrades_and_the_release():
         expect("an upgrade without changes", release.apply(), first)
         release.uninstall()
         expect("the Secrets of the next installation", release.apply().secrets(), first.secrets())
-        for suffix, advice in (("root", "auth.existingSecret"), ("peer-ca", "tls.generation=2"), ("client-tls", "tls.generation=2")):
+        for suffix, advice in (("root", "auth.existingSecret"), ("peer-ca", "nobody would trust"), ("client-tls", "tls.generation=2")):
             secret = release.objects.pop(("Secret", f"{NAME}-{suffix}"))
             expect_refusal(release.attempt(), f"{NAME}-{suffix} does not exist", advice, "helm rollback")
             release.objects["Secret", f"{NAME}-{suffix}"] = secret
+        ca = release.objects.pop(("Secret", f"{NAME}-peer-ca"))
+        expect_refusal(release.attempt("tls.generation=2"), "nobody would trust")
         release.uninstall()
+        expect_refusal(release.attempt(), f"tls.peer.existingSecret={NAME}-peer-tls")
+        release.objects["Secret", f"{NAME}-peer-ca"] = ca
         del release.objects["Secret", f"{NAME}-root"]
-        expect_refusal(release.attempt(), "earlier installation", "auth.existingSecret")
+        expect_refusal(release.attempt(), "earlier installation", "auth.existingSecret", "auth enable")
         expect("the Secrets with an own password", f"{NAME}-root" not in release.apply("auth.existingSecret=own").secrets())
 
 
@@ -110,12 +115,32 @@ def test_installation_respects_kept_volumes():
 @options(needs=NEEDS)
 def test_restore_changes_only_until_the_cluster_serves():
     with Release(OWN_CERTIFICATES) as release:
-        release.apply("restore.location=s3://bucket/wrong")
-        release.apply("restore.location=s3://bucket/prod")
+        location = "restore.location=s3://bucket/prod"
+        wrong, right = release.apply(location, "restore.to=7"), release.apply(location)
+        expect("the bootstrap after a correction", bootstrap_of(right), bootstrap_of(wrong))
+        expect("old and new pods name different files", wrong.settings()["bootstrap-snapshot"] != right.settings()["bootstrap-snapshot"])
         release.objects["StatefulSet", NAME]["status"] = {"readyReplicas": 3}
-        expect_refusal(release.attempt("restore.location=s3://bucket/prod", "restore.to=7"), "already serves")
-        expect("the status with the same values", release.attempt("restore.location=s3://bucket/prod").returncode, 0)
-        expect("the containers without them", list(release.apply().containers()), ["member"])
+        expect_refusal(release.attempt(location, "restore.to=7"), "Only a new release")
+        release.apply(location, replicas=0)
+        expect_refusal(release.attempt(location, "restore.to=7"), "Only a new release")
+
+
+@options(needs=NEEDS)
+def test_dropped_restore_creates_no_empty_cluster():
+    with Release(OWN_CERTIFICATES) as release:
+        release.apply("restore.location=s3://bucket/prod")
+        dropped = release.apply()
+        expect("the containers and the bootstrap", (list(dropped.containers()), bootstrap_of(dropped)), (["member"], None))
+        expect_refusal(release.attempt("restore.location=s3://bucket/prod", f"bootstrap.until={in_hours(1)}"), "Only a new release")
+
+
+@options(needs=NEEDS)
+def test_backups_do_not_end_by_omission():
+    with Release(OWN_CERTIFICATES) as release:
+        release.apply(backup={"enabled": True, "location": "s3://bucket/prod"})
+        expect_refusal(release.attempt(replicas=5), "would end the backups")
+        expect("the containers", list(release.apply(backup={"location": "s3://bucket/prod"}).containers()), ["member"])
+        expect("the status without the location afterwards", release.attempt().returncode, 0)
 
 
 @options(needs=NEEDS)

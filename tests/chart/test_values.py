@@ -21,6 +21,7 @@ REFUSED = {
     "extraEnv[0].name=CONCLAVE_BOOTSTRAP_UNTIL": "must not have CONCLAVE_BOOTSTRAP_UNTIL",
     "proxy.enabled=true,proxy.config.proxy-endpoints=a": "proxy.config.proxy-endpoints is not allowed",
     "proxy.enabled=true,tls.client.requireCertificates=true": "proxy.existingSecret",
+    "proxy.enabled=true,proxy.existingSecret=p,tls.client.requireCertificates=true,auth.enabled=false": "would open the cluster",
     "tls.client.enabled=false,tls.client.requireCertificates=true": "needs tls.client.enabled",
     "tls.client.existingSecret=peer": "must be different",
     "backup.enabled=true": "needs backup.location",
@@ -51,6 +52,21 @@ def test_version_is_the_products():
 def test_refusals():
     for change, message in REFUSED.items():
         expect_refusal(helm("template", "store", CHART, f"--set={change}", values=GITOPS), message)
+    expect_refusal(helm("template", "1st", CHART, values=GITOPS), "fullnameOverride")
+
+
+@options(needs=NEEDS)
+def test_optional_values_may_be_null():
+    def optional(schema, values, prefix=""):
+        for key, part in schema.get("properties", {}).items():
+            if key in schema.get("required", []):
+                yield from optional(part, values.get(key, {}), f"{prefix}{key}.")
+            elif key not in values:
+                yield prefix + key
+
+    keys = set(optional(json.loads((CHART / "values.schema.json").read_text()), GITOPS | EVERYTHING)) - {"global", "enabled"}
+    expect("the optional values", {"affinity", "podLabels", "commonAnnotations", "proxy.podAnnotations"} <= keys)
+    expect("the members", len(render("--set", ",".join(f"{key}=null" for key in sorted(keys)), **EVERYTHING).listed()), 3)
 
 
 @options(needs=NEEDS)
@@ -130,7 +146,7 @@ def test_alerts_are_the_manuals():
     expect("the job", job, f"conclave/{NAMESPACE}/{NAME}")
     expect("the rules", [(rule["alert"], rule["expr"]) for rule in rules],
            [(rule["alert"], rule["expr"].replace('job=~"conclave.*"', f'job="{job}"')) for rule in original])
-    expect("advice for hosts", re.findall(r"systemctl|journalctl|LimitNOFILE|that host|backup --to", json.dumps(rules)), [])
+    expect("advice for hosts", re.findall(r"systemctl|journalctl|LimitNOFILE|that host|Move the WAL|db.kept|backup --to", json.dumps(rules)), [])
 
 
 @options(needs=NEEDS)
