@@ -41,7 +41,7 @@ def empty_majority_waits(release):
     for pod in (SURVIVOR, LOST[0]):
         advice = release.execute(pod, "conclave", "doctor", status=2)
         print(textwrap.indent(advice, "  "))
-        expect_in("conclave rescue", advice)
+        expect_in("docs/kubernetes.md", advice)
         expect("advice for hosts", [word for word in ("systemctl", "journalctl", "sudo") if word in advice], [])
 
 
