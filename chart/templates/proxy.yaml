@@ -7,7 +7,8 @@ no node gets a peer's key, and find the members by one DNS name, so that scaling
 {{- $metadata := include "conclave.metadata" (dict "root" $ "suffix" "proxy" "component" "proxy") }}
 {{- $selector := include "conclave.selector" (list $ "proxy") | fromYaml }}
 {{- $tls := $.Values.tls.client }}
-{{- $own := dict "proxy" "on" "runtime-dir" "/tmp" "listen-client-urls" "http://0.0.0.0:2379" "listen-metrics-urls" "http://0.0.0.0:2381"
+{{- $own := dict "proxy" "on" "data-dir" "/tmp/data" "runtime-dir" "/tmp"
+    "listen-client-urls" "http://0.0.0.0:2379" "listen-metrics-urls" "http://0.0.0.0:2381"
     "proxy-endpoints" (printf "%s://%s:2379" (include "conclave.clientScheme" $) (include "conclave.domain" $)) }}
 {{- if $tls.enabled }}
   {{- $_ := set $own "peer-trusted-ca-file" "/etc/conclave-tls/ca.crt" }}
