@@ -41,6 +41,7 @@ class Node:
     def __init__(self):
         self.dir = Path(tempfile.mkdtemp(prefix="ct-kube-"))
         self.state, self.kept = self.dir / "state", self.dir / "containers"
+        self.environment = {**os.environ, "CONCLAVE_NODE": str(self.state)}
         self.has_failed, self.api_client, self.token = False, None, None
         self.stopping, self.keeper = threading.Event(), threading.Thread(target=self._keep_logs, daemon=True)
 
@@ -69,8 +70,8 @@ class Node:
             shutil.rmtree(self.dir)
 
     def _script(self, *words, text=""):
-        return subprocess.run([SCRIPT, *map(str, words)], env={**os.environ, "CONCLAVE_NODE": str(self.state)}, input=text,
-                              capture_output=True, text=True, errors="replace", timeout=2 * WAIT_S, check=False)
+        return subprocess.run([SCRIPT, *map(str, words)], env=self.environment, input=text, capture_output=True, text=True,
+                              errors="replace", timeout=2 * WAIT_S, check=False)
 
     def _start(self):
         done = self._script("up")
@@ -116,6 +117,10 @@ class Node:
         if status not in (None, done.returncode):
             raise Failure(f"status {done.returncode} of {' '.join(map(str, words))[:300]}:\n{done.stdout}{done.stderr}")
         return done.stdout + (done.stderr if done.returncode else "")
+
+    def spawn(self, *words):
+        """It ends with the node."""
+        subprocess.Popen([SCRIPT, "run", *words], env=self.environment, stdout=subprocess.DEVNULL)
 
     def kubectl(self, *words, **settings):
         return self.run("kubectl", *words, **settings)

@@ -1,6 +1,8 @@
 """The life of a release with the default values, under a writer."""
 
 import re
+import ssl
+import urllib.request
 
 from tests.kubernetes.kubelet import Node, scenario, take, wait
 from tests.kubernetes.release import NAME, Release, member
@@ -32,6 +34,14 @@ def status_and_doctor_work(release):
     expect(f"checks that do not pass in\n{doctor}", {"members", "quorum", "config", "certificates"} - passed, set())
     expect("advice for hosts", [word for word in ("systemctl", "journalctl", "sudo") if word in status + doctor], [])
     release.execute(member(2), "conclavectl", "--admin", "put", "greeting", "hello")
+
+
+def console_opens(release):
+    release.node.spawn("kubectl", "--namespace", release.namespace, "port-forward", f"service/{NAME}", "2379")
+    context = ssl.create_default_context(cadata=release.ca.decode())
+    with wait("the console", lambda: urllib.request.urlopen("https://localhost:2379/console/", timeout=10, context=context),
+              OSError) as page:
+        expect_in("<title>", page.read().decode())
 
 
 def members_with_empty_volumes_return(release):
@@ -88,8 +98,12 @@ def proxy_serves(release):
     name, = wait("the proxy is ready", lambda: release.ready("proxy"))
     with Client([release.pods("proxy")[name]["status"]["podIP"] + ":2379"], user=("root", release.password)) as client:
         wait("a put through the proxy", lambda: client.put("proxied", "before"), RpcError)
-        runs = release.runs()
-        release.kubectl("delete", "pod", *runs)
+        pods = release.wait_whole(3)
+        for pod in pods:
+            release.cut_off([pod])
+            wait(f"a put while {pod} is cut off", lambda: client.put("proxied", "before", timeout=5), RpcError)
+            release.node.heal()
+        release.kubectl("delete", "pod", *pods)
         release.wait_whole(3)
         kv, _ = wait("the proxy finds the members' new addresses", lambda: client.get("proxied"), RpcError)
         expect("the value", kv.value, b"before")
@@ -105,7 +119,7 @@ def second_installation_finds_the_data(release):
     return release.writer.check(ids)
 
 
-STEPS = [chart_installs, members_with_empty_volumes_return, status_and_doctor_work, old_volume_returns,
+STEPS = [chart_installs, console_opens, members_with_empty_volumes_return, status_and_doctor_work, old_volume_returns,
          upgrade_changes_no_secret, scales_to_five_and_back, scales_to_zero_and_back, proxy_serves,
          second_installation_finds_the_data]
 
