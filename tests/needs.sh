@@ -142,7 +142,8 @@ need_image() {
         \( -name '*.[och]' -o -name .dirstamp \) -exec cp -p --parents -t "$dir" {} +)
     rm -rf "$dir/install_dirs.h" "$dir/root"
     DESTDIR=$dir/root make_in "$dir" install
-    oci/make-image "$dir/conclave.tar" "$dir/root"
+    oci/make-image "$dir/new.tar" "$dir/root"
+    mv "$dir/new.tar" "$dir/conclave.tar" # Another run may be reading it.
 }
 
 need=$1
