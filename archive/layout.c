@@ -266,6 +266,8 @@ static bool visit_catalog(void *user, const struct store_object *o)
         at++;
     if (at == c->count)
         APPEND(c->timelines, c->count) = (struct timeline){.id = id};
+    if (strstr(o->name, "/trial-") == NULL) /* Any host may record a trial. */
+        c->written_ms = MAX(c->written_ms, o->modified_ms);
     (is_marker ? take_marker : take_object)(&c->timelines[at], o);
     return true;
 }

@@ -153,6 +153,7 @@ struct span {
 struct catalog {
     struct timeline *timelines;
     size_t count;
+    int64_t written_ms; /* when a cluster last wrote a listed object, by the store's clock */
 };
 
 struct timeline_id timeline_id_make(unsigned int number, uint64_t cluster_id, uint64_t incarnation);

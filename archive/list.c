@@ -208,8 +208,8 @@ enum status command_list(const struct arguments *a, struct io_error *e)
             print_timeline(json_array_get(timelines, i));
     }
     if (a->json) {
-        json_auto_t *all =
-            json_pack("{sO sb}", "timelines", timelines, "has_authority", has_authority);
+        json_auto_t *all = json_pack("{sO sb sI}", "timelines", timelines, "has_authority",
+                                     has_authority, "written_ms", (json_int_t)r.catalog.written_ms);
 
         json_dumpf(all, stdout, JSON_COMPACT);
         putchar('\n');

@@ -12,10 +12,8 @@
 #include "archive/plan.h"
 #include "archive/rehearsal/rehearse.h"
 #include "archive/site.h"
+#include "lib/offsite/status.h"
 #include "lib/util/xmalloc.h"
-
-/* An idle cluster rehearses within 13 minutes, even if only its last member is left to do so. */
-enum { SILENT_S = 1200 };
 
 /* All below TIMELINE/, also what this release does not know. */
 struct inventory {
@@ -126,13 +124,13 @@ static int check_silent(const struct arguments *a, struct store *store, const st
 
     if (inventory_load(store, &own->id, &v, e) != 0)
         return -1;
-    if (v.modified_ms - target->modified_ms >= SILENT_S * INT64_C(1000))
+    if (v.modified_ms - target->modified_ms >= OFFSITE_SILENT_S * INT64_C(1000))
         return 0;
     return io_fail(e, IO_FAILED,
                    "timeline %s may be live: it was last written at %s. Stop its cluster, or "
                    "switch its backups off, and try again once this cluster has uploaded for "
                    "%d s beyond that time",
-                   a->timeline, moment_format(target->modified_ms).text, SILENT_S);
+                   a->timeline, moment_format(target->modified_ms).text, OFFSITE_SILENT_S);
 }
 
 /* Whether the target may be all that shows an earlier timeline's copy of the CA to be outdated. */
@@ -179,7 +177,7 @@ static int remove_timeline(const struct reader *r, const struct timeline *t,
     if (reader_run_all(r, remove_one, v->names, v->count, e) != 0)
         return -1;
     /* That permission is optional. In a directory, a recent upload may be of any timeline. */
-    (void)store_clean(r->store, v->prefix.text, SILENT_S, &ignored);
+    (void)store_clean(r->store, v->prefix.text, OFFSITE_SILENT_S, &ignored);
     return layout_put_json(r->store, name_of_pruned(&t->id).text, json_object(), e);
 }
 
@@ -191,7 +189,7 @@ static void print_json(const struct timeline *t, const struct timeline *own,
     bool keeps_ca = t->ca != 0 && t->ca == own->ca && current_authority_of(own) != NULL;
     /* Without an archive, release 0.3.0 is silent between backups, and records neither setting. */
     bool may_be_idle =
-        t->backup_count > 0 && v->modified_ms - v->modern_ms >= SILENT_S * INT64_C(1000);
+        t->backup_count > 0 && v->modified_ms - v->modern_ms >= OFFSITE_SILENT_S * INT64_C(1000);
     json_auto_t *o = json_pack("{ss sI sI sI ss* sb sb}", "timeline", t->id.text, "objects",
                                (json_int_t)v->count, "bytes", (json_int_t)v->bytes, "backups",
                                (json_int_t)t->backup_count, "extent", text, "may_lose_ca",

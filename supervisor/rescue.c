@@ -2,14 +2,11 @@
 #include "supervisor/rescue.h"
 
 #include <errno.h>
-#include <inttypes.h>
 #include <unistd.h>
-#include "lib/datadir/identity_record.h"
 #include "lib/datadir/names.h"
+#include "lib/datadir/rescue_request.h"
 #include "lib/log/log.h"
 #include "lib/settings/settings.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE "force-new-cluster"
@@ -21,22 +18,21 @@ static char *path_of(const struct settings *s, const char *name)
     return xasprintf("%s/%s", settings_text(s, "data-dir"), name);
 }
 
-/* Returns 1 if the request is due, 0 if it is spent, or a negative errno. */
-static int arm(const char *member_dir, const char *path, struct bytes request)
+/* Returns 1 if the request is due, 0 if it is spent or has expired, or a negative errno. */
+static int arm(const char *member_dir, const struct rescue_request *request)
 {
-    CLEANUP(freep) char *binding = NULL;
     struct identity_record record;
     int r = identity_record_read(member_dir, &record);
 
     if (r < 0)
         return r;
-    binding = xasprintf("member=%" PRIx64 "\nincarnation=%" PRIx64 "\n", record.member_id,
-                        record.incarnation);
-    if (record.force == FORCE_PENDING ||
-        (request.len > 0 && !bytes_eq(request, bytes_str(binding))))
+    if (rescue_request_is_spent(request, &record))
         return 0;
-    if (request.len == 0 && (r = atomic_file_write(path, bytes_str(binding), 0600, true)) < 0)
-        return r;
+    if (rescue_request_has_expired(request)) {
+        log_error("the requested rescue has expired and is dropped, because the other members may "
+                  "have a quorum by now. If they have none, request it again");
+        return 0;
+    }
     /* After an earlier rescue, raftd would want one start without the setting. */
     if (record.force == FORCE_SPENT) {
         record.force = FORCE_ARMED;
@@ -54,13 +50,14 @@ static void drop(const char *path)
 void rescue_begin(struct settings *s)
 {
     CLEANUP(freep) char *path = path_of(s, DATA_RESCUE), *member_dir = path_of(s, DATA_MEMBER);
-    CLEANUP(buf_fini) struct buf request = BUF_INIT;
+    struct rescue_request request;
     int r;
 
-    if (settings_are_proxy(s) || (r = small_file_read(path, &request)) == -ENOENT)
+    if (settings_are_proxy(s) ||
+        (r = rescue_request_read(settings_text(s, "data-dir"), &request)) == -ENOENT)
         return;
     if (r == 0)
-        r = arm(member_dir, path, buf_bytes(&request));
+        r = arm(member_dir, &request);
     is_forced = r > 0;
     if (is_forced) {
         log_warn("a rescue was requested, so this start has " FORCE);

@@ -2,9 +2,9 @@
  * Carries out the file rescue-requested, which `conclave rescue` leaves where it cannot edit the
  * settings: the member starts with force-new-cluster, once.
  *
- * The first start binds the empty file to the member's incarnation. raftd changes that atomically when it
- * begins to act, and finishes from there without the setting. So after a crash at any point, the
- * file is either still due or recognizably spent.
+ * The file names the member's incarnation. raftd changes that atomically when it begins to act, and
+ * finishes from there without the setting. So after a crash at any point, the file is either still due
+ * or recognizably spent. It also has a deadline, because the command's view of the cluster gets old.
  */
 #ifndef CONCLAVE_SUPERVISOR_RESCUE_H
 #define CONCLAVE_SUPERVISOR_RESCUE_H

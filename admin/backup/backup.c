@@ -34,6 +34,31 @@ static const char *const setting_flags[] = {"to",      "encrypt-to", "no-encrypt
 
 /* ---- the new settings ---- */
 
+/* Follows the links in the part that exists. free() */
+static char *resolve(const char *dir)
+{
+    CLEANUP(freep) char *known = xstrdup(dir), *real = NULL;
+
+    while ((real = realpath(*known != '\0' ? known : "/", NULL)) == NULL && *known != '\0')
+        *strrchr(known, '/') = '\0';
+    return xasprintf("%s%s/", real != NULL && strcmp(real, "/") != 0 ? real : "",
+                     dir + strlen(known));
+}
+
+static int check_outlives_pod(const char *dir)
+{
+    static const char *const own[] = {"/tmp/", "/var/tmp/", "/run/",
+                                      "/dev/", "/restore/", "/var/lib/conclave_"};
+    CLEANUP(freep) char *path = resolve(dir);
+
+    for (size_t i = 0; i < ARRAY_LEN(own); i++)
+        if (starts_with(path, admin_path(own[i])))
+            return admin_fail(
+                "%s is deleted with the pod. Set the Helm value backup.location to a bucket, or to a volume that all pods mount elsewhere, such as below /mnt",
+                dir);
+    return 0;
+}
+
 /* The unit has its own /tmp and cannot write to the others. */
 static int check_directory(const struct managed *m, const char *dir)
 {
@@ -55,6 +80,8 @@ static int check_directory(const struct managed *m, const char *dir)
 
     if (*dir != '/')
         return admin_fail_usage("--to must be s3://BUCKET/PREFIX or an absolute path");
+    if (in_pod() && check_outlives_pod(dir) < 0)
+        return -1;
     for (size_t i = 0; i < ARRAY_LEN(hidden) && *admin_path("") == '\0' && !in_pod(); i++)
         if (starts_with(path, hidden[i]))
             return admin_fail_usage(
@@ -167,6 +194,16 @@ static int check_settings(const struct managed *m, json_t *settings)
         return admin_fail_usage("%s", error);
     admin_progress("Checking %s.", s.location);
     status = access_check(settings, admin_socket(&m->settings), &err);
+    if (status == ACCESS_EXIT_FOREIGN && in_pod()) {
+        int r = origin_apply(&m->settings, settings);
+
+        if (r < 0 || (r > 0 && sidecar_save(settings) < 0))
+            return -1;
+        if (r > 0) {
+            buf_clear(&err);
+            status = access_check(settings, admin_socket(&m->settings), &err);
+        }
+    }
     if (status == 0)
         return check_encryption(settings);
     admin_fail("%s", (const char *)err.data);
@@ -362,7 +399,6 @@ static int prepare_sidecar(const struct managed *m, const struct ctl_args *args,
         return admin_fail("the Helm value backup.location is empty");
     if (read_location(m, args, settings) < 0 || read_flags(args, settings) < 0)
         return -1;
-    origin_apply(&m->settings, settings);
     return sidecar_save(settings) < 0 ? -1 : check_settings(m, settings);
 }
 

@@ -8,6 +8,7 @@
 #include "admin/backup/report.h"
 #include "admin/host/scratch.h"
 #include "admin/offsite/access.h"
+#include "admin/pod/sidecar.h"
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
 #include "lib/trust/registry.h"
@@ -145,7 +146,13 @@ int verify_offsite(const struct ctl_args *args)
     if (settings == NULL)
         return admin_fail_usage(
             "this host has no off-host settings; run conclave backup --verify LOCATION");
+    /* A sidecar also has settings that were refused, as for the location of another cluster. */
+    if (in_pod() && sidecar_signal(&m, 0) < 0)
+        return -1;
     status = report_read_status(&m);
+    if (in_pod() && *status.timeline == '\0')
+        return admin_fail("this cluster has no backup there yet%s%s",
+                          *status.error != '\0' ? ": " : "", status.error);
     source.name = field_text(settings, "location");
     source.trust_dir = m.trust_dir;
     if (*source.timeline == '\0')

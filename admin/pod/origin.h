@@ -1,6 +1,7 @@
 /*
  * A note beside bootstrap-snapshot that names the location and the cluster which the file came from. It
- * stands in for the --continue that an operator gives after a restore on a host.
+ * stands in for the --continue that an operator gives after a restore on a host, but only once that
+ * cluster has stopped: a copy beside it must not write to its location.
  */
 #ifndef CONCLAVE_ADMIN_POD_ORIGIN_H
 #define CONCLAVE_ADMIN_POD_ORIGIN_H
@@ -10,7 +11,8 @@
 /* Reports a failure. */
 int origin_write(const struct admin_settings *s, const char *location, const char *cluster_id);
 void origin_remove(const struct admin_settings *s);
-/* Sets `continues` in off-host settings that lack it, if they have the note's location. */
-void origin_apply(const struct admin_settings *s, json_t *offsite);
+/* For off-host settings whose location has another cluster's backups. Returns 1 if it has set
+ * `continues`, 0 if there is no note for them, or -1 after reporting why the note does not apply. */
+int origin_apply(const struct admin_settings *s, json_t *offsite);
 
 #endif

@@ -10,7 +10,8 @@
 #include "admin/host/config.h"
 #include "admin/host/system.h"
 #include "lib/datadir/names.h"
-#include "lib/util/atomic_file.h"
+#include "lib/datadir/rescue_request.h"
+#include "lib/util/pod.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -48,7 +49,22 @@ static int stop_after_exit(pid_t supervisor)
     _exit(0);
 }
 
-int request_rescue(const char *data_dir)
+int request_prepare(const char *data_dir, struct identity_record *ret)
+{
+    CLEANUP(freep) char *member_dir = xasprintf("%s/" DATA_MEMBER, data_dir);
+    struct rescue_request earlier;
+    int r = identity_record_read(member_dir, ret);
+
+    if (r < 0)
+        return admin_fail("cannot read %s/" DATA_IDENTITY ": %s", member_dir, strerror(-r));
+    /* The supervisor keeps a spent request until the member serves. */
+    if (ret->force == FORCE_PENDING ||
+        (rescue_request_read(data_dir, &earlier) == 0 && rescue_request_is_spent(&earlier, ret)))
+        return admin_fail("this member is already being rescued; " POD_LOGS " shows the progress");
+    return 0;
+}
+
+int request_rescue(const char *data_dir, const struct identity_record *member)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_RESCUE, data_dir);
     pid_t supervisor = find_supervisor(data_dir);
@@ -57,7 +73,7 @@ int request_rescue(const char *data_dir)
     if (supervisor != 0 && kill(supervisor, 0) < 0)
         return admin_fail("cannot signal the member: %s", strerror(errno));
     signal(SIGHUP, SIG_IGN);
-    r = atomic_file_write(path, BYTES_LIT(""), 0600, true);
+    r = rescue_request_write(data_dir, member);
     if (r == 0 && supervisor != 0)
         r = stop_after_exit(supervisor);
     if (r == 0)

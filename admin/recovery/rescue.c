@@ -284,11 +284,14 @@ static int force(const struct managed *m, const struct ctl_args *args, const cha
 static int force_in_pod(const struct managed *m, const struct ctl_args *args)
 {
     const char *name = admin_setting(&m->settings, "name");
+    struct identity_record member;
 
+    if (request_prepare(m->data_dir, &member) < 0)
+        return -1;
     (void)await_election(m, false);
     if (confirm(m, args, true) < 0 ||
         (!ctl_args_bool(args, "yes") && confirm(m, args, false) < 0) ||
-        request_rescue(m->data_dir) < 0)
+        request_rescue(m->data_dir, &member) < 0)
         return -1;
     return admin_result(
         json_pack("{ss}", "name", name),

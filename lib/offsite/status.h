@@ -14,6 +14,9 @@
 
 enum { OFFSITE_STATUS_PERIOD_S = 30 }; /* the file is written at least so often */
 enum { OFFSITE_TIMELINE_BYTES = 48 };
+/* A cluster that writes nothing to its location for so long has stopped. An idle one rehearses within
+ * 13 minutes, even if only its last member is left to do so. */
+enum { OFFSITE_SILENT_S = 1200 };
 
 struct offsite_status {
     int64_t updated_ms;

@@ -18,6 +18,7 @@ from tests.lib.observation import Log
 
 PREFIX = Path(os.environ["CONCLAVE_PREFIX"])
 CONCLAVE = PREFIX / "bin/conclave"
+SNAPSHOT = "restore/0f3a9c.db"  # Relative to each pod's folder, because all members must have the same setting.
 OF_HOSTS = re.compile(r"systemctl|journal|sudo|timedatectl|\.service|as root|/etc/conclave|conclave (join|leave|remove)|`(mv|rm) ")
 
 
@@ -30,7 +31,7 @@ class Sidecar(Log):
         self.log_path = f"{pod.dir}/archive.log"
         with open(self.log_path, "wb") as log:
             self.proc = subprocess.Popen([CONCLAVE, "backup", "--serve", *flags], env=pod.variables("archive") | variables,
-                                         stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                                         cwd=pod.dir, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def stop(self):
         expect("the sidecar has never exited", self.proc.poll() is None)
@@ -42,7 +43,7 @@ class Pod(Member):
     def __init__(self, release, name):
         super().__init__(release, name)
         self.root, self.sidecar = Path(self.dir), None
-        self.socket, self.snapshot = self.root / "admin.sock", self.root / "restore/snapshot.db"
+        self.socket, self.snapshot = self.root / "admin.sock", self.root / SNAPSHOT
         for mount in "data", "restore", "tmp", "archive":
             (self.root / mount).mkdir()
         self.environment = self.variables("member")
@@ -54,7 +55,7 @@ class Pod(Member):
                 "CONCLAVE_LISTEN_CLIENT_URLS": self.client_url, "CONCLAVE_ADVERTISE_CLIENT_URLS": self.client_url,
                 "CONCLAVE_LISTEN_PEER_URLS": self.peer_url, "CONCLAVE_INITIAL_ADVERTISE_PEER_URLS": self.peer_url,
                 "CONCLAVE_OFFSITE_STATUS": f"{self.dir}/archive/status.json",
-                **({"CONCLAVE_BOOTSTRAP_SNAPSHOT": str(self.snapshot)} if self.cluster.restores else {}),
+                **({"CONCLAVE_BOOTSTRAP_SNAPSHOT": SNAPSHOT} if self.cluster.restores else {}),
                 "CONCLAVE_ROOT": f"{self.dir}/{container}-root", "CONCLAVE_BINDIR": str(PREFIX / "bin"),
                 "CONCLAVE_LIBEXECDIR": str(PREFIX / "libexec/conclave"), "TMPDIR": f"{self.dir}/tmp", "PATH": os.environ["PATH"],
                 **{name: value for name, value in os.environ.items() if name.endswith("SAN_OPTIONS")}}
@@ -65,7 +66,7 @@ class Pod(Member):
     def exec(self, *words, container="member", status=0, stdin="", variables=None):
         """Returns both outputs, which must never advise what only a host can do."""
         done = subprocess.run([CONCLAVE, *words], env=self.variables(container) | (variables or {}), input=stdin, text=True,
-                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=200, check=False)
+                              cwd=self.dir, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=200, check=False)
         self.exit_status = done.returncode
         expect(f"{words} exits with {status}, not {done.returncode}: {done.stdout}", status in (None, done.returncode))
         expect(f"the output of {words} fits a pod: {done.stdout}", not OF_HOSTS.search(done.stdout))

@@ -1,16 +1,28 @@
 """The commands and containers of the chart's pod, on plain processes. Pod.exec also checks every output for advice of hosts."""
 
+import os
+import re
+import time
 from pathlib import Path
 
 from tests.lib import expect, options, until
 from tests.lib.bucket import Bucket
 from tests.recovery.archiving import new_key
-from tests.recovery.pods import Release, in_seconds
+from tests.recovery.pods import Release, Sidecar, in_seconds
 
 
 def says(text, *wanted):
     for phrase in wanted:
         expect(f"'{phrase}' is in: {text}", phrase in text)
+
+
+def pass_time(bucket, seconds, restored=None):
+    """Backdates the bucket's objects, and the fetch of a restored pod."""
+    for key in bucket.keys():
+        bucket.modified[key] -= seconds
+    if restored is not None:
+        note = Path(f"{restored.snapshot}.origin")
+        os.utime(note, (note.stat().st_mtime - seconds,) * 2)
 
 
 def test_commands_of_hosts_are_refused():
@@ -107,24 +119,115 @@ def test_expelled_member_is_told_how_to_return():
         expect("the keys", second.keys(), ["a", "b"])
 
 
+def request_for(pod, valid_s):
+    identity = Path(pod.data_dir, "member/identity").read_text(encoding="utf-8")
+    return re.search("member=.*\nincarnation=.*\n", identity)[0] + f"until={int(time.time()) + valid_s}\n"
+
+
+def start_with_request(pod, text):
+    """Returns the incarnation in which the member then serves."""
+    request = Path(pod.data_dir, "rescue-requested")
+    pod.stop()
+    request.write_text(text, encoding="utf-8")
+    pod.launch()
+    expect("the keys", pod.keys(), ["a"])
+    until("the request is gone", lambda: not request.exists())
+    return pod.incarnation()
+
+
 def test_rescue_request_survives_crashes():
     """The files are those that a crash leaves before and after raftd has acted."""
     with Release(1) as release:
         pod, = release.install()
         pod.put("a")
-        request, old = Path(pod.data_dir, "rescue-requested"), pod.incarnation()
-        bound = f"member={pod.ctl('member', 'list')['header']['member_id']:x}\nincarnation={old}\n"
+        old, request = pod.incarnation(), request_for(pod, 360)
+        new = start_with_request(pod, request)
+        expect("a request that is due acts", new != old)
+        expect("the incarnation after a spent request", start_with_request(pod, request), new)
 
-        def start_with_request():
-            pod.stop()
-            request.write_text(bound, encoding="utf-8")
-            pod.launch()
-            expect("the keys", pod.keys(), ["a"])
-            until("the request is gone", lambda: not request.exists())
-            return pod.incarnation()
-        new = start_with_request()
-        expect("a request that was bound acts", new != old)
-        expect("the incarnation after a spent request", start_with_request(), new)
+
+def test_rescue_request_expires():
+    with Release(1) as release:
+        pod, = release.install()
+        pod.put("a")
+        old = pod.incarnation()
+        expect("the incarnation after a request without a deadline", start_with_request(pod, ""), old)
+        for valid_s in -1, 86400:  # The second is what a clock finds that was set back.
+            expect(f"the incarnation with {valid_s} s left", start_with_request(pod, request_for(pod, valid_s)), old)
+            pod.wait_log("rescue has expired", pod.start_mark())
+
+
+def test_repeated_rescue_forces_once():
+    with Release(1) as release:
+        pod, = release.install()
+        pod.put("a")
+        pod.stop()
+        path, old = Path(pod.data_dir, "rescue-requested"), pod.incarnation()
+        pod.exec("rescue", "--yes")
+        request = path.read_text(encoding="utf-8")
+        says(request, f"incarnation={old}\n", "until=")
+        expect("the request acts", start_with_request(pod, request) != old)
+        # A slow forced start has this file and the new incarnation, and does not respond yet.
+        pod.stop()
+        path.write_text(request, encoding="utf-8")
+        says(pod.exec("rescue", "--yes", status=1), "already being rescued")
+        expect("the request", path.read_text(encoding="utf-8"), request)
+
+
+def test_sidecar_refuses_directories_of_the_pod():
+    with Release(1) as release:
+        pod, = release.install()
+        root, link = pod.root.resolve() / "archive-root", pod.root / "link"
+        link.symlink_to(root)
+        names = "tmp", "var/tmp/x", "run/conclave/x", "dev/shm/x", "restore", "var/lib/conclave_archive/x"
+        for location in *(root / name for name in names), link / "var/tmp/x":
+            pod.remove_sidecar()
+            (root / "var/lib/conclave_trust").mkdir(parents=True)
+            pod.sidecar = Sidecar(pod, [f"--to={location}"], {"CONCLAVE_ROOT": str(root)})
+            pod.sidecar.wait_log("is deleted with the pod")
+            expect(f"{location} is not made", not location.exists())
+        pod.run_sidecar(f"--to={root}/restored")
+        pod.sidecar.wait_log("the uploads begin")
+
+
+def test_restored_copy_leaves_a_live_location_alone():
+    with Bucket() as bucket, Release(1) as old, Release(1, restores=True) as new:
+        aws, to, (source,), (copy,) = bucket.environment(), f"--to={bucket.url()}", old.install(), new.members
+
+        def restore():
+            return copy.exec("restore", bucket.url(), container="restore", variables=aws)
+
+        def refusal(wanted):
+            objects = bucket.keys()
+            copy.run_sidecar(to, variables=aws)
+            status = copy.wait_output(f"(?s): degraded.*{wanted}", "status")
+            says(copy.exec("backup", "--verify", container="archive", status=1), "do not run in this pod", wanted)
+            expect("the bucket's objects", bucket.keys(), objects)
+            return re.search("backup.continue to ([0-9a-f]+)", status)[1]
+
+        def back_up(key):
+            source.put(key)
+            source.run_sidecar(to, variables=aws)
+            source.sidecar.wait_log("the uploads begin")
+            source.exec("backup", "--now", container="archive")
+            source.remove_sidecar()
+        back_up("a")
+        pass_time(bucket, 60)
+        for _ in range(2):  # The init container may run again before the member.
+            says(restore(), "will start from")
+        new.install()
+        expect("the fetched file is gone", not copy.snapshot.exists())
+        copy.stop()
+        says(restore(), "this member has data")
+        copy.launch()
+        expect("the keys after a restart of the pod's containers", copy.keys(), ["a"])
+        refusal("may still run")
+        pass_time(bucket, 60, copy)
+        back_up("b")
+        pass_time(bucket, 3600, copy)
+        cluster_id = refusal("has written to")
+        copy.run_sidecar(to, f"--continue={cluster_id}", variables=aws)
+        copy.wait_output("of timeline 2", "status")
 
 
 def test_sidecar_reports_wrong_settings():
@@ -185,15 +288,19 @@ def test_new_release_starts_from_the_bucket():
         says(restore(first, f"--identity={identity}"), f"will start from revision {wanted}")
         new.install()
         expect("the restored keys", second.keys(), ["kept"])
+        pass_time(bucket, 1200)
         for member in new.members:
             member.run_sidecar(*flags, variables=aws)
         for member in new.members:
             member.sidecar.wait_log("the uploads begin", timeout_s=120)
         second.wait_output(r"(?s): healthy.*of timeline 2", "status")
+        first.run_sidecar(*flags, variables=aws)  # The cluster's own writes do not count against the note.
+        first.sidecar.wait_log("the uploads begin", timeout_s=120)
 
         pod, = unrelated.install()
         pod.run_sidecar(*flags, variables=aws)
         says(pod.wait_output("backups of another cluster", "status"), "backup.continue")
+        says(pod.exec(*verify, container="archive", stdin=identity.read_text(encoding="utf-8"), status=1), "another cluster")
 
         bucket.down()
         says(restore(first), "this member has data")
