@@ -288,19 +288,34 @@ static bool introduce(void *user, uint64_t caller, struct peer_introduction *ret
 {
     const struct raftd *r = user;
     const struct identity_peer peer = describe(r, caller);
+    bool is_introduced = identity_introduce(disk_identity(r->disk), &peer, ret);
 
-    return identity_introduce(disk_identity(r->disk), &peer, ret);
+    ret->has_removed_caller = raftd_members_is_removed(roster_members(r->roster), caller);
+    return is_introduced;
+}
+
+/* With auto-membership, old disks return by themselves, and one side has to stop. That is the earlier
+ * incarnation, unless it has replaced the rescued member, and so has gone on without the rescue. */
+static bool must_yield(const struct raftd *r, uint64_t id, const struct peer_introduction *theirs)
+{
+    const struct identity *identity = disk_identity(r->disk);
+
+    if (!r->self.conf->auto_membership)
+        return false;
+    if (identity_is_superseded(identity, theirs))
+        return roster_is_loaded(r->roster) &&
+               !raftd_members_is_removed(roster_members(r->roster), id);
+    return theirs->has_removed_caller && identity_is_forced(identity) &&
+           theirs->incarnation != identity_incarnation(identity);
 }
 
 static bool accepts(void *user, uint64_t id, const struct peer_introduction *theirs)
 {
     struct raftd *r = user;
     const struct identity_peer peer = describe(r, id);
-    struct identity *identity = disk_identity(r->disk);
-    bool is_accepted = identity_accepts(identity, &peer, theirs);
+    bool is_accepted = identity_accepts(disk_identity(r->disk), &peer, theirs);
 
-    /* Old disks return by themselves here, and a majority of them would serve beside the rescued cluster. */
-    if (r->self.conf->auto_membership && identity_is_superseded(identity, theirs))
+    if (must_yield(r, id, theirs))
         forks_stop_for_rescue(r->forks, id);
     return is_accepted;
 }

@@ -221,8 +221,7 @@ void raftd_tick(void *user)
     peer_logs_tick(r->logs);
     if (raft == NULL)
         return;
-    if (raft_leader(raft) == 0)
-        contacts_knock(r->contacts, &r->wanted.list);
+    contacts_knock(r->contacts, &r->wanted.list, raft_leader(raft) != 0);
     forks_tick(r->forks);
     if (peer_logs_may_campaign(r->logs)) {
         raft_tick(raft);

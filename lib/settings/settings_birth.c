@@ -245,6 +245,9 @@ static int check_wanted(const struct settings *s, struct settings_error *e)
     if (c.count == 0 || !settings_is_given(s, "initial-cluster"))
         return settings_error_at(s, "auto-membership", e,
                                  "auto-membership needs the list of members in initial-cluster");
+    if (c.count > URL_LIST_MAX)
+        return settings_error_at(s, "initial-cluster", e, "initial-cluster has more than %d URLs",
+                                 URL_LIST_MAX);
     if (has_duplicate_url(&c))
         return settings_error_at(s, "initial-cluster", e, "initial-cluster has a URL twice");
     for (size_t i = 0; i < c.count; i++) {

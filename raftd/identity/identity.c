@@ -219,6 +219,11 @@ bool identity_is_restored(const struct identity *id)
     return id->record.origin == ORIGIN_RESTORE;
 }
 
+bool identity_is_forced(const struct identity *id)
+{
+    return id->record.origin == ORIGIN_FORCE;
+}
+
 bool identity_is_migrated(const struct identity *id)
 {
     return id->record.origin == ORIGIN_MIGRATION;

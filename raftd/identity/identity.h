@@ -38,6 +38,8 @@ void identity_release_log(struct identity *id);
 void identity_bind_log(struct identity *id, const struct wal *wal);
 /* Whether a restore made this member's WAL. */
 bool identity_is_restored(const struct identity *id);
+/* Whether this member has begun its incarnation with a forced start. */
+bool identity_is_forced(const struct identity *id);
 /* Whether it was converted from etcd's. */
 bool identity_is_migrated(const struct identity *id);
 /* Whether this member is in a restored or rescued cluster. */

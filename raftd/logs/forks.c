@@ -359,13 +359,16 @@ NORETURN static void stop_with(const struct forks *f, const char *text)
     daemon_exit(f->args.self->daemon, DAEMON_EXIT_CORRUPT, "%s", text);
 }
 
-NORETURN void forks_stop_for_rescue(const struct forks *f, uint64_t rescued)
+NORETURN void forks_stop_for_rescue(const struct forks *f, uint64_t other)
 {
     CLEANUP(freep) char *advice = advise_replacement(f);
+    CLEANUP(freep) char *mark = mark_path(f);
     CLEANUP(freep) char *text = xasprintf(
-        "this member has stopped, because the cluster was rescued without it, as member %016" PRIx64
-        " reports. Its data may have writes that the rescued cluster lacks. %s",
-        rescued, advice);
+        "this member has stopped, because a rescue has divided the cluster, and the side of member %016" PRIx64
+        " has continued without it. Each side may have the only copy of some writes. To keep this side, stop "
+        "the members of the other, and %s %s. %s",
+        other, host_or_pod("remove", "let another pod that mounts this volume remove"), mark,
+        advice);
 
     stop_with(f, text);
 }

@@ -181,17 +181,23 @@ static void dial_briefly(struct contacts *c, uint64_t id, const struct url_list 
         peers_set(c->args.peers, id, urls);
 }
 
-void contacts_knock(struct contacts *c, const struct boot_cluster *listed)
+void contacts_knock(struct contacts *c, const struct boot_cluster *listed, bool has_leader)
 {
-    bool is_first = c->knock_due_ms == 0; /* The leader usually calls before long. */
+    bool is_stranded = !has_leader && c->args.members->count == 0 && c->args.first->count == 0;
+    bool is_patient =
+        is_stranded && c->knock_due_ms == 0; /* The leader usually calls before long. */
 
-    if (c->args.members->count != 0 || c->args.first->count != 0 ||
+    if ((!is_stranded && !identity_is_forced(c->args.identity)) ||
         self_now_ms(c->args.self) < c->knock_due_ms)
         return;
-    c->knock_due_ms = deadline_after(c, is_first ? LINGER_MS : GUEST_MS);
-    for (size_t i = 0; i < listed->count && !is_first; i++)
-        if (strcmp(listed->list[i].name, c->args.self->name) != 0)
+    c->knock_due_ms = deadline_after(c, is_patient ? LINGER_MS : 2 * LINGER_MS);
+    for (size_t i = 0; i < listed->count && !is_patient; i++) {
+        CLEANUP(freep) char *urls = url_list_join(&listed->list[i].urls);
+
+        if (strcmp(listed->list[i].name, c->args.self->name) != 0 &&
+            raftd_members_urls_are_free(c->args.members, bytes_str(urls)))
             dial_briefly(c, i + 1, &listed->list[i].urls);
+    }
 }
 
 int contacts_on_hello(struct contacts *c, const struct peer_header *h, struct bytes body)

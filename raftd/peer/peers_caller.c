@@ -122,7 +122,8 @@ static int answer(struct caller *c)
              PEER_HEADER_TAKES_OFFERS | PEER_HEADER_KNOWS_RENEWALS |
              PEER_HEADER_KNOWS_RESERVED_LEASES | PEER_HEADER_KNOWS_FORKS |
              (peers_are_managed(c->peers) ? PEER_HEADER_KNOWS_REVOKED : 0) |
-             (introduces ? PEER_HEADER_INTRODUCES : 0);
+             (introduces ? PEER_HEADER_INTRODUCES : 0) |
+             (introduces && introduction.has_removed_caller ? PEER_HEADER_HAS_REMOVED : 0);
     h.generation = c->peers->process;
     peer_header_encode(&b, &h);
     if (introduces)
