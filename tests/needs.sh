@@ -118,7 +118,7 @@ need_helm() {
         mkdir -p build/helm/bin
         ln -sf "$(command -v helm)" build/helm/bin/helm
     fi
-    [ -x build/helm/bin/helm ] || from_conda_forge build/helm kubernetes-helm
+    [ -x build/helm/bin/helm ] || from_conda_forge build/helm kubernetes-helm=4.2
 }
 
 # The programs of kubernetes/node. Debian's are only unpacked, because they would displace a Docker or a busybox.

@@ -215,8 +215,9 @@ class Member(Log, Metrics):
     # -- its processes --
 
     def processes(self):
-        """Every live process of this member, the supervisor included."""
-        return [st for st in nearby() if st["state"] not in "ZX" and _marked(st["pid"], self.mark)]
+        """Every live process of this member, the supervisor included. That has no environment during an exec."""
+        own = self.proc.pid if self.proc is not None and self.proc.returncode is None else 0
+        return [st for st in nearby() if st["state"] not in "ZX" and (st["pid"] == own or _marked(st["pid"], self.mark))]
 
     def pid(self, role):
         """The pid of a daemon, 0 while there is none."""

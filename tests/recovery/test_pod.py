@@ -7,6 +7,7 @@ from pathlib import Path
 
 from tests.lib import expect, options, until
 from tests.lib.bucket import Bucket
+from tests.lib.ports import free_port
 from tests.recovery.archiving import new_key
 from tests.recovery.pods import Release, Sidecar, in_seconds
 
@@ -231,7 +232,7 @@ def test_restored_copy_leaves_a_live_location_alone():
 
 
 def test_sidecar_reports_wrong_settings():
-    with Release(1) as release, Bucket() as bucket:
+    with Release(1) as release, Bucket(port=free_port()) as bucket:
         pod, = release.install()
         to, aws = f"--to={bucket.url()}", bucket.environment()
         for flags, variables, wanted in (
@@ -255,7 +256,7 @@ def test_sidecar_reports_wrong_settings():
 
 @options(timeout_s=600)
 def test_new_release_starts_from_the_bucket():
-    with Bucket() as bucket, Release(1) as old, Release(3, restores=True) as new, Release(1) as unrelated:
+    with Bucket(port=free_port()) as bucket, Release(1) as old, Release(3, restores=True) as new, Release(1) as unrelated:
         aws, identity = bucket.environment(), Path(old.dir, "backup.key")
         flags = [f"--to={bucket.url()}", f"--encrypt-to={new_key(identity)}"]
         pod, = old.install()

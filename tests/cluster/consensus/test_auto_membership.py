@@ -181,13 +181,15 @@ def test_membership_follows_the_list():
 
 
 def test_running_member_stays_although_it_is_not_listed():
-    with AutoCluster().start() as cluster:
+    """This election timeout makes the leader wait 15 s for a member, which outlasts a stall of the machine."""
+    with AutoCluster(flags=["--election-timeout=3000"]).start() as cluster:
         leader = cluster.wait_leader()
         leader.wait_log("settings reloaded")  # The first contents count as new.
         since = leader.log_mark()
         cluster.configure([leader], listed=[leader])
         leader.wait_log("settings reloaded", since)
-        throughout("all three are members", lambda: len(cluster.listed()) in (0, 3), 8)
+        throughout("all three are members", lambda: len(cluster.listed()) in (0, 3), 18)
+        cluster.configure([leader])
         cluster.wait_complete()
 
 
@@ -233,7 +235,7 @@ def test_old_majority_stops_after_a_rescue(is_from_an_older_disk):
             member.launch()
         for member in lost:
             expect(f"the exit status of {member}", member.proc.wait(90) != 0)
-            member.wait_log("the cluster was rescued without it", member.start_mark())
+            member.wait_log("a rescue has divided the cluster", member.start_mark())
         survivor.stop()
         for member in lost:
             member.launch()
@@ -241,6 +243,25 @@ def test_old_majority_stops_after_a_rescue(is_from_an_older_disk):
             cluster.take_disk(member)
         cluster.start()
         expect("the key", lost[0].client(wait_for_ready=True).get("kept")[0] is not None)
+
+
+def test_disk_of_an_abandoned_rescue_stops():
+    with AutoCluster().start() as cluster:
+        rescued = cluster.members[0]
+        cluster.stop()
+        rescued.flags = ["--force-new-cluster"]
+        rescued.start()
+        rescued.flags = []
+        abandoned = cluster.take_disk(rescued)
+        cluster.start().client().put("later")
+        cluster.put_disk(rescued, abandoned)
+        rescued.launch()
+        expect("its exit status", rescued.proc.wait(90) != 0)
+        rescued.wait_log("a rescue has divided the cluster", rescued.start_mark())
+        cluster.take_disk(rescued)
+        rescued.launch()
+        cluster.wait_complete()
+        expect("the later key", cluster.client().get("later")[0] is not None)
 
 
 @options(cases={"with-logins": True, "without-logins": False})
@@ -259,7 +280,8 @@ def test_bootstrap_from_a_snapshot(has_logins):
         for member in cluster.members:
             member.launch()
         expect_waiting(cluster.members[:1], "(bootstrap-snapshot): No such file")
-        expect("snapshot save", etcdctl(source.tls, source.members[0], *login, "snapshot", "save", snapshot).returncode, 0)
+        saved = etcdctl(source.tls, source.members[0], "--dial-timeout=25s", "--command-timeout=25s", *login, "snapshot", "save", snapshot)
+        expect("snapshot save", saved.returncode, 0)
         cluster.wait_complete()
         cluster.client().put("later")
         cluster.take_disk(cluster.members[0])

@@ -4,6 +4,7 @@ An episode has several faults, which also hit in the middle of a replacement. It
 afterwards the cluster has to become complete by itself, with every acknowledged write. No other cluster may acknowledge one.
 """
 
+import math
 import random
 
 from tests.cluster.shared.auto_membership import OPEN, PAST, AutoCluster, Writer
@@ -114,11 +115,11 @@ class Search:
 
     def choose(self, count):
         kinds = [self.lose_minority, self.lose_minority, self.lose_majority, self.scale, self.scale, self.stop_all]
-        return [self.bootstrap, *self.random.sample(kinds * (count // len(kinds) + 1), count)]
+        return [self.bootstrap, *self.random.sample(kinds * math.ceil(count / len(kinds)), count)]
 
 
 @options(network=True, seeds=[1, 2], long_seeds=range(3, 15), in_long={"episodes": 12}, timeout_s=900)
-def test_search(seed, episodes=5):
+def test_search(seed, episodes=6):
     with AutoCluster(3 + seed % 2 * 2, hosts=5, logins=seed % 3 == 1) as cluster, Writer(cluster) as writer:
         for episode in Search(cluster, seed).choose(episodes):
             print(f"{episode.__name__} among {len(cluster.members)}", flush=True)
