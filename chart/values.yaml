@@ -1,4 +1,5 @@
 # The manual is docs/kubernetes.md. Unknown keys are refused.
+# A default of null acts like false or "". Once such a value is set, an upgrade that omits it is refused.
 
 # The number of members. An upgrade must keep more than half of them, or set 0, which stops all and keeps the data.
 replicas: 3
@@ -17,7 +18,8 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# Any setting of docs/configuration.md, except those that the chart manages. A change restarts the members one by one.
+# Any setting of docs/configuration.md, except those that the chart manages. A change restarts the members, so they
+# must all be healthy.
 config:
   cors: []
   auto-compaction-retention: 24h
@@ -25,25 +27,25 @@ config:
 
 bootstrap:
   # Members that are all empty create a cluster only before this time, such as 2030-01-31T15:00:00Z. If empty: an hour
-  # after the installation. Each value acts once, and can be at most a day ahead.
+  # after an installation that finds no volume claims. Each value acts once, and can be at most a day ahead.
   until: ""
 
 auth:
   # Require logins from the start. It cannot change after the installation.
   enabled: true
   # A Secret with root's first password. If empty, the chart generates NAME-root.
-  existingSecret: ""
+  existingSecret: null
   existingSecretKey: password
 
 tls:
   # Each existingSecret has tls.crt, tls.key and ca.crt, as from cert-manager. If empty, the chart generates one.
   peer:
-    existingSecret: ""
+    existingSecret: null
   client:
     enabled: true
-    existingSecret: ""
+    existingSecret: null
     # Admit only clients with a certificate from the CA in existingSecret.
-    requireCertificates: false
+    requireCertificates: null
     # Further names for the generated certificate. After the installation, raise generation too.
     extraDnsNames: []
   # The lifetime of generated certificates. Their CAs last 30 years.
@@ -130,7 +132,7 @@ metrics:
 
 # Only members reach the peer port. The lists are the `from` of a rule, and an empty one admits nobody.
 networkPolicy:
-  enabled: false
+  enabled: null
   # Who reaches the client port. By default, the pods of this namespace.
   clients:
   - podSelector: {}
@@ -159,7 +161,8 @@ readinessProbe:
 # The supervisor restarts a daemon that hangs. A restart by the kubelet would interrupt a repair, or the wait for a quorum.
 livenessProbe: {}
 startupProbe: {}
-# How long a restarted member must be ready before a rollout stops the next one.
+# How long a restarted member must be ready to count as available. A rollout may stop the next one without waiting for
+# that, because the pods are managed in parallel (Kubernetes issue 119234).
 minReadySeconds: 3
 terminationGracePeriodSeconds: 60
 

@@ -57,10 +57,6 @@ instead, which also keeps clients out if one CA has issued both kinds of certifi
 {{- if .Values.auth.enabled }}
   {{- $_ := set $own "root-password-file" "/etc/conclave-root/password" }}
 {{- end }}
-{{- if .Values.restore.location }}
-  {{- /* The members create a cluster only if they agree on this name, so a pod with earlier values restores nothing. */}}
-  {{- $_ := set $own "bootstrap-snapshot" (printf "/restore/%s.db" (include "conclave.restoreId" .)) }}
-{{- end }}
 {{- include "conclave.lines" $own | trim }}
 {{- include "conclave.lines" .Values.config }}
 {{- end }}
@@ -78,6 +74,13 @@ instead, which also keeps clients out if one CA has issued both kinds of certifi
 {{- if $.Values.tls.client.enabled }}
 {{- /* status, doctor and rescue verify the other members with it. trusted-ca-file would demand certificates of all clients. */}}
 - {name: ETCDCTL_CACERT, value: /etc/conclave-tls/client/ca.crt}
+{{- end }}
+{{- with include "conclave.restoreId" $ }}
+{{- /*
+The members create a cluster only if they agree on this name. Like the restore's arguments, it is fixed for the life of
+a pod, so what a pod with earlier values has fetched cannot pass for the corrected restore.
+*/}}
+- {name: CONCLAVE_BOOTSTRAP_SNAPSHOT, value: /restore/{{ . }}.db}
 {{- end }}
 {{- range $.Values.extraEnv }}
   {{- if and (hasPrefix "CONCLAVE_" .name) (trimPrefix "CONCLAVE_" .name | lower | replace "_" "-" | include "conclave.isOwned") }}

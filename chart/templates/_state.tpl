@@ -9,7 +9,7 @@ up then: the values have to name all Secrets and the end of the bootstrap.
 {{/*
 Returns, as JSON:
   online  whether lookups work
-  claims  the ordinals of the members' existing volume claims
+  claims  the names of the members' existing volume claims
   last    the record, on an upgrade
   isNew   whether this is an installation that finds no volume
 */}}
@@ -19,7 +19,7 @@ Returns, as JSON:
 {{- $found := dict "online" (not (empty $listing)) "claims" list "last" dict }}
 {{- range $listing.items }}
   {{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name }}
-    {{- $_ := set $found "claims" (append $found.claims (splitList "-" .metadata.name | last | atoi)) }}
+    {{- $_ := set $found "claims" (append $found.claims .metadata.name) }}
   {{- end }}
 {{- end }}
 {{- if and $found.online .Release.IsUpgrade }}
@@ -44,7 +44,8 @@ Returns the new record as JSON, or refuses the change:
   generation      the highest tls.generation so far
   restore         conclave.restoreId
   hasServed       whether an upgrade has ever found a ready member
-  hasBackups      backup.enabled
+  backupLocation  backup.location, while backup.enabled
+  protections     the values that are set and must not lapse
   pod             a checksum of the pod template
   fixed, volume   the values that cannot change
 */}}
@@ -81,23 +82,37 @@ Returns the new record as JSON, or refuses the change:
   {{- fail "This upgrade would remove members and restart the others at once, which can cost the quorum. Change replicas alone, with --reuse-values and the installed chart, and the rest in another upgrade." }}
 {{- end }}
 
-{{- if and $last.hasBackups (not .Values.backup.location) }}
-  {{- fail "This upgrade lacks the backup values, so it would end the backups. Add --reuse-values, or your values file. To end them, set backup.enabled=false and keep backup.location." }}
+{{- /* These are null by default, which tells an omission from an explicit false or "". */}}
+{{- $protections := list }}
+{{- range $key, $value := dict "auth.existingSecret" .Values.auth.existingSecret "networkPolicy.enabled" .Values.networkPolicy.enabled
+    "tls.peer.existingSecret" .Values.tls.peer.existingSecret "tls.client.existingSecret" .Values.tls.client.existingSecret
+    "tls.client.requireCertificates" .Values.tls.client.requireCertificates }}
+  {{- if $value }}
+    {{- $protections = append $protections $key }}
+  {{- else if and (kindIs "invalid" $value) (has $key ($last.protections | default list)) }}
+    {{- fail (printf "This upgrade lacks %s, which the release has. Add --reuse-values, or your values file. To do without it, also add --set %s=%s" $key $key (hasSuffix "Secret" $key | ternary `""` "false")) }}
+  {{- end }}
+{{- end }}
+
+{{- if and $last.backupLocation (not .Values.backup.enabled) (ne .Values.backup.location $last.backupLocation) }}
+  {{- fail (printf "This upgrade lacks the backup values, so it would end the backups. Add --reuse-values, or your values file. To end them, set backup.enabled=false and keep backup.location=%s." $last.backupLocation) }}
 {{- end }}
 
 {{- /* Members that have data ignore a restore, which must not look like a success. */}}
 {{- $restore := include "conclave.restoreId" . }}
 {{- $hasServed := or $last.hasServed (dig "status" "readyReplicas" 0 $set) | empty | not }}
 {{- if and $restore .Release.IsInstall $found.claims }}
-  {{- fail (printf "A restore needs empty volumes, but the claims data-%s-N exist. Remove restore.location to use their data, or restore under another release name. See docs/kubernetes.md#restore." (include "conclave.fullname" .)) }}
+  {{- fail (printf "A restore needs empty volumes, but the claims data-%s-N exist. If they are from a restore that failed, delete them, as docs/kubernetes.md#uninstall shows. If they have a cluster's data, remove restore.location to use it, or restore under another release name." (include "conclave.fullname" .)) }}
+{{- else if and $last.restore (not $restore) (not $hasServed) }}
+  {{- fail "This upgrade lacks the values of a restore that may not have succeeded yet, so the cluster could start empty. Add --reuse-values. To give up the restore, uninstall the release and delete its claims. See docs/kubernetes.md#restore." }}
 {{- else if and $restore $last (ne $restore $last.restore) (or $hasServed (not $last.restore)) }}
   {{- fail "Only a new release can be restored. An upgrade can only correct the values of a restore that has not succeeded yet. See docs/kubernetes.md#restore." }}
 {{- end }}
 
 {{- /*
 The members create a cluster only if all listed ones are empty, so they cannot know of data on an unlisted volume.
-Hence there is no bootstrap after a change of the list, nor at an installation that finds such a volume. Neither
-does an empty cluster take the place of an unfinished restore.
+Hence there is no bootstrap after a change of the list. Neither does an empty cluster take the place of one that an
+installation expects on existing claims, or of a restored one.
 */}}
 {{- $requested := .Values.bootstrap.until }}
 {{- $until := "" }}
@@ -108,16 +123,14 @@ does an empty cluster take the place of an unfinished restore.
   {{- $until = $requested }}
 {{- else if not $found.online }}
   {{- fail "Helm cannot look up the release here, as with `helm template` or Argo CD, so the values must have bootstrap.until and name existing Secrets. See docs/kubernetes.md#gitops. For a preview, use --dry-run=server." }}
-{{- else if .Release.IsInstall }}
+{{- else if $found.isNew }}
   {{- $until = dateInZone "2006-01-02T15:04:05Z" (now | dateModify "1h") "UTC" }}
-  {{- range $found.claims }}
-    {{- if ge (int .) $size }}{{ $until = "" }}{{ end }}
-  {{- end }}
-{{- else if and (eq $replicas (int $last.size)) (or $restore (not $last.restore)) }}
+{{- else if and $last (eq $replicas (int $last.size)) (or $restore (not $last.restore)) }}
   {{- $until = $last.bootstrapUntil }}
 {{- end }}
 
 {{- dict "size" $size "bootstrapUntil" $until "requestedUntil" ($requested | default $last.requestedUntil | default "")
     "generation" (max .Values.tls.generation ($last.generation | default 0)) "restore" $restore
-    "hasServed" $hasServed "hasBackups" .Values.backup.enabled "pod" $pod "fixed" $fixed "volume" $volume | toJson }}
+    "hasServed" $hasServed "backupLocation" (.Values.backup.enabled | ternary .Values.backup.location "")
+    "protections" $protections "pod" $pod "fixed" $fixed "volume" $volume | toJson }}
 {{- end }}

@@ -13,7 +13,7 @@ no node gets a peer's key, and find the members by one DNS name, so that scaling
 {{- if $tls.enabled }}
   {{- $_ := set $own "peer-trusted-ca-file" "/etc/conclave-tls/ca.crt" }}
 {{- end }}
-{{- if ne $tls.requireCertificates (not (empty .existingSecret)) }}
+{{- if ne (empty $tls.requireCertificates) (empty .existingSecret) }}
   {{- fail "The proxies need proxy.existingSecret with tls.client.requireCertificates, and only then." }}
 {{- else if and .existingSecret (not (or $.Values.auth.enabled $.Values.networkPolicy.enabled)) }}
   {{- fail "The proxies ask for no certificate, so they would open the cluster despite tls.client.requireCertificates. Set auth.enabled or networkPolicy.enabled." }}

@@ -3,6 +3,8 @@ The Secrets that the values do not name. An existing one is rendered as it is, a
 the volumes do. Peers and clients have different CAs, so that no client's certificate is a peer's. The CAs' keys are in
 Secrets that no pod mounts.
 */}}
+{{- /* Its refusals come first, because the advice below is wrong for an upgrade that has only lost its values. */}}
+{{- $_ := include "conclave.record" . }}
 {{- $found := include "conclave.found" . | fromJson }}
 {{- $name := include "conclave.fullname" . }}
 {{- $offline := "Helm cannot look up existing Secrets here, as with `helm template` or Argo CD, so each run would make new ones. Set %s. See docs/kubernetes.md#gitops. For a preview, use --dry-run=server." }}

@@ -28,6 +28,7 @@ KINDS = {
     "v1": {"configmaps": "ConfigMap", "secrets": "Secret", "services": "Service", "serviceaccounts": "ServiceAccount",
            "persistentvolumeclaims": "PersistentVolumeClaim"},
     "apps/v1": {"statefulsets": "StatefulSet", "daemonsets": "DaemonSet"},
+    "networking.k8s.io/v1": {"networkpolicies": "NetworkPolicy"},
     "policy/v1": {"poddisruptionbudgets": "PodDisruptionBudget"},
 }
 
@@ -67,6 +68,10 @@ class Objects(dict):
     def containers(self):
         pod = self.template()["spec"]
         return {container["name"]: container for container in pod["containers"] + pod.get("initContainers", [])}
+
+    def variables(self, name):
+        """The value that each container has."""
+        return {key: {one["name"]: one.get("value") for one in container["env"]}.get(name) for key, container in self.containers().items()}
 
     def secrets(self):
         return {name: {key: base64.b64decode(value) for key, value in one["data"].items()}
@@ -145,6 +150,13 @@ class Release:
         return helm("template", "store", CHART, "--dry-run=server", "--disable-openapi-validation", "--take-ownership",
                     f"--is-upgrade={self.is_installed}", *(f"--set={one}" for one in sets),
                     kubeconfig=self.kubeconfig, values=self.values | values)
+
+    def notes(self):
+        """Those of an installation, which does not take place."""
+        done = helm("install", "store", CHART, "--dry-run=server", "--disable-openapi-validation", "--take-ownership",
+                    kubeconfig=self.kubeconfig, values=self.values)
+        expect(f"the status of helm, which says {done.stderr!r}", done.returncode, 0)
+        return " ".join(done.stdout.partition("NOTES:")[2].split())
 
     def apply(self, *sets, **values):
         rendered = Objects.of(self.attempt(*sets, **values))

@@ -106,19 +106,28 @@ def test_installation_respects_kept_volumes():
     with Release(OWN_CERTIFICATES) as release:
         release.apply()
         release.uninstall()
-        expect_refusal(release.attempt("restore.location=s3://bucket/prod"), "needs empty volumes")
+        expect_refusal(release.attempt("restore.location=s3://bucket/prod"), "needs empty volumes", "a restore that failed, delete them")
+        notes = release.notes()
+        expect(f"what the notes lack: {notes}", [part for part in ("No new cluster", "a restore that failed", "bootstrap.until") if part not in notes], [])
         expect("the bootstrap while a volume is not listed", bootstrap_of(release.apply(replicas=2)), None)
         release.uninstall()
-        expect("the bootstrap while the members see all volumes", bootstrap_of(release.apply()))
+        expect("the bootstrap while all volumes are listed", bootstrap_of(release.apply()), None)
+        asked = in_hours(1)
+        expect("the bootstrap that an upgrade asks for", bootstrap_of(release.apply(f"bootstrap.until={asked}")), asked)
+        release.uninstall()
+        expect("the bootstrap that an installation asks for", bootstrap_of(release.apply(f"bootstrap.until={asked}")), asked)
 
 
 @options(needs=NEEDS)
 def test_restore_changes_only_until_the_cluster_serves():
-    with Release(OWN_CERTIFICATES) as release:
+    with Release(OWN_CERTIFICATES | {"backup": {"enabled": True, "location": "s3://bucket/prod"}}) as release:
         location = "restore.location=s3://bucket/prod"
         wrong, right = release.apply(location, "restore.to=7"), release.apply(location)
         expect("the bootstrap after a correction", bootstrap_of(right), bootstrap_of(wrong))
-        expect("old and new pods name different files", wrong.settings()["bootstrap-snapshot"] != right.settings()["bootstrap-snapshot"])
+        old, new = (one.variables("CONCLAVE_BOOTSTRAP_SNAPSHOT") for one in (wrong, right))
+        expect("old and new pods name different files", old["restore"] != new["restore"])
+        expect("the file in each container", new, dict.fromkeys(("member", "archive", "restore"), new["restore"]))
+        expect("the settings that reach an old pod", right.settings(), wrong.settings())
         release.objects["StatefulSet", NAME]["status"] = {"readyReplicas": 3}
         expect_refusal(release.attempt(location, "restore.to=7"), "Only a new release")
         release.apply(location, replicas=0)
@@ -129,6 +138,12 @@ def test_restore_changes_only_until_the_cluster_serves():
 def test_dropped_restore_creates_no_empty_cluster():
     with Release(OWN_CERTIFICATES) as release:
         release.apply("restore.location=s3://bucket/prod")
+        for sets in ([], [f"bootstrap.until={in_hours(2)}"]):
+            expect_refusal(release.attempt(*sets), "could start empty", "--reuse-values", "uninstall")
+        asked = in_hours(2)
+        expect("the bootstrap with the restore's values",
+               bootstrap_of(release.apply("restore.location=s3://bucket/prod", f"bootstrap.until={asked}")), asked)
+        release.objects["StatefulSet", NAME]["status"] = {"readyReplicas": 3}
         dropped = release.apply()
         expect("the containers and the bootstrap", (list(dropped.containers()), bootstrap_of(dropped)), (["member"], None))
         expect_refusal(release.attempt("restore.location=s3://bucket/prod", f"bootstrap.until={in_hours(1)}"), "Only a new release")
@@ -137,10 +152,35 @@ def test_dropped_restore_creates_no_empty_cluster():
 @options(needs=NEEDS)
 def test_backups_do_not_end_by_omission():
     with Release(OWN_CERTIFICATES) as release:
+        release.apply(backup={"enabled": True, "location": "s3://bucket/old"})
+        expect_refusal(release.attempt("backup.location=s3://bucket/prod"), "--reuse-values", "keep backup.location=s3://bucket/old")
         release.apply(backup={"enabled": True, "location": "s3://bucket/prod"})
         expect_refusal(release.attempt(replicas=5), "would end the backups")
         expect("the containers", list(release.apply(backup={"location": "s3://bucket/prod"}).containers()), ["member"])
         expect("the status without the location afterwards", release.attempt().returncode, 0)
+
+
+@options(needs=NEEDS)
+def test_protections_end_only_on_request():
+    kept = {"tls.client.requireCertificates": "true", "networkPolicy.enabled": "true", "auth.existingSecret": "root",
+            "tls.client.existingSecret": "client", "tls.peer.existingSecret": "peer"}
+
+    def sets():
+        return [f"{key}={value}" for key, value in kept.items()]
+
+    with Release() as release:
+        release.apply(*sets())
+        expect_refusal(release.attempt(replicas=5), "--reuse-values")
+        # A generated password from an earlier revision, to which the release could return
+        release.objects["Secret", f"{NAME}-root"] = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": f"{NAME}-root"},
+                                                     "data": {"password": "b2xk"}}
+        for generation, key in enumerate(list(kept), 2):
+            off = "false" if kept.pop(key) == "true" else ""
+            expect_refusal(release.attempt(*sets(), f"tls.generation={generation}"), f"lacks {key}", "--reuse-values", f"--set {key}={off}")
+            last = release.apply(*sets(), f"{key}={off}", f"tls.generation={generation}")
+        expect("what is left", ("client-cert-auth" in last.settings(), ("NetworkPolicy", f"{NAME}-member") in last, len(last.secrets())),
+               (False, False, 5))
+        expect("an upgrade without values afterwards", release.apply(), last)
 
 
 @options(needs=NEEDS)
