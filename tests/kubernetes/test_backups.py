@@ -84,7 +84,8 @@ def archive_outlasts_a_lost_volume(site):
 
 
 def data_returns_after_the_namespace_is_deleted(site):
-    pods = site.start_again(site.backup)
+    """Without backup.continue, the backups would first wait for a sign of life of the former cluster."""
+    pods = site.start_again({**site.backup, "backup.continue": f"{site.writer.writes[-1].cluster:x}"})
     site.writer.expect_kept(pods)
     site.kubectl("delete", "secret", "identity")
     site.writer.start()
