@@ -57,6 +57,9 @@ instead, which also keeps clients out if one CA has issued both kinds of certifi
 {{- if .Values.auth.enabled }}
   {{- $_ := set $own "root-password-file" "/etc/conclave-root/password" }}
 {{- end }}
+{{- with include "conclave.restoreId" . }}
+  {{- $_ := set $own "bootstrap-snapshot" (printf "/restore/%s.db" .) }}
+{{- end }}
 {{- include "conclave.lines" $own | trim }}
 {{- include "conclave.lines" .Values.config }}
 {{- end }}
@@ -75,10 +78,10 @@ instead, which also keeps clients out if one CA has issued both kinds of certifi
 {{- /* status, doctor and rescue verify the other members with it. trusted-ca-file would demand certificates of all clients. */}}
 - {name: ETCDCTL_CACERT, value: /etc/conclave-tls/client/ca.crt}
 {{- end }}
-{{- with include "conclave.restoreId" $ }}
+{{- with and (ne (last .) "member") (include "conclave.restoreId" $) }}
 {{- /*
-The members create a cluster only if they agree on this name. Like the restore's arguments, it is fixed for the life of
-a pod, so what a pod with earlier values has fetched cannot pass for the corrected restore.
+Like the restore's arguments, this name is fixed for the life of a pod, while the member takes the present one from its
+file. So what a pod with earlier values fetches cannot pass for the corrected restore.
 */}}
 - {name: CONCLAVE_BOOTSTRAP_SNAPSHOT, value: /restore/{{ . }}.db}
 {{- end }}

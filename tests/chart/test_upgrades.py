@@ -126,8 +126,8 @@ def test_restore_changes_only_until_the_cluster_serves():
         expect("the bootstrap after a correction", bootstrap_of(right), bootstrap_of(wrong))
         old, new = (one.variables("CONCLAVE_BOOTSTRAP_SNAPSHOT") for one in (wrong, right))
         expect("old and new pods name different files", old["restore"] != new["restore"])
-        expect("the file in each container", new, dict.fromkeys(("member", "archive", "restore"), new["restore"]))
-        expect("the settings that reach an old pod", right.settings(), wrong.settings())
+        expect("the file in each container", new, dict.fromkeys(("archive", "restore"), new["restore"]) | {"member": None})
+        expect("the file that the member of any pod expects", right.settings()["bootstrap-snapshot"], new["restore"])
         release.objects["StatefulSet", NAME]["status"] = {"readyReplicas": 3}
         expect_refusal(release.attempt(location, "restore.to=7"), "Only a new release")
         release.apply(location, replicas=0)
