@@ -5,11 +5,30 @@ from tests.hosts.admin import PATIENT, TRUST, result
 from tests.hosts.machines import at_once, eventually, kill_before
 from tests.hosts.scenario import live, scenario
 from tests.hosts.tarballs import HOME, directory, expect_running
+from tests.hosts.workspace import SCRATCH, shell
 from tests.lib import expect, expect_in
 
 DEPENDENCIES = "age procps libnng1 libuv1 libjansson4 libyaml-0-2 libsnappy1v5 libprotobuf-c1 libcurl4 libnghttp2-14"
 FILES = "find /opt /usr/bin /usr/libexec /usr/lib/systemd /usr/lib/*.d /usr/share ! -type d | sort"
 PACKAGES = "dpkg --force-depends -i /debs/new/conclave_*.deb /debs/new/conclave-client_*.deb"
+
+FOREIGN = f"{HOME}/releases/foreign"
+
+# As with the real one, the installation of packages replaces the trap.
+FAILED_BUILD = """
+    mkdir -p "$1"/{tests,tmp}; cp -r tarball "$1"; cd "$1"
+    echo 'install_packages() { trap : EXIT; ls "$TMPDIR" >seen; exit 9; }' >tests/build.sh
+    TMPDIR=$PWD/tmp tarball/make-tarball out.tar || [ $? = 9 ]
+    test -s seen; ls -A tmp"""
+
+SYSTEMD_245 = """
+    mkdir old-systemd; printf '#!/bin/sh\\necho systemd 245\\n' >old-systemd/systemctl; chmod +x old-systemd/systemctl
+    PATH=$PWD/old-systemd:$PATH new/install"""
+
+AUTOMATIC_AGE = """
+    mkdir -p age/{DEBIAN,usr/bin}; touch age/usr/bin/age
+    printf 'Package: age\\nVersion: 1\\nArchitecture: all\\nMaintainer: none\\nDescription: none\\n' >age/DEBIAN/control
+    dpkg-deb -b age age.deb; dpkg -i age.deb; apt-mark auto age; apt-mark showauto age | grep -x age"""
 
 # Only the installed files are there, and the kernel's.
 IN_EMPTY_ROOT = f"""
@@ -38,6 +57,10 @@ def expect_greeting(host):
     eventually("the key", lambda: expect_in("hello", host.sh("conclavectl get greeting")))
 
 
+def failed_build_leaves_nothing(s):
+    expect("the temporary files", shell(FAILED_BUILD, SCRATCH / "failed-build").split(), [])
+
+
 def hosts_lack_the_dependencies(s):
     tarballs.make()
 
@@ -57,6 +80,12 @@ def refusals_change_nothing(s):
             ("setarch linux32 new/install", "this host is"),
             ("flock /run/conclave-install.lock new/install", "another installation is running"),
             ("new/install --uninstall", "not installed"),
+            (SYSTEMD_245, "version 246 is needed"),
+            ("trap 'chmod 755 /opt' EXIT; chmod 1777 /opt; new/install", "/opt must be"),
+            ("trap 'chgrp root /opt' EXIT; chgrp users /opt; chmod 775 /opt; new/install", "/opt must be"),
+            (f"trap 'rmdir {HOME}' EXIT; install -d -o nobody {HOME}; new/install", f"{HOME} must be"),
+            (f"trap 'rmdir {HOME}' EXIT; install -d -o nobody {HOME}; new/install --uninstall", f"{HOME} must be"),
+            (f"trap 'rm -r {HOME}' EXIT; install -d -m 775 {HOME}/releases; new/install", f"{HOME}/releases must be"),
             ("unshare --mount sh -c 'mount --bind -o ro /usr /usr; new/install'", "read-only"),
             ("trap 'rm /usr/bin/conclave' EXIT; touch /usr/bin/conclave; new/install", "from another installation"),
             ("trap 'rm -r /var/lib/conclave' EXIT; mkdir /var/lib/conclave; echo 99 >/var/lib/conclave/format; new/install",
@@ -70,13 +99,18 @@ def refusals_change_nothing(s):
 def tarball_and_packages_exclude_each_other(s):
     s.app.sh(PACKAGES)
     expect_in("Debian package conclave is installed", s.app.sh("old/install", status=1))
-    s.app.sh("dpkg --remove conclave conclave-client; old/install")
+    s.app.sh("dpkg --remove conclave conclave-client; sed -i s,/opt/conclave,/nowhere, /var/lib/dpkg/info/conclave.postrm")
+    expect_in("Upgrade the package before you remove it", s.app.sh("old/install", status=1))
+    s.app.sh(f"{PACKAGES}; dpkg --remove conclave conclave-client")
+    s.app.sh(AUTOMATIC_AGE)
+    s.app.sh("old/install")
+    expect("age among the packages that apt keeps", s.app.sh("apt-mark showmanual age").split(), ["age"])
     expect("the refusals of both packages", s.app.sh(PACKAGES, status=1).count("the tarball is installed"), 2)
     s.app.sh("touch /etc/conclave/kept; dpkg --purge conclave conclave-client; rm /etc/conclave/kept")
 
 
 def cluster_forms(s):
-    s.n1.sh(f"old/install; systemctl is-enabled conclave; test $(stat -c %a {TRUST}) = 755")
+    s.n1.sh(f"chmod 775 /opt; old/install; systemctl is-enabled conclave; test $(stat -c %a {TRUST}) = 755")
     s.app.sh(f"conclave join --proxy {result(s.n1, 'init')['proxy_token']}")
     s.app.wait("conclavectl put greeting hello")
     expect_running(s.n1, "old", "conclave", "conclave-proxy", "conclave-trust")
@@ -107,7 +141,7 @@ def member_that_is_not_restarted_keeps_its_files(s):
 def upgrade_restarts_the_units(s):
     mode = s.n1.sh(f"stat -c %a {TRUST}")
     s.n1.wait_for_status("restart-slot=1/1")
-    s.n1.sh("new/install")
+    s.n1.sh(f"mkdir {FOREIGN}; new/install; rmdir {FOREIGN}")
     expect_running(s.n1, "new", "conclave", "conclave-proxy", "conclave-trust")
     expect("the releases", s.n1.sh(f"ls -Ad {HOME}/releases/*").split(), [directory(s.n1, "new")])
     expect(f"the mode of {TRUST}", s.n1.sh(f"stat -c %a {TRUST}"), mode)
@@ -119,14 +153,15 @@ def programs_run_in_a_root_without_libraries(s):
 
 
 def uninstalling_keeps_the_data(s):
-    s.n1.sh(f"{HOME}/current/install --uninstall; ! pidof conclave conclave-trustd")
+    s.n1.sh(f"mkdir {FOREIGN}; {HOME}/current/install --uninstall; rmdir {FOREIGN}; ! pidof conclave conclave-trustd")
     expect("the files", s.n1.sh(FILES).splitlines(), s.files.splitlines())
     s.n1.sh("new/install")
     expect_greeting(s.app)
 
 
-STEPS = [hosts_lack_the_dependencies, refusals_change_nothing, tarball_and_packages_exclude_each_other, cluster_forms,
-         interrupted_upgrade_leaves_the_old_release, member_that_is_not_restarted_keeps_its_files, upgrade_restarts_the_units,
+STEPS = [failed_build_leaves_nothing, hosts_lack_the_dependencies, refusals_change_nothing,
+         tarball_and_packages_exclude_each_other, cluster_forms, interrupted_upgrade_leaves_the_old_release,
+         member_that_is_not_restarted_keeps_its_files, upgrade_restarts_the_units,
          programs_run_in_a_root_without_libraries, uninstalling_keeps_the_data]
 
 
