@@ -313,7 +313,8 @@ static int carry_address_filters(struct planner *p)
         char *rest = prefixes;
 
         if (prefixes == NULL)
-            return admin_fail("cannot read %s= of %s", properties[i], p->unit.name);
+            return admin_fail("cannot read %s= of %s; is D-Bus running?", properties[i],
+                              p->unit.name);
         for (const char *prefix; (prefix = strsep(&rest, " \n")) != NULL;)
             if (*prefix != '\0')
                 add_service_line(p, properties[i], prefix);

@@ -140,8 +140,8 @@ json_t *return_check_etcd(const struct adoption *a)
         return NULL;
     program = etcd_unit_server(a->unit);
     if (program == NULL)
-        admin_warn("%s runs a script, so etcd is taken to have its settings as of the adoption, "
-                   "and to be the one in PATH",
+        admin_warn("%s runs a script, or D-Bus is down, so etcd is taken to have its settings as "
+                   "of the adoption, and to be the one in PATH",
                    a->unit);
     server = program != NULL ? program : "etcd";
     minor = minor_version(server, "--version");

@@ -114,72 +114,135 @@ static int read_process(struct etcd_unit *u, pid_t main_pid)
 
 /* ---- the bus ---- */
 
-static bool ask_bus(const char *unit, const char *property, const char *option, struct buf *out)
+/* busctl quotes it, with C's escapes. */
+static json_t *read_string(const char **rest)
 {
-    CLEANUP(freep) char *object = NULL;
+    static const char letters[] = "abfnrtv\\\"'", meanings[] = "\a\b\f\n\r\t\v\\\"'";
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    const char *at = *rest;
 
-    return sd_bus_path_encode("/org/freedesktop/systemd1/unit", unit, &object) >= 0 &&
-           admin_run(&(struct admin_run){
-               .argv =
-                   (const char *[]){"busctl", option, "get-property", "org.freedesktop.systemd1",
-                                    object, "org.freedesktop.systemd1.Service", property, NULL},
-               .out = out}) == 0;
+    if (*at++ != '"')
+        return NULL;
+    while (*at != '"') {
+        uint8_t c = (uint8_t)*at++;
+
+        if (c == '\\' && strspn(at, "01234567") >= 3) {
+            c = (uint8_t)((at[0] - '0') << 6 | (at[1] - '0') << 3 | (at[2] - '0'));
+            at += 3;
+        } else if (c == '\\') {
+            const char *letter = strchr(letters, *at++);
+
+            c = letter != NULL ? (uint8_t)meanings[letter - letters] : 0;
+        }
+        if (c == 0)
+            return NULL;
+        buf_append_u8(&text, c);
+    }
+    *rest = at + 1;
+    buf_append_u8(&text, '\0');
+    return json_string((const char *)text.data);
 }
 
-/* The reply is "a(iayu) COUNT", and for each prefix its family, size, bytes and length in bits. */
-static bool read_prefixes(char *reply, struct buf *out)
+static json_t *read_scalar(char type, const char **rest)
 {
-    char *rest = reply;
+    const char *word;
 
-    if (strcmp(strsep(&rest, " "), "a(iayu)") != 0 || rest == NULL)
-        return false;
-    for (long count = strtol(rest, &rest, 10); count > 0; count--) {
-        int family = (int)strtol(rest, &rest, 10);
-        size_t size = strtoul(rest, &rest, 10);
-        unsigned char address[sizeof(struct in6_addr)] = {0};
-        char text[INET6_ADDRSTRLEN];
+    if (**rest != ' ')
+        return NULL;
+    word = ++*rest;
+    if (type == 's')
+        return read_string(rest);
+    *rest += strcspn(word, " ");
+    if (type == 'b')
+        return json_boolean(starts_with(word, "true"));
+    return *rest > word ? json_integer(strtoll(word, NULL, 10)) : NULL;
+}
 
-        if (size > sizeof(address))
-            return false;
-        for (size_t i = 0; i < size; i++)
-            address[i] = (unsigned char)strtoul(rest, &rest, 10);
-        if (*rest == '\0' || inet_ntop(family, address, text, sizeof(text)) == NULL)
-            return false;
-        buf_appendf(out, "%s/%lu ", text, strtoul(rest, &rest, 10));
+/* An array is its length and its items, and a structure is its fields. Both become JSON arrays. The
+ * fields of `type` must be scalars or arrays of scalars. */
+static json_t *read_value(const char *type, const char **rest)
+{
+    json_auto_t *items = json_array();
+
+    if (*type == 'a') {
+        json_auto_t *count = read_scalar('u', rest);
+
+        if (count == NULL)
+            return NULL;
+        for (json_int_t left = json_integer_value(count); left > 0; left--)
+            if (json_array_append_new(items, read_value(type + 1, rest)) < 0)
+                return NULL;
+    } else if (*type == '(') {
+        for (type++; *type != ')'; type += *type == 'a' ? 2 : 1)
+            if (json_array_append_new(items, read_value(type, rest)) < 0)
+                return NULL;
+    } else {
+        return read_scalar(*type, rest);
     }
-    return *rest == '\0';
+    return json_incref(items);
+}
+
+/* Unlike `systemctl show`, the bus keeps the boundaries between words. RHEL 8's busctl has no JSON. */
+static json_t *service_property(const char *unit, const char *property, const char *type)
+{
+    CLEANUP(buf_fini) struct buf out = BUF_INIT;
+    CLEANUP(freep) char *object = NULL;
+    json_auto_t *value = NULL;
+    const char *rest;
+
+    if (sd_bus_path_encode("/org/freedesktop/systemd1/unit", unit, &object) < 0 ||
+        admin_run(&(struct admin_run){
+            .argv = (const char *[]){"busctl", "get-property", "org.freedesktop.systemd1", object,
+                                     "org.freedesktop.systemd1.Service", property, NULL},
+            .out = &out}) != 0 ||
+        !starts_with((const char *)out.data, type))
+        return NULL;
+    rest = (const char *)out.data + strlen(type);
+    value = read_value(type, &rest);
+    return *rest == '\0' ? json_incref(value) : NULL;
+}
+
+/* A prefix is a family, the bytes of an address and a length in bits. */
+static bool append_prefix(struct buf *out, const json_t *prefix)
+{
+    int family = (int)json_integer_value(json_array_get(prefix, 0));
+    unsigned char address[sizeof(struct in6_addr)];
+    char text[INET6_ADDRSTRLEN];
+
+    for (size_t i = 0; i < sizeof(address); i++)
+        address[i] =
+            (unsigned char)json_integer_value(json_array_get(json_array_get(prefix, 1), i));
+    if (inet_ntop(family, address, text, sizeof(text)) == NULL)
+        return false;
+    buf_appendf(out, "%s/%d ", text, (int)json_integer_value(json_array_get(prefix, 2)));
+    return true;
 }
 
 char *etcd_unit_prefixes(const char *name, const char *property)
 {
     CLEANUP(freep) char *shown = admin_unit_property(name, property);
-    CLEANUP(buf_fini) struct buf reply = BUF_INIT;
-    CLEANUP(buf_fini) struct buf prefixes = BUF_INIT;
+    CLEANUP(buf_fini) struct buf text = BUF_INIT;
+    json_auto_t *prefixes = NULL;
 
-    /* In RHEL 8, systemctl cannot print this type, and busctl has no JSON. */
-    if (strstr(shown, "[unprintable]") == NULL)
-        return xstrdup(shown);
-    if (!ask_bus(name, property, "--system", &reply) ||
-        !read_prefixes((char *)reply.data, &prefixes))
+    /* A host may have no D-Bus, and a running etcd without filters needs none. */
+    if (*shown == '\0')
+        return TAKE(shown);
+    prefixes = service_property(name, property, "a(iayu)");
+    if (prefixes == NULL)
         return NULL;
-    buf_append_u8(&prefixes, '\0');
-    return xstrdup((const char *)prefixes.data);
+    for (size_t i = 0; i < json_array_size(prefixes); i++)
+        if (!append_prefix(&text, json_array_get(prefixes, i)))
+            return NULL;
+    buf_append_u8(&text, '\0');
+    return xstrdup((const char *)text.data);
 }
 
 /* ---- stopped ---- */
 
-/* Unlike `systemctl show`, the bus keeps the boundaries between words. */
-static json_t *service_property(const char *unit, const char *property)
+/* Each begins with its program and its words. */
+static json_t *start_commands(const char *unit)
 {
-    CLEANUP(buf_fini) struct buf out = BUF_INIT;
-    json_t *reply, *data;
-
-    if (!ask_bus(unit, property, "--json=short", &out))
-        return NULL;
-    reply = json_loads((const char *)out.data, 0, NULL);
-    data = json_incref(json_object_get(reply, "data"));
-    json_decref(reply);
-    return data;
+    return service_property(unit, "ExecStart", "a(sasbttttuii)");
 }
 
 /* Runs a command in a transient unit. Takes `command`. */
@@ -232,7 +295,7 @@ static bool is_server_file(const char *path, bool *ret_conclave)
 
 char *etcd_unit_server(const char *name)
 {
-    json_auto_t *commands = service_property(name, "ExecStart");
+    json_auto_t *commands = start_commands(name);
     const char *program = json_string_value(json_array_get(json_array_get(commands, 0), 0));
     bool is_conclave;
 
@@ -241,9 +304,9 @@ char *etcd_unit_server(const char *name)
 
 static int read_definition(struct etcd_unit *u)
 {
-    json_auto_t *variables = service_property(u->name, "Environment");
-    json_auto_t *files = service_property(u->name, "EnvironmentFiles");
-    json_auto_t *commands = service_property(u->name, "ExecStart");
+    json_auto_t *variables = service_property(u->name, "Environment", "as");
+    json_auto_t *files = service_property(u->name, "EnvironmentFiles", "a(sb)");
+    json_auto_t *commands = start_commands(u->name);
     json_t *command = json_array_get(commands, 0);
     const char *program = json_string_value(json_array_get(command, 0));
     CLEANUP(freep) char *dir = admin_unit_property(u->name, "WorkingDirectory");

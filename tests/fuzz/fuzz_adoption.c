@@ -22,7 +22,16 @@ FUZZ_WRAP(admin_unit_property);
 FUZZ_WRAP(admin_warn);
 FUZZ_WRAP(adopt_data_check);
 
-static struct bytes outputs; /* between FUZZ_NEXT */
+/* A stopped unit, whose variable has every kind of escape. */
+#define STOPPED_UNIT                                                                               \
+    "loaded\netcd.service\netcd\nas 1 \"A=b \\\"\\\\\\'\\n\\303\\2441\"" FUZZ_NEXT                 \
+    "a(sb) 2 \"/e\" true \"/f\" false" FUZZ_NEXT                                                   \
+    "3 \"etcd\" \"\" \"$A\" false 0 0 0 0 0 0 -1" FUZZ_NEXT                                        \
+    "-/d\netcd\0--config-file=a\0-config-file\0b\0" FUZZ_NEXT "A=b\0ETCD_CONFIG_FILE=c\0"
+#define FILTER "a(iayu) 2 2 4 10 0 0 0 8 10 16 32 1 13 184 0 0 0 0 0 0 0 0 0 0 0 0 32"
+
+static struct bytes outputs;              /* between FUZZ_NEXT */
+static const char *const *expected_words; /* the end of the next systemd-run */
 
 int __wrap_admin_fail(const char *fmt, ...)
 {
@@ -63,6 +72,16 @@ static int print_config(const struct admin_run *run)
     return 0;
 }
 
+static void expect_words(const char *const *argv)
+{
+    while (*argv != NULL && strcmp(*argv, *expected_words) != 0)
+        argv++;
+    for (; *expected_words != NULL; expected_words++, argv++)
+        assert(*argv != NULL && strcmp(*argv, *expected_words) == 0);
+    assert(*argv == NULL);
+    expected_words = NULL;
+}
+
 /* The unit's program is opened, so the input does not choose it. */
 int __wrap_admin_run(const struct admin_run *run)
 {
@@ -71,15 +90,11 @@ int __wrap_admin_run(const struct admin_run *run)
     if (strcmp(run->argv[0], admin_program("conclave")) == 0)
         return strcmp(run->argv[1], "--print-config") == 0 ? print_config(run) : 0;
     output = fuzz_take_until(&outputs, FUZZ_NEXT);
-    if (strcmp(run->argv[0], "busctl") == 0 && strcmp(run->argv[6], "ExecStart") == 0) {
-        json_auto_t *reply = json_pack("{s[[s+ o?]]}", "data", fuzz_dir(), "/etcd",
-                                       json_loadb((const char *)output.data, output.len, 0, NULL));
-        CLEANUP(freep) char *text = json_dumps(reply, 0);
-
-        buf_appendf(run->out, "%s", text);
-    } else {
-        buf_append_bytes(run->out, output);
-    }
+    if (strcmp(run->argv[0], "busctl") == 0 && strcmp(run->argv[5], "ExecStart") == 0)
+        buf_appendf(run->out, "a(sasbttttuii) 1 \"%s/etcd\" ", fuzz_dir());
+    if (strcmp(run->argv[0], "systemd-run") == 0 && expected_words != NULL)
+        expect_words(run->argv);
+    buf_append_bytes(run->out, output);
     *buf_reserve(run->out, 1) = '\0';
     return 0;
 }
@@ -131,8 +146,8 @@ static void plan(struct bytes input)
     fuzz_file("tmp/key", BYTES_LIT("secret"));
     fuzz_file("tmp/yml", BYTES_LIT("name: a"));
     buf_appendf(&all,
-                "e\n\n\nloaded\ne\nroot\n{\"data\":[]}" FUZZ_NEXT
-                "{\"data\":[]}" FUZZ_NEXT FUZZ_NEXT "%s\n",
+                "e\n\n\nloaded\ne\nroot\nas 0" FUZZ_NEXT "a(sb) 0" FUZZ_NEXT
+                "0 false 0 0 0 0 0 0 0" FUZZ_NEXT "%s\n",
                 fuzz_dir());
     buf_append_bytes(&all, fuzz_take_until(&input, FUZZ_NEXT));
     buf_append_bytes(&all, BYTES_LIT(FUZZ_NEXT "SSL_CERT_DIR=tmp\0"));
@@ -172,14 +187,37 @@ static void add_plans(struct fuzz_corpus *c)
     for (size_t i = 0; i < ARRAY_LEN(settings); i++) {
         CLEANUP(buf_fini) struct buf b = BUF_INIT;
 
-        buf_appendf(&b,
-                    "etcd %s " FUZZ_NEXT "ETCD_SNAPSHOT_COUNT=5 " FUZZ_NEXT
-                    "10.0.0.0/8\nany\n" FUZZ_NEXT "etcd-Version:3.%zu.1",
-                    settings[i], 5 - i % 2);
+        buf_appendf(&b, "etcd %s " FUZZ_NEXT "ETCD_SNAPSHOT_COUNT=5 " FUZZ_NEXT, settings[i]);
         for (size_t at = 0; at < b.len; at++)
             b.data[at] = b.data[at] == ' ' ? '\0' : b.data[at];
+        buf_appendf(&b,
+                    "[unprintable]\n" FILTER FUZZ_NEXT "\n0 false 0 0 0 0 0 0 0" FUZZ_NEXT
+                    "etcd Version: 3.%zu.1",
+                    5 - i % 2);
         fuzz_add_kind(c, PLAN, buf_bytes(&b));
     }
+}
+
+/* Seeds that are refused, or misread, would lead the search nowhere. */
+static void check_seeds(void)
+{
+    static const char *const words[] = {"--setenv=A=b \"\\'\n\303\2441",
+                                        "--property=EnvironmentFile=-/e",
+                                        "--property=EnvironmentFile=/f",
+                                        "/usr/bin/printf",
+                                        "%s\\0",
+                                        "etcd",
+                                        "",
+                                        "$A",
+                                        NULL};
+    CLEANUP(freep) char *prefixes = NULL;
+
+    expected_words = words;
+    read_unit(BYTES_LIT(STOPPED_UNIT));
+    assert(expected_words == NULL);
+    outputs = BYTES_LIT("[unprintable]\n" FILTER);
+    prefixes = etcd_unit_prefixes("e", "IPAddressDeny");
+    assert(prefixes != NULL && strcmp(prefixes, "10.0.0.0/8 2001:db8::/32 ") == 0);
 }
 
 static void seed(struct fuzz_corpus *c)
@@ -208,11 +246,8 @@ static void seed(struct fuzz_corpus *c)
         PANIC("cannot save a record");
     add_plans(c);
     fuzz_add_kind(c, RECORD, buf_bytes(&record));
-    fuzz_add_kind(c, UNIT,
-                  BYTES_LIT("loaded\netcd.service\netcd\n{\"data\":[\"A=b\"]}" FUZZ_NEXT
-                            "{\"data\":[[\"/e\",true]]}" FUZZ_NEXT "[\"etcd\",\"$A\"]" FUZZ_NEXT
-                            "-/d\netcd\0--config-file=a\0-config-file\0b\0" FUZZ_NEXT
-                            "A=b\0ETCD_CONFIG_FILE=c\0"));
+    fuzz_add_kind(c, UNIT, BYTES_LIT(STOPPED_UNIT));
+    check_seeds();
 }
 
 const struct fuzz_target fuzz_adoption = {
