@@ -39,7 +39,7 @@ static bool is_per_process(const char *name)
            strcmp(name, "enable-grpc-gateway-explicit") == 0 ||
            strcmp(name, "console-explicit") == 0 ||
            strcmp(name, "initial-cluster-from-block") == 0 ||
-           strcmp(name, "bootstrap-refusal") == 0;
+           strcmp(name, "bootstrap-refusal") == 0 || strcmp(name, "wanted-members") == 0;
 }
 
 /* Active without a daemon that reads them: the supervisor acts on them, or lib/daemon does. */
@@ -55,6 +55,7 @@ static bool is_for_supervisor(const char *name)
         "admin-socket", "migrate-from-version", "cluster-role", "cluster-address",
         "cluster-name", "cluster-members", "cluster-spares", "cluster-encrypt", "cluster-client-port",
         "cluster-peer-port", "cluster-proxy", "local-proxy", "is-member", "has-local-proxy", "check-config", "print-config",
+        "watch-config",
         /* clang-format on */
     };
 
