@@ -112,7 +112,7 @@ Returns the new record as JSON, or refuses the change:
 {{- /*
 The members create a cluster only if all listed ones are empty, so they cannot know of data on an unlisted volume.
 Hence there is no bootstrap after a change of the list. Neither does an empty cluster take the place of one that an
-installation expects on existing claims, or of a restored one.
+installation expects on existing claims, or of one that has served.
 */}}
 {{- $requested := .Values.bootstrap.until }}
 {{- $until := "" }}
@@ -125,7 +125,7 @@ installation expects on existing claims, or of a restored one.
   {{- fail "Helm cannot look up the release here, as with `helm template` or Argo CD, so the values must have bootstrap.until and name existing Secrets. See docs/kubernetes.md#gitops. For a preview, use --dry-run=server." }}
 {{- else if $found.isNew }}
   {{- $until = dateInZone "2006-01-02T15:04:05Z" (now | dateModify "1h") "UTC" }}
-{{- else if and $last (eq $replicas (int $last.size)) (or $restore (not $last.restore)) }}
+{{- else if and $last (eq $replicas (int $last.size)) (not $hasServed) }}
   {{- $until = $last.bootstrapUntil }}
 {{- end }}
 

@@ -134,6 +134,15 @@ def test_restore_changes_only_until_the_cluster_serves():
         expect_refusal(release.attempt(location, "restore.to=7"), "Only a new release")
 
 
+@options(needs=NEEDS, cases={"empty": [], "restored": ["restore.location=s3://bucket/prod"]})
+def test_bootstrap_ends_once_the_cluster_has_served(sets):
+    with Release(OWN_CERTIFICATES) as release:
+        first = release.apply(*sets)
+        release.objects["StatefulSet", NAME]["status"] = {"readyReplicas": 1}
+        ended = release.apply(*sets)
+        expect("the bootstrap and the pods", (bootstrap_of(ended), ended.template()), (None, first.template()))
+
+
 @options(needs=NEEDS)
 def test_dropped_restore_creates_no_empty_cluster():
     with Release(OWN_CERTIFICATES) as release:
