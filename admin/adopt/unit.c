@@ -224,8 +224,8 @@ char *etcd_unit_prefixes(const char *name, const char *property)
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     json_auto_t *prefixes = NULL;
 
-    /* A host may have no D-Bus, and a running etcd without filters needs none. */
-    if (*shown == '\0')
+    /* A host may have no D-Bus, and only RHEL 8's systemctl cannot print this type. */
+    if (strstr(shown, "[unprintable]") == NULL)
         return TAKE(shown);
     prefixes = service_property(name, property, "a(iayu)");
     if (prefixes == NULL)
