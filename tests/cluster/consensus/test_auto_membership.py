@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from tests.cluster.shared.auto_membership import OPEN, PAST, SETTLE_S, AutoCluster, Writer
-from tests.lib import Cluster, error_of, expect, options, throughout, until
+from tests.lib import Cluster, error_of, expect, hold, options, throughout, until
 from tests.lib.certificates import etcdctl
 from tests.lib.client import ROOT
 from tests.lib.wire.protobuf import msg
@@ -148,7 +148,7 @@ def test_empty_majority_waits_until_its_disks_return():
     with AutoCluster().start() as cluster, Writer(cluster) as writer:
         writer.check()
         *lost, survivor = cluster.members
-        survivor.crash()
+        survivor.stop()  # After a crash it could be in doubt.
         disks = [cluster.take_disk(member) for member in lost]
         for member in lost:
             member.launch()
@@ -243,6 +243,22 @@ def test_old_majority_stops_after_a_rescue(is_from_an_older_disk):
             cluster.take_disk(member)
         cluster.start()
         expect("the key", lost[0].client(wait_for_ready=True).get("kept")[0] is not None)
+
+
+def test_earlier_of_two_rescues_stops():
+    with AutoCluster().start() as cluster:
+        earlier, later, _ = cluster.members
+        cluster.stop()
+        earlier.flags = later.flags = ["--force-new-cluster"]
+        earlier.start()
+        earlier.stop()
+        hold("an incarnation has its time in units of 16 s", 16)
+        later.start()
+        earlier.flags = []
+        earlier.launch()
+        expect("its exit status", earlier.proc.wait(90) != 0)
+        earlier.wait_log("a rescue has divided the cluster", earlier.start_mark())
+        later.client(wait_for_ready=True).put("key")
 
 
 def test_disk_of_an_abandoned_rescue_stops():
