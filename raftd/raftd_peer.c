@@ -295,18 +295,22 @@ static bool introduce(void *user, uint64_t caller, struct peer_introduction *ret
 }
 
 /* With auto-membership, old disks return by themselves, and one side has to stop. That is the earlier
- * incarnation, unless it has replaced the rescued member, and so has gone on without the rescue. */
+ * incarnation, unless it has replaced the rescued member and nobody has joined that one. A side that was
+ * forced itself has removed everybody, so its removals show nothing. */
 static bool must_yield(const struct raftd *r, uint64_t id, const struct peer_introduction *theirs)
 {
     const struct identity *identity = disk_identity(r->disk);
+    const struct raftd_members *members = roster_members(r->roster);
 
     if (!r->self.conf->auto_membership)
         return false;
     if (identity_is_superseded(identity, theirs))
-        return roster_is_loaded(r->roster) &&
-               !raftd_members_is_removed(roster_members(r->roster), id);
-    return theirs->has_removed_caller && identity_is_forced(identity) &&
-           theirs->incarnation != identity_incarnation(identity);
+        return incarnation_is_forced(identity_incarnation(identity)) ||
+               (roster_is_loaded(r->roster) && !raftd_members_is_removed(members, id));
+    return theirs->has_removed_caller && !incarnation_is_forced(theirs->incarnation) &&
+           incarnation_is_forced(identity_incarnation(identity)) && roster_is_loaded(r->roster) &&
+           identity_is_forced(identity) &&
+           raftd_members_count_others(members, r->self.member_id) == 0;
 }
 
 static bool accepts(void *user, uint64_t id, const struct peer_introduction *theirs)

@@ -106,6 +106,11 @@ static uint64_t force_time(uint64_t incarnation)
     return stamp >> FORCE_TIME_BITS == FORCE_TAG ? stamp % (UINT64_C(1) << FORCE_TIME_BITS) : 0;
 }
 
+bool incarnation_is_forced(uint64_t incarnation)
+{
+    return force_time(incarnation) != 0;
+}
+
 static uint64_t draw_incarnation(const struct identity *id)
 {
     uint64_t now = (uint64_t)MAX(clock_unix_ns(), 0) / 1000000000 / FORCE_UNIT_S;
@@ -385,8 +390,11 @@ bool identity_accepts(struct identity *id, const struct identity_peer *peer,
 
 bool identity_is_superseded(const struct identity *id, const struct peer_introduction *theirs)
 {
+    uint64_t own = identity_incarnation(id);
+
     return id->is_settled && !id->is_forcing && !theirs->is_presumed &&
-           force_time(theirs->incarnation) > force_time(identity_incarnation(id));
+           incarnation_is_forced(theirs->incarnation) &&
+           (!incarnation_is_forced(own) || theirs->incarnation > own);
 }
 
 uint64_t identity_incarnation_of(const struct identity *id, uint64_t member_id)

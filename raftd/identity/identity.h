@@ -63,6 +63,7 @@ bool identity_is_former_peer(const struct identity *id, uint64_t member_id);
 /* ---- peers ---- */
 
 uint64_t identity_incarnation(const struct identity *id);
+bool incarnation_is_forced(uint64_t incarnation);         /* by a release after 0.3.0 */
 bool identity_has_incarnation(const struct identity *id); /* false before its first WAL */
 /* What anybody may be told of a WAL number, since that of a repaired WAL is its secret salt. 0 stays 0. */
 uint64_t identity_log_digest(uint64_t log);

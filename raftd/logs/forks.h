@@ -46,9 +46,9 @@ uint64_t forks_find_blind_join(const struct forks *f, uint64_t id);
 /* fork_avoid_blind_join, for any message and unless this member vouches for its receiver. */
 uint64_t forks_avoid_blind_join(const struct forks *f, const struct raft_msg *m);
 /* Needs the core. May end the process. */
+void forks_tick(struct forks *f);
 /* Stops this member until the operator intervenes, as for a fork. */
 NORETURN void forks_stop_for_rescue(const struct forks *f, uint64_t other);
-void forks_tick(struct forks *f);
 /* To be called before the notices of this member's removal are believed, which may set the files
  * aside. Ends the process instead if one of them is of another history. */
 void forks_check_accusers(const struct forks *f, const struct notices *notices);
