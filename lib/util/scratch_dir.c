@@ -10,6 +10,7 @@
 #include <glob.h>
 #include <linux/magic.h>
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
@@ -22,9 +23,9 @@
 
 #define PREFIX "conclave-restore-"
 
-static const char *choose_parent(void)
+static const char *choose_parent(const char *wanted)
 {
-    const char *const places[] = {getenv("TMPDIR"), "/var/tmp", "/var/lib"};
+    const char *const places[] = {wanted, "/var/tmp", "/var/lib"};
     struct statfs fs;
 
     for (size_t i = 0; i < ARRAY_LEN(places); i++)
@@ -84,7 +85,7 @@ NORETURN static void run_janitor(const char *dir, int pipe_fd, int lock_fd)
 
 char *scratch_dir_open(struct scratch_dir *s)
 {
-    const char *parent = choose_parent();
+    const char *wanted = getenv("TMPDIR"), *parent = choose_parent(wanted);
     CLEANUP(freep) char *dir = NULL;
     CLEANUP(closep) int lock_fd = -1;
     int ends[2] = {-1, -1}, error;
@@ -92,6 +93,11 @@ char *scratch_dir_open(struct scratch_dir *s)
     if (parent == NULL)
         return xstrdup(
             "there is no place for temporary files: set TMPDIR to a directory on a disk");
+    if (wanted != NULL && *wanted != '\0' && strcmp(wanted, parent) != 0)
+        fprintf(
+            stderr,
+            "Warning: TMPDIR is not the absolute path of a writable directory on a disk, so %s is used.\n",
+            parent);
     remove_abandoned(parent);
     dir = xasprintf("%s/" PREFIX "XXXXXX", parent);
     if (mkdtemp(dir) == NULL)

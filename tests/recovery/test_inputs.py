@@ -112,6 +112,7 @@ def test_empty_values_are_refused():
         with h.member.client() as client:
             client.put("key", "value")
         h.run("backup", "--to", h.root / "location")
+        h.refuses(0, "Warning: TMPDIR", "backup", "--verify", env={"TMPDIR": str(h.root / "missing")})
         h.member.stop()
         h.run("restore", h.root / "location", "--expel", "", "--wal-dir=", "--identity", "")  # These mean "none".
         expect("the value", h.value(), b"value")
