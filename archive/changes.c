@@ -6,7 +6,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include "archive/heritage.h"
+#include "archive/lineage.h"
 #include "archive/records.h"
 #include "archive/replay.h"
 #include "lib/offsite/change_stream.h"
@@ -183,7 +183,7 @@ static enum status choose_timeline(struct changes *x, const struct arguments *a,
 {
     const struct catalog *all = &x->reader.catalog;
     const char *name = a->timeline;
-    enum status status = heritage_identify(&x->reader, name != NULL, plain_file_default_dir(), e);
+    enum status status = lineage_gather(&x->reader, name, plain_file_default_dir(), e);
 
     if (status != STATUS_OK)
         return status;
@@ -195,7 +195,7 @@ static enum status choose_timeline(struct changes *x, const struct arguments *a,
     if (x->timeline == NULL)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no backup%s", a->location,
                       name != NULL ? " in that timeline" : "");
-    return plan_refuse_rivals(&x->reader, &x->to, name, x->timeline, e);
+    return lineage_refuse_rivals(&x->reader, &x->to, name, x->timeline, e);
 }
 
 /* The change that the user looks for may be in another one. */
@@ -253,7 +253,7 @@ static enum status put_timeline(struct changes *x, const struct arguments *a, st
     status = check_end(x, extent_of(x->timeline).last, e);
     narrow(x);
     if (x->to.revision == 0 && x->last == extent_of(x->timeline).last &&
-        plan_end_is_unknown(x->timeline)) {
+        timeline_end_is_unknown(x->timeline)) {
         fputs("Warning: the archive's head is lost, so its last changes may be missing too.\n",
               stderr);
         x->has_loss = true;

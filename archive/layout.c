@@ -13,6 +13,7 @@
 #include "lib/wire/wire.h"
 
 #define TIMELINES "timelines/"
+#define ORIGIN "origin-"
 
 const char *const reason_names[] = {"", "schedule", "gap", "access", "recipients"};
 
@@ -41,6 +42,11 @@ bool timeline_id_parse(const char *text, struct timeline_id *ret)
 struct name name_of_ca(const struct timeline_id *id, uint64_t ca)
 {
     return NAME(TIMELINES "%s/%" PRIx64 ".ca", id->text, ca);
+}
+
+struct name name_of_origin(const struct timeline_id *id, const struct timeline_id *origin)
+{
+    return NAME(TIMELINES "%s/" ORIGIN "%s", id->text, origin->text);
 }
 
 struct name name_of_pruned(const struct timeline_id *id)
@@ -242,7 +248,9 @@ static void take_object(struct timeline *t, const struct store_object *o)
 
 static void take_marker(struct timeline *t, const struct store_object *o)
 {
-    uint64_t number = strtoull(strrchr(o->name, '/') + 1, NULL, 16);
+    const char *last = strrchr(o->name, '/') + 1;
+    uint64_t number = strtoull(last, NULL, 16);
+    struct timeline_id origin;
 
     if (strcmp(name_of_wal(&t->id, number).text, o->name) == 0)
         APPEND(t->wals, t->wal_count) = number;
@@ -250,6 +258,9 @@ static void take_marker(struct timeline *t, const struct store_object *o)
         t->ca = number;
     else if (strcmp(name_of_pruned(&t->id).text, o->name) == 0)
         t->is_pruned = true;
+    else if (starts_with(last, ORIGIN) && timeline_id_parse(last + strlen(ORIGIN), &origin) &&
+             strcmp(name_of_origin(&t->id, &origin).text, o->name) == 0)
+        t->origin = origin;
 }
 
 static bool visit_catalog(void *user, const struct store_object *o)
@@ -287,6 +298,26 @@ int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *
 {
     *ret = (struct catalog){0};
     return store_list(store, TIMELINES, visit_catalog, ret, e);
+}
+
+void origin_inherit(struct timeline_id *origin, const struct timeline_id *id,
+                    const struct timeline *from)
+{
+    if (from->id.number < id->number)
+        *origin = origin->number == 0 || strcmp(origin->text, from->origin.text) == 0 ? from->origin
+                                                                                      : *id;
+}
+
+void catalog_infer_origins(struct catalog *c)
+{
+    for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++) {
+        if (t->origin.number != 0)
+            continue;
+        for (const struct timeline *earlier = c->timelines; earlier < t; earlier++)
+            origin_inherit(&t->origin, &t->id, earlier);
+        if (t->origin.number == 0)
+            t->origin = t->id;
+    }
 }
 
 void catalog_fini(struct catalog *c)

@@ -125,6 +125,11 @@ struct fence {
     int64_t number, revision;
 };
 
+/* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
+struct span {
+    int64_t first, last, first_ms, last_ms;
+};
+
 /* The arrays are in the order of the names, which is oldest first. */
 struct timeline {
     struct timeline_id id;
@@ -138,16 +143,13 @@ struct timeline {
     size_t receipt_count, note_count;
     uint64_t *wals; /* of the members that have had this history */
     size_t wal_count;
-    uint64_t ca; /* offsite_authority_id of its cluster; 0: unknown, or none */
+    uint64_t ca;               /* offsite_authority_id of its cluster; 0: unknown, or none */
+    struct timeline_id origin; /* the first timeline of its cluster; zero: it has no such marker */
+    struct span seen; /* after lineage_gather: the times of uploads that others have seen */
     bool is_pruned;
     bool has_claim;
     struct fence fence; /* the highest; zero: none */
     struct head head;   /* zero until somebody reads it */
-};
-
-/* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
-struct span {
-    int64_t first, last, first_ms, last_ms;
 };
 
 struct catalog {
@@ -161,6 +163,7 @@ struct timeline_id timeline_id_make(unsigned int number, uint64_t cluster_id, ui
 bool timeline_id_parse(const char *text, struct timeline_id *ret);
 
 struct name name_of_ca(const struct timeline_id *id, uint64_t ca);
+struct name name_of_origin(const struct timeline_id *id, const struct timeline_id *origin);
 struct name name_of_pruned(const struct timeline_id *id);
 struct name name_of_wal(const struct timeline_id *id, uint64_t wal);
 struct name name_of_head(const struct timeline_id *id);
@@ -185,6 +188,11 @@ int layout_check_format(struct store *store, struct io_error *e);
  * the WALs. */
 int catalog_load(struct store *store, struct catalog *ret, struct io_error *e);
 int catalog_load_ids(struct store *store, struct catalog *ret, struct io_error *e);
+/* Gives each timeline without an origin the one that all earlier ones share, or else itself. */
+void catalog_infer_origins(struct catalog *c);
+/* Takes a possible predecessor into account for the origin of `id`, which is zero at first. */
+void origin_inherit(struct timeline_id *origin, const struct timeline_id *id,
+                    const struct timeline *from);
 void catalog_fini(struct catalog *c);                                   /* also after a failure */
 struct timeline *catalog_find(const struct catalog *c, const char *id); /* or NULL */
 /* Replaces all lists but the segments, or after a failure none. The WALs and lease logs are dropped. */

@@ -4,8 +4,8 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "archive/lineage.h"
 #include "archive/times.h"
-#include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
 static bool span_has(const struct span *s, const struct moment *to)
@@ -19,107 +19,9 @@ static bool span_begins_by(const struct span *s, const struct moment *to)
     return to->time_ms != 0 ? s->first_ms <= to->time_ms : s->first <= to->revision;
 }
 
-static bool may_be_meant(const struct reader *r, const struct timeline *t, const char *name)
-{
-    return (name == NULL || timeline_is_named(t, name)) &&
-           (r->backup_name == NULL || starts_with(r->backup_name, t->id.text));
-}
-
 bool plan_is_candidate(const struct reader *r, const struct timeline *t, const char *name)
 {
-    return timeline_newest_backup(t) != NULL && may_be_meant(r, t, name);
-}
-
-/* Without a backup, it still counts unless the operator has given it up. */
-static bool is_given_up(const struct timeline *t)
-{
-    return t->is_pruned && timeline_newest_backup(t) == NULL && t->segment_count == 0;
-}
-
-static bool has_namesake(const struct catalog *c, const struct timeline *of)
-{
-    for (const struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
-        if (t != of && t->id.number == of->id.number && !is_given_up(t))
-            return true;
-    return false;
-}
-
-static void put_choice(struct buf *choices, const struct timeline *t)
-{
-    struct span extent = extent_of(t);
-    CLEANUP(freep) char *text = span_text(&extent);
-
-    buf_appendf(choices, "\n  --timeline %s: %s", t->id.text,
-                extent.first != 0 ? text : "it has no backup");
-}
-
-static void widen(struct span *s, int64_t time_ms)
-{
-    if (time_ms == 0)
-        return;
-    s->first_ms = s->first_ms != 0 ? MIN(s->first_ms, time_ms) : time_ms;
-    s->last_ms = MAX(s->last_ms, time_ms);
-}
-
-/* When it was written, by all that is left of it. A loss shortens only what can be restored. */
-static struct span lifetime_of(const struct timeline *t)
-{
-    struct span life = extent_of(t);
-
-    widen(&life, t->head.until_ms);
-    if (t->segment_count > 0) {
-        widen(&life, t->segments[0].until_ms);
-        widen(&life, t->segments[t->segment_count - 1].until_ms);
-    }
-    for (size_t i = 0; i < t->unverified_count; i++)
-        widen(&life, t->unverified[i].time_ms);
-    if (plan_end_is_unknown(t))
-        life.last_ms = INT64_MAX;
-    return life;
-}
-
-/* Why the operator may mean the other one's cluster, or NULL. */
-static const char *why_rival(const struct catalog *c, const struct timeline *chosen,
-                             const struct timeline *other, const struct moment *to)
-{
-    struct span a = lifetime_of(chosen), b = lifetime_of(other);
-
-    if (other->id.number <= chosen->id.number && has_namesake(c, other))
-        return "were begun independently";
-    if (to->time_ms != 0 && other->id.number > chosen->id.number && to->time_ms < b.first_ms)
-        return NULL;
-    if (other < chosen && b.first == 0)
-        b.first_ms = 0; /* Its beginning is lost with its backups, but was the earlier one. */
-    if (MIN(a.last_ms - b.first_ms, b.last_ms - a.first_ms) > LAYOUT_TIME_ERROR_MS)
-        return MAX(a.last_ms, b.last_ms) == INT64_MAX ? "may have been written at the same time"
-                                                      : "were written at the same time";
-    /* A CA that was not stored had to be replaced. */
-    return cas_differ(chosen, other) && MIN(chosen, other)->authority_count > 0
-               ? "have unrelated CAs"
-               : NULL;
-}
-
-enum status plan_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
-                               const struct timeline *chosen, struct io_error *e)
-{
-    CLEANUP(buf_fini) struct buf choices = BUF_INIT;
-    const char *reason = NULL, *why;
-
-    put_choice(&choices, chosen);
-    for (size_t i = r->catalog.count; i-- > 0;) {
-        const struct timeline *t = &r->catalog.timelines[i];
-
-        if (t != chosen && may_be_meant(r, t, name) && !is_given_up(t) &&
-            (why = why_rival(&r->catalog, chosen, t, to)) != NULL) {
-            put_choice(&choices, t);
-            reason = why;
-        }
-    }
-    if (reason == NULL)
-        return STATUS_OK;
-    return REFUSE(e, STATUS_NOT_RESTORABLE,
-                  "several timelines %s, so they may be of different clusters. Choose one:%.*s",
-                  reason, (int)choices.len, (const char *)choices.data);
+    return timeline_newest_backup(t) != NULL && lineage_counts(r, t, name);
 }
 
 static enum status choose_timeline(const struct reader *r, const struct moment *to,
@@ -142,7 +44,7 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
         if (nearest == NULL || !span_begins_by(&latest, to))
             nearest = t;
         if (is_newest ? matches == 0 || extent.last_ms > latest.last_ms : span_has(&extent, to)) {
-            put_choice(&choices, t);
+            lineage_put_choice(&choices, t);
             matches++;
             *ret = t;
         }
@@ -153,12 +55,13 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no backup%s%s", store_location(r->store),
                       name != NULL ? " in timeline " : "", name != NULL ? name : "");
     if (matches > 1)
-        return REFUSE(e, STATUS_NOT_RESTORABLE,
-                      "several timelines have that moment, with different data. Choose one:%.*s",
+        return REFUSE(e, STATUS_NOT_RESTORABLE, "%s. Choose one:%.*s",
+                      is_newest ? "an earlier timeline has outlived the latest one"
+                                : "several timelines have that moment, with different data",
                       (int)choices.len, (const char *)choices.data);
     if (matches == 0)
         *ret = nearest;
-    return plan_refuse_rivals(r, to, name, *ret, e);
+    return lineage_refuse_rivals(r, to, name, *ret, e);
 }
 
 /* A segment that was closed without a quorum repeats the time of what precedes it. */
@@ -253,12 +156,11 @@ enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, cons
                   moment_format(time_ms).text, t->id.text, first, again, flag);
 }
 
-/* For a timeline without a backup. One that has lost its objects looks like one that has uploaded
- * none, so a later one is trusted to lack the moment only if its segments or head show that. */
+/* For a timeline without a backup. Its first segments may be lost too, so only its end can rule
+ * out a moment. One that has lost all objects looks like one that has uploaded none. */
 static bool may_have(const struct timeline *t, const struct timeline *chosen,
                      const struct moment *to)
 {
-    const struct segment_object *first = t->segment_count > 0 ? t->segments : NULL;
     int64_t last = t->head.revision, last_ms = t->head.until_ms;
     bool is_later = t > chosen, is_dated = last_ms != 0;
 
@@ -267,13 +169,12 @@ static bool may_have(const struct timeline *t, const struct timeline *chosen,
         last_ms = MAX(last_ms, t->segments[i].until_ms);
         is_dated = t->segments[i].until_ms != 0;
     }
-    if (last == 0)
+    if (t->head.revision == 0)
         return is_later;
     if (to->time_ms != 0)
-        return to->time_ms <= last_ms &&
-               (!is_later || first == NULL || first->until_ms <= to->time_ms);
+        return to->time_ms <= last_ms;
     if (to->revision != 0)
-        return to->revision <= last && (first == NULL || first->first - 1 <= to->revision);
+        return to->revision <= last;
     return last_ms > extent_of(chosen).last_ms || (is_later && !is_dated);
 }
 
@@ -287,15 +188,14 @@ static int check_baseless(const struct reader *r, struct plan *p, const struct m
                             : t->segment_count > 0                ? "has the newest writes"
                                                                   : "may have newer writes";
 
-        if (timeline_newest_backup(t) != NULL || !may_be_meant(r, t, name) || is_given_up(t) ||
+        if (timeline_newest_backup(t) != NULL || !lineage_counts(r, t, name) ||
             !may_have(t, p->timeline, to))
             continue;
         p->tried = t;
-        return io_fail(
-            e, IO_FAILED,
-            "timeline %s %s, but no verified backup. For the state %s, use --timeline %s",
-            t->id.text, claim, t > p->timeline ? "before it" : "of the later one",
-            p->timeline->id.text);
+        return io_fail(e, IO_FAILED,
+                       "timeline %s %s, but no verified backup. For the %s one, use --timeline %s",
+                       t->id.text, claim, t > p->timeline ? "earlier" : "later",
+                       p->timeline->id.text);
     }
     return 0;
 }
@@ -326,35 +226,12 @@ static const struct backup *choose_backup(const struct reader *r, const struct t
     return NULL;
 }
 
-/* The receipts outlast a loss of all segments. Those for copies of the CA name no leader. */
-static bool has_had_archive(const struct timeline *t)
-{
-    for (size_t i = 0; i < t->receipt_count; i++)
-        if (t->receipts[i].flaws.leader != 0)
-            return true;
-    return t->segment_count > 0;
-}
-
-bool plan_end_is_unknown(const struct timeline *t)
-{
-    int64_t last;
-
-    if (t->head.revision != 0 || !has_had_archive(t))
-        return false;
-    last = t->segment_count > 0 ? t->segments[t->segment_count - 1].last : extent_of(t).last;
-    /* With the archive off, nobody writes another head, and a backup mends the loss. */
-    for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)
-        if (b->reason == REASON_GAP && b->revision >= last)
-            return false;
-    return true;
-}
-
 /* Fails if there may be later writes than the timeline's last ones. Returns 0 or -1. */
 static int check_newest(const struct plan *p, const struct spans *all, struct io_error *e)
 {
     const struct timeline *t = p->timeline;
 
-    if (plan_end_is_unknown(t))
+    if (timeline_end_is_unknown(t))
         return io_fail(e, IO_FAILED,
                        "%s is missing or corrupt, so later segments may be missing too. The last "
                        "restorable point is revision %" PRId64 ": use --to %" PRId64 "%s",

@@ -20,16 +20,9 @@ struct plan {
 /* Whether a timeline has a backup, and fits the location and `name`, which may be NULL. */
 bool plan_is_candidate(const struct reader *r, const struct timeline *t, const char *name);
 
-/* Fails if another candidate may be of another cluster. Call heritage_identify first. */
-enum status plan_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
-                               const struct timeline *chosen, struct io_error *e);
-
 /* Fails if the cluster's clock has passed that time twice. The time 0 means none. */
 enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, const char *flag,
                                  struct io_error *e);
-
-/* Whether segments were uploaded, but nothing says whether the last ones are there. */
-bool plan_end_is_unknown(const struct timeline *t);
 
 /* A zeroed moment is the newest. A revision may have a `lease_index`, or else that is 0.
  * `timeline` is an ID or its number, or NULL. */

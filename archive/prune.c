@@ -31,7 +31,8 @@ static bool visit(void *user, const struct store_object *o)
 
     APPEND(v->names, v->count) = xstrdup(o->name);
     v->bytes += o->bytes;
-    v->modified_ms = MAX(v->modified_ms, o->modified_ms);
+    if (strstr(o->name, "/trial-") == NULL) /* Any host may record a trial. */
+        v->modified_ms = MAX(v->modified_ms, o->modified_ms);
     if (strstr(o->name, "/backups/rehearsal-") != NULL || strstr(o->name, "/receipts/") != NULL)
         v->modern_ms = MAX(v->modern_ms, o->modified_ms);
     return true;

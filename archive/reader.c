@@ -100,6 +100,7 @@ static int load(struct reader *r, struct io_error *e)
         r->catalog = (struct catalog){0};
         unknown = load_after(r, &early, e);
     }
+    catalog_infer_origins(&r->catalog);
     drop_pruned(&r->catalog);
     for (size_t i = 0; i < r->catalog.count && r->backup_name != NULL; i++)
         accept_named(&r->catalog.timelines[i], r->backup_name);
@@ -283,6 +284,29 @@ struct span extent_of(const struct timeline *t)
                                       : MIN(extent.first_ms, all.list[i].first_ms),
                                MAX(extent.last_ms, all.list[i].last_ms)};
     return extent;
+}
+
+/* The receipts outlast a loss of all segments. Those for copies of the CA name no leader. */
+static bool has_had_archive(const struct timeline *t)
+{
+    for (size_t i = 0; i < t->receipt_count; i++)
+        if (t->receipts[i].flaws.leader != 0)
+            return true;
+    return t->segment_count > 0;
+}
+
+bool timeline_end_is_unknown(const struct timeline *t)
+{
+    int64_t last;
+
+    if (t->head.revision != 0 || !has_had_archive(t))
+        return false;
+    last = t->segment_count > 0 ? t->segments[t->segment_count - 1].last : extent_of(t).last;
+    /* With the archive off, nobody writes another head, and a backup mends the loss. */
+    for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++)
+        if (b->reason == REASON_GAP && b->revision >= last)
+            return false;
+    return true;
 }
 
 bool timeline_is_named(const struct timeline *t, const char *name)

@@ -24,6 +24,9 @@ void reader_fini(struct reader *r); /* also after a failure */
 enum status reader_download(struct reader *r, const char *name, struct scratch *to,
                             struct store_digest *ret_packed, struct io_error *e);
 
+/* Whether segments were uploaded, but nothing says whether the last ones are there. */
+bool timeline_end_is_unknown(const struct timeline *t);
+
 /* `name` is an ID or its number. */
 bool timeline_is_named(const struct timeline *t, const char *name);
 /* Returns 0, with NULL if no timeline has that name, or -1 if several have it. */

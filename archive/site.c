@@ -59,11 +59,19 @@ static bool shares_wal(const struct timeline *t, const struct observation *o)
     return false;
 }
 
+/* Whether the observed cluster has had that history, or was told to continue it. */
+static bool is_related_to(const struct site *s, const struct timeline *t)
+{
+    const char *continues = s->settings.continues;
+
+    return shares_wal(t, &s->member.seen) ||
+           (continues != NULL && t->id.cluster_id == strtoull(continues, NULL, 16));
+}
+
 enum status site_find_timeline(struct site *s, unsigned int spent, struct timeline_id *ret,
                                bool *ret_is_new, struct io_error *e)
 {
     const struct observation *o = &s->member.seen;
-    uint64_t continued = s->settings.continues ? strtoull(s->settings.continues, NULL, 16) : 0;
     CLEANUP(catalog_fini) struct catalog c = {0};
     struct timeline_id own = {0}, newest = {0};
     bool is_related = false;
@@ -72,11 +80,10 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
         return STATUS_FAILED;
     for (size_t i = 0; i < c.count; i++) {
         const struct timeline_id *id = &c.timelines[i].id;
-        bool is_shared = shares_wal(&c.timelines[i], o);
 
-        is_related = is_related || is_shared || id->cluster_id == continued;
-        if (is_shared && id->cluster_id == o->cluster_id && id->incarnation == o->incarnation &&
-            id->number > MAX(own.number, spent))
+        is_related = is_related || is_related_to(s, &c.timelines[i]);
+        if (shares_wal(&c.timelines[i], o) && id->cluster_id == o->cluster_id &&
+            id->incarnation == o->incarnation && id->number > MAX(own.number, spent))
             own = *id;
         if (id->number >= newest.number)
             newest = *id;
@@ -101,6 +108,27 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
     return STATUS_OK;
 }
 
+/* It follows the WALs, or else another member could take the timeline for a stranger's. */
+static int record_origin(struct site *s, const struct timeline_id *id, struct io_error *e)
+{
+    CLEANUP(catalog_fini) struct catalog c = {0};
+    struct timeline_id origin = {0};
+    const struct timeline *own;
+
+    if (catalog_load_ids(s->store, &c, e) != 0)
+        return -1;
+    own = catalog_find(&c, id->text);
+    if (own == NULL || own->origin.number != 0)
+        return 0;
+    catalog_infer_origins(&c);
+    for (const struct timeline *t = c.timelines; t < own; t++)
+        if (is_related_to(s, t))
+            origin_inherit(&origin, id, t);
+    return layout_ensure_json(s->store,
+                              name_of_origin(id, origin.number != 0 ? &origin : &own->origin).text,
+                              json_object(), e);
+}
+
 int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e)
 {
     const struct wals *wals = &s->member.seen.wals;
@@ -111,6 +139,8 @@ int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e
             0)
             return -1;
     if (ca != 0 && layout_ensure_json(s->store, name_of_ca(id, ca).text, json_object(), e) != 0)
+        return -1;
+    if (id->number > 1 && record_origin(s, id, e) != 0)
         return -1;
     s->enrolled = *wals;
     return 0;

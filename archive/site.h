@@ -58,7 +58,7 @@ void site_fini(struct site *s);
  */
 enum status site_find_timeline(struct site *s, unsigned int spent, struct timeline_id *ret,
                                bool *ret_is_new, struct io_error *e);
-/* Adds the observed WALs and the ID of the CA to a timeline. */
+/* Adds the observed WALs, the ID of the CA and the origin to a timeline. */
 int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e);
 /* Whether the observed member is still the one for which the timeline was chosen. */
 bool site_is_on_timeline(const struct site *s);

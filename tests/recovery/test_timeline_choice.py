@@ -1,12 +1,15 @@
 """Which timeline a fetch takes, when it asks, and what becomes of a pruned one."""
 
+import json
 import os
+import random
 import re
 import shutil
 import signal
+import subprocess
 from pathlib import Path
 
-from tests.lib import Cluster, expect, expect_in, hold
+from tests.lib import Cluster, expect, expect_in, hold, options, released_build
 from tests.recovery.archiving import Site, altered, archive, at, put, rehearsed, running, time_after, way_to
 
 
@@ -73,7 +76,18 @@ def test_a_loss_does_not_decide_between_timelines():
                 expect("the newest state once it is pruned", site.fetch()["revision"], last)
 
 
-def test_losses_do_not_hide_a_clone():
+def losses(site, timeline, rng):
+    """Yields the files that each round loses: the listed kinds of objects first, and then random ones."""
+    kinds = ["backups/0*.zst", "backups/0*.json", "backups/rehearsal-*", "segments/*", "leases/*", "receipts/*", "head.json"]
+    fixed = [kinds, ["backups/0*"], ["backups/0*.json"], ["segments/*"], ["segments/*", "head.json"], ["segments/*", "backups/*"]]
+    for patterns in fixed + [rng.sample(kinds, rng.randint(1, len(kinds))) for _ in range(40)]:
+        share = 1 if patterns in fixed else rng.choice([1, 1, 0.7])
+        yield [path for pattern in patterns for path in site.files(f"{timeline}/{pattern}") if rng.random() < share]
+
+
+@options(seeds=[1], long_seeds=[2, 3, 4])
+def test_losses_do_not_hide_a_clone(seed):
+    rng = random.Random(seed)
     with running() as (site, first, client), Cluster(1) as cluster, \
             Site(cluster.start(), location=site.location, continues=first.status()["cluster_id"]) as other:
         earlier, later = rehearsed(first)["timeline"], rehearsed(second := other.archiver(cluster.members[0]))["timeline"]
@@ -83,14 +97,41 @@ def test_losses_do_not_hide_a_clone():
                 second.reach(put(theirs, "theirs"))
                 first.reach(put(client, "key"))
         first.stop()
+        rehearsed(second)
         second.wait("the clone outlasts it", lambda s: s["archive_ms"] > first.status()["archive_ms"] + 500)
         second.stop()
         for timeline, whole in (earlier, later), (later, earlier):
-            for patterns in ["backups/0*"], ["backups/0*.json"], ["segments/*"], ["segments/*", "head.json"], ["segments/*", "backups/*"]:
-                with altered(dict.fromkeys(path for pattern in patterns for path in site.files(f"{timeline}/{pattern}"))):
+            for lost in losses(site, timeline, rng):
+                with altered(dict.fromkeys(lost)):
                     for to in None, 2:
                         expect_in(timeline, site.refusal(to))
                     expect("the chosen one", site.fetch(None, "--timeline", whole)["timeline"], whole)
+
+
+@options(seeds=[1], long_seeds=[2, 3, 4], needs=["install", "released:6f6fbf4"])
+def test_losses_do_not_make_a_stranger_the_predecessor(seed):
+    rng = random.Random(seed)
+    with running() as (site, first, _), running() as (elsewhere, third, client), Cluster(1) as cluster, \
+            Site(cluster.start(), location=site.location, continues=first.status()["cluster_id"]) as other:
+        predecessor = rehearsed(first)["timeline"]
+        stranger = third.reach(last := max(put(client, "theirs") for _ in range(3)))["timeline"]
+        first.stop()
+        third.stop()
+        successor = rehearsed(second := other.archiver(cluster.members[0]))["timeline"]
+        second.stop()
+        shutil.copytree(elsewhere.location, site.location, dirs_exist_ok=True)
+        for i, lost in enumerate(losses(site, predecessor, rng)):
+            markers = site.files(f"timelines/{predecessor}/*") if i % 2 == 0 else []
+            with altered(dict.fromkeys(lost + markers)):
+                for to in None, last:
+                    expect_in("begun independently", site.refusal(to))
+        for pruned, is_clear in (predecessor, False), (stranger, True):
+            objects = filter(os.path.isfile, site.files(f"{pruned}/*") + site.files(f"{pruned}/*/*"))
+            with altered(dict.fromkeys(objects) | {f"{site.location}/timelines/{pruned}/pruned": b"{}"}):
+                expect(f"a fetch without {pruned}", site.run_fetch(None, [], None, None).returncode == 0, is_clear)
+        listed = subprocess.run([f"{released_build('6f6fbf4')}/libexec/conclave/conclave-archive", "list", site.location, "--json"],
+                                capture_output=True, check=True, timeout=60).stdout
+        expect("what 0.3.0 lists", {t["id"] for t in json.loads(listed)["timelines"]}, {predecessor, stranger, successor})
 
 
 def test_receipts_reveal_a_lost_archive():
@@ -111,7 +152,9 @@ def test_a_successor_does_not_hide_independent_timelines():
         second.stop()
         expect("the newest state", site.fetch()["timeline"], successor)
         with altered(dict.fromkeys(filter(os.path.isfile, site.files("0001*/*") + site.files("0001*/*/*")))):
-            expect("the newest state without the predecessor", site.fetch()["timeline"], successor)
+            fetched = site.fetch()
+            expect("the newest state without the predecessor", fetched["timeline"], successor)
+            expect_in("has no backup, and was not pruned", fetched["stderr"])
         os.makedirs(namesake := f"{site.location}/0001-0-0/backups")
         for path in site.files("0001*/backups/0*"):
             shutil.copy(path, namesake)
@@ -133,6 +176,7 @@ def test_a_pruned_cluster_that_returns_is_reported_on_both_sides():
             theirs = second.start().wait("it is alone", lambda s: s["rehearsed_ms"] and not s["rival"])["timeline"]
             for path in Path(site.location, pruned).rglob("*"):
                 os.utime(path, (0, 0))
+            Path(site.location, pruned, f"backups/trial-{0:018}-1.json").write_bytes(b"{}")  # It shows no live cluster.
             archive("prune", site.location, "--settings", other.path, "--timeline", pruned, "--delete", *way_to(second.member))
             expect("the timelines", [t["id"] for t in site.timelines()], [theirs])
             if is_paused:

@@ -1,0 +1,141 @@
+/*
+ * A loss must not make another cluster look like a predecessor. So each timeline also keeps
+ * evidence of the others: its origin names the first one of its cluster, and its findings say when
+ * the others uploaded.
+ */
+#include "archive/lineage.h"
+
+#include <stdio.h>
+#include "archive/heritage.h"
+#include "archive/rehearsal/findings.h"
+#include "lib/util/text.h"
+#include "lib/util/xmalloc.h"
+
+static void widen(struct span *s, int64_t time_ms)
+{
+    if (time_ms == 0)
+        return;
+    s->first_ms = s->first_ms != 0 ? MIN(s->first_ms, time_ms) : time_ms;
+    s->last_ms = MAX(s->last_ms, time_ms);
+}
+
+enum status lineage_gather(struct reader *r, const char *name, const char *dir, struct io_error *e)
+{
+    CLEANUP(findings_fini) struct findings f = {0};
+    struct catalog *c = &r->catalog;
+    bool is_open = name == NULL && r->backup_name == NULL && c->count > 1;
+
+    for (size_t i = 0; i < c->count && is_open; i++) {
+        if (findings_load(r->store, &c->timelines[i], &f, e) != 0)
+            return REFUSE(e, STATUS_FAILED, "%s. Try again, or give --timeline", e->text);
+        for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
+            widen(&t->seen, field_number(f.activity, t->id.text));
+    }
+    return heritage_identify(r, name != NULL, dir, e);
+}
+
+static bool is_given_up(const struct timeline *t)
+{
+    return t->is_pruned && timeline_newest_backup(t) == NULL && t->segment_count == 0;
+}
+
+bool lineage_counts(const struct reader *r, const struct timeline *t, const char *name)
+{
+    return !is_given_up(t) && (name == NULL || timeline_is_named(t, name)) &&
+           (r->backup_name == NULL || starts_with(r->backup_name, t->id.text));
+}
+
+void lineage_put_choice(struct buf *choices, const struct timeline *t)
+{
+    struct span extent = extent_of(t);
+    CLEANUP(freep) char *text = span_text(&extent);
+
+    buf_appendf(choices, "\n  --timeline %s: %s", t->id.text,
+                extent.first != 0 ? text : "it has no backup");
+}
+
+static bool has_namesake(const struct catalog *c, const struct timeline *of)
+{
+    for (const struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
+        if (t != of && t->id.number == of->id.number && !is_given_up(t))
+            return true;
+    return false;
+}
+
+/* When it was written, by all that is left of it. A loss shortens only what can be restored. */
+static struct span lifetime_of(const struct timeline *t)
+{
+    struct span life = extent_of(t);
+
+    widen(&life, t->head.until_ms);
+    widen(&life, t->seen.first_ms);
+    widen(&life, t->seen.last_ms);
+    widen(&life, timeline_newest_note(t, NOTE_REHEARSAL).time_ms);
+    if (t->segment_count > 0) {
+        widen(&life, t->segments[0].until_ms);
+        widen(&life, t->segments[t->segment_count - 1].until_ms);
+    }
+    for (size_t i = 0; i < t->backup_count; i++)
+        if (t->backups[i].bytes == 0)
+            widen(&life, t->backups[i].time_ms);
+    for (size_t i = 0; i < t->unverified_count; i++)
+        widen(&life, t->unverified[i].time_ms);
+    if (timeline_end_is_unknown(t))
+        life.last_ms = INT64_MAX;
+    return life;
+}
+
+/* Why the operator may mean the other one's cluster, or NULL. */
+static const char *why_rival(const struct catalog *c, const struct timeline *chosen,
+                             const struct timeline *other, const struct moment *to)
+{
+    const struct timeline *earlier = MIN(chosen, other), *later = MAX(chosen, other);
+    int64_t end_ms = lifetime_of(earlier).last_ms, start_ms = lifetime_of(later).first_ms;
+
+    if (strcmp(other->origin.text, chosen->origin.text) != 0 ||
+        (other->id.number <= chosen->id.number && has_namesake(c, other)))
+        return "were begun independently";
+    if (to->time_ms != 0 && other == later && to->time_ms < start_ms)
+        return NULL;
+    if (start_ms != 0 && end_ms - start_ms > LAYOUT_TIME_ERROR_MS)
+        return end_ms == INT64_MAX ? "may have been written at the same time"
+                                   : "were written at the same time";
+    /* A CA that was not stored had to be replaced. */
+    return cas_differ(chosen, other) && earlier->authority_count > 0 ? "have unrelated CAs" : NULL;
+}
+
+enum status lineage_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
+                                  const struct timeline *chosen, struct io_error *e)
+{
+    CLEANUP(buf_fini) struct buf choices = BUF_INIT;
+    const char *reason = NULL;
+
+    for (size_t i = r->catalog.count; i-- > 0;) {
+        const struct timeline *t = &r->catalog.timelines[i];
+        const char *why;
+
+        if (!lineage_counts(r, t, name))
+            continue;
+        why = t != chosen ? why_rival(&r->catalog, chosen, t, to) : NULL;
+        if (t >= chosen || why != NULL)
+            lineage_put_choice(&choices, t);
+        reason = why != NULL ? why : reason;
+    }
+    if (reason == NULL)
+        return STATUS_OK;
+    return REFUSE(e, STATUS_NOT_RESTORABLE,
+                  "several timelines %s, so they may be of different clusters. Choose one:%.*s",
+                  reason, (int)choices.len, (const char *)choices.data);
+}
+
+/* It is no refusal, because the manual of release 0.3.0 has old timelines deleted by hand. */
+void lineage_warn_of_lost(const struct reader *r, const char *name, const struct timeline *chosen)
+{
+    for (const struct timeline *t = r->catalog.timelines; t < chosen; t++)
+        if (lineage_counts(r, t, name) && timeline_newest_backup(t) == NULL)
+            fprintf(
+                stderr,
+                "Warning: the earlier timeline %s has no backup, and was not pruned. Check that "
+                "timeline %s is its successor, and not a copy for a test.\n",
+                t->id.text, chosen->id.text);
+}
