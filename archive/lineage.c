@@ -65,7 +65,7 @@ static bool has_namesake(const struct catalog *c, const struct timeline *of)
 /* When it was written, by all that is left of it. A loss shortens only what can be restored. */
 static struct span lifetime_of(const struct timeline *t)
 {
-    struct span life = extent_of(t);
+    struct span extent = extent_of(t), life = extent;
 
     widen(&life, t->head.until_ms);
     widen(&life, t->seen.first_ms);
@@ -80,8 +80,9 @@ static struct span lifetime_of(const struct timeline *t)
             widen(&life, t->backups[i].time_ms);
     for (size_t i = 0; i < t->unverified_count; i++)
         widen(&life, t->unverified[i].time_ms);
-    if (timeline_end_is_unknown(t))
-        life.last_ms = INT64_MAX;
+    life.last_ms = timeline_end_is_unknown(t)
+                       ? INT64_MAX
+                       : MAX(extent.last_ms, timeline_cap_time(t, life.last_ms));
     return life;
 }
 

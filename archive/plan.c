@@ -156,31 +156,55 @@ enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, cons
                   moment_format(time_ms).text, t->id.text, first, again, flag);
 }
 
-/* For a timeline without a backup. Its first segments may be lost too, so only its end can rule
- * out a moment. One that has lost all objects looks like one that has uploaded none. */
+static void include(struct span *s, int64_t revision, int64_t time_ms)
+{
+    s->first = MIN(s->first, revision);
+    s->last = MAX(s->last, revision);
+    s->last_ms = MAX(s->last_ms, time_ms);
+}
+
+/* The revisions that it has had and its last time, by all names, also those of lost backups. */
+static struct span traces_of(const struct timeline *t)
+{
+    struct span s = {.first = INT64_MAX, .last = t->head.revision, .last_ms = t->head.until_ms};
+
+    for (size_t i = 0; i < t->backup_count; i++)
+        include(&s, t->backups[i].revision, t->backups[i].time_ms);
+    for (size_t i = 0; i < t->unverified_count; i++)
+        include(&s, t->unverified[i].revision, t->unverified[i].time_ms);
+    for (size_t i = 0; i < t->segment_count; i++) {
+        include(&s, t->segments[i].first - 1, 0);
+        include(&s, t->segments[i].last, t->segments[i].until_ms);
+    }
+    return s;
+}
+
+/* Whether a timeline that cannot restore the moment may have had it. */
 static bool may_have(const struct timeline *t, const struct timeline *chosen,
                      const struct moment *to)
 {
-    int64_t last = t->head.revision, last_ms = t->head.until_ms;
-    bool is_later = t > chosen, is_dated = last_ms != 0;
+    struct span s = traces_of(t);
+    size_t count = t->segment_count;
+    int64_t last_ms = count > 0 ? t->segments[count - 1].until_ms : t->head.until_ms;
+    bool is_later = t > chosen;
 
-    for (size_t i = 0; i < t->segment_count; i++) {
-        last = MAX(last, t->segments[i].last);
-        last_ms = MAX(last_ms, t->segments[i].until_ms);
-        is_dated = t->segments[i].until_ms != 0;
-    }
-    if (t->head.revision == 0)
-        return is_later;
+    /* Timelines that share a time are rivals anyway. */
+    if (timeline_newest_backup(t) != NULL)
+        return s.first <= to->revision && (to->revision <= s.last || timeline_end_is_unknown(t));
+    /* One that has lost its objects looks like one that has uploaded none. */
+    if (t->head.revision == 0 && is_later)
+        return true;
+    /* Its first segments may be lost too, so only its end can rule out a moment. */
     if (to->time_ms != 0)
-        return to->time_ms <= last_ms;
+        return to->time_ms <= s.last_ms;
     if (to->revision != 0)
-        return to->revision <= last;
-    return last_ms > extent_of(chosen).last_ms || (is_later && !is_dated);
+        return to->revision <= s.last;
+    return s.last_ms > extent_of(chosen).last_ms || (is_later && last_ms == 0);
 }
 
 /* A loss must not decide which cluster's data is restored. Returns 0 or -1. */
-static int check_baseless(const struct reader *r, struct plan *p, const struct moment *to,
-                          const char *name, struct io_error *e)
+static int check_losses(const struct reader *r, struct plan *p, const struct moment *to,
+                        const char *name, struct io_error *e)
 {
     for (size_t i = r->catalog.count; i-- > 0;) {
         const struct timeline *t = &r->catalog.timelines[i];
@@ -188,14 +212,13 @@ static int check_baseless(const struct reader *r, struct plan *p, const struct m
                             : t->segment_count > 0                ? "has the newest writes"
                                                                   : "may have newer writes";
 
-        if (timeline_newest_backup(t) != NULL || !lineage_counts(r, t, name) ||
-            !may_have(t, p->timeline, to))
+        if (t == p->timeline || !lineage_counts(r, t, name) || !may_have(t, p->timeline, to))
             continue;
         p->tried = t;
-        return io_fail(e, IO_FAILED,
-                       "timeline %s %s, but no verified backup. For the %s one, use --timeline %s",
-                       t->id.text, claim, t > p->timeline ? "earlier" : "later",
-                       p->timeline->id.text);
+        return io_fail(
+            e, IO_FAILED, "timeline %s %s, but %s. For the %s one, use --timeline %s", t->id.text,
+            claim, timeline_newest_backup(t) != NULL ? "cannot restore it" : "no verified backup",
+            t > p->timeline ? "earlier" : "later", p->timeline->id.text);
     }
     return 0;
 }
@@ -255,7 +278,7 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
     ret->tried = t;
     if (r->catalog.count > 1)
         ret->timeline_flag = NAME(" --timeline %s", t->id.text);
-    if (check_baseless(r, ret, asked, timeline, e) != 0 ||
+    if (check_losses(r, ret, asked, timeline, e) != 0 ||
         plan_refuse_repeated(t, to.time_ms, "--to", e) != STATUS_OK)
         return STATUS_NOT_RESTORABLE;
     all = spans_of(t);

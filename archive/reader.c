@@ -235,6 +235,13 @@ static int64_t cap_time(const struct timeline *t, const struct span *repeated, i
                : time_ms;
 }
 
+int64_t timeline_cap_time(const struct timeline *t, int64_t time_ms)
+{
+    const struct span repeated = repeated_times_of(t);
+
+    return cap_time(t, &repeated, time_ms);
+}
+
 struct spans spans_of(const struct timeline *t)
 {
     const struct span repeated = repeated_times_of(t);

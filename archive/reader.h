@@ -24,6 +24,9 @@ void reader_fini(struct reader *r); /* also after a failure */
 enum status reader_download(struct reader *r, const char *name, struct scratch *to,
                             struct store_digest *ret_packed, struct io_error *e);
 
+/* The head's time in place of a later one from before the clock was set back. */
+int64_t timeline_cap_time(const struct timeline *t, int64_t time_ms);
+
 /* Whether segments were uploaded, but nothing says whether the last ones are there. */
 bool timeline_end_is_unknown(const struct timeline *t);
 

@@ -108,6 +108,12 @@ enum status site_find_timeline(struct site *s, unsigned int spent, struct timeli
     return STATUS_OK;
 }
 
+static int put_origin(struct site *s, const struct timeline_id *id,
+                      const struct timeline_id *origin, struct io_error *e)
+{
+    return layout_ensure_json(s->store, name_of_origin(id, origin).text, json_object(), e);
+}
+
 /* It follows the WALs, or else another member could take the timeline for a stranger's. */
 static int record_origin(struct site *s, const struct timeline_id *id, struct io_error *e)
 {
@@ -121,12 +127,14 @@ static int record_origin(struct site *s, const struct timeline_id *id, struct io
     if (own == NULL || own->origin.number != 0)
         return 0;
     catalog_infer_origins(&c);
-    for (const struct timeline *t = c.timelines; t < own; t++)
+    for (const struct timeline *t = c.timelines; t < own; t++) {
+        /* Those of release 0.3.0 keep their origin when the first timeline is deleted. */
+        if (t->id.number > 1 && put_origin(s, &t->id, &t->origin, e) != 0)
+            return -1;
         if (is_related_to(s, t))
             origin_inherit(&origin, id, t);
-    return layout_ensure_json(s->store,
-                              name_of_origin(id, origin.number != 0 ? &origin : &own->origin).text,
-                              json_object(), e);
+    }
+    return put_origin(s, id, origin.number != 0 ? &origin : &own->origin, e);
 }
 
 int site_enroll(struct site *s, const struct timeline_id *id, struct io_error *e)

@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 from tests.lib import Cluster, expect, expect_in, hold, options, released_build
-from tests.recovery.archiving import Site, altered, archive, at, put, rehearsed, running, time_after, way_to
+from tests.recovery.archiving import Site, altered, archive, at, back_up, put, rehearsed, running, time_after, way_to
 
 
 def test_lost_markers_do_not_hide_the_head():
@@ -39,6 +39,9 @@ def test_rivals_need_a_choice():
                     said = site.refusal(to)
                     expect(said, (reason in said, said.count("--timeline")), (True, 2))
                 expect("the chosen one", site.fetch(None, "--timeline", own["id"])["revision"], last)
+        with other("0002-0-0", 9), altered({f"{site.location}/{own['id']}/segments/{last + 1:018}-{last:018}-{time_ms}.seg": b""
+                                            for time_ms in (end_ms, end_ms + 3600000)}):
+            expect("a clock that was set back makes no overlap", "same time" not in site.refusal(None))
         with other("0001-0-0", -9):
             expect_in("begun independently", site.refusal(None, "--timeline", 1))
         with other("0002-0-0", 9):
@@ -132,6 +135,57 @@ def test_losses_do_not_make_a_stranger_the_predecessor(seed):
         listed = subprocess.run([f"{released_build('6f6fbf4')}/libexec/conclave/conclave-archive", "list", site.location, "--json"],
                                 capture_output=True, check=True, timeout=60).stdout
         expect("what 0.3.0 lists", {t["id"] for t in json.loads(listed)["timelines"]}, {predecessor, stranger, successor})
+
+
+@options(seeds=[1], long_seeds=[2, 3, 4])
+def test_losses_do_not_decide_a_revision(seed):
+    """Both timelines have revision 4, and several backups. The later one ends without an archive."""
+    def fill(archiver, client):
+        for _ in range(2):
+            archiver.reach(max(put(client, "key") for _ in range(3)))
+            back_up(archiver)
+        return archiver.status()["timeline"]
+
+    def traces(timeline):
+        names = " ".join(site.files(f"{timeline}/backups/0*") + site.files(f"{timeline}/segments/*"))
+        return [int(number) for number in re.findall(r"[/-](0\d{17})(?=-)", names)]
+    rng = random.Random(seed)
+    with running() as (site, first, client), Cluster(1) as cluster, \
+            Site(cluster.start(), location=site.location, continues=first.status()["cluster_id"]) as other:
+        earlier = fill(first, client)
+        first.stop()
+        with cluster.members[0].client() as theirs:
+            rehearsed(second := other.archiver(cluster.members[0]))
+            later = fill(second, theirs)
+            second.stop()
+            other.set(archive=False)
+            last = max(put(theirs, "key") for _ in range(3))
+            rehearsed(second)
+            back_up(second)
+            second.stop()
+        for timeline in earlier, later:
+            for lost in [site.files(f"{timeline}/backups/0*.zst")[:1], *losses(site, timeline, rng)]:
+                with altered(dict.fromkeys(lost)):
+                    if min(traces(timeline), default=5) <= 4 <= max(traces(timeline)):
+                        expect_in("--timeline", site.refusal(4))
+        with altered(dict.fromkeys(site.files(f"{later}/backups/0*.zst"))):
+            expect_in(f"{later} may have that moment", site.refusal(last))
+
+
+def test_unmarked_timelines_keep_their_origin():
+    """Release 0.3.0 records none, and has the first timeline deleted by hand."""
+    with running() as (site, first, _):
+        root = rehearsed(first)
+        first.stop()
+        for number in 2, 3:
+            for marker in site.files("timelines/*/origin-*"):
+                os.remove(marker)
+            with Cluster(1) as cluster, Site(cluster.start(), location=site.location, continues=root["cluster_id"]) as other:
+                newest = rehearsed(other.archiver(cluster.members[0]))["timeline"]
+                expect("its number", int(newest[:4]), number)
+        for folder in site.files("0001-*") + site.files("timelines/0001-*"):
+            shutil.rmtree(folder)
+        expect("the newest state", site.fetch()["timeline"], newest)
 
 
 def test_receipts_reveal_a_lost_archive():
