@@ -6,6 +6,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "archive/heritage.h"
 #include "archive/lineage.h"
 #include "archive/records.h"
 #include "archive/replay.h"
@@ -183,7 +184,7 @@ static enum status choose_timeline(struct changes *x, const struct arguments *a,
 {
     const struct catalog *all = &x->reader.catalog;
     const char *name = a->timeline;
-    enum status status = lineage_gather(&x->reader, name, plain_file_default_dir(), e);
+    enum status status = heritage_identify(&x->reader, name != NULL, plain_file_default_dir(), e);
 
     if (status != STATUS_OK)
         return status;

@@ -204,7 +204,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
                    ? read_backup(f, f->reader.backup_name, e)
                    : REFUSE(e, STATUS_USAGE, "%s is one file; --to and --timeline need an archive",
                             a->location);
-    status = lineage_gather(&f->reader, a->timeline, f->authority.dir, e);
+    status = heritage_identify(&f->reader, a->timeline != NULL, f->authority.dir, e);
     if (status == STATUS_OK)
         status = make_plan(f, &to, lease_index, e);
     if (status == STATUS_NOT_RESTORABLE)
@@ -313,7 +313,7 @@ static void explain(const struct fetch *f)
         fputs(
             "Warning: the location has lost the copy of the CA. After a restore on a new host, all hosts and clients need new certificates.\n",
             stderr);
-    lineage_warn_of_lost(&f->reader, f->args->timeline, p->timeline);
+    lineage_warn(&f->reader, f->args->timeline, p->timeline);
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
         fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",
                 f->reader.catalog.count);

@@ -13,7 +13,6 @@
 #include "lib/wire/wire.h"
 
 #define TIMELINES "timelines/"
-#define ORIGIN "origin-"
 
 const char *const reason_names[] = {"", "schedule", "gap", "access", "recipients"};
 
@@ -46,7 +45,12 @@ struct name name_of_ca(const struct timeline_id *id, uint64_t ca)
 
 struct name name_of_origin(const struct timeline_id *id, const struct timeline_id *origin)
 {
-    return NAME(TIMELINES "%s/" ORIGIN "%s", id->text, origin->text);
+    return NAME(TIMELINES "%s/origin-%s", id->text, origin->text);
+}
+
+struct name name_of_rival(const struct timeline_id *id, const struct timeline_id *rival)
+{
+    return NAME(TIMELINES "%s/rival-%s", id->text, rival->text);
 }
 
 struct name name_of_pruned(const struct timeline_id *id)
@@ -248,9 +252,10 @@ static void take_object(struct timeline *t, const struct store_object *o)
 
 static void take_marker(struct timeline *t, const struct store_object *o)
 {
-    const char *last = strrchr(o->name, '/') + 1;
+    const char *last = strrchr(o->name, '/') + 1, *dash = strchr(last, '-');
     uint64_t number = strtoull(last, NULL, 16);
-    struct timeline_id origin;
+    struct timeline_id other;
+    bool has_other = dash != NULL && timeline_id_parse(dash + 1, &other);
 
     if (strcmp(name_of_wal(&t->id, number).text, o->name) == 0)
         APPEND(t->wals, t->wal_count) = number;
@@ -258,9 +263,10 @@ static void take_marker(struct timeline *t, const struct store_object *o)
         t->ca = number;
     else if (strcmp(name_of_pruned(&t->id).text, o->name) == 0)
         t->is_pruned = true;
-    else if (starts_with(last, ORIGIN) && timeline_id_parse(last + strlen(ORIGIN), &origin) &&
-             strcmp(name_of_origin(&t->id, &origin).text, o->name) == 0)
-        t->origin = origin;
+    else if (has_other && strcmp(name_of_origin(&t->id, &other).text, o->name) == 0)
+        t->origin = other;
+    else if (has_other && strcmp(name_of_rival(&t->id, &other).text, o->name) == 0)
+        APPEND(t->rivals, t->rival_count) = other;
 }
 
 static bool visit_catalog(void *user, const struct store_object *o)
@@ -416,9 +422,18 @@ void timeline_fini(struct timeline *t)
     free(t->segments);
     free(t->authorities);
     free(t->wals);
+    free(t->rivals);
     free(t->receipts);
     free(t->notes);
     *t = (struct timeline){0};
+}
+
+bool timeline_has_seen(const struct timeline *t, const struct timeline *rival)
+{
+    for (size_t i = 0; i < t->rival_count; i++)
+        if (strcmp(t->rivals[i].text, rival->id.text) == 0)
+            return true;
+    return false;
 }
 
 bool timeline_has_wal(const struct timeline *t, uint64_t wal)

@@ -125,11 +125,6 @@ struct fence {
     int64_t number, revision;
 };
 
-/* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
-struct span {
-    int64_t first, last, first_ms, last_ms;
-};
-
 /* The arrays are in the order of the names, which is oldest first. */
 struct timeline {
     struct timeline_id id;
@@ -143,13 +138,19 @@ struct timeline {
     size_t receipt_count, note_count;
     uint64_t *wals; /* of the members that have had this history */
     size_t wal_count;
-    uint64_t ca;               /* offsite_authority_id of its cluster; 0: unknown, or none */
-    struct timeline_id origin; /* the first timeline of its cluster; zero: it has no such marker */
-    struct span seen; /* after lineage_gather: the times of uploads that others have seen */
+    uint64_t ca;                /* offsite_authority_id of its cluster; 0: unknown, or none */
+    struct timeline_id origin;  /* the first timeline of its cluster; zero: it has no such marker */
+    struct timeline_id *rivals; /* that it has seen uploading while it was live */
+    size_t rival_count;
     bool is_pruned;
     bool has_claim;
     struct fence fence; /* the highest; zero: none */
     struct head head;   /* zero until somebody reads it */
+};
+
+/* Revisions that a backup and the segments after it reach without a gap, judged by their names. */
+struct span {
+    int64_t first, last, first_ms, last_ms;
 };
 
 struct catalog {
@@ -164,6 +165,7 @@ bool timeline_id_parse(const char *text, struct timeline_id *ret);
 
 struct name name_of_ca(const struct timeline_id *id, uint64_t ca);
 struct name name_of_origin(const struct timeline_id *id, const struct timeline_id *origin);
+struct name name_of_rival(const struct timeline_id *id, const struct timeline_id *rival);
 struct name name_of_pruned(const struct timeline_id *id);
 struct name name_of_wal(const struct timeline_id *id, uint64_t wal);
 struct name name_of_head(const struct timeline_id *id);
@@ -205,6 +207,7 @@ int timeline_load_leases(struct store *store, struct timeline *t, int64_t index_
                          struct io_error *e);
 int timeline_load_receipts(struct store *store, struct timeline *t, struct io_error *e);
 void timeline_fini(struct timeline *t);
+bool timeline_has_seen(const struct timeline *t, const struct timeline *rival);
 bool timeline_has_wal(const struct timeline *t, uint64_t wal);
 /* The newest backup that has its data, or NULL. */
 const struct backup *timeline_newest_backup(const struct timeline *t);

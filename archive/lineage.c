@@ -1,38 +1,12 @@
 /*
- * A loss must not make another cluster look like a predecessor. So each timeline also keeps
- * evidence of the others: its origin names the first one of its cluster, and its findings say when
- * the others uploaded.
+ * Neither a loss nor a wrong clock may make another cluster look like a predecessor or a successor.
+ * So a timeline's markers name the first one of its cluster, and those that it has seen uploading.
  */
 #include "archive/lineage.h"
 
 #include <stdio.h>
-#include "archive/heritage.h"
-#include "archive/rehearsal/findings.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
-
-static void widen(struct span *s, int64_t time_ms)
-{
-    if (time_ms == 0)
-        return;
-    s->first_ms = s->first_ms != 0 ? MIN(s->first_ms, time_ms) : time_ms;
-    s->last_ms = MAX(s->last_ms, time_ms);
-}
-
-enum status lineage_gather(struct reader *r, const char *name, const char *dir, struct io_error *e)
-{
-    CLEANUP(findings_fini) struct findings f = {0};
-    struct catalog *c = &r->catalog;
-    bool is_open = name == NULL && r->backup_name == NULL && c->count > 1;
-
-    for (size_t i = 0; i < c->count && is_open; i++) {
-        if (findings_load(r->store, &c->timelines[i], &f, e) != 0)
-            return REFUSE(e, STATUS_FAILED, "%s. Try again, or give --timeline", e->text);
-        for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
-            widen(&t->seen, field_number(f.activity, t->id.text));
-    }
-    return heritage_identify(r, name != NULL, dir, e);
-}
 
 static bool is_given_up(const struct timeline *t)
 {
@@ -62,14 +36,20 @@ static bool has_namesake(const struct catalog *c, const struct timeline *of)
     return false;
 }
 
+static void widen(struct span *s, int64_t time_ms)
+{
+    if (time_ms == 0)
+        return;
+    s->first_ms = s->first_ms != 0 ? MIN(s->first_ms, time_ms) : time_ms;
+    s->last_ms = MAX(s->last_ms, time_ms);
+}
+
 /* When it was written, by all that is left of it. A loss shortens only what can be restored. */
 static struct span lifetime_of(const struct timeline *t)
 {
     struct span extent = extent_of(t), life = extent;
 
     widen(&life, t->head.until_ms);
-    widen(&life, t->seen.first_ms);
-    widen(&life, t->seen.last_ms);
     widen(&life, timeline_newest_note(t, NOTE_REHEARSAL).time_ms);
     if (t->segment_count > 0) {
         widen(&life, t->segments[0].until_ms);
@@ -98,6 +78,8 @@ static const char *why_rival(const struct catalog *c, const struct timeline *cho
         return "were begun independently";
     if (to->time_ms != 0 && other == later && to->time_ms < start_ms)
         return NULL;
+    if (timeline_has_seen(chosen, other) || timeline_has_seen(other, chosen))
+        return "were written at the same time";
     if (start_ms != 0 && end_ms - start_ms > LAYOUT_TIME_ERROR_MS)
         return end_ms == INT64_MAX ? "may have been written at the same time"
                                    : "were written at the same time";
@@ -129,14 +111,32 @@ enum status lineage_refuse_rivals(const struct reader *r, const struct moment *t
                   reason, (int)choices.len, (const char *)choices.data);
 }
 
-/* It is no refusal, because the manual of release 0.3.0 has old timelines deleted by hand. */
-void lineage_warn_of_lost(const struct reader *r, const char *name, const struct timeline *chosen)
+/* None of this is a refusal. The manual of release 0.3.0 has old timelines deleted by hand, and a
+ * cluster that was wiped may have been in use ever since. */
+void lineage_warn(const struct reader *r, const char *name, const struct timeline *chosen)
 {
-    for (const struct timeline *t = r->catalog.timelines; t < chosen; t++)
-        if (lineage_counts(r, t, name) && timeline_newest_backup(t) == NULL)
+    const struct timeline *before = NULL;
+    CLEANUP(buf_fini) struct buf choice = BUF_INIT;
+
+    for (const struct timeline *t = r->catalog.timelines; t < chosen; t++) {
+        if (!lineage_counts(r, t, name))
+            continue;
+        if (timeline_newest_backup(t) != NULL)
+            before = t;
+        else
             fprintf(
                 stderr,
                 "Warning: the earlier timeline %s has no backup, and was not pruned. Check that "
                 "timeline %s is its successor, and not a copy for a test.\n",
                 t->id.text, chosen->id.text);
+    }
+    /* A restore and a rescue begin an incarnation. */
+    if (before == NULL ||
+        (chosen->id.incarnation != 0 && chosen->id.incarnation != before->id.incarnation))
+        return;
+    lineage_put_choice(&choice, before);
+    fprintf(stderr,
+            "Warning: timeline %s may lack the data of the one before it, because its cluster "
+            "was new, wiped or rolled back. For that data, use:%.*s\n",
+            chosen->id.text, (int)choice.len, (const char *)choice.data);
 }

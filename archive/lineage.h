@@ -8,21 +8,17 @@
 #include "archive/reader.h"
 #include "lib/cli/moment.h"
 
-/* Adds to the catalog what the names do not show: the CAs, and when the timelines saw each other
- * upload. `dir` is for temporary files. */
-enum status lineage_gather(struct reader *r, const char *name, const char *dir, struct io_error *e);
-
 /* Whether the operator may mean that timeline. One without a backup counts until it is pruned. */
 bool lineage_counts(const struct reader *r, const struct timeline *t, const char *name);
 
 /* Appends a line with the flag that chooses a timeline. */
 void lineage_put_choice(struct buf *choices, const struct timeline *t);
 
-/* Fails if another timeline that counts may be of another cluster. Call lineage_gather first. */
+/* Fails if another timeline that counts may be of another cluster. Call heritage_identify first. */
 enum status lineage_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
                                   const struct timeline *chosen, struct io_error *e);
 
-/* Names the earlier timelines of which too little is left to compare them. */
-void lineage_warn_of_lost(const struct reader *r, const char *name, const struct timeline *chosen);
+/* Says on stderr if the chosen timeline may not have the data of an earlier one. */
+void lineage_warn(const struct reader *r, const char *name, const struct timeline *chosen);
 
 #endif

@@ -57,7 +57,7 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
     if (matches > 1)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s. Choose one:%.*s",
                       is_newest ? "an earlier timeline has outlived the latest one"
-                                : "several timelines have that moment, with different data",
+                                : "several timelines have that moment, and their data may differ",
                       (int)choices.len, (const char *)choices.data);
     if (matches == 0)
         *ret = nearest;

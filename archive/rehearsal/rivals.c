@@ -37,3 +37,18 @@ void rehearsal_find_rival(struct rehearsal *x)
         }
     }
 }
+
+/* A timeline that has advanced between two rehearsals was live with this one, whatever the clocks say. */
+int rehearsal_mark_rivals(const struct rehearsal *x, struct io_error *e)
+{
+    const struct catalog *c = &x->reader.catalog;
+
+    for (const struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
+        if (x->previous.number != 0 && !timeline_has_seen(x->own, t) &&
+            field_number(x->found.activity, t->id.text) >
+                field_number(x->previous.activity, t->id.text) &&
+            layout_ensure_json(x->reader.store, name_of_rival(&x->own->id, &t->id).text,
+                               json_object(), e) != 0)
+            return -1;
+    return 0;
+}

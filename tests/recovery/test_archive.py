@@ -528,6 +528,7 @@ def test_timelines():
         (head,) = site.files("0005*/head.json")
         ahead = {**json.loads(read(head)), "revision": 100}
         until("it leaves the timeline to a clone that has its ID", lambda: site.files("0006*") or replace_json(head, ahead))
+        until("that timeline has a backup", lambda: site.files("0006*/backups/*.db*.json"))
         archiver.stop()
         os.rename(site.location, f"{site.dir}/unmounted")
         os.mkdir(site.location)

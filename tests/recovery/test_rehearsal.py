@@ -282,7 +282,8 @@ def test_a_failed_trial_counts_only_against_the_timeline_that_it_tried():
             Path(backup).write_bytes(Path(backup).read_bytes()[::-1])
         fail_trial("--timeline=1")
         expect("the trials after a failure", notes(), [("0001", "0"), ("0002", "1")])
-        for path in site.files(f"{theirs}/backups/0*") + site.files("0001*/backups/trial-*"):
+        # Without its findings and the rivals' markers, the later one looks like a successor.
+        for path in site.files(f"{theirs}/backups/[0r]*") + site.files("0001*/backups/trial-*") + site.files("timelines/*/rival-*"):
             os.remove(path)
         with altered(dict.fromkeys(path for name in ("segments/*", "receipts/*", "head.json") for path in site.files(f"{theirs}/{name}"))):
             fail_trial()

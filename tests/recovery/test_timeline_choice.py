@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 from tests.lib import Cluster, expect, expect_in, hold, options, released_build
-from tests.recovery.archiving import Site, altered, archive, at, back_up, put, rehearsed, running, time_after, way_to
+from tests.recovery.archiving import Site, altered, archive, at, back_up, now_ms, put, rehearsed, running, time_after, way_to
 
 
 def test_lost_markers_do_not_hide_the_head():
@@ -172,6 +172,19 @@ def test_losses_do_not_decide_a_revision(seed):
             expect_in(f"{later} may have that moment", site.refusal(last))
 
 
+def test_a_fast_clock_does_not_hide_a_drill():
+    with running() as (site, archiver, client):
+        own = rehearsed(archiver)["timeline"]
+        os.makedirs(drill := f"{site.location}/0002-0-1/backups")
+        backup = f"{drill}/{1:018}-000001-{now_ms() + 3600000}-schedule.db"
+        for path in backup, f"{backup}.json":
+            Path(path).write_bytes(b"{}")
+        rehearsed(archiver)
+        last = archiver.reach(put(client, "key"))["archive_revision"]
+        expect_in("at the same time", site.refusal(None))
+        expect("the chosen one", site.fetch(None, "--timeline", own)["revision"], last)
+
+
 def test_unmarked_timelines_keep_their_origin():
     """Release 0.3.0 records none, and has the first timeline deleted by hand."""
     with running() as (site, first, _):
@@ -204,7 +217,9 @@ def test_a_successor_does_not_hide_independent_timelines():
         first.stop()
         successor = rehearsed(second := other.archiver(cluster.members[0]))["timeline"]
         second.stop()
-        expect("the newest state", site.fetch()["timeline"], successor)
+        fetched = site.fetch()
+        expect("the newest state", fetched["timeline"], successor)
+        expect_in("was new, wiped or rolled back. For that data, use:\n  --timeline 0001", fetched["stderr"])
         with altered(dict.fromkeys(filter(os.path.isfile, site.files("0001*/*") + site.files("0001*/*/*")))):
             fetched = site.fetch()
             expect("the newest state without the predecessor", fetched["timeline"], successor)
