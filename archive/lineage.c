@@ -87,6 +87,20 @@ static const char *why_rival(const struct catalog *c, const struct timeline *cho
     return cas_differ(chosen, other) && earlier->authority_count > 0 ? "have unrelated CAs" : NULL;
 }
 
+/* The chosen one may continue a rival, so its predecessors' rivals are its own. */
+static const char *why_rival_of_line(const struct reader *r, const char *name,
+                                     const struct timeline *chosen, const struct timeline *other,
+                                     const struct moment *to)
+{
+    const char *why = other != chosen ? why_rival(&r->catalog, chosen, other, to) : NULL;
+
+    for (const struct timeline *t = r->catalog.timelines;
+         t < chosen && other < chosen && why == NULL; t++)
+        if (t != other && lineage_counts(r, t, name))
+            why = why_rival(&r->catalog, t, other, &(struct moment){0});
+    return why;
+}
+
 enum status lineage_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
                                   const struct timeline *chosen, struct io_error *e)
 {
@@ -99,7 +113,7 @@ enum status lineage_refuse_rivals(const struct reader *r, const struct moment *t
 
         if (!lineage_counts(r, t, name))
             continue;
-        why = t != chosen ? why_rival(&r->catalog, chosen, t, to) : NULL;
+        why = why_rival_of_line(r, name, chosen, t, to);
         if (t >= chosen || why != NULL)
             lineage_put_choice(&choices, t);
         reason = why != NULL ? why : reason;
@@ -111,32 +125,44 @@ enum status lineage_refuse_rivals(const struct reader *r, const struct moment *t
                   reason, (int)choices.len, (const char *)choices.data);
 }
 
+static bool shares_wal(const struct timeline *a, const struct timeline *b)
+{
+    for (size_t i = 0; i < a->wal_count; i++)
+        if (timeline_has_wal(b, a->wals[i]))
+            return true;
+    return false;
+}
+
+/* A new cluster or an old disk can pass the earlier revisions before its first backup. But only a
+ * restore and a rescue begin an incarnation. */
+static bool may_lack_data(const struct timeline *t, const struct timeline *earlier)
+{
+    return extent_of(t).first < extent_of(earlier).last || t->id.incarnation == 0 ||
+           (t->id.incarnation == earlier->id.incarnation && shares_wal(t, earlier));
+}
+
 /* None of this is a refusal. The manual of release 0.3.0 has old timelines deleted by hand, and a
- * cluster that was wiped may have been in use ever since. */
+ * cluster that went back may have been in use ever since. */
 void lineage_warn(const struct reader *r, const char *name, const struct timeline *chosen)
 {
-    const struct timeline *before = NULL;
-    CLEANUP(buf_fini) struct buf choice = BUF_INIT;
+    CLEANUP(buf_fini) struct buf choices = BUF_INIT;
 
     for (const struct timeline *t = r->catalog.timelines; t < chosen; t++) {
         if (!lineage_counts(r, t, name))
             continue;
-        if (timeline_newest_backup(t) != NULL)
-            before = t;
-        else
+        if (timeline_newest_backup(t) == NULL)
             fprintf(
                 stderr,
                 "Warning: the earlier timeline %s has no backup, and was not pruned. Check that "
                 "timeline %s is its successor, and not a copy for a test.\n",
                 t->id.text, chosen->id.text);
+        else if (may_lack_data(chosen, t))
+            lineage_put_choice(&choices, t);
     }
-    /* A restore and a rescue begin an incarnation. */
-    if (before == NULL ||
-        (chosen->id.incarnation != 0 && chosen->id.incarnation != before->id.incarnation))
-        return;
-    lineage_put_choice(&choice, before);
-    fprintf(stderr,
-            "Warning: timeline %s may lack the data of the one before it, because its cluster "
-            "was new, wiped or rolled back. For that data, use:%.*s\n",
-            chosen->id.text, (int)choice.len, (const char *)choice.data);
+    if (choices.len > 0)
+        fprintf(
+            stderr,
+            "Warning: timeline %s does not continue from the end of an earlier one, as after a wipe, a rollback or "
+            "a restore of an earlier moment. If that was a mistake, use:%.*s\n",
+            chosen->id.text, (int)choices.len, (const char *)choices.data);
 }

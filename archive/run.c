@@ -37,6 +37,7 @@ struct service {
     struct schedule schedule;
     struct turns turns;
     unsigned int spent;         /* the timelines up to this number have another history */
+    uint64_t generation;        /* of the member, when its newest timeline was last looked up */
     struct stat settings_stat;  /* zero if there is no file */
     struct io_error unusable;   /* why the settings are, if the site has no store */
     struct offsite_status told; /* the file's content */
@@ -110,6 +111,21 @@ static int follow_members(struct service *v, struct io_error *e)
     return v->uploader.is_displaced ? 0 : site_enroll(&v->site, &v->site.timeline.id, e);
 }
 
+/* The others may have begun a timeline while the member was down, and without an archive no head
+ * shows that. A rehearsal would then make the former one look live. */
+static int follow_restart(struct service *v, struct io_error *e)
+{
+    const struct observation *o = &v->site.member.seen;
+
+    if (v->site.settings.archive || !o->is_current || o->generation == v->generation ||
+        v->uploader.is_displaced)
+        return 0;
+    if (uploader_check_timeline(&v->uploader, &v->site, e) != 0)
+        return -1;
+    v->generation = o->generation;
+    return 0;
+}
+
 /* Users and v2 keys are in a backup too, but make no revision. */
 static bool precedes_backup(const struct observation *o, const struct manifest *m)
 {
@@ -168,7 +184,7 @@ static int step(struct service *v, struct io_error *e)
     }
     if (u->feed != NULL)
         r = feed_resume(u->feed, e);
-    if (follow_members(v, e) != 0)
+    if (follow_members(v, e) != 0 || follow_restart(v, e) != 0)
         return -1;
     if (s->settings.archive && !u->is_displaced && uploader_step(u, s, false, e) != 0)
         r = -1;

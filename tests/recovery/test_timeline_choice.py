@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 from tests.lib import Cluster, expect, expect_in, hold, options, released_build
-from tests.recovery.archiving import Site, altered, archive, at, back_up, now_ms, put, rehearsed, running, time_after, way_to
+from tests.recovery.archiving import Site, altered, archive, at, back_up, now_ms, put, rehearsed, restart, running, time_after, way_to
 
 
 def test_lost_markers_do_not_hide_the_head():
@@ -105,7 +105,9 @@ def test_losses_do_not_hide_a_clone(seed):
         second.stop()
         for timeline, whole in (earlier, later), (later, earlier):
             for lost in losses(site, timeline, rng):
-                with altered(dict.fromkeys(lost)):
+                # Release 0.3.0 marks no rivals, so the original's end and the clone's start show the overlap.
+                is_dated = not any(("head.json" if timeline == earlier else "backups/0") in path for path in lost)
+                with altered(dict.fromkeys(lost + (site.files("timelines/*/rival-*") if is_dated else []))):
                     for to in None, 2:
                         expect_in(timeline, site.refusal(to))
                     expect("the chosen one", site.fetch(None, "--timeline", whole)["timeline"], whole)
@@ -183,6 +185,47 @@ def test_a_fast_clock_does_not_hide_a_drill():
         last = archiver.reach(put(client, "key"))["archive_revision"]
         expect_in("at the same time", site.refusal(None))
         expect("the chosen one", site.fetch(None, "--timeline", own)["revision"], last)
+        shutil.copytree(drill, f"{site.location}/0003-0-2/backups")
+        expect_in(f"--timeline {own}", said := site.refusal(None))
+        expect(f"the drill's successor is a rival too: {said}", "at the same time" in said)
+
+
+def test_a_successor_that_goes_back_names_the_earlier_timeline():
+    with running() as (site, archiver, client):
+        member, saved = archiver.member, f"{site.dir}/saved"
+        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        archiver.reach(max(put(client, "key") for _ in range(3)))
+        for number, goes_back in (2, False), (3, True):
+            archiver.stop()
+            member.stop()
+            if goes_back:
+                shutil.rmtree(member.data_dir)
+                shutil.copytree(saved, member.data_dir)
+            member.flags = ["--force-new-cluster"]
+            member.start()
+            archiver.start().wait("a new timeline", lambda s, n=number: s["timeline"].startswith(f"000{n}") and s["rehearsed_ms"])
+            expect(f"the warning for timeline {number}", "--timeline 0001" in site.fetch()["stderr"], goes_back)
+
+
+def test_a_member_that_is_late_after_a_rollback_is_no_rival():
+    with running(archive=False) as (site, first, client):
+        member, saved, late = first.member, f"{site.dir}/saved", site.archiver(first.member)
+        late.state = f"{site.dir}/late"
+        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        put(client, "key")
+        back_up(first)
+        first.stop()
+        rehearsed(late)
+        late.proc.send_signal(signal.SIGSTOP)
+        restart(member, lambda: (member.stop(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
+        first.start()
+        first.wait("it begins a timeline", lambda s: s["timeline"].startswith("0002") and s["rehearsed_ms"])
+        for _ in range(3):  # The same changes, so that no fingerprint differs.
+            put(client, "key")
+        hold("the late one's rehearsal becomes due", 33 * late.period_s)
+        late.proc.send_signal(signal.SIGCONT)
+        late.wait("it follows", lambda s: s["timeline"].startswith("0002"))
+        expect("the rivals", site.files("timelines/*/rival-*"), [])
 
 
 def test_unmarked_timelines_keep_their_origin():
@@ -219,7 +262,7 @@ def test_a_successor_does_not_hide_independent_timelines():
         second.stop()
         fetched = site.fetch()
         expect("the newest state", fetched["timeline"], successor)
-        expect_in("was new, wiped or rolled back. For that data, use:\n  --timeline 0001", fetched["stderr"])
+        expect_in("If that was a mistake, use:\n  --timeline 0001", fetched["stderr"])
         with altered(dict.fromkeys(filter(os.path.isfile, site.files("0001*/*") + site.files("0001*/*/*")))):
             fetched = site.fetch()
             expect("the newest state without the predecessor", fetched["timeline"], successor)
