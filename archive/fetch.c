@@ -18,6 +18,7 @@
 
 struct fetch {
     const struct arguments *args;
+    struct moment to;
     struct reader reader;
     struct plan plan;         /* zero for a lone file */
     struct manifest manifest; /* of the plan's backup */
@@ -189,12 +190,11 @@ static enum status collect(struct fetch *f, struct io_error *e)
 {
     const struct arguments *a = f->args;
     CLEANUP(freep) char *why = NULL;
-    struct moment to = {0};
     uint64_t lease_index = 0;
     enum status status;
 
-    if (a->to != NULL && !parse_pinned(a->to, &to, &lease_index) &&
-        moment_parse(a->to, clock_unix_ns() / 1000000, &to, &why) != 0)
+    if (a->to != NULL && !parse_pinned(a->to, &f->to, &lease_index) &&
+        moment_parse(a->to, clock_unix_ns() / 1000000, &f->to, &why) != 0)
         return REFUSE(e, STATUS_USAGE, "--to: %s", why);
     status = reader_open(a, &f->reader, e);
     if (status != STATUS_OK)
@@ -206,7 +206,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
                             a->location);
     status = heritage_identify(&f->reader, a->timeline != NULL, f->authority.dir, e);
     if (status == STATUS_OK)
-        status = make_plan(f, &to, lease_index, e);
+        status = make_plan(f, &f->to, lease_index, e);
     if (status == STATUS_NOT_RESTORABLE)
         suggest_others(f, e);
     if (status == STATUS_OK && a->authority_output != NULL)
@@ -288,6 +288,17 @@ static void explain_metadata(const struct fetch *f)
     warn_of_leases(f);
 }
 
+static void list_others(const struct catalog *c, const struct timeline *chosen)
+{
+    CLEANUP(buf_fini) struct buf choices = BUF_INIT;
+
+    for (const struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
+        if (t != chosen)
+            lineage_put_choice(&choices, t);
+    fprintf(stderr, "The location has %zu timelines; --timeline chooses another.%.*s\n", c->count,
+            (int)choices.len, (const char *)choices.data);
+}
+
 static void explain(const struct fetch *f)
 {
     const struct plan *p = &f->plan;
@@ -313,10 +324,9 @@ static void explain(const struct fetch *f)
         fputs(
             "Warning: the location has lost the copy of the CA. After a restore on a new host, all hosts and clients need new certificates.\n",
             stderr);
-    lineage_warn(&f->reader, f->args->timeline, p->timeline);
+    lineage_warn(&f->reader, &f->to, f->args->timeline, p->timeline);
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
-        fprintf(stderr, "The location has %zu timelines; --timeline chooses another.\n",
-                f->reader.catalog.count);
+        list_others(&f->reader.catalog, p->timeline);
     if (f->args->to == NULL && f->reader.backup_name == NULL && p->timeline->head.revision == 0)
         fputs("Warning: the timeline has no archive, so any write after that backup is missing.\n",
               stderr);

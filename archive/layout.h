@@ -142,6 +142,7 @@ struct timeline {
     struct timeline_id origin;  /* the first timeline of its cluster; zero: it has no such marker */
     struct timeline_id *rivals; /* that it has seen uploading while it was live */
     size_t rival_count;
+    int64_t witnessed_ms; /* when its witness's revision was made; 0 until somebody reads it */
     bool is_pruned;
     bool has_claim;
     struct fence fence; /* the highest; zero: none */

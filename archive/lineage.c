@@ -50,6 +50,7 @@ static struct span lifetime_of(const struct timeline *t)
     struct span extent = extent_of(t), life = extent;
 
     widen(&life, t->head.until_ms);
+    widen(&life, t->witnessed_ms);
     widen(&life, timeline_newest_note(t, NOTE_REHEARSAL).time_ms);
     if (t->segment_count > 0) {
         widen(&life, t->segments[0].until_ms);
@@ -66,12 +67,20 @@ static struct span lifetime_of(const struct timeline *t)
     return life;
 }
 
+struct comparison {
+    const struct reader *reader;
+    const char *name;
+    const struct span *lifetimes; /* one for each timeline */
+};
+
 /* Why the operator may mean the other one's cluster, or NULL. */
-static const char *why_rival(const struct catalog *c, const struct timeline *chosen,
+static const char *why_rival(const struct comparison *x, const struct timeline *chosen,
                              const struct timeline *other, const struct moment *to)
 {
+    const struct catalog *c = &x->reader->catalog;
     const struct timeline *earlier = MIN(chosen, other), *later = MAX(chosen, other);
-    int64_t end_ms = lifetime_of(earlier).last_ms, start_ms = lifetime_of(later).first_ms;
+    int64_t end_ms = x->lifetimes[earlier - c->timelines].last_ms;
+    int64_t start_ms = x->lifetimes[later - c->timelines].first_ms;
 
     if (strcmp(other->origin.text, chosen->origin.text) != 0 ||
         (other->id.number <= chosen->id.number && has_namesake(c, other)))
@@ -88,16 +97,15 @@ static const char *why_rival(const struct catalog *c, const struct timeline *cho
 }
 
 /* The chosen one may continue a rival, so its predecessors' rivals are its own. */
-static const char *why_rival_of_line(const struct reader *r, const char *name,
-                                     const struct timeline *chosen, const struct timeline *other,
-                                     const struct moment *to)
+static const char *why_rival_of_line(const struct comparison *x, const struct timeline *chosen,
+                                     const struct timeline *other, const struct moment *to)
 {
-    const char *why = other != chosen ? why_rival(&r->catalog, chosen, other, to) : NULL;
+    const char *why = other != chosen ? why_rival(x, chosen, other, to) : NULL;
 
-    for (const struct timeline *t = r->catalog.timelines;
+    for (const struct timeline *t = x->reader->catalog.timelines;
          t < chosen && other < chosen && why == NULL; t++)
-        if (t != other && lineage_counts(r, t, name))
-            why = why_rival(&r->catalog, t, other, &(struct moment){0});
+        if (t != other && lineage_counts(x->reader, t, x->name))
+            why = why_rival(x, t, other, &(struct moment){0});
     return why;
 }
 
@@ -105,15 +113,19 @@ enum status lineage_refuse_rivals(const struct reader *r, const struct moment *t
                                   const struct timeline *chosen, struct io_error *e)
 {
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
+    CLEANUP(freep) struct span *lifetimes = xcalloc(r->catalog.count, sizeof(*lifetimes));
+    const struct comparison x = {r, name, lifetimes};
     const char *reason = NULL;
 
+    for (size_t i = 0; i < r->catalog.count; i++)
+        lifetimes[i] = lifetime_of(&r->catalog.timelines[i]);
     for (size_t i = r->catalog.count; i-- > 0;) {
         const struct timeline *t = &r->catalog.timelines[i];
         const char *why;
 
         if (!lineage_counts(r, t, name))
             continue;
-        why = why_rival_of_line(r, name, chosen, t, to);
+        why = why_rival_of_line(&x, chosen, t, to);
         if (t >= chosen || why != NULL)
             lineage_put_choice(&choices, t);
         reason = why != NULL ? why : reason;
@@ -141,9 +153,19 @@ static bool may_lack_data(const struct timeline *t, const struct timeline *earli
            (t->id.incarnation == earlier->id.incarnation && shares_wal(t, earlier));
 }
 
+/* Whether the chosen one, or one between them, has gone back from an earlier one. */
+static bool is_left_behind(const struct timeline *earlier, const struct timeline *chosen)
+{
+    for (const struct timeline *t = earlier + 1; t <= chosen; t++)
+        if (timeline_newest_backup(t) != NULL && may_lack_data(t, earlier))
+            return true;
+    return false;
+}
+
 /* None of this is a refusal. The manual of release 0.3.0 has old timelines deleted by hand, and a
  * cluster that went back may have been in use ever since. */
-void lineage_warn(const struct reader *r, const char *name, const struct timeline *chosen)
+void lineage_warn(const struct reader *r, const struct moment *to, const char *name,
+                  const struct timeline *chosen)
 {
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
 
@@ -156,13 +178,20 @@ void lineage_warn(const struct reader *r, const char *name, const struct timelin
                 "Warning: the earlier timeline %s has no backup, and was not pruned. Check that "
                 "timeline %s is its successor, and not a copy for a test.\n",
                 t->id.text, chosen->id.text);
-        else if (may_lack_data(chosen, t))
+        else if (is_left_behind(t, chosen))
             lineage_put_choice(&choices, t);
     }
+    for (const struct timeline *t = chosen + 1; t < r->catalog.timelines + r->catalog.count; t++)
+        if (to->revision != 0 && to->revision <= extent_of(t).last && lineage_counts(r, t, name))
+            fprintf(
+                stderr,
+                "Warning: the later timeline %s cannot restore that revision, and may have had other data in it. "
+                "Check the revision's time above.\n",
+                t->id.text);
     if (choices.len > 0)
         fprintf(
             stderr,
-            "Warning: timeline %s does not continue from the end of an earlier one, as after a wipe, a rollback or "
+            "Warning: timeline %s may not continue from the end of an earlier one, as after a wipe, a rollback or "
             "a restore of an earlier moment. If that was a mistake, use:%.*s\n",
             chosen->id.text, (int)choices.len, (const char *)choices.data);
 }

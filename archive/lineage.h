@@ -18,7 +18,8 @@ void lineage_put_choice(struct buf *choices, const struct timeline *t);
 enum status lineage_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
                                   const struct timeline *chosen, struct io_error *e);
 
-/* Says on stderr if the chosen timeline may not have the data of an earlier one. */
-void lineage_warn(const struct reader *r, const char *name, const struct timeline *chosen);
+/* Says on stderr if the operator may want another timeline than the chosen one. */
+void lineage_warn(const struct reader *r, const struct moment *to, const char *name,
+                  const struct timeline *chosen);
 
 #endif

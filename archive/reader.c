@@ -86,6 +86,23 @@ static void accept_named(struct timeline *t, const char *name)
     }
 }
 
+/* Without an archive, only the witness shows that a timeline went on after a later one had begun. */
+static int load_witnesses(struct reader *r, struct io_error *e)
+{
+    for (size_t i = 0; i + 1 < r->catalog.count; i++) {
+        struct timeline *t = &r->catalog.timelines[i];
+        struct head witness;
+
+        if (t->backup_count == 0)
+            continue;
+        if (witness_get(r->store, &t->id, t->backups[t->backup_count - 1].name, &witness, e) == 0)
+            t->witnessed_ms = witness.made_ms;
+        else if (!layout_is_absent(e))
+            return -1;
+    }
+    return 0;
+}
+
 static int load(struct reader *r, struct io_error *e)
 {
     CLEANUP(catalog_fini) struct catalog early = {0};
@@ -104,7 +121,7 @@ static int load(struct reader *r, struct io_error *e)
     drop_pruned(&r->catalog);
     for (size_t i = 0; i < r->catalog.count && r->backup_name != NULL; i++)
         accept_named(&r->catalog.timelines[i], r->backup_name);
-    return unknown < 0 ? -1 : 0;
+    return unknown < 0 ? -1 : load_witnesses(r, e);
 }
 
 enum status reader_open(const struct arguments *a, struct reader *ret, struct io_error *e)

@@ -9,8 +9,8 @@ import signal
 import subprocess
 from pathlib import Path
 
-from tests.lib import Cluster, expect, expect_in, hold, options, released_build
-from tests.recovery.archiving import Site, altered, archive, at, back_up, now_ms, put, rehearsed, restart, running, time_after, way_to
+from tests.lib import Cluster, expect, expect_in, hold, options, released_build, until
+from tests.recovery.archiving import Site, altered, archive, at, back_up, now_ms, put, read, rehearsed, restart, running, time_after, way_to
 
 
 def test_lost_markers_do_not_hide_the_head():
@@ -195,7 +195,7 @@ def test_a_successor_that_goes_back_names_the_earlier_timeline():
         member, saved = archiver.member, f"{site.dir}/saved"
         restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
         archiver.reach(max(put(client, "key") for _ in range(3)))
-        for number, goes_back in (2, False), (3, True):
+        for number, goes_back in (2, False), (3, True), (4, False):
             archiver.stop()
             member.stop()
             if goes_back:
@@ -204,7 +204,32 @@ def test_a_successor_that_goes_back_names_the_earlier_timeline():
             member.flags = ["--force-new-cluster"]
             member.start()
             archiver.start().wait("a new timeline", lambda s, n=number: s["timeline"].startswith(f"000{n}") and s["rehearsed_ms"])
-            expect(f"the warning for timeline {number}", "--timeline 0001" in site.fetch()["stderr"], goes_back)
+            said = site.fetch()["stderr"]
+            expect(f"the warning for timeline {number}", "a mistake, use:\n  --timeline 0001" in said, number > 2)
+            expect_in("chooses another.\n  --timeline 0001", said)
+            if goes_back:
+                member.flags = []  # It forces again only after a start without the flag.
+                restart(member)
+                archiver.reach(max(put(client, "key") for _ in range(5)))
+        shutil.rmtree(site.files("0003*")[0])
+        shutil.rmtree(site.files("timelines/0003*")[0])
+        expect_in("may have had other data", site.fetch(2)["stderr"])
+
+
+def test_the_witness_shows_an_overlap():
+    with running(archive=False) as (site, archiver, client):
+        own = rehearsed(archiver)["timeline"]
+        start_ms = now_ms()
+        hold("the overlap exceeds the error of times", 5)
+        last = put(client, "key")
+        until("it is witnessed", lambda: any(json.loads(read(path))["revision"] == last for path in site.files("*/witness.json")))
+        archiver.stop()
+        for path in site.files(f"{own}/backups/rehearsal-*"):
+            os.remove(path)
+        os.makedirs(drill := f"{site.location}/0002-0-1/backups")
+        for suffix in "", ".json":
+            Path(f"{drill}/{1:018}-000001-{start_ms}-schedule.db{suffix}").write_bytes(b"{}")
+        expect_in("at the same time", site.refusal(None))
 
 
 def test_a_member_that_is_late_after_a_rollback_is_no_rival():
