@@ -288,12 +288,34 @@ static void explain_metadata(const struct fetch *f)
     warn_of_leases(f);
 }
 
-static void list_others(const struct catalog *c, const struct timeline *chosen)
+/* The last revision before a fence can also be in a later backup, with other users. */
+static void warn_of_fence(const struct fetch *f)
 {
+    const struct timeline *t = f->plan.timeline;
+    const struct backup *b = f->plan.backup, *before = NULL;
+
+    if (t->fence.number == 0 ||
+        (b->number <= t->fence.number && f->replay.revision <= t->fence.revision))
+        return;
+    for (size_t i = 0; i < t->backup_count; i++)
+        if (t->backups[i].number <= t->fence.number && t->backups[i].bytes > 0)
+            before = &t->backups[i];
+    fputs(
+        "Warning: this state follows a fence, so it may be of a disk that was rolled back or cloned.",
+        stderr);
+    if (before != NULL)
+        fprintf(stderr, " For the state before it, use --to %" PRId64 " with the location %s/%s",
+                t->fence.revision, store_location(f->reader.store), before->name);
+    fputc('\n', stderr);
+}
+
+static void list_others(const struct reader *r, const struct timeline *chosen)
+{
+    const struct catalog *c = &r->catalog;
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
 
     for (const struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
-        if (t != chosen)
+        if (t != chosen && lineage_counts(r, t, NULL))
             lineage_put_choice(&choices, t);
     fprintf(stderr, "The location has %zu timelines; --timeline chooses another.%.*s\n", c->count,
             (int)choices.len, (const char *)choices.data);
@@ -324,9 +346,10 @@ static void explain(const struct fetch *f)
         fputs(
             "Warning: the location has lost the copy of the CA. After a restore on a new host, all hosts and clients need new certificates.\n",
             stderr);
+    warn_of_fence(f);
     lineage_warn(&f->reader, &f->to, f->args->timeline, p->timeline);
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
-        list_others(&f->reader.catalog, p->timeline);
+        list_others(&f->reader, p->timeline);
     if (f->args->to == NULL && f->reader.backup_name == NULL && p->timeline->head.revision == 0)
         fputs("Warning: the timeline has no archive, so any write after that backup is missing.\n",
               stderr);

@@ -84,7 +84,7 @@ int witness_get(struct store *store, const struct timeline_id *id, const char *b
 
     if (series_get(&(struct series){0}, store, name_of_witness(id).text, &o, e) != 0)
         return -1;
-    if (!field_is(o, "backup", backup_name))
+    if (backup_name != NULL && !field_is(o, "backup", backup_name))
         return io_fail(e, IO_NOT_FOUND, "%s has no witness", backup_name);
     *ret = (struct head){.revision = field_number(o, "revision"),
                          .tail = (uint32_t)field_number(o, "tail"),

@@ -93,9 +93,7 @@ static int load_witnesses(struct reader *r, struct io_error *e)
         struct timeline *t = &r->catalog.timelines[i];
         struct head witness;
 
-        if (t->backup_count == 0)
-            continue;
-        if (witness_get(r->store, &t->id, t->backups[t->backup_count - 1].name, &witness, e) == 0)
+        if (witness_get(r->store, &t->id, NULL, &witness, e) == 0)
             t->witnessed_ms = witness.made_ms;
         else if (!layout_is_absent(e))
             return -1;

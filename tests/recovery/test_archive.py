@@ -569,8 +569,13 @@ def check_rollback(archive_mode, compaction):
         expect("the list names a fence", f"fence: all up to revision {last} " in archive("list", site.location).stdout, bool(compaction))
         site.fetch(last, "--timeline", 1)
         expect("the original history", b"original1" in site.fetched() and b"other" not in site.fetched())
-        site.fetch()
+        said = site.fetch()["stderr"]
         expect("the new history", b"other4" in site.fetched() and b"original" not in site.fetched())
+        advice = re.search(r"follows a fence.* --to (\d+) with the location (.*)", said)
+        expect(f"a fence in {said}", bool(advice), bool(compaction))
+        if advice:
+            expect("no warning before the fence", "fence" not in site.fetch(advice[1], location=advice[2])["stderr"])
+            expect("the advised history", b"original1" in site.fetched() and b"other" not in site.fetched())
 
 
 def test_a_rollback_that_has_compacted_displaces_nothing():

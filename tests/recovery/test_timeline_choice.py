@@ -229,7 +229,9 @@ def test_the_witness_shows_an_overlap():
         os.makedirs(drill := f"{site.location}/0002-0-1/backups")
         for suffix in "", ".json":
             Path(f"{drill}/{1:018}-000001-{start_ms}-schedule.db{suffix}").write_bytes(b"{}")
-        expect_in("at the same time", site.refusal(None))
+        for lost in [], site.files(f"{own}/backups/0*"):
+            with altered(dict.fromkeys(lost)):
+                expect_in("at the same time", site.refusal(None))
 
 
 def test_a_member_that_is_late_after_a_rollback_is_no_rival():
