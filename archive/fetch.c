@@ -292,20 +292,23 @@ static void explain_metadata(const struct fetch *f)
 static void warn_of_fence(const struct fetch *f)
 {
     const struct timeline *t = f->plan.timeline;
-    const struct backup *b = f->plan.backup, *before = NULL;
+    const struct backup *before = NULL;
+    const struct fence *fence = NULL;
 
-    if (t->fence.number == 0 ||
-        (b->number <= t->fence.number && f->replay.revision <= t->fence.revision))
+    for (const struct fence *it = t->fences; it < t->fences + t->fence_count; it++)
+        if (f->plan.backup->number > it->number || f->replay.revision > it->revision)
+            fence = it;
+    if (fence == NULL)
         return;
     for (size_t i = 0; i < t->backup_count; i++)
-        if (t->backups[i].number <= t->fence.number && t->backups[i].bytes > 0)
+        if (t->backups[i].number <= fence->number && t->backups[i].bytes > 0)
             before = &t->backups[i];
     fputs(
         "Warning: this state follows a fence, so it may be of a disk that was rolled back or cloned.",
         stderr);
     if (before != NULL)
         fprintf(stderr, " For the state before it, use --to %" PRId64 " with the location %s/%s",
-                t->fence.revision, store_location(f->reader.store), before->name);
+                fence->revision, store_location(f->reader.store), before->name);
     fputc('\n', stderr);
 }
 
@@ -317,8 +320,9 @@ static void list_others(const struct reader *r, const struct timeline *chosen)
     for (const struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
         if (t != chosen && lineage_counts(r, t, NULL))
             lineage_put_choice(&choices, t);
-    fprintf(stderr, "The location has %zu timelines; --timeline chooses another.%.*s\n", c->count,
-            (int)choices.len, (const char *)choices.data);
+    if (choices.len > 0)
+        fprintf(stderr, "The location has %zu timelines; --timeline chooses another.%.*s\n",
+                c->count, (int)choices.len, (const char *)choices.data);
 }
 
 static void explain(const struct fetch *f)

@@ -240,9 +240,11 @@ static void take_object(struct timeline *t, const struct store_object *o)
         APPEND(t->authorities, t->authority_count) = a;
     } else if (sscanf(rest, "/backups/fence-%18" SCNd64 "-%18" SCNd64, &f.revision, &f.number) ==
                2) {
-        if (strcmp(name_of_fence(&t->id, &f).text, o->name) == 0)
-            t->fence =
-                (struct fence){MAX(t->fence.number, f.number), MAX(t->fence.revision, f.revision)};
+        if (strcmp(name_of_fence(&t->id, &f).text, o->name) != 0)
+            return;
+        APPEND(t->fences, t->fence_count) = f;
+        t->fence =
+            (struct fence){MAX(t->fence.number, f.number), MAX(t->fence.revision, f.revision)};
     } else if (strcmp(name_of_claim(&t->id).text, o->name) == 0) {
         t->has_claim = true;
     } else if (!take_receipt(t, o->name) && !take_note(t, o->name)) {
@@ -423,6 +425,7 @@ void timeline_fini(struct timeline *t)
     free(t->authorities);
     free(t->wals);
     free(t->rivals);
+    free(t->fences);
     free(t->receipts);
     free(t->notes);
     *t = (struct timeline){0};

@@ -145,6 +145,8 @@ struct timeline {
     int64_t witnessed_ms; /* when its witness's revision was made; 0 until somebody reads it */
     bool is_pruned;
     bool has_claim;
+    struct fence *fences;
+    size_t fence_count;
     struct fence fence; /* the highest; zero: none */
     struct head head;   /* zero until somebody reads it */
 };

@@ -172,6 +172,12 @@ void lineage_warn(const struct reader *r, const struct moment *to, const char *n
     for (const struct timeline *t = r->catalog.timelines; t < chosen; t++) {
         if (!lineage_counts(r, t, name))
             continue;
+        if (t->fence_count > 0)
+            fprintf(
+                stderr,
+                "Warning: the earlier timeline %s has a fence, so this state may descend from a disk that was "
+                "rolled back or cloned. \"conclave backup\" lists the state before the fence.\n",
+                t->id.text);
         if (timeline_newest_backup(t) == NULL)
             fprintf(
                 stderr,

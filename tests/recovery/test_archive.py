@@ -576,6 +576,9 @@ def check_rollback(archive_mode, compaction):
         if advice:
             expect("no warning before the fence", "fence" not in site.fetch(advice[1], location=advice[2])["stderr"])
             expect("the advised history", b"original1" in site.fetched() and b"other" not in site.fetched())
+            (fence,) = site.files("*/backups/fence-*")
+            with altered({f"{os.path.dirname(fence)}/fence-{newest:018}-000099.json": b"{}"}):
+                expect("a later fence hides no earlier one", advice[0] in site.fetch()["stderr"])
 
 
 def test_a_rollback_that_has_compacted_displaces_nothing():

@@ -290,6 +290,8 @@ def test_a_successor_does_not_hide_independent_timelines():
         fetched = site.fetch()
         expect("the newest state", fetched["timeline"], successor)
         expect_in("If that was a mistake, use:\n  --timeline 0001", fetched["stderr"])
+        with altered({f"{site.files('0001*/backups')[0]}/fence-{1:018}-000001.json": b"{}"}):
+            expect_in("has a fence", site.fetch()["stderr"])
         with altered(dict.fromkeys(filter(os.path.isfile, site.files("0001*/*") + site.files("0001*/*/*")))):
             fetched = site.fetch()
             expect("the newest state without the predecessor", fetched["timeline"], successor)
