@@ -144,6 +144,7 @@ struct timeline {
     size_t rival_count;
     int64_t witnessed_ms; /* when its witness's revision was made; 0 until somebody reads it */
     bool is_pruned;
+    bool has_pruned_rival; /* which a reader's catalog omits */
     bool has_claim;
     struct fence *fences;
     size_t fence_count;

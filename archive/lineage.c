@@ -132,9 +132,10 @@ enum status lineage_refuse_rivals(const struct reader *r, const struct moment *t
     }
     if (reason == NULL)
         return STATUS_OK;
-    return REFUSE(e, STATUS_NOT_RESTORABLE,
-                  "several timelines %s, so they may be of different clusters. Choose one:%.*s",
-                  reason, (int)choices.len, (const char *)choices.data);
+    return REFUSE(
+        e, STATUS_NOT_RESTORABLE,
+        "several timelines %s, so they may be of different clusters. This lasts until the stray ones are pruned. Choose one:%.*s",
+        reason, (int)choices.len, (const char *)choices.data);
 }
 
 static bool shares_wal(const struct timeline *a, const struct timeline *b)
@@ -162,6 +163,21 @@ static bool is_left_behind(const struct timeline *earlier, const struct timeline
     return false;
 }
 
+/* Whether the one that was removed may have been the original. Only a live cluster prunes, so the
+ * latest timeline is then no drill. */
+static bool has_removed_rival(const struct catalog *c, const struct timeline *t)
+{
+    bool is_latest = t == c->timelines + c->count - 1;
+
+    if (t->has_pruned_rival)
+        return !is_latest;
+    for (size_t i = 0; i < t->rival_count; i++)
+        if (catalog_find(c, t->rivals[i].text) == NULL &&
+            (!is_latest || t->rivals[i].number <= t->id.number))
+            return true;
+    return false;
+}
+
 /* None of this is a refusal. The manual of release 0.3.0 has old timelines deleted by hand, and a
  * cluster that went back may have been in use ever since. */
 void lineage_warn(const struct reader *r, const struct moment *to, const char *name,
@@ -169,6 +185,11 @@ void lineage_warn(const struct reader *r, const struct moment *to, const char *n
 {
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
 
+    if (name == NULL && has_removed_rival(&r->catalog, chosen))
+        fprintf(stderr,
+                "Warning: timeline %s was written at the same time as one that has been removed. "
+                "Check that it is the original, and not a copy for a test.\n",
+                chosen->id.text);
     for (const struct timeline *t = r->catalog.timelines; t < chosen; t++) {
         if (!lineage_counts(r, t, name))
             continue;

@@ -56,12 +56,21 @@ static int load_after(struct reader *r, struct catalog *early, struct io_error *
 }
 
 /* A cluster that returns to a pruned timeline fills it again. */
+static bool is_emptied(const struct timeline *t)
+{
+    return t->is_pruned && t->backup_count + t->segment_count + t->authority_count == 0;
+}
+
 static void drop_pruned(struct catalog *c)
 {
     size_t kept = 0;
 
+    for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
+        for (const struct timeline *o = c->timelines; o < c->timelines + c->count; o++)
+            if (is_emptied(o) && (timeline_has_seen(t, o) || timeline_has_seen(o, t)))
+                t->has_pruned_rival = true;
     for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++) {
-        if (t->is_pruned && t->backup_count + t->segment_count + t->authority_count == 0)
+        if (is_emptied(t))
             timeline_fini(t);
         else
             c->timelines[kept++] = *t;

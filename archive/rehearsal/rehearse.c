@@ -77,7 +77,7 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     if (f->damage_ms != x->previous.damage_ms && check_retention(x, e) != 0)
         return -1;
     if (x->is_private ||
-        (rehearsal_mark_rivals(x, e) == 0 && findings_put(x->reader.store, t, f, e) == 0))
+        (rehearsal_update_markers(x, e) == 0 && findings_put(x->reader.store, t, f, e) == 0))
         return 0;
     if (is_refuted(x))
         return io_fail(e, IO_CORRUPT, "%s. Recording that has failed: %s", f->damage, e->text);

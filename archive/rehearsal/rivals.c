@@ -39,7 +39,7 @@ void rehearsal_find_rival(struct rehearsal *x)
 }
 
 /* A timeline that has advanced between two rehearsals was live with this one, whatever the clocks say. */
-int rehearsal_mark_rivals(const struct rehearsal *x, struct io_error *e)
+static int mark_rivals(const struct rehearsal *x, struct io_error *e)
 {
     const struct catalog *c = &x->reader.catalog;
 
@@ -51,4 +51,13 @@ int rehearsal_mark_rivals(const struct rehearsal *x, struct io_error *e)
                                json_object(), e) != 0)
             return -1;
     return 0;
+}
+
+int rehearsal_update_markers(const struct rehearsal *x, struct io_error *e)
+{
+    /* The cluster has returned to a pruned timeline, whose loss must not pass for that prune. */
+    if (x->own->is_pruned &&
+        store_delete(x->reader.store, name_of_pruned(&x->own->id).text, e) != 0)
+        return -1;
+    return mark_rivals(x, e);
 }

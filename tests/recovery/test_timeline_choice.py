@@ -190,6 +190,24 @@ def test_a_fast_clock_does_not_hide_a_drill():
         expect(f"the drill's successor is a rival too: {said}", "at the same time" in said)
 
 
+def test_a_removed_rival_is_remembered():
+    with running() as (site, archiver, _):
+        own = rehearsed(archiver)["timeline"]
+        archiver.stop()
+
+        def warns(*names):
+            for name in names:
+                os.makedirs(os.path.dirname(f"{site.location}/{name}"), exist_ok=True)
+            with altered({f"{site.location}/{name}": b"{}" for name in names}):
+                return "one that has been removed" in site.fetch(at(site.timelines()[0]["spans"][0]["last_ms"]))["stderr"]
+        pruned = "timelines/0002-0-1/pruned", f"timelines/0002-0-1/rival-{own}"
+        later = f"0003-0-2/backups/{9:018}-000001-{now_ms() + 3600000}-schedule.db"
+        expect("after a prune by its own cluster", warns(*pruned), False)
+        expect("after a prune by a later one", warns(*pruned, later, f"{later}.json"))
+        expect("after the deletion of a later rival", warns(f"timelines/{own}/rival-0002-0-1"), False)
+        expect("after the deletion of the first", warns(f"timelines/{own}/rival-0001-0-1"))
+
+
 def test_a_successor_that_goes_back_names_the_earlier_timeline():
     with running() as (site, archiver, client):
         member, saved = archiver.member, f"{site.dir}/saved"
@@ -328,3 +346,4 @@ def test_a_pruned_cluster_that_returns_is_reported_on_both_sides():
             first.wait("and is reported", lambda s, rival=theirs: s["rival"] == rival)
             last = first.reach(put(client, "key"))["archive_revision"]
             expect("its newest state", site.fetch(None, "--timeline", pruned)["revision"], last)
+            until("it no longer counts as pruned", lambda: not site.files("timelines/*/pruned"), 60)
