@@ -75,6 +75,20 @@ static enum verdict compare(struct site *s, const struct head *last)
     return made_ms != 0 && llabs(made_ms - last->made_ms) > SAME_TIME_MS ? DIFFERENT : SAME;
 }
 
+/* The revision of the observed process if it still has a quorum, or else 0. The callers' observation
+ * stays as it is. */
+static int64_t current_revision(struct member *m)
+{
+    struct observation before = m->seen;
+    struct io_error ignored;
+    bool is_current = member_observe(m, &ignored) == 0 && m->seen.is_current &&
+                      m->seen.generation == before.generation;
+    int64_t revision = is_current ? m->seen.revision : 0;
+
+    m->seen = before;
+    return revision;
+}
+
 static enum verdict compare_witness(struct site *s, const struct head *last, struct io_error *e)
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
@@ -86,10 +100,12 @@ static enum verdict compare_witness(struct site *s, const struct head *last, str
         return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT ? UNKNOWN : STORE_FAILED;
     if (witness.revision <= last->revision)
         return UNKNOWN;
-    /* It may be newer than the observation. If the next one lacks it too, waiting is of no use. */
-    if (witness.revision > s->member.seen.revision && witness.revision == s->continuity.awaited)
-        return UNKNOWN;
-    s->continuity.awaited = witness.revision;
+    /* It may be newer than the observation, but not than another one. */
+    if (witness.revision > s->member.seen.revision) {
+        int64_t revision = current_revision(&s->member);
+
+        return revision != 0 && revision < witness.revision ? DIFFERENT : NO_RESPONSE;
+    }
     return compare(s, &witness);
 }
 
@@ -138,18 +154,6 @@ static void take_sample(void *arg)
         sample->digest = base_unversioned_digest(&base, false);
 }
 
-/* Whether the observed process still has a quorum. The callers' observation stays as it is. */
-static bool is_still_current(struct member *m)
-{
-    struct observation before = m->seen;
-    struct io_error ignored;
-    bool is_current = member_observe(m, &ignored) == 0 && m->seen.is_current &&
-                      m->seen.generation == before.generation;
-
-    m->seen = before;
-    return is_current;
-}
-
 /* Other users or v2 keys may be later changes as well as a rollback, so this never says DIFFERENT. */
 static enum verdict compare_snapshot(struct site *s, const struct backup *b, uint64_t digest)
 {
@@ -162,7 +166,7 @@ static enum verdict compare_snapshot(struct site *s, const struct backup *b, uin
     if (!s->member.seen.is_current)
         return NO_RESPONSE;
     member_await(&s->member, take_sample, &sample);
-    if (!is_still_current(&s->member))
+    if (current_revision(&s->member) == 0)
         return NO_RESPONSE;
     if (sample.result != 0)
         log_to_stderr(LOG_LEVEL_WARN, "cannot compare users and v2 keys with the newest backup: %s",
@@ -255,6 +259,14 @@ static void accept_member(struct site *s)
     continuity_note_backup(s, timeline_newest_backup(&s->timeline));
 }
 
+static enum verdict conclude(struct site *s, enum verdict verdict)
+{
+    s->continuity.is_broken = verdict == DIFFERENT;
+    if (verdict == SAME)
+        accept_member(s);
+    return verdict;
+}
+
 /* Sets *ret_last unless the member is known to continue. */
 static enum verdict judge(struct site *s, struct head *ret_last, struct io_error *e)
 {
@@ -267,14 +279,16 @@ static enum verdict judge(struct site *s, struct head *ret_last, struct io_error
     if (find_last(s, ret_last, e) != 0)
         return STORE_FAILED;
     verdict = compare(s, ret_last);
-    if (verdict == UNKNOWN)
-        verdict = compare_witness(s, ret_last, e);
-    else if (verdict == SAME)
-        verdict = compare_unversioned(s, ret_last, e);
-    c->is_broken = verdict == DIFFERENT;
+    /* A disk that was copied after the last backup has that backup, but not the witness. */
+    if (verdict == UNKNOWN || (verdict == SAME && !s->settings.archive)) {
+        enum verdict by_witness = compare_witness(s, ret_last, e);
+
+        if (by_witness != UNKNOWN)
+            return conclude(s, by_witness);
+    }
     if (verdict == SAME)
-        accept_member(s);
-    return verdict;
+        verdict = compare_unversioned(s, ret_last, e);
+    return conclude(s, verdict);
 }
 
 static int fail_unproven(const struct site *s, int64_t revision, struct io_error *e)

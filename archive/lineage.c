@@ -163,8 +163,8 @@ static bool is_left_behind(const struct timeline *earlier, const struct timeline
     return false;
 }
 
-/* Whether the one that was removed may have been the original. Only a live cluster prunes, so the
- * latest timeline is then no drill. */
+/* Whether the one that was removed may have been the original. The latest timeline is trusted if
+ * its rival began later, or if the operator has chosen against that rival by pruning it. */
 static bool has_removed_rival(const struct catalog *c, const struct timeline *t)
 {
     bool is_latest = t == c->timelines + c->count - 1;

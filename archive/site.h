@@ -17,7 +17,6 @@ struct continuity {
     uint64_t generation; /* of the member, when it was found to continue */
     struct name backup;  /* this one, which was the newest */
     bool is_broken;      /* The member has another history than the timeline. */
-    int64_t awaited;     /* a witness's revision that the member lacked at the last look */
     int64_t witnessed;   /* the revision of its own last witness of that backup */
     uint64_t due_ms;     /* of continuity_step */
     /* The users or v2 keys of this generation were found to differ from those of this backup. */

@@ -234,6 +234,21 @@ def test_a_successor_that_goes_back_names_the_earlier_timeline():
         expect_in("may have had other data", site.fetch(2)["stderr"])
 
 
+def test_the_witness_shows_a_rollback_to_after_the_backup():
+    for writes in 0, 4:
+        with running(archive=False) as (site, archiver, client):
+            member, saved = archiver.member, f"{site.dir}/saved"
+            restart(member, lambda m=member, to=saved: (m.stop(), shutil.copytree(m.data_dir, to)))
+            last = max(put(client, "lost") for _ in range(3))
+            until("it is witnessed", lambda r=last: any(json.loads(read(path))["revision"] == r for path in site.files("*/witness.json")))
+            archiver.stop()
+            restart(member, lambda m=member, to=saved: (m.stop(), shutil.rmtree(m.data_dir), shutil.copytree(to, m.data_dir)))
+            for _ in range(writes):
+                put(client, "other")
+            archiver.start().wait("a new timeline", lambda s: s["timeline"].startswith("0002") and s["backup_ms"])
+            expect_in("a mistake, use:", site.fetch()["stderr"])
+
+
 def test_the_witness_shows_an_overlap():
     with running(archive=False) as (site, archiver, client):
         own = rehearsed(archiver)["timeline"]
