@@ -70,10 +70,9 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
         .auth_enabled = base.auth_enabled,
         .authority_version = authority != NULL ? authority->version : 0,
         .recipients = site_recipients_digest(s),
-        .raft_index = base.raft_index,
+        .provenance = {s->member.seen.processes, (uint64_t)base.raft_index},
         .raft_term = base.raft_term,
         .lease_index = MAX(s->member.seen.lease_index, s->member.seen.journal_start),
-        .processes = s->member.seen.processes,
         .unversioned = base_unversioned_digest(&base, s->settings.recipient_count > 0),
         .tail = base.tail,
         .made_ms = member_time_of(&s->member, base.revision)};

@@ -17,9 +17,11 @@ enum {
     COMPARE_MS = 30000,
     SAME_TIME_MS = 5000, /* twice as much as two members' times of a revision can differ */
     UNKNOWN_PERIODS = 4, /* between two looks for a witness */
+    DOUBT_PERIODS = 8,   /* in which another member can take over, or renew the witness */
 };
 
-enum verdict { SAME, DIFFERENT, UNKNOWN, NO_RESPONSE, STORE_FAILED };
+/* ALIKE: the revision has the same keys, but no process vouches for the member's disk. */
+enum verdict { SAME, ALIKE, DIFFERENT, UNKNOWN, NO_RESPONSE, STORE_FAILED };
 
 /* Returns 0 or -1. */
 static int find_last(struct site *s, struct head *ret, struct io_error *e)
@@ -33,7 +35,8 @@ static int find_last(struct site *s, struct head *ret, struct io_error *e)
         return 0;
     if (manifest_get(s->store, b->name, &m, e) != 0 && e->code != IO_CORRUPT)
         return -1;
-    *ret = (struct head){.revision = b->revision, .tail = m.tail, .made_ms = m.made_ms};
+    *ret = (struct head){
+        .revision = b->revision, .tail = m.tail, .made_ms = m.made_ms, .provenance = m.provenance};
     return 0;
 }
 
@@ -53,8 +56,13 @@ static struct feed_state read_from(struct site *s, const struct head *first)
     return state;
 }
 
+bool continuity_is_foreign(const struct site *s, const struct provenance *p)
+{
+    return provenance_is_known(p) && !observation_descends_from(&s->member.seen, p);
+}
+
 /* The fingerprint is in the clear, so it leaves out the values. A disk that has made the same changes
- * again with other values has made them at another time. */
+ * again with other values has made them at another time, or in another process. */
 static enum verdict compare(struct site *s, const struct head *last)
 {
     struct feed_state state;
@@ -72,7 +80,9 @@ static enum verdict compare(struct site *s, const struct head *last)
     if (!state.is_checked)
         return state.is_compacted ? UNKNOWN : NO_RESPONSE;
     made_ms = last->made_ms > 0 ? member_time_of(&s->member, last->revision) : 0;
-    return made_ms != 0 && llabs(made_ms - last->made_ms) > SAME_TIME_MS ? DIFFERENT : SAME;
+    if (made_ms != 0 && llabs(made_ms - last->made_ms) > SAME_TIME_MS)
+        return DIFFERENT;
+    return continuity_is_foreign(s, &last->provenance) ? ALIKE : SAME;
 }
 
 /* The revision of the observed process if it still has a quorum, or else 0. The callers' observation
@@ -98,7 +108,10 @@ static enum verdict compare_witness(struct site *s, const struct head *last, str
         return UNKNOWN;
     if (witness_get(s->store, &s->timeline.id, b->name, &witness, e) != 0)
         return e->code == IO_NOT_FOUND || e->code == IO_CORRUPT ? UNKNOWN : STORE_FAILED;
-    if (witness.revision <= last->revision)
+    /* One without a later revision only names further processes. */
+    if (witness.revision < last->revision ||
+        (witness.revision == last->revision &&
+         !observation_descends_from(&s->member.seen, &witness.provenance)))
         return UNKNOWN;
     /* It may be newer than the observation, but not than another one. */
     if (witness.revision > s->member.seen.revision) {
@@ -178,21 +191,6 @@ static enum verdict compare_snapshot(struct site *s, const struct backup *b, uin
     return UNKNOWN;
 }
 
-/* Whether the member's process or its leader's ran when the backup was made, or its disk is the one on
- * which such a process stopped afterwards. */
-static bool descends_from(const struct observation *o, const struct manifest *m)
-{
-    for (size_t i = 0; i < m->processes.count; i++) {
-        if (m->processes.list[i] == o->generation || m->processes.list[i] == o->leader_generation)
-            return true;
-        for (size_t k = 0; k < o->predecessors.count; k++)
-            if (m->processes.list[i] == o->predecessors.list[k].process &&
-                o->predecessors.list[k].commit_index >= (uint64_t)m->raft_index)
-                return true;
-    }
-    return false;
-}
-
 /* The member has `last`. It has all of the newest backup too if that revision was made later. */
 static enum verdict compare_unversioned(struct site *s, const struct head *last, struct io_error *e)
 {
@@ -204,7 +202,8 @@ static enum verdict compare_unversioned(struct site *s, const struct head *last,
         return SAME;
     if (manifest_get(s->store, b->name, &m, e) != 0 && e->code != IO_CORRUPT)
         return STORE_FAILED;
-    if (m.unversioned == UNVERSIONED_NONE || descends_from(&s->member.seen, &m))
+    if (m.unversioned == UNVERSIONED_NONE ||
+        observation_descends_from(&s->member.seen, &m.provenance))
         return SAME;
     verdict = compare_witness(s, last, e);
     if (verdict == SAME || verdict == STORE_FAILED)
@@ -259,8 +258,28 @@ static void accept_member(struct site *s)
     continuity_note_backup(s, timeline_newest_backup(&s->timeline));
 }
 
+/* A member that was away or has joined looks like a copy, once its leader has restarted. Another one
+ * then recognizes the history, and names this one's process. */
+static bool has_doubted_enough(struct site *s)
+{
+    const struct observation *o = &s->member.seen;
+    struct continuity *c = &s->continuity;
+    uint64_t now = clock_monotonic_ms(), patience_ms = DOUBT_PERIODS * s->args->period_ms;
+
+    if (!o->is_current)
+        return false;
+    if (c->doubted_ms == 0 || now - c->doubted_ms > patience_ms + COMPARE_MS)
+        c->doubt_began_ms = now;
+    c->doubted_ms = now;
+    return o->processes.count == 1 || now - c->doubt_began_ms >= patience_ms;
+}
+
 static enum verdict conclude(struct site *s, enum verdict verdict)
 {
+    if (verdict == ALIKE)
+        verdict = has_doubted_enough(s) ? DIFFERENT : NO_RESPONSE;
+    if (verdict == SAME || verdict == DIFFERENT)
+        s->continuity.doubted_ms = 0;
     s->continuity.is_broken = verdict == DIFFERENT;
     if (verdict == SAME)
         accept_member(s);
@@ -274,13 +293,14 @@ static enum verdict judge(struct site *s, struct head *ret_last, struct io_error
     enum verdict verdict;
 
     if (c->generation != 0 && c->generation == s->member.seen.generation &&
-        strcmp(mark_of(s, timeline_newest_backup(&s->timeline)), c->backup.text) == 0)
+        strcmp(mark_of(s, timeline_newest_backup(&s->timeline)), c->backup.text) == 0 &&
+        !(s->settings.archive && continuity_is_foreign(s, &s->timeline.head.provenance)))
         return SAME;
     if (find_last(s, ret_last, e) != 0)
         return STORE_FAILED;
     verdict = compare(s, ret_last);
     /* A disk that was copied after the last backup has that backup, but not the witness. */
-    if (verdict == UNKNOWN || (verdict == SAME && !s->settings.archive)) {
+    if (verdict == UNKNOWN || verdict == ALIKE || (verdict == SAME && !s->settings.archive)) {
         enum verdict by_witness = compare_witness(s, ret_last, e);
 
         if (by_witness != UNKNOWN)
@@ -363,12 +383,31 @@ static int renew_witness(struct site *s, struct io_error *e)
     witness.made_ms = member_time_of(&s->member, witness.revision);
     if (member_observe(&s->member, e) != 0)
         return -1;
-    if (s->member.seen.generation != c->generation)
+    if (s->member.seen.generation != c->generation || !s->member.seen.is_current)
         return 0;
+    witness.provenance =
+        (struct provenance){s->member.seen.processes, (uint64_t)s->member.seen.raft_index};
     if (witness_put(&s->witnesses, s->store, &s->timeline.id, c->backup.text, &witness, e) != 0)
         return -1;
     c->witnessed = witness.revision;
+    c->named = witness.provenance.processes;
     c->due_ms = clock_monotonic_ms() + (1 + s->member.seen.rank) * s->args->period_ms;
+    return 0;
+}
+
+/* Without writes, the witness is renewed only for processes that the last backup does not name. */
+static int name_processes(struct site *s, struct io_error *e)
+{
+    const struct processes *present = &s->member.seen.processes;
+    struct head last;
+
+    if (processes_have_all(&s->continuity.named, present))
+        return 0;
+    if (find_last(s, &last, e) != 0)
+        return -1;
+    if (last.tail != 0 && !processes_have_all(&last.provenance.processes, present))
+        return renew_witness(s, e);
+    s->continuity.named = *present;
     return 0;
 }
 
@@ -385,7 +424,9 @@ int continuity_step(struct site *s, struct io_error *e)
     verdict = judge(s, &last, e);
     if (verdict == UNKNOWN) /* Another member may renew the witness before a backup is due here. */
         c->due_ms = clock_monotonic_ms() + UNKNOWN_PERIODS * s->args->period_ms;
-    if (verdict == SAME && o->revision > c->witnessed)
-        return renew_witness(s, e);
+    if (verdict == NO_RESPONSE && c->doubted_ms != 0)
+        c->due_ms = clock_monotonic_ms() + s->args->period_ms;
+    if (verdict == SAME)
+        return o->revision > c->witnessed ? renew_witness(s, e) : name_processes(s, e);
     return verdict == STORE_FAILED ? -1 : 0;
 }

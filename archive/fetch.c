@@ -107,9 +107,8 @@ static char *format_moment(const struct fetch *f, const struct backup *older)
     if (p->lease_index == UINT64_MAX && index != 0 &&
         p->backup->time_ms > p->timeline->head.leases.until_ms &&
         p->backup->revision == p->revision)
-        index = MAX(index, (uint64_t)f->manifest.raft_index);
-    if (manifest_get(f->reader.store, older->name, &m, &ignored) == 0 &&
-        index > (uint64_t)m.raft_index)
+        index = MAX(index, f->manifest.provenance.index);
+    if (manifest_get(f->reader.store, older->name, &m, &ignored) == 0 && index > m.provenance.index)
         return xasprintf("%" PRId64 "@%" PRIu64, p->revision, index);
     return xasprintf("%" PRId64, p->revision);
 }
@@ -351,7 +350,7 @@ static void explain(const struct fetch *f)
             "Warning: the location has lost the copy of the CA. After a restore on a new host, all hosts and clients need new certificates.\n",
             stderr);
     warn_of_fence(f);
-    lineage_warn(&f->reader, &f->to, f->args->timeline, p->timeline);
+    lineage_warn(&f->reader, &f->to, f->args->timeline, p->timeline, f->args->period_ms);
     if (f->plan.time_ms == 0 && f->args->timeline == NULL && f->reader.catalog.count > 1)
         list_others(&f->reader, p->timeline);
     if (f->args->to == NULL && f->reader.backup_name == NULL && p->timeline->head.revision == 0)

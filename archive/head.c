@@ -46,6 +46,7 @@ int head_poll(struct series *series, struct store *store, const struct timeline_
                          .until_ms = field_number(o, "until_ms"),
                          .tail = (uint32_t)field_number(o, "tail"),
                          .made_ms = field_number(o, "made_ms"),
+                         .provenance = provenance_of_json(o),
                          .gap_ms = field_number(o, "gap_ms"),
                          .gap_first = field_number(o, "gap_first"),
                          .gap_last = field_number(o, "gap_last"),
@@ -59,17 +60,17 @@ int head_poll(struct series *series, struct store *store, const struct timeline_
 int head_put(struct series *series, struct store *store, const struct timeline_id *id,
              const struct head *h, struct io_error *e)
 {
-    return series_put(
-        series, store, name_of_head(id).text,
-        json_pack("{ss ss sI sI sI sI sI sI sI sI sI sb so* so*}", "timeline", id->text, "uploader",
-                  NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
-                  (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail",
-                  (json_int_t)h->tail, "made_ms", (json_int_t)h->made_ms, "gap_ms",
-                  (json_int_t)h->gap_ms, "gap_first", (json_int_t)h->gap_first, "gap_last",
-                  (json_int_t)h->gap_last, "auth_revision", (json_int_t)h->auth_revision,
-                  "auth_enabled", h->auth_enabled, "leases", cursor_to_json(&h->leases),
-                  "leases_wanted", cursor_to_json(&h->leases_wanted)),
-        e);
+    json_t *o = json_pack(
+        "{ss ss sI sI sI sI sI sI sI sI sI sb so* so*}", "timeline", id->text, "uploader",
+        NAME("%" PRIx64, h->uploader).text, "base", (json_int_t)h->base, "revision",
+        (json_int_t)h->revision, "until_ms", (json_int_t)h->until_ms, "tail", (json_int_t)h->tail,
+        "made_ms", (json_int_t)h->made_ms, "gap_ms", (json_int_t)h->gap_ms, "gap_first",
+        (json_int_t)h->gap_first, "gap_last", (json_int_t)h->gap_last, "auth_revision",
+        (json_int_t)h->auth_revision, "auth_enabled", h->auth_enabled, "leases",
+        cursor_to_json(&h->leases), "leases_wanted", cursor_to_json(&h->leases_wanted));
+
+    return series_put(series, store, name_of_head(id).text,
+                      provenance_add_to_json(&h->provenance, o), e);
 }
 
 static struct name name_of_witness(const struct timeline_id *id)
@@ -88,18 +89,20 @@ int witness_get(struct store *store, const struct timeline_id *id, const char *b
         return io_fail(e, IO_NOT_FOUND, "%s has no witness", backup_name);
     *ret = (struct head){.revision = field_number(o, "revision"),
                          .tail = (uint32_t)field_number(o, "tail"),
-                         .made_ms = field_number(o, "made_ms")};
+                         .made_ms = field_number(o, "made_ms"),
+                         .provenance = provenance_of_json(o)};
     return 0;
 }
 
 int witness_put(struct series *series, struct store *store, const struct timeline_id *id,
                 const char *backup_name, const struct head *w, struct io_error *e)
 {
+    json_t *o =
+        json_pack("{ss sI sI sI}", "backup", backup_name, "revision", (json_int_t)w->revision,
+                  "tail", (json_int_t)w->tail, "made_ms", (json_int_t)w->made_ms);
+
     return series_put(series, store, name_of_witness(id).text,
-                      json_pack("{ss sI sI sI}", "backup", backup_name, "revision",
-                                (json_int_t)w->revision, "tail", (json_int_t)w->tail, "made_ms",
-                                (json_int_t)w->made_ms),
-                      e);
+                      provenance_add_to_json(&w->provenance, o), e);
 }
 
 int claim_get(struct series *series, struct store *store, const struct timeline *t,

@@ -12,8 +12,8 @@ int head_poll(struct series *series, struct store *store, const struct timeline_
 int head_put(struct series *series, struct store *store, const struct timeline_id *id,
              const struct head *head, struct io_error *e);
 
-/* A revision of the history that has this backup. Only `revision`, `tail` and `made_ms` are used.
- * The witness of another backup is IO_NOT_FOUND, unless the name is NULL. */
+/* A revision of the history that has this backup. Only `revision`, `tail`, `made_ms` and
+ * `provenance` are used. The witness of another backup is IO_NOT_FOUND, unless the name is NULL. */
 int witness_get(struct store *store, const struct timeline_id *id, const char *backup_name,
                 struct head *ret, struct io_error *e);
 int witness_put(struct series *series, struct store *store, const struct timeline_id *id,

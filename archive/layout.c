@@ -200,7 +200,7 @@ static bool take_receipt(struct timeline *t, const char *name)
 
 static bool take_note(struct timeline *t, const char *name)
 {
-    struct note n = {.kind = strstr(name, "/trial-") != NULL ? NOTE_TRIAL : NOTE_REHEARSAL};
+    struct note n = {.kind = name_is_trial(name) ? NOTE_TRIAL : NOTE_REHEARSAL};
 
     if (sscanf(strchr(name, '/'), "/backups/%*[a-z]-%18" SCNd64 "-%18" SCNd64, &n.number,
                &n.time_ms) != 2 ||
@@ -290,7 +290,7 @@ static bool visit_catalog(void *user, const struct store_object *o)
                 (c->count - 1 - at) * sizeof(*c->timelines));
         c->timelines[at] = (struct timeline){.id = id};
     }
-    if (strstr(o->name, "/trial-") == NULL) /* Any host may record a trial. */
+    if (!name_is_trial(o->name))
         c->written_ms = MAX(c->written_ms, o->modified_ms);
     (is_marker ? take_marker : take_object)(&c->timelines[at], o);
     return true;

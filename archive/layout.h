@@ -9,6 +9,8 @@
 #include <jansson.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include "archive/provenance.h"
 #include "archive/store/store.h"
 #include "lib/offsite/settings.h"
 #include "lib/util/json_fields.h"
@@ -106,12 +108,13 @@ struct note {
 
 /* A statement that was true when it was written. A newer one may be overwritten by an older. */
 struct head {
-    uint64_t uploader; /* a member's ID */
-    int64_t base;      /* segments were uploaded for all revisions after this one, */
-    int64_t revision;  /* up to this one */
-    int64_t until_ms;  /* as for a segment; 0: unknown */
-    uint32_t tail;     /* the fingerprint of `revision`; 0: unknown */
-    int64_t made_ms;   /* when `revision` was made; 0: unknown */
+    uint64_t uploader;            /* a member's ID */
+    int64_t base;                 /* segments were uploaded for all revisions after this one, */
+    int64_t revision;             /* up to this one */
+    int64_t until_ms;             /* as for a segment; 0: unknown */
+    uint32_t tail;                /* the fingerprint of `revision`; 0: unknown */
+    int64_t made_ms;              /* when `revision` was made; 0: unknown */
+    struct provenance provenance; /* of `revision` */
     int64_t gap_ms, gap_first, gap_last;
     int64_t auth_revision; /* the newest that the uploader has seen; 0: unknown */
     bool auth_enabled;
@@ -188,6 +191,12 @@ struct name name_of_leases(const struct timeline_id *id, const struct lease_obje
 struct name name_of_authority(const struct timeline_id *id, const struct authority_object *a,
                               const char *suffix);
 
+/* Any host may record a trial, so that shows no live cluster. */
+static inline bool name_is_trial(const char *name)
+{
+    return strstr(name, "/trial-") != NULL;
+}
+
 /* Refuses a location of a later format. One without a marker is accepted. */
 int layout_check_format(struct store *store, struct io_error *e);
 /* Objects with other names are ignored. The first lists everything, the second only the IDs and
@@ -248,30 +257,18 @@ static inline uint64_t field_hex(const json_t *object, const char *name)
     return strtoull(field_text(object, name), NULL, 16);
 }
 
-/* The random numbers of the raftds of a member and of those that it is connected to. */
-struct processes {
-    uint64_t list[64];
-    size_t count;
-};
-
-static inline void processes_add(struct processes *p, uint64_t process)
-{
-    if (process != 0 && p->count < ARRAY_LEN(p->list))
-        p->list[p->count++] = process;
-}
-
 /* Written once the backup has been read back. */
 struct manifest {
     struct store_digest packed;
     int64_t auth_revision, authority_version, took_ms;
     bool auth_enabled;
-    uint64_t recipients;           /* their digest */
-    uint32_t tail;                 /* as in a head */
-    int64_t made_ms;               /* likewise */
-    int64_t raft_index, raft_term; /* of the last entry in the backup; 0: unknown */
-    uint64_t lease_index;          /* Up to its time, no later entry changed a lease; 0: unknown. */
-    struct processes processes;    /* that ran when it was made; none up to 0.3.0 */
-    uint64_t unversioned;          /* base_unversioned_digest */
+    uint64_t recipients;          /* their digest */
+    uint32_t tail;                /* as in a head */
+    int64_t made_ms;              /* likewise */
+    struct provenance provenance; /* with the index of the last entry in the backup, or 0 */
+    int64_t raft_term;            /* of that entry; 0: unknown */
+    uint64_t lease_index;         /* Up to its time, no later entry changed a lease; 0: unknown. */
+    uint64_t unversioned;         /* base_unversioned_digest */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

@@ -87,8 +87,6 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
     struct name name = name_of_manifest(backup_name);
     json_auto_t *o = NULL;
     const char *hex;
-    json_t *item;
-    size_t at;
 
     if (layout_get_json(store, name.text, &o, e) != 0)
         return -1;
@@ -99,7 +97,7 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
                              .auth_revision = field_number(o, "auth_revision"),
                              .auth_enabled = field_flag(o, "auth_enabled"),
                              .authority_version = field_number(o, "authority"),
-                             .raft_index = field_number(o, "raft_index"),
+                             .provenance = provenance_of_json(o),
                              .raft_term = field_number(o, "raft_term"),
                              .lease_index = (uint64_t)field_number(o, "lease_index"),
                              .took_ms = field_number(o, "took_ms"),
@@ -107,9 +105,6 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
                              .unversioned = field_hex(o, "unversioned"),
                              .tail = (uint32_t)field_number(o, "tail"),
                              .made_ms = field_number(o, "made_ms")};
-    json_array_foreach(json_object_get(o, "processes"), at, item)
-        if (json_is_string(item))
-            processes_add(&ret->processes, strtoull(json_string_value(item), NULL, 16));
     for (size_t i = 0; i < SHA256_BYTES; i++)
         ret->packed.sha256[i] = (uint8_t)(16 * text_hex_digit((uint8_t)hex[2 * i]) +
                                           text_hex_digit((uint8_t)hex[2 * i + 1]));
@@ -120,21 +115,17 @@ int manifest_put(struct store *store, const char *backup_name, const struct mani
                  struct io_error *e)
 {
     char hex[2 * SHA256_BYTES + 1];
-    json_t *processes = json_array();
+    json_t *o;
 
-    for (size_t i = 0; i < m->processes.count; i++)
-        json_array_append_new(processes, json_sprintf("%" PRIx64, m->processes.list[i]));
     for (size_t i = 0; i < SHA256_BYTES; i++)
         snprintf(hex + 2 * i, 3, "%02x", m->packed.sha256[i]);
-    return layout_put_json(
-        store, name_of_manifest(backup_name).text,
-        json_pack("{ss sI ss sI sb sI sI ss sI sI sI sI so ss sI}", "name", backup_name, "bytes",
+    o = json_pack("{ss sI ss sI sb sI sI ss sI sI sI ss sI}", "name", backup_name, "bytes",
                   (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
                   (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled, "authority",
                   (json_int_t)m->authority_version, "took_ms", (json_int_t)m->took_ms, "recipients",
                   NAME("%" PRIx64, m->recipients).text, "tail", (json_int_t)m->tail, "made_ms",
-                  (json_int_t)m->made_ms, "raft_index", (json_int_t)m->raft_index, "raft_term",
-                  (json_int_t)m->raft_term, "processes", processes, "unversioned",
-                  NAME("%" PRIx64, m->unversioned).text, "lease_index", (json_int_t)m->lease_index),
-        e);
+                  (json_int_t)m->made_ms, "raft_term", (json_int_t)m->raft_term, "unversioned",
+                  NAME("%" PRIx64, m->unversioned).text, "lease_index", (json_int_t)m->lease_index);
+    return layout_put_json(store, name_of_manifest(backup_name).text,
+                           provenance_add_to_json(&m->provenance, o), e);
 }

@@ -402,7 +402,7 @@ static bool is_shown_by_backup(const struct walk *w, const struct manifest *next
 
     return (w->plan->time_ms == b->time_ms && w->replay->revision == b->revision) ||
            (next->lease_index != 0 && next->lease_index <= w->index &&
-            w->index <= (uint64_t)next->raft_index);
+            w->index <= next->provenance.index);
 }
 
 /* One may also be missing at the end, or between the last one and a suspect one that it overlaps. */
@@ -417,7 +417,7 @@ static bool has_lost_log(const struct walk *w)
 
 static bool is_earlier_backup(const struct manifest *m)
 {
-    return m->packed.bytes != 0 && m->processes.count == 0;
+    return m->packed.bytes != 0 && m->provenance.processes.count == 0;
 }
 
 /* Whether objects of release 0.3.0 have the moment's revision, and reach its time. */

@@ -5,6 +5,7 @@
 #include "archive/lineage.h"
 
 #include <stdio.h>
+#include "archive/rehearsal/findings.h"
 #include "lib/util/text.h"
 #include "lib/util/xmalloc.h"
 
@@ -178,12 +179,38 @@ static bool has_removed_rival(const struct catalog *c, const struct timeline *t)
     return false;
 }
 
+/* Whether it has run for so long that an earlier one would have uploaded meanwhile. Once retention has
+ * removed its beginning, the end of that one stands in for it. */
+static bool has_outlasted(const struct timeline *t, const struct timeline *earlier,
+                          uint64_t period_ms)
+{
+    struct span life = lifetime_of(t);
+
+    if (timeline_newest_backup(t) == NULL)
+        return false;
+    if (t->backups[0].number > 1)
+        life.first_ms = MIN(life.first_ms, lifetime_of(earlier).last_ms);
+    return life.last_ms != INT64_MAX &&
+           life.last_ms - life.first_ms >= RIVAL_PERIODS * (int64_t)period_ms;
+}
+
+/* Until the original uploads again, a drill that resumes the backups looks like its successor. */
+static bool may_be_live(const struct timeline *earlier, const struct timeline *chosen,
+                        uint64_t period_ms)
+{
+    for (const struct timeline *t = earlier + 1; t <= chosen; t++)
+        if (has_outlasted(t, earlier, period_ms))
+            return false;
+    return true;
+}
+
 /* None of this is a refusal. The manual of release 0.3.0 has old timelines deleted by hand, and a
  * cluster that went back may have been in use ever since. */
 void lineage_warn(const struct reader *r, const struct moment *to, const char *name,
-                  const struct timeline *chosen)
+                  const struct timeline *chosen, uint64_t period_ms)
 {
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
+    CLEANUP(buf_fini) struct buf originals = BUF_INIT;
 
     if (name == NULL && has_removed_rival(&r->catalog, chosen))
         fprintf(stderr,
@@ -207,6 +234,8 @@ void lineage_warn(const struct reader *r, const struct moment *to, const char *n
                 t->id.text, chosen->id.text);
         else if (is_left_behind(t, chosen))
             lineage_put_choice(&choices, t);
+        else if (may_be_live(t, chosen, period_ms))
+            lineage_put_choice(&originals, t);
     }
     for (const struct timeline *t = chosen + 1; t < r->catalog.timelines + r->catalog.count; t++)
         if (to->revision != 0 && to->revision <= extent_of(t).last && lineage_counts(r, t, name))
@@ -215,6 +244,12 @@ void lineage_warn(const struct reader *r, const struct moment *to, const char *n
                 "Warning: the later timeline %s cannot restore that revision, and may have had other data in it. "
                 "Check the revision's time above.\n",
                 t->id.text);
+    if (originals.len > 0)
+        fprintf(
+            stderr,
+            "Warning: timeline %s has not run long enough to show that the cluster before it has stopped. If it "
+            "is a copy for a test, use:%.*s\n",
+            chosen->id.text, (int)originals.len, (const char *)originals.data);
     if (choices.len > 0)
         fprintf(
             stderr,

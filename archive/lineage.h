@@ -20,6 +20,6 @@ enum status lineage_refuse_rivals(const struct reader *r, const struct moment *t
 
 /* Says on stderr if the operator may want another timeline than the chosen one. */
 void lineage_warn(const struct reader *r, const struct moment *to, const char *name,
-                  const struct timeline *chosen);
+                  const struct timeline *chosen, uint64_t period_ms);
 
 #endif

@@ -17,7 +17,7 @@ static const char usage[] =
     "           [--overdue TIMELINE]\n"
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE]... [--authority-output FILE] [--settings FILE] [--json]\n"
-    "           [--guess-leases] [--keys-only] [--credentials-file FILE]...\n"
+    "           [--guess-leases] [--keys-only] [--credentials-file FILE]... [--period 8s]\n"
     "       conclave-archive changes LOCATION [--since MOMENT] [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE] [--settings FILE]\n"
     "--timeout DURATION limits the wait for an unavailable bucket (10m with a LOCATION).\n"
@@ -56,7 +56,7 @@ static const struct command {
     {"run", "sd", "aep", command_run},
     {"check", "s", "ae", command_check},
     {"list", "l", "sjFO", command_list},
-    {"fetch", "lo", "tnicsjgkF", command_fetch},
+    {"fetch", "lo", "tnicsjgkFp", command_fetch},
     {"backup", "sdenr", "", command_backup},
     {"rehearse", "lsdn", "p", command_rehearse},
     {"note-trial", "lnt", "s", command_note_trial},

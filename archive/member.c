@@ -13,6 +13,16 @@
 
 enum { SILENCE_MS = 10000 }; /* Only a new connection leaves a frozen host behind a shared name. */
 
+bool observation_descends_from(const struct observation *o, const struct provenance *p)
+{
+    for (size_t i = 0; i < o->predecessors.count; i++)
+        if (processes_have(&p->processes, o->predecessors.list[i].process) &&
+            o->predecessors.list[i].index >= p->index)
+            return true;
+    return processes_have(&p->processes, o->generation) ||
+           processes_have(&p->processes, o->leader_generation);
+}
+
 int member_init(struct member *m, const char *endpoint, struct io_error *e)
 {
     CLEANUP(freep) char *copy = xstrdup(endpoint);

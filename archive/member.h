@@ -42,6 +42,10 @@ struct observation {
     bool auth_enabled;
 };
 
+/* Whether the member's process or its leader's is one of those, or its disk has the log of one up to
+ * that index. */
+bool observation_descends_from(const struct observation *o, const struct provenance *p);
+
 enum { SETBACK_MS_MIN = 10000 }; /* as for the cluster's own record of times */
 
 /* The cluster's clock was set back, at or before a revision. */

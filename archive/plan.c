@@ -230,7 +230,7 @@ static bool has_later_leases(const struct reader *r, const struct backup *b, uin
     struct manifest m;
 
     return lease_index != 0 && manifest_get(r->store, b->name, &m, &ignored) == 0 &&
-           (uint64_t)m.raft_index > lease_index;
+           m.provenance.index > lease_index;
 }
 
 /* For a time, the newest backup before it, because a later one would have later users. One whose

@@ -31,7 +31,7 @@ static bool visit(void *user, const struct store_object *o)
 
     APPEND(v->names, v->count) = xstrdup(o->name);
     v->bytes += o->bytes;
-    if (strstr(o->name, "/trial-") == NULL) /* Any host may record a trial. */
+    if (!name_is_trial(o->name))
         v->modified_ms = MAX(v->modified_ms, o->modified_ms);
     if (strstr(o->name, "/backups/rehearsal-") != NULL || strstr(o->name, "/receipts/") != NULL)
         v->modern_ms = MAX(v->modern_ms, o->modified_ms);

@@ -416,7 +416,7 @@ int timeline_load_indexes(struct store *store, struct timeline *t, struct io_err
             fprintf(stderr, "Warning: %s\n", e->text);
             t->backups[i].bytes = 0;
         }
-        t->backups[i].raft_index = (uint64_t)m.raft_index;
+        t->backups[i].raft_index = m.provenance.index;
     }
     return 0;
 }

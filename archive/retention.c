@@ -157,7 +157,7 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
         counted += intact;
     }
     if (counted == keep && (remove_before(store, &t, &t.backups[oldest], e) != 0 ||
-                            remove_leases(store, &t, m.raft_index, e) != 0))
+                            remove_leases(store, &t, (int64_t)m.provenance.index, e) != 0))
         return -1;
     for (size_t i = 0; (int64_t)(t.authority_count - i) > keep; i++)
         if (store_delete(store, t.authorities[i].name, e) != 0)

@@ -129,7 +129,7 @@ static int follow_restart(struct service *v, struct io_error *e)
 /* Users and v2 keys are in a backup too, but make no revision. */
 static bool precedes_backup(const struct observation *o, const struct manifest *m)
 {
-    return o->raft_index < m->raft_index || o->raft_term < m->raft_term ||
+    return (uint64_t)o->raft_index < m->provenance.index || o->raft_term < m->raft_term ||
            o->auth_revision < m->auth_revision;
 }
 
@@ -177,6 +177,8 @@ static int step(struct service *v, struct io_error *e)
     struct io_error later;
     int r = observe(v, e);
 
+    if (r == 0 && u->feed != NULL)
+        r = uploader_follow(u, s, e);
     if (r != 0) {
         if (u->feed != NULL) /* The member may be gone for good. */
             uploader_step(u, s, true, &later);

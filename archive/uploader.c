@@ -85,6 +85,12 @@ static int store_segment(struct site *s, const struct sealed *sealed, struct io_
         (struct flaws){.undated_ms = sealed->undated_ms, .leader = leader_of(&s->member.seen)}, e);
 }
 
+/* The leases are read after the revisions, so their index covers those. */
+static struct provenance provenance_of_feed(const struct uploader *u)
+{
+    return (struct provenance){u->source, lease_feed_state(feed_leases(u->feed)).read_index};
+}
+
 void uploader_fini(struct uploader *u)
 {
     feed_free(u->feed);
@@ -131,7 +137,8 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
     u->looked_ms = clock_monotonic_ms();
     if (u->feed != NULL && (x.head.revision < known->revision ||
                             (x.head.revision == known->revision && x.head.tail == known->tail &&
-                             x.head.uploader == s->member.seen.member_id))) {
+                             x.head.uploader == s->member.seen.member_id &&
+                             !continuity_is_foreign(s, &x.head.provenance)))) {
         u->is_unpublished = u->is_unpublished || x.head.revision < known->revision;
         return 0;
     }
@@ -164,8 +171,18 @@ static bool has_newer_users(const struct site *s)
            (o->auth_revision != head->auth_revision || o->auth_enabled != head->auth_enabled);
 }
 
+/* The earlier processes stay while the revision does, so an idle clone displaces nobody. */
+static void name_source(const struct uploader *u, struct provenance *p)
+{
+    struct processes earlier = p->processes;
+
+    p->processes = u->source;
+    processes_add_all(&p->processes, &earlier);
+}
+
 static int publish(struct uploader *u, struct site *s, struct io_error *e)
 {
+    name_source(u, &s->timeline.head.provenance);
     if (has_newer_users(s)) {
         s->timeline.head.auth_revision = s->member.seen.auth_revision;
         s->timeline.head.auth_enabled = s->member.seen.auth_enabled;
@@ -250,6 +267,7 @@ static void begin_chain(struct site *s, int64_t base)
     head->until_ms = o->is_current && o->revision <= head->base ? o->confirmed_ms : 0;
     head->tail = 0;
     head->made_ms = 0;
+    head->provenance = (struct provenance){0};
 }
 
 int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error *e)
@@ -261,6 +279,23 @@ int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error 
         return -1;
     u->is_displaced = is_new || newest.number != s->timeline.id.number;
     return 0;
+}
+
+/* Without a quorum, a connected member may have another history, and an absent one the same. */
+static void note_source(struct uploader *u, const struct observation *o)
+{
+    if (o->is_current)
+        u->source = o->processes;
+    processes_add(&u->source, o->generation);
+}
+
+/* Whether the member is known to continue only a backup after the head, which may be a clone's. */
+static bool bypasses_head(const struct site *s)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+
+    return continuity_is_foreign(s, &s->timeline.head.provenance) && b != NULL &&
+           b->number > s->timeline.fence.number && b->revision > s->timeline.head.revision;
 }
 
 static int take_over(struct uploader *u, struct site *s, struct io_error *e)
@@ -277,7 +312,9 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     u->has_compared = true;
     found = *head;
-    if (head->revision == 0) {
+    u->source = head->provenance.processes;
+    note_source(u, &s->member.seen);
+    if (head->revision == 0 || bypasses_head(s)) {
         begin_chain(s, first_base(s));
         head->until_ms = 0; /* No time is restorable before the leases have been read. */
     }
@@ -458,6 +495,7 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     head->until_ms = sealed->object.until_ms;
     head->tail = sealed->tail;
     head->made_ms = sealed->made_ms;
+    head->provenance = provenance_of_feed(u);
     u->uploaded = sealed->object;
     u->is_unpublished = true;
     feed_release(u->feed);
@@ -539,7 +577,32 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
         head->tail = f.tail;
         head->made_ms = member_time_of(&s->member, head->revision);
     }
+    if (is_idle && !provenance_is_known(&head->provenance))
+        head->provenance = provenance_of_feed(u);
     return is_idle || u->is_unpublished ? publish(u, s, e) : 0;
+}
+
+/* The feed compares only fingerprints, so it must not continue on a disk that may be a copy. What it
+ * holds is uploaded as if the member were gone, and the next takeover compares the histories. */
+int uploader_follow(struct uploader *u, struct site *s, struct io_error *e)
+{
+    struct observation *o = &s->member.seen;
+    struct provenance fed = provenance_of_feed(u);
+    bool has_quorum = o->is_current;
+    struct io_error ignored;
+
+    if (!continuity_is_foreign(s, &fed)) {
+        note_source(u, o);
+        return 0;
+    }
+    o->is_current = false;
+    if (!has_quorum)
+        return io_fail(e, IO_TRANSIENT, "the member has no quorum");
+    for (int segments = 2; segments > 0 && u->feed != NULL; segments--)
+        upload(u, s, true, &ignored);
+    feed_free(TAKE(u->feed));
+    u->is_unpublished = false;
+    return io_fail(e, IO_TRANSIENT, "the member has restarted, perhaps with an earlier disk");
 }
 
 static int take_part(struct uploader *u, struct site *s, struct io_error *e)

@@ -16,7 +16,8 @@
 
 /* Zeroed for each timeline. Times are of the monotonic clock, and 0 is "never". */
 struct uploader {
-    struct feed *feed; /* NULL on a member that stands by */
+    struct feed *feed;       /* NULL on a member that stands by */
+    struct processes source; /* those that have had the feed's revisions */
     uint64_t looked_ms, changed_ms, sealed_ms, published_ms;
     uint64_t cut_off_ms; /* when the member last had neither a quorum nor revisions to upload */
     uint64_t lagging_ms; /* since when the head has lacked this revision or change of leases: */
@@ -32,6 +33,9 @@ struct uploader {
     bool is_displaced;   /* the timeline is gone or set back, or there is a later one */
 };
 
+/* After each observation, before the feed resumes. Returns 0, or -1 unless the member has shown that
+ * it has the feed's history. */
+int uploader_follow(struct uploader *u, struct site *s, struct io_error *e);
 /* Keeps the timeline's head current. `is_final` uploads what there is at once. Returns 0 or -1. */
 int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_error *e);
 /* Sets is_displaced from the list of timelines. Returns 0 or -1. */

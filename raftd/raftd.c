@@ -86,16 +86,6 @@ static int parse_urls(const char *key, const char *text, struct url_list *ret)
     return e;
 }
 
-/* If only some files were rolled back, the list is newer than the log, and says nothing about it. */
-static void read_predecessors(struct raftd *r)
-{
-    const struct wal *wal = disk_wal(r->disk);
-
-    predecessors_read(disk_member_dir(r->disk), &r->predecessors);
-    if (wal == NULL || r->predecessors.list[0].commit_index > wal_info(wal)->last_index)
-        r->predecessors.count = 0;
-}
-
 static int raftd_init(void *state, struct daemon *d)
 {
     struct raftd *r = state;
@@ -124,7 +114,7 @@ static int raftd_init(void *state, struct daemon *d)
     if (e != 0)
         return e;
     repair_history_init(&r->history, disk_member_dir(r->disk));
-    read_predecessors(r);
+    ancestry_init(&r->ancestry, &r->self, r->disk);
     if (disk_loss(r->disk, &owner) != NULL) {
         r->self.cluster_id = owner.cluster_id;
         r->self.member_id = owner.member_id;
@@ -790,23 +780,6 @@ static void free_objects(struct raftd *r)
     consensus_free(r->consensus);
 }
 
-static void note_clean_stop(const struct raftd *r)
-{
-    const struct raft_status *status;
-    int e;
-
-    /* A start that is refused must change no file. */
-    if (r->consensus == NULL || consensus_leader_changes(r->consensus) == 0)
-        return;
-    status = consensus_status(r->consensus);
-    e = predecessors_write(
-        disk_member_dir(r->disk), &r->predecessors,
-        (struct predecessor){r->self.process, MIN(status->commit_index, status->stored_index)});
-    if (e != 0)
-        log_warn("cannot write %s/" DATA_PREDECESSORS ": %s", disk_member_dir(r->disk),
-                 strerror(-e));
-}
-
 static void raftd_fini(void *state)
 {
     struct raftd *r = state;
@@ -815,7 +788,6 @@ static void raftd_fini(void *state)
     /* The sources of events end first, and the disk with its lock goes last. */
     readies_stop(r->readies);
     raftd_state_close(r);
-    note_clean_stop(r);
     stored_link_free(r->stored);
     gateways_free(r->gateways);
     peers_stop(r->peers);

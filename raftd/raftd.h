@@ -8,8 +8,8 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/daemon/daemon.h"
-#include "lib/datadir/predecessors.h"
 #include "raftd/keyspace/transfers.h"
+#include "raftd/logs/ancestry.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/revocations.h"
 #include "raftd/members/wanted.h"
@@ -49,7 +49,7 @@ struct raftd {
     struct wanted wanted;
     struct forks *forks;
     struct peer_logs *logs;
-    struct predecessors predecessors;
+    struct ancestry ancestry;
     struct birth *birth;
     struct first_election { /* after a migration; see raftd_turn.c */
         uint64_t ticks_left, wait_ticks;

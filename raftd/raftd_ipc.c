@@ -8,7 +8,6 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include <unistd.h>
 #include "lib/daemon/daemon.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
@@ -55,15 +54,6 @@
 
 /* ---- stored comes and goes ---- */
 
-/* A list that was newer than the log would look valid after a crash, once the log has grown. */
-static void remove_void_predecessors(const struct raftd *r)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, disk_member_dir(r->disk));
-
-    if (r->predecessors.count == 0 && unlink(path) != 0 && errno != ENOENT)
-        log_warn("cannot remove %s: %s", path, strerror(errno));
-}
-
 /* stored's first HELLO starts the core. Returns false if this member must not take part. */
 static bool start_core(struct raftd *r, const struct proto_hello *hello)
 {
@@ -100,7 +90,6 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
     }
     raftd_members_conf(roster_members(r->roster), &conf);
     raftd_state_open(r);
-    remove_void_predecessors(r);
     consensus_start(r->consensus, hello, &conf);
     forks_start(r->forks);
     readies_start(r->readies);

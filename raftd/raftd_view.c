@@ -143,12 +143,13 @@ static void put_standbys(const struct raftd *r, struct buf *b)
     put_urls(b, "standbys", &urls);
 }
 
-static void put_predecessors(const struct predecessors *p, struct buf *b)
+/* An entry beyond the commit index may yet be replaced. */
+static void put_predecessors(const struct predecessors *p, uint64_t commit_index, struct buf *b)
 {
     buf_appendf(b, ",\"predecessors\":[");
     for (size_t i = 0; i < p->count; i++)
         buf_appendf(b, "%s{\"process\":\"%" PRIx64 "\",\"commit_index\":%" PRIu64 "}",
-                    i > 0 ? "," : "", p->list[i].process, p->list[i].commit_index & INT64_MAX);
+                    i > 0 ? "," : "", p->list[i].process, MIN(p->list[i].index, commit_index));
     buf_append_u8(b, ']');
 }
 
@@ -168,7 +169,7 @@ void raftd_view(struct raftd *r, struct buf *b)
         buf_appendf(b, ",\"leader\":\"%" PRIx64 "\"", status->leader);
     if (statvfs(r->self.conf->data_dir, &fs) == 0)
         buf_appendf(b, ",\"disk_free_bytes\":%" PRIu64, (uint64_t)fs.f_bavail * fs.f_frsize);
-    put_predecessors(&r->predecessors, b);
+    put_predecessors(&r->ancestry.predecessors, status->commit_index, b);
     put_members(r, b);
     put_removed(r, b);
     put_standbys(r, b);

@@ -6,6 +6,9 @@
 #include "archive/layout.h"
 
 enum { REHEARSAL_PERIODS = 32 }; /* between two of them */
+enum {
+    RIVAL_PERIODS = 4 * REHEARSAL_PERIODS
+}; /* Every live cluster uploads something in this time. */
 
 /* Zeroed if there has been none. Backups are given by their numbers. */
 struct findings {

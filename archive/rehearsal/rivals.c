@@ -3,9 +3,6 @@
 #include "archive/rehearsal/rehearse_internal.h"
 #include "archive/times.h"
 
-/* Every live cluster uploads something in this time. */
-enum { RIVAL_PERIODS = 4 * REHEARSAL_PERIODS };
-
 /* Other clocks may be wrong, so only the first rehearsal compares their times with its own. */
 void rehearsal_find_rival(struct rehearsal *x)
 {

@@ -8,7 +8,7 @@
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 
-void predecessors_read(const char *member_dir, struct predecessors *ret)
+void predecessors_read(const char *member_dir, uint64_t last_index, struct predecessors *ret)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, member_dir);
     CLEANUP(buf_fini) struct buf file = BUF_INIT;
@@ -18,15 +18,26 @@ void predecessors_read(const char *member_dir, struct predecessors *ret)
         return;
     ret->count = MIN(file.len / sizeof(ret->list[0]), ARRAY_LEN(ret->list));
     memcpy(ret->list, file.data, ret->count * sizeof(ret->list[0]));
+    predecessors_limit(ret, last_index);
 }
 
-int predecessors_write(const char *member_dir, const struct predecessors *earlier,
-                       struct predecessor newest)
+bool predecessors_limit(struct predecessors *p, uint64_t index)
+{
+    bool has_changed = false;
+
+    for (struct predecessor *it = p->list; it < p->list + p->count; it++) {
+        has_changed = has_changed || it->index > index;
+        it->index = MIN(it->index, index);
+    }
+    return has_changed;
+}
+
+int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, member_dir);
-    struct predecessor list[ARRAY_LEN(earlier->list)] = {newest};
+    struct predecessor list[ARRAY_LEN(earlier->list)] = {{process, UINT64_MAX}};
     size_t kept = MIN(earlier->count, ARRAY_LEN(list) - 1);
 
-    memcpy(&list[1], earlier->list, kept * sizeof(newest));
-    return atomic_file_write(path, bytes_of(list, (1 + kept) * sizeof(newest)), 0600, false);
+    memcpy(&list[1], earlier->list, kept * sizeof(list[0]));
+    return atomic_file_write(path, bytes_of(list, (1 + kept) * sizeof(list[0])), 0600, false);
 }

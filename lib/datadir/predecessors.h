@@ -1,18 +1,20 @@
 /*
- * member/predecessors: the last raftd processes that have stopped cleanly on this disk, and how far each
- * had committed. A disk that names a process has its history up to there, which a copy from before
- * that stop cannot show. Losing the file is safe, so it is not synced. Both functions block.
+ * member/predecessors: the last raftd processes that have run on this disk, and up to which index it
+ * still has the log of each. A copy of the disk cannot show that for what a process did after the copy
+ * was made. A lost file only makes the disk look like a copy, so it is not synced. Reading and
+ * writing block.
  */
 #ifndef CONCLAVE_DATADIR_PREDECESSORS_H
 #define CONCLAVE_DATADIR_PREDECESSORS_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
 #define DATA_PREDECESSORS "predecessors"
 
 struct predecessor {
-    uint64_t process, commit_index;
+    uint64_t process, index;
 };
 
 struct predecessors {
@@ -20,10 +22,13 @@ struct predecessors {
     size_t count;
 };
 
-/* The list is empty if the file cannot be read. */
-void predecessors_read(const char *member_dir, struct predecessors *ret);
-/* Writes `newest` and the earlier ones. Returns 0 or a negative errno. */
+/* `last_index` is that of the log. The list is empty if the file cannot be read. */
+void predecessors_read(const char *member_dir, uint64_t last_index, struct predecessors *ret);
+/* The entries after `index` are being replaced. Returns whether that has changed the list. */
+bool predecessors_limit(struct predecessors *p, uint64_t index);
+/* Adds the running process, to which the next one attributes the whole log. Returns 0 or a negative
+ * errno. */
 int predecessors_write(const char *member_dir, const struct predecessors *earlier,
-                       struct predecessor newest);
+                       uint64_t process);
 
 #endif

@@ -190,6 +190,26 @@ def test_a_fast_clock_does_not_hide_a_drill():
         expect(f"the drill's successor is a rival too: {said}", "at the same time" in said)
 
 
+def test_a_young_timeline_may_be_a_drill():
+    """The original is idle and has no archive, so only its next rehearsal would show that it runs."""
+    def warns(*words):
+        return f"a copy for a test, use:\n  --timeline {own}" in site.fetch(None, *words)["stderr"]
+    with running(archive=False, keep=1) as (site, archiver, _):
+        own = rehearsed(archiver)["timeline"]
+        archiver.stop()
+        archiver.member.flags = ["--force-new-cluster"]
+        restart(archiver.member)
+        archiver.period_s = 0.05
+        began_ms = archiver.start().wait("a new timeline", lambda s: s["timeline"] != own and s["rehearsed_ms"])["backup_ms"]
+        archiver.stop()
+        expect("warnings without and with a choice", (warns(), warns("--timeline", 2)), (True, False))
+        archiver.start().wait("it has run for 128 periods", lambda s: s["rehearsed_ms"] > began_ms + 6400)
+        expect("a warning after that", warns("--period", "50ms"), False)
+        back_up(archiver)
+        until("retention removes its first backup", lambda: len(site.backups()) == 1)
+        expect("a warning without that backup", warns("--period", "50ms"), False)
+
+
 def test_a_removed_rival_is_remembered():
     with running() as (site, archiver, _):
         own = rehearsed(archiver)["timeline"]

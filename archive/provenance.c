@@ -1,0 +1,58 @@
+/* See provenance.h. */
+#include "archive/provenance.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include "lib/util/json_fields.h"
+#include "lib/util/macros.h"
+
+bool processes_have(const struct processes *p, uint64_t process)
+{
+    for (size_t i = 0; i < p->count; i++)
+        if (p->list[i] == process)
+            return true;
+    return false;
+}
+
+bool processes_have_all(const struct processes *p, const struct processes *others)
+{
+    for (size_t i = 0; i < others->count; i++)
+        if (!processes_have(p, others->list[i]))
+            return false;
+    return true;
+}
+
+void processes_add(struct processes *p, uint64_t process)
+{
+    if (process != 0 && p->count < ARRAY_LEN(p->list) && !processes_have(p, process))
+        p->list[p->count++] = process;
+}
+
+void processes_add_all(struct processes *p, const struct processes *others)
+{
+    for (size_t i = 0; i < others->count; i++)
+        processes_add(p, others->list[i]);
+}
+
+struct provenance provenance_of_json(const json_t *object)
+{
+    struct provenance p = {.index = (uint64_t)field_number(object, "raft_index")};
+    json_t *item;
+    size_t at;
+
+    json_array_foreach(json_object_get(object, "processes"), at, item)
+        if (json_is_string(item))
+            processes_add(&p.processes, strtoull(json_string_value(item), NULL, 16));
+    return p;
+}
+
+json_t *provenance_add_to_json(const struct provenance *p, json_t *object)
+{
+    json_t *processes = json_array();
+
+    for (size_t i = 0; i < p->processes.count; i++)
+        json_array_append_new(processes, json_sprintf("%" PRIx64, p->processes.list[i]));
+    json_object_set_new(object, "processes", processes);
+    json_object_set_new(object, "raft_index", json_integer((json_int_t)p->index));
+    return object;
+}

@@ -1,0 +1,39 @@
+/* The file is written only once there is a leader, because a start that is refused must change none. */
+#include "raftd/logs/ancestry.h"
+
+#include <string.h>
+#include "lib/log/log.h"
+#include "raftd/consensus/disk.h"
+#include "raftd/core/raft.h"
+#include "raftd/self.h"
+#include "raftd/wal/wal.h"
+
+void ancestry_init(struct ancestry *a, const struct raftd_self *self, const struct disk *disk)
+{
+    const struct wal *wal = disk_wal(disk);
+
+    *a = (struct ancestry){.self = self, .disk = disk};
+    if (wal == NULL)
+        return;
+    predecessors_read(disk_member_dir(disk), wal_info(wal)->last_index, &a->predecessors);
+    a->commit_index = wal_info(wal)->hard_state.commit;
+}
+
+void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct raft_ready *rd)
+{
+    bool changes_log = rd->has_snapshot || rd->entry_count > 0;
+    bool is_cut = changes_log && predecessors_limit(&a->predecessors,
+                                                    rd->has_snapshot ? a->commit_index
+                                                                     : rd->entries[0]->index - 1);
+    int e;
+
+    if (rd->has_hard_state)
+        a->commit_index = rd->hard_state.commit;
+    if (a->is_written ? !is_cut : !changes_log && raft_leader(raft) == 0)
+        return;
+    a->is_written = true;
+    e = predecessors_write(disk_member_dir(a->disk), &a->predecessors, a->self->process);
+    if (e != 0)
+        log_warn("cannot write %s/" DATA_PREDECESSORS ": %s", disk_member_dir(a->disk),
+                 strerror(-e));
+}

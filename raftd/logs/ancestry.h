@@ -1,0 +1,25 @@
+/* Keeps member/predecessors true while the log changes. */
+#ifndef CONCLAVE_RAFTD_LOGS_ANCESTRY_H
+#define CONCLAVE_RAFTD_LOGS_ANCESTRY_H
+
+#include "lib/datadir/predecessors.h"
+
+struct disk;
+struct raft;
+struct raft_ready;
+struct raftd_self;
+
+struct ancestry {
+    const struct raftd_self *self;
+    const struct disk *disk;
+    struct predecessors predecessors;
+    uint64_t commit_index; /* of the last ready */
+    bool is_written;       /* The file names this process. */
+};
+
+/* Borrows both, and reads the file. */
+void ancestry_init(struct ancestry *a, const struct raftd_self *self, const struct disk *disk);
+/* Precedes the ready's write. Blocks at the first leader, and if a predecessor's entries are replaced. */
+void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct raft_ready *rd);
+
+#endif

@@ -1,0 +1,186 @@
+"""Whether the archiver tells a restart from a copy of the disk that has written the same keys at the same revisions."""
+
+import json
+import random
+import shutil
+import signal
+
+from tests.corruption import bolt
+from tests.lib import Cluster, expect, options, until
+from tests.lib.wire.protobuf import fields_of
+from tests.recovery.archiving import Site, put, read, running
+from tests.recovery.reverting import insist
+
+QUICK = ["--heartbeat-interval=20", "--election-timeout=200"]
+
+
+def fetched_values(site, *words):
+    site.fetch(*words)
+    return [fields_of(record)[5][0].decode() for _, record in bolt.buckets(site.fetched())[b"key"]]
+
+
+def write_up_to(cluster, values, count, value):
+    """The list has the value of each revision after the first."""
+    with cluster.client(*(m for m in cluster.members if m.is_running)) as client:
+        while len(values) < count:
+            values += [value] * (insist(put, client, "key", value) - 1 - len(values))
+
+
+def copy_disks(cluster, to):
+    for member in cluster.members:
+        shutil.copytree(member.data_dir, f"{to}/{member.name}")
+
+
+def replace_disks(cluster, saved):
+    for member in cluster.members:
+        shutil.rmtree(member.data_dir)
+        shutil.copytree(f"{saved}/{member.name}", member.data_dir)
+
+
+def halt(cluster, how):
+    for member in cluster.members:
+        if member.is_running or member.is_paused:
+            getattr(member, how)()
+
+
+def await_record(site, archivers, revision):
+    """Returns the timeline whose head or witness has that revision."""
+    def find():
+        timelines = {archiver.status().get("timeline") for archiver in archivers}
+        records = [json.loads(read(path)) for timeline in timelines for path in site.files(f"{timeline}/[hw]*.json")]
+        has_backup = all(archiver.status().get("backup_ms") for archiver in archivers)
+        return has_backup and len(timelines) == 1 and any(record["revision"] == revision for record in records) and timelines.pop()
+    return until(lambda: f"revision {revision} is recorded: {[a.status() for a in archivers]}", find, 60)
+
+
+def search(rng, size, archive, rounds):
+    with Cluster(size, QUICK) as cluster, Site(cluster.start(), archive=archive) as site:
+        site.check(cluster.members[0])
+        archivers, values, histories = [site.archiver(m).start() for m in cluster.members], [], {}
+        for archiver in archivers:
+            archiver.reach(1)
+        timeline = archivers[0].status()["timeline"]
+        for i in range(rounds):
+            saved, common, rolls_back = f"{site.dir}/saved{i}", len(values), i % 2 == 0
+            how = rng.choice(["stop", "crash", "freeze"])
+            cluster.settle()
+            halt(cluster, how)
+            copy_disks(cluster, saved)
+            if how == "freeze":
+                halt(cluster, "thaw")
+            else:
+                cluster.start()
+            if size > 1 and rng.random() < 0.5:  # Its disk will vouch for nothing.
+                rng.choice(cluster.members).crash()
+            write_up_to(cluster, values, common + rng.randint(1, 3), f"a{i:03}")
+            expect("the timeline after a restart", await_record(site, archivers, len(values) + 1), timeline)
+            histories[timeline] = list(values)
+            is_paused = rng.random() < 0.5
+            for archiver in archivers:
+                archiver.proc.send_signal(signal.SIGSTOP) if is_paused else archiver.stop(signal.SIGKILL)
+            halt(cluster, rng.choice(["stop", "crash"]))
+            count = len(values) + 1
+            if rolls_back:
+                replace_disks(cluster, saved)
+                del values[common:]
+            write_up_to(cluster.start(), values, count, f"b{i:03}")
+            if rng.random() < 0.5:
+                halt(cluster, rng.choice(["stop", "crash"]))
+                cluster.start()
+            for archiver in archivers:
+                archiver.proc.send_signal(signal.SIGCONT) if is_paused else archiver.start()
+            if rolls_back:
+                until(lambda: f"a new timeline: {[a.status() for a in archivers]}",
+                      lambda t=timeline: all(a.status()["timeline"] != t and a.status()["backup_ms"] for a in archivers), 60)
+                timeline = archivers[0].status()["timeline"]
+            write_up_to(cluster, values, len(values) + 1, f"c{i:03}")
+            expect("the timeline", await_record(site, archivers, len(values) + 1), timeline)
+            histories[timeline] = list(values)
+        expect("timelines and fences", ([t["id"] for t in site.timelines()], site.files("*/backups/fence-*")), (list(histories), []))
+        for timeline, history in histories.items():
+            found = fetched_values(site, None, "--timeline", timeline)
+            expect(f"the values of {timeline}", found, history if archive else history[:len(found)])
+
+
+@options(seeds=[1], long_seeds=range(2, 12))
+def test_search_with_one_member(seed):
+    for archive in True, False:
+        search(random.Random(seed), 1, archive, 4)
+
+
+@options(seeds=[1], long_seeds=range(2, 8))
+def test_search_with_three_members(seed):
+    for archive in True, False:
+        search(random.Random(seed), 3, archive, 2)
+
+
+def test_revisions_that_await_their_upload_are_not_continued_by_a_copy():
+    with Cluster(1, QUICK) as cluster, Site(cluster.start()) as site:
+        site.check(cluster.members[0])
+        archiver, values, saved = site.archiver(cluster.members[0]).start(), [], f"{site.dir}/saved"
+        archiver.reach(1)
+        write_up_to(cluster, values, 1, "both")
+        timeline = await_record(site, [archiver], 2)
+        halt(cluster, "freeze")
+        copy_disks(cluster, saved)
+        halt(cluster, "thaw")
+        shutil.move(segments := f"{site.location}/{timeline}/segments", f"{site.dir}/segments")
+        with open(segments, "wb"):  # No segment can be stored.
+            write_up_to(cluster, values, 2, "lost")
+        archiver.wait("its upload fails", lambda status: "segments" in status["error"])
+        archiver.proc.send_signal(signal.SIGSTOP)
+        halt(cluster, "crash")
+        replace_disks(cluster, saved)
+        write_up_to(cluster.start(), others := values[:1], 3, "copy")
+        shutil.move(segments, f"{site.dir}/obstacle")
+        shutil.move(f"{site.dir}/segments", segments)
+        archiver.proc.send_signal(signal.SIGCONT)
+        archiver.reach(4)
+        expect("the newest state", fetched_values(site), others)
+        expect("the original", fetched_values(site, None, "--timeline", timeline), values)
+
+
+def test_clones_that_write_alike_part():
+    with running() as (site, first, client), Cluster(1, QUICK) as clones:
+        original, (clone,) = first.member, clones.members
+        first.reach(put(client, "key", "both"))
+        original.stop()
+        shutil.copytree(original.data_dir, clone.data_dir)
+        original.start()
+        clones.start()
+        second = site.archiver(clone)
+        second.log_path += ".clone"
+        second.start().wait("the clone uploads", lambda status: status["is_uploader"])
+        for archiver in first, second:
+            archiver.proc.send_signal(signal.SIGSTOP)
+        with clone.client() as theirs:
+            expect("their revisions", (insist(put, client, "key", "ours"), insist(put, theirs, "key", "copy")), (3, 3))
+            first.proc.send_signal(signal.SIGCONT)
+            first.reach(3)
+            put(theirs, "key", "more")
+        second.proc.send_signal(signal.SIGCONT)
+        parted = second.reach(4)["timeline"]
+        expect("the clone's values", fetched_values(site, None, "--timeline", parted), ["both", "copy", "more"])
+        expect("the original's", fetched_values(site, None, "--timeline", first.status()["timeline"]), ["both", "ours"])
+
+
+def test_an_idle_cluster_names_a_member_that_has_joined():
+    """Without an archive, nothing else would vouch for it once its leader has restarted."""
+    with Cluster(1, QUICK) as cluster, Site(cluster.start(), archive=False) as site:
+        (old,) = cluster.members
+        old.own_way = cluster.way()
+        site.check(old)
+        write_up_to(cluster, [], 1, "idle")
+        first = site.archiver(old).start()
+        timeline = first.reach(2)["timeline"]
+        new = cluster.add_member()
+        new.start()
+        until("a witness names both", lambda: any(len(json.loads(read(path))["processes"]) == 2 for path in site.files("*/witness.json")))
+        first.stop()
+        cluster.settle()
+        halt(cluster, "crash")
+        cluster.start()
+        second = site.archiver(new).start()
+        before = second.reach(2)["backup_ms"]
+        second.proc.send_signal(signal.SIGUSR1)
+        expect("its backup's timeline", second.wait("a backup", lambda s: s["backup_ms"] not in (0, before))["timeline"], timeline)
