@@ -290,7 +290,7 @@ class DamageSearch(Search):
             archiver.stop()
             since = now_ms()
             status = archiver.start().wait("a rehearsal", lambda s, t=since: s["updated_ms"] > t and (
-                s.get("rehearsed_ms", t) >= t if s["backup_ms"] else s["error"]))
+                s.get("rehearsed_ms", t) >= t and s["has_authority"] == self.is_encrypted if s["backup_ms"] else s["error"]))
         return status
 
     def check_claim(self, status):
