@@ -16,8 +16,9 @@
 enum {
     COMPARE_MS = 30000,
     SAME_TIME_MS = 5000, /* twice as much as two members' times of a revision can differ */
+    SAME_CLOCK_MS = 250, /* the error of their clocks */
     UNKNOWN_PERIODS = 4, /* between two looks for a witness */
-    DOUBT_PERIODS = 8,   /* in which another member can take over, or renew the witness */
+    DOUBT_PERIODS = 24,  /* in which another member takes over, even from an idle uploader */
 };
 
 /* ALIKE: the revision has the same keys, but no process vouches for the member's disk. */
@@ -58,7 +59,22 @@ static struct feed_state read_from(struct site *s, const struct head *first)
 
 bool continuity_is_foreign(const struct site *s, const struct provenance *p)
 {
-    return provenance_is_known(p) && !observation_descends_from(&s->member.seen, p);
+    /* A member of release 0.3.0 does not tell its process. */
+    return provenance_is_known(p) && s->member.seen.generation != 0 &&
+           !observation_descends_from(&s->member.seen, p);
+}
+
+/* A disk that was rolled back has made the revision after it had been recorded. Only that shows the
+ * rollback to a process that was named, but had not yet received the revision. */
+static bool has_other_time(struct site *s, const struct head *last)
+{
+    struct revision_times own;
+
+    if (last->made_ms <= 0)
+        return false;
+    own = member_times_of(&s->member, last->revision);
+    return own.earliest_ms > last->made_ms + SAME_CLOCK_MS ||
+           (own.latest_ms != 0 && llabs(own.latest_ms - last->made_ms) > SAME_TIME_MS);
 }
 
 /* The fingerprint is in the clear, so it leaves out the values. A disk that has made the same changes
@@ -66,7 +82,6 @@ bool continuity_is_foreign(const struct site *s, const struct provenance *p)
 static enum verdict compare(struct site *s, const struct head *last)
 {
     struct feed_state state;
-    int64_t made_ms;
 
     if (last->revision <= 1) /* No key has been written. */
         return SAME;
@@ -79,8 +94,7 @@ static enum verdict compare(struct site *s, const struct head *last)
         return DIFFERENT;
     if (!state.is_checked)
         return state.is_compacted ? UNKNOWN : NO_RESPONSE;
-    made_ms = last->made_ms > 0 ? member_time_of(&s->member, last->revision) : 0;
-    if (made_ms != 0 && llabs(made_ms - last->made_ms) > SAME_TIME_MS)
+    if (has_other_time(s, last))
         return DIFFERENT;
     return continuity_is_foreign(s, &last->provenance) ? ALIKE : SAME;
 }
@@ -264,14 +278,16 @@ static bool has_doubted_enough(struct site *s)
 {
     const struct observation *o = &s->member.seen;
     struct continuity *c = &s->continuity;
-    uint64_t now = clock_monotonic_ms(), patience_ms = DOUBT_PERIODS * s->args->period_ms;
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms(), pause = now - c->doubted_ms;
 
     if (!o->is_current)
         return false;
-    if (c->doubted_ms == 0 || now - c->doubted_ms > patience_ms + COMPARE_MS)
-        c->doubt_began_ms = now;
+    if (c->doubted_ms == 0 || pause > DOUBT_PERIODS * period + COMPARE_MS)
+        c->doubt_ms = 0;
+    else /* The others cannot act during an outage either. */
+        c->doubt_ms += MIN(pause, 2 * period);
     c->doubted_ms = now;
-    return o->processes.count == 1 || now - c->doubt_began_ms >= patience_ms;
+    return o->processes.count == 1 || c->doubt_ms >= DOUBT_PERIODS * period;
 }
 
 static enum verdict conclude(struct site *s, enum verdict verdict)
@@ -331,6 +347,15 @@ int continuity_ensure(struct site *s, struct io_error *e)
         return -1;
     accept_member(s);
     return 0;
+}
+
+/* A process that was accepted earlier may have received another history since. */
+int continuity_ensure_head(struct site *s, struct io_error *e)
+{
+    if (continuity_ensure(s, e) != 0)
+        return -1;
+    s->continuity.is_broken = has_other_time(s, &s->timeline.head);
+    return s->continuity.is_broken ? fail_unproven(s, s->timeline.head.revision, e) : 0;
 }
 
 /* Only the head has a fingerprint, so segments beyond it cannot be compared. */
@@ -415,10 +440,12 @@ int continuity_step(struct site *s, struct io_error *e)
 {
     const struct observation *o = &s->member.seen;
     struct continuity *c = &s->continuity;
+    bool has_news = c->generation == o->generation && c->doubted_ms == 0 &&
+                    !processes_have_all(&c->named, &o->processes);
     struct head last;
     enum verdict verdict;
 
-    if (!o->is_current || o->generation == 0 || clock_monotonic_ms() < c->due_ms ||
+    if (!o->is_current || o->generation == 0 || (clock_monotonic_ms() < c->due_ms && !has_news) ||
         timeline_newest_backup(&s->timeline) == NULL)
         return 0;
     verdict = judge(s, &last, e);

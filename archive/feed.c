@@ -577,10 +577,10 @@ static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_r
 
             while (arrival->revision < revisions[i])
                 arrival++;
-            f->sealed.made_ms = next.time_ms;
             latest_ms = MAX(latest_ms, next.time_ms);
             if (next.time_ms == 0)
                 next = (struct time_mark){revisions[i], arrival->time_ms, arrival->is_arrival};
+            f->sealed.made_ms = next.is_arrival ? 0 : next.time_ms;
             if (next.is_arrival)
                 f->sealed.undated_ms = MAX(f->sealed.undated_ms, next.time_ms);
             if (mark.revision != 0 &&

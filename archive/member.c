@@ -77,7 +77,7 @@ int64_t member_now_ms(const struct member *m)
                         : clock_unix_ns() / 1000000 + 1;
 }
 
-int64_t member_time_of(struct member *m, int64_t revision)
+struct revision_times member_times_of(struct member *m, int64_t revision)
 {
     Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
     CLEANUP(member_free_response) Conclavepb__TimesResponse *response = NULL;
@@ -85,9 +85,17 @@ int64_t member_time_of(struct member *m, int64_t revision)
 
     request.revisions = &revision;
     request.n_revisions = 1;
+    request.earliest_of = revision;
     if (m->seen.is_current)
         response = member_call(m, &etcd_method_times, &request.base, &ignored);
-    return response != NULL && response->n_times_ms == 1 ? MAX(response->times_ms[0], 0) : 0;
+    if (response == NULL || response->n_times_ms != 1)
+        return (struct revision_times){0};
+    return (struct revision_times){response->earliest_ms, MAX(response->times_ms[0], 0)};
+}
+
+int64_t member_time_of(struct member *m, int64_t revision)
+{
+    return member_times_of(m, revision).latest_ms;
 }
 
 static uint64_t field_id(const json_t *object, const char *name)
@@ -116,8 +124,9 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
     processes_add(&o->processes, o->generation);
     json_array_foreach(json_object_get(view, "predecessors"), i, other)
         if (i < ARRAY_LEN(o->predecessors.list))
-            o->predecessors.list[o->predecessors.count++] = (struct predecessor){
-                field_id(other, "process"), (uint64_t)field_number(other, "commit_index")};
+            o->predecessors.list[o->predecessors.count++] =
+                (struct predecessor){.process = field_id(other, "process"),
+                                     .index = (uint64_t)field_number(other, "commit_index")};
     o->rank = 0;
     *ret_has_leader = false;
     json_array_foreach(json_object_get(view, "members"), i, other) {

@@ -67,7 +67,7 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
 /* A segment that was closed without a quorum repeats the time of what precedes it. */
 static bool ends_undated(const struct timeline *t, const struct span *s)
 {
-    if (t->head.revision == s->last && t->head.made_ms != 0)
+    if (t->head.revision == s->last && t->head.made_ms != 0 && t->head.made_ms <= t->head.until_ms)
         return false;
     if (timeline_newest_backup(t)->revision == s->last)
         return false;
@@ -233,6 +233,17 @@ static bool has_later_leases(const struct reader *r, const struct backup *b, uin
            m.provenance.index > lease_index;
 }
 
+/* The next revision can have the same time, or an earlier one by its segment. But a backup of release
+ * 0.3.0 can be dated much later than that. */
+static bool is_dated_at(const struct reader *r, const struct backup *b, int64_t time_ms)
+{
+    struct io_error ignored;
+    struct manifest m;
+
+    return b->time_ms == time_ms && manifest_get(r->store, b->name, &m, &ignored) == 0 &&
+           provenance_is_known(&m.provenance);
+}
+
 /* For a time, the newest backup before it, because a later one would have later users. One whose
  * object is missing counts too, because an earlier one would have earlier users. */
 static const struct backup *choose_backup(const struct reader *r, const struct timeline *t,
@@ -309,5 +320,7 @@ enum status plan_make(const struct reader *r, const struct moment *asked, uint64
     for (size_t i = 0; i < t->segment_count && to.time_ms != 0; i++)
         if (t->segments[i].last >= ret->backup->revision && t->segments[i].until_ms > to.time_ms)
             ret->revision = MIN(ret->revision, t->segments[i].last);
+    if (is_dated_at(r, ret->backup, to.time_ms))
+        ret->revision = ret->backup->revision;
     return STATUS_OK;
 }

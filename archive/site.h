@@ -14,13 +14,13 @@
 
 /* What continuity.c remembers. */
 struct continuity {
-    uint64_t generation;                 /* of the member, when it was found to continue */
-    struct name backup;                  /* this one, which was the newest */
-    bool is_broken;                      /* The member has another history than the timeline. */
-    int64_t witnessed;                   /* the revision of its own last witness of that backup */
-    struct processes named;              /* A record has named these, or needs none. */
-    uint64_t due_ms;                     /* of continuity_step */
-    uint64_t doubt_began_ms, doubted_ms; /* the first and last time that no record vouched for it */
+    uint64_t generation;           /* of the member, when it was found to continue */
+    struct name backup;            /* this one, which was the newest */
+    bool is_broken;                /* The member has another history than the timeline. */
+    int64_t witnessed;             /* the revision of its own last witness of that backup */
+    struct processes named;        /* A record has named these, or needs none. */
+    uint64_t due_ms;               /* of continuity_step */
+    uint64_t doubt_ms, doubted_ms; /* for how long no record has vouched for it, and when last */
     /* The users or v2 keys of this generation were found to differ from those of this backup. */
     uint64_t unlike_generation;
     struct name unlike_backup;

@@ -308,7 +308,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     if (u->is_displaced || !is_overdue(u, s))
         return 0;
-    if (continuity_ensure(s, e) != 0)
+    if (continuity_ensure_head(s, e) != 0)
         return -1;
     u->has_compared = true;
     found = *head;
@@ -547,7 +547,8 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
     /* The feed has compared these revisions itself, and the member may be gone by now. */
     bool is_proven = (has_segment || has_leases) && is_final;
 
-    u->is_unpublished = u->is_unpublished || has_newer_users(s);
+    u->is_unpublished = u->is_unpublished || has_newer_users(s) ||
+                        !processes_have_all(&head->provenance.processes, &u->source);
     /* What arrives without a quorum is a backlog, whose times only the leader knows. */
     if (o->is_current || !f.has_revisions)
         u->cut_off_ms = o->is_current ? 0 : now;
@@ -588,15 +589,17 @@ int uploader_follow(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct observation *o = &s->member.seen;
     struct provenance fed = provenance_of_feed(u);
-    bool has_quorum = o->is_current;
+    bool awaits_quorum = !o->is_current && fed.index != 0;
     struct io_error ignored;
 
+    if (fed.index == 0) /* The first revisions arrive before the first leases. */
+        fed.index = UINT64_MAX;
     if (!continuity_is_foreign(s, &fed)) {
         note_source(u, o);
         return 0;
     }
     o->is_current = false;
-    if (!has_quorum)
+    if (awaits_quorum)
         return io_fail(e, IO_TRANSIENT, "the member has no quorum");
     for (int segments = 2; segments > 0 && u->feed != NULL; segments--)
         upload(u, s, true, &ignored);

@@ -3,10 +3,13 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include "lib/util/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
+
+enum { BRIEF_S = 60 };
 
 void predecessors_read(const char *member_dir, uint64_t last_index, struct predecessors *ret)
 {
@@ -32,12 +35,25 @@ bool predecessors_limit(struct predecessors *p, uint64_t index)
     return has_changed;
 }
 
-int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process)
+/* A crash loop must not displace the process before it, which may be the last that was archived. */
+static size_t find_least_needed(const struct predecessors *p)
+{
+    for (size_t i = ARRAY_LEN(p->list) / 2; i < p->count; i++)
+        if ((uint64_t)p->list[i - 1].started_s - (uint64_t)p->list[i].started_s < BRIEF_S)
+            return i;
+    return p->count - 1;
+}
+
+int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process,
+                       bool sync)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, member_dir);
-    struct predecessor list[ARRAY_LEN(earlier->list)] = {{process, UINT64_MAX}};
-    size_t kept = MIN(earlier->count, ARRAY_LEN(list) - 1);
+    struct predecessor list[ARRAY_LEN(earlier->list)] = {{process, UINT64_MAX, time(NULL)}};
+    size_t dropped = earlier->count == ARRAY_LEN(list) ? find_least_needed(earlier) : SIZE_MAX;
+    size_t count = 1;
 
-    memcpy(&list[1], earlier->list, kept * sizeof(list[0]));
-    return atomic_file_write(path, bytes_of(list, (1 + kept) * sizeof(list[0])), 0600, false);
+    for (size_t i = 0; i < earlier->count; i++)
+        if (i != dropped)
+            list[count++] = earlier->list[i];
+    return atomic_file_write(path, bytes_of(list, count * sizeof(list[0])), 0600, sync);
 }

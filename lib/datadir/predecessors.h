@@ -1,8 +1,7 @@
 /*
  * member/predecessors: the last raftd processes that have run on this disk, and up to which index it
  * still has the log of each. A copy of the disk cannot show that for what a process did after the copy
- * was made. A lost file only makes the disk look like a copy, so it is not synced. Reading and
- * writing block.
+ * was made. Reading and writing block.
  */
 #ifndef CONCLAVE_DATADIR_PREDECESSORS_H
 #define CONCLAVE_DATADIR_PREDECESSORS_H
@@ -15,6 +14,7 @@
 
 struct predecessor {
     uint64_t process, index;
+    int64_t started_s; /* Unix time */
 };
 
 struct predecessors {
@@ -28,7 +28,7 @@ void predecessors_read(const char *member_dir, uint64_t last_index, struct prede
 bool predecessors_limit(struct predecessors *p, uint64_t index);
 /* Adds the running process, to which the next one attributes the whole log. Returns 0 or a negative
  * errno. */
-int predecessors_write(const char *member_dir, const struct predecessors *earlier,
-                       uint64_t process);
+int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process,
+                       bool sync);
 
 #endif

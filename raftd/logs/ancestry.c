@@ -5,8 +5,11 @@
 #include "lib/log/log.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
+#include "raftd/raftd_conf.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
+
+enum { RETRY_MS = 1000 };
 
 void ancestry_init(struct ancestry *a, const struct raftd_self *self, const struct disk *disk)
 {
@@ -29,11 +32,15 @@ void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const stru
 
     if (rd->has_hard_state)
         a->commit_index = rd->hard_state.commit;
-    if (a->is_written ? !is_cut : !changes_log && raft_leader(raft) == 0)
+    a->is_written = a->is_written && !is_cut;
+    if (a->is_written || (!changes_log && raft_leader(raft) == 0) ||
+        self_now_ms(a->self) < a->retry_ms)
         return;
-    a->is_written = true;
-    e = predecessors_write(disk_member_dir(a->disk), &a->predecessors, a->self->process);
-    if (e != 0)
+    e = predecessors_write(disk_member_dir(a->disk), &a->predecessors, a->self->process,
+                           !a->self->conf->unsafe_no_fsync);
+    if (e != 0 && a->retry_ms == 0)
         log_warn("cannot write %s/" DATA_PREDECESSORS ": %s", disk_member_dir(a->disk),
                  strerror(-e));
+    a->is_written = e == 0;
+    a->retry_ms = e == 0 ? 0 : self_now_ms(a->self) + RETRY_MS;
 }

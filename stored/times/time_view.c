@@ -90,14 +90,30 @@ static size_t count_before(const struct time_view *v, int64_t time_ms, int64_t r
     return low;
 }
 
-int64_t time_view_time_of(const struct time_view *v, int64_t revision)
+static const struct time_view_row *find_row(const struct time_view *v, int64_t revision)
 {
     size_t at = count_before(v, INT64_MAX, revision);
 
-    if (at == v->count || revision < v->rows[at].mark->first ||
-        revision < v->args.compact_revision || !time_mark_is_precise(v->rows[at].mark))
-        return 0;
-    return v->rows[at].end_ms;
+    return at < v->count && revision >= MAX(v->rows[at].mark->first, v->args.compact_revision)
+               ? &v->rows[at]
+               : NULL;
+}
+
+int64_t time_view_time_of(const struct time_view *v, int64_t revision)
+{
+    const struct time_view_row *row = find_row(v, revision);
+
+    return row != NULL && time_mark_is_precise(row->mark) ? row->end_ms : 0;
+}
+
+/* The row's own time may have been raised to its predecessor's. */
+int64_t time_view_earliest_of(const struct time_view *v, int64_t revision)
+{
+    const struct time_view_row *row = find_row(v, revision);
+
+    return row != NULL && row->mark->width_ms != TIME_WIDTH_UNKNOWN
+               ? row->mark->end_ms - row->mark->width_ms
+               : 0;
 }
 
 /* From this time on, the row's revisions existed by the clocks before and after a step. */

@@ -26,8 +26,10 @@ struct time_view {
 void time_view_update(struct time_view *v, const struct time_view_args *args);
 void time_view_fini(struct time_view *v);
 
-/* All three return 0 for unknown. The time of a revision is never before it was made. */
+/* These return 0 for unknown. The time of a revision is never before it was made, and the earliest
+ * one never after that. */
 int64_t time_view_time_of(const struct time_view *v, int64_t revision);
+int64_t time_view_earliest_of(const struct time_view *v, int64_t revision);
 int64_t time_view_revision_at(const struct time_view *v, int64_t time_ms);
 int64_t time_view_oldest_ms(const struct time_view *v);
 

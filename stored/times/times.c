@@ -149,6 +149,7 @@ static void follow_role(struct stored_times *t)
     t->leader_id = leader_id;
     t->term = role->term;
     t->leads = leader_id != 0 && role->state == PROTO_RAFT_LEADER;
+    t->record.open_until_ms = 0; /* A new leader may have another history. */
     times_sync_reset(t);
     times_query_hurry(t);
 }

@@ -765,7 +765,7 @@ def test_a_rollback_that_has_passed_all_counters_displaces_nothing(case):
         restart(roll_back)
         for i in range(20):
             change(member, f"other{i}")
-        if keeps_predecessors:  # A clean stop would replace the file.
+        if keeps_predecessors:  # The log has grown past the backup's index by then.
             member.crash()
             member.start()
         for _ in range(2):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.lib import Cluster, expect, options, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import Site, archive, at, back_up, grant, now_ms, put, rehearsed, restart, settle
+from tests.recovery.archiving import Site, archive, at, back_up, grant, now_ms, put, rehearsed, replace_json, restart, running, settle
 from tests.recovery.revision_times import ask, set_clock
 
 HOUR_MS = 3600000
@@ -145,3 +145,17 @@ def test_a_small_step_across_a_restart_is_noticed() -> None:
         archiver.reach(revision, moment := settle(archiver))
         done = site.run_fetch(at(moment), [], None, None)
         expect(f"the revision after the correction: {done.stderr}", re.search(f"is revision {revision} of|again after revision {revision}", done.stderr))
+
+
+def test_the_time_of_a_backup_gives_that_backup() -> None:
+    """A revision that is made during a backup can have the same time."""
+    with running() as (site, archiver, client):
+        time_ms = archiver.reach(put(client, "key"), now_ms())["archive_ms"]
+        archiver.stop()
+        (path,) = site.files("*/backups/0*.zst")
+        manifest = json.loads(Path(f"{path}.json").read_bytes())
+        name = manifest["name"].replace(str(site.backups()[0]["time_ms"]), str(time_ms))
+        Path(f"{path}.json").unlink()
+        Path(path).rename(f"{site.location}/{name}")
+        replace_json(f"{site.location}/{name}.json", manifest | {"name": name})
+        expect("the revision", site.fetch(at(time_ms))["revision"], 1)

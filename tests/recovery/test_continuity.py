@@ -8,7 +8,7 @@ import signal
 from tests.corruption import bolt
 from tests.lib import Cluster, expect, options, until
 from tests.lib.wire.protobuf import fields_of
-from tests.recovery.archiving import Site, put, read, running
+from tests.recovery.archiving import Site, now_ms, put, read, replace_json, restart, running
 from tests.recovery.reverting import insist
 
 QUICK = ["--heartbeat-interval=20", "--election-timeout=200"]
@@ -162,6 +162,55 @@ def test_clones_that_write_alike_part():
         parted = second.reach(4)["timeline"]
         expect("the clone's values", fetched_values(site, None, "--timeline", parted), ["both", "copy", "more"])
         expect("the original's", fetched_values(site, None, "--timeline", first.status()["timeline"]), ["both", "ours"])
+
+
+def test_a_process_that_was_named_too_early_does_not_vouch():
+    """A member that lags is in the head, and can get that revision from copies of the other disks."""
+    with Cluster(1, QUICK) as cluster, Site(cluster.start()) as site:
+        site.check(member := cluster.members[0])
+        archiver, saved = site.archiver(member).start(), f"{site.dir}/saved"
+        archiver.reach(1)
+        member.stop()
+        copy_disks(cluster, saved)
+        write_up_to(cluster.start(), [], 1, "lost")
+        timeline = await_record(site, [archiver], 2)
+        archiver.stop()
+        member.stop()
+        replace_disks(cluster, saved)
+        head = json.loads(read(path := f"{site.location}/{timeline}/head.json"))
+        until("the error of clocks has passed", lambda: now_ms() > head["made_ms"] + 300)
+        write_up_to(cluster.start(), values := [], 2, "copy")
+        replace_json(path, head | {"processes": [json.loads(member.http("/conclave/view")[1])["process"]]})
+        archiver.start().reach(3)
+        expect("the newest state", fetched_values(site), values)
+
+
+def test_a_crash_loop_begins_no_timeline():
+    with running() as (site, archiver, client):
+        timeline = archiver.reach(put(client, "key"))["timeline"]
+        archiver.stop()
+        for _ in range(36):
+            restart(archiver.member, archiver.member.crash)
+        expect("the timeline", archiver.start().reach(insist(put, client, "key"))["timeline"], timeline)
+
+
+def test_an_idle_uploader_names_a_member_with_its_enrollment():
+    with Cluster(1, QUICK) as cluster, Site(cluster.start()) as site:
+        (old,) = cluster.members
+        old.own_way = cluster.way()
+        site.check(old)
+        write_up_to(cluster, [], 1, "idle")
+        first = site.archiver(old).start()
+        timeline = await_record(site, [first], 2)
+        new = cluster.add_member()
+        new.start()
+        until("the new member is enrolled", lambda: len(site.files("timelines/*/*")) == 2)
+        first.stop()
+        cluster.move_leader(new)
+        cluster.remove_member(old)
+        old.crash()
+        with new.client() as client:
+            expect("the timeline", site.archiver(new).start().reach(insist(put, client, "key"))["timeline"], timeline)
 
 
 def test_an_idle_cluster_names_a_member_that_has_joined():

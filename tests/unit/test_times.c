@@ -65,9 +65,11 @@ Test(times, a_time_resolves_to_a_revision_of_at_most_a_second_before)
         for (int64_t i = 1; i <= COUNT; i++) {
             int64_t at = made[i] + (int64_t)prng_below(&prng, (uint64_t)(made[i + 1] - made[i]));
             int64_t found = revision_at(&v, at), late = time_view_time_of(&v, i) - EPOCH - made[i];
+            int64_t early = EPOCH + made[i] - time_view_earliest_of(&v, i);
 
             cr_assert(found <= i && (found == i || made[found + 1] > at - 1000), "seed %lu", seed);
             cr_assert(late >= 0 && late < 1000, "seed %lu", seed);
+            cr_assert(early > 0 && early <= 1000, "seed %lu", seed);
         }
         time_view_fini(&v);
     }
@@ -83,6 +85,7 @@ Test(times, a_replay_has_no_time_but_bounds_the_later_ones)
     observe(&r, 10, 2 * HOUR, 0);
     v = view_at(&r, 3 * HOUR, 0);
     cr_expect_eq(time_view_time_of(&v, 5), 0);
+    cr_expect_eq(time_view_earliest_of(&v, 5), 0);
     cr_expect_eq(revision_at(&v, HOUR / 2), 0);
     cr_expect_eq(revision_at(&v, HOUR + 60000), 9);
     time_view_fini(&v);
