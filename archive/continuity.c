@@ -16,12 +16,12 @@
 enum {
     COMPARE_MS = 30000,
     SAME_TIME_MS = 5000, /* twice as much as two members' times of a revision can differ */
-    SAME_CLOCK_MS = 250, /* the error of their clocks */
+    LATER_MS = 250,      /* the usual error of the time before which a revision was not made */
     UNKNOWN_PERIODS = 4, /* between two looks for a witness */
     DOUBT_PERIODS = 24,  /* in which another member takes over, even from an idle uploader */
 };
 
-/* ALIKE: the revision has the same keys, but no process vouches for the member's disk. */
+/* ALIKE: the revision has the same keys, but its provenance or its time speaks against the member. */
 enum verdict { SAME, ALIKE, DIFFERENT, UNKNOWN, NO_RESPONSE, STORE_FAILED };
 
 /* Returns 0 or -1. */
@@ -64,16 +64,29 @@ bool continuity_is_foreign(const struct site *s, const struct provenance *p)
            !observation_descends_from(&s->member.seen, p);
 }
 
-/* A disk that was rolled back has made the revision after it had been recorded. Only that shows the
- * rollback to a process that was named, but had not yet received the revision. */
+/* Whether the member may have been named before it had the revision, and enough others have restarted to
+ * elect a leader that lacks it. A single member's process may come from a snapshot of its machine. */
+static bool needs_time(const struct observation *o, const struct provenance *p)
+{
+    const struct provenance writer = {{{p->processes.list[0]}, 1}, p->index};
+    size_t new_count = 0;
+
+    for (size_t i = 0; i < o->processes.count; i++)
+        new_count += !processes_have(&p->processes, o->processes.list[i]);
+    return o->processes.count <= 1 || !provenance_is_known(p) ||
+           (2 * new_count >= o->processes.count && !observation_descends_from(o, &writer));
+}
+
+/* A disk that was rolled back has made the revision after it had been recorded. But a lagging member
+ * or clocks that disagree can also give it another time. */
 static bool has_other_time(struct site *s, const struct head *last)
 {
     struct revision_times own;
 
-    if (last->made_ms <= 0)
+    if (last->made_ms <= 0 || !needs_time(&s->member.seen, &last->provenance))
         return false;
     own = member_times_of(&s->member, last->revision);
-    return own.earliest_ms > last->made_ms + SAME_CLOCK_MS ||
+    return own.earliest_ms > last->made_ms + LATER_MS ||
            (own.latest_ms != 0 && llabs(own.latest_ms - last->made_ms) > SAME_TIME_MS);
 }
 
@@ -94,9 +107,7 @@ static enum verdict compare(struct site *s, const struct head *last)
         return DIFFERENT;
     if (!state.is_checked)
         return state.is_compacted ? UNKNOWN : NO_RESPONSE;
-    if (has_other_time(s, last))
-        return DIFFERENT;
-    return continuity_is_foreign(s, &last->provenance) ? ALIKE : SAME;
+    return continuity_is_foreign(s, &last->provenance) || has_other_time(s, last) ? ALIKE : SAME;
 }
 
 /* The revision of the observed process if it still has a quorum, or else 0. The callers' observation
@@ -264,6 +275,15 @@ void continuity_note_backup(struct site *s, const struct backup *b)
 
     snprintf(c->backup.text, sizeof(c->backup.text), "%s", mark_of(s, b));
     c->witnessed = b != NULL ? b->revision : 0;
+    c->named.count = 0;
+}
+
+static bool is_accepted(const struct site *s)
+{
+    const struct continuity *c = &s->continuity;
+
+    return c->generation != 0 && c->generation == s->member.seen.generation &&
+           strcmp(mark_of(s, timeline_newest_backup(&s->timeline)), c->backup.text) == 0;
 }
 
 static void accept_member(struct site *s)
@@ -287,7 +307,7 @@ static bool has_doubted_enough(struct site *s)
     else /* The others cannot act during an outage either. */
         c->doubt_ms += MIN(pause, 2 * period);
     c->doubted_ms = now;
-    return o->processes.count == 1 || c->doubt_ms >= DOUBT_PERIODS * period;
+    return o->wals.count == 1 || c->doubt_ms >= DOUBT_PERIODS * period;
 }
 
 static enum verdict conclude(struct site *s, enum verdict verdict)
@@ -305,11 +325,9 @@ static enum verdict conclude(struct site *s, enum verdict verdict)
 /* Sets *ret_last unless the member is known to continue. */
 static enum verdict judge(struct site *s, struct head *ret_last, struct io_error *e)
 {
-    struct continuity *c = &s->continuity;
     enum verdict verdict;
 
-    if (c->generation != 0 && c->generation == s->member.seen.generation &&
-        strcmp(mark_of(s, timeline_newest_backup(&s->timeline)), c->backup.text) == 0 &&
+    if (is_accepted(s) &&
         !(s->settings.archive && continuity_is_foreign(s, &s->timeline.head.provenance)))
         return SAME;
     if (find_last(s, ret_last, e) != 0)
@@ -352,10 +370,14 @@ int continuity_ensure(struct site *s, struct io_error *e)
 /* A process that was accepted earlier may have received another history since. */
 int continuity_ensure_head(struct site *s, struct io_error *e)
 {
+    const struct head *head = &s->timeline.head;
+
     if (continuity_ensure(s, e) != 0)
         return -1;
-    s->continuity.is_broken = has_other_time(s, &s->timeline.head);
-    return s->continuity.is_broken ? fail_unproven(s, s->timeline.head.revision, e) : 0;
+    if (continuity_is_foreign(s, &head->provenance) || !has_other_time(s, head))
+        return 0;
+    conclude(s, ALIKE);
+    return fail_unproven(s, head->revision, e);
 }
 
 /* Only the head has a fingerprint, so segments beyond it cannot be compared. */
@@ -381,9 +403,24 @@ static int protect_unpublished(struct site *s, struct io_error *e)
     return fail_unproven(s, last, e);
 }
 
+/* Without an archive, only the witness shows a clone that runs too. The member then has to compare again. */
+static int look_for_clone(struct site *s, struct io_error *e)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    struct head witness;
+
+    if (s->settings.archive || b == NULL)
+        return 0;
+    if (witness_get(s->store, &s->timeline.id, b->name, &witness, e) != 0)
+        return layout_is_absent(e) ? 0 : -1;
+    if (witness.revision > b->revision && continuity_is_foreign(s, &witness.provenance))
+        s->continuity.generation = 0;
+    return 0;
+}
+
 int continuity_ensure_backup(struct site *s, struct io_error *e)
 {
-    if (continuity_ensure(s, e) != 0)
+    if (look_for_clone(s, e) != 0 || continuity_ensure(s, e) != 0)
         return -1;
     return s->settings.archive && s->continuity.is_archive_stuck ? protect_unpublished(s, e) : 0;
 }
@@ -406,7 +443,7 @@ static int renew_witness(struct site *s, struct io_error *e)
     if (state.tail == 0) /* A compaction has overtaken the watch. */
         return 0;
     witness.made_ms = member_time_of(&s->member, witness.revision);
-    if (member_observe(&s->member, e) != 0)
+    if (member_observe(&s->member, e) != 0 || look_for_clone(s, e) != 0)
         return -1;
     if (s->member.seen.generation != c->generation || !s->member.seen.is_current)
         return 0;
@@ -440,8 +477,7 @@ int continuity_step(struct site *s, struct io_error *e)
 {
     const struct observation *o = &s->member.seen;
     struct continuity *c = &s->continuity;
-    bool has_news = c->generation == o->generation && c->doubted_ms == 0 &&
-                    !processes_have_all(&c->named, &o->processes);
+    bool has_news = is_accepted(s) && !processes_have_all(&c->named, &o->processes);
     struct head last;
     enum verdict verdict;
 

@@ -28,10 +28,15 @@ void processes_add(struct processes *p, uint64_t process)
         p->list[p->count++] = process;
 }
 
-void processes_add_all(struct processes *p, const struct processes *others)
+void processes_prepend(struct processes *p, const struct processes *others)
 {
+    const struct processes earlier = *p;
+
+    p->count = 0;
     for (size_t i = 0; i < others->count; i++)
         processes_add(p, others->list[i]);
+    for (size_t i = 0; i < earlier.count; i++)
+        processes_add(p, earlier.list[i]);
 }
 
 struct provenance provenance_of_json(const json_t *object)

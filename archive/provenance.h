@@ -18,15 +18,15 @@ struct processes {
 
 /* Zero if an archiver or a member of release 0.3.0 has had a part in it. */
 struct provenance {
-    struct processes processes;
-    uint64_t index; /* The Raft entries up to this one have made the revision. */
+    struct processes processes; /* The first is the writer's. The others may have lagged. */
+    uint64_t index;             /* The Raft entries up to this one have made the revision. */
 };
 
 bool processes_have(const struct processes *p, uint64_t process);
 bool processes_have_all(const struct processes *p, const struct processes *others);
 /* These ignore 0, repeats, and what exceeds the list. */
 void processes_add(struct processes *p, uint64_t process);
-void processes_add_all(struct processes *p, const struct processes *others);
+void processes_prepend(struct processes *p, const struct processes *others);
 
 static inline bool provenance_is_known(const struct provenance *p)
 {

@@ -114,6 +114,16 @@ static int check_published(struct uploader *u, struct site *s, struct io_error *
     return 0;
 }
 
+static bool is_own_head(const struct site *s, const struct head *found)
+{
+    const struct head *known = &s->timeline.head;
+
+    return found->revision == known->revision && found->tail == known->tail &&
+           found->uploader == s->member.seen.member_id &&
+           (!continuity_is_foreign(s, &found->provenance) ||
+            processes_have_all(&known->provenance.processes, &found->provenance.processes));
+}
+
 /* Reads the head, and gives up the role if that names another member and is as far as this one.
  * So every finished upload counts, however often a slow store makes members take over. A head that
  * this process has not written may have its ID too: a clone's. Taking over again compares them. */
@@ -135,10 +145,7 @@ static int look(struct uploader *u, struct site *s, struct io_error *e)
         x.head.uploader == s->member.seen.member_id && x.head.leases.index < u->published_leases)
         u->is_displaced = true;
     u->looked_ms = clock_monotonic_ms();
-    if (u->feed != NULL && (x.head.revision < known->revision ||
-                            (x.head.revision == known->revision && x.head.tail == known->tail &&
-                             x.head.uploader == s->member.seen.member_id &&
-                             !continuity_is_foreign(s, &x.head.provenance)))) {
+    if (u->feed != NULL && (x.head.revision < known->revision || is_own_head(s, &x.head))) {
         u->is_unpublished = u->is_unpublished || x.head.revision < known->revision;
         return 0;
     }
@@ -171,18 +178,10 @@ static bool has_newer_users(const struct site *s)
            (o->auth_revision != head->auth_revision || o->auth_enabled != head->auth_enabled);
 }
 
-/* The earlier processes stay while the revision does, so an idle clone displaces nobody. */
-static void name_source(const struct uploader *u, struct provenance *p)
-{
-    struct processes earlier = p->processes;
-
-    p->processes = u->source;
-    processes_add_all(&p->processes, &earlier);
-}
-
 static int publish(struct uploader *u, struct site *s, struct io_error *e)
 {
-    name_source(u, &s->timeline.head.provenance);
+    /* The earlier processes stay while the revision does, so an idle clone displaces nobody. */
+    processes_prepend(&s->timeline.head.provenance.processes, &u->source);
     if (has_newer_users(s)) {
         s->timeline.head.auth_revision = s->member.seen.auth_revision;
         s->timeline.head.auth_enabled = s->member.seen.auth_enabled;
@@ -258,6 +257,17 @@ static int64_t base_after_gap(const struct site *s, int64_t compact_revision)
                                                 : MAX(s->member.seen.revision, compact_revision);
 }
 
+static void note_gap(struct site *s, int64_t last, const char *cause)
+{
+    struct head *head = &s->timeline.head;
+
+    log_to_stderr(LOG_LEVEL_WARN, "the archive has a gap: revisions %" PRId64 " to %" PRId64 " %s",
+                  head->revision + 1, last, cause);
+    head->gap_ms = member_now_ms(&s->member);
+    head->gap_first = head->revision + 1;
+    head->gap_last = last;
+}
+
 static void begin_chain(struct site *s, int64_t base)
 {
     const struct observation *o = &s->member.seen;
@@ -286,7 +296,7 @@ static void note_source(struct uploader *u, const struct observation *o)
 {
     if (o->is_current)
         u->source = o->processes;
-    processes_add(&u->source, o->generation);
+    processes_prepend(&u->source, &(struct processes){{o->generation}, 1});
 }
 
 /* Whether the member is known to continue only a backup after the head, which may be a clone's. */
@@ -315,6 +325,8 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     u->source = head->provenance.processes;
     note_source(u, &s->member.seen);
     if (head->revision == 0 || bypasses_head(s)) {
+        if (head->revision != 0)
+            note_gap(s, first_base(s), "may not continue those before them");
         begin_chain(s, first_base(s));
         head->until_ms = 0; /* No time is restorable before the leases have been read. */
     }
@@ -514,13 +526,7 @@ static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct i
 
     if (store_idle_time(s, head->until_ms, e) != 0)
         return -1;
-    log_to_stderr(LOG_LEVEL_WARN,
-                  "the archive has a gap: revisions %" PRId64 " to %" PRId64
-                  " were compacted before they were uploaded",
-                  head->revision + 1, lost);
-    head->gap_ms = member_now_ms(&s->member);
-    head->gap_first = head->revision + 1;
-    head->gap_last = lost;
+    note_gap(s, lost, "were compacted before they were uploaded");
     begin_chain(s, base_after_gap(s, feed_state(u->feed).compact_revision));
     feed_free(u->feed);
     u->feed = feed_new(&s->member, s->args->state, head);

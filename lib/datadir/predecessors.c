@@ -9,7 +9,7 @@
 #include "lib/util/small_file.h"
 #include "lib/util/xmalloc.h"
 
-enum { BRIEF_S = 60 };
+enum { BRIEF_S = 600 }; /* twice the longest pause of a kubelet between two starts */
 
 void predecessors_read(const char *member_dir, uint64_t last_index, struct predecessors *ret)
 {

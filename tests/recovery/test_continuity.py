@@ -7,8 +7,9 @@ import signal
 
 from tests.corruption import bolt
 from tests.lib import Cluster, expect, options, until
+from tests.lib.harness import start_together
 from tests.lib.wire.protobuf import fields_of
-from tests.recovery.archiving import Site, now_ms, put, read, replace_json, restart, running
+from tests.recovery.archiving import Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
 from tests.recovery.reverting import insist
 
 QUICK = ["--heartbeat-interval=20", "--election-timeout=200"]
@@ -162,6 +163,46 @@ def test_clones_that_write_alike_part():
         parted = second.reach(4)["timeline"]
         expect("the clone's values", fetched_values(site, None, "--timeline", parted), ["both", "copy", "more"])
         expect("the original's", fetched_values(site, None, "--timeline", first.status()["timeline"]), ["both", "ours"])
+
+
+def test_clones_without_an_archive_part_before_their_next_backup():
+    with running(archive=False) as (site, first, client), Cluster(1, QUICK) as clones:
+        original, (clone,) = first.member, clones.members
+        restart(original, lambda: (original.stop(), shutil.copytree(original.data_dir, clone.data_dir)))
+        clones.start()
+        second = site.archiver(clone)
+        second.log_path += ".clone"
+        for archiver in first, second:
+            rehearsed(archiver)
+        write_up_to(clones, [], 1, "copy")
+        await_record(site, [second], 2)
+        second.stop(signal.SIGKILL)
+        insist(put, client, "key", "ours")
+        parted = first.wait("the original notices it", lambda s: s["timeline"].startswith("0002") and s["backup_ms"])["timeline"]
+        back_up(first)
+        expect("the original's values", fetched_values(site, None, "--timeline", parted), ["ours"])
+
+
+@options(cases={"archive": True, "backups": False})
+def test_clocks_that_disagree_begin_no_timeline(case):
+    """Their median changes with the leader, and recent revisions are then dated again."""
+    with Cluster(3, QUICK) as cluster, Site(cluster.start(), archive=case) as site:
+        site.check(cluster.members[0])
+        first, second, values = site.archiver(cluster.members[0]).start(), site.archiver(cluster.members[1]), []
+        timeline = first.reach(1)["timeline"]
+        for writer, restarted in (first, cluster.members[:1]), (second, cluster.members):
+            write_up_to(cluster, values, len(values) + 1, "same")
+            await_record(site, [writer], len(values) + 1)
+            writer.stop()
+            (path,) = site.files("*/[hw]*.json")
+            replace_json(path, (record := json.loads(read(path))) | {"made_ms": record["made_ms"] - 30000})
+            cluster.settle()
+            for member in restarted:
+                member.crash()
+            start_together(restarted)
+            second.start()
+            write_up_to(cluster, values, len(values) + 1, "same")
+            expect("the timeline", await_record(site, [second], len(values) + 1), timeline)
 
 
 def test_a_process_that_was_named_too_early_does_not_vouch():
