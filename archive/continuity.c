@@ -64,30 +64,46 @@ bool continuity_is_foreign(const struct site *s, const struct provenance *p)
            !observation_descends_from(&s->member.seen, p);
 }
 
-/* Whether the member may have been named before it had the revision, and enough others have restarted to
- * elect a leader that lacks it. A single member's process may come from a snapshot of its machine. */
-static bool needs_time(const struct observation *o, const struct provenance *p)
+static bool is_in_doubt(const struct site *s)
 {
-    const struct provenance writer = {{{p->processes.list[0]}, 1}, p->index};
-    size_t new_count = 0;
+    return s->continuity.doubted_ms != 0 && clock_monotonic_ms() - s->continuity.doubted_ms <=
+                                                DOUBT_PERIODS * s->args->period_ms + COMPARE_MS;
+}
 
+/* Whether a provenance can vouch for a member wrongly. Its writer may run again from a snapshot of the
+ * machine, and continue the segments. Any other process may have been named while it lagged, and lose
+ * the revision to those that have restarted. */
+static bool needs_time(const struct site *s, const struct provenance *p)
+{
+    const struct observation *o = &s->member.seen;
+    const struct provenance writer = {{{p->processes.list[0]}, 1}, p->index};
+    size_t survivors = 0;
+
+    if (!provenance_is_known(p))
+        return true;
+    if (processes_have(&o->processes, writer.processes.list[0]))
+        return s->settings.archive;
     for (size_t i = 0; i < o->processes.count; i++)
-        new_count += !processes_have(&p->processes, o->processes.list[i]);
-    return o->processes.count <= 1 || !provenance_is_known(p) ||
-           (2 * new_count >= o->processes.count && !observation_descends_from(o, &writer));
+        survivors += processes_have(&p->processes, o->processes.list[i]);
+    return 2 * survivors <= o->member_count && !observation_descends_from(o, &writer);
 }
 
 /* A disk that was rolled back has made the revision after it had been recorded. But a lagging member
- * or clocks that disagree can also give it another time. */
-static bool has_other_time(struct site *s, const struct head *last)
+ * or clocks that disagree can also give it another time, so this never says DIFFERENT. */
+static enum verdict compare_time(struct site *s, const struct head *last)
 {
     struct revision_times own;
 
-    if (last->made_ms <= 0 || !needs_time(&s->member.seen, &last->provenance))
-        return false;
-    own = member_times_of(&s->member, last->revision);
+    if (last->made_ms <= 0 || !needs_time(s, &last->provenance))
+        return SAME;
+    if (!s->member.seen.is_current) /* The last member that runs must upload what it has. */
+        return is_in_doubt(s) ? NO_RESPONSE : SAME;
+    if (member_times_of(&s->member, last->revision, &own) != 0)
+        return NO_RESPONSE;
     return own.earliest_ms > last->made_ms + LATER_MS ||
-           (own.latest_ms != 0 && llabs(own.latest_ms - last->made_ms) > SAME_TIME_MS);
+                   (own.latest_ms != 0 && llabs(own.latest_ms - last->made_ms) > SAME_TIME_MS)
+               ? ALIKE
+               : SAME;
 }
 
 /* The fingerprint is in the clear, so it leaves out the values. A disk that has made the same changes
@@ -107,7 +123,7 @@ static enum verdict compare(struct site *s, const struct head *last)
         return DIFFERENT;
     if (!state.is_checked)
         return state.is_compacted ? UNKNOWN : NO_RESPONSE;
-    return continuity_is_foreign(s, &last->provenance) || has_other_time(s, last) ? ALIKE : SAME;
+    return continuity_is_foreign(s, &last->provenance) ? ALIKE : compare_time(s, last);
 }
 
 /* The revision of the observed process if it still has a quorum, or else 0. The callers' observation
@@ -298,14 +314,12 @@ static bool has_doubted_enough(struct site *s)
 {
     const struct observation *o = &s->member.seen;
     struct continuity *c = &s->continuity;
-    uint64_t period = s->args->period_ms, now = clock_monotonic_ms(), pause = now - c->doubted_ms;
+    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
 
     if (!o->is_current)
         return false;
-    if (c->doubted_ms == 0 || pause > DOUBT_PERIODS * period + COMPARE_MS)
-        c->doubt_ms = 0;
-    else /* The others cannot act during an outage either. */
-        c->doubt_ms += MIN(pause, 2 * period);
+    /* An outage counts for little, because the others cannot act in it either. */
+    c->doubt_ms = is_in_doubt(s) ? c->doubt_ms + MIN(now - c->doubted_ms, 2 * period) : 0;
     c->doubted_ms = now;
     return o->wals.count == 1 || c->doubt_ms >= DOUBT_PERIODS * period;
 }
@@ -370,14 +384,13 @@ int continuity_ensure(struct site *s, struct io_error *e)
 /* A process that was accepted earlier may have received another history since. */
 int continuity_ensure_head(struct site *s, struct io_error *e)
 {
-    const struct head *head = &s->timeline.head;
+    enum verdict verdict = is_accepted(s) ? compare_time(s, &s->timeline.head) : SAME;
 
-    if (continuity_ensure(s, e) != 0)
-        return -1;
-    if (continuity_is_foreign(s, &head->provenance) || !has_other_time(s, head))
-        return 0;
-    conclude(s, ALIKE);
-    return fail_unproven(s, head->revision, e);
+    if (verdict == NO_RESPONSE)
+        return fail_unproven(s, s->timeline.head.revision, e);
+    if (verdict != SAME)
+        s->continuity.generation = 0;
+    return continuity_ensure(s, e);
 }
 
 /* Only the head has a fingerprint, so segments beyond it cannot be compared. */
@@ -407,13 +420,15 @@ static int protect_unpublished(struct site *s, struct io_error *e)
 static int look_for_clone(struct site *s, struct io_error *e)
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
+    struct io_error failure;
     struct head witness;
 
     if (s->settings.archive || b == NULL)
         return 0;
-    if (witness_get(s->store, &s->timeline.id, b->name, &witness, e) != 0)
-        return layout_is_absent(e) ? 0 : -1;
-    if (witness.revision > b->revision && continuity_is_foreign(s, &witness.provenance))
+    if (witness_poll(&s->witnesses, s->store, &s->timeline.id, b->name, &witness, &failure) != 0)
+        return layout_is_absent(&failure) ? 0 : io_fail(e, failure.code, "%s", failure.text);
+    if (witness.revision > MAX(b->revision, s->timeline.head.revision) &&
+        continuity_is_foreign(s, &witness.provenance))
         s->continuity.generation = 0;
     return 0;
 }
@@ -487,7 +502,7 @@ int continuity_step(struct site *s, struct io_error *e)
     verdict = judge(s, &last, e);
     if (verdict == UNKNOWN) /* Another member may renew the witness before a backup is due here. */
         c->due_ms = clock_monotonic_ms() + UNKNOWN_PERIODS * s->args->period_ms;
-    if (verdict == NO_RESPONSE && c->doubted_ms != 0)
+    if (verdict == NO_RESPONSE && is_in_doubt(s))
         c->due_ms = clock_monotonic_ms() + s->args->period_ms;
     if (verdict == SAME)
         return o->revision > c->witnessed ? renew_witness(s, e) : name_processes(s, e);

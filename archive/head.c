@@ -81,9 +81,15 @@ static struct name name_of_witness(const struct timeline_id *id)
 int witness_get(struct store *store, const struct timeline_id *id, const char *backup_name,
                 struct head *ret, struct io_error *e)
 {
+    return witness_poll(&(struct series){0}, store, id, backup_name, ret, e);
+}
+
+int witness_poll(struct series *series, struct store *store, const struct timeline_id *id,
+                 const char *backup_name, struct head *ret, struct io_error *e)
+{
     json_auto_t *o = NULL;
 
-    if (series_get(&(struct series){0}, store, name_of_witness(id).text, &o, e) != 0)
+    if (series_get(series, store, name_of_witness(id).text, &o, e) != 0)
         return -1;
     if (backup_name != NULL && !field_is(o, "backup", backup_name))
         return io_fail(e, IO_NOT_FOUND, "%s has no witness", backup_name);

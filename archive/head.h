@@ -16,6 +16,8 @@ int head_put(struct series *series, struct store *store, const struct timeline_i
  * `provenance` are used. The witness of another backup is IO_NOT_FOUND, unless the name is NULL. */
 int witness_get(struct store *store, const struct timeline_id *id, const char *backup_name,
                 struct head *ret, struct io_error *e);
+int witness_poll(struct series *series, struct store *store, const struct timeline_id *id,
+                 const char *backup_name, struct head *ret, struct io_error *e);
 int witness_put(struct series *series, struct store *store, const struct timeline_id *id,
                 const char *backup_name, const struct head *witness, struct io_error *e);
 

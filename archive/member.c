@@ -77,25 +77,27 @@ int64_t member_now_ms(const struct member *m)
                         : clock_unix_ns() / 1000000 + 1;
 }
 
-struct revision_times member_times_of(struct member *m, int64_t revision)
+int member_times_of(struct member *m, int64_t revision, struct revision_times *ret)
 {
     Conclavepb__TimesRequest request = CONCLAVEPB__TIMES_REQUEST__INIT;
     CLEANUP(member_free_response) Conclavepb__TimesResponse *response = NULL;
-    struct io_error ignored;
+    struct io_error e;
 
     request.revisions = &revision;
     request.n_revisions = 1;
     request.earliest_of = revision;
-    if (m->seen.is_current)
-        response = member_call(m, &etcd_method_times, &request.base, &ignored);
-    if (response == NULL || response->n_times_ms != 1)
-        return (struct revision_times){0};
-    return (struct revision_times){response->earliest_ms, MAX(response->times_ms[0], 0)};
+    *ret = (struct revision_times){0};
+    response = member_call(m, &etcd_method_times, &request.base, &e);
+    if (response != NULL && response->n_times_ms == 1)
+        *ret = (struct revision_times){response->earliest_ms, MAX(response->times_ms[0], 0)};
+    return response == NULL && e.code == IO_TRANSIENT ? -1 : 0;
 }
 
 int64_t member_time_of(struct member *m, int64_t revision)
 {
-    return member_times_of(m, revision).latest_ms;
+    struct revision_times times;
+
+    return m->seen.is_current && member_times_of(m, revision, &times) == 0 ? times.latest_ms : 0;
 }
 
 static uint64_t field_id(const json_t *object, const char *name)
@@ -127,6 +129,7 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
             o->predecessors.list[o->predecessors.count++] =
                 (struct predecessor){.process = field_id(other, "process"),
                                      .index = (uint64_t)field_number(other, "commit_index")};
+    o->member_count = json_array_size(json_object_get(view, "members"));
     o->rank = 0;
     *ret_has_leader = false;
     json_array_foreach(json_object_get(view, "members"), i, other) {

@@ -30,6 +30,7 @@ struct observation {
     struct processes processes;
     struct predecessors predecessors;
     struct wals wals;
+    size_t member_count;
     unsigned int rank; /* the number of members with a lower ID that this one is connected to */
     int64_t revision;
     /* Whether a quorum has confirmed it. Only then are the other fields set. */
@@ -73,11 +74,11 @@ void member_fini(struct member *m); /* also after a failure */
 int64_t member_now_ms(const struct member *m);
 /* When the revision was made, or 0 if that is unknown, as it is without a quorum. Runs the loop. */
 int64_t member_time_of(struct member *m, int64_t revision);
-/* The same, with a time before which it was not made. Either may be 0. */
+/* The same, with a time before which it was not made. Either may be 0. Returns -1 without a response. */
 struct revision_times {
     int64_t earliest_ms, latest_ms;
 };
-struct revision_times member_times_of(struct member *m, int64_t revision);
+int member_times_of(struct member *m, int64_t revision, struct revision_times *ret);
 /* Returns the response, for member_free_response, or NULL. The loop runs meanwhile. */
 void *member_call(struct member *m, const struct etcd_method *method,
                   const ProtobufCMessage *request, struct io_error *e);

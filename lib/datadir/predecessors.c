@@ -38,10 +38,18 @@ bool predecessors_limit(struct predecessors *p, uint64_t index)
 /* A crash loop must not displace the process before it, which may be the last that was archived. */
 static size_t find_least_needed(const struct predecessors *p)
 {
-    for (size_t i = ARRAY_LEN(p->list) / 2; i < p->count; i++)
-        if ((uint64_t)p->list[i - 1].started_s - (uint64_t)p->list[i].started_s < BRIEF_S)
-            return i;
-    return p->count - 1;
+    uint64_t shortest_s = BRIEF_S;
+    size_t found = p->count - 1;
+
+    for (size_t i = ARRAY_LEN(p->list) / 2; i < p->count; i++) {
+        uint64_t lasted_s = (uint64_t)p->list[i - 1].started_s - (uint64_t)p->list[i].started_s;
+
+        if (lasted_s < shortest_s) {
+            shortest_s = lasted_s;
+            found = i;
+        }
+    }
+    return found;
 }
 
 int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process,

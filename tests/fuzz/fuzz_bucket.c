@@ -153,7 +153,7 @@ static void seed(struct fuzz_corpus *c)
     fuzz_network.on_upload = add_upload;
     head_put(&(struct series){0}, store, &id, &head, &e);
     witness_put(&(struct series){0}, store, &id, BACKUP_NAME, &head, &e);
-    manifest_put(store, BACKUP_NAME, &(struct manifest){.processes = {{1, 2}, 2}}, &e);
+    manifest_put(store, BACKUP_NAME, &(struct manifest){.provenance.processes = {{1, 2}, 2}}, &e);
     fuzz_network.on_upload = NULL;
 }
 
