@@ -70,38 +70,53 @@ static bool is_in_doubt(const struct site *s)
                                                 DOUBT_PERIODS * s->args->period_ms + COMPARE_MS;
 }
 
-/* Whether a provenance can vouch for a member wrongly. Its writer may run again from a snapshot of the
- * machine, and continue the segments. Any other process may have been named while it lagged, and lose
- * the revision to those that have restarted. */
-static bool needs_time(const struct site *s, const struct provenance *p)
+static bool has_writer(const struct member *m, const struct provenance *p)
 {
-    const struct observation *o = &s->member.seen;
+    return processes_have(&m->seen.processes, p->processes.list[0]) ||
+           processes_have(&m->quorum, p->processes.list[0]);
+}
+
+/* Whether a provenance is foreign, or vouches only through a process that may have been named while it
+ * lagged. That one can have received the revision from copies of the other disks. */
+static bool is_weak(const struct site *s, const struct provenance *p)
+{
+    const struct member *m = &s->member;
     const struct provenance writer = {{{p->processes.list[0]}, 1}, p->index};
     size_t survivors = 0;
 
-    if (!provenance_is_known(p))
-        return true;
-    if (processes_have(&o->processes, writer.processes.list[0]))
-        return s->settings.archive;
-    for (size_t i = 0; i < o->processes.count; i++)
-        survivors += processes_have(&p->processes, o->processes.list[i]);
-    return 2 * survivors <= o->member_count && !observation_descends_from(o, &writer);
+    if (!provenance_is_known(p) || m->seen.generation == 0)
+        return false;
+    for (size_t i = 0; i < m->quorum.count; i++)
+        survivors += processes_have(&p->processes, m->quorum.list[i]);
+    return continuity_is_foreign(s, p) ||
+           (!has_writer(m, p) && 2 * survivors <= m->seen.voter_count &&
+            !observation_descends_from(&m->seen, &writer));
 }
 
 /* A disk that was rolled back has made the revision after it had been recorded. But a lagging member
- * or clocks that disagree can also give it another time, so this never says DIFFERENT. */
+ * or clocks that disagree can also give it another time, so this never says DIFFERENT. The writer's
+ * own process proves nothing, because a machine can be restored with its memory. */
 static enum verdict compare_time(struct site *s, const struct head *last)
 {
+    const struct provenance *p = &last->provenance;
     struct revision_times own;
+    int64_t error_ms;
 
-    if (last->made_ms <= 0 || !needs_time(s, &last->provenance))
+    if (continuity_is_foreign(s, p))
+        return ALIKE;
+    if (last->made_ms <= 0 ||
+        (provenance_is_known(p) && !is_weak(s, p) && !has_writer(&s->member, p)))
         return SAME;
-    if (!s->member.seen.is_current) /* The last member that runs must upload what it has. */
-        return is_in_doubt(s) ? NO_RESPONSE : SAME;
+    /* The last member that runs uploads what it has, if it is sure. */
+    if (!s->member.seen.is_current)
+        return is_weak(s, p) || s->continuity.doubted_ms != 0 ? NO_RESPONSE : SAME;
     if (member_times_of(&s->member, last->revision, &own) != 0)
         return NO_RESPONSE;
-    return own.earliest_ms > last->made_ms + LATER_MS ||
-                   (own.latest_ms != 0 && llabs(own.latest_ms - last->made_ms) > SAME_TIME_MS)
+    /* If the writer is there, no other member could end a doubt that only the clocks have caused. */
+    error_ms = has_writer(&s->member, p) ? own.spread_ms : 0;
+    return own.earliest_ms - last->made_ms - LATER_MS > error_ms ||
+                   (own.latest_ms != 0 &&
+                    llabs(own.latest_ms - last->made_ms) - SAME_TIME_MS > error_ms)
                ? ALIKE
                : SAME;
 }
@@ -123,7 +138,7 @@ static enum verdict compare(struct site *s, const struct head *last)
         return DIFFERENT;
     if (!state.is_checked)
         return state.is_compacted ? UNKNOWN : NO_RESPONSE;
-    return continuity_is_foreign(s, &last->provenance) ? ALIKE : compare_time(s, last);
+    return compare_time(s, last);
 }
 
 /* The revision of the observed process if it still has a quorum, or else 0. The callers' observation
@@ -305,6 +320,7 @@ static bool is_accepted(const struct site *s)
 static void accept_member(struct site *s)
 {
     s->continuity.generation = s->member.seen.generation;
+    s->continuity.doubted_ms = 0;
     continuity_note_backup(s, timeline_newest_backup(&s->timeline));
 }
 
@@ -328,7 +344,7 @@ static enum verdict conclude(struct site *s, enum verdict verdict)
 {
     if (verdict == ALIKE)
         verdict = has_doubted_enough(s) ? DIFFERENT : NO_RESPONSE;
-    if (verdict == SAME || verdict == DIFFERENT)
+    if (verdict == DIFFERENT)
         s->continuity.doubted_ms = 0;
     s->continuity.is_broken = verdict == DIFFERENT;
     if (verdict == SAME)
@@ -341,8 +357,7 @@ static enum verdict judge(struct site *s, struct head *ret_last, struct io_error
 {
     enum verdict verdict;
 
-    if (is_accepted(s) &&
-        !(s->settings.archive && continuity_is_foreign(s, &s->timeline.head.provenance)))
+    if (is_accepted(s) && !(s->settings.archive && is_weak(s, &s->timeline.head.provenance)))
         return SAME;
     if (find_last(s, ret_last, e) != 0)
         return STORE_FAILED;
@@ -382,13 +397,14 @@ int continuity_ensure(struct site *s, struct io_error *e)
 }
 
 /* A process that was accepted earlier may have received another history since. */
-int continuity_ensure_head(struct site *s, struct io_error *e)
+int continuity_ensure_head(struct site *s, bool *ret_is_doubtful, struct io_error *e)
 {
-    enum verdict verdict = is_accepted(s) ? compare_time(s, &s->timeline.head) : SAME;
+    enum verdict verdict = compare_time(s, &s->timeline.head);
 
     if (verdict == NO_RESPONSE)
         return fail_unproven(s, s->timeline.head.revision, e);
-    if (verdict != SAME)
+    *ret_is_doubtful = verdict != SAME;
+    if (*ret_is_doubtful)
         s->continuity.generation = 0;
     return continuity_ensure(s, e);
 }
@@ -428,7 +444,7 @@ static int look_for_clone(struct site *s, struct io_error *e)
     if (witness_poll(&s->witnesses, s->store, &s->timeline.id, b->name, &witness, &failure) != 0)
         return layout_is_absent(&failure) ? 0 : io_fail(e, failure.code, "%s", failure.text);
     if (witness.revision > MAX(b->revision, s->timeline.head.revision) &&
-        continuity_is_foreign(s, &witness.provenance))
+        is_weak(s, &witness.provenance))
         s->continuity.generation = 0;
     return 0;
 }

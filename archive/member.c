@@ -89,7 +89,8 @@ int member_times_of(struct member *m, int64_t revision, struct revision_times *r
     *ret = (struct revision_times){0};
     response = member_call(m, &etcd_method_times, &request.base, &e);
     if (response != NULL && response->n_times_ms == 1)
-        *ret = (struct revision_times){response->earliest_ms, MAX(response->times_ms[0], 0)};
+        *ret = (struct revision_times){response->earliest_ms, MAX(response->times_ms[0], 0),
+                                       MAX(response->spread_ms, 0)};
     return response == NULL && e.code == IO_TRANSIENT ? -1 : 0;
 }
 
@@ -129,7 +130,6 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
             o->predecessors.list[o->predecessors.count++] =
                 (struct predecessor){.process = field_id(other, "process"),
                                      .index = (uint64_t)field_number(other, "commit_index")};
-    o->member_count = json_array_size(json_object_get(view, "members"));
     o->rank = 0;
     *ret_has_leader = false;
     json_array_foreach(json_object_get(view, "members"), i, other) {
@@ -137,6 +137,11 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
 
         o->rank += id < o->member_id && field_flag(other, "connected");
         processes_add(&o->processes, field_id(other, "process"));
+        if (!field_flag(other, "learner")) {
+            o->voter_count++;
+            processes_add(&o->voters,
+                          id == o->member_id ? o->generation : field_id(other, "process"));
+        }
         if (wal == 0 || o->wals.count == ARRAY_LEN(o->wals.list))
             continue;
         if (id == o->member_id)
@@ -269,6 +274,8 @@ int member_observe(struct member *m, struct io_error *e)
                        m->endpoint);
     o.is_current = o.is_current && has_leader;
     m->seen = o;
+    if (o.is_current)
+        m->quorum = o.voters;
     if (o.is_current && m->has_clock)
         follow_clock(m, began_ms);
     return 0;

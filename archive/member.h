@@ -30,7 +30,8 @@ struct observation {
     struct processes processes;
     struct predecessors predecessors;
     struct wals wals;
-    size_t member_count;
+    struct processes voters; /* those of `processes` that vote */
+    size_t voter_count;      /* connected or not */
     unsigned int rank; /* the number of members with a lower ID that this one is connected to */
     int64_t revision;
     /* Whether a quorum has confirmed it. Only then are the other fields set. */
@@ -59,6 +60,7 @@ struct member {
     struct loop *loop;
     struct grpc_channel *channel;
     struct observation seen; /* the latest */
+    struct processes quorum; /* the voters of the latest one that was current */
     bool has_clock;
     int64_t clock_offset_ms;               /* from the monotonic clock to the cluster's */
     int64_t confirmed_ms, confirmed_at_ms; /* the last such time, and the monotonic one after it */
@@ -77,6 +79,7 @@ int64_t member_time_of(struct member *m, int64_t revision);
 /* The same, with a time before which it was not made. Either may be 0. Returns -1 without a response. */
 struct revision_times {
     int64_t earliest_ms, latest_ms;
+    int64_t spread_ms; /* of the voters' clocks */
 };
 int member_times_of(struct member *m, int64_t revision, struct revision_times *ret);
 /* Returns the response, for member_free_response, or NULL. The loop runs meanwhile. */

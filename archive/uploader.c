@@ -299,32 +299,33 @@ static void note_source(struct uploader *u, const struct observation *o)
     processes_prepend(&u->source, &(struct processes){{o->generation}, 1});
 }
 
-/* Whether the member is known to continue only a backup after the head, which may be a clone's. */
-static bool bypasses_head(const struct site *s)
+static bool has_backup_after_head(const struct site *s)
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
 
-    return continuity_is_foreign(s, &s->timeline.head.provenance) && b != NULL &&
-           b->number > s->timeline.fence.number && b->revision > s->timeline.head.revision;
+    return b != NULL && b->number > s->timeline.fence.number &&
+           b->revision > s->timeline.head.revision;
 }
 
 static int take_over(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct head *head = &s->timeline.head;
     struct head found;
+    bool is_doubtful;
 
     s->heads.is_listed = false; /* A head that seems to stand still may have moved. */
     if (uploader_check_timeline(u, s, e) != 0 || (!u->is_displaced && look(u, s, e) != 0))
         return -1;
     if (u->is_displaced || !is_overdue(u, s))
         return 0;
-    if (continuity_ensure_head(s, e) != 0)
+    if (continuity_ensure_head(s, &is_doubtful, e) != 0)
         return -1;
     u->has_compared = true;
     found = *head;
     u->source = head->provenance.processes;
     note_source(u, &s->member.seen);
-    if (head->revision == 0 || bypasses_head(s)) {
+    /* The member has then shown only that backup, and the head may be a clone's. */
+    if (head->revision == 0 || (is_doubtful && has_backup_after_head(s))) {
         if (head->revision != 0)
             note_gap(s, first_base(s), "may not continue those before them");
         begin_chain(s, first_base(s));

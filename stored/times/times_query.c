@@ -68,6 +68,7 @@ static int answer(struct stored_times *t, struct bytes message, struct buf *out)
     pb_put_i64(out, PB_TIMES_RESPONSE__COMPACT_REVISION, MAX(t->kv.compact_revision, 0));
     pb_put_i64(out, PB_TIMES_RESPONSE__EARLIEST_MS,
                time_view_earliest_of(view, request->earliest_of));
+    pb_put_i64(out, PB_TIMES_RESPONSE__SPREAD_MS, t->clock.spread_ms);
     conclavepb__times_request__free_unpacked(request, NULL);
     return OUT_OK;
 }

@@ -366,8 +366,9 @@ def test_the_newest_state_after_a_crash_under_load():
             if is_restarted:
                 archiver.member.launch()
                 archiver.reach(insist(put, client, "later"))
-            revision = site.fetch()["revision"]
-            found, used = leases_at(site).keys(), {lease for r, lease in leases.items() if r <= revision}
+            state = site.fetch()  # A second one could see the last upload too.
+            expect(f"no warning of leases in {state['stderr']}", "leases" not in state["stderr"])
+            found, used = fetched_leases(site).keys(), {lease for r, lease in leases.items() if r <= state["revision"]}
             expect("every lease up to there, and at most the next one", found >= used and len(found - used) <= 1)
         expect("the timelines", len(site.timelines()), 1)
 

@@ -1,6 +1,7 @@
 """Whether the archiver tells a restart from a copy of the disk that has written the same keys at the same revisions."""
 
 import json
+import os
 import random
 import shutil
 import signal
@@ -11,6 +12,7 @@ from tests.lib.harness import start_together
 from tests.lib.wire.protobuf import fields_of
 from tests.recovery.archiving import Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
 from tests.recovery.reverting import insist
+from tests.recovery.revision_times import set_clock
 
 QUICK = ["--heartbeat-interval=20", "--election-timeout=200"]
 
@@ -52,6 +54,16 @@ def await_record(site, archivers, revision):
         has_backup = all(archiver.status().get("backup_ms") for archiver in archivers)
         return has_backup and len(timelines) == 1 and any(record["revision"] == revision for record in records) and timelines.pop()
     return until(lambda: f"revision {revision} is recorded: {[a.status() for a in archivers]}", find, 60)
+
+
+def process_of(member):
+    return json.loads(member.http("/conclave/view")[1])["process"]
+
+
+def antedate(site, by_ms, **changes):
+    """The newest head or witness then describes a revision that the members have made again since."""
+    (path,) = site.files("*/[hw]*.json")
+    replace_json(path, (record := json.loads(read(path))) | {"made_ms": record["made_ms"] - by_ms, **changes})
 
 
 def search(rng, size, archive, rounds):
@@ -194,8 +206,7 @@ def test_clocks_that_disagree_begin_no_timeline(case):
             write_up_to(cluster, values, len(values) + 1, "same")
             await_record(site, [writer], len(values) + 1)
             writer.stop()
-            (path,) = site.files("*/[hw]*.json")
-            replace_json(path, (record := json.loads(read(path))) | {"made_ms": record["made_ms"] - 30000})
+            antedate(site, 30000)
             cluster.settle()
             for member in restarted:
                 member.crash()
@@ -221,9 +232,68 @@ def test_a_process_that_was_named_too_early_does_not_vouch():
         head = json.loads(read(path := f"{site.location}/{timeline}/head.json"))
         until("the error of clocks has passed", lambda: now_ms() > head["made_ms"] + 300)
         write_up_to(cluster.start(), values := [], 2, "copy")
-        replace_json(path, head | {"processes": [json.loads(member.http("/conclave/view")[1])["process"]]})
+        replace_json(path, head | {"processes": [process_of(member)]})
         archiver.start().reach(3)
         expect("the newest state", fetched_values(site), values)
+
+
+@options(cases={"archive": True, "backups": False})
+def test_a_machine_that_is_restored_with_its_memory(case):
+    """It has the writer's process, so only the time tells. One wrong clock widens the margin by its error."""
+    with Cluster(3, QUICK) as cluster:
+        set_clock(cluster.members[2], 60)
+        with Site(cluster.start(), archive=case) as site:
+            site.check(cluster.members[0])
+            archiver, values = site.archiver(cluster.members[0]).start(), []
+            timeline = archiver.reach(1)["timeline"]
+            for by_ms, continues in (30000, True), (120000, False):
+                write_up_to(cluster, values, len(values) + 1, "before")
+                await_record(site, [archiver], len(values) + 1)
+                archiver.stop()
+                antedate(site, by_ms)
+                write_up_to(cluster, values, len(values) + 1, "after")
+                archiver.start()
+                if continues:
+                    expect("the timeline", await_record(site, [archiver], len(values) + 1), timeline)
+            archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
+
+
+def test_a_member_that_may_have_lagged_waits_for_a_quorum():
+    with Cluster(3, QUICK) as cluster, Site(cluster.start()) as site:
+        first, last = site.archiver(cluster.members[0]), site.archiver(cluster.members[2])
+        site.check(first.member)
+        first.start().reach(1)
+        write_up_to(cluster, values := [], 1, "same")
+        timeline = await_record(site, [first], 2)
+        first.stop()
+        write_up_to(cluster, values, 2, "same")
+        cluster.settle()
+        for member in cluster.members[:2]:
+            member.crash()
+        until("the last member knows that it is alone", lambda: not any(
+            m.get("process") not in (None, "0", process_of(last.member)) for m in json.loads(last.member.http("/conclave/view")[1])["members"]))
+        status = last.start().wait("it decides", lambda s: s["is_uploader"] or "has not shown" in s["error"])
+        expect("whether it uploads", status["is_uploader"], False)
+        start_together(cluster.members[:2])
+        expect("the timeline", last.reach(3)["timeline"], timeline)
+
+
+def test_a_later_backup_does_not_vouch_for_the_head():
+    with running() as (site, archiver, client):
+        archiver.reach(put(client, "key", "lost"))
+        archiver.stop()
+        site.set(archive=False)
+        revision = put(client, "key", "copy")
+        archiver.start().proc.send_signal(signal.SIGUSR1)
+        until("a backup has it", lambda: site.backups()[-1]["revision"] == revision)
+        archiver.stop()
+        for path in site.files("*/witness.json"):
+            os.remove(path)
+        antedate(site, 30000)
+        site.set(archive=True)
+        archiver.start().reach(put(client, "key", "more"))
+        head = json.loads(read(site.files("*/head.json")[0]))
+        expect("the gap", (head["gap_first"], head["gap_last"]), (revision, revision))
 
 
 def test_a_crash_loop_begins_no_timeline():
