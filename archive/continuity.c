@@ -70,12 +70,6 @@ static bool is_in_doubt(const struct site *s)
                                                 DOUBT_PERIODS * s->args->period_ms + COMPARE_MS;
 }
 
-static bool has_writer(const struct member *m, const struct provenance *p)
-{
-    return processes_have(&m->seen.processes, p->processes.list[0]) ||
-           processes_have(&m->quorum, p->processes.list[0]);
-}
-
 /* Whether a provenance is foreign, or vouches only through a process that may have been named while it
  * lagged. That one can have received the revision from copies of the other disks. */
 static bool is_weak(const struct site *s, const struct provenance *p)
@@ -86,16 +80,18 @@ static bool is_weak(const struct site *s, const struct provenance *p)
 
     if (!provenance_is_known(p) || m->seen.generation == 0)
         return false;
+    if (continuity_is_foreign(s, p))
+        return true;
     for (size_t i = 0; i < m->quorum.count; i++)
         survivors += processes_have(&p->processes, m->quorum.list[i]);
-    return continuity_is_foreign(s, p) ||
-           (!has_writer(m, p) && 2 * survivors <= m->seen.voter_count &&
-            !observation_descends_from(&m->seen, &writer));
+    return 2 * survivors <= m->seen.voter_count &&
+           !processes_have(&m->quorum, p->processes.list[0]) &&
+           !observation_descends_from(&m->seen, &writer);
 }
 
 /* A disk that was rolled back has made the revision after it had been recorded. But a lagging member
- * or clocks that disagree can also give it another time, so this never says DIFFERENT. The writer's
- * own process proves nothing, because a machine can be restored with its memory. */
+ * or clocks that disagree can also give it another time, so this never says DIFFERENT. No provenance
+ * makes the time needless, because a machine can be restored with its memory. */
 static enum verdict compare_time(struct site *s, const struct head *last)
 {
     const struct provenance *p = &last->provenance;
@@ -104,19 +100,18 @@ static enum verdict compare_time(struct site *s, const struct head *last)
 
     if (continuity_is_foreign(s, p))
         return ALIKE;
-    if (last->made_ms <= 0 ||
-        (provenance_is_known(p) && !is_weak(s, p) && !has_writer(&s->member, p)))
+    if (last->made_ms <= 0)
         return SAME;
     /* The last member that runs uploads what it has, if it is sure. */
     if (!s->member.seen.is_current)
         return is_weak(s, p) || s->continuity.doubted_ms != 0 ? NO_RESPONSE : SAME;
     if (member_times_of(&s->member, last->revision, &own) != 0)
         return NO_RESPONSE;
-    /* If the writer is there, no other member could end a doubt that only the clocks have caused. */
-    error_ms = has_writer(&s->member, p) ? own.spread_ms : 0;
-    return own.earliest_ms - last->made_ms - LATER_MS > error_ms ||
-                   (own.latest_ms != 0 &&
-                    llabs(own.latest_ms - last->made_ms) - SAME_TIME_MS > error_ms)
+    /* Only after a weak provenance can another member end a doubt that the clocks have caused. */
+    error_ms = provenance_is_known(p) && !is_weak(s, p) ? own.spread_ms : 0;
+    if (own.earliest_ms - last->made_ms - LATER_MS > error_ms)
+        return ALIKE;
+    return own.latest_ms != 0 && llabs(own.latest_ms - last->made_ms) - SAME_TIME_MS > error_ms
                ? ALIKE
                : SAME;
 }
@@ -444,7 +439,7 @@ static int look_for_clone(struct site *s, struct io_error *e)
     if (witness_poll(&s->witnesses, s->store, &s->timeline.id, b->name, &witness, &failure) != 0)
         return layout_is_absent(&failure) ? 0 : io_fail(e, failure.code, "%s", failure.text);
     if (witness.revision > MAX(b->revision, s->timeline.head.revision) &&
-        is_weak(s, &witness.provenance))
+        is_weak(s, &witness.provenance) && compare_time(s, &witness) != SAME)
         s->continuity.generation = 0;
     return 0;
 }

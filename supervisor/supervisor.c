@@ -62,6 +62,7 @@ struct supervisor {
     struct loop_timer *watch_timer, *phase_timer, *watchdog_timer, *certificate_timer;
     struct log_rotation *log_rotation, *audit_rotation; /* NULL: none */
     struct prng prng;
+    uint64_t id;                    /* random */
     enum host_role role, next_role; /* they differ while daemons of the old role end */
     char *next_cluster;             /* the members, as of the change of role */
     struct loop_timer *role_timer;
@@ -362,6 +363,7 @@ static void write_conf(struct supervisor *sv, struct child *c, uint64_t generati
     CLEANUP(freep) char *level = settings_log_level(s, child_kind(c));
 
     buf_appendf(out, "run-dir=%s\ngeneration=%" PRIu64 "\n", sv->args.rundir->path, generation);
+    buf_appendf(out, "supervisor-id=%" PRIu64 "\n", sv->id);
     buf_appendf(out, "log-level=%s\nlog-format=%s\nlog-outputs=%s\n",
                 child_is_quiet(c) ? "panic" : level, settings_log_format(s),
                 settings_text(s, "log-outputs"));
@@ -800,6 +802,7 @@ struct supervisor *supervisor_new(const struct supervisor_args *args)
         return NULL;
     }
     prng_init(&sv->prng, (uint64_t)getpid() ^ loop_clock_ns());
+    sv->id = prng_next(&sv->prng);
     sv->role = sv->next_role = args->role;
     sv->role_timer = loop_timer_new(sv->loop, "role", on_role_timer, sv);
     sv->on_chld = loop_signal_new(sv->loop, SIGCHLD, on_sigchld, sv);

@@ -90,6 +90,8 @@ static const struct conf_field common_fields[] = {
      .help = "directory of the link sockets"},
     {.name = "generation", .type = CONF_U64, .offset = COMMON(generation), .def = "1",
      .help = "grows with every start of any child"},
+    {.name = "supervisor-id", .type = CONF_U64, .offset = COMMON(supervisor_id),
+     .help = "random for each start of the supervisor"},
     {.name = "log-level", .type = CONF_STRING, .offset = COMMON(log_level), .reloadable = true},
     {.name = "log-format", .type = CONF_STRING, .offset = COMMON(log_format)},
     {.name = "log-outputs", .type = CONF_STRING, .offset = COMMON(log_outputs)},

@@ -31,8 +31,9 @@ struct daemon;
 
 /* What every daemon is told, beside its own fields. */
 struct daemon_common {
-    char *run_dir;       /* directory of the link sockets */
-    uint64_t generation; /* grows with every start of any child of this supervisor */
+    char *run_dir;          /* directory of the link sockets */
+    uint64_t generation;    /* grows with every start of any child of this supervisor */
+    uint64_t supervisor_id; /* random for each start of the supervisor; 0: unknown */
     char *log_level;
     char *log_format;
     char *log_outputs;

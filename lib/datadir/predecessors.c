@@ -11,12 +11,13 @@
 
 enum { BRIEF_S = 600 }; /* twice the longest pause of a kubelet between two starts */
 
-void predecessors_read(const char *member_dir, uint64_t last_index, struct predecessors *ret)
+void predecessors_read(const char *member_dir, uint64_t last_index, uint64_t supervisor,
+                       struct predecessors *ret)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, member_dir);
     CLEANUP(buf_fini) struct buf file = BUF_INIT;
 
-    *ret = (struct predecessors){0};
+    *ret = (struct predecessors){.supervisor = supervisor};
     if (small_file_read(path, &file) != 0 || file.len == 0)
         return;
     ret->count = MIN(file.len / sizeof(ret->list[0]), ARRAY_LEN(ret->list));
@@ -29,6 +30,8 @@ bool predecessors_limit(struct predecessors *p, uint64_t index)
     bool has_changed = false;
 
     for (struct predecessor *it = p->list; it < p->list + p->count; it++) {
+        if (p->supervisor != 0 && it->supervisor == p->supervisor)
+            continue;
         has_changed = has_changed || it->index > index;
         it->index = MIN(it->index, index);
     }
@@ -56,7 +59,8 @@ int predecessors_write(const char *member_dir, const struct predecessors *earlie
                        bool sync)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, member_dir);
-    struct predecessor list[ARRAY_LEN(earlier->list)] = {{process, UINT64_MAX, time(NULL)}};
+    struct predecessor list[ARRAY_LEN(earlier->list)] = {
+        {process, earlier->supervisor, UINT64_MAX, time(NULL)}};
     size_t dropped = earlier->count == ARRAY_LEN(list) ? find_least_needed(earlier) : SIZE_MAX;
     size_t count = 1;
 

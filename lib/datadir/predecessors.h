@@ -1,7 +1,8 @@
 /*
  * member/predecessors: the last raftd processes that have run on this disk, and up to which index it
  * still has the log of each. A copy of the disk cannot show that for what a process did after the copy
- * was made. Reading and writing block.
+ * was made. The log of a process goes on until its supervisor ends, because clients stay connected
+ * while raftd restarts. Reading and writing block.
  */
 #ifndef CONCLAVE_DATADIR_PREDECESSORS_H
 #define CONCLAVE_DATADIR_PREDECESSORS_H
@@ -13,17 +14,19 @@
 #define DATA_PREDECESSORS "predecessors"
 
 struct predecessor {
-    uint64_t process, index;
+    uint64_t process, supervisor, index;
     int64_t started_s; /* Unix time */
 };
 
 struct predecessors {
     struct predecessor list[32]; /* newest first */
     size_t count;
+    uint64_t supervisor; /* the running one; 0: none */
 };
 
 /* `last_index` is that of the log. The list is empty if the file cannot be read. */
-void predecessors_read(const char *member_dir, uint64_t last_index, struct predecessors *ret);
+void predecessors_read(const char *member_dir, uint64_t last_index, uint64_t supervisor,
+                       struct predecessors *ret);
 /* The entries after `index` are being replaced. Returns whether that has changed the list. */
 bool predecessors_limit(struct predecessors *p, uint64_t index);
 /* Adds the running process, to which the next one attributes the whole log. Returns 0 or a negative

@@ -2,6 +2,7 @@
 #include "raftd/logs/ancestry.h"
 
 #include <string.h>
+#include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
@@ -14,11 +15,13 @@ enum { RETRY_MS = 1000 };
 void ancestry_init(struct ancestry *a, const struct raftd_self *self, const struct disk *disk)
 {
     const struct wal *wal = disk_wal(disk);
+    uint64_t supervisor = daemon_common(self->daemon)->supervisor_id;
 
-    *a = (struct ancestry){.self = self, .disk = disk};
+    *a = (struct ancestry){.self = self, .disk = disk, .predecessors.supervisor = supervisor};
     if (wal == NULL)
         return;
-    predecessors_read(disk_member_dir(disk), wal_info(wal)->last_index, &a->predecessors);
+    predecessors_read(disk_member_dir(disk), wal_info(wal)->last_index, supervisor,
+                      &a->predecessors);
     a->commit_index = wal_info(wal)->hard_state.commit;
 }
 

@@ -42,7 +42,7 @@ static void read_numbers(struct bytes input)
     struct predecessors predecessors;
 
     fuzz_file(DATA_PREDECESSORS, input);
-    predecessors_read(fuzz_dir(), 1, &predecessors);
+    predecessors_read(fuzz_dir(), 1, 1, &predecessors);
     fuzz_file(DATA_FORMAT, input);
     datadir_format_read(fuzz_dir());
     fuzz_file(DATA_KNOWN_TABLES, input);

@@ -66,6 +66,11 @@ def antedate(site, by_ms, **changes):
     replace_json(path, (record := json.loads(read(path))) | {"made_ms": record["made_ms"] - by_ms, **changes})
 
 
+def start_with_a_wrong_clock(cluster):
+    set_clock(cluster.members[2], 60)
+    return cluster.start()
+
+
 def search(rng, size, archive, rounds):
     with Cluster(size, QUICK) as cluster, Site(cluster.start(), archive=archive) as site:
         site.check(cluster.members[0])
@@ -198,7 +203,7 @@ def test_clones_without_an_archive_part_before_their_next_backup():
 @options(cases={"archive": True, "backups": False})
 def test_clocks_that_disagree_begin_no_timeline(case):
     """Their median changes with the leader, and recent revisions are then dated again."""
-    with Cluster(3, QUICK) as cluster, Site(cluster.start(), archive=case) as site:
+    with Cluster(3, QUICK) as cluster, Site(start_with_a_wrong_clock(cluster), archive=case) as site:
         site.check(cluster.members[0])
         first, second, values = site.archiver(cluster.members[0]).start(), site.archiver(cluster.members[1]), []
         timeline = first.reach(1)["timeline"]
@@ -240,29 +245,32 @@ def test_a_process_that_was_named_too_early_does_not_vouch():
 @options(cases={"archive": True, "backups": False})
 def test_a_machine_that_is_restored_with_its_memory(case):
     """It has the writer's process, so only the time tells. One wrong clock widens the margin by its error."""
-    with Cluster(3, QUICK) as cluster:
-        set_clock(cluster.members[2], 60)
-        with Site(cluster.start(), archive=case) as site:
-            site.check(cluster.members[0])
-            archiver, values = site.archiver(cluster.members[0]).start(), []
-            timeline = archiver.reach(1)["timeline"]
-            for by_ms, continues in (30000, True), (120000, False):
-                write_up_to(cluster, values, len(values) + 1, "before")
-                await_record(site, [archiver], len(values) + 1)
-                archiver.stop()
-                antedate(site, by_ms)
-                write_up_to(cluster, values, len(values) + 1, "after")
-                archiver.start()
-                if continues:
-                    expect("the timeline", await_record(site, [archiver], len(values) + 1), timeline)
-            archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
+    with Cluster(3, QUICK) as cluster, Site(start_with_a_wrong_clock(cluster), archive=case) as site:
+        site.check(cluster.members[0])
+        archiver, values = site.archiver(cluster.members[0]).start(), []
+        timeline = archiver.reach(1)["timeline"]
+        for by_ms, continues in (30000, True), (120000, False):
+            write_up_to(cluster, values, len(values) + 1, "before")
+            await_record(site, [archiver], len(values) + 1)
+            archiver.stop()
+            antedate(site, by_ms)
+            write_up_to(cluster, values, len(values) + 1, "after")
+            if not continues:  # A restart must not hide it.
+                cluster.members[0].stop()
+                cluster.members[0].start()
+            archiver.start()
+            if continues:
+                expect("the timeline", await_record(site, [archiver], len(values) + 1), timeline)
+        archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
 
 
 def test_a_member_that_may_have_lagged_waits_for_a_quorum():
     with Cluster(3, QUICK) as cluster, Site(cluster.start()) as site:
         first, last = site.archiver(cluster.members[0]), site.archiver(cluster.members[2])
         site.check(first.member)
-        first.start().reach(1)
+        last.start().reach(1)  # It enrolls its WAL.
+        last.stop()
+        first.start().wait("it takes over", lambda s: s["is_uploader"])
         write_up_to(cluster, values := [], 1, "same")
         timeline = await_record(site, [first], 2)
         first.stop()
@@ -272,10 +280,26 @@ def test_a_member_that_may_have_lagged_waits_for_a_quorum():
             member.crash()
         until("the last member knows that it is alone", lambda: not any(
             m.get("process") not in (None, "0", process_of(last.member)) for m in json.loads(last.member.http("/conclave/view")[1])["members"]))
+        os.remove(f"{last.state}/status.json")
         status = last.start().wait("it decides", lambda s: s["is_uploader"] or "has not shown" in s["error"])
         expect("whether it uploads", status["is_uploader"], False)
         start_together(cluster.members[:2])
         expect("the timeline", last.reach(3)["timeline"], timeline)
+
+
+def test_the_witness_is_renewed_while_its_writer_is_absent():
+    with Cluster(3, QUICK) as cluster, Site(cluster.start(), archive=False) as site:
+        first, second = site.archiver(cluster.members[0]), site.archiver(cluster.members[1])
+        site.check(first.member)
+        first.start().reach(1)
+        write_up_to(cluster, values := [], 1, "same")
+        timeline = await_record(site, [first], 2)
+        first.stop()
+        cluster.settle()
+        halt(cluster, "stop")
+        start_together(cluster.members[1:])
+        write_up_to(cluster, values, 2, "same")
+        expect("the timeline", await_record(site, [second.start()], 3), timeline)
 
 
 def test_a_later_backup_does_not_vouch_for_the_head():
@@ -294,6 +318,39 @@ def test_a_later_backup_does_not_vouch_for_the_head():
         archiver.start().reach(put(client, "key", "more"))
         head = json.loads(read(site.files("*/head.json")[0]))
         expect("the gap", (head["gap_first"], head["gap_last"]), (revision, revision))
+
+
+def search_crashes(rng, size, archive):
+    """The watch survives the crash of a raftd, so the archiver can get the writes of one that it has never seen."""
+    with Cluster(size, QUICK) as cluster, Site(cluster.start(), archive=archive) as site:
+        site.check(cluster.members[0])
+        archivers, values = [site.archiver(m) for m in cluster.members], []
+        for archiver in archivers:
+            archiver.period_s = 1
+            archiver.start()
+        timeline = archivers[0].reach(1)["timeline"]
+        for i in range(4):
+            for _ in range(rng.randint(1, 2)):
+                role = "raftd" if i % 2 == 0 else rng.choice(["raftd", "stored", "gatewayd"])
+                for member in rng.sample(cluster.members, rng.choice([1, size])):
+                    until(f"{member} has a {role}", lambda m=member, r=role: m.pid(r))
+                    member.kill(role)
+                write_up_to(cluster, values, len(values) + rng.randint(1, 30), f"v{i}")
+            if rng.random() < 0.3:
+                halt(cluster, "crash")
+                cluster.start()
+            if rng.random() < 0.5 or i == 3:
+                write_up_to(cluster, values, len(values) + 1, "last")
+                expect("the timeline", await_record(site, archivers, len(values) + 1), timeline)
+        expect("the fences", site.files("*/fence-*"), [])
+        found = fetched_values(site)
+        expect("the values", found, values if archive else values[:len(found)])
+
+
+@options(seeds=[1], long_seeds=range(2, 12))
+def test_search_with_crashes_of_daemons(seed):
+    for size, archive in (1, True), (3, True), (1, False):
+        search_crashes(random.Random(seed), size, archive)
 
 
 def test_a_crash_loop_begins_no_timeline():
