@@ -17,6 +17,7 @@ enum {
     COMPARE_MS = 30000,
     SAME_TIME_MS = 5000, /* twice as much as two members' times of a revision can differ */
     LATER_MS = 250,      /* the usual error of the time before which a revision was not made */
+    LAG_MS = 1250,       /* and the further one of a follower that has heard of it late */
     UNKNOWN_PERIODS = 4, /* between two looks for a witness */
     DOUBT_PERIODS = 24,  /* in which another member takes over, even from an idle uploader */
 };
@@ -89,6 +90,23 @@ static bool is_weak(const struct site *s, const struct provenance *p)
            !observation_descends_from(&m->seen, &writer);
 }
 
+static bool is_made_at(const struct revision_times *own, int64_t made_ms, int64_t lag_ms)
+{
+    return own->earliest_ms <= made_ms + LATER_MS + lag_ms &&
+           (own->latest_ms == 0 || llabs(own->latest_ms - made_ms) <= SAME_TIME_MS);
+}
+
+/* The revision may have been dated by one voter's clock then, and by another one's now. */
+static bool is_made_at_by_any_clock(const struct revision_times *own, int64_t made_ms,
+                                    int64_t lag_ms)
+{
+    for (size_t i = 0; i < own->clock_count; i++)
+        for (size_t j = 0; j < own->clock_count; j++)
+            if (is_made_at(own, made_ms + own->clocks_ms[i] - own->clocks_ms[j], lag_ms))
+                return true;
+    return is_made_at(own, made_ms, lag_ms);
+}
+
 /* A disk that was rolled back has made the revision after it had been recorded. But a lagging member
  * or clocks that disagree can also give it another time, so this never says DIFFERENT. No provenance
  * makes the time needless, because a machine can be restored with its memory. */
@@ -96,7 +114,7 @@ static enum verdict compare_time(struct site *s, const struct head *last)
 {
     const struct provenance *p = &last->provenance;
     struct revision_times own;
-    int64_t error_ms;
+    bool agrees;
 
     if (continuity_is_foreign(s, p))
         return ALIKE;
@@ -104,16 +122,15 @@ static enum verdict compare_time(struct site *s, const struct head *last)
         return SAME;
     /* The last member that runs uploads what it has, if it is sure. */
     if (!s->member.seen.is_current)
-        return is_weak(s, p) || s->continuity.doubted_ms != 0 ? NO_RESPONSE : SAME;
+        return is_weak(s, p) || s->continuity.mistimed == last->revision ? NO_RESPONSE : SAME;
     if (member_times_of(&s->member, last->revision, &own) != 0)
         return NO_RESPONSE;
     /* Only after a weak provenance can another member end a doubt that the clocks have caused. */
-    error_ms = provenance_is_known(p) && !is_weak(s, p) ? own.spread_ms : 0;
-    if (own.earliest_ms - last->made_ms - LATER_MS > error_ms)
-        return ALIKE;
-    return own.latest_ms != 0 && llabs(own.latest_ms - last->made_ms) - SAME_TIME_MS > error_ms
-               ? ALIKE
-               : SAME;
+    agrees = is_weak(s, p) ? is_made_at(&own, last->made_ms, 0)
+                           : is_made_at_by_any_clock(&own, last->made_ms,
+                                                     s->member.seen.voter_count > 1 ? LAG_MS : 0);
+    s->continuity.mistimed = agrees ? 0 : last->revision;
+    return agrees ? SAME : ALIKE;
 }
 
 /* The fingerprint is in the clear, so it leaves out the values. A disk that has made the same changes
@@ -150,6 +167,17 @@ static int64_t current_revision(struct member *m)
     return revision;
 }
 
+/* The witness may be newer than the observation, but not than another one. */
+static enum verdict compare_recent(struct site *s, const struct head *witness)
+{
+    int64_t revision;
+
+    if (witness->revision <= s->member.seen.revision)
+        return compare(s, witness);
+    revision = current_revision(&s->member);
+    return revision != 0 && revision < witness->revision ? DIFFERENT : NO_RESPONSE;
+}
+
 static enum verdict compare_witness(struct site *s, const struct head *last, struct io_error *e)
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
@@ -164,13 +192,7 @@ static enum verdict compare_witness(struct site *s, const struct head *last, str
         (witness.revision == last->revision &&
          !observation_descends_from(&s->member.seen, &witness.provenance)))
         return UNKNOWN;
-    /* It may be newer than the observation, but not than another one. */
-    if (witness.revision > s->member.seen.revision) {
-        int64_t revision = current_revision(&s->member);
-
-        return revision != 0 && revision < witness.revision ? DIFFERENT : NO_RESPONSE;
-    }
-    return compare(s, &witness);
+    return compare_recent(s, &witness);
 }
 
 struct sample {
@@ -312,8 +334,15 @@ static bool is_accepted(const struct site *s)
            strcmp(mark_of(s, timeline_newest_backup(&s->timeline)), c->backup.text) == 0;
 }
 
+static void note_leader(struct site *s)
+{
+    s->continuity.leader = s->member.seen.leader_generation;
+    s->continuity.term = s->member.seen.raft_term;
+}
+
 static void accept_member(struct site *s)
 {
+    note_leader(s);
     s->continuity.generation = s->member.seen.generation;
     s->continuity.doubted_ms = 0;
     continuity_note_backup(s, timeline_newest_backup(&s->timeline));
@@ -347,13 +376,38 @@ static enum verdict conclude(struct site *s, enum verdict verdict)
     return verdict;
 }
 
+/* A process that was accepted can receive another history, but only from another leader. Anything but
+ * a time that agrees needs a full comparison. */
+static enum verdict review(struct site *s, struct io_error *e)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    const struct observation *o = &s->member.seen;
+    struct head last = s->timeline.head, witness = {0};
+    enum verdict verdict;
+
+    if (s->settings.archive && is_weak(s, &last.provenance))
+        return UNKNOWN;
+    if (!o->is_current ||
+        (o->leader_generation == s->continuity.leader && o->raft_term == s->continuity.term))
+        return SAME;
+    if (!s->settings.archive && b != NULL &&
+        (find_last(s, &last, e) != 0 ||
+         (witness_poll(&s->witnesses, s->store, &s->timeline.id, b->name, &witness, e) != 0 &&
+          !layout_is_absent(e))))
+        return STORE_FAILED;
+    verdict = compare_time(s, witness.revision > last.revision ? &witness : &last);
+    if (verdict == SAME)
+        note_leader(s);
+    return verdict;
+}
+
 /* Sets *ret_last unless the member is known to continue. */
 static enum verdict judge(struct site *s, struct head *ret_last, struct io_error *e)
 {
-    enum verdict verdict;
+    enum verdict verdict = is_accepted(s) ? review(s, e) : UNKNOWN;
 
-    if (is_accepted(s) && !(s->settings.archive && is_weak(s, &s->timeline.head.provenance)))
-        return SAME;
+    if (verdict != UNKNOWN && verdict != ALIKE)
+        return verdict;
     if (find_last(s, ret_last, e) != 0)
         return STORE_FAILED;
     verdict = compare(s, ret_last);
@@ -378,7 +432,7 @@ static int fail_unproven(const struct site *s, int64_t revision, struct io_error
 
 int continuity_ensure(struct site *s, struct io_error *e)
 {
-    struct head last = {0};
+    struct head last = s->timeline.head;
     enum verdict verdict = judge(s, &last, e);
 
     if (verdict == DIFFERENT || verdict == NO_RESPONSE)
@@ -427,19 +481,24 @@ static int protect_unpublished(struct site *s, struct io_error *e)
     return fail_unproven(s, last, e);
 }
 
-/* Without an archive, only the witness shows a clone that runs too. The member then has to compare again. */
+/* Without an archive, only the witness shows a clone that runs too, or that this machine was restored
+ * with its memory. The member then has to compare again. */
 static int look_for_clone(struct site *s, struct io_error *e)
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
     struct io_error failure;
     struct head witness;
+    enum verdict verdict;
 
     if (s->settings.archive || b == NULL)
         return 0;
     if (witness_poll(&s->witnesses, s->store, &s->timeline.id, b->name, &witness, &failure) != 0)
         return layout_is_absent(&failure) ? 0 : io_fail(e, failure.code, "%s", failure.text);
-    if (witness.revision > MAX(b->revision, s->timeline.head.revision) &&
-        is_weak(s, &witness.provenance) && compare_time(s, &witness) != SAME)
+    if (witness.revision <= MAX(b->revision, s->timeline.head.revision) ||
+        (witness.revision <= s->continuity.witnessed && !is_weak(s, &witness.provenance)))
+        return 0;
+    verdict = continuity_is_foreign(s, &witness.provenance) ? ALIKE : compare_recent(s, &witness);
+    if (verdict == ALIKE || verdict == DIFFERENT)
         s->continuity.generation = 0;
     return 0;
 }

@@ -14,7 +14,8 @@
 #include "archive/site.h"
 
 /* Returns 0 if the member may write, or -1; s->continuity.is_broken then says whether it never may.
- * It costs nothing until the member restarts or the timeline has a new backup or a foreign head.
+ * It costs nothing until the member restarts, the leader changes, or the timeline has a new backup or a
+ * head of other processes.
  * Runs the loop. */
 int continuity_ensure(struct site *s, struct io_error *e);
 /* The same before continuing a head that another process may have written. A member that has shown a

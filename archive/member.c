@@ -88,10 +88,14 @@ int member_times_of(struct member *m, int64_t revision, struct revision_times *r
     request.earliest_of = revision;
     *ret = (struct revision_times){0};
     response = member_call(m, &etcd_method_times, &request.base, &e);
-    if (response != NULL && response->n_times_ms == 1)
-        *ret = (struct revision_times){response->earliest_ms, MAX(response->times_ms[0], 0),
-                                       MAX(response->spread_ms, 0)};
-    return response == NULL && e.code == IO_TRANSIENT ? -1 : 0;
+    if (response == NULL || response->n_times_ms != 1)
+        return response == NULL && e.code == IO_TRANSIENT ? -1 : 0;
+    ret->earliest_ms = MAX(response->earliest_ms, 0);
+    ret->latest_ms = MAX(response->times_ms[0], 0);
+    ret->clock_count = MIN(response->n_clocks_ms, ARRAY_LEN(ret->clocks_ms));
+    for (size_t i = 0; i < ret->clock_count; i++)
+        ret->clocks_ms[i] = response->clocks_ms[i];
+    return 0;
 }
 
 int64_t member_time_of(struct member *m, int64_t revision)

@@ -15,6 +15,9 @@
 /* What continuity.c remembers. */
 struct continuity {
     uint64_t generation;           /* of the member, when it was found to continue */
+    uint64_t leader;               /* the leader's process, when the time last agreed */
+    int64_t term;                  /* and its term */
+    int64_t mistimed;              /* the revision whose time differed at the last comparison */
     struct name backup;            /* this one, which was the newest */
     bool is_broken;                /* The member has another history than the timeline. */
     int64_t witnessed;             /* the revision of its own last witness of that backup */

@@ -30,7 +30,6 @@ void time_clock_vote(struct time_clock *c, int64_t *offsets_ms, size_t count, si
     for (size_t i = count; i < voter_count; i++)
         offsets_ms[i] = present_ms;
     qsort(offsets_ms, voter_count, sizeof(*offsets_ms), compare);
-    c->spread_ms = offsets_ms[voter_count - 1] - offsets_ms[0];
     /* Half of an even number of voters cannot move the clock. */
     c->agreed_ms =
         MIN(MAX(present_ms, offsets_ms[(voter_count - 1) / 2]), offsets_ms[voter_count / 2]);

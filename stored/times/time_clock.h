@@ -16,7 +16,6 @@ enum { TIME_CLOCK_SAME_MS = 250 };
 struct time_clock {
     int64_t own_ms;    /* this host's clock; the caller keeps it current */
     int64_t agreed_ms; /* the median, once it is confirmed */
-    int64_t spread_ms; /* between the slowest and the fastest voter, at the last vote */
     bool is_confirmed; /* A majority of several voters has had one time. */
 };
 

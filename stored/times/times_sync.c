@@ -26,7 +26,6 @@ enum {
     INTERVAL_MS = 1000, /* while there are writes */
     ASK_AGAIN_MS = 5000,
     ROUND_TRIP_MS_MAX = 1500, /* for comparing clocks */
-    VOTERS_MAX = 64,
 };
 
 #define OFFSET_MS_MAX (INT64_C(1) << 53)
@@ -114,10 +113,10 @@ void times_sync_reset(struct stored_times *t)
 void times_sync_vote(struct stored_times *t)
 {
     const struct store_members *members = kv_members(stored_state_kv(t->args.state));
-    int64_t offsets_ms[VOTERS_MAX] = {t->clock.own_ms};
     size_t count = 1, voter_count = 1;
 
-    for (size_t i = 0; i < members->count && voter_count < VOTERS_MAX; i++) {
+    t->votes_ms[0] = t->clock.own_ms;
+    for (size_t i = 0; i < members->count && voter_count < ARRAY_LEN(t->votes_ms); i++) {
         const struct store_member *m = &members->list[i];
         const struct times_peer *peer;
 
@@ -126,9 +125,10 @@ void times_sync_vote(struct stored_times *t)
         voter_count++;
         peer = hmap_get(&t->peers, m->id);
         if (peer != NULL && peer->has_clock)
-            offsets_ms[count++] = peer->offset_ms;
+            t->votes_ms[count++] = peer->offset_ms;
     }
-    time_clock_vote(&t->clock, offsets_ms, count, voter_count);
+    time_clock_vote(&t->clock, t->votes_ms, count, voter_count);
+    t->vote_count = voter_count;
 }
 
 void times_sync_changed(struct stored_times *t, int64_t revision)

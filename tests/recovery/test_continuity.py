@@ -211,7 +211,7 @@ def test_clocks_that_disagree_begin_no_timeline(case):
             write_up_to(cluster, values, len(values) + 1, "same")
             await_record(site, [writer], len(values) + 1)
             writer.stop()
-            antedate(site, 30000)
+            antedate(site, 60000)
             cluster.settle()
             for member in restarted:
                 member.crash()
@@ -244,12 +244,12 @@ def test_a_process_that_was_named_too_early_does_not_vouch():
 
 @options(cases={"archive": True, "backups": False})
 def test_a_machine_that_is_restored_with_its_memory(case):
-    """It has the writer's process, so only the time tells. One wrong clock widens the margin by its error."""
+    """It has the writer's process, so only the time tells. A wrong clock explains only a difference that equals its error."""
     with Cluster(3, QUICK) as cluster, Site(start_with_a_wrong_clock(cluster), archive=case) as site:
         site.check(cluster.members[0])
         archiver, values = site.archiver(cluster.members[0]).start(), []
         timeline = archiver.reach(1)["timeline"]
-        for by_ms, continues in (30000, True), (120000, False):
+        for by_ms, continues in (60000, True), (30000, False):
             write_up_to(cluster, values, len(values) + 1, "before")
             await_record(site, [archiver], len(values) + 1)
             archiver.stop()
@@ -262,6 +262,48 @@ def test_a_machine_that_is_restored_with_its_memory(case):
             if continues:
                 expect("the timeline", await_record(site, [archiver], len(values) + 1), timeline)
         archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
+
+
+def test_an_archiver_notices_a_witness_that_it_has_forgotten():
+    """It was restored with the member's memory."""
+    with running(archive=False) as (site, archiver, client):
+        await_record(site, [archiver], put(client, "key"))
+        archiver.proc.send_signal(signal.SIGSTOP)
+        antedate(site, 0, revision=100)
+        archiver.proc.send_signal(signal.SIGCONT)
+        put(client, "key")
+        archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
+
+
+@options(cases={"archive": True, "backups": False})
+def test_a_running_member_that_receives_another_history(case):
+    """A member that was away and one that is rolled back form a quorum, and send it a snapshot."""
+    with Cluster(3, [*QUICK, "--snapshot-count=10", "--snapshot-catchup-entries=5"]) as cluster, Site(cluster.start(), archive=case) as site:
+        (kept, copied, absent), saved = cluster.members, f"{site.dir}/saved"
+        site.check(kept)
+        archiver = site.archiver(kept).start()
+        archiver.reach(1)
+        cluster.settle()
+        absent.stop()
+        copied.freeze()
+        shutil.copytree(copied.data_dir, saved)
+        copied.thaw()
+        write_up_to(cluster, values := [], 1, "lost")
+        timeline, recorded_ms = await_record(site, [archiver], 2), now_ms()
+        kept.freeze()
+        copied.crash()
+        shutil.rmtree(copied.data_dir)
+        shutil.copytree(saved, copied.data_dir)
+        until("the error of times has passed", lambda: now_ms() > recorded_ms + 2500)
+        start_together([copied, absent])
+        cluster.move_leader(absent)
+        with cluster.client(absent) as client:
+            while (last := insist(put, client, "key", "copy")) < 200:
+                pass
+        absent.wait_log("compacted the Raft log")
+        kept.thaw()
+        archiver.wait("it begins a timeline", lambda s: s["timeline"] != timeline and s["backup_revision"] == last)
+        expect("the original", fetched_values(site, None, "--timeline", timeline), values if case else [])
 
 
 def test_a_member_that_may_have_lagged_waits_for_a_quorum():
