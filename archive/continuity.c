@@ -71,40 +71,20 @@ static bool is_in_doubt(const struct site *s)
                                                 DOUBT_PERIODS * s->args->period_ms + COMPARE_MS;
 }
 
-/* Whether a provenance is foreign, or vouches only through a process that may have been named while it
- * lagged. That one can have received the revision from copies of the other disks. */
-static bool is_weak(const struct site *s, const struct provenance *p)
+static bool is_made_at(const struct revision_times *own, int64_t made_ms)
 {
-    const struct member *m = &s->member;
-    const struct provenance writer = {{{p->processes.list[0]}, 1}, p->index};
-    size_t survivors = 0;
-
-    if (!provenance_is_known(p) || m->seen.generation == 0)
-        return false;
-    if (continuity_is_foreign(s, p))
-        return true;
-    for (size_t i = 0; i < m->quorum.count; i++)
-        survivors += processes_have(&p->processes, m->quorum.list[i]);
-    return 2 * survivors <= m->seen.voter_count &&
-           !processes_have(&m->quorum, p->processes.list[0]) &&
-           !observation_descends_from(&m->seen, &writer);
-}
-
-static bool is_made_at(const struct revision_times *own, int64_t made_ms, int64_t lag_ms)
-{
-    return own->earliest_ms <= made_ms + LATER_MS + lag_ms &&
+    return own->earliest_ms <= made_ms + LATER_MS + (own->clock_count > 1 ? LAG_MS : 0) &&
            (own->latest_ms == 0 || llabs(own->latest_ms - made_ms) <= SAME_TIME_MS);
 }
 
 /* The revision may have been dated by one voter's clock then, and by another one's now. */
-static bool is_made_at_by_any_clock(const struct revision_times *own, int64_t made_ms,
-                                    int64_t lag_ms)
+static bool is_made_at_by_any_clock(const struct revision_times *own, int64_t made_ms)
 {
     for (size_t i = 0; i < own->clock_count; i++)
         for (size_t j = 0; j < own->clock_count; j++)
-            if (is_made_at(own, made_ms + own->clocks_ms[i] - own->clocks_ms[j], lag_ms))
+            if (is_made_at(own, made_ms + own->clocks_ms[i] - own->clocks_ms[j]))
                 return true;
-    return is_made_at(own, made_ms, lag_ms);
+    return is_made_at(own, made_ms);
 }
 
 /* A disk that was rolled back has made the revision after it had been recorded. But a lagging member
@@ -112,25 +92,18 @@ static bool is_made_at_by_any_clock(const struct revision_times *own, int64_t ma
  * makes the time needless, because a machine can be restored with its memory. */
 static enum verdict compare_time(struct site *s, const struct head *last)
 {
-    const struct provenance *p = &last->provenance;
     struct revision_times own;
-    bool agrees;
 
-    if (continuity_is_foreign(s, p))
+    if (continuity_is_foreign(s, &last->provenance))
         return ALIKE;
     if (last->made_ms <= 0)
         return SAME;
-    /* The last member that runs uploads what it has, if it is sure. */
-    if (!s->member.seen.is_current)
-        return is_weak(s, p) || s->continuity.mistimed == last->revision ? NO_RESPONSE : SAME;
+    if (!s->member.seen.is_current) /* The last member that runs uploads what it has. */
+        return s->continuity.mistimed == last->revision ? NO_RESPONSE : SAME;
     if (member_times_of(&s->member, last->revision, &own) != 0)
         return NO_RESPONSE;
-    /* Only after a weak provenance can another member end a doubt that the clocks have caused. */
-    agrees = is_weak(s, p) ? is_made_at(&own, last->made_ms, 0)
-                           : is_made_at_by_any_clock(&own, last->made_ms,
-                                                     s->member.seen.voter_count > 1 ? LAG_MS : 0);
-    s->continuity.mistimed = agrees ? 0 : last->revision;
-    return agrees ? SAME : ALIKE;
+    s->continuity.mistimed = is_made_at_by_any_clock(&own, last->made_ms) ? 0 : last->revision;
+    return s->continuity.mistimed == 0 ? SAME : ALIKE;
 }
 
 /* The fingerprint is in the clear, so it leaves out the values. A disk that has made the same changes
@@ -348,8 +321,8 @@ static void accept_member(struct site *s)
     continuity_note_backup(s, timeline_newest_backup(&s->timeline));
 }
 
-/* A member that was away or has joined looks like a copy, once its leader has restarted. Another one
- * then recognizes the history, and names this one's process. */
+/* A member that was away or has lagged looks like a copy, once that leader has stopped. Another one
+ * then recognizes the history, and names the present leader. */
 static bool has_doubted_enough(struct site *s)
 {
     const struct observation *o = &s->member.seen;
@@ -385,7 +358,7 @@ static enum verdict review(struct site *s, struct io_error *e)
     struct head last = s->timeline.head, witness = {0};
     enum verdict verdict;
 
-    if (s->settings.archive && is_weak(s, &last.provenance))
+    if (s->settings.archive && continuity_is_foreign(s, &last.provenance))
         return UNKNOWN;
     if (!o->is_current ||
         (o->leader_generation == s->continuity.leader && o->raft_term == s->continuity.term))
@@ -495,7 +468,8 @@ static int look_for_clone(struct site *s, struct io_error *e)
     if (witness_poll(&s->witnesses, s->store, &s->timeline.id, b->name, &witness, &failure) != 0)
         return layout_is_absent(&failure) ? 0 : io_fail(e, failure.code, "%s", failure.text);
     if (witness.revision <= MAX(b->revision, s->timeline.head.revision) ||
-        (witness.revision <= s->continuity.witnessed && !is_weak(s, &witness.provenance)))
+        (witness.revision <= s->continuity.witnessed &&
+         !continuity_is_foreign(s, &witness.provenance)))
         return 0;
     verdict = continuity_is_foreign(s, &witness.provenance) ? ALIKE : compare_recent(s, &witness);
     if (verdict == ALIKE || verdict == DIFFERENT)

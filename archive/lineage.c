@@ -204,6 +204,13 @@ static bool may_be_live(const struct timeline *earlier, const struct timeline *c
     return true;
 }
 
+/* Release 0.3.0 does not rehearse, and keeps only the head of an archive current. */
+static bool is_silent_when_idle(const struct timeline *t)
+{
+    return t->note_count == 0 && t->receipt_count == 0 &&
+           t->head.until_ms < timeline_newest_backup(t)->time_ms;
+}
+
 /* None of this is a refusal. The manual of release 0.3.0 has old timelines deleted by hand, and a
  * cluster that went back may have been in use ever since. */
 void lineage_warn(const struct reader *r, const struct moment *to, const char *name,
@@ -236,6 +243,12 @@ void lineage_warn(const struct reader *r, const struct moment *to, const char *n
             lineage_put_choice(&choices, t);
         else if (may_be_live(t, chosen, period_ms))
             lineage_put_choice(&originals, t);
+        else if (is_silent_when_idle(t))
+            fprintf(
+                stderr,
+                "Warning: the earlier timeline %s does not show whether its cluster still runs. Check that "
+                "timeline %s is its successor, and not a copy for a test.\n",
+                t->id.text, chosen->id.text);
     }
     for (const struct timeline *t = chosen + 1; t < r->catalog.timelines + r->catalog.count; t++)
         if (to->revision != 0 && to->revision <= extent_of(t).last && lineage_counts(r, t, name))

@@ -140,12 +140,6 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
         uint64_t id = field_id(other, "id"), wal = field_id(other, "wal");
 
         o->rank += id < o->member_id && field_flag(other, "connected");
-        processes_add(&o->processes, field_id(other, "process"));
-        if (!field_flag(other, "learner")) {
-            o->voter_count++;
-            processes_add(&o->voters,
-                          id == o->member_id ? o->generation : field_id(other, "process"));
-        }
         if (wal == 0 || o->wals.count == ARRAY_LEN(o->wals.list))
             continue;
         if (id == o->member_id)
@@ -155,6 +149,7 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
             o->wals.list[o->wals.count - 1] = o->wals.list[0];
             o->wals.list[0] = wal;
             o->leader_generation = field_id(other, "process");
+            processes_add(&o->processes, o->leader_generation);
             *ret_has_leader = true;
         }
     }
@@ -277,9 +272,9 @@ int member_observe(struct member *m, struct io_error *e)
         return io_fail(e, IO_TRANSIENT, "the member at %s has just been restarted or replaced",
                        m->endpoint);
     o.is_current = o.is_current && has_leader;
+    if (o.is_current || o.generation != m->seen.generation)
+        m->confirmed = o.is_current ? o.processes : (struct processes){0};
     m->seen = o;
-    if (o.is_current)
-        m->quorum = o.voters;
     if (o.is_current && m->has_clock)
         follow_clock(m, began_ms);
     return 0;

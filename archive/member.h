@@ -30,8 +30,6 @@ struct observation {
     struct processes processes;
     struct predecessors predecessors;
     struct wals wals;
-    struct processes voters; /* those of `processes` that vote */
-    size_t voter_count;      /* connected or not */
     unsigned int rank; /* the number of members with a lower ID that this one is connected to */
     int64_t revision;
     /* Whether a quorum has confirmed it. Only then are the other fields set. */
@@ -59,8 +57,8 @@ struct member {
     const char *endpoint;
     struct loop *loop;
     struct grpc_channel *channel;
-    struct observation seen; /* the latest */
-    struct processes quorum; /* the voters of the latest one that was current */
+    struct observation seen;    /* the latest */
+    struct processes confirmed; /* of the latest one that was current, if the member still runs */
     bool has_clock;
     int64_t clock_offset_ms;               /* from the monotonic clock to the cluster's */
     int64_t confirmed_ms, confirmed_at_ms; /* the last such time, and the monotonic one after it */

@@ -10,7 +10,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* The random numbers of the raftds of a member and of those that it is connected to. */
+/* The random numbers of the raftds of a member and of its leader. Any other one may lag. */
 struct processes {
     uint64_t list[64];
     size_t count;
@@ -18,7 +18,7 @@ struct processes {
 
 /* Zero if an archiver or a member of release 0.3.0 has had a part in it. */
 struct provenance {
-    struct processes processes; /* The first is the writer's. The others may have lagged. */
+    struct processes processes; /* The first is the writer's. */
     uint64_t index;             /* The Raft entries up to this one have made the revision. */
 };
 

@@ -291,7 +291,7 @@ int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error 
     return 0;
 }
 
-/* Without a quorum, a connected member may have another history, and an absent one the same. */
+/* Without a quorum, the revisions are those of the last leader that had one. */
 static void note_source(struct uploader *u, const struct observation *o)
 {
     if (o->is_current)
@@ -322,7 +322,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     u->has_compared = true;
     found = *head;
-    u->source = head->provenance.processes;
+    u->source = s->member.confirmed;
     note_source(u, &s->member.seen);
     /* The member has then shown only that backup, and the head may be a clone's. */
     if (head->revision == 0 || (is_doubtful && has_backup_after_head(s))) {

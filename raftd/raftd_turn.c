@@ -95,7 +95,7 @@ static bool carry_out_readies(struct raftd *r)
     while ((rd = readies_take(r->readies)) != NULL) {
         soft_changed = soft_changed || rd->soft_changed;
         forks_refresh(r->forks);
-        ancestry_note_ready(&r->ancestry, consensus_raft(r->consensus), rd);
+        ancestry_note_ready(&r->ancestry, consensus_raft(r->consensus), r->peers, rd);
         act_on(r, rd);
         readies_submit(r->readies);
         readies_finish(r->readies); /* A ready without a write is done when those before it are. */

@@ -11,6 +11,20 @@
 
 enum { BRIEF_S = 600 }; /* twice the longest pause of a kubelet between two starts */
 
+static bool limit(struct predecessors *p, uint64_t index)
+{
+    bool has_changed = false;
+
+    for (struct predecessor *it = p->list; it < p->list + p->count; it++) {
+        if ((p->supervisor != 0 && it->supervisor == p->supervisor) ||
+            (p->leader != 0 && it->process == p->leader))
+            continue;
+        has_changed = has_changed || it->index > index;
+        it->index = MIN(it->index, index);
+    }
+    return has_changed;
+}
+
 void predecessors_read(const char *member_dir, uint64_t last_index, uint64_t supervisor,
                        struct predecessors *ret)
 {
@@ -22,20 +36,7 @@ void predecessors_read(const char *member_dir, uint64_t last_index, uint64_t sup
         return;
     ret->count = MIN(file.len / sizeof(ret->list[0]), ARRAY_LEN(ret->list));
     memcpy(ret->list, file.data, ret->count * sizeof(ret->list[0]));
-    predecessors_limit(ret, last_index);
-}
-
-bool predecessors_limit(struct predecessors *p, uint64_t index)
-{
-    bool has_changed = false;
-
-    for (struct predecessor *it = p->list; it < p->list + p->count; it++) {
-        if (p->supervisor != 0 && it->supervisor == p->supervisor)
-            continue;
-        has_changed = has_changed || it->index > index;
-        it->index = MIN(it->index, index);
-    }
-    return has_changed;
+    limit(ret, last_index);
 }
 
 /* A crash loop must not displace the process before it, which may be the last that was archived. */
@@ -55,17 +56,36 @@ static size_t find_least_needed(const struct predecessors *p)
     return found;
 }
 
+/* The next process attributes the whole log to it. */
+static void add(struct predecessors *p, uint64_t process, uint64_t supervisor)
+{
+    size_t at = 0;
+
+    while (at < p->count && p->list[at].process != process)
+        at++;
+    if (at == ARRAY_LEN(p->list))
+        at = find_least_needed(p);
+    p->count += at == p->count;
+    memmove(p->list + 1, p->list, at * sizeof(p->list[0]));
+    p->list[0] = (struct predecessor){process, supervisor, UINT64_MAX, time(NULL)};
+}
+
+bool predecessors_follow(struct predecessors *p, uint64_t leader, uint64_t index)
+{
+    bool is_new = leader != 0 && leader != p->leader;
+
+    p->leader = leader;
+    if (is_new)
+        add(p, leader, 0);
+    return limit(p, index) || is_new;
+}
+
 int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process,
                        bool sync)
 {
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, member_dir);
-    struct predecessor list[ARRAY_LEN(earlier->list)] = {
-        {process, earlier->supervisor, UINT64_MAX, time(NULL)}};
-    size_t dropped = earlier->count == ARRAY_LEN(list) ? find_least_needed(earlier) : SIZE_MAX;
-    size_t count = 1;
+    struct predecessors all = *earlier;
 
-    for (size_t i = 0; i < earlier->count; i++)
-        if (i != dropped)
-            list[count++] = earlier->list[i];
-    return atomic_file_write(path, bytes_of(list, count * sizeof(list[0])), 0600, sync);
+    add(&all, process, all.supervisor);
+    return atomic_file_write(path, bytes_of(all.list, all.count * sizeof(all.list[0])), 0600, sync);
 }

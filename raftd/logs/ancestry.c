@@ -6,6 +6,7 @@
 #include "lib/log/log.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
+#include "raftd/peer/peers.h"
 #include "raftd/raftd_conf.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
@@ -25,17 +26,35 @@ void ancestry_init(struct ancestry *a, const struct raftd_self *self, const stru
     a->commit_index = wal_info(wal)->hard_state.commit;
 }
 
-void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct raft_ready *rd)
+/* Returns whether the list has changed. A leader's process is known only once it has been dialled, which
+ * may be after its last entry has arrived. */
+static bool follow_leader(struct ancestry *a, const struct raft *raft, uint64_t leader,
+                          const struct raft_ready *rd)
+{
+    struct raft_status status;
+    raft_term term;
+
+    if (rd->has_snapshot || rd->entry_count > 0)
+        return predecessors_follow(&a->predecessors, leader,
+                                   rd->has_snapshot ? a->commit_index : rd->entries[0]->index - 1);
+    if (leader == 0 || leader == a->predecessors.leader)
+        return false;
+    raft_get_status(raft, &status);
+    return raft_log_term(raft, status.last_index, &term) == 0 && term == status.term &&
+           predecessors_follow(&a->predecessors, leader, status.last_index);
+}
+
+void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct peers *peers,
+                         const struct raft_ready *rd)
 {
     bool changes_log = rd->has_snapshot || rd->entry_count > 0;
-    bool is_cut = changes_log && predecessors_limit(&a->predecessors,
-                                                    rd->has_snapshot ? a->commit_index
-                                                                     : rd->entries[0]->index - 1);
+    bool has_changed =
+        follow_leader(a, raft, peers != NULL ? peers_process(peers, raft_leader(raft)) : 0, rd);
     int e;
 
     if (rd->has_hard_state)
         a->commit_index = rd->hard_state.commit;
-    a->is_written = a->is_written && !is_cut;
+    a->is_written = a->is_written && !has_changed;
     if (a->is_written || (!changes_log && raft_leader(raft) == 0) ||
         self_now_ms(a->self) < a->retry_ms)
         return;

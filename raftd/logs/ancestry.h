@@ -5,6 +5,7 @@
 #include "lib/datadir/predecessors.h"
 
 struct disk;
+struct peers;
 struct raft;
 struct raft_ready;
 struct raftd_self;
@@ -20,7 +21,8 @@ struct ancestry {
 
 /* Borrows both, and reads the file. */
 void ancestry_init(struct ancestry *a, const struct raftd_self *self, const struct disk *disk);
-/* Precedes the ready's write. Blocks at the first leader, and if a predecessor's entries are replaced. */
-void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct raft_ready *rd);
+/* Precedes the ready's write. Blocks at each new leader. */
+void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct peers *peers,
+                         const struct raft_ready *rd);
 
 #endif

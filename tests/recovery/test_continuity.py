@@ -3,11 +3,12 @@
 import json
 import os
 import random
+import re
 import shutil
 import signal
 
 from tests.corruption import bolt
-from tests.lib import Cluster, expect, options, until
+from tests.lib import Cluster, expect, links, options, until
 from tests.lib.harness import start_together
 from tests.lib.wire.protobuf import fields_of
 from tests.recovery.archiving import Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
@@ -300,45 +301,61 @@ def test_a_running_member_that_receives_another_history(case):
         with cluster.client(absent) as client:
             while (last := insist(put, client, "key", "copy")) < 200:
                 pass
-        absent.wait_log("compacted the Raft log")
+        absent.wait_log(re.compile(r"the log begins at \d{3}"))
         kept.thaw()
         archiver.wait("it begins a timeline", lambda s: s["timeline"] != timeline and s["backup_revision"] == last)
         expect("the original", fetched_values(site, None, "--timeline", timeline), values if case else [])
 
 
-def test_a_member_that_may_have_lagged_waits_for_a_quorum():
-    with Cluster(3, QUICK) as cluster, Site(cluster.start()) as site:
-        first, last = site.archiver(cluster.members[0]), site.archiver(cluster.members[2])
-        site.check(first.member)
-        last.start().reach(1)  # It enrolls its WAL.
-        last.stop()
-        first.start().wait("it takes over", lambda s: s["is_uploader"])
-        write_up_to(cluster, values := [], 1, "same")
-        timeline = await_record(site, [first], 2)
-        first.stop()
-        write_up_to(cluster, values, 2, "same")
-        cluster.settle()
-        for member in cluster.members[:2]:
-            member.crash()
-        until("the last member knows that it is alone", lambda: not any(
-            m.get("process") not in (None, "0", process_of(last.member)) for m in json.loads(last.member.http("/conclave/view")[1])["members"]))
-        os.remove(f"{last.state}/status.json")
-        status = last.start().wait("it decides", lambda s: s["is_uploader"] or "has not shown" in s["error"])
-        expect("whether it uploads", status["is_uploader"], False)
-        start_together(cluster.members[:2])
-        expect("the timeline", last.reach(3)["timeline"], timeline)
+@options(cases={"archive": True, "backups": False})
+def test_a_member_that_has_lagged_does_not_vouch(case):
+    """It was connected when the revision was recorded, and gets it from copies of the other disks, whose clocks are behind."""
+    links.isolate()
+    with Cluster(3) as cluster:
+        (*copied, lagging), saved = cluster.members, f"{cluster.dir}/saved"
+        for member in cluster.members:
+            set_clock(member, 0)
+        with Site(cluster.start(), archive=case) as site:
+            site.check(copied[0])
+            cluster.move_leader(copied[0])
+            writer, other = site.archiver(copied[0]).start(), site.archiver(lagging)
+            writer.reach(1)
+            cluster.settle()
+            halt(cluster, "freeze")
+            copy_disks(cluster, saved)
+            cluster.links.cut(lagging, copied)
+            for member in copied:
+                member.thaw()
+            with copied[0].client() as client:
+                timeline = await_record(site, [writer], insist(put, client, "key", "lost"))
+            writer.stop()
+            for member in copied:
+                member.crash()
+                shutil.rmtree(member.data_dir)
+                shutil.copytree(f"{saved}/{member.name}", member.data_dir)
+                set_clock(member, -3)
+            start_together(copied)
+            with cluster.client(*copied) as client:
+                values = ["copy"] * (insist(put, client, "key", "copy") - 1)
+            cluster.move_leader(copied[1])
+            cluster.links.reconnect(lagging, copied[1])  # The former leader's socket still has the lost entry.
+            lagging.thaw()
+            other.start().wait("it begins a timeline", lambda s: s["timeline"] not in ("", timeline) and s["backup_ms"])
+            expect("the newest state", fetched_values(site), values)
 
 
-def test_the_witness_is_renewed_while_its_writer_is_absent():
-    with Cluster(3, QUICK) as cluster, Site(cluster.start(), archive=False) as site:
+@options(cases={"archive": True, "backups": False})
+def test_followers_continue_after_an_outage_without_the_writer(case):
+    with Cluster(3, QUICK) as cluster, Site(cluster.start(), archive=case) as site:
         first, second = site.archiver(cluster.members[0]), site.archiver(cluster.members[1])
         site.check(first.member)
+        cluster.move_leader(first.member)
         first.start().reach(1)
         write_up_to(cluster, values := [], 1, "same")
         timeline = await_record(site, [first], 2)
         first.stop()
         cluster.settle()
-        halt(cluster, "stop")
+        halt(cluster, "crash")
         start_together(cluster.members[1:])
         write_up_to(cluster, values, 2, "same")
         expect("the timeline", await_record(site, [second.start()], 3), timeline)
@@ -423,8 +440,8 @@ def test_an_idle_uploader_names_a_member_with_its_enrollment():
             expect("the timeline", site.archiver(new).start().reach(insist(put, client, "key"))["timeline"], timeline)
 
 
-def test_an_idle_cluster_names_a_member_that_has_joined():
-    """Without an archive, nothing else would vouch for it once its leader has restarted."""
+def test_a_member_that_has_joined_an_idle_cluster_continues():
+    """No record names it, and its leader has restarted since."""
     with Cluster(1, QUICK) as cluster, Site(cluster.start(), archive=False) as site:
         (old,) = cluster.members
         old.own_way = cluster.way()
@@ -434,7 +451,7 @@ def test_an_idle_cluster_names_a_member_that_has_joined():
         timeline = first.reach(2)["timeline"]
         new = cluster.add_member()
         new.start()
-        until("a witness names both", lambda: any(len(json.loads(read(path))["processes"]) == 2 for path in site.files("*/witness.json")))
+        until("the new member is enrolled", lambda: len(site.files("timelines/*/*")) == 2)
         first.stop()
         cluster.settle()
         halt(cluster, "crash")

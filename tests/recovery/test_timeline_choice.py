@@ -208,6 +208,9 @@ def test_a_young_timeline_may_be_a_drill():
         back_up(archiver)
         until("retention removes its first backup", lambda: len(site.backups()) == 1)
         expect("a warning without that backup", warns("--period", "50ms"), False)
+        for path in site.files(f"{own}/backups/rehearsal-*"):  # Release 0.3.0 writes none.
+            os.remove(path)
+        expect("a warning about a silent cluster", "whether its cluster still runs" in site.fetch(None, "--period", "50ms")["stderr"])
 
 
 def test_a_removed_rival_is_remembered():
