@@ -474,7 +474,9 @@ static int look_for_clone(struct site *s, struct io_error *e)
     verdict = continuity_is_foreign(s, &witness.provenance) ? ALIKE : compare_recent(s, &witness);
     if (verdict == ALIKE || verdict == DIFFERENT)
         s->continuity.generation = 0;
-    return 0;
+    return verdict == NO_RESPONSE && witness.revision <= s->member.seen.revision
+               ? fail_unproven(s, witness.revision, e)
+               : 0;
 }
 
 int continuity_ensure_backup(struct site *s, struct io_error *e)

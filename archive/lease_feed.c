@@ -28,7 +28,7 @@ struct page {
     struct lease_cursor end;
     int64_t now_ms;
     struct lease_change start;
-    uint64_t start_sequence;
+    uint64_t start_sequence, leader;
 };
 
 struct round {
@@ -47,7 +47,7 @@ struct round {
 struct lease_feed {
     struct member *member;
     struct lease_cursor cursor;
-    uint64_t read_index, uploaded_index;
+    uint64_t read_index, leader, uploaded_index;
     struct buf pending;
 
     struct round round;
@@ -151,6 +151,7 @@ static void commit(struct lease_feed *f, const struct page *p)
         f->cursor.tail = r->count > 0 ? tail_of(&r->changes[r->count - 1]) : 0;
     f->cursor.index = MAX(r->index, UINT64_C(1));
     f->read_index = p->end.index;
+    f->leader = p->leader;
     f->cursor.sequence = p->end.sequence;
     f->cursor.digest = p->end.digest;
     if (r->confirmed_ms != 0)
@@ -194,6 +195,7 @@ static struct page page_of(struct bytes m)
                 .digest = pb_find_u64(m, PB_LEASES_RESPONSE__DIGEST),
                 .revision = (int64_t)pb_find_u64(header, PB_RESPONSE_HEADER__REVISION)},
         .now_ms = (int64_t)pb_find_u64(m, PB_LEASES_RESPONSE__NOW_MS),
+        .leader = pb_find_u64(m, PB_LEASES_RESPONSE__LEADER_PROCESS),
         .start_sequence = pb_find_u64(m, PB_LEASES_RESPONSE__START_SEQUENCE)};
 
     lease_change_next(&r, PB_LEASES_RESPONSE__START, &p.start);
@@ -347,6 +349,7 @@ struct lease_feed_state lease_feed_state(const struct lease_feed *f)
     return (struct lease_feed_state){
         .cursor = f->cursor,
         .read_index = f->read_index,
+        .leader = f->leader,
         .object = {.after = f->uploaded_index, .last = f->cursor.index, .revision = first.revision},
         .changes = buf_bytes(&f->pending),
         .is_full = f->pending.len >= FULL_BYTES,

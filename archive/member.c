@@ -23,6 +23,16 @@ bool observation_descends_from(const struct observation *o, const struct provena
            processes_have(&p->processes, o->leader_generation);
 }
 
+struct processes observation_whole_predecessors(const struct observation *o)
+{
+    struct processes whole = {0};
+
+    for (size_t i = 0; i < o->predecessors.count; i++)
+        if (o->predecessors.list[i].index >= o->commit_index)
+            processes_add(&whole, o->predecessors.list[i].process);
+    return whole;
+}
+
 int member_init(struct member *m, const char *endpoint, struct io_error *e)
 {
     CLEANUP(freep) char *copy = xstrdup(endpoint);
@@ -129,6 +139,7 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
     o->member_id = field_id(view, "id");
     o->generation = field_id(view, "process");
     processes_add(&o->processes, o->generation);
+    o->commit_index = (uint64_t)field_number(view, "commit_index");
     json_array_foreach(json_object_get(view, "predecessors"), i, other)
         if (i < ARRAY_LEN(o->predecessors.list))
             o->predecessors.list[o->predecessors.count++] =
@@ -272,8 +283,6 @@ int member_observe(struct member *m, struct io_error *e)
         return io_fail(e, IO_TRANSIENT, "the member at %s has just been restarted or replaced",
                        m->endpoint);
     o.is_current = o.is_current && has_leader;
-    if (o.is_current || o.generation != m->seen.generation)
-        m->confirmed = o.is_current ? o.processes : (struct processes){0};
     m->seen = o;
     if (o.is_current && m->has_clock)
         follow_clock(m, began_ms);

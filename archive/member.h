@@ -29,6 +29,7 @@ struct observation {
     uint64_t leader_generation; /* likewise, if another member leads */
     struct processes processes;
     struct predecessors predecessors;
+    uint64_t commit_index; /* when those were read */
     struct wals wals;
     unsigned int rank; /* the number of members with a lower ID that this one is connected to */
     int64_t revision;
@@ -46,6 +47,9 @@ struct observation {
  * that index. */
 bool observation_descends_from(const struct observation *o, const struct provenance *p);
 
+/* The predecessors that have had all that the member has committed. */
+struct processes observation_whole_predecessors(const struct observation *o);
+
 enum { SETBACK_MS_MIN = 10000 }; /* as for the cluster's own record of times */
 
 /* The cluster's clock was set back, at or before a revision. */
@@ -57,8 +61,7 @@ struct member {
     const char *endpoint;
     struct loop *loop;
     struct grpc_channel *channel;
-    struct observation seen;    /* the latest */
-    struct processes confirmed; /* of the latest one that was current, if the member still runs */
+    struct observation seen; /* the latest */
     bool has_clock;
     int64_t clock_offset_ms;               /* from the monotonic clock to the cluster's */
     int64_t confirmed_ms, confirmed_at_ms; /* the last such time, and the monotonic one after it */

@@ -85,10 +85,15 @@ static int store_segment(struct site *s, const struct sealed *sealed, struct io_
         (struct flaws){.undated_ms = sealed->undated_ms, .leader = leader_of(&s->member.seen)}, e);
 }
 
-/* The leases are read after the revisions, so their index covers those. */
+/* The leases are read after the revisions, so their index covers those. Its leader may be one that was
+ * not observed yet, and the other members have the earlier one's log only up to the change. */
 static struct provenance provenance_of_feed(const struct uploader *u)
 {
-    return (struct provenance){u->source, lease_feed_state(feed_leases(u->feed)).read_index};
+    struct lease_feed_state leases = lease_feed_state(feed_leases(u->feed));
+    struct provenance p = {u->source, leases.read_index};
+
+    processes_add(&p.processes, leases.leader);
+    return p;
 }
 
 void uploader_fini(struct uploader *u)
@@ -291,7 +296,7 @@ int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error 
     return 0;
 }
 
-/* Without a quorum, the revisions are those of the last leader that had one. */
+/* Without a quorum, the revisions are those of an earlier leader. */
 static void note_source(struct uploader *u, const struct observation *o)
 {
     if (o->is_current)
@@ -322,7 +327,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     u->has_compared = true;
     found = *head;
-    u->source = s->member.confirmed;
+    u->source = observation_whole_predecessors(&s->member.seen);
     note_source(u, &s->member.seen);
     /* The member has then shown only that backup, and the head may be a clone's. */
     if (head->revision == 0 || (is_doubtful && has_backup_after_head(s))) {
@@ -595,7 +600,7 @@ static int upload(struct uploader *u, struct site *s, bool is_final, struct io_e
 int uploader_follow(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct observation *o = &s->member.seen;
-    struct provenance fed = provenance_of_feed(u);
+    struct provenance fed = {u->source, lease_feed_state(feed_leases(u->feed)).read_index};
     bool awaits_quorum = !o->is_current && fed.index != 0;
     struct io_error ignored;
 

@@ -206,10 +206,15 @@ static void on_born(void *user)
     loop_timer_start(r->tick, r->self.conf->heartbeat_ms, r->self.conf->heartbeat_ms);
 }
 
-static void count_requests(void *user, struct proto_raft_status *status)
+static void complete_status(void *user, struct proto_raft_status *status)
 {
     const struct raftd *r = user;
+    const struct raft *raft = consensus_raft(r->consensus);
 
+    if (raft != NULL && r->peers != NULL)
+        status->leader_process = peers_process(r->peers, raft_leader(raft));
+    if (status->leader_process == 0)
+        status->leader_process = r->ancestry.predecessors.leader;
     status->proposals_pending = proposals_pending_count(r->proposals);
     status->proposals_failed = proposals_failed_count(r->proposals);
     status->read_indexes_failed = reads_failed_count(r->reads);
@@ -390,7 +395,7 @@ static void make_proposer(struct raftd *r)
         .roster = r->roster,
         .hashes = r->hashes,
         .feed = r->feed,
-        .count_requests = count_requests,
+        .complete_status = complete_status,
         .user = r,
     });
     r->changes = changes_new(&(struct changes_args){

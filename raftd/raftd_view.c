@@ -169,6 +169,7 @@ void raftd_view(struct raftd *r, struct buf *b)
         buf_appendf(b, ",\"leader\":\"%" PRIx64 "\"", status->leader);
     if (statvfs(r->self.conf->data_dir, &fs) == 0)
         buf_appendf(b, ",\"disk_free_bytes\":%" PRIu64, (uint64_t)fs.f_bavail * fs.f_frsize);
+    buf_appendf(b, ",\"commit_index\":%" PRIu64, status->commit_index);
     put_predecessors(&r->ancestry.predecessors, status->commit_index, b);
     put_members(r, b);
     put_removed(r, b);

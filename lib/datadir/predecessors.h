@@ -1,7 +1,7 @@
 /*
  * member/predecessors: the last raftd processes that have run on this disk or led its member, and up to
  * which index it still has the log of each. A copy of the disk cannot show that for what a process did after the copy
- * was made. The log of a process goes on until its supervisor ends, because clients stay connected
+ * was made. The log of an own process goes on until its supervisor ends, because clients stay connected
  * while raftd restarts. Reading and writing block.
  */
 #ifndef CONCLAVE_DATADIR_PREDECESSORS_H

@@ -50,6 +50,7 @@ void proto_raft_status_encode(struct buf *b, const struct proto_raft_status *m)
     wire_put_u64(b, m->cluster_id);
     wire_put_u64(b, m->member_id);
     wire_put_u64(b, m->leader_id);
+    wire_put_u64(b, m->leader_process);
     wire_put_u64(b, m->term);
     wire_put_u64(b, m->commit_index);
     wire_put_u64(b, m->applied_index);
@@ -84,6 +85,7 @@ int proto_raft_status_decode(struct bytes body, struct proto_raft_status *ret)
     ret->cluster_id = wire_get_u64(&r);
     ret->member_id = wire_get_u64(&r);
     ret->leader_id = wire_get_u64(&r);
+    ret->leader_process = wire_get_u64(&r);
     ret->term = wire_get_u64(&r);
     ret->commit_index = wire_get_u64(&r);
     ret->applied_index = wire_get_u64(&r);

@@ -158,6 +158,7 @@ enum proto_raft_state {
 };
 struct proto_raft_status {
     uint64_t cluster_id, member_id, leader_id; /* leader 0: none known */
+    uint64_t leader_process; /* of the last other member that has led this one; 0: unknown */
     uint64_t term, commit_index, applied_index, last_index;
     enum proto_raft_state state;
     enum member_state member_state;

@@ -75,7 +75,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
         .election_timeout_ms = ro->args.self->conf->election_ms,
     };
     peer_logs_get_marks(ro->args.logs, ret->marks, ARRAY_LEN(ret->marks));
-    ro->args.count_requests(ro->args.user, ret);
+    ro->args.complete_status(ro->args.user, ret);
     if (raft == NULL)
         return;
     ret->leader_id = raft_leader(raft);

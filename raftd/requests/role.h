@@ -32,8 +32,8 @@ struct role_args {
     struct roster *roster;
     struct hashes *hashes;
     struct feed *feed;
-    /* Fills in the counts of pending and failed requests. */
-    void (*count_requests)(void *user, struct proto_raft_status *status);
+    /* Fills in the counts of requests, the repair, and the leader's process. */
+    void (*complete_status)(void *user, struct proto_raft_status *status);
     void *user;
 };
 

@@ -41,8 +41,8 @@ static void put_leases(const struct lease_table *t, uint64_t from, struct buf *o
     }
 }
 
-void lease_history_respond(struct kv *kv, const struct kv_header *header, struct bytes request,
-                           struct buf *out)
+void lease_history_respond(struct kv *kv, const struct kv_header *header, uint64_t leader_process,
+                           struct bytes request, struct buf *out)
 {
     const struct lease_table *t = kv_leases(kv);
     uint64_t list_from = pb_find_u64(request, PB_LEASES_REQUEST__LIST_FROM);
@@ -51,6 +51,7 @@ void lease_history_respond(struct kv *kv, const struct kv_header *header, struct
     kv_get_state(kv, &state);
     kv_put_header(out, header, state.revision);
     pb_put_u64(out, PB_LEASES_RESPONSE__INDEX, state.applied_index);
+    pb_put_u64(out, PB_LEASES_RESPONSE__LEADER_PROCESS, leader_process);
     pb_put_u64(out, PB_LEASES_RESPONSE__SEQUENCE, lease_table_sequence(t));
     pb_put_u64(out, PB_LEASES_RESPONSE__DIGEST, t->digest);
     pb_put_i64(out, PB_LEASES_RESPONSE__NOW_MS,

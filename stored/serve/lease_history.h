@@ -4,7 +4,7 @@
 
 #include "stored/kv/kv.h"
 
-void lease_history_respond(struct kv *kv, const struct kv_header *header, struct bytes request,
-                           struct buf *out);
+void lease_history_respond(struct kv *kv, const struct kv_header *header, uint64_t leader_process,
+                           struct bytes request, struct buf *out);
 
 #endif

@@ -223,7 +223,8 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
                    ? r
                    : stored_auth_read(reads->args.auth, lane->gw, id, PROTO_READ_AUTH_HASH, body);
     case PROTO_READ_LEASE_HISTORY:
-        lease_history_respond(kv_of(reads), &header, body, out);
+        lease_history_respond(kv_of(reads), &header,
+                              stored_raftd_role(reads->args.raftd)->leader_process, body, out);
         return 0;
     case PROTO_READ_LEASES:
         return stored_leases_list(reads->args.leases, lane->gw, id, m->identity);

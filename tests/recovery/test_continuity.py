@@ -361,6 +361,45 @@ def test_followers_continue_after_an_outage_without_the_writer(case):
         expect("the timeline", await_record(site, [second.start()], 3), timeline)
 
 
+def test_an_uploader_that_hands_over_and_stays_away():
+    """Its last upload has entries of a leader that it has not observed."""
+    with Cluster(3, QUICK) as cluster, Site(cluster.start()) as site:
+        first, second = site.archiver(cluster.members[0]), site.archiver(cluster.members[1])
+        site.check(first.member)
+        cluster.move_leader(first.member)
+        first.start().reach(1)
+        first.stop()
+        first.period_s = 120  # Steps are rare, but rewriting the settings causes one.
+        write_up_to(cluster, values := [], 1, "same")
+        timeline = first.start().wait("it uploads", lambda status: status["archive_revision"] == 2 or site.set())["timeline"]
+        cluster.move_leader(second.member)
+        write_up_to(cluster, values, 2, "same")
+        cluster.settle()
+        first.stop()
+        first.member.stop()
+        write_up_to(cluster, values, 3, "same")
+        expect("the timeline", second.start().reach(4)["timeline"], timeline)
+
+
+def test_a_member_that_has_returned_alone_names_its_former_leader():
+    with Cluster(3, QUICK) as cluster, Site(cluster.start()) as site:
+        alone, leader = site.archiver(cluster.members[0]), site.archiver(cluster.members[1])
+        site.check(alone.member)
+        cluster.move_leader(leader.member)
+        timeline = alone.start().reach(1)["timeline"]
+        alone.stop()
+        write_up_to(cluster, values := [], 1, "same")
+        cluster.settle()
+        halt(cluster, "stop")
+        alone.member.launch()
+        alone.start().reach(2)
+        alone.stop()
+        alone.member.stop()
+        start_together(cluster.members[1:])
+        write_up_to(cluster, values, 2, "same")
+        expect("the timeline", leader.start().reach(3)["timeline"], timeline)
+
+
 def test_a_later_backup_does_not_vouch_for_the_head():
     with running() as (site, archiver, client):
         archiver.reach(put(client, "key", "lost"))
