@@ -77,13 +77,23 @@ static bool is_made_at(const struct revision_times *own, int64_t made_ms)
            (own->latest_ms == 0 || llabs(own->latest_ms - made_ms) <= SAME_TIME_MS);
 }
 
-/* The revision may have been dated by one voter's clock then, and by another one's now. */
+/* The revision may have been dated by one voter's clock then, and by another one's now. If the known
+ * clocks disagree, that of an absent voter can have any time. */
 static bool is_made_at_by_any_clock(const struct revision_times *own, int64_t made_ms)
 {
-    for (size_t i = 0; i < own->clock_count; i++)
-        for (size_t j = 0; j < own->clock_count; j++)
-            if (is_made_at(own, made_ms + own->clocks_ms[i] - own->clocks_ms[j]))
+    size_t known = 0;
+
+    while (known < own->clock_count && own->clocks_ms[known] != 0)
+        known++;
+    for (size_t i = 0; i < known; i++) {
+        for (size_t j = 0; j < known; j++) {
+            int64_t distance_ms = own->clocks_ms[i] - own->clocks_ms[j];
+
+            if (is_made_at(own, made_ms + distance_ms) ||
+                (known < own->clock_count && distance_ms > LAG_MS))
                 return true;
+        }
+    }
     return is_made_at(own, made_ms);
 }
 

@@ -80,7 +80,7 @@ int64_t member_time_of(struct member *m, int64_t revision);
 /* The same, with a time before which it was not made. Either may be 0. Returns -1 without a response. */
 struct revision_times {
     int64_t earliest_ms, latest_ms;
-    int64_t clocks_ms[64]; /* the voters' */
+    int64_t clocks_ms[64]; /* the voters', as in the response */
     size_t clock_count;
 };
 int member_times_of(struct member *m, int64_t revision, struct revision_times *ret);

@@ -48,8 +48,8 @@ struct stored_times {
     struct time_view view;
     struct time_file *file; /* NULL: not started */
     struct time_clock clock;
-    int64_t votes_ms[64]; /* the voters' clocks at the last vote */
-    size_t vote_count;
+    int64_t votes_ms[64]; /* the clocks that were reported for the last vote */
+    size_t vote_count, voter_count;
     int64_t started_ms; /* the last uptime of earlier processes */
     int64_t origin_ms;  /* the uptime minus the loop's clock */
     int64_t offset_ms;  /* of the cluster's clock, as the record knows it */

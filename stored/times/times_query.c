@@ -68,9 +68,9 @@ static int answer(struct stored_times *t, struct bytes message, struct buf *out)
     pb_put_i64(out, PB_TIMES_RESPONSE__COMPACT_REVISION, MAX(t->kv.compact_revision, 0));
     pb_put_i64(out, PB_TIMES_RESPONSE__EARLIEST_MS,
                time_view_earliest_of(view, request->earliest_of));
-    for (size_t i = 0; i < t->vote_count; i++) {
+    for (size_t i = 0; i < t->voter_count; i++) {
         pb_put_tag(out, PB_TIMES_RESPONSE__CLOCKS_MS, PB_VARINT);
-        pb_put_varint(out, (uint64_t)(t->now.uptime_ms + t->votes_ms[i]));
+        pb_put_varint(out, i < t->vote_count ? (uint64_t)(t->now.uptime_ms + t->votes_ms[i]) : 0);
     }
     conclavepb__times_request__free_unpacked(request, NULL);
     return OUT_OK;

@@ -11,6 +11,7 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include "lib/proto/outcome.h"
 #include "lib/util/crc32c.h"
@@ -113,9 +114,9 @@ void times_sync_reset(struct stored_times *t)
 void times_sync_vote(struct stored_times *t)
 {
     const struct store_members *members = kv_members(stored_state_kv(t->args.state));
+    int64_t offsets_ms[ARRAY_LEN(t->votes_ms)] = {t->clock.own_ms};
     size_t count = 1, voter_count = 1;
 
-    t->votes_ms[0] = t->clock.own_ms;
     for (size_t i = 0; i < members->count && voter_count < ARRAY_LEN(t->votes_ms); i++) {
         const struct store_member *m = &members->list[i];
         const struct times_peer *peer;
@@ -125,10 +126,12 @@ void times_sync_vote(struct stored_times *t)
         voter_count++;
         peer = hmap_get(&t->peers, m->id);
         if (peer != NULL && peer->has_clock)
-            t->votes_ms[count++] = peer->offset_ms;
+            offsets_ms[count++] = peer->offset_ms;
     }
-    time_clock_vote(&t->clock, t->votes_ms, count, voter_count);
-    t->vote_count = voter_count;
+    memcpy(t->votes_ms, offsets_ms, count * sizeof(offsets_ms[0]));
+    t->vote_count = count;
+    t->voter_count = voter_count;
+    time_clock_vote(&t->clock, offsets_ms, count, voter_count);
 }
 
 void times_sync_changed(struct stored_times *t, int64_t revision)

@@ -243,6 +243,23 @@ def test_a_process_that_was_named_too_early_does_not_vouch():
         expect("the newest state", fetched_values(site), values)
 
 
+def test_the_clock_of_an_absent_member_begins_no_timeline():
+    with Cluster(3, QUICK) as cluster, Site(start_with_a_wrong_clock(cluster)) as site:
+        first, second = site.archiver(cluster.members[0]), site.archiver(cluster.members[1])
+        site.check(first.member)
+        cluster.move_leader(first.member)
+        first.start().reach(1)
+        write_up_to(cluster, values := [], 1, "same")
+        timeline = await_record(site, [first], 2)
+        first.stop()
+        antedate(site, 30000)
+        cluster.settle()
+        halt(cluster, "stop")
+        start_together(cluster.members[1:])
+        write_up_to(cluster, values, 2, "same")
+        expect("the timeline", await_record(site, [second.start()], 3), timeline)
+
+
 @options(cases={"archive": True, "backups": False})
 def test_a_machine_that_is_restored_with_its_memory(case):
     """It has the writer's process, so only the time tells. A wrong clock explains only a difference that equals its error."""
