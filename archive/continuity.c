@@ -428,11 +428,26 @@ int continuity_ensure(struct site *s, struct io_error *e)
     return 0;
 }
 
+/* A machine that is restored with its memory finds a record that its archiver has forgotten. */
+static int check_remembered(struct site *s, const struct head *record, struct io_error *e)
+{
+    const struct member *m = &s->member;
+
+    if (!provenance_is_known(&record->provenance) ||
+        record->provenance.processes.list[0] != m->seen.generation || m->first_revision == 0 ||
+        record->revision <= MAX(m->first_revision, s->recorded))
+        return 0;
+    s->continuity.is_broken = true;
+    return fail_unproven(s, record->revision, e);
+}
+
 /* A process that was accepted earlier may have received another history since. */
 int continuity_ensure_head(struct site *s, bool *ret_is_doubtful, struct io_error *e)
 {
     enum verdict verdict = compare_time(s, &s->timeline.head);
 
+    if (check_remembered(s, &s->timeline.head, e) != 0)
+        return -1;
     if (verdict == NO_RESPONSE)
         return fail_unproven(s, s->timeline.head.revision, e);
     *ret_is_doubtful = verdict != SAME;
@@ -477,6 +492,8 @@ static int look_for_clone(struct site *s, struct io_error *e)
         return 0;
     if (witness_poll(&s->witnesses, s->store, &s->timeline.id, b->name, &witness, &failure) != 0)
         return layout_is_absent(&failure) ? 0 : io_fail(e, failure.code, "%s", failure.text);
+    if (check_remembered(s, &witness, e) != 0)
+        return -1;
     if (witness.revision <= MAX(b->revision, s->timeline.head.revision) ||
         (witness.revision <= s->continuity.witnessed &&
          !continuity_is_foreign(s, &witness.provenance)))
@@ -520,6 +537,7 @@ static int renew_witness(struct site *s, struct io_error *e)
         return 0;
     witness.provenance =
         (struct provenance){s->member.seen.processes, (uint64_t)s->member.seen.raft_index};
+    s->recorded = MAX(s->recorded, witness.revision);
     if (witness_put(&s->witnesses, s->store, &s->timeline.id, c->backup.text, &witness, e) != 0)
         return -1;
     c->witnessed = witness.revision;

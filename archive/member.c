@@ -15,11 +15,14 @@ enum { SILENCE_MS = 10000 }; /* Only a new connection leaves a frozen host behin
 
 bool observation_descends_from(const struct observation *o, const struct provenance *p)
 {
-    for (size_t i = 0; i < o->predecessors.count; i++)
-        if (processes_have(&p->processes, o->predecessors.list[i].process) &&
-            o->predecessors.list[i].index >= p->index)
+    const struct predecessors *earlier = &o->predecessors;
+
+    for (const struct predecessor *it = earlier->list; it < earlier->list + earlier->count; it++)
+        if (processes_have(&p->processes, it->process) && it->after < p->index &&
+            it->index >= p->index)
             return true;
-    return processes_have(&p->processes, o->generation) ||
+    return (processes_have(&p->processes, o->generation) &&
+            (earlier->after == 0 || earlier->after < p->index)) ||
            processes_have(&p->processes, o->leader_generation);
 }
 
@@ -139,11 +142,13 @@ static int read_view(struct member *m, struct observation *o, bool *ret_has_lead
     o->member_id = field_id(view, "id");
     o->generation = field_id(view, "process");
     processes_add(&o->processes, o->generation);
+    o->predecessors.after = (uint64_t)field_number(view, "after_index");
     o->commit_index = (uint64_t)field_number(view, "commit_index");
     json_array_foreach(json_object_get(view, "predecessors"), i, other)
         if (i < ARRAY_LEN(o->predecessors.list))
             o->predecessors.list[o->predecessors.count++] =
                 (struct predecessor){.process = field_id(other, "process"),
+                                     .after = (uint64_t)field_number(other, "after_index"),
                                      .index = (uint64_t)field_number(other, "commit_index")};
     o->rank = 0;
     *ret_has_leader = false;
@@ -284,6 +289,8 @@ int member_observe(struct member *m, struct io_error *e)
                        m->endpoint);
     o.is_current = o.is_current && has_leader;
     m->seen = o;
+    if (o.is_current && m->first_revision == 0)
+        m->first_revision = o.revision;
     if (o.is_current && m->has_clock)
         follow_clock(m, began_ms);
     return 0;

@@ -62,6 +62,7 @@ struct member {
     struct loop *loop;
     struct grpc_channel *channel;
     struct observation seen; /* the latest */
+    int64_t first_revision;  /* of the first one that was current; 0: none yet */
     bool has_clock;
     int64_t clock_offset_ms;               /* from the monotonic clock to the cluster's */
     int64_t confirmed_ms, confirmed_at_ms; /* the last such time, and the monotonic one after it */

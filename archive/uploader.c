@@ -195,6 +195,7 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
         clock_monotonic_ms() - u->wanted_ms > WANTED_PERIODS * s->args->period_ms)
         s->timeline.head.leases_wanted = (struct lease_cursor){0};
     u->is_unpublished = true;
+    s->recorded = MAX(s->recorded, s->timeline.head.revision);
     if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
     u->is_unpublished = false;
@@ -344,6 +345,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     }
     u->feed = feed_new(&s->member, s->args->state, head);
+    u->snapshot_index = s->member.seen.predecessors.after;
     u->sealed_ms = 0;
     u->cut_off_ms = s->member.seen.is_current ? 0 : clock_monotonic_ms();
     log_to_stderr(LOG_LEVEL_INFO, "uploading the archive of timeline %s after revision %" PRId64,
@@ -604,6 +606,12 @@ int uploader_follow(struct uploader *u, struct site *s, struct io_error *e)
     bool awaits_quorum = !o->is_current && fed.index != 0;
     struct io_error ignored;
 
+    if (o->predecessors.after >
+        u->snapshot_index) { /* The watch may have gone on in another history. */
+        feed_free(TAKE(u->feed));
+        u->is_unpublished = false;
+        return 0;
+    }
     if (fed.index == 0) /* The first revisions arrive before the first leases. */
         fed.index = UINT64_MAX;
     if (!continuity_is_foreign(s, &fed)) {

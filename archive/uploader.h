@@ -18,6 +18,7 @@
 struct uploader {
     struct feed *feed;       /* NULL on a member that stands by */
     struct processes source; /* those that have had the feed's revisions */
+    uint64_t snapshot_index; /* of the last one that the member had received when the feed began */
     uint64_t looked_ms, changed_ms, sealed_ms, published_ms;
     uint64_t cut_off_ms; /* when the member last had neither a quorum nor revisions to upload */
     uint64_t lagging_ms; /* since when the head has lacked this revision or change of leases: */

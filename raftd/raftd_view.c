@@ -146,10 +146,13 @@ static void put_standbys(const struct raftd *r, struct buf *b)
 /* An entry beyond the commit index may yet be replaced. */
 static void put_predecessors(const struct predecessors *p, uint64_t commit_index, struct buf *b)
 {
-    buf_appendf(b, ",\"predecessors\":[");
+    buf_appendf(b, ",\"after_index\":%" PRIu64 ",\"predecessors\":[", p->after);
     for (size_t i = 0; i < p->count; i++)
-        buf_appendf(b, "%s{\"process\":\"%" PRIx64 "\",\"commit_index\":%" PRIu64 "}",
-                    i > 0 ? "," : "", p->list[i].process, MIN(p->list[i].index, commit_index));
+        buf_appendf(b,
+                    "%s{\"process\":\"%" PRIx64 "\",\"after_index\":%" PRIu64
+                    ",\"commit_index\":%" PRIu64 "}",
+                    i > 0 ? "," : "", p->list[i].process, p->list[i].after,
+                    MIN(p->list[i].index, commit_index));
     buf_append_u8(b, ']');
 }
 

@@ -57,7 +57,7 @@ static size_t find_least_needed(const struct predecessors *p)
 }
 
 /* The next process attributes the whole log to it. */
-static void add(struct predecessors *p, uint64_t process, uint64_t supervisor)
+static void add(struct predecessors *p, uint64_t process, uint64_t supervisor, uint64_t after)
 {
     size_t at = 0;
 
@@ -67,7 +67,7 @@ static void add(struct predecessors *p, uint64_t process, uint64_t supervisor)
         at = find_least_needed(p);
     p->count += at == p->count;
     memmove(p->list + 1, p->list, at * sizeof(p->list[0]));
-    p->list[0] = (struct predecessor){process, supervisor, UINT64_MAX, time(NULL)};
+    p->list[0] = (struct predecessor){process, supervisor, UINT64_MAX, after, time(NULL)};
 }
 
 bool predecessors_follow(struct predecessors *p, uint64_t leader, uint64_t index)
@@ -76,8 +76,14 @@ bool predecessors_follow(struct predecessors *p, uint64_t leader, uint64_t index
 
     p->leader = leader;
     if (is_new)
-        add(p, leader, 0);
+        add(p, leader, 0, 0);
     return limit(p, index) || is_new;
+}
+
+void predecessors_replace(struct predecessors *p, uint64_t leader, uint64_t index)
+{
+    *p = (struct predecessors){.supervisor = p->supervisor, .after = index};
+    predecessors_follow(p, leader, index);
 }
 
 int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process,
@@ -86,6 +92,6 @@ int predecessors_write(const char *member_dir, const struct predecessors *earlie
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_PREDECESSORS, member_dir);
     struct predecessors all = *earlier;
 
-    add(&all, process, all.supervisor);
+    add(&all, process, all.supervisor, all.after);
     return atomic_file_write(path, bytes_of(all.list, all.count * sizeof(all.list[0])), 0600, sync);
 }

@@ -15,6 +15,7 @@
 
 struct predecessor {
     uint64_t process, supervisor, index;
+    uint64_t after; /* The entries up to this one have come from another process, as a snapshot. */
     int64_t started_s; /* Unix time */
 };
 
@@ -22,6 +23,7 @@ struct predecessors {
     struct predecessor list[32]; /* newest first */
     size_t count;
     uint64_t supervisor; /* the running one; 0: none */
+    uint64_t after;      /* of the running process */
     uint64_t leader;     /* the other member's process whose log this one follows; 0: none */
 };
 
@@ -31,6 +33,8 @@ void predecessors_read(const char *member_dir, uint64_t last_index, uint64_t sup
 /* The entries after `index` come from that process, or from this one or an unknown one if it is 0.
  * Those that they replace are given up. Returns whether that has changed the list. */
 bool predecessors_follow(struct predecessors *p, uint64_t leader, uint64_t index);
+/* A snapshot up to `index` replaces the log. Its sender may have another history than all others. */
+void predecessors_replace(struct predecessors *p, uint64_t leader, uint64_t index);
 /* Adds the running process, to which the next one attributes the whole log. Returns 0 or a negative
  * errno. */
 int predecessors_write(const char *member_dir, const struct predecessors *earlier, uint64_t process,

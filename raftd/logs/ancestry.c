@@ -23,7 +23,6 @@ void ancestry_init(struct ancestry *a, const struct raftd_self *self, const stru
         return;
     predecessors_read(disk_member_dir(disk), wal_info(wal)->last_index, supervisor,
                       &a->predecessors);
-    a->commit_index = wal_info(wal)->hard_state.commit;
 }
 
 /* Returns whether the list has changed. A leader's process is known only once it has been dialled, which
@@ -34,9 +33,12 @@ static bool follow_leader(struct ancestry *a, const struct raft *raft, uint64_t 
     struct raft_status status;
     raft_term term;
 
-    if (rd->has_snapshot || rd->entry_count > 0)
-        return predecessors_follow(&a->predecessors, leader,
-                                   rd->has_snapshot ? a->commit_index : rd->entries[0]->index - 1);
+    if (rd->has_snapshot) {
+        predecessors_replace(&a->predecessors, leader, rd->snapshot->index);
+        return true;
+    }
+    if (rd->entry_count > 0)
+        return predecessors_follow(&a->predecessors, leader, rd->entries[0]->index - 1);
     if (leader == 0 || leader == a->predecessors.leader)
         return false;
     raft_get_status(raft, &status);
@@ -52,8 +54,6 @@ void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const stru
         follow_leader(a, raft, peers != NULL ? peers_process(peers, raft_leader(raft)) : 0, rd);
     int e;
 
-    if (rd->has_hard_state)
-        a->commit_index = rd->hard_state.commit;
     a->is_written = a->is_written && !has_changed;
     if (a->is_written || (!changes_log && raft_leader(raft) == 0) ||
         self_now_ms(a->self) < a->retry_ms)

@@ -14,9 +14,8 @@ struct ancestry {
     const struct raftd_self *self;
     const struct disk *disk;
     struct predecessors predecessors;
-    uint64_t commit_index; /* of the last ready */
-    uint64_t retry_ms;     /* after a failed write */
-    bool is_written;       /* The file has the list and this process. */
+    uint64_t retry_ms; /* after a failed write */
+    bool is_written;   /* The file has the list and this process. */
 };
 
 /* Borrows both, and reads the file. */

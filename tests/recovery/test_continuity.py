@@ -6,6 +6,7 @@ import random
 import re
 import shutil
 import signal
+import subprocess
 
 from tests.corruption import bolt
 from tests.lib import Cluster, expect, links, options, until
@@ -282,14 +283,17 @@ def test_a_machine_that_is_restored_with_its_memory(case):
         archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
 
 
-def test_an_archiver_notices_a_witness_that_it_has_forgotten():
-    """It was restored with the member's memory."""
-    with running(archive=False) as (site, archiver, client):
+@options(cases={"archive": True, "backups": False})
+def test_an_archiver_notices_a_record_that_it_has_forgotten(case):
+    """It was restored with the member's memory, which has made the revision again at the same time."""
+    with running(archive=case) as (site, archiver, client):
         await_record(site, [archiver], put(client, "key"))
         archiver.proc.send_signal(signal.SIGSTOP)
-        antedate(site, 0, revision=100)
+        twin = site.archiver(archiver.member)
+        twin.state += ".twin"
+        await_record(site, [twin.start()], put(client, "key"))
+        twin.stop()
         archiver.proc.send_signal(signal.SIGCONT)
-        put(client, "key")
         archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
 
 
@@ -302,17 +306,17 @@ def test_a_running_member_that_receives_another_history(case):
         archiver = site.archiver(kept).start()
         archiver.reach(1)
         cluster.settle()
+        cluster.move_leader(copied)
         absent.stop()
         copied.freeze()
         shutil.copytree(copied.data_dir, saved)
         copied.thaw()
         write_up_to(cluster, values := [], 1, "lost")
-        timeline, recorded_ms = await_record(site, [archiver], 2), now_ms()
+        timeline = await_record(site, [archiver], 2)
         kept.freeze()
         copied.crash()
         shutil.rmtree(copied.data_dir)
         shutil.copytree(saved, copied.data_dir)
-        until("the error of times has passed", lambda: now_ms() > recorded_ms + 2500)
         start_together([copied, absent])
         cluster.move_leader(absent)
         with cluster.client(absent) as client:
@@ -355,8 +359,11 @@ def test_a_member_that_has_lagged_does_not_vouch(case):
             with cluster.client(*copied) as client:
                 values = ["copy"] * (insist(put, client, "key", "copy") - 1)
             cluster.move_leader(copied[1])
-            cluster.links.reconnect(lagging, copied[1])  # The former leader's socket still has the lost entry.
             lagging.thaw()
+            until("it has given up the sockets that hold the lost entry", lambda: not subprocess.run(
+                ["ip", "netns", "exec", lagging.host.name, "ss", "-Htn", "state", "established", "dst", copied[1].host.ip],
+                capture_output=True, check=True).stdout, 60)
+            cluster.links.reconnect(lagging, copied[1])
             other.start().wait("it begins a timeline", lambda s: s["timeline"] not in ("", timeline) and s["backup_ms"])
             expect("the newest state", fetched_values(site), values)
 
