@@ -435,7 +435,7 @@ static int check_remembered(struct site *s, const struct head *record, struct io
 
     if (!provenance_is_known(&record->provenance) ||
         record->provenance.processes.list[0] != m->seen.generation || m->first_revision == 0 ||
-        record->revision <= MAX(m->first_revision, s->recorded))
+        record->revision <= MAX(m->first_revision, m->recorded))
         return 0;
     s->continuity.is_broken = true;
     return fail_unproven(s, record->revision, e);
@@ -537,7 +537,7 @@ static int renew_witness(struct site *s, struct io_error *e)
         return 0;
     witness.provenance =
         (struct provenance){s->member.seen.processes, (uint64_t)s->member.seen.raft_index};
-    s->recorded = MAX(s->recorded, witness.revision);
+    s->member.recorded = MAX(s->member.recorded, witness.revision);
     if (witness_put(&s->witnesses, s->store, &s->timeline.id, c->backup.text, &witness, e) != 0)
         return -1;
     c->witnessed = witness.revision;

@@ -208,6 +208,12 @@ static void on_page(void *user, struct bytes message)
     struct round *r = &f->round;
     struct page p = page_of(message);
 
+    /* A snapshot may be of another history, so nothing after it is covered before an observation. */
+    if (pb_find_u64(message, PB_LEASES_RESPONSE__LOADED_INDEX) >
+        MAX(f->read_index, f->member->seen.commit_index)) {
+        io_fail(&f->error, IO_TRANSIENT, "it has just loaded its keyspace");
+        return;
+    }
     /* A member that lags behind the archive has nothing new. */
     if (p.end.index >= f->cursor.index) {
         take_items(f, &p, message);

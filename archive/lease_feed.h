@@ -14,7 +14,7 @@ struct lease_feed_state {
      * its revision holds back no segment. */
     struct lease_cursor cursor;
     uint64_t read_index; /* No change follows the cursor up to this entry. */
-    uint64_t leader;     /* another member's process that has that entry; 0: unknown */
+    uint64_t leader;     /* the last other process that had led the member then; 0: unknown */
     struct lease_object
         object;           /* of the changes that await their upload; without a name and a WAL */
     struct bytes changes; /* those, for lease_log_make; valid until the loop runs */

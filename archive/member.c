@@ -288,6 +288,8 @@ int member_observe(struct member *m, struct io_error *e)
         return io_fail(e, IO_TRANSIENT, "the member at %s has just been restarted or replaced",
                        m->endpoint);
     o.is_current = o.is_current && has_leader;
+    if (o.generation != m->seen.generation)
+        m->first_revision = m->recorded = 0;
     m->seen = o;
     if (o.is_current && m->first_revision == 0)
         m->first_revision = o.revision;

@@ -62,7 +62,9 @@ struct member {
     struct loop *loop;
     struct grpc_channel *channel;
     struct observation seen; /* the latest */
-    int64_t first_revision;  /* of the first one that was current; 0: none yet */
+    /* Since the member's start, or 0: its first current revision, and the highest one that a caller has
+     * tried to put in a head or witness. */
+    int64_t first_revision, recorded;
     bool has_clock;
     int64_t clock_offset_ms;               /* from the monotonic clock to the cluster's */
     int64_t confirmed_ms, confirmed_at_ms; /* the last such time, and the monotonic one after it */

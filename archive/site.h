@@ -40,8 +40,6 @@ struct site {
     uint64_t wal;             /* the member's at that time */
     struct findings findings; /* of its last rehearsal */
     struct continuity continuity;
-    int64_t
-        recorded; /* the highest revision that this process has tried to put in a head or witness */
     struct series heads, witnesses, claims;
     struct wals enrolled; /* the last ones that were written there */
 };

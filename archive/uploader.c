@@ -195,7 +195,7 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
         clock_monotonic_ms() - u->wanted_ms > WANTED_PERIODS * s->args->period_ms)
         s->timeline.head.leases_wanted = (struct lease_cursor){0};
     u->is_unpublished = true;
-    s->recorded = MAX(s->recorded, s->timeline.head.revision);
+    s->member.recorded = MAX(s->member.recorded, s->timeline.head.revision);
     if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
     u->is_unpublished = false;

@@ -558,6 +558,7 @@ int lease_table_replay(struct lease_table *t, struct bytes ops)
 
 void lease_table_loaded_at(struct lease_table *t, uint64_t index, int64_t revision)
 {
+    t->loaded_index = index;
     if (t->journal.is_incomplete)
         lease_journal_begin(&t->journal, index, revision, lease_table_sequence(t));
 }

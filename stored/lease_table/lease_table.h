@@ -89,9 +89,10 @@ struct lease_table {
     uint64_t change_count; /* rises with everything an observer could be told of */
     const struct lease_observer *observer;
     void *observer_user;
-    struct list views; /* lease_view.h */
-    size_t missing;    /* while it is loaded */
-    uint64_t digest;   /* of the clients' leases; see lease_digest */
+    struct list views;     /* lease_view.h */
+    size_t missing;        /* while it is loaded */
+    uint64_t digest;       /* of the clients' leases; see lease_digest */
+    uint64_t loaded_index; /* of the checkpoint or snapshot from which it was read */
     struct lease_journal journal;
 };
 

@@ -52,6 +52,7 @@ void lease_history_respond(struct kv *kv, const struct kv_header *header, uint64
     kv_put_header(out, header, state.revision);
     pb_put_u64(out, PB_LEASES_RESPONSE__INDEX, state.applied_index);
     pb_put_u64(out, PB_LEASES_RESPONSE__LEADER_PROCESS, leader_process);
+    pb_put_u64(out, PB_LEASES_RESPONSE__LOADED_INDEX, t->loaded_index);
     pb_put_u64(out, PB_LEASES_RESPONSE__SEQUENCE, lease_table_sequence(t));
     pb_put_u64(out, PB_LEASES_RESPONSE__DIGEST, t->digest);
     pb_put_i64(out, PB_LEASES_RESPONSE__NOW_MS,

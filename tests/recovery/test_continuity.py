@@ -297,10 +297,11 @@ def test_an_archiver_notices_a_record_that_it_has_forgotten(case):
         archiver.wait("it begins a timeline", lambda status: status["timeline"].startswith("0002"))
 
 
-@options(cases={"archive": True, "backups": False})
+@options(cases={"archive": (True, False), "backups": (False, False), "last-upload": (True, True)})
 def test_a_running_member_that_receives_another_history(case):
     """A member that was away and one that is rolled back form a quorum, and send it a snapshot."""
-    with Cluster(3, [*QUICK, "--snapshot-count=10", "--snapshot-catchup-entries=5"]) as cluster, Site(cluster.start(), archive=case) as site:
+    archive, stops = case
+    with Cluster(3, [*QUICK, "--snapshot-count=10", "--snapshot-catchup-entries=5"]) as cluster, Site(cluster.start(), archive=archive) as site:
         (kept, copied, absent), saved = cluster.members, f"{site.dir}/saved"
         site.check(kept)
         archiver = site.archiver(kept).start()
@@ -311,7 +312,10 @@ def test_a_running_member_that_receives_another_history(case):
         copied.freeze()
         shutil.copytree(copied.data_dir, saved)
         copied.thaw()
+        archiver.stop()
+        archiver.period_s = 120 if stops else archiver.period_s  # Steps are then rare, but rewriting the settings causes one.
         write_up_to(cluster, values := [], 1, "lost")
+        archiver.start().wait("it uploads", lambda status: not stops or status["archive_revision"] == 2 or site.set())
         timeline = await_record(site, [archiver], 2)
         kept.freeze()
         copied.crash()
@@ -324,8 +328,12 @@ def test_a_running_member_that_receives_another_history(case):
                 pass
         absent.wait_log(re.compile(r"the log begins at \d{3}"))
         kept.thaw()
-        archiver.wait("it begins a timeline", lambda s: s["timeline"] != timeline and s["backup_revision"] == last)
-        expect("the original", fetched_values(site, None, "--timeline", timeline), values if case else [])
+        if stops:
+            cluster.settle()
+            archiver.stop()
+        else:
+            archiver.wait("it begins a timeline", lambda s: s["timeline"] != timeline and s["backup_revision"] == last)
+        expect("the original", fetched_values(site, None, "--timeline", timeline), values if archive else [])
 
 
 @options(cases={"archive": True, "backups": False})
