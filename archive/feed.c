@@ -14,6 +14,7 @@
 #include "lib/etcd/lease_origin.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
+#include "lib/util/crc32c.h"
 #include "lib/util/disk_space.h"
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
@@ -41,6 +42,7 @@ struct spool {
     struct scratch file;
     uint64_t whole_bytes; /* up to the end of revision `last` */
     int64_t first, last;
+    struct segment_link to_segment, to_revision; /* the ones before it */
     struct time_mark *arrivals;
     struct lease_ttl *leases;
     size_t arrival_count, lease_count;
@@ -68,14 +70,14 @@ struct feed {
     int64_t made_after_ms; /* Every revision that is yet to arrive was made later. */
 
     struct grpc_rpc *watch;
-    bool is_over;      /* the watch is to be closed */
-    bool is_created;   /* the member has accepted it */
-    bool is_confirmed; /* since then, the member was seen to be of the same cluster */
-    bool has_doubt;    /* it has sent something before that */
-    bool skips_check;  /* open->last is compacted, but the next revision is not */
-    int64_t reading;   /* the revision of which only a part has arrived, or 0 */
-    int64_t now_ms;    /* when the latest response arrived */
-    uint32_t crc;
+    bool is_over;           /* the watch is to be closed */
+    bool is_created;        /* the member has accepted it */
+    bool is_confirmed;      /* since then, the member was seen to be of the same cluster */
+    bool has_doubt;         /* it has sent something before that */
+    bool skips_check;       /* open->last is compacted, but the next revision is not */
+    int64_t reading;        /* the revision of which only a part has arrived, or 0 */
+    int64_t now_ms;         /* when the latest response arrived */
+    uint32_t crc, link_crc; /* of that revision, without and with the values */
     uint64_t opened_generation, checked_generation; /* of the member */
     struct feed_state state;
     struct io_error error;
@@ -280,6 +282,8 @@ static void end_revision(struct feed *f)
         f->state.is_diverged = f->is_over = true;
         return;
     }
+    if (f->reading < s->first && s->to_revision.first == 0)
+        s->to_revision = (struct segment_link){f->reading, f->link_crc};
     if (f->reading > s->last) {
         note_arrival(f);
         s->last = f->reading;
@@ -290,7 +294,7 @@ static void end_revision(struct feed *f)
     f->tail = tail;
     f->state.is_checked = true;
     f->reading = 0;
-    f->crc = 0;
+    f->crc = f->link_crc = 0;
     f->is_over = s->whole_bytes >= 2 * (uint64_t)SEGMENT_BYTES;
 }
 
@@ -315,8 +319,10 @@ static void take_event(struct feed *f, struct bytes event)
     }
     f->reading = c.revision;
     f->crc = fingerprint_add(f->crc, &c);
-    if (c.revision == s->last)
+    if (c.revision == s->last) {
+        f->link_crc = crc32c(f->link_crc, event.data, event.len);
         return;
+    }
     if (c.lease != 0)
         note_use(f, &c);
     segment_put_event(&s->file.pending, event);
@@ -327,7 +333,7 @@ static void forget_watch(struct feed *f)
 {
     f->watch = NULL;
     f->reading = 0;
-    f->crc = 0;
+    f->crc = f->link_crc = 0;
     scratch_truncate(&f->open->file, f->open->whole_bytes);
 }
 
@@ -548,6 +554,24 @@ static int cover_by_leases(struct feed *f, struct io_error *e)
     return leases.cursor.revision < s->last ? cut_back(f, leases.cursor.revision, e) : 0;
 }
 
+/* The second link serves a restore whose backup lies inside the closed segment. */
+static int link_segments(struct feed *f, struct io_error *e)
+{
+    struct spool *s = f->closed;
+    struct bytes content;
+    struct pb_reader r;
+
+    if (scratch_view(&s->file, &content, e) != 0)
+        return -1;
+    r = segment_events_of(content);
+    if (s->first < s->last)
+        f->open->to_segment = segment_link_of(&r, s->first, s->last);
+    f->open->to_revision = segment_link_of(&r, s->last, s->last);
+    segment_put_link(&s->file.pending, &s->to_segment);
+    segment_put_link(&s->file.pending, &s->to_revision);
+    return 0;
+}
+
 /* Returns the latest of the cluster's times, or 0. An arrival does not count: it can be days late,
  * and the cluster may have gone on meanwhile. */
 static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_revision)
@@ -610,7 +634,7 @@ int feed_seal(struct feed *f, const struct timeline_id *id, uint64_t wal, struct
     f->open = spool_new(f, s->last);
     f->sealed = (struct sealed){.object = {.first = s->first, .last = s->last}, .tail = f->tail};
     open_watch(f);
-    if (cover_by_leases(f, e) != 0)
+    if (cover_by_leases(f, e) != 0 || link_segments(f, e) != 0)
         return -1;
     segment_put_lease_index(&s->file.pending, lease_feed_state(f->leases).cursor.index);
     if (o->is_current)

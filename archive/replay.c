@@ -1,6 +1,7 @@
 /*
  * Segments are read in the order of their first revisions, all of them: where they overlap, they
- * must agree. A bad one is an error unless others have all its revisions.
+ * must agree, and each must follow the revisions that it has links to. A bad one is an error unless
+ * others have all its revisions.
  */
 #include "archive/replay.h"
 
@@ -19,6 +20,8 @@ struct progress {
     size_t next;         /* segment */
     struct io_error bad; /* the last bad one */
     size_t overlap;      /* the offset of an event at or before the first one of the next segment */
+    size_t linked;       /* the offset of the first event of the last link, */
+    int64_t linked_first; /* and its revision */
 };
 
 /* Stops before the first new revision that is later than the time. */
@@ -67,6 +70,33 @@ static int compare_overlap(struct progress *p, struct pb_reader *in, int64_t fir
     if (segment_next_event(&old, &known, &same) && same.revision == last)
         return io_fail(e, IO_CORRUPT, "about revision %" PRId64, last);
     return 0;
+}
+
+/* A clone's segment can take the place of the original's, if that has the same name or is lost. */
+static enum status check_links(struct progress *p, const struct segment_object *object,
+                               const struct segment *s, struct io_error *e)
+{
+    for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++) {
+        struct pb_reader r;
+        struct bytes all;
+
+        if (l->first <= p->plan->backup->revision)
+            continue;
+        if (scratch_view(&p->replay->events, &all, e) != 0)
+            return STATUS_FAILED;
+        if (l->first < p->linked_first)
+            p->linked = 0;
+        r = pb_reader(bytes_of(all.data + p->linked, all.len - p->linked));
+        if (segment_link_of(&r, l->first, object->first - 1).crc != l->crc)
+            return REFUSE(
+                e, STATUS_NOT_RESTORABLE,
+                "%s does not continue the segment before it, so one is of another history. "
+                "Restorable with --to: revisions up to %" PRId64,
+                object->name, l->first - 1);
+        p->linked = (size_t)(r.pos - all.data);
+        p->linked_first = l->first;
+    }
+    return STATUS_OK;
 }
 
 static enum status take_segment(struct progress *p, const struct segment_object *object,
@@ -163,8 +193,10 @@ static enum status take_download(struct progress *p, const struct segment_object
     if (object->first > MIN(p->replay->revision + 1, p->goal))
         return STATUS_OK;
     status = open_segment(p->plan, object, d, &s, e);
-    if (status == STATUS_OK)
-        return take_segment(p, object, &s, e);
+    if (status == STATUS_OK) {
+        status = check_links(p, object, &s, e);
+        return status == STATUS_OK ? take_segment(p, object, &s, e) : status;
+    }
     if (status != STATUS_NOT_RESTORABLE)
         return status;
     if (p->bad.code != IO_OK)

@@ -11,7 +11,20 @@
 #define MAGIC BYTES_LIT("conclave segment 1\n")
 
 enum { CRC_BYTES = 4 };
-enum { EVENT = 1, MARK, LEASE, TIMELINE, FIRST, LAST, UNTIL_MS, COMPACT_REVISION, WAL, LOG_INDEX };
+enum {
+    EVENT = 1,
+    MARK,
+    LEASE,
+    TIMELINE,
+    FIRST,
+    LAST,
+    UNTIL_MS,
+    COMPACT_REVISION,
+    WAL,
+    LOG_INDEX,
+    LINK
+};
+enum { LINK_FIRST = 1, LINK_CRC };
 enum { MARK_REVISION = 1, MARK_TIME_MS, MARK_IS_ARRIVAL };
 enum { LEASE_ID = 1, LEASE_TTL, LEASE_FROM, LEASE_TO, LEASE_IS_GRANT };
 
@@ -96,6 +109,17 @@ void segment_put_lease(struct buf *out, const struct lease_ttl *lease)
     pb_put_message(out, LEASE, buf_bytes(&m));
 }
 
+void segment_put_link(struct buf *out, const struct segment_link *link)
+{
+    CLEANUP(buf_fini) struct buf m = BUF_INIT;
+
+    if (link->first == 0)
+        return;
+    pb_put_i64(&m, LINK_FIRST, link->first);
+    pb_put_u64(&m, LINK_CRC, link->crc);
+    pb_put_message(out, LINK, buf_bytes(&m));
+}
+
 void segment_put_lease_index(struct buf *out, uint64_t index)
 {
     pb_put_u64(out, LOG_INDEX, index);
@@ -138,6 +162,20 @@ bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct cha
     return true;
 }
 
+struct segment_link segment_link_of(struct pb_reader *r, int64_t first, int64_t last)
+{
+    struct segment_link link = {.first = first};
+    struct bytes event;
+    struct change c;
+
+    for (struct pb_reader ahead = *r; segment_next_event(&ahead, &event, &c) && c.revision <= last;)
+        if (c.revision < first)
+            *r = ahead;
+        else
+            link.crc = crc32c(link.crc, event.data, event.len);
+    return link;
+}
+
 static struct lease_ttl parse_lease(struct bytes m)
 {
     return (struct lease_ttl){.id = (int64_t)pb_find_u64(m, LEASE_ID),
@@ -158,6 +196,10 @@ static bool parse_lists(struct pb_reader r, const struct segment_object *s, stru
             return false;
         if (f.number == LEASE && f.type == PB_LENGTH)
             APPEND(ret->leases, ret->lease_count) = parse_lease(f.bytes);
+        if (f.number == LINK && f.type == PB_LENGTH && ret->link_count < ARRAY_LEN(ret->links))
+            ret->links[ret->link_count++] =
+                (struct segment_link){(int64_t)pb_find_u64(f.bytes, LINK_FIRST),
+                                      (uint32_t)pb_find_u64(f.bytes, LINK_CRC)};
         if (f.number == MARK && f.type == PB_LENGTH) {
             struct time_mark mark = {(int64_t)pb_find_u64(f.bytes, MARK_REVISION),
                                      (int64_t)pb_find_u64(f.bytes, MARK_TIME_MS),

@@ -37,11 +37,22 @@ struct lease_ttl {
     bool is_grant;    /* The lease did not exist before `from`; otherwise that is not known. */
 };
 
-/* Writing: begin, the events, the marks and leases in any order, and end. */
+/* The events that the uploader has seen from revision `first` up to its segment. Unlike a fingerprint,
+ * this covers the values, because it is encrypted with them. */
+struct segment_link {
+    int64_t first; /* 0: none */
+    uint32_t crc;  /* of the events, one after the other */
+};
+
+/* Reads verified events up to revision `last`, and leaves `r` at the first one of the link. */
+struct segment_link segment_link_of(struct pb_reader *r, int64_t first, int64_t last);
+
+/* Writing: begin, the events, the marks, leases and links in any order, and end. */
 void segment_begin(struct buf *out);
 void segment_put_event(struct buf *out, struct bytes event);
 void segment_put_mark(struct buf *out, const struct time_mark *mark);
 void segment_put_lease(struct buf *out, const struct lease_ttl *lease);
+void segment_put_link(struct buf *out, const struct segment_link *link);
 void segment_put_lease_index(struct buf *out, uint64_t index);
 int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
                 const struct segment_object *s, int64_t compact_revision, struct io_error *e);
@@ -54,7 +65,8 @@ struct segment {
     struct bytes events; /* for segment_next_event */
     struct time_mark *marks;
     struct lease_ttl *leases;
-    size_t mark_count, lease_count;
+    struct segment_link links[2];
+    size_t mark_count, lease_count, link_count;
     int64_t compact_revision;
     uint64_t lease_index; /* Its revisions need no later lease log; 0: it does not say. */
 };

@@ -184,6 +184,35 @@ def test_clones_that_write_alike_part():
         expect("the original's", fetched_values(site, None, "--timeline", first.status()["timeline"]), ["both", "ours"])
 
 
+@options(cases={"same-uploader": False, "takeover": True})
+def test_a_segment_of_a_clone_is_not_continued(case):
+    """It replaces the original's if both get the same name. Only an earlier one of its revisions differs, unless an uploader has begun since."""
+    def upload(archiver, *values):
+        archiver.stop()
+        with archiver.member.client() as client:
+            last = [insist(put, client, "key", value) for value in values][-1]
+        archiver.start().reach(last)
+    with running() as (site, archiver, client), Cluster(1, QUICK) as clones:
+        original, (clone,) = archiver.member, clones.members
+        restart(original, lambda: (original.stop(), shutil.copytree(original.data_dir, clone.data_dir)))
+        archiver.stop()
+        with Site(clones.start()) as other:
+            shutil.copytree(site.location, other.location)
+            upload(other.archiver(clone), "copy", "copy" if case else "both")
+        upload(archiver, "ours", "both")
+        if case:
+            upload(archiver, "more")
+        else:
+            archiver.reach(put(client, "key", "more"))
+        archiver.stop()
+        expect("the values before", fetched_values(site), ["ours", "both", "more"])
+        for path in site.files("*/segments/*")[:-1]:
+            os.remove(path)
+        for path in other.files("*/segments/*"):
+            shutil.copy(path, path.replace(other.location, site.location))
+        expect("the refusal", "does not continue the segment before it" in site.refusal())
+
+
 def test_clones_without_an_archive_part_before_their_next_backup():
     with running(archive=False) as (site, first, client), Cluster(1, QUICK) as clones:
         original, (clone,) = first.member, clones.members
