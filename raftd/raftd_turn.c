@@ -95,7 +95,8 @@ static bool carry_out_readies(struct raftd *r)
     while ((rd = readies_take(r->readies)) != NULL) {
         soft_changed = soft_changed || rd->soft_changed;
         forks_refresh(r->forks);
-        ancestry_note_ready(&r->ancestry, consensus_raft(r->consensus), r->peers, rd);
+        if (ancestry_note_ready(&r->ancestry, consensus_raft(r->consensus), r->peers, rd))
+            readies_call_first(r->readies, ancestry_write, &r->ancestry);
         act_on(r, rd);
         readies_submit(r->readies);
         readies_finish(r->readies); /* A ready without a write is done when those before it are. */
@@ -175,7 +176,7 @@ void raftd_turn(void *user)
     campaign_if_alone(r, raft);
     soft_changed = carry_out_readies(r);
     timeline_note(r->timeline, raft, loop_clock_ns());
-    if (!raft_has_ready(raft))
+    if (!raft_has_ready(raft) && !readies_delay_snapshot(r->readies))
         snap_receiver_settle(r->snap_receiver);
     leader_known = soft_changed && raft_leader(raft) != 0;
     if (soft_changed) {

@@ -19,6 +19,7 @@ void ancestry_init(struct ancestry *a, const struct raftd_self *self, const stru
     uint64_t supervisor = daemon_common(self->daemon)->supervisor_id;
 
     *a = (struct ancestry){.self = self, .disk = disk, .predecessors.supervisor = supervisor};
+    pthread_mutex_init(&a->lock, NULL);
     if (wal == NULL)
         return;
     predecessors_read(disk_member_dir(disk), wal_info(wal)->last_index, supervisor,
@@ -46,23 +47,38 @@ static bool follow_leader(struct ancestry *a, const struct raft *raft, uint64_t 
            predecessors_follow(&a->predecessors, leader, status.last_index);
 }
 
-void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct peers *peers,
+bool ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct peers *peers,
                          const struct raft_ready *rd)
 {
     bool changes_log = rd->has_snapshot || rd->entry_count > 0;
     bool has_changed =
         follow_leader(a, raft, peers != NULL ? peers_process(peers, raft_leader(raft)) : 0, rd);
+
+    if (has_changed ||
+        (atomic_load(&a->has_failed) && self_now_ms(a->self) >= a->handed_over_ms + RETRY_MS))
+        a->is_handed_over = false;
+    if (a->is_handed_over || (!changes_log && raft_leader(raft) == 0))
+        return false;
+    pthread_mutex_lock(&a->lock);
+    a->to_write = a->predecessors;
+    pthread_mutex_unlock(&a->lock);
+    a->is_handed_over = true;
+    a->handed_over_ms = self_now_ms(a->self);
+    return true;
+}
+
+void ancestry_write(void *ancestry)
+{
+    struct ancestry *a = ancestry;
+    struct predecessors list;
     int e;
 
-    a->is_written = a->is_written && !has_changed;
-    if (a->is_written || (!changes_log && raft_leader(raft) == 0) ||
-        self_now_ms(a->self) < a->retry_ms)
-        return;
-    e = predecessors_write(disk_member_dir(a->disk), &a->predecessors, a->self->process,
+    pthread_mutex_lock(&a->lock);
+    list = a->to_write;
+    pthread_mutex_unlock(&a->lock);
+    e = predecessors_write(disk_member_dir(a->disk), &list, a->self->process,
                            !a->self->conf->unsafe_no_fsync);
-    if (e != 0 && a->retry_ms == 0)
+    if (!atomic_exchange(&a->has_failed, e != 0) && e != 0)
         log_warn("cannot write %s/" DATA_PREDECESSORS ": %s", disk_member_dir(a->disk),
                  strerror(-e));
-    a->is_written = e == 0;
-    a->retry_ms = e == 0 ? 0 : self_now_ms(a->self) + RETRY_MS;
 }

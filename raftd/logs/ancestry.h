@@ -2,6 +2,8 @@
 #ifndef CONCLAVE_RAFTD_LOGS_ANCESTRY_H
 #define CONCLAVE_RAFTD_LOGS_ANCESTRY_H
 
+#include <pthread.h>
+#include <stdatomic.h>
 #include "lib/datadir/predecessors.h"
 
 struct disk;
@@ -14,14 +16,19 @@ struct ancestry {
     const struct raftd_self *self;
     const struct disk *disk;
     struct predecessors predecessors;
-    uint64_t retry_ms; /* after a failed write */
-    bool is_written;   /* The file has the list and this process. */
+    bool is_handed_over;     /* `to_write` is that list. */
+    uint64_t handed_over_ms; /* the last time */
+    pthread_mutex_t lock;    /* for `to_write` */
+    struct predecessors to_write;
+    atomic_bool has_failed; /* the last write */
 };
 
 /* Borrows both, and reads the file. */
 void ancestry_init(struct ancestry *a, const struct raftd_self *self, const struct disk *disk);
-/* Precedes the ready's write. Blocks at each new leader. */
-void ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct peers *peers,
+/* Returns whether ancestry_write must precede the ready's write. */
+bool ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct peers *peers,
                          const struct raft_ready *rd);
+/* Blocks, so it is for the log's thread. */
+void ancestry_write(void *ancestry);
 
 #endif

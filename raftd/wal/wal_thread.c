@@ -33,6 +33,11 @@ enum prepare_state {
     PREPARE_READY,
 };
 
+struct call {
+    void (*run)(void *user); /* NULL: none */
+    void *user;
+};
+
 struct wal_thread {
     struct wal_thread_args args;
     struct wal *wal;
@@ -51,6 +56,7 @@ struct wal_thread {
     pthread_mutex_t lock; /* for all below */
     pthread_cond_t work;
     struct wal_queue incoming;
+    struct call incoming_call;
     uint64_t incoming_sequence;
     bool incoming_due; /* somebody waits for it */
     bool stop;
@@ -294,6 +300,13 @@ static void run_group(struct wal_thread *t)
     pthread_mutex_unlock(&t->lock);
 }
 
+static void run_call(struct wal_thread *t, struct call call)
+{
+    atomic_store(&t->busy_since_ns, loop_clock_ns());
+    call.run(call.user);
+    atomic_store(&t->busy_since_ns, 0);
+}
+
 static void *log_main(void *arg)
 {
     struct wal_thread *t = arg;
@@ -301,6 +314,7 @@ static void *log_main(void *arg)
     pthread_mutex_lock(&t->lock);
     for (;;) {
         struct wal_queue swap;
+        struct call call;
         uint64_t sequence;
 
         while (!t->incoming_due && !t->stop)
@@ -311,9 +325,13 @@ static void *log_main(void *arg)
         t->working = t->incoming;
         t->incoming = swap;
         sequence = t->incoming_sequence;
+        call = t->incoming_call;
+        t->incoming_call.run = NULL;
         t->incoming_due = false;
         pthread_mutex_unlock(&t->lock);
 
+        if (call.run != NULL)
+            run_call(t, call);
         if (t->working.count != 0)
             run_group(t);
 
@@ -454,6 +472,16 @@ uint64_t wal_thread_submit(struct wal_thread *t, const struct wal_batch *batch, 
     hand_over(t, must_sync);
     if (t->wal->offset > t->wal->capacity / 2)
         want_prepared(t, t->wal->segments[t->wal->segment_count - 1].sequence + 1);
+    return t->submitted;
+}
+
+uint64_t wal_thread_call_first(struct wal_thread *t, void (*run)(void *user), void *user)
+{
+    pthread_mutex_lock(&t->lock);
+    t->incoming_call = (struct call){run, user};
+    pthread_mutex_unlock(&t->lock);
+    t->submitted++;
+    hand_over(t, true);
     return t->submitted;
 }
 

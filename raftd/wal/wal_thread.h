@@ -47,6 +47,10 @@ void wal_thread_free(struct wal_thread *t);
  * needs to wait for it. */
 uint64_t wal_thread_submit(struct wal_thread *t, const struct wal_batch *batch, bool must_sync);
 
+/* Has the log's thread call `run` before it writes anything more, for a file that must never be older than
+ * the log. It replaces a call that has not begun. Returns the sequence number to wait for. */
+uint64_t wal_thread_call_first(struct wal_thread *t, void (*run)(void *user), void *user);
+
 /* As wal_trim, later. */
 void wal_thread_trim(struct wal_thread *t, uint64_t index);
 

@@ -154,7 +154,7 @@ struct fixture {
     struct loop *loop;
     struct wal_thread *thread;
     uint64_t done;
-    unsigned int done_count;
+    unsigned int done_count, call_count, syncs_at_call;
 };
 
 static void on_done(void *user, uint64_t sequence)
@@ -305,6 +305,38 @@ Test(wal_thread, one_sync_for_all_that_waits)
     cr_assert_eq(stats.durable, 60);
     cr_assert_eq(stats.syncs.count, 2);
     expect(&f, 1, 60);
+    teardown(&f);
+}
+
+static void note_call(void *user)
+{
+    struct fixture *f = user;
+
+    f->call_count++;
+    f->syncs_at_call = f->gate.sync_count;
+}
+
+Test(wal_thread, a_call_precedes_all_that_waits)
+{
+    struct fixture f;
+    unsigned int before;
+    uint64_t sequence;
+
+    setup(&f, 0);
+    before = f.gate.sync_count;
+    gate_set(&f.gate, true);
+    submit(&f, 1, true);
+    gate_wait_held(&f.gate);
+    wal_thread_call_first(f.thread, note_call, &f);
+    submit(&f, 2, true);
+    sequence = wal_thread_call_first(f.thread, note_call, &f);
+    gate_set(&f.gate, false);
+    wait_done(&f, sequence);
+    cr_assert_eq(f.call_count, 1);
+    cr_assert_eq(f.syncs_at_call, before + 1);
+    wait_done(&f, wal_thread_call_first(f.thread, note_call, &f));
+    cr_assert_eq(f.call_count, 2);
+    cr_assert_eq(f.gate.sync_count, before + 2);
     teardown(&f);
 }
 
