@@ -176,7 +176,7 @@ void raftd_turn(void *user)
     campaign_if_alone(r, raft);
     soft_changed = carry_out_readies(r);
     timeline_note(r->timeline, raft, loop_clock_ns());
-    if (!raft_has_ready(raft) && !readies_delay_snapshot(r->readies))
+    if (!raft_has_ready(raft))
         snap_receiver_settle(r->snap_receiver);
     leader_known = soft_changed && raft_leader(raft) != 0;
     if (soft_changed) {

@@ -20,6 +20,7 @@ void ancestry_init(struct ancestry *a, const struct raftd_self *self, const stru
 
     *a = (struct ancestry){.self = self, .disk = disk, .predecessors.supervisor = supervisor};
     pthread_mutex_init(&a->lock, NULL);
+    pthread_mutex_init(&a->file_lock, NULL);
     if (wal == NULL)
         return;
     predecessors_read(disk_member_dir(disk), wal_info(wal)->last_index, supervisor,
@@ -64,7 +65,9 @@ bool ancestry_note_ready(struct ancestry *a, const struct raft *raft, const stru
     pthread_mutex_unlock(&a->lock);
     a->is_handed_over = true;
     a->handed_over_ms = self_now_ms(a->self);
-    return true;
+    if (rd->has_snapshot)
+        ancestry_write(a);
+    return !rd->has_snapshot;
 }
 
 void ancestry_write(void *ancestry)
@@ -73,6 +76,7 @@ void ancestry_write(void *ancestry)
     struct predecessors list;
     int e;
 
+    pthread_mutex_lock(&a->file_lock);
     pthread_mutex_lock(&a->lock);
     list = a->to_write;
     pthread_mutex_unlock(&a->lock);
@@ -81,4 +85,5 @@ void ancestry_write(void *ancestry)
     if (!atomic_exchange(&a->has_failed, e != 0) && e != 0)
         log_warn("cannot write %s/" DATA_PREDECESSORS ": %s", disk_member_dir(a->disk),
                  strerror(-e));
+    pthread_mutex_unlock(&a->file_lock);
 }

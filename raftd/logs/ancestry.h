@@ -20,12 +20,14 @@ struct ancestry {
     uint64_t handed_over_ms; /* the last time */
     pthread_mutex_t lock;    /* for `to_write` */
     struct predecessors to_write;
+    pthread_mutex_t file_lock;
     atomic_bool has_failed; /* the last write */
 };
 
 /* Borrows both, and reads the file. */
 void ancestry_init(struct ancestry *a, const struct raftd_self *self, const struct disk *disk);
-/* Returns whether ancestry_write must precede the ready's write. */
+/* Returns whether ancestry_write must precede the ready's write. Blocks only for a snapshot, which is
+ * activated before that write, and has just been stored on the same disk. */
 bool ancestry_note_ready(struct ancestry *a, const struct raft *raft, const struct peers *peers,
                          const struct raft_ready *rd);
 /* Blocks, so it is for the log's thread. */

@@ -58,8 +58,6 @@ struct readies {
     struct wal_thread *wal_thread;
     atomic_bool has_other_voters; /* for the WAL's thread; as of the last tick */
     uint64_t wal_submitted, wal_durable;
-    uint64_t call_seq; /* of the last readies_call_first */
-    bool delays_snapshot;
     struct wal_entry *wal_batch; /* scratch */
     size_t wal_batch_cap;
     uint64_t marker_index;              /* of the newest snapshot marker */
@@ -95,8 +93,6 @@ static void on_wal_done(void *user, uint64_t sequence)
     assert(sequence >= q->wal_durable);
     assert(sequence <= q->wal_submitted);
     q->wal_durable = sequence;
-    if (q->delays_snapshot)
-        readies_submit(q);
     consensus_arm(q->args.consensus);
 }
 
@@ -226,16 +222,13 @@ static void submit(struct readies *q, struct slot *slot)
 
 void readies_submit(struct readies *q)
 {
-    q->delays_snapshot = false;
     for (size_t i = 0; i < q->slot_count; i++) {
         struct slot *slot = slot_at(q, i);
 
         if (slot->submitted)
             continue;
         if (slot->rd.has_snapshot && feed_applied_index(q->args.feed) < slot->rd.snapshot->index) {
-            q->delays_snapshot = q->wal_durable < q->call_seq;
-            if (!q->delays_snapshot)
-                snap_receiver_activate(q->args.snap_receiver, slot->rd.snapshot);
+            snap_receiver_activate(q->args.snap_receiver, slot->rd.snapshot);
             return;
         }
         submit(q, slot);
@@ -244,12 +237,7 @@ void readies_submit(struct readies *q)
 
 void readies_call_first(struct readies *q, void (*run)(void *user), void *user)
 {
-    q->call_seq = q->wal_submitted = wal_thread_call_first(q->wal_thread, run, user);
-}
-
-bool readies_delay_snapshot(const struct readies *q)
-{
-    return q->delays_snapshot;
+    q->wal_submitted = wal_thread_call_first(q->wal_thread, run, user);
 }
 
 void readies_finish(struct readies *q)

@@ -5,7 +5,6 @@
 #ifndef CONCLAVE_RAFTD_REPLICATION_READIES_H
 #define CONCLAVE_RAFTD_REPLICATION_READIES_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 struct consensus;
@@ -47,10 +46,8 @@ void readies_get_stats(const struct readies *q, struct wal_thread_stats *ret);
 const struct raft_ready *readies_take(struct readies *q);
 /* Hands the writes to the log's thread in order, up to one whose snapshot is not active yet. */
 void readies_submit(struct readies *q);
-/* As wal_thread_call_first. The call also precedes the activation of a snapshot. */
+/* As wal_thread_call_first. */
 void readies_call_first(struct readies *q, void (*run)(void *user), void *user);
-/* Whether a snapshot that the core has accepted waits for that call. */
-bool readies_delay_snapshot(const struct readies *q);
 /* Tells the core which readies are durable, and sends the messages that waited for them. */
 void readies_finish(struct readies *q);
 /* Writes a marker every snapshot-count entries that stored has made durable, and drops older
