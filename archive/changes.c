@@ -20,8 +20,11 @@ struct changes {
     struct reader reader;
     const struct timeline *timeline;
     struct moment since, to;
-    int64_t next, last;     /* the revisions that remain */
-    size_t segment, backup; /* the first ones that were not tried */
+    int64_t next, last;      /* the revisions that remain */
+    size_t segment, backup;  /* the first ones that were not tried */
+    struct scratch previous; /* the last segment that was shown */
+    struct bytes previous_events;
+    const struct segment_object *previous_object;
     bool has_bad_object, has_loss;
 };
 
@@ -114,6 +117,29 @@ static void put_events(struct changes *x, const struct segment *s)
     }
 }
 
+static uint32_t crc_of(struct bytes events, int64_t first, int64_t last)
+{
+    struct pb_reader r = pb_reader(events);
+
+    return segment_link_of(&r, first, last).crc;
+}
+
+/* A clone's segment can lie among the original's. This one begins no earlier and ends later. */
+static bool continues_previous(const struct changes *x, const struct segment_object *o,
+                               const struct segment *s)
+{
+    const struct segment_object *before = x->previous_object;
+
+    if (before == NULL || before->last + 1 < o->first)
+        return true;
+    for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++)
+        if (l->first >= before->first &&
+            crc_of(x->previous_events, l->first, o->first - 1) != l->crc)
+            return false;
+    return crc_of(x->previous_events, o->first, before->last) ==
+           crc_of(s->events, o->first, before->last);
+}
+
 static enum status put_segment(struct changes *x, const struct segment_object *o,
                                struct download *d, struct io_error *e)
 {
@@ -130,7 +156,19 @@ static enum status put_segment(struct changes *x, const struct segment_object *o
         return status;
     if (segment_parse(content, t, o, &s, e) != 0)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s: %s", o->name, e->text);
+    if (!continues_previous(x, o, &s)) {
+        x->last = x->next - 1;
+        x->has_loss = true;
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s does not continue the segment before it, so one is of another history",
+                      o->name);
+    }
     put_events(x, &s);
+    scratch_fini(&x->previous);
+    x->previous = d->file;
+    d->file = (struct scratch){0};
+    x->previous_events = s.events;
+    x->previous_object = o;
     x->next = MAX(x->next, o->last + 1);
     return STATUS_OK;
 }
@@ -293,6 +331,7 @@ enum status command_changes(const struct arguments *a, struct io_error *e)
     status = reader_open(a, &x.reader, e);
     if (status == STATUS_OK)
         status = x.reader.is_lone_file ? put_file(&x, a, e) : put_timeline(&x, a, e);
+    scratch_fini(&x.previous);
     reader_fini(&x.reader);
     if (status == STATUS_OK && ferror(stdout) != 0)
         return REFUSE(e, STATUS_FAILED, "cannot write to standard output");

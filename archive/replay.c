@@ -7,10 +7,17 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include "archive/segment.h"
 #include "lib/stream/pack.h"
+#include "lib/util/xmalloc.h"
 
 enum { LATER_SEGMENTS_MAX = 12 };
+
+struct start {
+    int64_t revision;
+    size_t offset;
+};
 
 struct progress {
     const struct plan *plan;
@@ -20,8 +27,8 @@ struct progress {
     size_t next;         /* segment */
     struct io_error bad; /* the last bad one */
     size_t overlap;      /* the offset of an event at or before the first one of the next segment */
-    size_t linked;       /* the offset of the first event of the last link, */
-    int64_t linked_first; /* and its revision */
+    struct start *starts; /* of the events that each segment has added */
+    size_t start_count;
 };
 
 /* Stops before the first new revision that is later than the time. */
@@ -77,24 +84,23 @@ static enum status check_links(struct progress *p, const struct segment_object *
                                const struct segment *s, struct io_error *e)
 {
     for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++) {
+        size_t i = p->start_count - 1;
         struct pb_reader r;
         struct bytes all;
 
-        if (l->first <= p->plan->backup->revision)
+        if (l->first <= p->plan->backup->revision || l->first >= object->first)
             continue;
         if (scratch_view(&p->replay->events, &all, e) != 0)
             return STATUS_FAILED;
-        if (l->first < p->linked_first)
-            p->linked = 0;
-        r = pb_reader(bytes_of(all.data + p->linked, all.len - p->linked));
+        while (p->starts[i].revision > l->first)
+            i--;
+        r = pb_reader(bytes_of(all.data + p->starts[i].offset, all.len - p->starts[i].offset));
         if (segment_link_of(&r, l->first, object->first - 1).crc != l->crc)
             return REFUSE(
                 e, STATUS_NOT_RESTORABLE,
                 "%s does not continue the segment before it, so one is of another history. "
                 "Restorable with --to: revisions up to %" PRId64,
                 object->name, l->first - 1);
-        p->linked = (size_t)(r.pos - all.data);
-        p->linked_first = l->first;
     }
     return STATUS_OK;
 }
@@ -118,6 +124,7 @@ static enum status take_segment(struct progress *p, const struct segment_object 
                             object->name, e->text,
                             MAX(object->first - 1, p->plan->backup->revision));
     take_times(p, s);
+    APPEND(p->starts, p->start_count) = (struct start){after + 1, scratch_size(&r->events)};
     while (segment_next_event(&in, &event, &c) && c.revision <= p->goal) {
         if (c.revision <= after)
             continue;
@@ -241,15 +248,15 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
 {
     struct progress p = {
         .plan = plan, .replay = ret, .goal = plan->revision, .until_ms = plan->backup->time_ms};
+    enum status status = STATUS_OK;
 
     ret->revision = plan->backup->revision;
     ret->time_ms = plan->backup->time_ms;
-    while (has_more(&p, ret->revision)) {
-        enum status status = take_batch(&p, reader, e);
-
-        if (status != STATUS_OK)
-            return status;
-    }
+    while (status == STATUS_OK && has_more(&p, ret->revision))
+        status = take_batch(&p, reader, e);
+    free(p.starts);
+    if (status != STATUS_OK)
+        return status;
     if (ret->revision < p.goal && plan->time_ms != 0 && plan->time_ms <= p.until_ms)
         return STATUS_OK; /* The bad segment is all after the moment. */
     if (ret->revision < p.goal)

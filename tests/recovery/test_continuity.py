@@ -12,7 +12,7 @@ from tests.corruption import bolt
 from tests.lib import Cluster, expect, links, options, until
 from tests.lib.harness import start_together
 from tests.lib.wire.protobuf import fields_of
-from tests.recovery.archiving import Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
+from tests.recovery.archiving import ARCHIVE, Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
 from tests.recovery.reverting import insist
 from tests.recovery.revision_times import set_clock
 
@@ -208,9 +208,15 @@ def test_a_segment_of_a_clone_is_not_continued(case):
         expect("the values before", fetched_values(site), ["ours", "both", "more"])
         for path in site.files("*/segments/*")[:-1]:
             os.remove(path)
-        for path in other.files("*/segments/*"):
+        for path in other.files("*/segments/*") + other.files("*/receipts/*"):
             shutil.copy(path, path.replace(other.location, site.location))
         expect("the refusal", "does not continue the segment before it" in site.refusal())
+        changes = subprocess.run([ARCHIVE, "changes", site.location], capture_output=True, check=False)
+        expect("the history", (changes.returncode != 0, b"does not continue" in changes.stderr, b"more" in changes.stdout), (True, True, False))
+        for path in other.files("*/receipts/*"):  # as if the original had uploaded the same names first
+            key, size, _, rest = os.path.basename(path).split("-", 3)
+            shutil.copy(path, f"{site.files('*/receipts')[0]}/{key}-{size}-{'1' * 16}-{rest}")
+        expect("a rehearsal finds it", "disagrees" in rehearsed(archiver)["damage"])
 
 
 def test_clones_without_an_archive_part_before_their_next_backup():
