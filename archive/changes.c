@@ -117,13 +117,6 @@ static void put_events(struct changes *x, const struct segment *s)
     }
 }
 
-static uint32_t crc_of(struct bytes events, int64_t first, int64_t last)
-{
-    struct pb_reader r = pb_reader(events);
-
-    return segment_link_of(&r, first, last).crc;
-}
-
 /* A clone's segment can lie among the original's. This one begins no earlier and ends later. */
 static bool continues_previous(const struct changes *x, const struct segment_object *o,
                                const struct segment *s)
@@ -132,12 +125,14 @@ static bool continues_previous(const struct changes *x, const struct segment_obj
 
     if (before == NULL || before->last + 1 < o->first)
         return true;
+    if (timeline_is_contested(x->timeline, before) && segment_first_known(s, o) > before->first)
+        return false;
     for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++)
         if (l->first >= before->first &&
-            crc_of(x->previous_events, l->first, o->first - 1) != l->crc)
+            segment_add_crc(0, x->previous_events, l->first, o->first - 1) != l->crc)
             return false;
-    return crc_of(x->previous_events, o->first, before->last) ==
-           crc_of(s->events, o->first, before->last);
+    return segment_add_crc(0, x->previous_events, o->first, before->last) ==
+           segment_add_crc(0, s->events, o->first, before->last);
 }
 
 static enum status put_segment(struct changes *x, const struct segment_object *o,
@@ -159,9 +154,10 @@ static enum status put_segment(struct changes *x, const struct segment_object *o
     if (!continues_previous(x, o, &s)) {
         x->last = x->next - 1;
         x->has_loss = true;
-        return REFUSE(e, STATUS_NOT_RESTORABLE,
-                      "%s does not continue the segment before it, so one is of another history",
-                      o->name);
+        return REFUSE(
+            e, STATUS_NOT_RESTORABLE,
+            "%s is not proven to continue the segment before it, which may be of another history",
+            o->name);
     }
     put_events(x, &s);
     scratch_fini(&x->previous);

@@ -525,7 +525,7 @@ static int cut_back(struct feed *f, int64_t last, struct io_error *e)
 
     if (scratch_view(&s->file, &content, e) != 0)
         return -1;
-    for (r = segment_events_of(content);
+    for (r = pb_reader(segment_events_of(content));
          segment_next_event(&r, &event, &c) && c.revision <= last;) {
         sum = c.revision == last ? fingerprint_add(sum, &c) : 0;
         s->whole_bytes = (uint64_t)(r.pos - content.data);
@@ -554,19 +554,20 @@ static int cover_by_leases(struct feed *f, struct io_error *e)
     return leases.cursor.revision < s->last ? cut_back(f, leases.cursor.revision, e) : 0;
 }
 
-/* The second link serves a restore whose backup lies inside the closed segment. */
+/* The second link serves a restore whose backup has compacted a part of the closed segment. */
 static int link_segments(struct feed *f, struct io_error *e)
 {
     struct spool *s = f->closed;
-    struct bytes content;
-    struct pb_reader r;
+    struct bytes content, events;
 
     if (scratch_view(&s->file, &content, e) != 0)
         return -1;
-    r = segment_events_of(content);
+    events = segment_events_of(content);
     if (s->first < s->last)
-        f->open->to_segment = segment_link_of(&r, s->first, s->last);
-    f->open->to_revision = segment_link_of(&r, s->last, s->last);
+        f->open->to_segment =
+            (struct segment_link){s->first, segment_add_crc(0, events, s->first, s->last)};
+    f->open->to_revision =
+        (struct segment_link){s->last, segment_add_crc(0, events, s->last, s->last)};
     segment_put_link(&s->file.pending, &s->to_segment);
     segment_put_link(&s->file.pending, &s->to_revision);
     return 0;

@@ -213,7 +213,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
     if (status == STATUS_OK)
         status = read_planned_backup(f, e);
     if (status == STATUS_OK)
-        status = replay_collect(&f->reader, &f->plan, &f->replay, e);
+        status = replay_collect(&f->reader, &f->plan, &f->base, &f->replay, e);
     if (status == STATUS_OK && f->replay.is_rough)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "revision %" PRId64

@@ -494,3 +494,14 @@ const struct receipt *timeline_find_receipt(const struct timeline *t, const char
     }
     return low < t->receipt_count && t->receipts[low].key == key ? &t->receipts[low] : NULL;
 }
+
+bool timeline_is_contested(const struct timeline *t, const struct segment_object *o)
+{
+    const struct receipt *first = o->first <= o->last ? timeline_find_receipt(t, o->name) : NULL;
+
+    for (const struct receipt *r = first;
+         r != NULL && r < t->receipts + t->receipt_count && r->key == first->key; r++)
+        if (r->flaws.leader != first->flaws.leader && r->checksum != first->checksum)
+            return true;
+    return false;
+}

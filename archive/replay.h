@@ -2,6 +2,7 @@
 #ifndef CONCLAVE_ARCHIVE_REPLAY_H
 #define CONCLAVE_ARCHIVE_REPLAY_H
 
+#include "archive/base.h"
 #include "archive/plan.h"
 #include "archive/ttls.h"
 
@@ -20,8 +21,9 @@ struct replay {
     int64_t later_revision;      /* up to this one */
 };
 
-enum status replay_collect(struct reader *r, const struct plan *plan, struct replay *ret,
-                           struct io_error *e);
+/* `base` is the plan's backup, or NULL to compare the segments only with each other. */
+enum status replay_collect(struct reader *r, const struct plan *plan, const struct base *base,
+                           struct replay *ret, struct io_error *e);
 /* Adds the events after the moment that show to which leases its TTLs belong. */
 enum status replay_read_on(struct reader *reader, const struct plan *plan, struct replay *r,
                            struct io_error *e);

@@ -144,9 +144,9 @@ int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
     return 0;
 }
 
-struct pb_reader segment_events_of(struct bytes content)
+struct bytes segment_events_of(struct bytes content)
 {
-    return pb_reader(bytes_of(content.data + MAGIC.len, content.len - MAGIC.len));
+    return bytes_of(content.data + MAGIC.len, content.len - MAGIC.len);
 }
 
 bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct change *ret)
@@ -162,18 +162,25 @@ bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct cha
     return true;
 }
 
-struct segment_link segment_link_of(struct pb_reader *r, int64_t first, int64_t last)
+uint32_t segment_add_crc(uint32_t crc, struct bytes events, int64_t first, int64_t last)
 {
-    struct segment_link link = {.first = first};
+    struct pb_reader r = pb_reader(events);
     struct bytes event;
     struct change c;
 
-    for (struct pb_reader ahead = *r; segment_next_event(&ahead, &event, &c) && c.revision <= last;)
-        if (c.revision < first)
-            *r = ahead;
-        else
-            link.crc = crc32c(link.crc, event.data, event.len);
-    return link;
+    while (segment_next_event(&r, &event, &c) && c.revision <= last)
+        if (c.revision >= first)
+            crc = crc32c(crc, event.data, event.len);
+    return crc;
+}
+
+int64_t segment_first_known(const struct segment *s, const struct segment_object *o)
+{
+    int64_t first = o->first;
+
+    for (size_t i = 0; i < s->link_count; i++)
+        first = MIN(first, s->links[i].first);
+    return first;
 }
 
 static struct lease_ttl parse_lease(struct bytes m)

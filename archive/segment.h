@@ -44,8 +44,8 @@ struct segment_link {
     uint32_t crc;  /* of the events, one after the other */
 };
 
-/* Reads verified events up to revision `last`, and leaves `r` at the first one of the link. */
-struct segment_link segment_link_of(struct pb_reader *r, int64_t first, int64_t last);
+/* Adds the verified events of the revisions `first` to `last` to the CRC of a link. */
+uint32_t segment_add_crc(uint32_t crc, struct bytes events, int64_t first, int64_t last);
 
 /* Writing: begin, the events, the marks, leases and links in any order, and end. */
 void segment_begin(struct buf *out);
@@ -75,8 +75,10 @@ struct segment {
 int segment_parse(struct bytes content, const struct timeline *t, const struct segment_object *s,
                   struct segment *ret, struct io_error *e);
 void segment_fini(struct segment *s); /* also after a failure */
+/* The first revision that it has or has a link to. */
+int64_t segment_first_known(const struct segment *s, const struct segment_object *o);
 /* The events of a segment that is being written. */
-struct pb_reader segment_events_of(struct bytes content);
+struct bytes segment_events_of(struct bytes content);
 /* Reads verified events; false at their end. */
 bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct change *ret);
 

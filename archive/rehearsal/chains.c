@@ -88,17 +88,21 @@ static void doubt_overlap(const struct timeline *t, const char *name, const char
     json_object_set_new(doubted, other, json_true());
 }
 
-/* The objects that may disagree with one that they overlap. Segments in the clear were compared. */
+/* The objects that may disagree with one that they overlap or replace. Overlapping segments in the clear
+ * were compared. */
 static json_t *find_doubted(const struct timeline *t)
 {
     const struct segment_object *s = t->segments;
     const struct lease_object *l = t->leases;
     json_t *doubted = json_object();
 
-    for (size_t i = 0; i < t->segment_count; i++)
+    for (size_t i = 0; i < t->segment_count; i++) {
+        if (timeline_is_contested(t, &s[i]))
+            json_object_set_new(doubted, s[i].name, json_true());
         for (size_t k = i + 1; k < t->segment_count && s[k].first <= s[i].last; k++)
             if (name_is_encrypted(s[i].name) || name_is_encrypted(s[k].name))
                 doubt_overlap(t, s[i].name, s[k].name, doubted);
+    }
     for (size_t i = 0; i < t->lease_count; i++)
         for (size_t k = i + 1; k < t->lease_count && l[k].after < l[i].last; k++)
             doubt_overlap(t, l[i].name, l[k].name, doubted);

@@ -46,25 +46,14 @@ struct scrub {
     size_t count;
 };
 
-/* Another member's segment of the same name may have replaced it, and that member may be a clone. */
-static bool was_replaced(const struct timeline *t, const struct segment_object *o)
-{
-    const struct receipt *r = timeline_find_receipt(t, o->name);
-
-    return r != NULL && r + 1 < t->receipts + t->receipt_count && r[1].key == r->key &&
-           !name_is_encrypted(o->name);
-}
-
 /* ---- one object: these return 0 or -1 ---- */
 
-/* Replays the revisions that a segment shares with a neighbor, as if a backup preceded them.
- * After a replacement, that includes the next revision, whose segment has links to this one. */
+/* Replays the revisions that a segment shares with a neighbor, as if a backup preceded them. */
 static int compare_overlap(const struct scrub *s, const struct item *item, struct io_error *e)
 {
     const struct segment_object *o = item->object;
     struct timeline view = *item->timeline;
     size_t at = (size_t)(o - view.segments), first = at, last = at;
-    int64_t reach = o->last + was_replaced(&view, o);
     struct backup before = {.name = o->name, .revision = o->first - 1};
     CLEANUP(replay_fini) struct replay replay = {.events.dir = s->dir};
     enum status status;
@@ -72,17 +61,16 @@ static int compare_overlap(const struct scrub *s, const struct item *item, struc
     while (first > 0 && view.segments[first - 1].last >= o->first &&
            !name_is_encrypted(view.segments[first - 1].name))
         first--;
-    while (last + 1 < view.segment_count && view.segments[last + 1].first <= reach &&
+    while (last + 1 < view.segment_count && view.segments[last + 1].first <= o->last &&
            !name_is_encrypted(view.segments[last + 1].name))
         last++;
     if (first == last)
         return 0;
-    reach = MAX(o->last, view.segments[last].first);
     view.segments += first;
     view.segment_count = last - first + 1;
-    status = replay_collect(s->reader,
-                            &(struct plan){.timeline = &view, .backup = &before, .revision = reach},
-                            &replay, e);
+    status = replay_collect(
+        s->reader, &(struct plan){.timeline = &view, .backup = &before, .revision = o->last}, NULL,
+        &replay, e);
     if (status == STATUS_NOT_RESTORABLE)
         return io_fail(e, IO_FAILED, "it disagrees with another segment");
     return status == STATUS_OK ? 0 : -1;
@@ -198,10 +186,9 @@ static void gather(struct scrub *s, const struct timeline *t, const struct findi
         add(s, ITEM(t, KIND_AUTHORITY, a), true, true);
     for (size_t i = 0; i < t->segment_count; i++) {
         const struct segment_object *o = &t->segments[i];
-        bool is_needed = o->last > newest->revision;
 
-        add(s, ITEM(t, KIND_SEGMENT, o), is_needed,
-            o->last > previous->read_revision || (is_needed && was_replaced(t, o)));
+        add(s, ITEM(t, KIND_SEGMENT, o), o->last > newest->revision,
+            o->last > previous->read_revision);
     }
     for (size_t i = 0; i < t->lease_count; i++) {
         const struct lease_object *o = &t->leases[i];

@@ -1,5 +1,6 @@
 """Whether the archiver tells a restart from a copy of the disk that has written the same keys at the same revisions."""
 
+import contextlib
 import json
 import os
 import random
@@ -9,7 +10,7 @@ import signal
 import subprocess
 
 from tests.corruption import bolt
-from tests.lib import Cluster, expect, links, options, until
+from tests.lib import Cluster, expect, links, options, pb, until
 from tests.lib.harness import start_together
 from tests.lib.wire.protobuf import fields_of
 from tests.recovery.archiving import ARCHIVE, Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
@@ -184,39 +185,84 @@ def test_clones_that_write_alike_part():
         expect("the original's", fetched_values(site, None, "--timeline", first.status()["timeline"]), ["both", "ours"])
 
 
-@options(cases={"same-uploader": False, "takeover": True})
-def test_a_segment_of_a_clone_is_not_continued(case):
-    """It replaces the original's if both get the same name. Only an earlier one of its revisions differs, unless an uploader has begun since."""
-    def upload(archiver, *values):
-        archiver.stop()
-        with archiver.member.client() as client:
-            last = [insist(put, client, "key", value) for value in values][-1]
-        archiver.start().reach(last)
-    with running() as (site, archiver, client), Cluster(1, QUICK) as clones:
+def upload(archiver, *values):
+    """In one segment, which is the first of a new uploader. None deletes the key."""
+    archiver.stop()
+    with archiver.member.client() as client:
+        for value in values:
+            last = insist(put, client, "key", value) if value else client.call(
+                "KV/DeleteRange", pb.DeleteRangeRequest(key=b"key"), pb.DeleteRangeResponse).header.revision
+    archiver.start().reach(last)
+
+
+@contextlib.contextmanager
+def cloned(*values):
+    """The original's site and archiver, and a copy of the location to which a clone has uploaded the values."""
+    with running() as (site, archiver, _), Cluster(1, QUICK) as clones:
         original, (clone,) = archiver.member, clones.members
         restart(original, lambda: (original.stop(), shutil.copytree(original.data_dir, clone.data_dir)))
         archiver.stop()
         with Site(clones.start()) as other:
             shutil.copytree(site.location, other.location)
-            upload(other.archiver(clone), "copy", "copy" if case else "both")
+            its_archiver = other.archiver(clone)
+            upload(its_archiver, *values)
+            its_archiver.stop()
+            yield site, archiver, other
+
+
+def copy_objects(other, site, pattern):
+    for path in other.files(pattern):
+        shutil.copy(path, path.replace(other.location, site.location))
+
+
+@options(cases={"same-uploader": ("both", False), "takeover": ("copy", True), "takeover-after-an-equal-revision": ("both", True)})
+def test_a_segment_of_a_clone_is_not_continued(case):
+    """It replaces the original's if both get the same name."""
+    last_value, takes_over = case
+    with cloned("copy", last_value) as (site, archiver, other):
         upload(archiver, "ours", "both")
-        if case:
+        if takes_over:
             upload(archiver, "more")
         else:
-            archiver.reach(put(client, "key", "more"))
+            with archiver.member.client() as client:
+                archiver.reach(put(client, "key", "more"))
         archiver.stop()
         expect("the values before", fetched_values(site), ["ours", "both", "more"])
-        for path in site.files("*/segments/*")[:-1]:
+        *replaced, _ = site.files("*/segments/*")
+        for path in replaced:
             os.remove(path)
-        for path in other.files("*/segments/*") + other.files("*/receipts/*"):
-            shutil.copy(path, path.replace(other.location, site.location))
-        expect("the refusal", "does not continue the segment before it" in site.refusal())
+        copy_objects(other, site, "*/segments/*")
+        copy_objects(other, site, "*/receipts/*")
+        has_receipts = case == ("both", True)  # Nothing else tells.
+        for path in other.files("*/receipts/*") if has_receipts else []:  # as if the original had uploaded the same names first
+            key, size, _, wal, break_end, undated, _ = os.path.basename(path).split("-")
+            shutil.copy(path, f"{site.files('*/receipts')[0]}/{key}-{size}-{'1' * 16}-{wal}-{break_end}-{undated}-1")
+        expect("the refusal", ("a clone may have replaced" if has_receipts else "does not continue the revisions") in site.refusal())
         changes = subprocess.run([ARCHIVE, "changes", site.location], capture_output=True, check=False)
-        expect("the history", (changes.returncode != 0, b"does not continue" in changes.stderr, b"more" in changes.stdout), (True, True, False))
-        for path in other.files("*/receipts/*"):  # as if the original had uploaded the same names first
-            key, size, _, rest = os.path.basename(path).split("-", 3)
-            shutil.copy(path, f"{site.files('*/receipts')[0]}/{key}-{size}-{'1' * 16}-{rest}")
-        expect("a rehearsal finds it", "disagrees" in rehearsed(archiver)["damage"])
+        expect("the history", (changes.returncode != 0, b"another history" in changes.stderr, b"more" in changes.stdout), (True, True, False))
+        if has_receipts:
+            backups = len(site.backups())
+            archiver.start()
+            until("a rehearsal causes a backup", lambda: len(site.backups()) > backups)
+            expect("the values after it", fetched_values(site), ["ours", "both", "more"])
+
+
+@options(cases={"overlap": False, "link": True})
+def test_a_backup_is_not_continued_by_the_segments_of_a_clone(case):
+    """The original has made a backup before it has noticed the clone."""
+    with cloned("both", None, "copy", *([] if case else ["later"])) as (site, archiver, other):
+        if case:
+            its_archiver = other.archivers[0]
+            upload(its_archiver, "later")
+            its_archiver.stop()
+        upload(archiver, "both", None, "ours")
+        back_up(archiver)
+        archiver.stop()
+        for path in site.files("*/segments/*"):
+            os.remove(path)
+        for pattern in "*/segments/*", "*/head.json":
+            copy_objects(other, site, pattern)
+        expect("the refusal", "so one is of another history" in site.refusal("5", "--guess-leases"))
 
 
 def test_clones_without_an_archive_part_before_their_next_backup():
