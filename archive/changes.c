@@ -122,17 +122,20 @@ static bool continues_previous(const struct changes *x, const struct segment_obj
                                const struct segment *s)
 {
     const struct segment_object *before = x->previous_object;
+    int64_t proven = o->first;
 
     if (before == NULL || before->last + 1 < o->first)
         return true;
-    if (timeline_is_contested(x->timeline, before) && segment_first_known(s, o) > before->first)
-        return false;
-    for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++)
-        if (l->first >= before->first &&
-            segment_add_crc(0, x->previous_events, l->first, o->first - 1) != l->crc)
+    for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++) {
+        if (l->first < before->first)
+            continue;
+        if (segment_add_crc(0, x->previous_events, l->first, o->first - 1) != l->crc)
             return false;
-    return segment_add_crc(0, x->previous_events, o->first, before->last) ==
-           segment_add_crc(0, s->events, o->first, before->last);
+        proven = MIN(proven, l->first);
+    }
+    return (proven == before->first || !timeline_is_contested(x->timeline, before)) &&
+           segment_add_crc(0, x->previous_events, o->first, before->last) ==
+               segment_add_crc(0, s->events, o->first, before->last);
 }
 
 static enum status put_segment(struct changes *x, const struct segment_object *o,

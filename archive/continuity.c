@@ -384,6 +384,24 @@ static enum verdict review(struct site *s, struct io_error *e)
     return verdict;
 }
 
+/* An uploader's head can pass a backup before it has listed that, so a clone's would go unnoticed.
+ * The head and the segments are still its own. Returns 0 or -1. */
+static int fence_passed_backup(struct site *s, struct io_error *e)
+{
+    const struct backup *b = timeline_newest_backup(&s->timeline);
+    const struct observation *o = &s->member.seen;
+    const struct head *head = &s->timeline.head;
+    struct manifest m = {0};
+
+    if (!s->settings.archive || b == NULL || b->revision > head->revision ||
+        head->uploader != o->member_id || s->continuity.generation != o->generation ||
+        is_accepted(s))
+        return 0;
+    if (manifest_get(s->store, b->name, &m, e) != 0 && e->code != IO_CORRUPT)
+        return -1;
+    return continuity_is_foreign(s, &m.provenance) ? put_fence(s, b->revision, e) : 0;
+}
+
 /* Sets *ret_last unless the member is known to continue. */
 static enum verdict judge(struct site *s, struct head *ret_last, struct io_error *e)
 {
@@ -391,7 +409,7 @@ static enum verdict judge(struct site *s, struct head *ret_last, struct io_error
 
     if (verdict != UNKNOWN && verdict != ALIKE)
         return verdict;
-    if (find_last(s, ret_last, e) != 0)
+    if (fence_passed_backup(s, e) != 0 || find_last(s, ret_last, e) != 0)
         return STORE_FAILED;
     verdict = compare(s, ret_last);
     /* A disk that was copied after the last backup has that backup, but not the witness. */

@@ -30,8 +30,8 @@ struct progress {
     size_t overlap;      /* the offset of an event at or before the first one of the next segment */
     struct start *starts; /* of the events that each segment has added */
     size_t start_count;
-    int64_t
-        contested; /* the first revision that the last segment has added, if that is contested */
+    const struct segment_object *contested; /* the last one that has added revisions, or NULL */
+    int64_t contested_first;                /* the first of those */
 };
 
 /* Stops before the first new revision that is later than the time. */
@@ -114,10 +114,12 @@ static enum status check_links(struct progress *p, const struct segment_object *
                                const struct segment *s, struct io_error *e)
 {
     int64_t kept = p->base->compact_revision + 1, last = p->plan->backup->revision;
-    int64_t first = MAX(object->first, kept);
+    int64_t first = MAX(object->first, kept), proven = object->first;
     uint32_t crc;
 
-    if (records_crc(p->base, first, last) != segment_add_crc(0, s->events, first, last))
+    /* A watch of release 0.3.0 could omit an event, which does no harm before the backup. */
+    if (s->lease_index != 0 &&
+        records_crc(p->base, first, last) != segment_add_crc(0, s->events, first, last))
         return refuse_join(p, object, "disagrees with the backup, so one is of another history",
                            first, e);
     for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++) {
@@ -130,13 +132,15 @@ static enum status check_links(struct progress *p, const struct segment_object *
                 p, object,
                 "does not continue the revisions before it, so one is of another history", l->first,
                 e);
+        proven = MIN(proven, l->first);
     }
-    if (p->contested != 0 && object->last > p->replay->revision &&
-        segment_first_known(s, object) > p->contested)
-        return refuse_join(
-            p, object,
-            "has no link to the whole segment before it, which a clone may have replaced",
-            p->contested, e);
+    if (p->contested != NULL && object->last > p->replay->revision && proven > p->contested_first)
+        return REFUSE(e, STATUS_NOT_RESTORABLE,
+                      "%s is not proven to continue the segment before it, which a clone may have "
+                      "replaced. Restorable with --to: revisions up to %" PRId64
+                      ". If no clone has run, delete %s/receipts/%016" PRIx64 "-*",
+                      object->name, p->contested_first - 1, p->plan->timeline->id.text,
+                      receipt_key(p->contested->name));
     return STATUS_OK;
 }
 
@@ -169,7 +173,8 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         r->revision = c.revision;
     }
     if (r->revision > after) {
-        p->contested = timeline_is_contested(p->plan->timeline, object) ? after + 1 : 0;
+        p->contested = timeline_is_contested(p->plan->timeline, object) ? object : NULL;
+        p->contested_first = after + 1;
         r->lease_index = s->lease_index;
         r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
     }

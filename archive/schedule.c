@@ -274,7 +274,7 @@ static enum reason find_reason(struct schedule *c, const struct site *s, bool is
     if (s->settings.archive && b->revision < s->timeline.head.base &&
         (b->reason != REASON_GAP || age >= MAX(period, took_ms)))
         return REASON_GAP;
-    if (needs_mending(c, s, b))
+    if (needs_mending(c, s, b) || (s->settings.archive && b->number <= s->timeline.fence.number))
         return REASON_GAP;
     if (b->reason == REASON_ACCESS && age < MAX(ACCESS_PERIODS * period, ACCESS_FACTOR * took_ms))
         return REASON_NONE;

@@ -174,15 +174,6 @@ uint32_t segment_add_crc(uint32_t crc, struct bytes events, int64_t first, int64
     return crc;
 }
 
-int64_t segment_first_known(const struct segment *s, const struct segment_object *o)
-{
-    int64_t first = o->first;
-
-    for (size_t i = 0; i < s->link_count; i++)
-        first = MIN(first, s->links[i].first);
-    return first;
-}
-
 static struct lease_ttl parse_lease(struct bytes m)
 {
     return (struct lease_ttl){.id = (int64_t)pb_find_u64(m, LEASE_ID),

@@ -75,8 +75,6 @@ struct segment {
 int segment_parse(struct bytes content, const struct timeline *t, const struct segment_object *s,
                   struct segment *ret, struct io_error *e);
 void segment_fini(struct segment *s); /* also after a failure */
-/* The first revision that it has or has a link to. */
-int64_t segment_first_known(const struct segment *s, const struct segment_object *o);
 /* The events of a segment that is being written. */
 struct bytes segment_events_of(struct bytes content);
 /* Reads verified events; false at their end. */

@@ -152,7 +152,7 @@ static void find_range(struct rehearsal *x)
     if (newest->bytes == 0)
         return;
     while (first > 0 && x->has_archive && t->backups[first - 1].number >= x->found.read_backup &&
-           is_whole(x, first - 1))
+           t->backups[first - 1].number > t->fence.number && is_whole(x, first - 1))
         first--;
     x->found.first_backup = t->backups[first].number;
     x->found.last_revision = end.last;

@@ -196,30 +196,52 @@ def upload(archiver, *values):
 
 
 @contextlib.contextmanager
-def cloned(*values):
-    """The original's site and archiver, and a copy of the location to which a clone has uploaded the values."""
-    with running() as (site, archiver, _), Cluster(1, QUICK) as clones:
+def clone_of(site, archiver, **settings):
+    """A site for a copy of the member and of the location, and its archiver. Both archivers are stopped."""
+    with Cluster(1, QUICK) as clones:
         original, (clone,) = archiver.member, clones.members
         restart(original, lambda: (original.stop(), shutil.copytree(original.data_dir, clone.data_dir)))
         archiver.stop()
-        with Site(clones.start()) as other:
+        with Site(clones.start(), **settings) as other:
             shutil.copytree(site.location, other.location)
-            its_archiver = other.archiver(clone)
-            upload(its_archiver, *values)
-            its_archiver.stop()
-            yield site, archiver, other
+            yield other, other.archiver(clone)
 
 
 def copy_objects(other, site, pattern):
     for path in other.files(pattern):
-        shutil.copy(path, path.replace(other.location, site.location))
+        os.replace(shutil.copy(path, f"{site.dir}/object"), path.replace(other.location, site.location))
+
+
+def copy_compacted_backup(site, other, archiver, value):
+    """Of revision 2, and without its history."""
+    with archiver.member.client() as client:
+        client.call("KV/Compact", pb.CompactionRequest(revision=insist(put, client, "key", value), physical=True))
+    archiver.start().wait("the first backup", lambda status: status["backup_ms"])
+    back_up(archiver)
+    copy_objects(other, site, "*/backups/*2-000002-*")
+
+
+def contest(site, other):
+    """As if the original had uploaded the same names first."""
+    for path in other.files("*/receipts/*"):
+        key, size, _, wal, break_end, undated, _ = os.path.basename(path).split("-")
+        shutil.copy(path, f"{site.files('*/receipts')[0]}/{key}-{size}-{'1' * 16}-{wal}-{break_end}-{undated}-1")
+
+
+def replace_segments(site, other, kept=0):
+    for path in sorted(site.files("*/segments/*"), reverse=True)[kept:]:
+        os.remove(path)
+    copy_objects(other, site, "*/segments/*")
+    copy_objects(other, site, "*/receipts/*")
 
 
 @options(cases={"same-uploader": ("both", False), "takeover": ("copy", True), "takeover-after-an-equal-revision": ("both", True)})
 def test_a_segment_of_a_clone_is_not_continued(case):
     """It replaces the original's if both get the same name."""
     last_value, takes_over = case
-    with cloned("copy", last_value) as (site, archiver, other):
+    needs_receipts = case == ("both", True)
+    with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver):
+        upload(its_archiver, "copy", last_value)
         upload(archiver, "ours", "both")
         if takes_over:
             upload(archiver, "more")
@@ -227,42 +249,61 @@ def test_a_segment_of_a_clone_is_not_continued(case):
             with archiver.member.client() as client:
                 archiver.reach(put(client, "key", "more"))
         archiver.stop()
+        its_archiver.stop()
         expect("the values before", fetched_values(site), ["ours", "both", "more"])
-        *replaced, _ = site.files("*/segments/*")
-        for path in replaced:
-            os.remove(path)
-        copy_objects(other, site, "*/segments/*")
-        copy_objects(other, site, "*/receipts/*")
-        has_receipts = case == ("both", True)  # Nothing else tells.
-        for path in other.files("*/receipts/*") if has_receipts else []:  # as if the original had uploaded the same names first
-            key, size, _, wal, break_end, undated, _ = os.path.basename(path).split("-")
-            shutil.copy(path, f"{site.files('*/receipts')[0]}/{key}-{size}-{'1' * 16}-{wal}-{break_end}-{undated}-1")
-        expect("the refusal", ("a clone may have replaced" if has_receipts else "does not continue the revisions") in site.refusal())
+        replace_segments(site, other, kept=1)
+        if needs_receipts:
+            contest(site, other)
+        expect("the refusal", ("a clone may have replaced" if needs_receipts else "does not continue the revisions") in site.refusal())
         changes = subprocess.run([ARCHIVE, "changes", site.location], capture_output=True, check=False)
         expect("the history", (changes.returncode != 0, b"another history" in changes.stderr, b"more" in changes.stdout), (True, True, False))
-        if has_receipts:
-            backups = len(site.backups())
+        if needs_receipts:
             archiver.start()
-            until("a rehearsal causes a backup", lambda: len(site.backups()) > backups)
+            until("a rehearsal causes a backup", lambda: len(site.backups()) > 1)
             expect("the values after it", fetched_values(site), ["ours", "both", "more"])
+
+
+def test_a_link_into_compacted_revisions_does_not_vouch_for_a_replaced_segment():
+    with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver), clone_of(site, archiver, archive=False) as third:
+        upload(its_archiver, "both", "copy", "both")
+        upload(archiver, "both", "ours", "both")
+        with archiver.member.client() as client:
+            archiver.reach(put(client, "key", "more"))
+        archiver.stop()
+        its_archiver.stop()
+        copy_compacted_backup(site, *third, "both")
+        expect("the values before", fetched_values(site), ["both", "ours", "both", "more"])
+        replace_segments(site, other, kept=1)
+        contest(site, other)
+        remedy = re.search(r"If no clone has run, delete (\S+)", site.refusal())
+        expect("the receipts that the refusal names", len(site.files(remedy[1])), 2)
 
 
 @options(cases={"overlap": False, "link": True})
 def test_a_backup_is_not_continued_by_the_segments_of_a_clone(case):
     """The original has made a backup before it has noticed the clone."""
-    with cloned("both", None, "copy", *([] if case else ["later"])) as (site, archiver, other):
-        if case:
-            its_archiver = other.archivers[0]
-            upload(its_archiver, "later")
-            its_archiver.stop()
+    with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver):
+        for values in [("both", None, "copy"), ("later",)] if case else [("both", None, "copy", "later")]:
+            upload(its_archiver, *values)
         upload(archiver, "both", None, "ours")
         back_up(archiver)
         archiver.stop()
-        for path in site.files("*/segments/*"):
-            os.remove(path)
-        for pattern in "*/segments/*", "*/head.json":
-            copy_objects(other, site, pattern)
+        its_archiver.stop()
+        replace_segments(site, other)
+        copy_objects(other, site, "*/head.json")
         expect("the refusal", "so one is of another history" in site.refusal("5", "--guess-leases"))
+
+
+def test_an_uploader_notices_the_backup_of_a_clone_that_its_head_has_passed():
+    """The backup has compacted its revisions, so a restore cannot compare them."""
+    values = ["ours"] + ["more"] * 9  # so that the original has more Raft entries
+    with running() as (site, archiver, _), clone_of(site, archiver, archive=False) as clone:
+        upload(archiver, *values)
+        copy_compacted_backup(site, *clone, "copy")
+        until("the original makes a backup", lambda: len(site.backups()) == 3)
+        expect("the values", fetched_values(site), values)
+        expect("a fence", len(site.files("*/backups/fence-*")), 1)
+        expect("the range", rehearsed(archiver)["restorable_first_revision"], len(values) + 1)
 
 
 def test_clones_without_an_archive_part_before_their_next_backup():
