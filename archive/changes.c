@@ -129,13 +129,13 @@ static bool continues_previous(const struct changes *x, const struct segment_obj
     for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++) {
         if (l->first < before->first)
             continue;
-        if (segment_add_crc(0, x->previous_events, l->first, o->first - 1) != l->crc)
+        if (segment_crc(x->previous_events, l->first, o->first - 1) != l->crc)
             return false;
         proven = MIN(proven, l->first);
     }
     return (proven == before->first || !timeline_is_contested(x->timeline, before)) &&
-           segment_add_crc(0, x->previous_events, o->first, before->last) ==
-               segment_add_crc(0, s->events, o->first, before->last);
+           segment_crc(x->previous_events, o->first, before->last) ==
+               segment_crc(s->events, o->first, before->last);
 }
 
 static enum status put_segment(struct changes *x, const struct segment_object *o,

@@ -97,6 +97,35 @@ static bool is_made_at_by_any_clock(const struct revision_times *own, int64_t ma
     return is_made_at(own, made_ms);
 }
 
+static bool take_time(void *ret_ms, const struct store_object *o)
+{
+    /* A bucket may leave out the fraction. */
+    *(int64_t *)ret_ms = o->modified_ms + (o->modified_ms % 1000 == 0 ? 1000 : 0);
+    return false;
+}
+
+/* Release 0.3.0 records neither a provenance nor the revision's time. Its head's time is too early if
+ * the member was gone at the upload, so the time at which the head was stored must speak against it too. */
+static enum verdict compare_earlier_head(struct site *s, const struct head *head)
+{
+    struct revision_times own;
+    struct io_error ignored;
+    int64_t stored_ms = 0;
+
+    if (provenance_is_known(&head->provenance) || head->tail == 0 || head->until_ms == 0 ||
+        !s->member.seen.is_current)
+        return SAME;
+    if (member_times_of(&s->member, head->revision, &own) != 0)
+        return NO_RESPONSE;
+    own.latest_ms = 0;
+    if (is_made_at_by_any_clock(&own, head->until_ms))
+        return SAME;
+    if (store_list(s->store, name_of_head(&s->timeline.id).text, take_time, &stored_ms, &ignored) !=
+        0)
+        return NO_RESPONSE;
+    return is_made_at_by_any_clock(&own, stored_ms) ? SAME : ALIKE;
+}
+
 /* A disk that was rolled back has made the revision after it had been recorded. But a lagging member
  * or clocks that disagree can also give it another time, so this never says DIFFERENT. No provenance
  * makes the time needless, because a machine can be restored with its memory. */
@@ -107,7 +136,7 @@ static enum verdict compare_time(struct site *s, const struct head *last)
     if (continuity_is_foreign(s, &last->provenance))
         return ALIKE;
     if (last->made_ms <= 0)
-        return SAME;
+        return compare_earlier_head(s, last);
     if (!s->member.seen.is_current) /* The last member that runs uploads what it has. */
         return s->continuity.mistimed == last->revision ? NO_RESPONSE : SAME;
     if (member_times_of(&s->member, last->revision, &own) != 0)
@@ -384,24 +413,6 @@ static enum verdict review(struct site *s, struct io_error *e)
     return verdict;
 }
 
-/* An uploader's head can pass a backup before it has listed that, so a clone's would go unnoticed.
- * The head and the segments are still its own. Returns 0 or -1. */
-static int fence_passed_backup(struct site *s, struct io_error *e)
-{
-    const struct backup *b = timeline_newest_backup(&s->timeline);
-    const struct observation *o = &s->member.seen;
-    const struct head *head = &s->timeline.head;
-    struct manifest m = {0};
-
-    if (!s->settings.archive || b == NULL || b->revision > head->revision ||
-        head->uploader != o->member_id || s->continuity.generation != o->generation ||
-        is_accepted(s))
-        return 0;
-    if (manifest_get(s->store, b->name, &m, e) != 0 && e->code != IO_CORRUPT)
-        return -1;
-    return continuity_is_foreign(s, &m.provenance) ? put_fence(s, b->revision, e) : 0;
-}
-
 /* Sets *ret_last unless the member is known to continue. */
 static enum verdict judge(struct site *s, struct head *ret_last, struct io_error *e)
 {
@@ -409,7 +420,7 @@ static enum verdict judge(struct site *s, struct head *ret_last, struct io_error
 
     if (verdict != UNKNOWN && verdict != ALIKE)
         return verdict;
-    if (fence_passed_backup(s, e) != 0 || find_last(s, ret_last, e) != 0)
+    if (find_last(s, ret_last, e) != 0)
         return STORE_FAILED;
     verdict = compare(s, ret_last);
     /* A disk that was copied after the last backup has that backup, but not the witness. */

@@ -565,9 +565,8 @@ static int link_segments(struct feed *f, struct io_error *e)
     events = segment_events_of(content);
     if (s->first < s->last)
         f->open->to_segment =
-            (struct segment_link){s->first, segment_add_crc(0, events, s->first, s->last)};
-    f->open->to_revision =
-        (struct segment_link){s->last, segment_add_crc(0, events, s->last, s->last)};
+            (struct segment_link){s->first, segment_crc(events, s->first, s->last)};
+    f->open->to_revision = (struct segment_link){s->last, segment_crc(events, s->last, s->last)};
     segment_put_link(&s->file.pending, &s->to_segment);
     segment_put_link(&s->file.pending, &s->to_revision);
     return 0;

@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "archive/heritage.h"
+#include "archive/join.h"
 #include "archive/lease_infer.h"
 #include "archive/lineage.h"
 #include "archive/lone_file.h"
@@ -213,7 +214,10 @@ static enum status collect(struct fetch *f, struct io_error *e)
     if (status == STATUS_OK)
         status = read_planned_backup(f, e);
     if (status == STATUS_OK)
-        status = replay_collect(&f->reader, &f->plan, &f->base, &f->replay, e);
+        status = replay_collect(&f->reader, &f->plan, &f->replay, e);
+    if (status == STATUS_OK)
+        status = join_check(&f->reader, &f->plan, &f->base, &f->manifest, f->replay.revision,
+                            f->replay.events.dir, e);
     if (status == STATUS_OK && f->replay.is_rough)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "revision %" PRId64

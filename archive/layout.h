@@ -271,6 +271,7 @@ struct manifest {
     int64_t raft_term;            /* of that entry; 0: unknown */
     uint64_t lease_index;         /* Up to its time, no later entry changed a lease; 0: unknown. */
     uint64_t unversioned;         /* base_unversioned_digest */
+    int64_t head_revision;        /* of the last head that its writer had compared; 0: unknown */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

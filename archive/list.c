@@ -165,7 +165,7 @@ static int read_next_share(struct reader *r, const char *timeline, struct io_err
     if (t == NULL || t->backup_count == 0)
         return 0;
     if (findings_load(r->store, t, &previous, e) != 0 ||
-        scrub(r, t, plain_file_default_dir(), &previous, &found, e) != 0)
+        scrub(r, t, plain_file_default_dir(), &previous, &found, &(int64_t){0}, e) != 0)
         return -1;
     for (size_t i = 0; i < r->catalog.count; i++)
         findings_apply(&found, &r->catalog.timelines[i]);

@@ -1,6 +1,6 @@
 /*
  * Segments are read in the order of their first revisions, all of them: where they overlap, they
- * must agree, also with the backup, and each must follow the revisions that it has links to. A bad one is an error unless
+ * must agree, and each must follow the revisions that it has links to. A bad one is an error unless
  * others have all its revisions.
  */
 #include "archive/replay.h"
@@ -8,7 +8,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include "archive/records.h"
+#include "archive/segment.h"
 #include "lib/stream/pack.h"
 #include "lib/util/xmalloc.h"
 
@@ -21,7 +21,6 @@ struct start {
 
 struct progress {
     const struct plan *plan;
-    const struct base *base;
     struct replay *replay;
     int64_t goal;
     int64_t until_ms;    /* Up to then, no revision after the collected ones was made. */
@@ -82,56 +81,29 @@ static int compare_overlap(struct progress *p, struct pb_reader *in, int64_t fir
     return 0;
 }
 
-static enum status refuse_join(const struct progress *p, const struct segment_object *object,
-                               const char *why, int64_t first, struct io_error *e)
-{
-    return REFUSE(e, STATUS_NOT_RESTORABLE, "%s %s. Restorable with --to: revisions up to %" PRId64,
-                  object->name, why, MAX(first - 1, p->plan->backup->revision));
-}
-
-/* Of the backup's events from revision `first`, and of the collected ones up to `last`. */
-static int find_crc(struct progress *p, int64_t first, int64_t last, uint32_t *ret,
-                    struct io_error *e)
-{
-    size_t i = p->start_count;
-    struct bytes all;
-
-    *ret = records_crc(p->base, first, MIN(last, p->plan->backup->revision));
-    if (i == 0)
-        return 0;
-    if (scratch_view(&p->replay->events, &all, e) != 0)
-        return -1;
-    while (--i > 0 && p->starts[i].revision > first)
-        continue;
-    *ret = segment_add_crc(
-        *ret, bytes_of(all.data + p->starts[i].offset, all.len - p->starts[i].offset), first, last);
-    return 0;
-}
-
-/* A clone's segment can take the place of the original's, if that has the same name or is lost, and
- * either can have made the backup. */
+/* A clone's segment can take the place of the original's, if that has the same name or is lost. */
 static enum status check_links(struct progress *p, const struct segment_object *object,
                                const struct segment *s, struct io_error *e)
 {
-    int64_t kept = p->base->compact_revision + 1, last = p->plan->backup->revision;
-    int64_t first = MAX(object->first, kept), proven = object->first;
-    uint32_t crc;
+    int64_t proven = object->first;
 
-    /* A watch of release 0.3.0 could omit an event, which does no harm before the backup. */
-    if (s->lease_index != 0 &&
-        records_crc(p->base, first, last) != segment_add_crc(0, s->events, first, last))
-        return refuse_join(p, object, "disagrees with the backup, so one is of another history",
-                           first, e);
     for (const struct segment_link *l = s->links; l < s->links + s->link_count; l++) {
-        if (l->first < kept || l->first >= object->first)
+        size_t i = p->start_count - 1;
+        struct bytes all;
+
+        if (l->first <= p->plan->backup->revision || l->first >= object->first)
             continue;
-        if (find_crc(p, l->first, object->first - 1, &crc, e) != 0)
+        if (scratch_view(&p->replay->events, &all, e) != 0)
             return STATUS_FAILED;
-        if (crc != l->crc)
-            return refuse_join(
-                p, object,
-                "does not continue the revisions before it, so one is of another history", l->first,
-                e);
+        while (p->starts[i].revision > l->first)
+            i--;
+        all = bytes_of(all.data + p->starts[i].offset, all.len - p->starts[i].offset);
+        if (segment_crc(all, l->first, object->first - 1) != l->crc)
+            return REFUSE(
+                e, STATUS_NOT_RESTORABLE,
+                "%s does not continue the revisions before it, so one is of another history. "
+                "Restorable with --to: revisions up to %" PRId64,
+                object->name, l->first - 1);
         proven = MIN(proven, l->first);
     }
     if (p->contested != NULL && object->last > p->replay->revision && proven > p->contested_first)
@@ -173,7 +145,11 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         r->revision = c.revision;
     }
     if (r->revision > after) {
-        p->contested = timeline_is_contested(p->plan->timeline, object) ? object : NULL;
+        /* join.c checks one that begins before the backup. */
+        p->contested = object->first > p->plan->backup->revision &&
+                               timeline_is_contested(p->plan->timeline, object)
+                           ? object
+                           : NULL;
         p->contested_first = after + 1;
         r->lease_index = s->lease_index;
         r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
@@ -242,12 +218,15 @@ static enum status take_download(struct progress *p, const struct segment_object
         return STATUS_OK;
     status = open_segment(p->plan, object, d, &s, e);
     if (status == STATUS_OK) {
-        status = p->base != NULL ? check_links(p, object, &s, e) : STATUS_OK;
-        return status == STATUS_OK ? take_segment(p, object, &s, e) : status;
+        status = check_links(p, object, &s, e);
+        if (status == STATUS_OK)
+            status = take_segment(p, object, &s, e);
+        p->replay->is_forked = status == STATUS_NOT_RESTORABLE;
+        return status;
     }
     if (status != STATUS_NOT_RESTORABLE)
         return status;
-    if (p->bad.code != IO_OK)
+    if (p->bad.code != IO_OK && !p->replay->is_quiet)
         fprintf(stderr, "Warning: %s\n", p->bad.text);
     p->bad = *e;
     return STATUS_OK;
@@ -284,14 +263,11 @@ static enum status take_batch(struct progress *p, struct reader *reader, struct 
     return status;
 }
 
-enum status replay_collect(struct reader *reader, const struct plan *plan, const struct base *base,
-                           struct replay *ret, struct io_error *e)
+enum status replay_collect(struct reader *reader, const struct plan *plan, struct replay *ret,
+                           struct io_error *e)
 {
-    struct progress p = {.plan = plan,
-                         .base = base,
-                         .replay = ret,
-                         .goal = plan->revision,
-                         .until_ms = plan->backup->time_ms};
+    struct progress p = {
+        .plan = plan, .replay = ret, .goal = plan->revision, .until_ms = plan->backup->time_ms};
     enum status status = STATUS_OK;
 
     ret->revision = plan->backup->revision;
@@ -309,7 +285,7 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, const
                       ", made by %s: use --to %" PRId64 "%s",
                       p.bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision,
                       plan->timeline_flag.text);
-    if (p.bad.code != IO_OK)
+    if (p.bad.code != IO_OK && !ret->is_quiet)
         fprintf(stderr, "Warning: %s. Other segments have its revisions.\n", p.bad.text);
     return STATUS_OK;
 }

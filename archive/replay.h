@@ -2,12 +2,13 @@
 #ifndef CONCLAVE_ARCHIVE_REPLAY_H
 #define CONCLAVE_ARCHIVE_REPLAY_H
 
-#include "archive/base.h"
 #include "archive/plan.h"
 #include "archive/ttls.h"
 
 struct replay {
     struct scratch events; /* as in a segment; the caller sets its directory */
+    bool is_quiet;         /* and whether it wants no warnings of bad segments */
+    bool is_forked;        /* It has failed because the segments are of two histories. */
     int64_t revision;      /* the last one */
     int64_t time_ms;       /* by when that was made */
     bool is_arrival;       /* That is only when the archive received it. */
@@ -21,9 +22,8 @@ struct replay {
     int64_t later_revision;      /* up to this one */
 };
 
-/* `base` is the plan's backup, or NULL to compare the segments only with each other. */
-enum status replay_collect(struct reader *r, const struct plan *plan, const struct base *base,
-                           struct replay *ret, struct io_error *e);
+enum status replay_collect(struct reader *r, const struct plan *plan, struct replay *ret,
+                           struct io_error *e);
 /* Adds the events after the moment that show to which leases its TTLs belong. */
 enum status replay_read_on(struct reader *reader, const struct plan *plan, struct replay *r,
                            struct io_error *e);

@@ -188,7 +188,8 @@ static int step_authority(struct schedule *c, struct site *s, struct io_error *e
 static int start_child(struct schedule *c, struct site *s, enum reason reason, struct io_error *e)
 {
     CLEANUP(freep) char *timeline =
-        xasprintf("%s/%" PRIx64 "/%" PRIx64, s->timeline.id.text, s->wal, s->continuity.generation);
+        xasprintf("%s/%" PRIx64 "/%" PRIx64 "/%" PRId64, s->timeline.id.text, s->wal,
+                  s->continuity.generation, s->timeline.head.revision);
 
     return child_start(&c->child, s->args,
                        (const char *[]){"backup", "--endpoints", s->args->endpoint, "--timeline",
@@ -274,7 +275,7 @@ static enum reason find_reason(struct schedule *c, const struct site *s, bool is
     if (s->settings.archive && b->revision < s->timeline.head.base &&
         (b->reason != REASON_GAP || age >= MAX(period, took_ms)))
         return REASON_GAP;
-    if (needs_mending(c, s, b) || (s->settings.archive && b->number <= s->timeline.fence.number))
+    if (needs_mending(c, s, b))
         return REASON_GAP;
     if (b->reason == REASON_ACCESS && age < MAX(ACCESS_PERIODS * period, ACCESS_FACTOR * took_ms))
         return REASON_NONE;

@@ -162,8 +162,9 @@ bool segment_next_event(struct pb_reader *r, struct bytes *ret_event, struct cha
     return true;
 }
 
-uint32_t segment_add_crc(uint32_t crc, struct bytes events, int64_t first, int64_t last)
+uint32_t segment_crc(struct bytes events, int64_t first, int64_t last)
 {
+    uint32_t crc = 0;
     struct pb_reader r = pb_reader(events);
     struct bytes event;
     struct change c;

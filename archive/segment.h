@@ -44,8 +44,8 @@ struct segment_link {
     uint32_t crc;  /* of the events, one after the other */
 };
 
-/* Adds the verified events of the revisions `first` to `last` to the CRC of a link. */
-uint32_t segment_add_crc(uint32_t crc, struct bytes events, int64_t first, int64_t last);
+/* The CRC of a link to the revisions `first` to `last` of verified events. */
+uint32_t segment_crc(struct bytes events, int64_t first, int64_t last);
 
 /* Writing: begin, the events, the marks, leases and links in any order, and end. */
 void segment_begin(struct buf *out);

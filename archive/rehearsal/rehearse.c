@@ -67,7 +67,7 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     DROP_OBJECTS(t->segments, t->segment_count, s,
                  t->head.revision != 0 && s->last > t->head.revision);
     if (scrub(&x->reader, t, x->is_private ? plain_file_default_dir() : x->args->state,
-              &x->previous, f, e) != 0)
+              &x->previous, f, &x->unjoined, e) != 0)
         return -1;
     findings_apply(f, t);
     if (f->read_index > 1 && timeline_load_indexes(x->reader.store, t, e) != 0)

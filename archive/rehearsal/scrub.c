@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include "archive/join.h"
 #include "archive/lease_log.h"
 #include "archive/replay.h"
 #include "archive/segment.h"
@@ -44,6 +45,7 @@ struct scrub {
     const char *dir;
     struct item *items; /* the oldest of each kind first */
     size_t count;
+    int64_t *unjoined;
 };
 
 /* ---- one object: these return 0 or -1 ---- */
@@ -69,7 +71,7 @@ static int compare_overlap(const struct scrub *s, const struct item *item, struc
     view.segments += first;
     view.segment_count = last - first + 1;
     status = replay_collect(
-        s->reader, &(struct plan){.timeline = &view, .backup = &before, .revision = o->last}, NULL,
+        s->reader, &(struct plan){.timeline = &view, .backup = &before, .revision = o->last},
         &replay, e);
     if (status == STATUS_NOT_RESTORABLE)
         return io_fail(e, IO_FAILED, "it disagrees with another segment");
@@ -97,6 +99,7 @@ static int parse(const struct scrub *s, const struct item *item, struct store_di
 static int check_backup(const struct scrub *s, const struct item *item, bool is_due,
                         struct io_error *e)
 {
+    const struct backup *b = item->object;
     struct store_digest found;
     struct manifest m;
 
@@ -108,6 +111,8 @@ static int check_backup(const struct scrub *s, const struct item *item, bool is_
     if (item->bytes != m.packed.bytes ||
         (is_due && memcmp(found.sha256, m.packed.sha256, SHA256_BYTES) != 0))
         return io_fail(e, IO_CORRUPT, "it is not what was uploaded");
+    if (item->timeline == s->own && join_is_doubtful(s->own, b, &m))
+        *s->unjoined = MAX(*s->unjoined, b->number);
     return 0;
 }
 
@@ -263,9 +268,14 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
 }
 
 int scrub(struct reader *r, const struct timeline *t, const char *dir,
-          const struct findings *previous, struct findings *f, struct io_error *e)
+          const struct findings *previous, struct findings *f, int64_t *ret_unjoined,
+          struct io_error *e)
 {
-    struct scrub s = {.reader = r, .own = t, .is_first = previous->number == 0, .dir = dir};
+    struct scrub s = {.unjoined = ret_unjoined,
+                      .reader = r,
+                      .own = t,
+                      .is_first = previous->number == 0,
+                      .dir = dir};
     int result;
 
     if (access(dir, W_OK) != 0) /* Otherwise the objects would get the blame. */

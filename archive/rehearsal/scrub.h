@@ -6,8 +6,10 @@
 #include "archive/rehearsal/findings.h"
 
 /* Fills `number`, `damaged` and the `read_` fields of `f`, and its `damage` for a new fault. The timeline must
- * have a backup, and `dir` takes temporary files. Returns 0, or -1 if the store fails. */
+ * have a backup, and `dir` takes temporary files. Raises *ret_unjoined to the number of each backup
+ * whose join with the segments is doubtful. Returns 0, or -1 if the store fails. */
 int scrub(struct reader *r, const struct timeline *t, const char *dir,
-          const struct findings *previous, struct findings *f, struct io_error *e);
+          const struct findings *previous, struct findings *f, int64_t *ret_unjoined,
+          struct io_error *e);
 
 #endif

@@ -5,6 +5,7 @@ import json
 import os
 import random
 import re
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.cluster.shared import snapshots
@@ -283,3 +284,21 @@ def test_an_upgrade_and_a_downgrade():
             archiver.program = program
             settle(archiver.start())
             expect("the journal still had them", [leases_at(site, at(recorded_ms)), leases_at(site)], [{1: 700, 4: 900, 7: 1200}, {1: 700, 4: 900}])
+
+
+@options(needs=NEEDS)
+def test_a_rollback_during_an_upgrade():
+    """The head of 0.3.0 has no provenance, and its revision is made again with the same key and value."""
+    with running_earlier() as (site, archiver, client):
+        member, saved = archiver.member, f"{site.dir}/saved"
+        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        archiver.reach([insist(put, client, key, "lost" if key == "first" else "both") for key in ("first", "last")][-1])
+        archiver.stop()
+        stopped_ms = now_ms()
+        until("the head is in the past", lambda: now_ms() > stopped_ms + 1500)
+        member.target, archiver.program = member.cluster.target, ARCHIVE
+        restart(member, lambda: (member.stop(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
+        insist(put, client, "first", "kept")
+        put(client, "last", "both")
+        archiver.start()
+        until("a new timeline", lambda: len(site.timelines()) == 2)

@@ -212,15 +212,6 @@ def copy_objects(other, site, pattern):
         os.replace(shutil.copy(path, f"{site.dir}/object"), path.replace(other.location, site.location))
 
 
-def copy_compacted_backup(site, other, archiver, value):
-    """Of revision 2, and without its history."""
-    with archiver.member.client() as client:
-        client.call("KV/Compact", pb.CompactionRequest(revision=insist(put, client, "key", value), physical=True))
-    archiver.start().wait("the first backup", lambda status: status["backup_ms"])
-    back_up(archiver)
-    copy_objects(other, site, "*/backups/*2-000002-*")
-
-
 def contest(site, other):
     """As if the original had uploaded the same names first."""
     for path in other.files("*/receipts/*"):
@@ -258,25 +249,11 @@ def test_a_segment_of_a_clone_is_not_continued(case):
         changes = subprocess.run([ARCHIVE, "changes", site.location], capture_output=True, check=False)
         expect("the history", (changes.returncode != 0, b"another history" in changes.stderr, b"more" in changes.stdout), (True, True, False))
         if needs_receipts:
+            remedy = re.search(r"If no clone has run, delete (\S+)", site.refusal())
+            expect("the receipts that the refusal names", len(site.files(remedy[1])), 2)
             archiver.start()
             until("a rehearsal causes a backup", lambda: len(site.backups()) > 1)
             expect("the values after it", fetched_values(site), ["ours", "both", "more"])
-
-
-def test_a_link_into_compacted_revisions_does_not_vouch_for_a_replaced_segment():
-    with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver), clone_of(site, archiver, archive=False) as third:
-        upload(its_archiver, "both", "copy", "both")
-        upload(archiver, "both", "ours", "both")
-        with archiver.member.client() as client:
-            archiver.reach(put(client, "key", "more"))
-        archiver.stop()
-        its_archiver.stop()
-        copy_compacted_backup(site, *third, "both")
-        expect("the values before", fetched_values(site), ["both", "ours", "both", "more"])
-        replace_segments(site, other, kept=1)
-        contest(site, other)
-        remedy = re.search(r"If no clone has run, delete (\S+)", site.refusal())
-        expect("the receipts that the refusal names", len(site.files(remedy[1])), 2)
 
 
 @options(cases={"overlap": False, "link": True})
@@ -291,18 +268,29 @@ def test_a_backup_is_not_continued_by_the_segments_of_a_clone(case):
         its_archiver.stop()
         replace_segments(site, other)
         copy_objects(other, site, "*/head.json")
-        expect("the refusal", "so one is of another history" in site.refusal("5", "--guess-leases"))
+        expect("the refusal", "disagrees with the segments" in site.refusal("5", "--guess-leases"))
 
 
-def test_an_uploader_notices_the_backup_of_a_clone_that_its_head_has_passed():
-    """The backup has compacted its revisions, so a restore cannot compare them."""
-    values = ["ours"] + ["more"] * 9  # so that the original has more Raft entries
-    with running() as (site, archiver, _), clone_of(site, archiver, archive=False) as clone:
-        upload(archiver, *values)
-        copy_compacted_backup(site, *clone, "copy")
+@options(cases={"an-earlier-segment": 0, "compacted": 4, "partly-compacted": 3})
+def test_the_segments_do_not_continue_the_backup_of_a_clone(case):
+    """The original's head has passed that backup before it is listed. Only the first revision differs."""
+    values = ["ours"] + ["both"] * 9  # so that the original has more Raft entries
+    with running() as (site, archiver, _), clone_of(site, archiver, archive=False) as (other, its_archiver):
+        for part in values[:1], values[1:3], values[3:]:
+            upload(archiver, *part)
+        archiver.stop()
+        with its_archiver.member.client() as client:
+            for value in "copy", "both", "both":
+                insist(put, client, "key", value)
+            if case:
+                client.call("KV/Compact", pb.CompactionRequest(revision=case, physical=True))
+        its_archiver.start().wait("the first backup", lambda status: status["backup_ms"])
+        back_up(its_archiver)
+        copy_objects(other, site, "*/backups/*4-000002-*")
+        expect("the refusal", ("cannot be compared" if case else "disagrees with the segments") in site.refusal())
+        archiver.start()
         until("the original makes a backup", lambda: len(site.backups()) == 3)
         expect("the values", fetched_values(site), values)
-        expect("a fence", len(site.files("*/backups/fence-*")), 1)
         expect("the range", rehearsed(archiver)["restorable_first_revision"], len(values) + 1)
 
 

@@ -1,0 +1,109 @@
+/* A leader's process has one history, and both the manifest and a segment's receipts name it. */
+#include "archive/join.h"
+
+#include <inttypes.h>
+#include "archive/records.h"
+#include "archive/replay.h"
+
+enum leader { LEADER_UNKNOWN, LEADER_SAME, LEADER_OTHER };
+
+/* Of the segments that have the revision. */
+static enum leader compare_leaders(const struct timeline *t, int64_t revision,
+                                   const struct manifest *m)
+{
+    enum leader found = LEADER_UNKNOWN;
+
+    for (size_t i = 0; i < t->segment_count && provenance_is_known(&m->provenance); i++) {
+        const struct segment_object *o = &t->segments[i];
+        const struct receipt *first =
+            o->first <= revision && revision <= o->last ? timeline_find_receipt(t, o->name) : NULL;
+
+        for (const struct receipt *r = first;
+             r != NULL && r < t->receipts + t->receipt_count && r->key == first->key; r++) {
+            if (!processes_have(&m->provenance.processes, r->flaws.leader))
+                return LEADER_OTHER;
+            found = LEADER_SAME;
+        }
+    }
+    return found;
+}
+
+/* The last revision that the backup's writer had found to be its own. */
+static int64_t last_compared(const struct backup *b, const struct manifest *m)
+{
+    return m->head_revision != 0 ? MIN(m->head_revision, b->revision) : b->revision;
+}
+
+bool join_is_doubtful(const struct timeline *t, const struct backup *b, const struct manifest *m)
+{
+    return last_compared(b, m) < b->revision &&
+           compare_leaders(t, b->revision, m) == LEADER_OTHER &&
+           compare_leaders(t, b->revision + 1, m) != LEADER_SAME;
+}
+
+/* Where the segments begin that lead from the compared revision to the backup. That head can be
+ * a clone's, so the segments that end there are included. */
+static int64_t find_first(const struct timeline *t, const struct backup *b, int64_t compared)
+{
+    int64_t first = b->revision + 1;
+
+    for (size_t i = t->segment_count; i-- > 0;)
+        if (t->segments[i].last >= MAX(first - 1, compared))
+            first = MIN(first, t->segments[i].first);
+    return first;
+}
+
+/* The revision after the segments that touch the backup, since the next one has links to them. */
+static int64_t find_last(const struct timeline *t, const struct backup *b)
+{
+    int64_t last = b->revision;
+
+    for (size_t i = 0; i < t->segment_count && t->segments[i].first <= b->revision; i++)
+        last = MAX(last, t->segments[i].last);
+    return last + 1;
+}
+
+static enum status refuse(const struct plan *plan, const char *why, struct io_error *e)
+{
+    return REFUSE(e, STATUS_NOT_RESTORABLE,
+                  "%s %s. Give --to %" PRId64
+                  " for that backup alone, or an earlier backup as the location",
+                  plan->backup->name, why, plan->backup->revision);
+}
+
+enum status join_check(struct reader *reader, const struct plan *plan, const struct base *base,
+                       const struct manifest *m, int64_t revision, const char *dir,
+                       struct io_error *e)
+{
+    const struct timeline *t = plan->timeline;
+    const struct backup *b = plan->backup;
+    CLEANUP(replay_fini) struct replay earlier = {.events.dir = dir, .is_quiet = true};
+    int64_t compared = last_compared(b, m), first = find_first(t, b, compared);
+    struct backup before = {.name = b->name, .number = b->number, .revision = first - 1};
+    struct plan whole = {
+        .timeline = t, .backup = &before, .revision = MIN(find_last(t, b), revision)};
+    bool is_doubtful = join_is_doubtful(t, b, m);
+    enum status status;
+    struct bytes events;
+
+    if (revision == b->revision || first > b->revision ||
+        compare_leaders(t, b->revision + 1, m) == LEADER_SAME)
+        return STATUS_OK;
+    status = replay_collect(reader, &whole, &earlier, e);
+    if (earlier.is_forked)
+        return refuse(plan, "lies among segments of two histories", e);
+    /* Otherwise the restore does not depend on those segments, which may need another key. */
+    if ((status == STATUS_FAILED && is_doubtful) || scratch_view(&earlier.events, &events, e) != 0)
+        return STATUS_FAILED;
+    /* A watch of release 0.3.0 could omit an event. A compaction keeps those of its own revision. */
+    first = MAX(MAX(first, earlier.earlier_revision + 1), base->compact_revision);
+    if (earlier.revision >= b->revision &&
+        records_crc(base, first, b->revision) != segment_crc(events, first, b->revision))
+        return refuse(plan, "disagrees with the segments, so one is of another history", e);
+    if (is_doubtful && (earlier.revision < b->revision || first > compared + 1))
+        return refuse(plan,
+                      "was made under another leader than the segments, and cannot be compared "
+                      "with them, so one may be of another history",
+                      e);
+    return STATUS_OK;
+}
