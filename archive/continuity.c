@@ -118,6 +118,7 @@ static enum verdict compare_earlier_head(struct site *s, const struct head *head
     if (member_times_of(&s->member, head->revision, &own) != 0)
         return NO_RESPONSE;
     own.latest_ms = 0;
+    own.earliest_ms += LATER_MS; /* Both times are late enough without that allowance. */
     if (is_made_at_by_any_clock(&own, head->until_ms))
         return SAME;
     if (store_list(s->store, name_of_head(&s->timeline.id).text, take_time, &stored_ms, &ignored) !=

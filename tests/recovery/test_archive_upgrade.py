@@ -295,7 +295,7 @@ def test_a_rollback_during_an_upgrade():
         archiver.reach([insist(put, client, key, "lost" if key == "first" else "both") for key in ("first", "last")][-1])
         archiver.stop()
         stopped_ms = now_ms()
-        until("the head is in the past", lambda: now_ms() > stopped_ms + 1500)
+        until("a head's time in whole seconds is in the past", lambda: now_ms() > stopped_ms + 1000)
         member.target, archiver.program = member.cluster.target, ARCHIVE
         restart(member, lambda: (member.stop(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
         insist(put, client, "first", "kept")
