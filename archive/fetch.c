@@ -216,8 +216,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
     if (status == STATUS_OK)
         status = replay_collect(&f->reader, &f->plan, &f->replay, e);
     if (status == STATUS_OK)
-        status = join_check(&f->reader, &f->plan, &f->base, &f->manifest, f->replay.revision,
-                            f->replay.events.dir, e);
+        status = join_check(&f->reader, &f->plan, &f->base, &f->manifest, &f->replay, e);
     if (status == STATUS_OK && f->replay.is_rough)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "revision %" PRId64

@@ -3,15 +3,17 @@
 
 #include <inttypes.h>
 #include "archive/records.h"
-#include "archive/replay.h"
 
-enum leader { LEADER_UNKNOWN, LEADER_SAME, LEADER_OTHER };
+struct leaders {
+    bool has_same;
+    const struct receipt *other; /* under a leader that the manifest does not name, or NULL */
+};
 
 /* Of the segments that have the revision. */
-static enum leader compare_leaders(const struct timeline *t, int64_t revision,
+static struct leaders find_leaders(const struct timeline *t, int64_t revision,
                                    const struct manifest *m)
 {
-    enum leader found = LEADER_UNKNOWN;
+    struct leaders found = {0};
 
     for (size_t i = 0; i < t->segment_count && provenance_is_known(&m->provenance); i++) {
         const struct segment_object *o = &t->segments[i];
@@ -20,12 +22,21 @@ static enum leader compare_leaders(const struct timeline *t, int64_t revision,
 
         for (const struct receipt *r = first;
              r != NULL && r < t->receipts + t->receipt_count && r->key == first->key; r++) {
-            if (!processes_have(&m->provenance.processes, r->flaws.leader))
-                return LEADER_OTHER;
-            found = LEADER_SAME;
+            if (processes_have(&m->provenance.processes, r->flaws.leader))
+                found.has_same = true;
+            else
+                found.other = r;
         }
     }
     return found;
+}
+
+static bool has_same_leader(const struct timeline *t, const struct backup *b,
+                            const struct manifest *m)
+{
+    struct leaders next = find_leaders(t, b->revision + 1, m);
+
+    return next.has_same && next.other == NULL;
 }
 
 /* The last revision that the backup's writer had found to be its own. */
@@ -36,9 +47,8 @@ static int64_t last_compared(const struct backup *b, const struct manifest *m)
 
 bool join_is_doubtful(const struct timeline *t, const struct backup *b, const struct manifest *m)
 {
-    return last_compared(b, m) < b->revision &&
-           compare_leaders(t, b->revision, m) == LEADER_OTHER &&
-           compare_leaders(t, b->revision + 1, m) != LEADER_SAME;
+    return last_compared(b, m) < b->revision && find_leaders(t, b->revision, m).other != NULL &&
+           !has_same_leader(t, b, m);
 }
 
 /* Where the segments begin that lead from the compared revision to the backup. That head can be
@@ -72,22 +82,22 @@ static enum status refuse(const struct plan *plan, const char *why, struct io_er
 }
 
 enum status join_check(struct reader *reader, const struct plan *plan, const struct base *base,
-                       const struct manifest *m, int64_t revision, const char *dir,
-                       struct io_error *e)
+                       const struct manifest *m, const struct replay *replay, struct io_error *e)
 {
     const struct timeline *t = plan->timeline;
     const struct backup *b = plan->backup;
-    CLEANUP(replay_fini) struct replay earlier = {.events.dir = dir, .is_quiet = true};
+    CLEANUP(replay_fini) struct replay earlier = {.events.dir = replay->events.dir,
+                                                  .compared = b->revision};
     int64_t compared = last_compared(b, m), first = find_first(t, b, compared);
     struct backup before = {.name = b->name, .number = b->number, .revision = first - 1};
     struct plan whole = {
-        .timeline = t, .backup = &before, .revision = MIN(find_last(t, b), revision)};
+        .timeline = t, .backup = &before, .revision = MIN(find_last(t, b), replay->revision)};
     bool is_doubtful = join_is_doubtful(t, b, m);
     enum status status;
     struct bytes events;
 
-    if (revision == b->revision || first > b->revision ||
-        compare_leaders(t, b->revision + 1, m) == LEADER_SAME)
+    if (replay->revision == b->revision || first > b->revision ||
+        provenance_vouches(&m->provenance, &replay->ancestors) || has_same_leader(t, b, m))
         return STATUS_OK;
     status = replay_collect(reader, &whole, &earlier, e);
     if (earlier.is_forked)
@@ -101,9 +111,13 @@ enum status join_check(struct reader *reader, const struct plan *plan, const str
         records_crc(base, first, b->revision) != segment_crc(events, first, b->revision))
         return refuse(plan, "disagrees with the segments, so one is of another history", e);
     if (is_doubtful && (earlier.revision < b->revision || first > compared + 1))
-        return refuse(plan,
-                      "was made under another leader than the segments, and cannot be compared "
-                      "with them, so one may be of another history",
-                      e);
+        return refuse(
+            plan,
+            NAME(
+                "cannot be compared with the segments, so one may be a clone's. If no clone has run, "
+                "delete %s/receipts/%016" PRIx64 "-*",
+                t->id.text, find_leaders(t, b->revision, m).other->key)
+                .text,
+            e);
     return STATUS_OK;
 }

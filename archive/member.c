@@ -17,11 +17,8 @@ bool observation_descends_from(const struct observation *o, const struct provena
 {
     const struct predecessors *earlier = &o->predecessors;
 
-    for (const struct predecessor *it = earlier->list; it < earlier->list + earlier->count; it++)
-        if (processes_have(&p->processes, it->process) && it->after < p->index &&
-            it->index >= p->index)
-            return true;
-    return (processes_have(&p->processes, o->generation) &&
+    return provenance_vouches(p, earlier) ||
+           (processes_have(&p->processes, o->generation) &&
             (earlier->after == 0 || earlier->after < p->index)) ||
            processes_have(&p->processes, o->leader_generation);
 }

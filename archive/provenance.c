@@ -39,6 +39,15 @@ void processes_prepend(struct processes *p, const struct processes *others)
         processes_add(p, earlier.list[i]);
 }
 
+bool provenance_vouches(const struct provenance *p, const struct predecessors *earlier)
+{
+    for (const struct predecessor *it = earlier->list; it < earlier->list + earlier->count; it++)
+        if (processes_have(&p->processes, it->process) && it->after < p->index &&
+            it->index >= p->index)
+            return true;
+    return false;
+}
+
 struct provenance provenance_of_json(const json_t *object)
 {
     struct provenance p = {.index = (uint64_t)field_number(object, "raft_index")};

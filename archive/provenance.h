@@ -9,6 +9,7 @@
 #include <jansson.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include "lib/datadir/predecessors.h"
 
 /* The random numbers of the raftds of a member and of its leader. Any other one may lag. */
 struct processes {
@@ -32,6 +33,9 @@ static inline bool provenance_is_known(const struct provenance *p)
 {
     return p->processes.count > 0 && p->index != 0;
 }
+
+/* Whether it names one of those whose log has its index. */
+bool provenance_vouches(const struct provenance *p, const struct predecessors *earlier);
 
 /* The fields `processes` and `raft_index` of an object. Adding returns the object. */
 struct provenance provenance_of_json(const json_t *object);

@@ -18,6 +18,7 @@ from tests.recovery.reverting import insist
 from tests.recovery.revision_times import set_clock
 
 QUICK = ["--heartbeat-interval=20", "--election-timeout=200"]
+SEGMENT_ANCESTORS_MAX = 8
 
 
 def fetched_values(site, *words):
@@ -254,6 +255,37 @@ def test_a_segment_of_a_clone_is_not_continued(case):
             archiver.start()
             until("a rehearsal causes a backup", lambda: len(site.backups()) > 1)
             expect("the values after it", fetched_values(site), ["ours", "both", "more"])
+
+
+def test_the_backup_after_a_contested_segment_is_continued():
+    with running() as (site, archiver, _):
+        upload(archiver, "first", "second")
+        archiver.stop()
+        contest(site, site)
+        archiver.start()
+        until("a rehearsal causes a backup", lambda: len(site.backups()) > 1)
+        for _ in range(SEGMENT_ANCESTORS_MAX):  # so that only the content can vouch for it
+            archiver.stop()
+            restart(archiver.member)
+        upload(archiver, "third")
+        expect("the values", fetched_values(site), ["first", "second", "third"])
+
+
+def test_a_compacted_backup_is_continued_under_another_leader():
+    """As if the leader had changed before the backup's revisions were uploaded."""
+    with running() as (site, archiver, client):
+        upload(archiver, "first", "second")
+        client.call("KV/Compact", pb.CompactionRequest(revision=3, physical=True))
+        back_up(archiver)
+        archiver.stop()
+        restart(archiver.member)
+        upload(archiver, "third")
+        archiver.stop()
+        (manifest,) = site.files("*/backups/*3-000002-*.json")
+        replace_json(manifest, json.loads(read(manifest)) | {"head_revision": 1})
+        for path in site.files("*/receipts/*"):
+            os.rename(path, f"{path.rsplit('-', 1)[0]}-1")
+        expect("the values", fetched_values(site), ["second", "third"])
 
 
 @options(cases={"overlap": False, "link": True})
