@@ -213,6 +213,7 @@ static enum status collect(struct fetch *f, struct io_error *e)
         status = heritage_fetch(&f->reader, f->plan.timeline, &f->authority, e);
     if (status == STATUS_OK)
         status = read_planned_backup(f, e);
+    f->replay.provenance = &f->manifest.provenance;
     if (status == STATUS_OK)
         status = replay_collect(&f->reader, &f->plan, &f->replay, e);
     if (status == STATUS_OK)

@@ -31,12 +31,9 @@ static struct leaders find_leaders(const struct timeline *t, int64_t revision,
     return found;
 }
 
-static bool has_same_leader(const struct timeline *t, const struct backup *b,
-                            const struct manifest *m)
+static bool is_same(struct leaders l)
 {
-    struct leaders next = find_leaders(t, b->revision + 1, m);
-
-    return next.has_same && next.other == NULL;
+    return l.has_same && l.other == NULL;
 }
 
 /* The last revision that the backup's writer had found to be its own. */
@@ -45,10 +42,22 @@ static int64_t last_compared(const struct backup *b, const struct manifest *m)
     return m->head_revision != 0 ? MIN(m->head_revision, b->revision) : b->revision;
 }
 
+/* The receipt that causes the doubt, or NULL. The segment with the backup's revision can be lost or
+ * removed. There never was one if the uploader has begun at the backup, after comparing it. */
+static const struct receipt *find_doubt(const struct timeline *t, const struct backup *b,
+                                        const struct manifest *m)
+{
+    struct leaders last = find_leaders(t, b->revision, m);
+    struct leaders next = find_leaders(t, b->revision + 1, m);
+
+    if (last_compared(b, m) == b->revision || is_same(last) || is_same(next))
+        return NULL;
+    return last.other != NULL ? last.other : b->revision > t->head.base ? next.other : NULL;
+}
+
 bool join_is_doubtful(const struct timeline *t, const struct backup *b, const struct manifest *m)
 {
-    return last_compared(b, m) < b->revision && find_leaders(t, b->revision, m).other != NULL &&
-           !has_same_leader(t, b, m);
+    return find_doubt(t, b, m) != NULL;
 }
 
 /* Where the segments begin that lead from the compared revision to the backup. That head can be
@@ -86,37 +95,37 @@ enum status join_check(struct reader *reader, const struct plan *plan, const str
 {
     const struct timeline *t = plan->timeline;
     const struct backup *b = plan->backup;
-    CLEANUP(replay_fini) struct replay earlier = {.events.dir = replay->events.dir,
-                                                  .compared = b->revision};
+    CLEANUP(replay_fini) struct replay earlier = {.events.dir = replay->events.dir};
     int64_t compared = last_compared(b, m), first = find_first(t, b, compared);
     struct backup before = {.name = b->name, .number = b->number, .revision = first - 1};
     struct plan whole = {
         .timeline = t, .backup = &before, .revision = MIN(find_last(t, b), replay->revision)};
-    bool is_doubtful = join_is_doubtful(t, b, m);
+    const struct receipt *doubt = find_doubt(t, b, m);
     enum status status;
     struct bytes events;
 
-    if (replay->revision == b->revision || first > b->revision ||
-        provenance_vouches(&m->provenance, &replay->ancestors) || has_same_leader(t, b, m))
+    if (replay->revision == b->revision || !replay->is_unvouched ||
+        is_same(find_leaders(t, b->revision + 1, m)) || (first > b->revision && doubt == NULL))
         return STATUS_OK;
     status = replay_collect(reader, &whole, &earlier, e);
     if (earlier.is_forked)
-        return refuse(plan, "lies among segments of two histories", e);
+        return status;
     /* Otherwise the restore does not depend on those segments, which may need another key. */
-    if ((status == STATUS_FAILED && is_doubtful) || scratch_view(&earlier.events, &events, e) != 0)
+    if ((status == STATUS_FAILED && doubt != NULL) ||
+        scratch_view(&earlier.events, &events, e) != 0)
         return STATUS_FAILED;
     /* A watch of release 0.3.0 could omit an event. A compaction keeps those of its own revision. */
     first = MAX(MAX(first, earlier.earlier_revision + 1), base->compact_revision);
     if (earlier.revision >= b->revision &&
         records_crc(base, first, b->revision) != segment_crc(events, first, b->revision))
         return refuse(plan, "disagrees with the segments, so one is of another history", e);
-    if (is_doubtful && (earlier.revision < b->revision || first > compared + 1))
+    if (doubt != NULL && (earlier.revision < b->revision || first > compared + 1))
         return refuse(
             plan,
             NAME(
                 "cannot be compared with the segments, so one may be a clone's. If no clone has run, "
                 "delete %s/receipts/%016" PRIx64 "-*",
-                t->id.text, find_leaders(t, b->revision, m).other->key)
+                t->id.text, doubt->key)
                 .text,
             e);
     return STATUS_OK;

@@ -121,10 +121,13 @@ static enum status take_segment(struct progress *p, const struct segment_object 
 {
     struct replay *r = p->replay;
     struct pb_reader in = pb_reader(s->events);
+    bool is_contested = timeline_is_contested(p->plan->timeline, object);
     int64_t after = r->revision;
     struct bytes event;
     struct change c;
 
+    if (object->first <= p->plan->backup->revision + 1 && r->provenance != NULL)
+        r->is_unvouched |= is_contested || !provenance_vouches(r->provenance, &s->ancestors);
     if (object->first <= after && after > p->plan->backup->revision &&
         compare_overlap(p, &in, object->first, e) != 0)
         return e->code != IO_CORRUPT
@@ -145,13 +148,8 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         r->revision = c.revision;
     }
     if (r->revision > after) {
-        bool is_contested = timeline_is_contested(p->plan->timeline, object);
-
-        if (after == p->plan->backup->revision && !is_contested)
-            r->ancestors = s->ancestors;
         /* join.c checks one that begins before the backup. */
-        is_contested &= object->first > p->plan->backup->revision && object->last > r->compared;
-        p->contested = is_contested ? object : NULL;
+        p->contested = is_contested && object->first > p->plan->backup->revision ? object : NULL;
         p->contested_first = after + 1;
         r->lease_index = s->lease_index;
         r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
@@ -228,7 +226,7 @@ static enum status take_download(struct progress *p, const struct segment_object
     }
     if (status != STATUS_NOT_RESTORABLE)
         return status;
-    if (p->bad.code != IO_OK && p->replay->compared == 0)
+    if (p->bad.code != IO_OK && p->replay->provenance != NULL)
         fprintf(stderr, "Warning: %s\n", p->bad.text);
     p->bad = *e;
     return STATUS_OK;
@@ -287,7 +285,7 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
                       ", made by %s: use --to %" PRId64 "%s",
                       p.bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision,
                       plan->timeline_flag.text);
-    if (p.bad.code != IO_OK && ret->compared == 0)
+    if (p.bad.code != IO_OK && ret->provenance != NULL)
         fprintf(stderr, "Warning: %s. Other segments have its revisions.\n", p.bad.text);
     return STATUS_OK;
 }

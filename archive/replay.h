@@ -4,18 +4,15 @@
 
 #include "archive/plan.h"
 #include "archive/ttls.h"
-#include "lib/datadir/predecessors.h"
 
 struct replay {
-    struct scratch events; /* as in a segment; the caller sets its directory */
-    /* Unless it is 0, the caller only wants to compare the revisions up to this one with a backup. So
-     * there are no warnings, and a contested segment among them needs no proof. */
-    int64_t compared;
-    struct predecessors ancestors; /* of the first segment, unless that is contested */
-    bool is_forked;                /* It has failed because the segments are of two histories. */
-    int64_t revision;              /* the last one */
-    int64_t time_ms;               /* by when that was made */
-    bool is_arrival;               /* That is only when the archive received it. */
+    struct scratch events;               /* as in a segment; the caller sets its directory */
+    const struct provenance *provenance; /* the backup's; NULL for a comparison without warnings */
+    bool is_unvouched; /* That does not vouch for a segment with the first revision. */
+    bool is_forked;    /* It has failed because the segments are of two histories. */
+    int64_t revision;  /* the last one */
+    int64_t time_ms;   /* by when that was made */
+    bool is_arrival;   /* That is only when the archive received it. */
     int64_t compact_revision;
     uint64_t lease_index;   /* of the segment with the last revision */
     int64_t lease_until_ms; /* Up to then, that revision has no later change of leases. */

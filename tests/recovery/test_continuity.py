@@ -18,7 +18,6 @@ from tests.recovery.reverting import insist
 from tests.recovery.revision_times import set_clock
 
 QUICK = ["--heartbeat-interval=20", "--election-timeout=200"]
-SEGMENT_ANCESTORS_MAX = 8
 
 
 def fetched_values(site, *words):
@@ -257,6 +256,34 @@ def test_a_segment_of_a_clone_is_not_continued(case):
             expect("the values after it", fetched_values(site), ["ours", "both", "more"])
 
 
+def test_the_backup_of_a_clone_does_not_vouch_for_its_contested_segment():
+    with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver):
+        upload(its_archiver, "copy", "both")
+        back_up(its_archiver)
+        for values in ("ours", "both"), ("more",):
+            upload(archiver, *values)
+        archiver.stop()
+        its_archiver.stop()
+        replace_segments(site, other, kept=1)
+        contest(site, other)
+        copy_objects(other, site, "*/backups/*3-000002-*")
+        expect("the refusal", "If no clone has run" in site.refusal())
+
+
+def test_one_segment_does_not_vouch_for_another_that_overlaps_it():
+    with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver):
+        for values in ("copy", "both"), ("both", "later"):
+            upload(its_archiver, *values)
+        upload(archiver, "ours", "both")
+        back_up(archiver)
+        upload(archiver, "both")
+        archiver.stop()
+        its_archiver.stop()
+        for pattern in "*/segments/*", "*/receipts/*":
+            copy_objects(other, site, pattern)
+        expect("the refusal", "another history" in site.refusal("5", "--guess-leases"))
+
+
 def test_the_backup_after_a_contested_segment_is_continued():
     with running() as (site, archiver, _):
         upload(archiver, "first", "second")
@@ -264,9 +291,8 @@ def test_the_backup_after_a_contested_segment_is_continued():
         contest(site, site)
         archiver.start()
         until("a rehearsal causes a backup", lambda: len(site.backups()) > 1)
-        for _ in range(SEGMENT_ANCESTORS_MAX):  # so that only the content can vouch for it
-            archiver.stop()
-            restart(archiver.member)
+        archiver.stop()
+        restart(archiver.member)
         upload(archiver, "third")
         expect("the values", fetched_values(site), ["first", "second", "third"])
 
@@ -303,7 +329,7 @@ def test_a_backup_is_not_continued_by_the_segments_of_a_clone(case):
         expect("the refusal", "disagrees with the segments" in site.refusal("5", "--guess-leases"))
 
 
-@options(cases={"an-earlier-segment": 0, "compacted": 4, "partly-compacted": 3})
+@options(cases={"an-earlier-segment": 0, "compacted": 4, "partly-compacted": 3, "lost-segment": None})
 def test_the_segments_do_not_continue_the_backup_of_a_clone(case):
     """The original's head has passed that backup before it is listed. Only the first revision differs."""
     values = ["ours"] + ["both"] * 9  # so that the original has more Raft entries
@@ -319,7 +345,9 @@ def test_the_segments_do_not_continue_the_backup_of_a_clone(case):
         its_archiver.start().wait("the first backup", lambda status: status["backup_ms"])
         back_up(its_archiver)
         copy_objects(other, site, "*/backups/*4-000002-*")
-        expect("the refusal", ("cannot be compared" if case else "disagrees with the segments") in site.refusal())
+        if case is None:
+            os.remove(site.files("*/segments/*")[1])
+        expect("the refusal", ("disagrees with the segments" if case == 0 else "cannot be compared") in site.refusal())
         archiver.start()
         until("the original makes a backup", lambda: len(site.backups()) == 3)
         expect("the values", fetched_values(site), values)
