@@ -18,8 +18,12 @@ enum { ABANDONED_S = 86400 };
 
 static int observe(struct site *s, struct io_error *e)
 {
+    struct processes before = s->member.seen.processes;
+
     if (member_observe(&s->member, e) != 0)
         return -1;
+    if (!s->member.seen.is_current) /* The snapshot is then of the previous leader. */
+        processes_prepend(&s->member.seen.processes, &before);
     if (s->member.seen.generation != s->continuity.generation)
         return io_fail(e, IO_FAILED, "the member has restarted");
     return site_is_on_timeline(s) ? 0
@@ -74,7 +78,6 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
         .raft_term = base.raft_term,
         .lease_index = MAX(s->member.seen.lease_index, s->member.seen.journal_start),
         .unversioned = base_unversioned_digest(&base, s->settings.recipient_count > 0),
-        .head_revision = MAX(s->timeline.head.revision, 1),
         .tail = base.tail,
         .made_ms = member_time_of(&s->member, base.revision)};
     b->revision = base.revision;
@@ -107,8 +110,8 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
         if (strcmp(a->reason, reason_names[i]) == 0)
             b.reason = (enum reason)i;
     if (b.reason == REASON_NONE || !timeline_id_parse(a->timeline, &s.timeline.id) ||
-        sscanf(a->timeline, "%*[^/]/%16" SCNx64 "/%16" SCNx64 "/%18" SCNd64, &s.wal,
-               &s.continuity.generation, &s.timeline.head.revision) < 2)
+        sscanf(a->timeline, "%*[^/]/%16" SCNx64 "/%16" SCNx64, &s.wal, &s.continuity.generation) !=
+            2)
         return REFUSE(e, STATUS_USAGE, "invalid --reason or --timeline");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (site_open(&s, &(struct store_options){.marker = OFFSITE_MARKER}, e) != 0 ||

@@ -572,17 +572,6 @@ static int link_segments(struct feed *f, struct io_error *e)
     return 0;
 }
 
-static void put_ancestors(const struct observation *o, struct buf *out)
-{
-    const struct predecessors *earlier = &o->predecessors;
-
-    segment_put_ancestor(out, &(struct predecessor){.process = o->generation,
-                                                    .after = earlier->after,
-                                                    .index = UINT64_MAX});
-    for (size_t i = 0; i < MIN(earlier->count, (size_t)SEGMENT_ANCESTORS_MAX - 1); i++)
-        segment_put_ancestor(out, &earlier->list[i]);
-}
-
 /* Returns the latest of the cluster's times, or 0. An arrival does not count: it can be days late,
  * and the cluster may have gone on meanwhile. */
 static int64_t put_marks(struct feed *f, struct spool *s, int64_t *ret_compact_revision)
@@ -647,7 +636,6 @@ int feed_seal(struct feed *f, const struct timeline_id *id, uint64_t wal, struct
     open_watch(f);
     if (cover_by_leases(f, e) != 0 || link_segments(f, e) != 0)
         return -1;
-    put_ancestors(o, &s->file.pending);
     segment_put_lease_index(&s->file.pending, lease_feed_state(f->leases).cursor.index);
     if (o->is_current)
         move_uses(&s->deferred, &s->due);

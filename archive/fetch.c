@@ -140,6 +140,25 @@ static bool parse_pinned(const char *text, struct moment *ret, uint64_t *ret_ind
            text[end] == '\0' && ret->revision > 0;
 }
 
+static enum status check_join(struct fetch *f, struct io_error *e)
+{
+    const struct timeline *t = f->plan.timeline;
+    const struct backup *b = f->plan.backup;
+    const struct receipt *doubt = NULL;
+
+    if (f->replay.revision > b->revision &&
+        join_find_doubt(f->reader.store, t, b, &f->manifest.provenance, &doubt, e) != 0)
+        return STATUS_FAILED;
+    if (doubt == NULL)
+        return STATUS_OK;
+    return REFUSE(
+        e, STATUS_NOT_RESTORABLE,
+        "the segments are not proven to continue %s, so one may be a clone's. Give --to %" PRId64
+        " for that backup alone, or an earlier backup as the location. If no clone has run, "
+        "delete %s/receipts/%016" PRIx64 "-*",
+        b->name, b->revision, t->id.text, doubt->key);
+}
+
 static enum status find_leases(struct fetch *f, struct io_error *e)
 {
     enum status status = lease_replay_collect(&f->reader, &f->plan, &f->base, &f->manifest,
@@ -213,11 +232,10 @@ static enum status collect(struct fetch *f, struct io_error *e)
         status = heritage_fetch(&f->reader, f->plan.timeline, &f->authority, e);
     if (status == STATUS_OK)
         status = read_planned_backup(f, e);
-    f->replay.provenance = &f->manifest.provenance;
     if (status == STATUS_OK)
         status = replay_collect(&f->reader, &f->plan, &f->replay, e);
     if (status == STATUS_OK)
-        status = join_check(&f->reader, &f->plan, &f->base, &f->manifest, &f->replay, e);
+        status = check_join(f, e);
     if (status == STATUS_OK && f->replay.is_rough)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "revision %" PRId64

@@ -5,14 +5,11 @@
 #ifndef CONCLAVE_ARCHIVE_JOIN_H
 #define CONCLAVE_ARCHIVE_JOIN_H
 
-#include "archive/base.h"
-#include "archive/replay.h"
+#include "archive/layout.h"
 
-/* Whether the manifest and the receipts leave that open. An election at the time is enough. */
-bool join_is_doubtful(const struct timeline *t, const struct backup *b, const struct manifest *m);
-/* After replay_collect. Unless the backup's provenance vouches for the next segment, this compares the
- * backup with the segments that precede it. */
-enum status join_check(struct reader *reader, const struct plan *plan, const struct base *base,
-                       const struct manifest *m, const struct replay *replay, struct io_error *e);
+/* Sets *ret to the receipt of a segment with the next revision for which the backup's provenance does
+ * not vouch, or to NULL. Returns 0, or -1 if the store fails. */
+int join_find_doubt(struct store *store, const struct timeline *t, const struct backup *b,
+                    const struct provenance *p, const struct receipt **ret, struct io_error *e);
 
 #endif

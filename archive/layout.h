@@ -91,7 +91,8 @@ struct flaws {
     uint64_t leader;
 };
 
-/* What was uploaded as a segment, a lease log or a copy of the CA. All of it is in the receipt's name. */
+/* What was uploaded as a segment, a lease log or a copy of the CA. All of it is in the receipt's name.
+ * The content of a segment's receipt has the ancestors of its uploader's member. */
 struct receipt {
     uint64_t key; /* receipt_key of the object */
     uint64_t bytes, checksum, wal;
@@ -271,7 +272,6 @@ struct manifest {
     int64_t raft_term;            /* of that entry; 0: unknown */
     uint64_t lease_index;         /* Up to its time, no later entry changed a lease; 0: unknown. */
     uint64_t unversioned;         /* base_unversioned_digest */
-    int64_t head_revision;        /* of the last head that its writer had compared; 0: unknown */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

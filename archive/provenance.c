@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include "lib/util/json_fields.h"
 #include "lib/util/macros.h"
+#include "lib/util/macros.h"
 
 bool processes_have(const struct processes *p, uint64_t process)
 {
@@ -69,4 +70,34 @@ json_t *provenance_add_to_json(const struct provenance *p, json_t *object)
     json_object_set_new(object, "processes", processes);
     json_object_set_new(object, "raft_index", json_integer((json_int_t)p->index));
     return object;
+}
+
+struct predecessors ancestors_of_json(const json_t *list)
+{
+    struct predecessors p = {0};
+    json_t *item;
+    size_t at;
+
+    json_array_foreach(list, at, item)
+        if (p.count < ARRAY_LEN(p.list))
+            p.list[p.count++] =
+                (struct predecessor){.process = strtoull(field_text(item, "process"), NULL, 16),
+                                     .after = (uint64_t)field_number(item, "after"),
+                                     .index = (uint64_t)field_number(item, "index")};
+    return p;
+}
+
+static json_t *ancestor_to_json(uint64_t process, uint64_t after, uint64_t index)
+{
+    return json_pack("{so sI sI}", "process", json_sprintf("%" PRIx64, process), "after",
+                     (json_int_t)after, "index", (json_int_t)MIN(index, (uint64_t)INT64_MAX));
+}
+
+json_t *ancestors_to_json(uint64_t process, const struct predecessors *earlier)
+{
+    json_t *list = json_pack("[o]", ancestor_to_json(process, earlier->after, UINT64_MAX));
+
+    for (const struct predecessor *it = earlier->list; it < earlier->list + earlier->count; it++)
+        json_array_append_new(list, ancestor_to_json(it->process, it->after, it->index));
+    return list;
 }

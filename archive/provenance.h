@@ -40,5 +40,8 @@ bool provenance_vouches(const struct provenance *p, const struct predecessors *e
 /* The fields `processes` and `raft_index` of an object. Adding returns the object. */
 struct provenance provenance_of_json(const json_t *object);
 json_t *provenance_add_to_json(const struct provenance *p, json_t *object);
+/* In a segment's receipt: a member's running process and its predecessors. */
+struct predecessors ancestors_of_json(const json_t *list);
+json_t *ancestors_to_json(uint64_t process, const struct predecessors *earlier);
 
 #endif

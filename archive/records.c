@@ -2,12 +2,8 @@
 #include "archive/records.h"
 
 #include <xxhash.h>
-#include "lib/etcd/fields.h"
-#include "lib/util/crc32c.h"
 #include "lib/wire/wire.h"
 #include "stored/kv/etcd_buckets.h"
-
-enum { EVENT_TYPE_DELETE = 1 };
 
 void records_init(struct records *r, const struct history *h)
 {
@@ -32,31 +28,6 @@ bool records_next(struct records *r)
         return false;
     r->sub = r->change.revision == previous ? r->sub + 1 : 0;
     return true;
-}
-
-uint32_t records_crc(const struct base *base, int64_t first, int64_t last)
-{
-    CLEANUP(buf_fini) struct buf event = BUF_INIT;
-    CLEANUP(buf_fini) struct buf deletion = BUF_INIT;
-    uint32_t crc = 0;
-    struct records r;
-
-    records_init(&r, &(struct history){.base = base});
-    while (first <= last && records_next(&r) && r.change.revision <= last) {
-        if (r.change.revision < first)
-            continue;
-        buf_clear(&event);
-        if (r.change.is_delete) {
-            buf_clear(&deletion);
-            pb_put_bytes(&deletion, PB_KEY_VALUE__KEY, r.change.key);
-            pb_put_i64(&deletion, PB_KEY_VALUE__MOD_REVISION, r.change.revision);
-            pb_put_u64(&event, PB_EVENT__TYPE, EVENT_TYPE_DELETE);
-        }
-        pb_put_message(&event, PB_EVENT__KV,
-                       r.change.is_delete ? buf_bytes(&deletion) : r.change.record);
-        crc = crc32c(crc, event.data, event.len);
-    }
-    return crc;
 }
 
 /* ---- the newest record of each key ---- */

@@ -22,9 +22,6 @@ struct records {
 void records_init(struct records *r, const struct history *h);
 bool records_next(struct records *r);
 
-/* The CRC of a link to the backup's revisions `first` to `last`. */
-uint32_t records_crc(const struct base *base, int64_t first, int64_t last);
-
 /* From the hash of a key to the key's bytes in its newest put. */
 struct newest {
     struct hmap map;

@@ -121,13 +121,10 @@ static enum status take_segment(struct progress *p, const struct segment_object 
 {
     struct replay *r = p->replay;
     struct pb_reader in = pb_reader(s->events);
-    bool is_contested = timeline_is_contested(p->plan->timeline, object);
     int64_t after = r->revision;
     struct bytes event;
     struct change c;
 
-    if (object->first <= p->plan->backup->revision + 1 && r->provenance != NULL)
-        r->is_unvouched |= is_contested || !provenance_vouches(r->provenance, &s->ancestors);
     if (object->first <= after && after > p->plan->backup->revision &&
         compare_overlap(p, &in, object->first, e) != 0)
         return e->code != IO_CORRUPT
@@ -148,8 +145,7 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         r->revision = c.revision;
     }
     if (r->revision > after) {
-        /* join.c checks one that begins before the backup. */
-        p->contested = is_contested && object->first > p->plan->backup->revision ? object : NULL;
+        p->contested = timeline_is_contested(p->plan->timeline, object) ? object : NULL;
         p->contested_first = after + 1;
         r->lease_index = s->lease_index;
         r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
@@ -219,14 +215,11 @@ static enum status take_download(struct progress *p, const struct segment_object
     status = open_segment(p->plan, object, d, &s, e);
     if (status == STATUS_OK) {
         status = check_links(p, object, &s, e);
-        if (status == STATUS_OK)
-            status = take_segment(p, object, &s, e);
-        p->replay->is_forked = status == STATUS_NOT_RESTORABLE;
-        return status;
+        return status == STATUS_OK ? take_segment(p, object, &s, e) : status;
     }
     if (status != STATUS_NOT_RESTORABLE)
         return status;
-    if (p->bad.code != IO_OK && p->replay->provenance != NULL)
+    if (p->bad.code != IO_OK)
         fprintf(stderr, "Warning: %s\n", p->bad.text);
     p->bad = *e;
     return STATUS_OK;
@@ -285,7 +278,7 @@ enum status replay_collect(struct reader *reader, const struct plan *plan, struc
                       ", made by %s: use --to %" PRId64 "%s",
                       p.bad.text, ret->revision, moment_format(ret->time_ms).text, ret->revision,
                       plan->timeline_flag.text);
-    if (p.bad.code != IO_OK && ret->provenance != NULL)
+    if (p.bad.code != IO_OK)
         fprintf(stderr, "Warning: %s. Other segments have its revisions.\n", p.bad.text);
     return STATUS_OK;
 }

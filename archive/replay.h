@@ -6,13 +6,10 @@
 #include "archive/ttls.h"
 
 struct replay {
-    struct scratch events;               /* as in a segment; the caller sets its directory */
-    const struct provenance *provenance; /* the backup's; NULL for a comparison without warnings */
-    bool is_unvouched; /* That does not vouch for a segment with the first revision. */
-    bool is_forked;    /* It has failed because the segments are of two histories. */
-    int64_t revision;  /* the last one */
-    int64_t time_ms;   /* by when that was made */
-    bool is_arrival;   /* That is only when the archive received it. */
+    struct scratch events; /* as in a segment; the caller sets its directory */
+    int64_t revision;      /* the last one */
+    int64_t time_ms;       /* by when that was made */
+    bool is_arrival;       /* That is only when the archive received it. */
     int64_t compact_revision;
     uint64_t lease_index;   /* of the segment with the last revision */
     int64_t lease_until_ms; /* Up to then, that revision has no later change of leases. */

@@ -159,7 +159,7 @@ static int store_authority(struct schedule *c, struct site *s, const char *text,
         return 0;
     name = name_of_authority(&s->timeline.id, &own, pack_suffix(&s->packing));
     if (site_upload(s, name.text, bytes_str(text), &digest, e) != 0 ||
-        site_put_receipt(s, name.text, &digest, (struct flaws){0}, e) != 0)
+        site_put_receipt(s, name.text, &digest, (struct flaws){0}, NULL, e) != 0)
         return -1;
     c->authority_settled = own.digest;
     c->authority_number = own.number;
@@ -188,8 +188,7 @@ static int step_authority(struct schedule *c, struct site *s, struct io_error *e
 static int start_child(struct schedule *c, struct site *s, enum reason reason, struct io_error *e)
 {
     CLEANUP(freep) char *timeline =
-        xasprintf("%s/%" PRIx64 "/%" PRIx64 "/%" PRId64, s->timeline.id.text, s->wal,
-                  s->continuity.generation, s->timeline.head.revision);
+        xasprintf("%s/%" PRIx64 "/%" PRIx64, s->timeline.id.text, s->wal, s->continuity.generation);
 
     return child_start(&c->child, s->args,
                        (const char *[]){"backup", "--endpoints", s->args->endpoint, "--timeline",

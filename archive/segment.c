@@ -22,11 +22,9 @@ enum {
     COMPACT_REVISION,
     WAL,
     LOG_INDEX,
-    LINK,
-    ANCESTOR
+    LINK
 };
 enum { LINK_FIRST = 1, LINK_CRC };
-enum { ANCESTOR_PROCESS = 1, ANCESTOR_AFTER, ANCESTOR_INDEX };
 enum { MARK_REVISION = 1, MARK_TIME_MS, MARK_IS_ARRIVAL };
 enum { LEASE_ID = 1, LEASE_TTL, LEASE_FROM, LEASE_TO, LEASE_IS_GRANT };
 
@@ -122,16 +120,6 @@ void segment_put_link(struct buf *out, const struct segment_link *link)
     pb_put_message(out, LINK, buf_bytes(&m));
 }
 
-void segment_put_ancestor(struct buf *out, const struct predecessor *p)
-{
-    CLEANUP(buf_fini) struct buf m = BUF_INIT;
-
-    pb_put_u64(&m, ANCESTOR_PROCESS, p->process);
-    pb_put_u64(&m, ANCESTOR_AFTER, p->after);
-    pb_put_u64(&m, ANCESTOR_INDEX, p->index);
-    pb_put_message(out, ANCESTOR, buf_bytes(&m));
-}
-
 void segment_put_lease_index(struct buf *out, uint64_t index)
 {
     pb_put_u64(out, LOG_INDEX, index);
@@ -211,12 +199,6 @@ static bool parse_lists(struct pb_reader r, const struct segment_object *s, stru
             ret->links[ret->link_count++] =
                 (struct segment_link){(int64_t)pb_find_u64(f.bytes, LINK_FIRST),
                                       (uint32_t)pb_find_u64(f.bytes, LINK_CRC)};
-        if (f.number == ANCESTOR && f.type == PB_LENGTH &&
-            ret->ancestors.count < SEGMENT_ANCESTORS_MAX)
-            ret->ancestors.list[ret->ancestors.count++] =
-                (struct predecessor){.process = pb_find_u64(f.bytes, ANCESTOR_PROCESS),
-                                     .after = pb_find_u64(f.bytes, ANCESTOR_AFTER),
-                                     .index = pb_find_u64(f.bytes, ANCESTOR_INDEX)};
         if (f.number == MARK && f.type == PB_LENGTH) {
             struct time_mark mark = {(int64_t)pb_find_u64(f.bytes, MARK_REVISION),
                                      (int64_t)pb_find_u64(f.bytes, MARK_TIME_MS),

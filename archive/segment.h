@@ -4,7 +4,6 @@
 
 #include "archive/layout.h"
 #include "archive/scratch.h"
-#include "lib/datadir/predecessors.h"
 #include "lib/wire/pb.h"
 
 /* A put or a deletion. */
@@ -48,15 +47,12 @@ struct segment_link {
 /* The CRC of a link to the revisions `first` to `last` of verified events. */
 uint32_t segment_crc(struct bytes events, int64_t first, int64_t last);
 
-enum { SEGMENT_ANCESTORS_MAX = 8 };
-
-/* Writing: begin, the events, the marks, leases, links and ancestors in any order, and end. */
+/* Writing: begin, the events, the marks, leases and links in any order, and end. */
 void segment_begin(struct buf *out);
 void segment_put_event(struct buf *out, struct bytes event);
 void segment_put_mark(struct buf *out, const struct time_mark *mark);
 void segment_put_lease(struct buf *out, const struct lease_ttl *lease);
 void segment_put_link(struct buf *out, const struct segment_link *link);
-void segment_put_ancestor(struct buf *out, const struct predecessor *p);
 void segment_put_lease_index(struct buf *out, uint64_t index);
 int segment_end(struct scratch *out, const struct timeline_id *id, uint64_t wal,
                 const struct segment_object *s, int64_t compact_revision, struct io_error *e);
@@ -70,7 +66,6 @@ struct segment {
     struct time_mark *marks;
     struct lease_ttl *leases;
     struct segment_link links[2];
-    struct predecessors ancestors; /* the last processes whose logs its uploader's member had */
     size_t mark_count, lease_count, link_count;
     int64_t compact_revision;
     uint64_t lease_index; /* Its revisions need no later lease log; 0: it does not say. */

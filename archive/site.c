@@ -206,20 +206,20 @@ int site_upload(struct site *s, const char *name, struct bytes content, struct s
 }
 
 int site_put_receipt(struct site *s, const char *name, const struct store_digest *digest,
-                     struct flaws flaws, struct io_error *e)
+                     struct flaws flaws, const char *text, struct io_error *e)
 {
     struct receipt r = {receipt_key(name), digest->bytes, receipt_checksum(digest), s->wal, flaws};
-    CLEANUP(source_freep) struct source *empty = source_of_bytes(BYTES_LIT(""));
+    CLEANUP(source_freep) struct source *in = source_of_bytes(bytes_str(text != NULL ? text : ""));
 
-    return store_put(s->store, name_of_receipt(&s->timeline.id, &r).text, empty, NULL, e);
+    return store_put(s->store, name_of_receipt(&s->timeline.id, &r).text, in, NULL, e);
 }
 
 int site_archive(struct site *s, const char *name, struct bytes content, struct flaws flaws,
-                 struct io_error *e)
+                 const char *receipt, struct io_error *e)
 {
     struct store_digest digest;
 
     return put_packed(s, name, content, content.len >= BUSY_SEGMENT_BYTES, &digest, e) == 0
-               ? site_put_receipt(s, name, &digest, flaws, e)
+               ? site_put_receipt(s, name, &digest, flaws, receipt, e)
                : -1;
 }

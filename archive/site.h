@@ -71,10 +71,11 @@ uint64_t site_recipients_digest(const struct site *s);
 /* Packs and stores an object, reads it back, and removes it if it differs. */
 int site_upload(struct site *s, const char *name, struct bytes content, struct store_digest *ret,
                 struct io_error *e);
+/* The text is its content; NULL: none. */
 int site_put_receipt(struct site *s, const char *name, const struct store_digest *digest,
-                     struct flaws flaws, struct io_error *e);
+                     struct flaws flaws, const char *text, struct io_error *e);
 /* Packs and stores a segment or a lease log with its receipt. The next rehearsal reads it back. */
 int site_archive(struct site *s, const char *name, struct bytes content, struct flaws flaws,
-                 struct io_error *e);
+                 const char *receipt, struct io_error *e);
 
 #endif

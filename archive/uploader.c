@@ -6,6 +6,7 @@
 #include "archive/lease_log.h"
 #include "lib/log/log.h"
 #include "lib/util/clock.h"
+#include "lib/util/xmalloc.h"
 
 enum {
     QUIET_PERIODS = 4,   /* between two requests about an idle cluster */
@@ -23,6 +24,7 @@ struct errand {
     struct name name;
     struct bytes content;
     struct flaws flaws;
+    const char *receipt;
     bool is_found;
     int result;
     struct io_error *error;
@@ -48,7 +50,7 @@ static void put_object(void *arg)
 {
     struct errand *x = arg;
 
-    x->result = site_archive(x->site, x->name.text, x->content, x->flaws, x->error);
+    x->result = site_archive(x->site, x->name.text, x->content, x->flaws, x->receipt, x->error);
 }
 
 static void find_object(void *arg)
@@ -65,11 +67,14 @@ static int perform(void (*run)(void *arg), struct errand *x)
 }
 
 static int store_object(struct site *s, struct name name, struct bytes content, struct flaws flaws,
-                        struct io_error *e)
+                        const char *receipt, struct io_error *e)
 {
-    return perform(
-        put_object,
-        &(struct errand){.site = s, .name = name, .content = content, .flaws = flaws, .error = e});
+    return perform(put_object, &(struct errand){.site = s,
+                                                .name = name,
+                                                .content = content,
+                                                .flaws = flaws,
+                                                .receipt = receipt,
+                                                .error = e});
 }
 
 static uint64_t leader_of(const struct observation *o)
@@ -79,10 +84,16 @@ static uint64_t leader_of(const struct observation *o)
 
 static int store_segment(struct site *s, const struct sealed *sealed, struct io_error *e)
 {
+    const struct observation *o = &s->member.seen;
+    json_auto_t *content =
+        json_pack("{sI so}", "base", (json_int_t)s->timeline.head.base, "ancestors",
+                  ancestors_to_json(o->generation, &o->predecessors));
+    CLEANUP(freep) char *receipt = json_dumps(content, JSON_COMPACT);
+
     return store_object(
         s, name_of_segment(&s->timeline.id, &sealed->object, pack_suffix(&s->packing)),
-        sealed->content,
-        (struct flaws){.undated_ms = sealed->undated_ms, .leader = leader_of(&s->member.seen)}, e);
+        sealed->content, (struct flaws){.undated_ms = sealed->undated_ms, .leader = leader_of(o)},
+        receipt, e);
 }
 
 /* The leases are read after the revisions, so their index covers those. Its leader may be one that was
@@ -384,7 +395,7 @@ static int store_leases(struct site *s, struct lease_feed_state *l, bool is_supp
     lease_log_make(&(struct lease_log){l->changes, l->cursor.digest, is_supplied}, &s->timeline.id,
                    &l->object, &content);
     return store_object(s, name_of_leases(&s->timeline.id, &l->object, pack_suffix(&s->packing)),
-                        buf_bytes(&content), flaws, e);
+                        buf_bytes(&content), flaws, NULL, e);
 }
 
 /* Precedes every segment, and every head that claims a later time. */

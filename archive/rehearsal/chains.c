@@ -145,7 +145,7 @@ static void find_range(struct rehearsal *x)
     int64_t now_ms = x->found.time_ms + (int64_t)(clock_monotonic_ms() - x->began_ms);
     size_t first = t->backup_count - 1;
     const struct backup *newest = &t->backups[first];
-    struct span end = has_leases(x, first) && newest->number != x->unjoined
+    struct span end = has_leases(x, first) && newest->number > x->unjoined
                           ? span_from(x, first)
                           : (struct span){.last = newest->revision, .last_ms = newest->time_ms};
 
@@ -176,7 +176,7 @@ void rehearsal_judge_chains(struct rehearsal *x)
     keep_proven(t);
     /* A backup also writes the timeline's WALs again. An uploader of release 0.3.0 records no leases
      * and writes no receipts, so none helps against that. */
-    if (f->is_broken || t->wal_count == 0 || f->newest_backup == x->unjoined ||
+    if (f->is_broken || t->wal_count == 0 || f->newest_backup <= x->unjoined ||
         (t->head.leases.index != 0 && !is_whole(x, newest)))
         f->mends = x->previous.mends +
                    (x->previous.mends == 0 || x->previous.newest_backup != f->newest_backup);

@@ -100,6 +100,7 @@ static int check_backup(const struct scrub *s, const struct item *item, bool is_
                         struct io_error *e)
 {
     const struct backup *b = item->object;
+    const struct receipt *doubt = NULL;
     struct store_digest found;
     struct manifest m;
 
@@ -111,7 +112,10 @@ static int check_backup(const struct scrub *s, const struct item *item, bool is_
     if (item->bytes != m.packed.bytes ||
         (is_due && memcmp(found.sha256, m.packed.sha256, SHA256_BYTES) != 0))
         return io_fail(e, IO_CORRUPT, "it is not what was uploaded");
-    if (item->timeline == s->own && join_is_doubtful(s->own, b, &m))
+    if (item->timeline == s->own &&
+        join_find_doubt(s->reader->store, s->own, b, &m.provenance, &doubt, e) != 0)
+        return -1;
+    if (doubt != NULL)
         *s->unjoined = MAX(*s->unjoined, b->number);
     return 0;
 }

@@ -270,6 +270,32 @@ def test_the_backup_of_a_clone_does_not_vouch_for_its_contested_segment():
         expect("the refusal", "If no clone has run" in site.refusal())
 
 
+@options(cases={"backups-only": False, "with-a-segment": True})
+def test_clones_that_begin_one_timeline_together(case):
+    """The original's segments begin at a revision whose newest backup is the clone's."""
+    with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver):
+        for place, uploader, value in (site, archiver, "ours"), (other, its_archiver, "copy"):
+            shutil.rmtree(place.location)
+            place.check(uploader.member)
+            if case and place is other:
+                uploader.start().reach(1)
+                upload(uploader, value)
+                back_up(uploader)
+                continue
+            with uploader.member.client() as client:
+                insist(put, client, "key", value)
+            uploader.start().reach(2)
+        its_archiver.stop()
+        upload(archiver, "more")
+        archiver.stop()
+        for pattern in "*/backups/0*2-00000?-*", "*/segments/*", "*/receipts/*":
+            copy_objects(other, site, pattern)
+        expect("the refusal", "not proven to continue" in site.refusal())
+        archiver.start()
+        until("the original makes a backup", lambda: len(site.backups()) == 3)
+        expect("the values", fetched_values(site), ["ours", "more"])
+
+
 def test_one_segment_does_not_vouch_for_another_that_overlaps_it():
     with running() as (site, archiver, _), clone_of(site, archiver) as (other, its_archiver):
         for values in ("copy", "both"), ("both", "later"):
@@ -281,7 +307,7 @@ def test_one_segment_does_not_vouch_for_another_that_overlaps_it():
         its_archiver.stop()
         for pattern in "*/segments/*", "*/receipts/*":
             copy_objects(other, site, pattern)
-        expect("the refusal", "another history" in site.refusal("5", "--guess-leases"))
+        expect("the refusal", "not proven to continue" in site.refusal("5", "--guess-leases"))
 
 
 def test_the_backup_after_a_contested_segment_is_continued():
@@ -307,8 +333,6 @@ def test_a_compacted_backup_is_continued_under_another_leader():
         restart(archiver.member)
         upload(archiver, "third")
         archiver.stop()
-        (manifest,) = site.files("*/backups/*3-000002-*.json")
-        replace_json(manifest, json.loads(read(manifest)) | {"head_revision": 1})
         for path in site.files("*/receipts/*"):
             os.rename(path, f"{path.rsplit('-', 1)[0]}-1")
         expect("the values", fetched_values(site), ["second", "third"])
@@ -326,10 +350,10 @@ def test_a_backup_is_not_continued_by_the_segments_of_a_clone(case):
         its_archiver.stop()
         replace_segments(site, other)
         copy_objects(other, site, "*/head.json")
-        expect("the refusal", "disagrees with the segments" in site.refusal("5", "--guess-leases"))
+        expect("the refusal", "not proven to continue" in site.refusal("5", "--guess-leases"))
 
 
-@options(cases={"an-earlier-segment": 0, "compacted": 4, "partly-compacted": 3, "lost-segment": None})
+@options(cases={"an-earlier-segment": 0, "compacted": 4, "lost-segment": None})
 def test_the_segments_do_not_continue_the_backup_of_a_clone(case):
     """The original's head has passed that backup before it is listed. Only the first revision differs."""
     values = ["ours"] + ["both"] * 9  # so that the original has more Raft entries
@@ -347,7 +371,7 @@ def test_the_segments_do_not_continue_the_backup_of_a_clone(case):
         copy_objects(other, site, "*/backups/*4-000002-*")
         if case is None:
             os.remove(site.files("*/segments/*")[1])
-        expect("the refusal", ("disagrees with the segments" if case == 0 else "cannot be compared") in site.refusal())
+        expect("the refusal", "not proven to continue" in site.refusal())
         archiver.start()
         until("the original makes a backup", lambda: len(site.backups()) == 3)
         expect("the values", fetched_values(site), values)
