@@ -18,12 +18,8 @@ enum { ABANDONED_S = 86400 };
 
 static int observe(struct site *s, struct io_error *e)
 {
-    struct processes before = s->member.seen.processes;
-
     if (member_observe(&s->member, e) != 0)
         return -1;
-    if (!s->member.seen.is_current) /* The snapshot is then of the previous leader. */
-        processes_prepend(&s->member.seen.processes, &before);
     if (s->member.seen.generation != s->continuity.generation)
         return io_fail(e, IO_FAILED, "the member has restarted");
     return site_is_on_timeline(s) ? 0
@@ -57,8 +53,19 @@ static int forget_trial(struct site *s, struct io_error *e)
                : store_delete(s->store, name_of_note(&s->timeline.id, &trial).text, e);
 }
 
-static int upload(struct site *s, struct bytes content, struct backup *b, uint64_t began_ms,
-                  struct io_error *e)
+/* An election during the capture must not hide the leader under which the next revisions were uploaded. */
+static struct provenance provenance_of(const struct observation *o, uint64_t earlier_leader,
+                                       const struct base *base)
+{
+    struct provenance p = {o->processes, (uint64_t)base->raft_index};
+
+    if (provenance_vouches(&(struct provenance){{{earlier_leader}, 1}, p.index}, &o->predecessors))
+        processes_add(&p.processes, earlier_leader);
+    return p;
+}
+
+static int upload(struct site *s, uint64_t earlier_leader, struct bytes content, struct backup *b,
+                  uint64_t began_ms, struct io_error *e)
 {
     const struct authority_object *authority;
     struct manifest m;
@@ -74,7 +81,7 @@ static int upload(struct site *s, struct bytes content, struct backup *b, uint64
         .auth_enabled = base.auth_enabled,
         .authority_version = authority != NULL ? authority->version : 0,
         .recipients = site_recipients_digest(s),
-        .provenance = {s->member.seen.processes, (uint64_t)base.raft_index},
+        .provenance = provenance_of(&s->member.seen, earlier_leader, &base),
         .raft_term = base.raft_term,
         .lease_index = MAX(s->member.seen.lease_index, s->member.seen.journal_start),
         .unversioned = base_unversioned_digest(&base, s->settings.recipient_count > 0),
@@ -104,6 +111,7 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
     uint64_t began_ms = clock_monotonic_ms();
     struct backup b = {0};
     struct io_error ignored;
+    uint64_t leader;
     int r;
 
     for (size_t i = 0; i < ARRAY_LEN(reason_names); i++)
@@ -119,11 +127,12 @@ enum status command_backup(const struct arguments *a, struct io_error *e)
         return STATUS_FAILED;
     if (!s.member.seen.is_current) /* Neither the data nor the time would be the cluster's. */
         return REFUSE(e, STATUS_FAILED, "the member has no quorum");
+    leader = s.member.seen.leader_generation;
     r = capture_snapshot(a->endpoint, dir, &file, e);
     b.time_ms = member_now_ms(&s.member);
     /* The WALs are written again, because the location may have been emptied. */
     if (r != 0 || observe(&s, e) != 0 || site_enroll(&s, &s.timeline.id, e) != 0 ||
-        upload(&s, file.map, &b, began_ms, e) != 0)
+        upload(&s, leader, file.map, &b, began_ms, e) != 0)
         return STATUS_FAILED;
     if (retention_apply(s.store, &s.timeline.id, s.settings.keep, e) != 0)
         return REFUSE(e, STATUS_FAILED, "cannot remove old objects: %s", e->text);

@@ -154,9 +154,10 @@ static enum status check_join(struct fetch *f, struct io_error *e)
     return REFUSE(
         e, STATUS_NOT_RESTORABLE,
         "the segments are not proven to continue %s, so one may be a clone's. Give --to %" PRId64
-        " for that backup alone, or an earlier backup as the location. If no clone has run, "
+        " for that backup alone, or an earlier backup as the location with --to %" PRId64
+        ". If no clone has run, "
         "delete %s/receipts/%016" PRIx64 "-*",
-        b->name, b->revision, t->id.text, doubt->key);
+        b->name, b->revision, f->replay.revision, t->id.text, doubt->key);
 }
 
 static enum status find_leases(struct fetch *f, struct io_error *e)

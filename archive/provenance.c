@@ -5,7 +5,6 @@
 #include <stdlib.h>
 #include "lib/util/json_fields.h"
 #include "lib/util/macros.h"
-#include "lib/util/macros.h"
 
 bool processes_have(const struct processes *p, uint64_t process)
 {

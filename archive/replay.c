@@ -106,7 +106,8 @@ static enum status check_links(struct progress *p, const struct segment_object *
                 object->name, l->first - 1);
         proven = MIN(proven, l->first);
     }
-    if (p->contested != NULL && object->last > p->replay->revision && proven > p->contested_first)
+    if (p->contested != NULL && MIN(object->last, p->goal) > p->replay->revision &&
+        proven > p->contested_first)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is not proven to continue the segment before it, which a clone may have "
                       "replaced. Restorable with --to: revisions up to %" PRId64

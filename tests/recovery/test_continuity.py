@@ -13,7 +13,7 @@ from tests.corruption import bolt
 from tests.lib import Cluster, expect, links, options, pb, until
 from tests.lib.harness import start_together
 from tests.lib.wire.protobuf import fields_of
-from tests.recovery.archiving import ARCHIVE, Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
+from tests.recovery.archiving import ARCHIVE, CTL, Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
 from tests.recovery.reverting import insist
 from tests.recovery.revision_times import set_clock
 
@@ -376,6 +376,29 @@ def test_the_segments_do_not_continue_the_backup_of_a_clone(case):
         until("the original makes a backup", lambda: len(site.backups()) == 3)
         expect("the values", fetched_values(site), values)
         expect("the range", rehearsed(archiver)["restorable_first_revision"], len(values) + 1)
+
+
+def test_an_election_during_the_backup_of_a_follower():
+    with Cluster(3) as cluster, Site(cluster.start()) as site:
+        leader = cluster.leader()
+        uploader, writer = (site.archiver(m) for m in cluster.members if m is not leader)
+        site.check(uploader.member)
+        uploader.start().reach(1)
+        with open(f"{site.dir}/conclavectl", "w", opener=lambda path, flags: os.open(path, flags, 0o755)) as file:
+            file.write(f'#!/bin/sh\n{CTL} "$@" && : > {site.dir}/held && while [ -e {site.dir}/held ]; do /bin/sleep 0.05; done\n')
+        writer.environment = {"CONCLAVE_BINDIR": site.dir}
+        writer.start().reach(1)
+        with uploader.member.client() as client, leader.client() as old, writer.member.client() as new:
+            uploader.reach(insist(put, client, "key", "before"))
+            writer.proc.send_signal(signal.SIGUSR1)
+            until("the snapshot is taken", lambda: os.path.exists(f"{site.dir}/held"))
+            uploader.reach(revision := insist(put, client, "key", "after"))
+            target = new.call("Maintenance/Status", pb.StatusRequest(), pb.StatusResponse).header.member_id
+            old.call("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=target))
+            insist(put, new, "key", "later")
+        os.remove(f"{site.dir}/held")
+        until("the backup", lambda: len(site.backups()) > 1)
+        expect("the values", fetched_values(site, str(revision)), ["before", "after"])
 
 
 def test_clones_without_an_archive_part_before_their_next_backup():
