@@ -318,7 +318,8 @@ static void warn_of_fence(const struct fetch *f)
     const struct fence *fence = NULL;
 
     for (const struct fence *it = t->fences; it < t->fences + t->fence_count; it++)
-        if (f->plan.backup->number > it->number || f->replay.revision > it->revision)
+        if (f->plan.backup->number > it->number || f->replay.revision > it->revision ||
+            (f->replay.revision == it->revision && f->leases.later_index != 0))
             fence = it;
     if (fence == NULL)
         return;

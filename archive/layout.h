@@ -92,7 +92,7 @@ struct flaws {
 };
 
 /* What was uploaded as a segment, a lease log or a copy of the CA. All of it is in the receipt's name.
- * The content of a segment's receipt has the ancestors of its uploader's member. */
+ * The content of a segment's receipt is for join.c. */
 struct receipt {
     uint64_t key; /* receipt_key of the object */
     uint64_t bytes, checksum, wal;

@@ -246,10 +246,13 @@ static bool needs_mending(const struct schedule *c, const struct site *s, const 
 {
     const struct findings *f = &s->findings;
     uint64_t pause_ms = MAX(s->args->period_ms, ACCESS_FACTOR * (uint64_t)c->manifest.took_ms);
+    int64_t mends = b->number <= f->newest_backup ? f->mends : 0;
 
-    return f->mends > 0 && b->number <= f->newest_backup &&
-           (b->reason != REASON_GAP ||
-            clock_monotonic_ms() - c->newest_ms >= pause_ms << MIN(f->mends - 1, MEND_SHIFT_MAX));
+    /* A backup before a fence may have the users of another history. */
+    if (s->settings.archive && b->number <= s->timeline.fence.number)
+        mends = MAX((int64_t)s->timeline.fence_count, 1);
+    return mends > 0 && (b->reason != REASON_GAP || clock_monotonic_ms() - c->newest_ms >=
+                                                        pause_ms << MIN(mends - 1, MEND_SHIFT_MAX));
 }
 
 static enum reason find_reason(struct schedule *c, const struct site *s, bool is_uploader)

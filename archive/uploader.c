@@ -85,9 +85,10 @@ static uint64_t leader_of(const struct observation *o)
 static int store_segment(struct site *s, const struct sealed *sealed, struct io_error *e)
 {
     const struct observation *o = &s->member.seen;
-    json_auto_t *content =
-        json_pack("{sI so}", "base", (json_int_t)s->timeline.head.base, "ancestors",
-                  ancestors_to_json(o->generation, &o->predecessors));
+    const struct head *head = &s->timeline.head;
+    json_auto_t *content = provenance_add_to_json(
+        &head->provenance, json_pack("{sI so}", "revision", (json_int_t)head->revision, "ancestors",
+                                     ancestors_to_json(o->generation, &o->predecessors)));
     CLEANUP(freep) char *receipt = json_dumps(content, JSON_COMPACT);
 
     return store_object(

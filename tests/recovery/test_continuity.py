@@ -12,8 +12,8 @@ import subprocess
 from tests.corruption import bolt
 from tests.lib import Cluster, expect, links, options, pb, until
 from tests.lib.harness import start_together
-from tests.lib.wire.protobuf import fields_of
-from tests.recovery.archiving import ARCHIVE, CTL, Site, back_up, now_ms, put, read, rehearsed, replace_json, restart, running
+from tests.lib.wire.protobuf import fields_of, msg
+from tests.recovery.archiving import ARCHIVE, CTL, Site, back_up, grant, now_ms, put, read, rehearsed, replace_json, restart, running
 from tests.recovery.reverting import insist
 from tests.recovery.revision_times import set_clock
 
@@ -399,6 +399,24 @@ def test_an_election_during_the_backup_of_a_follower():
         os.remove(f"{site.dir}/held")
         until("the backup", lambda: len(site.backups()) > 1)
         expect("the values", fetched_values(site, str(revision)), ["before", "after"])
+
+
+def test_a_fence_for_other_roles_causes_a_backup():
+    """Both histories have the same revision and auth revision."""
+    with running() as (site, archiver, client):
+        member, saved = archiver.member, f"{site.dir}/saved"
+        archiver.reach(put(client, "key"))
+        restart(member, lambda: (member.stop(), shutil.copytree(member.data_dir, saved)))
+        insist(client.call, "Auth/RoleAdd", msg((1, "abandoned")))
+        until("the role causes a backup", lambda: len(site.backups()) == 2)
+        archiver.stop()
+        restart(member, lambda: (member.stop(), shutil.rmtree(member.data_dir), shutil.copytree(saved, member.data_dir)))
+        insist(client.call, "Auth/RoleAdd", msg((1, "present")))
+        for lease in range(1, 9):  # so that it has more Raft entries
+            grant(client, lease, 600)
+        archiver.start()
+        until("the fence causes a backup", lambda: site.files("*/backups/fence-*") and len(site.backups()) == 3)
+        expect("the roles", ("follows a fence" in site.fetch()["stderr"], b"present" in site.fetched(), b"abandoned" in site.fetched()), (True, True, False))
 
 
 def test_clones_without_an_archive_part_before_their_next_backup():
