@@ -3,13 +3,16 @@
 
 #include "lib/util/json_fields.h"
 
-/* An uploader that was absent at the backup has continued a head that names those who were not. */
+/* An uploader that was absent at the backup has continued a head that names those who were not.
+ * That proves only the keys, so it must also have compared the backup's users and v2 keys. */
 static bool vouches(const struct backup *b, const struct provenance *p, const json_t *receipt)
 {
     struct predecessors ancestors = ancestors_of_json(json_object_get(receipt, "ancestors"));
     struct processes head = provenance_of_json(receipt).processes;
+    bool is_compared = field_number(receipt, "revision") == b->revision &&
+                       strcmp(field_text(receipt, "backup"), b->name) == 0;
 
-    for (size_t i = 0; i < head.count && field_number(receipt, "revision") == b->revision; i++)
+    for (size_t i = 0; i < head.count && is_compared; i++)
         if (processes_have(&p->processes, head.list[i]))
             return true;
     return provenance_vouches(p, &ancestors);

@@ -87,7 +87,8 @@ static int store_segment(struct site *s, const struct sealed *sealed, struct io_
     const struct observation *o = &s->member.seen;
     const struct head *head = &s->timeline.head;
     json_auto_t *content = provenance_add_to_json(
-        &head->provenance, json_pack("{sI so}", "revision", (json_int_t)head->revision, "ancestors",
+        &head->provenance, json_pack("{sI ss so}", "revision", (json_int_t)head->revision, "backup",
+                                     s->continuity.backup.text, "ancestors",
                                      ancestors_to_json(o->generation, &o->predecessors)));
     CLEANUP(freep) char *receipt = json_dumps(content, JSON_COMPACT);
 

@@ -401,6 +401,25 @@ def test_an_election_during_the_backup_of_a_follower():
         expect("the values", fetched_values(site, str(revision)), ["before", "after"])
 
 
+def test_the_head_does_not_vouch_for_a_backup_that_the_uploader_has_not_compared():
+    """The original has added a role and made a backup at the revision that its clone continues."""
+    with running() as (site, archiver, client), Cluster(1, QUICK) as clones:
+        archiver.reach(put(client, "key"))
+        archiver.stop()
+        archiver.member.freeze()
+        shutil.copytree(archiver.member.data_dir, clones.members[0].data_dir)
+        archiver.member.thaw()
+        with Site(clones.start()) as other:
+            shutil.copytree(site.location, other.location)
+            upload(its_archiver := other.archiver(clones.members[0]), "copy")
+            its_archiver.stop()
+            insist(client.call, "Auth/RoleAdd", msg((1, "ours")))
+            archiver.start()
+            until("the role causes a backup", lambda: len(site.backups()) == 2)
+            copy_objects(site, other, "*/backups/*2-000002-*")
+            expect("the refusal", "not proven to continue" in other.refusal())
+
+
 def test_a_fence_for_other_roles_causes_a_backup():
     """Both histories have the same revision and auth revision."""
     with running() as (site, archiver, client):
