@@ -263,6 +263,7 @@ class Mixed:
         self.use(leader)
         self.churn(leader)
         leader.wait_log("the log begins at", mark)
+        self.lead(leader)  # It gives up the leadership if those writes stall its disk.
         change()
         member.start()
         self.cluster.wait_healthy()
