@@ -433,6 +433,7 @@ static int take_version(struct kv_import *m, const struct bbolt_item *item, char
 {
     bool is_delete = item->key.len == ETCD_TOMBSTONE_BYTES;
     uint8_t key[KV_RECORD_KEY_BYTES];
+    struct bytes value = item->value;
     struct kv_record record;
     int64_t main;
     uint64_t sub;
@@ -452,20 +453,24 @@ static int take_version(struct kv_import *m, const struct bbolt_item *item, char
         return 0; /* etcd marks a raised revision so, and everything up to it as compacted */
     if (item->value.len == 0)
         return refuse_version(ret_error, "no key in", main);
-    buf_clear(&m->value);
-    if (is_delete)
+    if (is_delete) {
+        buf_clear(&m->value);
         buf_append_u8(&m->value, 0);
-    buf_append_bytes(&m->value, item->value);
-    if (m->value.len > KV_RECORD_BYTES_MAX || item->value.data[0] == 0 ||
-        kv_record_decode(buf_bytes(&m->value), &record) != 0 || !kv_record_is_sane(&record, main))
+        buf_append_bytes(&m->value, item->value);
+        value = buf_bytes(&m->value);
+    }
+    if (value.len > KV_RECORD_BYTES_MAX || item->value.data[0] == 0 ||
+        kv_record_decode(value, &record) != 0 || !kv_record_is_sane(&record, main))
         return refuse_version(ret_error, "damaged:", main);
     r = check_lineage(m, &record, ret_error);
     if (r != 0)
         return r;
-    if (m->args.without_values && !is_delete)
+    if (m->args.without_values && !is_delete) {
         put_without_value(&m->value, item->value);
+        value = buf_bytes(&m->value);
+    }
     kv_record_key(key, main, (uint32_t)sub);
-    kv_batch_put(&m->batch, bytes_of(key, sizeof(key)), buf_bytes(&m->value));
+    kv_batch_put(&m->batch, bytes_of(key, sizeof(key)), value);
     m->result.version_count++;
     return 0;
 }
@@ -480,9 +485,10 @@ int kv_import_step(struct kv_import *m, size_t max_bytes, char **ret_error)
 {
     struct bbolt_item item;
 
-    while (!m->versions_over && m->batch.len < max_bytes) {
+    for (size_t bytes = 0; !m->versions_over && bytes < max_bytes;) {
         int r = bbolt_cursor_next(&m->versions, &item);
 
+        bytes += r == 1 ? item.key.len + item.value.len : 0;
         if (r == 1)
             r = take_version(m, &item, ret_error);
         else if (r == 0)
@@ -579,7 +585,7 @@ int kv_import_finish(struct kv_import *m, char **ret_error)
     kv_batch_key(key, revision, m->args.index);
     kv_batch_put(&m->batch, bytes_of(key, sizeof(key)), buf_bytes(&base));
     hand_over(m);
-    m->result.key_count = m->lineage.keys.live_count;
+    m->result.key_count = m->lineage.live_count;
     m->result.revision = revision;
     m->result.compact_revision = compact_revision;
     m->result.lease_count = lease_table_count(&m->leases) - m->v2.root->children.timed;

@@ -24,7 +24,7 @@ struct snapshot_file;
 struct v2_store;
 
 struct kv_import_args {
-    const struct snapshot_file *file; /* checked: bbolt_check */
+    const struct snapshot_file *file; /* The result counts only if it passes bbolt_check. */
     struct kv_engine *engine;
     uint64_t index, term; /* the state is as of this entry */
     struct bytes members; /* proto_member list */
@@ -49,8 +49,9 @@ struct kv_import_args {
 /* 0, or -EBADMSG with *ret_error (free()). Everything borrowed until kv_import_free. */
 int kv_import_new(const struct kv_import_args *args, struct kv_import **ret, char **ret_error);
 void kv_import_free(struct kv_import *m); /* NULL is fine */
-/* Hands a batch of about max_bytes to the engine. 1: call again, when the engine has room; 0: all
- * versions are over; -EBADMSG with *ret_error. */
+/* Hands the engine one batch with the next versions, until their keys and values in the file have
+ * reached max_bytes. 1: call again, when the engine has room; 0: all versions are over; -EBADMSG with
+ * *ret_error. */
 int kv_import_step(struct kv_import *m, size_t max_bytes, char **ret_error);
 /* The record that makes it a state; after step returned 0. 0 or -EBADMSG with *ret_error. */
 int kv_import_finish(struct kv_import *m, char **ret_error);

@@ -9,12 +9,16 @@
 
 #include <stdint.h>
 
-#include "stored/kv/kv_index.h"
+#include "lib/util/arena.h"
+#include "lib/util/hmap.h"
 
 struct kv_record;
 
 struct kv_lineage {
-    struct kv_index keys;
+    struct hmap keys; /* by their hash */
+    struct arena states;
+    uint64_t seed;
+    uint64_t live_count;
     int64_t compact_revision;
     int64_t main; /* of the previous record */
     uint32_t sub;
