@@ -49,6 +49,11 @@ struct bbolt_item {
     bool is_bucket;
 };
 
+/* bbolt_check, which also shows each item to `visit` as it goes, so that a large file is read once.
+ * `nesting` is 0 for the items of the root; those of a bucket follow the bucket's own item. */
+typedef void (*bbolt_visitor)(void *user, unsigned int nesting, const struct bbolt_item *item);
+int bbolt_check_each(const struct bbolt *db, bbolt_visitor visit, void *user, char **ret_error);
+
 /* All items of a bucket in ascending order of keys. */
 enum { BBOLT_CURSOR_DEPTH = 32 };
 struct bbolt_cursor {

@@ -17,6 +17,8 @@ enum { NESTING_MAX = 8 }; /* etcd nests buckets once */
 
 struct check {
     const struct bbolt *db;
+    bbolt_visitor visit; /* may be NULL */
+    void *user;
     uint8_t *reached;
     uint64_t bad_page;
     const char *what;
@@ -78,6 +80,8 @@ static int check_bucket(struct check *k, const struct bbolt_bucket *bucket, uint
         r = bucket->root != 0 ? reach_levels(k, &c, seen) : 0;
         if (r != 0)
             return r;
+        if (k->visit != NULL)
+            k->visit(k->user, nesting, &item);
         if (!item.is_bucket)
             continue;
         if (bucket->root != 0)
@@ -135,8 +139,13 @@ static int check_freelist(struct check *k)
 
 int bbolt_check(const struct bbolt *db, char **ret_error)
 {
+    return bbolt_check_each(db, NULL, NULL, ret_error);
+}
+
+int bbolt_check_each(const struct bbolt *db, bbolt_visitor visit, void *user, char **ret_error)
+{
     CLEANUP(freep) uint8_t *reached = calloc(db->page_count / 8 + 1, 1);
-    struct check k = {.db = db, .reached = reached};
+    struct check k = {.db = db, .visit = visit, .user = user, .reached = reached};
     struct bbolt_bucket root = bbolt_root(db);
     int r;
 

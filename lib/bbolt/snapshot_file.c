@@ -115,6 +115,12 @@ int snapshot_file_verify_hash(const struct snapshot_file *f, char **ret_error)
         return -EBADMSG;
     }
     sha256_of(f->image, digest);
+    return snapshot_file_compare_hash(f, digest, ret_error);
+}
+
+int snapshot_file_compare_hash(const struct snapshot_file *f, const uint8_t digest[SHA256_BYTES],
+                               char **ret_error)
+{
     if (memcmp(digest, f->hash, SNAPSHOT_HASH_BYTES) != 0) {
         CLEANUP(freep) char *expected = describe_hash(f->hash);
         CLEANUP(freep) char *got = describe_hash(digest);
@@ -144,39 +150,54 @@ static void see_item(struct snapshot_status *s, struct bytes bucket, const struc
                  (int)MIN(value.len, sizeof(s->version) - 1), (const char *)value.data);
 }
 
+struct status_walk {
+    struct snapshot_status status;
+    struct bytes bucket;
+    char *error; /* about the first item of the root that is no bucket */
+    snapshot_item_visitor visit;
+    void *user;
+};
+
+static void on_item(void *user, unsigned int nesting, const struct bbolt_item *item)
+{
+    struct status_walk *w = user;
+
+    if (nesting == 0) {
+        w->bucket = item->key;
+        w->status.hash = crc32c(w->status.hash, item->key.data, item->key.len);
+        if (!item->is_bucket && w->error == NULL)
+            w->error = xasprintf("cannot get hash of bucket %.*s",
+                                 (int)MIN(item->key.len, (size_t)64), (const char *)item->key.data);
+    } else if (nesting == 1) {
+        if (w->visit != NULL)
+            w->visit(w->user, w->bucket, item);
+        see_item(&w->status, w->bucket, item);
+    }
+}
+
 int snapshot_file_status(const struct snapshot_file *f, struct snapshot_status *ret,
                          char **ret_error)
 {
-    struct snapshot_status s = {.total_size = bbolt_size(&f->db)};
-    struct bbolt_bucket root = bbolt_root(&f->db), bucket;
-    struct bbolt_cursor buckets, items;
-    struct bbolt_item name, item;
+    return snapshot_file_status_each(f, NULL, NULL, ret, ret_error);
+}
+
+int snapshot_file_status_each(const struct snapshot_file *f, snapshot_item_visitor visit,
+                              void *user, struct snapshot_status *ret, char **ret_error)
+{
+    struct status_walk w = {.status.total_size = bbolt_size(&f->db), .visit = visit, .user = user};
     CLEANUP(freep) char *why = NULL;
-    int r = bbolt_check(&f->db, &why);
+    int r = bbolt_check_each(&f->db, on_item, &w, &why);
 
     if (r != 0) {
+        free(w.error);
         *ret_error = xasprintf("snapshot file integrity check failed. 1 errors found.\n%s",
                                why != NULL ? why : strerror(-r));
         return r;
     }
-    bbolt_cursor_init(&buckets, &root);
-    while ((r = bbolt_cursor_next(&buckets, &name)) == 1) {
-        if (!name.is_bucket || bbolt_bucket_decode(&f->db, name.value, &bucket) != 0) {
-            *ret_error = xasprintf("cannot get hash of bucket %.*s",
-                                   (int)MIN(name.key.len, (size_t)64), (const char *)name.key.data);
-            return -EBADMSG;
-        }
-        s.hash = crc32c(s.hash, name.key.data, name.key.len);
-        bbolt_cursor_init(&items, &bucket);
-        while ((r = bbolt_cursor_next(&items, &item)) == 1)
-            see_item(&s, name.key, &item);
-        if (r < 0)
-            break;
+    if (w.error != NULL) {
+        *ret_error = w.error;
+        return -EBADMSG;
     }
-    if (r < 0) {
-        *ret_error = xstrdup("invalid page");
-        return r;
-    }
-    *ret = s;
+    *ret = w.status;
     return 0;
 }

@@ -36,6 +36,9 @@ void snapshot_file_close(struct snapshot_file *f); /* accepts a zeroed one */
 /* What `snapshot restore` asks for unless told to skip it. 0, or -EBADMSG with *ret_error in
  * etcd's words: the hash is missing, or not that of the database. Reads all of the file. */
 int snapshot_file_verify_hash(const struct snapshot_file *f, char **ret_error);
+/* The same for a file that has a hash, if the caller has computed the image's SHA-256. */
+int snapshot_file_compare_hash(const struct snapshot_file *f, const uint8_t digest[SHA256_BYTES],
+                               char **ret_error);
 
 /* What `snapshot status` says. */
 struct snapshot_status {
@@ -46,8 +49,13 @@ struct snapshot_status {
     uint64_t revision_count; /* records of versions and deletions */
     char version[24];        /* storage version of etcd 3.6 and later, "" when not said */
 };
-/* Checks the structure first, as etcd does. 0, or -EBADMSG with *ret_error (free()). */
+/* Also checks the structure, as etcd does. 0, or -EBADMSG with *ret_error (free()). */
 int snapshot_file_status(const struct snapshot_file *f, struct snapshot_status *ret,
                          char **ret_error);
+/* The same, and shows the items of all buckets to `visit` in that one walk, up to a corrupt page. */
+typedef void (*snapshot_item_visitor)(void *user, struct bytes bucket,
+                                      const struct bbolt_item *item);
+int snapshot_file_status_each(const struct snapshot_file *f, snapshot_item_visitor visit,
+                              void *user, struct snapshot_status *ret, char **ret_error);
 
 #endif
