@@ -3,6 +3,7 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <poll.h>
 #include <stdio.h>
@@ -11,6 +12,7 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 #include "ctl/ctl.h"
+#include "ctl/ctl_progress.h"
 #include "ctl/v2_credentials.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/rpc.pb-c.h"
@@ -27,12 +29,16 @@ enum {
     SYNC_BYTES = 4 << 20,
     /* A busy member sends slowly, and its log would notice even that much. */
     WRITE_BACK_NS = 15000000,
+    /* For aligned writes of this size, the page cache takes large pages, at a fraction of the CPU. */
+    PIECE_BYTES = 128 << 10,
 };
 
 struct saving {
     const struct snapshot_target *target;
     bool lacks_room;
     uint64_t bytes, synced_bytes, written_back_ns;
+    struct buf pending; /* the last of those bytes, which are not written yet */
+    struct ctl_progress progress;
     int error; /* of writing */
     char *version;
     bool done;
@@ -55,6 +61,8 @@ static void sync_some(struct saving *s)
     if (is_due) {
         s->error = is_sync_failure(fdatasync(s->target->fd)) ? errno : 0;
         s->synced_bytes = s->bytes;
+        /* The file would displace a member's data from the page cache. */
+        (void)posix_fadvise(s->target->fd, 0, 0, POSIX_FADV_DONTNEED);
     } else {
         int r = gentle_write_back_piece(s->target->fd, 0, 0);
 
@@ -76,15 +84,16 @@ static void check_room(struct saving *s, size_t bytes)
     }
 }
 
-static void on_chunk(void *user, struct bytes message)
+/* Writes all that has arrived, or only the whole pieces of it. */
+static void write_pending(struct saving *s, bool is_last)
 {
-    struct saving *s = user;
-    Etcdserverpb__SnapshotResponse *r =
-        etcdserverpb__snapshot_response__unpack(NULL, message.len, message.data);
+    size_t at = 0, end = s->pending.len - (is_last ? 0 : s->pending.len % PIECE_BYTES);
 
-    check_room(s, message.len);
-    for (size_t at = 0; r != NULL && at < r->blob.len && s->error == 0;) {
-        ssize_t n = write(s->target->fd, r->blob.data + at, r->blob.len - at);
+    if (end == 0 || s->error != 0)
+        return;
+    check_room(s, end);
+    while (at < end && s->error == 0) {
+        ssize_t n = write(s->target->fd, s->pending.data + at, end - at);
 
         if (n < 0 && errno == EAGAIN) /* an inherited descriptor may be non-blocking */
             poll(&(struct pollfd){.fd = s->target->fd, .events = POLLOUT}, 1, -1);
@@ -93,9 +102,22 @@ static void on_chunk(void *user, struct bytes message)
         else if (n > 0)
             at += (size_t)n;
     }
+    buf_consume(&s->pending, end);
+    sync_some(s);
+}
+
+static void on_chunk(void *user, struct bytes message)
+{
+    struct saving *s = user;
+    Etcdserverpb__SnapshotResponse *r =
+        etcdserverpb__snapshot_response__unpack(NULL, message.len, message.data);
+
     if (r != NULL) {
         s->bytes += r->blob.len;
-        sync_some(s);
+        buf_append(&s->pending, r->blob.data, r->blob.len);
+        write_pending(s, false);
+        s->progress.total = s->bytes + r->remaining_bytes;
+        ctl_progress_show_bytes(&s->progress, s->bytes);
         if (s->version == NULL && r->version != NULL && *r->version != '\0')
             s->version = xstrdup(r->version);
     } else if (s->error == 0) {
@@ -148,7 +170,8 @@ static void transfer(struct ctl *c, struct grpc_channel *channel, const char *to
     request = etcdserverpb__snapshot_request__unpack(NULL, fields.len, fields.data);
     assert(request != NULL);
     free(s->message);
-    *s = (struct saving){.target = s->target};
+    *s = (struct saving){.target = s->target,
+                         .progress = {.verb = "Fetching", .name = "the snapshot"}};
     call = grpc_rpc_start(
         channel, &(struct grpc_rpc_args){
                      .method = &etcd_method_snapshot,
@@ -159,6 +182,9 @@ static void transfer(struct ctl *c, struct grpc_channel *channel, const char *to
                  });
     while (!s->done && s->error == 0)
         loop_run_once(c->loop, 1000);
+    write_pending(s, true);
+    buf_fini(&s->pending);
+    ctl_progress_erase(&s->progress);
     if (!s->done)
         grpc_rpc_free(call);
     etcdserverpb__snapshot_request__free_unpacked(request, NULL);
