@@ -124,10 +124,9 @@ static enum hash_result compare_hash(struct comparison *cmp)
     }
     /* A member that lags, behind a proxy, has hashed history that the file no longer has. */
     if (MAX(response->compact_revision, (int64_t)0) >= f->compact_revision)
-        result =
-            file_hash_at(&f->file.db, f->revision, response->compact_revision) == response->hash
-                ? HASH_EQUAL
-                : HASH_DIFFERENT;
+        result = file_hash_at(&f->hash, f->restored, response->compact_revision) == response->hash
+                     ? HASH_EQUAL
+                     : HASH_DIFFERENT;
     ctl_answer_free(&response->base);
     return result;
 }

@@ -4,11 +4,14 @@
 
 #include <stdint.h>
 
+#include "ctl/file_hash.h"
 #include "lib/bbolt/snapshot_file.h"
 
 struct kv_rehearsal;
 
 struct backup_file {
+    bool wants_hash; /* The caller sets it to have `hash` filled. */
+    struct file_hash hash;
     struct snapshot_file file;
     struct snapshot_status status;
     struct kv_rehearsal *restored;
@@ -17,7 +20,7 @@ struct backup_file {
 };
 
 /* Fills a zeroed *f. Returns 0, -EBADMSG for a corrupt file, or another negative errno for an
- * unreadable one; failures set *ret_why (free()). */
+ * unreadable one; failures set *ret_why (free()). A large file does not stay in the page cache. */
 int backup_file_open(struct backup_file *f, const char *path, char **ret_why);
 /* Only opens a user's file, which may be "-", a pipe or compressed. As snapshot_file_open. */
 int backup_file_open_input(const char *input, struct snapshot_file *ret, char **ret_why);

@@ -70,6 +70,7 @@ static char *fetch_file(struct ctl *c, struct grpc_channel *channel,
         return why;
     /* The verification should read the disk and not the page cache. */
     (void)posix_fadvise(target->fd, 0, 0, POSIX_FADV_DONTNEED);
+    file->wants_hash = true;
     return backup_file_open(file, target->path, &why) == 0 ? NULL : why;
 }
 

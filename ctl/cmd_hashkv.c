@@ -13,7 +13,6 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "lib/cli/ctl_text.h"
-#include "ctl/file_hash.h"
 #include "ctl/print.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/fields.h"
@@ -222,18 +221,6 @@ static uint32_t hash_history(const struct history *h)
     if (r != 0)
         malformed();
     return crc;
-}
-
-uint32_t file_hash_at(const struct bbolt *db, int64_t revision, int64_t compact_revision)
-{
-    struct history h = {
-        .db = db, .revision = revision, .compact_revision = MIN(compact_revision, revision)};
-    uint32_t hash;
-
-    find_counted(&h);
-    hash = hash_history(&h);
-    free(h.seen);
-    return hash;
 }
 
 static int run_hashkv(struct ctl *c, struct ctl_args *a)

@@ -347,13 +347,14 @@ static bool is_accepted(const struct item *items, size_t count)
     CLEANUP(buf_fini) struct buf content = make_file(items, count);
     CLEANUP(freep) char *error = NULL;
     CLEANUP(freep) char *why = NULL;
-    struct kv_rehearsal *rehearsal = NULL;
+    struct kv_rehearsal *rehearsal;
     struct snapshot_file file;
     struct harness to;
     int r = import_with(buf_bytes(&content), 0, &to, &error);
 
     cr_assert_eq(snapshot_file_of(buf_bytes(&content), &file, &why), 0);
-    cr_assert_eq(kv_rehearsal_new(&file, &rehearsal, &why), r, "%s; %s", why, error);
+    rehearsal = kv_rehearsal_new(&file);
+    cr_assert_eq(kv_rehearsal_finish(rehearsal, &why), r, "%s; %s", why, error);
     kv_rehearsal_free(rehearsal);
     harness_fini(&to);
     return r == 0;
