@@ -16,6 +16,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/disk.h"
+#include "raftd/consensus/read_ahead.h"
 #include "raftd/core/raft.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal.h"
@@ -30,12 +31,21 @@ struct consensus {
     struct consensus_args args;
     struct raft *raft;
     struct loop_hook *work;
+    struct read_ahead *read_ahead;
     struct raft_status status;
     bool fetch_retry; /* older entries could not be read just now */
     uint64_t known_leader, leader_changes;
     int64_t leader_since_ns;
     uint64_t changed_ms; /* when the core started, or known_leader changed */
 };
+
+static void on_loaded(void *user, uint64_t reader)
+{
+    struct consensus *c = user;
+
+    raft_entries_fetched(c->raft, reader);
+    consensus_arm(c);
+}
 
 struct consensus *consensus_new(const struct consensus_args *args)
 {
@@ -44,6 +54,8 @@ struct consensus *consensus_new(const struct consensus_args *args)
     c->args = *args;
     c->work =
         loop_hook_new(args->self->loop, "raftd_work", LOOP_PHASE_WORK, args->turn, args->user);
+    c->read_ahead = read_ahead_new(
+        &(struct read_ahead_args){.loop = args->self->loop, .on_loaded = on_loaded, .user = c});
     return c;
 }
 
@@ -51,6 +63,7 @@ void consensus_free(struct consensus *c)
 {
     if (c == NULL)
         return;
+    read_ahead_free(c->read_ahead);
     raft_free(c->raft);
     loop_hook_free(c->work);
     free(c);
@@ -70,16 +83,19 @@ static int storage_term(void *user, raft_index index, raft_term *ret_term)
 }
 
 /* This reads on the loop. The amount is bounded, and nearly always in the page cache, because it
- * was written recently or is read in sequence. */
+ * was written recently or has been read ahead. */
 static int storage_entries(void *user, raft_id peer, raft_index lo, raft_index hi, size_t max_bytes,
                            size_t max_count, struct raft_entry **ret_entries, size_t *ret_count)
 {
     struct consensus *c = user;
     struct wal_entries chunk = WAL_ENTRIES_INIT;
+    uint64_t end = read_ahead_end(c->read_ahead, disk_wal(c->args.disk), peer, lo);
     size_t n;
     int e;
 
-    hi = MIN(hi, lo + max_count - 1);
+    if (end == lo)
+        return -EAGAIN;
+    hi = MIN(MIN(hi, end - 1), lo + max_count - 1);
     e = wal_read_entries(disk_wal(c->args.disk), lo, hi, MIN(max_bytes, (size_t)1 << 20), &chunk);
     if (e != 0) {
         /* -ENOENT for an entry that the log still has means that its segment was removed. */

@@ -18,6 +18,7 @@
 #ifndef CONCLAVE_WAL_H
 #define CONCLAVE_WAL_H
 
+#include <limits.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -156,6 +157,24 @@ int wal_entry_term(const struct wal *w, uint64_t index, uint64_t *ret_term);
 
 /* The index at which the newest segments of `bytes` in total begin; 0 if there are no older ones. */
 uint64_t wal_index_of_tail(const struct wal *w, uint64_t bytes);
+
+/* Estimates of the space that all segments take, and the entries from `index` on; 0 if that one is
+ * not in the log. */
+uint64_t wal_bytes(const struct wal *w);
+uint64_t wal_bytes_from(const struct wal *w, uint64_t index);
+
+/* A part of one segment. */
+struct wal_extent {
+    const struct wal_io *io;
+    char path[PATH_MAX];
+    uint64_t offset, end_offset;
+    uint64_t end_index; /* It holds the entries before this one. */
+};
+/* Finds about `bytes` that begin with the entry `index`. 0; -ENOENT: it is not in the log; -ERANGE:
+ * the log ends there. */
+int wal_find_extent(const struct wal *w, uint64_t index, uint64_t bytes, struct wal_extent *ret);
+/* Reads it into the page cache, on any thread. Errors are left for wal_read_entries to find. */
+void wal_extent_load(const struct wal_extent *e);
 
 /* Removes the segments that hold only entries below `index`. Never removes what a restart needs:
  * an index above the newest marker's + 1 counts as that. */

@@ -8,8 +8,6 @@
 #include <stdlib.h>
 #include "lib/util/sim_bug.h"
 
-enum { CURSOR_WINDOW_BYTES = 256 << 10 };
-
 int wal_cursor_open(struct wal_cursor *c, const struct wal_io *io, const char *path)
 {
     uint64_t bytes;
@@ -51,7 +49,7 @@ int wal_cursor_bytes(struct wal_cursor *c, uint64_t offset, size_t len, struct b
         *ret = bytes_of(len != 0 ? c->window.data + (offset - c->start) : NULL, len);
         return 0;
     }
-    want = (size_t)MIN(have, (uint64_t)MAX(len, (size_t)CURSOR_WINDOW_BYTES));
+    want = (size_t)MIN(have, (uint64_t)MAX(len, (size_t)WAL_WINDOW_BYTES));
     buf_clear(&c->window);
     buf_reserve(&c->window, want);
     r = c->io->ops->pread(c->io->user, c->file, c->window.data, want, offset, &c->window.len);

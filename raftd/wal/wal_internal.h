@@ -27,8 +27,9 @@
 enum {
     WAL_FORMAT_VERSION = 1,
     WAL_HEADER_BYTES = 24,
-    WAL_SECTOR_BYTES = 512,     /* what a device writes wholly or not at all */
-    WAL_POINT_BYTES = 64 << 10, /* distance of index points: bounds the scan for one entry */
+    WAL_SECTOR_BYTES = 512,       /* what a device writes wholly or not at all */
+    WAL_POINT_BYTES = 64 << 10,   /* distance of index points: bounds the scan for one entry */
+    WAL_WINDOW_BYTES = 256 << 10, /* that a cursor reads at a time */
     WAL_NAME_MAX = 48,
     WAL_HEAD_BYTES = 64,
     WAL_LAST = 1, /* flags */

@@ -182,6 +182,30 @@ Test(wal, interrupted_creation)
     }
 }
 
+Test(wal, extents_follow_each_other)
+{
+    struct wal_disk *d = wal_disk_new();
+    struct wal *w = create(d);
+    struct wal_extent e;
+    uint64_t index = 1;
+
+    for (uint64_t i = 1; i <= 600; i += 5)
+        cr_assert_eq(append(w, i, i + 4, 1, NULL, true), 0);
+    while (wal_find_extent(w, index, 1, &e) == 0) {
+        cr_assert_gt(e.end_index, index);
+        cr_assert_gt(wal_bytes_from(w, index), wal_bytes_from(w, e.end_index));
+        wal_extent_load(&e);
+        index = e.end_index;
+    }
+    cr_expect_eq(index, wal_index_of_tail(w, 1), "only the newest segment is left");
+    cr_expect_eq(wal_find_extent(w, index, 1, &e), -ERANGE);
+    cr_expect_eq(wal_find_extent(w, 601, 1, &e), -ENOENT);
+    cr_expect_eq(wal_bytes_from(w, 601), 0);
+    cr_expect_leq(wal_bytes_from(w, 1), wal_bytes(w));
+    wal_close(w);
+    wal_disk_free(d);
+}
+
 Test(wal, round_trip_over_many_segments)
 {
     struct wal_disk *d = wal_disk_new();
