@@ -50,9 +50,11 @@
 #include "raftd/repair/divergence.h"
 #include "raftd/repair/refetch.h"
 #include "raftd/repair/rejoin.h"
+#include "raftd/replication/catch_up.h"
 #include "raftd/replication/leader_guard.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
+#include "raftd/replication/retention.h"
 #include "raftd/requests/changes.h"
 #include "raftd/requests/forwarded.h"
 #include "raftd/requests/moves.h"
@@ -358,6 +360,7 @@ static void make_keyspace(struct raftd *r)
         .consensus = r->consensus,
         .peers = r->peers,
         .stored = r->stored,
+        .feed = r->feed,
         .transfers = &r->transfers,
         .differences = r->differences,
         .get_comparison = get_comparison,
@@ -499,10 +502,25 @@ static void make_replication(struct raftd *r)
         .consensus = r->consensus,
         .roster = r->roster,
         .feed = r->feed,
-        .snap_sender = r->snap_sender,
         .snap_receiver = r->snap_receiver,
         .messenger = r->messenger,
-        .peers = r->peers,
+    });
+    r->catch_up = catch_up_new(&(struct catch_up_args){
+        .self = &r->self,
+        .disk = r->disk,
+        .consensus = r->consensus,
+        .feed = r->feed,
+        .snap_sender = r->snap_sender,
+        .states = r->states,
+        .proposer = r->proposer,
+    });
+    r->retention = retention_new(&(struct retention_args){
+        .self = &r->self,
+        .disk = r->disk,
+        .consensus = r->consensus,
+        .feed = r->feed,
+        .readies = r->readies,
+        .catch_up = r->catch_up,
     });
 }
 
@@ -649,7 +667,7 @@ static void make_upkeep(struct raftd *r)
         .self = &r->self,
         .disk = r->disk,
         .members = roster_members(r->roster),
-        .readies = r->readies,
+        .retention = r->retention,
         .is_healthy = is_healthy,
         .user = r,
     });
@@ -756,6 +774,8 @@ static void free_objects(struct raftd *r)
     publisher_free(r->publisher);
     comparison_free(r->comparison);
     corruption_free(r->corruption);
+    retention_free(r->retention);
+    catch_up_free(r->catch_up);
     readies_free(r->readies);
     messenger_free(r->messenger);
     leader_guard_free(r->leader_guard);

@@ -84,6 +84,8 @@ struct raftd {
     struct leader_guard *leader_guard;
     struct messenger *messenger;
     struct readies *readies;
+    struct catch_up *catch_up;
+    struct retention *retention;
 
     /* upkeep/ */
     struct publisher *publisher;

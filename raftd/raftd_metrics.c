@@ -34,6 +34,7 @@
 #include "raftd/repair/refetch.h"
 #include "raftd/repair/rejoin.h"
 #include "raftd/replication/appends.h"
+#include "raftd/replication/catch_up.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/reads.h"
@@ -293,6 +294,7 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     put_refusals(r, b);
     put_host(r, b);
     transfers_metrics(&r->transfers, b);
+    catch_up_metrics(r->catch_up, b);
     condition_metrics(r->condition, b);
     refetch_metrics(r->refetch, b);
     metrics_u64(b, "conclave_raftd_early_elections_total", "counter",

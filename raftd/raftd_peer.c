@@ -255,7 +255,11 @@ static void on_gone(void *user, uint64_t id)
 {
     struct raftd *r = user;
 
-    if (!takes_part(r) || !peer_logs_may_campaign(r->logs))
+    if (!takes_part(r))
+        return;
+    snap_sender_on_peer_gone(r->snap_sender, id);
+    snap_receiver_on_peer_gone(r->snap_receiver, id);
+    if (!peer_logs_may_campaign(r->logs))
         return;
     raft_report_gone(consensus_raft(r->consensus), id);
     consensus_arm(r->consensus);

@@ -20,6 +20,7 @@
 #include "raftd/raftd.h"
 #include "raftd/raftd_conf.h"
 #include "raftd/repair/condition.h"
+#include "raftd/replication/catch_up.h"
 #include "raftd/replication/readies.h"
 #include "raftd/requests/changes.h"
 #include "raftd/state/states.h"
@@ -235,6 +236,7 @@ bool raftd_state_update(struct raftd *r)
                                   .disk_ms = s->facts.disk_ms,
                                   .disk_is_slow = s->standing.disk_is_slow,
                                   .is_steady = s->steadiness.is_steady && !is_unlisted,
+                                  .held_index = catch_up_held_index(r->catch_up),
                               });
     if (raft != NULL)
         raft_hold_back(raft, s->standing.leads == MEMBER_LEADS_LAST &&

@@ -32,6 +32,7 @@
 #include "raftd/replication/leader_guard.h"
 #include "raftd/replication/messenger.h"
 #include "raftd/replication/readies.h"
+#include "raftd/replication/retention.h"
 #include "raftd/requests/forwarded.h"
 #include "raftd/requests/moves.h"
 #include "raftd/requests/proposals.h"
@@ -59,8 +60,8 @@ static void send_now(struct raftd *r, const struct raft_msg *m)
 {
     uint64_t first_index = forks_avoid_blind_join(r->forks, m);
 
-    if (first_index != 0)
-        readies_drop_before(r->readies, first_index); /* The next probe then leads to a snapshot. */
+    if (first_index != 0) /* The next probe then leads to a snapshot. */
+        retention_drop_before(r->retention, first_index);
     else
         messenger_send(r->messenger, m);
 }
@@ -90,10 +91,11 @@ static void act_on(struct raftd *r, const struct raft_ready *rd)
 static bool carry_out_readies(struct raftd *r)
 {
     const struct raft_ready *rd;
-    bool soft_changed = false;
+    bool soft_changed = false, sends_snapshot = false;
 
     while ((rd = readies_take(r->readies)) != NULL) {
         soft_changed = soft_changed || rd->soft_changed;
+        sends_snapshot = sends_snapshot || rd->snapshot_peer_count != 0;
         forks_refresh(r->forks);
         if (ancestry_note_ready(&r->ancestry, consensus_raft(r->consensus), r->peers, rd))
             readies_call_first(r->readies, ancestry_write, &r->ancestry);
@@ -101,6 +103,8 @@ static bool carry_out_readies(struct raftd *r)
         readies_submit(r->readies);
         readies_finish(r->readies); /* A ready without a write is done when those before it are. */
     }
+    if (sends_snapshot) /* By the next tick, the followers may have dropped the entries after it. */
+        retention_run(r->retention);
     return soft_changed;
 }
 
@@ -238,7 +242,8 @@ void raftd_tick(void *user)
         reach_tick(r->reach);
         publisher_run(r->publisher);
     }
-    readies_shorten_log(r->readies);
+    readies_note_voters(r->readies);
+    retention_run(r->retention);
     stall_tick(r->stall);
     raftd_state_tick(r);
     raftd_state_update(r);

@@ -76,6 +76,8 @@ static const struct {
         "refused a defragmentation:", "are waiting"},
     [LIMIT_APPLY_BACKLOG] = {LIMIT_SCOPE_RAFTD, "apply-backlog",
         "writes wait: too many committed entries are not applied yet", NULL},
+    [LIMIT_CATCH_UP] = {LIMIT_SCOPE_RAFTD, "catch-up",
+        "writes wait: a member is catching up", NULL},
     [LIMIT_PENDING_PROPOSALS] = {LIMIT_SCOPE_RAFTD, "pending-proposals",
         "refused a write:", "are in progress"},
     [LIMIT_QUEUED_PROPOSALS] = {LIMIT_SCOPE_RAFTD, "queued-proposals",

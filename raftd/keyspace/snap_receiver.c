@@ -9,7 +9,10 @@
  * which the next start mends. The other order would leave a log that stored cannot execute.
  *
  * A member under repair needs the keyspace even if the core does not, and goes from STAGED to HELD.
- * Its stored restarts to activate one and sends no SNAP_DONE, so the sender is released at STAGED.
+ * Its stored restarts to activate one and sends no SNAP_DONE.
+ *
+ * The sender is released at STAGED, because an activation takes minutes for a large keyspace. It
+ * learns of the activation as of any write, by the core's acknowledgement.
  */
 #include "raftd/keyspace/snap_receiver.h"
 
@@ -55,6 +58,10 @@ struct snap_receiver {
     uint64_t from, term, index;   /* term 0: this member has asked for the keyspace */
     uint64_t remote_id, local_id; /* the transfer's id towards the leader and towards stored */
     uint64_t begun_ms, progress_ms;
+    uint64_t received_bytes, consumed_bytes; /* passed to stored; acknowledged by it */
+    bool has_last_chunk;
+    bool sender_resumes;             /* Releases up to 0.3.0 give up when a connection breaks. */
+    uint64_t cut_ms;                 /* when one broke; 0: a chunk has arrived since */
     enum peer_comparison comparison; /* of the sender's keyspace */
     bool may_have_forked;            /* from the sender's history */
     struct buf meta;                 /* proto_snap_meta */
@@ -125,6 +132,14 @@ static void tell_end(struct snap_receiver *in, uint64_t to, uint64_t remote_id, 
         .transfer_id = remote_id, .index = index, .outcome = (uint16_t)outcome};
 
     peer_snap_end_encode(begin_report(in, to, PEER_SNAP_END), &m);
+    send_report(in);
+}
+
+static void tell_consumed(struct snap_receiver *in)
+{
+    struct peer_snap_ack m = {.transfer_id = in->remote_id, .consumed = in->consumed_bytes};
+
+    peer_snap_ack_encode(begin_report(in, in->from, PEER_SNAP_ACK), &m);
     send_report(in);
 }
 
@@ -203,6 +218,10 @@ int snap_receiver_on_meta(struct snap_receiver *in, uint64_t from, struct bytes 
     in->index = meta.index;
     in->comparison = m.comparison;
     in->begun_ms = in->progress_ms = self_now_ms(in->args.self);
+    in->received_bytes = in->consumed_bytes = in->cut_ms = 0;
+    in->has_last_chunk = false;
+    in->sender_resumes = peers_is_up(in->args.peers, from) &&
+                         !peers_lacks(in->args.peers, from, PEER_HEADER_KNOWS_RESERVED_LEASES);
     transfers_begin(in->args.transfers, from, TRANSFER_RECEIVE);
     buf_clear(&in->meta);
     buf_append_bytes(&in->meta, m.meta);
@@ -227,11 +246,25 @@ static bool in_matches(const struct snap_receiver *in, uint64_t from, struct wir
 void snap_receiver_on_chunk(struct snap_receiver *in, uint64_t from, struct bytes body)
 {
     struct wire_reader reader = wire_reader(body);
+    struct proto_snap_chunk chunk;
 
     if (!in_matches(in, from, &reader))
         return;
+    body = wire_rest(&reader);
+    if (proto_snap_chunk_decode(body, &chunk) != 0) {
+        in_fail(in, OUT_MALFORMED, "malformed chunk");
+        return;
+    }
+    in->cut_ms = 0;
+    /* After a broken connection, the sender repeats all that it has no acknowledgement for. */
+    if (chunk.offset != in->received_bytes || in->has_last_chunk) {
+        tell_consumed(in);
+        return;
+    }
+    in->received_bytes += chunk.data.len;
+    in->has_last_chunk = chunk.last;
     in->progress_ms = self_now_ms(in->args.self);
-    stored_link_send(in->args.stored, PROTO_SNAP_CHUNK, in->local_id, wire_rest(&reader));
+    stored_link_send(in->args.stored, PROTO_SNAP_CHUNK, in->local_id, body);
 }
 
 void snap_receiver_on_peer_cancel(struct snap_receiver *in, uint64_t from, struct bytes body)
@@ -244,17 +277,15 @@ void snap_receiver_on_peer_cancel(struct snap_receiver *in, uint64_t from, struc
 
 int snap_receiver_on_ack(struct snap_receiver *in, const struct ipc_frame *f)
 {
-    struct peer_snap_ack m = {.transfer_id = in->remote_id};
     struct proto_u64 consumed;
 
     if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
         return 0;
     if (proto_u64_decode(f->body, &consumed) != 0)
         return -EBADMSG;
-    m.consumed = consumed.value;
+    in->consumed_bytes = consumed.value;
     in->progress_ms = self_now_ms(in->args.self);
-    peer_snap_ack_encode(begin_report(in, in->from, PEER_SNAP_ACK), &m);
-    send_report(in);
+    tell_consumed(in);
     return 0;
 }
 
@@ -337,8 +368,7 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
     }
     in->state = SNAP_IN_STAGED;
     consensus_arm(in->args.consensus);
-    if (stored_link_is_repairing(in->args.stored))
-        tell_end(in, in->from, in->remote_id, in->index, OUT_OK);
+    tell_end(in, in->from, in->remote_id, in->index, OUT_OK);
     if (in->term == 0)
         return 0;
     return raft_step(consensus_raft(in->args.consensus), &msg) != 0 ? -EBADMSG : 0;
@@ -358,7 +388,6 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
              meta.index, in->from);
     in->snapshots_received++;
     in->source_process = peers_process(in->args.peers, in->from);
-    tell_end(in, in->from, in->remote_id, meta.index, OUT_OK);
     hashes_reset(in->args.hashes);
     hashes_suspect(in->args.hashes, 0);
     differences_settle_all(in->args.differences, UINT64_MAX);
@@ -449,9 +478,25 @@ void snap_receiver_on_peer_up(struct snap_receiver *in, uint64_t peer_id)
         send_report(in);
 }
 
+/* A member under repair has to give up before it can ask another one. A leader just begins again. */
+static bool awaits_fetched_chunk(const struct snap_receiver *in)
+{
+    return in->state == SNAP_IN_RECEIVING && in->term == 0 && !in->has_last_chunk;
+}
+
 void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id)
 {
-    if (in->state == SNAP_IN_RECEIVING && in->from == peer_id && in->term == 0)
+    if (!awaits_fetched_chunk(in) || in->from != peer_id)
+        return;
+    if (!in->sender_resumes || in->consumed_bytes == 0)
+        in_fail(in, OUT_CANCELED, "the connection broke");
+    else if (in->cut_ms == 0)
+        in->cut_ms = self_now_ms(in->args.self);
+}
+
+void snap_receiver_on_peer_gone(struct snap_receiver *in, uint64_t peer_id)
+{
+    if (awaits_fetched_chunk(in) && in->from == peer_id && in->cut_ms != 0)
         in_fail(in, OUT_CANCELED, "the connection broke");
 }
 
@@ -465,7 +510,10 @@ void snap_receiver_on_stored_down(struct snap_receiver *in)
 
 void snap_receiver_tick(struct snap_receiver *in)
 {
-    if (in->state == SNAP_IN_RECEIVING &&
-        self_now_ms(in->args.self) - in->progress_ms > TRANSFER_STALL_MS)
+    uint64_t now = self_now_ms(in->args.self);
+
+    if (awaits_fetched_chunk(in) && in->cut_ms != 0 && now - in->cut_ms > TRANSFER_RESUME_MS)
+        in_fail(in, OUT_CANCELED, "the connection broke");
+    else if (in->state == SNAP_IN_RECEIVING && now - in->progress_ms > TRANSFER_STALL_MS)
         in_fail(in, OUT_TIMEOUT, "no progress");
 }

@@ -78,6 +78,7 @@ uint64_t snap_receiver_held_index(const struct snap_receiver *in);
 void snap_receiver_release(struct snap_receiver *in, bool use);
 void snap_receiver_on_peer_up(struct snap_receiver *in, uint64_t peer_id);
 void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id);
+void snap_receiver_on_peer_gone(struct snap_receiver *in, uint64_t peer_id);
 void snap_receiver_on_stored_down(struct snap_receiver *in);
 void snap_receiver_tick(struct snap_receiver *in);
 

@@ -1,12 +1,16 @@
 /*
  * Passes chunks on unchanged, over the bulk connection. The follower's acknowledgements are passed
  * back to stored, so stored's window spans all hops and no queue grows in between.
+ *
+ * A chunk is kept until it is acknowledged. After a broken connection those chunks are sent again,
+ * and the receiver takes the ones that it lacks, so that stored notices nothing on either side.
  */
 #include "raftd/keyspace/snap_sender.h"
 
 #include <errno.h>
 #include <inttypes.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/proto/messages.h"
@@ -20,24 +24,38 @@
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/differences.h"
+#include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/transfers.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
 
 enum { BUSY_PAUSE_MS = 1000 }; /* after a receiver has said that it cannot take a snapshot yet */
+enum { RESEND_MS = 1000 };
+
+struct chunk {
+    struct list node;
+    uint64_t end_offset;
+    size_t len;
+    uint8_t body[]; /* proto_snap_chunk */
+};
 
 struct outgoing {
     struct list node;
     uint64_t peer_id, transfer_id, term, index, started_ms, acked_ms;
     bool started;
-    bool fetched; /* The receiver asked for it, not the core. */
+    bool fetched;                    /* The receiver asked for it, not the core. */
+    uint64_t index_min, total_bytes; /* of this member's keyspace when the transfer began */
+    uint64_t acked_bytes;
+    struct list unacked;
+    bool receiver_resumes; /* Releases up to 0.3.0 reject a repeated chunk. */
+    bool was_cut;
+    uint64_t connected_ms, resent_ms;
 };
 
 struct snap_sender {
     struct snap_sender_args args;
-    struct list queue;    /* only the first transfer can be started */
-    struct list received; /* finished transfers whose follower has not caught up yet */
+    struct list queue; /* only the first transfer can be started */
     uint64_t paused_until_ms;
     bool is_withholding; /* which is logged once */
     uint64_t snapshots_sent;
@@ -49,8 +67,21 @@ struct snap_sender *snap_sender_new(const struct snap_sender_args *args)
 
     s->args = *args;
     list_init(&s->queue);
-    list_init(&s->received);
     return s;
+}
+
+static void forget_chunks(struct outgoing *out, uint64_t end_offset)
+{
+    while (!list_empty(&out->unacked) &&
+           LIST_ENTRY(out->unacked.next, struct chunk, node)->end_offset <= end_offset)
+        free(LIST_ENTRY(list_pop_front(&out->unacked), struct chunk, node));
+}
+
+static void out_free(struct outgoing *out)
+{
+    list_remove(&out->node);
+    forget_chunks(out, UINT64_MAX);
+    free(out);
 }
 
 void snap_sender_free(struct snap_sender *s)
@@ -58,9 +89,7 @@ void snap_sender_free(struct snap_sender *s)
     if (s == NULL)
         return;
     while (!list_empty(&s->queue))
-        free(LIST_ENTRY(list_pop_front(&s->queue), struct outgoing, node));
-    while (!list_empty(&s->received))
-        free(LIST_ENTRY(list_pop_front(&s->received), struct outgoing, node));
+        out_free(LIST_ENTRY(s->queue.next, struct outgoing, node));
     free(s);
 }
 
@@ -109,7 +138,9 @@ static void out_start(struct snap_sender *s)
     out->started_ms = self_now_ms(s->args.self);
     transfers_begin(s->args.transfers, out->peer_id, TRANSFER_SEND);
     out->term = out->fetched ? 0 : raft_get_term(consensus_raft(s->args.consensus));
-    out->acked_ms = self_now_ms(s->args.self);
+    out->acked_ms = out->connected_ms = self_now_ms(s->args.self);
+    out->index_min = MAX(feed_applied_index(s->args.feed), (uint64_t)1);
+    out->total_bytes = feed_keyspace_bytes(s->args.feed);
     log_info("sending the keyspace to member %016" PRIx64, out->peer_id);
 }
 
@@ -127,13 +158,9 @@ static void out_end(struct snap_sender *s, struct outgoing *out, uint64_t index,
     } else {
         log_warn("sending the keyspace to member %016" PRIx64 " failed: %s", peer_id, why);
     }
-    list_remove(&out->node);
     if (!out->fetched)
         raft_report_snapshot(consensus_raft(s->args.consensus), peer_id, index);
-    if (index != 0 && !out->fetched)
-        list_push_back(&s->received, &out->node);
-    else
-        free(out);
+    out_free(out);
     out_start(s);
     consensus_arm(s->args.consensus);
 }
@@ -164,13 +191,30 @@ static void enqueue(struct snap_sender *s, uint64_t peer_id, bool fetched)
 
     out->peer_id = peer_id;
     out->fetched = fetched;
+    list_init(&out->unacked);
     out->acked_ms = self_now_ms(s->args.self);
     list_push_back(&s->queue, &out->node);
     out_start(s);
 }
 
+/* Without an acknowledgement, the receiver may not even know of the transfer. */
+static void out_cut(struct snap_sender *s, struct outgoing *out)
+{
+    if (out->receiver_resumes && out->acked_bytes != 0)
+        out->was_cut = true;
+    else
+        out_abort(s, out, "the connection broke");
+}
+
 void snap_sender_add(struct snap_sender *s, uint64_t peer_id)
 {
+    /* A fetched keyspace is of no use to a member that the log does not reach. */
+    LIST_FOREACH_SAFE(it, tmp, &s->queue) {
+        struct outgoing *out = LIST_ENTRY(it, struct outgoing, node);
+
+        if (out->peer_id == peer_id && out->fetched)
+            out_abort(s, out, "its log has to be replaced too");
+    }
     enqueue(s, peer_id, false);
 }
 
@@ -188,27 +232,15 @@ uint64_t snap_sender_sent_count(const struct snap_sender *s)
     return s->snapshots_sent;
 }
 
-uint64_t snap_sender_limit_trim(struct snap_sender *s, uint64_t index)
+struct snap_progress snap_sender_progress(struct snap_sender *s, uint64_t peer_id)
 {
-    const struct outgoing *first = out_first(s);
-    uint64_t limit = first != NULL && first->index != 0 ? MIN(first->index, index) : index;
+    const struct outgoing *out = out_first(s);
 
-    LIST_FOREACH_SAFE(it, tmp, &s->received) {
-        struct outgoing *out = LIST_ENTRY(it, struct outgoing, node);
-        struct raft_progress p;
-
-        if (raft_get_progress(consensus_raft(s->args.consensus), out->peer_id, &p) &&
-            p.state != RAFT_SNAPSHOT && p.match_index < MAX(index, out->index + 1) &&
-            peers_is_up(s->args.peers, out->peer_id)) {
-            uint64_t has = MAX(p.match_index, out->index);
-
-            limit = MIN(limit, has);
-        } else {
-            list_remove(it);
-            free(out);
-        }
-    }
-    return limit;
+    if (out == NULL || out->peer_id != peer_id || !out->started || out->fetched)
+        return (struct snap_progress){0};
+    return (struct snap_progress){.index = out->index != 0 ? out->index : out->index_min,
+                                  .sent_bytes = out->acked_bytes,
+                                  .total_bytes = out->total_bytes};
 }
 
 /* ---- frames ---- */
@@ -237,6 +269,8 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
     }
     m = (struct peer_snap_meta){
         .transfer_id = out->transfer_id, .term = out->term, .meta = f->body};
+    out->receiver_resumes =
+        !peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES);
     if (!peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES))
         m.comparison = s->args.get_comparison(s->args.user);
     peer_snap_meta_encode(b, &m);
@@ -244,10 +278,23 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
     return 0;
 }
 
+static bool send_chunk(struct snap_sender *s, const struct outgoing *out, const struct chunk *chunk)
+{
+    struct buf *b = peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_CHUNK);
+
+    if (b == NULL)
+        return false;
+    wire_put_u64(b, out->transfer_id);
+    buf_append(b, chunk->body, chunk->len);
+    peers_end(s->args.peers);
+    return true;
+}
+
 void snap_sender_on_chunk(struct snap_sender *s, const struct ipc_frame *f)
 {
     struct outgoing *out = out_by_id(s, f->id);
-    struct buf *b;
+    struct proto_snap_chunk m;
+    struct chunk *chunk;
 
     if (out == NULL)
         return;
@@ -255,14 +302,18 @@ void snap_sender_on_chunk(struct snap_sender *s, const struct ipc_frame *f)
         out_abort(s, out, "the keyspaces were found to differ");
         return;
     }
-    b = peers_begin(s->args.peers, out->peer_id, PEER_LANE_BULK, PEER_SNAP_CHUNK);
-    if (b == NULL) {
-        out_abort(s, out, "the connection broke");
+    if (proto_snap_chunk_decode(f->body, &m) != 0) {
+        out_abort(s, out, "malformed chunk");
         return;
     }
-    wire_put_u64(b, out->transfer_id);
-    buf_append_bytes(b, f->body);
-    peers_end(s->args.peers);
+    chunk = xmalloc(sizeof(*chunk) + f->body.len);
+    /* The last chunk may be empty, and only the end of the transfer acknowledges it. */
+    *chunk = (struct chunk){.end_offset = m.last ? UINT64_MAX : m.offset + m.data.len,
+                            .len = f->body.len};
+    memcpy(chunk->body, f->body.data, f->body.len);
+    list_push_back(&out->unacked, &chunk->node);
+    if (!send_chunk(s, out, chunk))
+        out_cut(s, out);
 }
 
 void snap_sender_on_cancel(struct snap_sender *s, const struct ipc_frame *f)
@@ -284,7 +335,11 @@ int snap_sender_on_ack(struct snap_sender *s, uint64_t from, struct bytes body)
     out = out_by_id(s, m.transfer_id);
     if (out == NULL || out->peer_id != from)
         return 0;
-    out->acked_ms = self_now_ms(s->args.self);
+    if (m.consumed > out->acked_bytes) {
+        out->acked_bytes = m.consumed;
+        out->acked_ms = self_now_ms(s->args.self);
+        forget_chunks(out, m.consumed);
+    }
     b = stored_link_begin(s->args.stored, PROTO_SNAP_ACK, out->transfer_id);
     if (b == NULL)
         return 0;
@@ -320,8 +375,16 @@ void snap_sender_on_peer_down(struct snap_sender *s, uint64_t peer_id)
         struct outgoing *out = LIST_ENTRY(it, struct outgoing, node);
 
         if (out->peer_id == peer_id)
-            out_abort(s, out, "the connection broke");
+            out_cut(s, out);
     }
+}
+
+void snap_sender_on_peer_gone(struct snap_sender *s, uint64_t peer_id)
+{
+    struct outgoing *out = out_first(s);
+
+    if (out != NULL && out->peer_id == peer_id && out->was_cut)
+        out_abort(s, out, "the connection broke");
 }
 
 void snap_sender_on_stored_down(struct snap_sender *s)
@@ -342,12 +405,40 @@ void snap_sender_on_role_changed(struct snap_sender *s)
     }
 }
 
+/* The first frames of a new connection may not be heard either, so this is repeated. */
+static void resend_if_due(struct snap_sender *s, struct outgoing *out, uint64_t now_ms)
+{
+    if (!out->was_cut || out->connected_ms != now_ms ||
+        now_ms - MAX(out->acked_ms, out->resent_ms) < self_scaled_ms(s->args.self, RESEND_MS) ||
+        peers_backlog(s->args.peers, out->peer_id, PEER_LANE_BULK) != 0)
+        return;
+    out->resent_ms = now_ms;
+    LIST_FOREACH(it, &out->unacked) {
+        if (!send_chunk(s, out, LIST_ENTRY(it, struct chunk, node)))
+            return;
+    }
+}
+
+static void out_tick(struct snap_sender *s, struct outgoing *out)
+{
+    uint64_t now = self_now_ms(s->args.self);
+
+    if (peers_is_up(s->args.peers, out->peer_id))
+        out->connected_ms = now;
+    if (now - out->connected_ms > TRANSFER_RESUME_MS ||
+        (out->was_cut && !peers_has(s->args.peers, out->peer_id)))
+        out_abort(s, out, "the connection broke");
+    else if (now - out->acked_ms > TRANSFER_STALL_MS)
+        out_abort(s, out, "no progress");
+    else
+        resend_if_due(s, out, now);
+}
+
 void snap_sender_tick(struct snap_sender *s)
 {
     struct outgoing *out = out_first(s);
-    uint64_t now = self_now_ms(s->args.self);
 
-    if (out != NULL && out->started && now - out->acked_ms > TRANSFER_STALL_MS)
-        out_abort(s, out, "no progress");
+    if (out != NULL && out->started)
+        out_tick(s, out);
     out_start(s);
 }

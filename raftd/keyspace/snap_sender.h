@@ -13,6 +13,7 @@
 
 struct consensus;
 struct differences;
+struct feed;
 struct ipc_frame;
 struct peers;
 struct raftd_self;
@@ -25,6 +26,7 @@ struct snap_sender_args {
     struct consensus *consensus;
     struct peers *peers;
     struct stored_link *stored;
+    const struct feed *feed;
     struct transfers *transfers;
     const struct differences *differences;
     enum peer_comparison (*get_comparison)(void *user); /* of this member's keyspace */
@@ -38,9 +40,13 @@ void snap_sender_add(struct snap_sender *s, uint64_t peer_id);
 /* Queues a transfer to a member under repair, unless it has one. This member need not lead. */
 void snap_sender_add_fetched(struct snap_sender *s, uint64_t peer_id);
 uint64_t snap_sender_sent_count(const struct snap_sender *s);
-/* Lowers the index up to which the log is dropped, so that a snapshot's follower finds the entries
- * after it. Otherwise a busy leader would send one snapshot after the other. */
-uint64_t snap_sender_limit_trim(struct snap_sender *s, uint64_t index);
+
+struct snap_progress {
+    uint64_t index; /* The member will need the entries after it, or a later one. 0: no transfer. */
+    uint64_t sent_bytes, total_bytes; /* The total is an estimate. */
+};
+/* Of the transfer that the core has requested for that member, once it has begun. */
+struct snap_progress snap_sender_progress(struct snap_sender *s, uint64_t peer_id);
 
 /* Frames from stored. A SNAP_CANCEL that names another transfer is ignored. */
 int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f);
@@ -52,6 +58,7 @@ int snap_sender_on_ack(struct snap_sender *s, uint64_t from, struct bytes body);
 int snap_sender_on_end(struct snap_sender *s, uint64_t from, struct bytes body);
 
 void snap_sender_on_peer_down(struct snap_sender *s, uint64_t peer_id);
+void snap_sender_on_peer_gone(struct snap_sender *s, uint64_t peer_id);
 void snap_sender_on_stored_down(struct snap_sender *s);
 void snap_sender_on_role_changed(struct snap_sender *s);
 void snap_sender_tick(struct snap_sender *s);

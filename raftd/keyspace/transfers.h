@@ -15,6 +15,8 @@ enum {
     /* A transfer without progress for so long is given up. After the last chunk the receiver needs
      * about 35 fsyncs, and a slow disk takes 2 s for each. */
     TRANSFER_STALL_MS = 180000,
+    /* A transfer continues after a broken connection, if the other member is back within this time. */
+    TRANSFER_RESUME_MS = 30000,
 };
 
 enum transfer_count { TRANSFERS_INFLIGHT, TRANSFERS_SUCCEEDED, TRANSFERS_FAILED, TRANSFER_COUNTS };

@@ -5,6 +5,7 @@
 #ifndef CONCLAVE_RAFTD_REPLICATION_READIES_H
 #define CONCLAVE_RAFTD_REPLICATION_READIES_H
 
+#include <stdbool.h>
 #include <stdint.h>
 
 struct consensus;
@@ -14,10 +15,8 @@ struct messenger;
 struct raft_ready;
 struct raftd_self;
 struct readies;
-struct peers;
 struct roster;
 struct snap_receiver;
-struct snap_sender;
 struct wal_thread_stats;
 
 struct readies_args {
@@ -26,10 +25,8 @@ struct readies_args {
     struct consensus *consensus;
     struct roster *roster;
     struct feed *feed;
-    struct snap_sender *snap_sender;
     struct snap_receiver *snap_receiver;
     struct messenger *messenger;
-    struct peers *peers;
 };
 
 struct readies *readies_new(const struct readies_args *args);
@@ -50,11 +47,11 @@ void readies_submit(struct readies *q);
 void readies_call_first(struct readies *q, void (*run)(void *user), void *user);
 /* Tells the core which readies are durable, and sends the messages that waited for them. */
 void readies_finish(struct readies *q);
-/* Writes a marker every snapshot-count entries that stored has made durable, and drops older
- * entries but for snapshot-catchup-entries and those that a snapshot's follower needs. Large
- * entries are dropped earlier, so that the log is also bounded in bytes. */
-void readies_shorten_log(struct readies *q);
-/* Has readies_shorten_log drop the entries before `index` as soon as stored has made it durable. */
-void readies_drop_before(struct readies *q, uint64_t index);
+/* These two return false if they have to be repeated later. A marker lies above the newest one, and
+ * entries may be dropped up to that. */
+bool readies_write_marker(struct readies *q, uint64_t index);
+bool readies_drop_entries(struct readies *q, uint64_t index);
+/* Tells the log's thread whether a lost log could be repaired. To be called once per tick. */
+void readies_note_voters(struct readies *q);
 
 #endif

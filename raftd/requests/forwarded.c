@@ -99,7 +99,7 @@ static int append(struct forwarded *fw, const struct proposal *p, bool is_new)
         return OUT_LEADER_CHANGED;
     if (p->is_conf)
         return changes_append(fw->args.changes, p->payload, p->term != 0);
-    if (p->has_client && proposer_admit(fw->args.proposer, p->from) != 0)
+    if (p->has_client && proposer_admit(fw->args.proposer, p->from, p->payload) != 0)
         return -EAGAIN;
     return proposer_append(fw->args.proposer, p->payload);
 }

@@ -224,7 +224,7 @@ static int hand_over(struct proposals *p, const struct record *rec, struct bytes
 {
     if (roster_is_removed(p->args.roster))
         return OUT_NO_LEADER;
-    if (!rec->is_conf && proposer_admit(p->args.proposer, p->args.self->member_id) != 0)
+    if (!rec->is_conf && proposer_admit(p->args.proposer, p->args.self->member_id, payload) != 0)
         return -EAGAIN;
     return proposer_hand_over(p->args.proposer, rec->key_tag, payload, rec->is_conf);
 }
@@ -241,9 +241,12 @@ static bool is_held(const struct proposals *p)
 }
 
 /* A new proposal does not overtake those that are queued, except that writes pass a membership
- * change: it can wait for a hung member until its timeout. */
-static bool must_queue(const struct proposals *p, bool is_conf)
+ * change: it can wait for a hung member until its timeout. Leases, logins and membership changes
+ * also pass the writes that wait for a member to catch up. */
+static bool must_queue(const struct proposals *p, bool is_conf, struct bytes payload)
 {
+    if (proposer_exempts(p->args.proposer, payload))
+        return (is_conf && p->queued_change_count != 0) || is_held(p);
     return p->queued_count > (is_conf ? 0 : p->queued_change_count) || is_held(p);
 }
 
@@ -266,7 +269,7 @@ void proposals_add(struct proposals *p, const struct gateway_call *call, uint64_
     rec->is_conf = is_conf;
     rec->key_tag = key_tag;
     rec->deadline_ms = self_now_ms(p->args.self) + p->args.self->request_timeout_ms;
-    out = must_queue(p, is_conf) ? -EAGAIN : hand_over(p, rec, payload);
+    out = must_queue(p, is_conf, payload) ? -EAGAIN : hand_over(p, rec, payload);
     if (out == 0) {
         mark_sent(p, rec, payload);
         consensus_arm(p->args.consensus);

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include "lib/log/log.h"
 #include "lib/log/log_pace.h"
+#include "lib/loop/loop.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
@@ -25,6 +26,7 @@
 #include "raftd/peer/peers.h"
 #include "raftd/requests/abilities.h"
 #include "raftd/requests/changes.h"
+#include "raftd/requests/write_limit.h"
 #include "raftd/self.h"
 
 enum {
@@ -32,6 +34,7 @@ enum {
     /* The rest of the queue is left for appends, in case this member becomes the leader. */
     BACKLOG_BYTES_MAX = PEERS_QUEUE_BYTES_MAX - (24 << 20),
     ALLOWANCE = 256,
+    RETRY_MS = 5, /* of writes that wait for the write limit, which no other event lifts */
 };
 
 struct allowance {
@@ -45,9 +48,18 @@ struct proposer {
     bool v2_begun;              /* as stored says */
     raft_term v2_proposed_term; /* in which this member appended V2_BEGIN */
     struct allowance allowances[RAFT_MEMBERS_MAX];
+    struct write_limit limit;
+    struct loop_timer *retry;
     bool delays, delayed_before; /* since the last proposer_begin_retry; in the round before */
     struct log_pace refusals;
 };
+
+static void on_retry(void *user)
+{
+    struct proposer *p = user;
+
+    consensus_arm(p->args.consensus);
+}
 
 struct proposer *proposer_new(const struct proposer_args *args)
 {
@@ -59,6 +71,8 @@ struct proposer *proposer_new(const struct proposer_args *args)
 
 void proposer_free(struct proposer *p)
 {
+    if (p != NULL)
+        loop_timer_free(p->retry);
     free(p);
 }
 
@@ -94,16 +108,38 @@ static struct allowance *allowance_of(struct proposer *p, uint64_t member_id)
     return spare;
 }
 
-int proposer_admit(struct proposer *p, uint64_t member_id)
+void proposer_limit_writes(struct proposer *p, uint64_t per_s)
 {
-    struct allowance *a;
+    if (per_s != 0 && p->retry == NULL)
+        p->retry = loop_timer_new(p->args.self->loop, "write limit", on_retry, p);
+    write_limit_set(&p->limit, per_s, self_now_ms(p->args.self));
+}
 
-    if (LIKELY(!feed_is_congested(p->args.feed)))
-        return 0;
-    a = allowance_of(p, member_id);
-    if (a == NULL || a->used == ALLOWANCE)
-        return delay(p, LIMIT_APPLY_BACKLOG);
-    a->used++;
+bool proposer_exempts(const struct proposer *p, struct bytes payload)
+{
+    unsigned int kind = proto_payload_kind(payload);
+
+    return p->limit.per_s != 0 && kind != PROTO_KIND_PUT && kind != PROTO_KIND_DELETE_RANGE &&
+           kind != PROTO_KIND_TXN && kind != PROTO_KIND_V2_WRITE;
+}
+
+int proposer_admit(struct proposer *p, uint64_t member_id, struct bytes payload)
+{
+    struct allowance *a = NULL;
+
+    if (UNLIKELY(feed_is_congested(p->args.feed))) {
+        a = allowance_of(p, member_id);
+        if (a == NULL || a->used == ALLOWANCE)
+            return delay(p, LIMIT_APPLY_BACKLOG);
+    }
+    if (UNLIKELY(p->limit.per_s != 0) && !proposer_exempts(p, payload) &&
+        !write_limit_admit(&p->limit, member_id)) {
+        if (!loop_timer_active(p->retry))
+            loop_timer_start(p->retry, RETRY_MS, 0);
+        return delay(p, LIMIT_CATCH_UP);
+    }
+    if (a != NULL)
+        a->used++;
     return 0;
 }
 
@@ -114,6 +150,8 @@ bool proposer_is_overloaded(const struct proposer *p)
 
 bool proposer_begin_retry(struct proposer *p)
 {
+    if (p->limit.per_s != 0)
+        write_limit_renew(&p->limit, self_now_ms(p->args.self));
     p->delayed_before = p->delays;
     p->delays = false;
     return p->delayed_before;

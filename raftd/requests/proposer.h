@@ -31,7 +31,11 @@ bool proposer_is_too_large(const struct proposer *p, struct bytes body);
 void proposer_on_v2_begun(struct proposer *p);
 
 /* Whether a write of that member's clients may be appended or forwarded now: 0 or -EAGAIN. */
-int proposer_admit(struct proposer *p, uint64_t member_id);
+int proposer_admit(struct proposer *p, uint64_t member_id, struct bytes payload);
+/* Limits the clients' changes of keys to so many per second; 0: no limit. */
+void proposer_limit_writes(struct proposer *p, uint64_t per_s);
+/* Whether there is such a limit, and this payload may pass the writes that wait for it. */
+bool proposer_exempts(const struct proposer *p, struct bytes payload);
 /* Whether a proposal waits because of an overload. */
 bool proposer_is_overloaded(const struct proposer *p);
 /* The same, once per turn. After true, the caller offers the waiting proposals again. */

@@ -131,6 +131,7 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, has_met_earlier_release(s));
     wire_put_u8(b, peers_is_at_former_url(s->args.peers, id));
     known_tables_encode(s->args.tables, b);
+    wire_put_u64(b, s->own.held_index);
     peers_end(s->args.peers);
 }
 
@@ -148,7 +149,8 @@ void states_set_own(struct states *s, const struct member_report *own)
 {
     s->own = *own;
     if (own->state != s->told.state || own->priority != s->told.priority ||
-        own->disk_is_slow != s->told.disk_is_slow || own->is_steady != s->told.is_steady)
+        own->disk_is_slow != s->told.disk_is_slow || own->is_steady != s->told.is_steady ||
+        (own->held_index != 0 && s->told.held_index == 0))
         tell_all(s);
 }
 
@@ -196,8 +198,11 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
     if (row == NULL)
         return 0;
     sender = raftd_members_find(s->args.members, from);
-    if (sender != NULL && !sender->removed)
+    m.held_index = 0;
+    if (sender != NULL && !sender->removed) {
         known_tables_hear(s->args.tables, s->args.members, &r);
+        m.held_index = wire_get_u64(&r);
+    }
     row->has_report = true;
     row->report = m;
     if (!row->told_heard && states_hears(s, from))

@@ -21,7 +21,7 @@ struct successor_candidate;
 
 enum { LEADER_PRIORITY_DEFAULT = 1 };
 
-/* The body of PEER_STATE, up to the notes of known_tables.h. Later releases may append fields. */
+/* The body of PEER_STATE. The notes of known_tables.h precede held_index. Later releases may append fields. */
 struct member_report {
     enum member_state state;
     uint64_t priority;
@@ -34,6 +34,7 @@ struct member_report {
     /* Some member ran 0.2.0 or earlier when the sender last reached it. */
     bool met_earlier_release;
     bool misses_you; /* The receiver has not responded to the sender at its updated peer URLs. */
+    uint64_t held_index; /* replication/catch_up.h */
 };
 
 struct states_args {

@@ -11,7 +11,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/members/table.h"
-#include "raftd/replication/readies.h"
+#include "raftd/replication/retention.h"
 #include "raftd/self.h"
 #include "raftd/wal/wal_verify.h"
 
@@ -80,7 +80,8 @@ static void postpone(struct scrub *s)
                   is_pair ? "start the other voter if it is down, and add a third voter"
                           : "bring the other voters back");
     s->postponed_ms = self_now_ms(s->args.self);
-    readies_drop_before(s->args.readies, wal_verify_index_after(s->pass, disk_wal(s->args.disk)));
+    retention_drop_before(s->args.retention,
+                          wal_verify_index_after(s->pass, disk_wal(s->args.disk)));
 }
 
 /* A repair takes the member out of the cluster until a quorum of the others lets it back in. */

@@ -12,14 +12,14 @@ struct buf;
 struct disk;
 struct raftd_members;
 struct raftd_self;
-struct readies;
+struct retention;
 struct scrub;
 
 struct scrub_args {
     const struct raftd_self *self;
     struct disk *disk;
     const struct raftd_members *members;
-    struct readies *readies;
+    struct retention *retention;
     bool (*is_healthy)(void *user, uint64_t id); /* Another member can take part in a repair. */
     void *user;
 };

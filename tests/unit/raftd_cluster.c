@@ -265,6 +265,11 @@ void node_release_staged(struct node *n)
     send_outcome(n, PROTO_SNAP_STAGED, n->in_id, OUT_OK);
 }
 
+void node_release_done(struct node *n)
+{
+    send_outcome(n, PROTO_SNAP_DONE, n->in_id, OUT_OK);
+}
+
 static void on_snap_activate(struct node *n, const struct ipc_frame *f)
 {
     cr_assert(n->in_active && f->id == n->in_id);

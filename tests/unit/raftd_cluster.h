@@ -105,6 +105,7 @@ void node_stored_stop(struct node *n);
 void node_gateway_start(struct node *n);
 void node_gateway_stop(struct node *n);
 void node_release_staged(struct node *n);
+void node_release_done(struct node *n); /* after break_at_activate */
 /* With hold_applied: reports one more entry, so that the stored is slow, but not stalled. */
 void node_report_one(struct node *n);
 bool node_exited(struct node *n);

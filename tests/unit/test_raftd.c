@@ -335,6 +335,21 @@ Test(raftd, no_quorum_is_told)
 #define RARE_TICKS "heartbeat-interval=100\nelection-timeout=1000\n"
 #define SHORT_LOG RARE_TICKS "snapshot-count=200\nsnapshot-catchup-entries=1000\n"
 
+static uint64_t newest_marker(const struct node *n)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/data/member/snap", n->dir);
+    DIR *dir = opendir(path);
+    const struct dirent *entry;
+    unsigned long term, index, newest = 0;
+
+    cr_assert_not_null(dir, "%s", path);
+    while ((entry = readdir(dir)) != NULL)
+        if (sscanf(entry->d_name, "%16lx-%16lx.snap", &term, &index) == 2)
+            newest = MAX(newest, index);
+    closedir(dir);
+    return newest;
+}
+
 static void fall_behind(struct cluster *c, struct node **ret_behind)
 {
     struct node *leader, *behind;
@@ -349,6 +364,8 @@ static void fall_behind(struct cluster *c, struct node **ret_behind)
      * for it may not have heard yet what stored has when the next request comes */
     for (int i = 0; i < 8; i++)
         put_many(leader, 500);
+    while (newest_marker(leader) < behind->state.applied + 2000)
+        put_many(leader, 1); /* The log would be held for a member that is back. */
     *ret_behind = behind;
 }
 
@@ -376,21 +393,6 @@ Test(raftd, snapshot)
     cluster_free(c);
 }
 
-static uint64_t newest_marker(const struct node *n)
-{
-    CLEANUP(freep) char *path = xasprintf("%s/data/member/snap", n->dir);
-    DIR *dir = opendir(path);
-    const struct dirent *entry;
-    unsigned long term, index, newest = 0;
-
-    cr_assert_not_null(dir, "%s", path);
-    while ((entry = readdir(dir)) != NULL)
-        if (sscanf(entry->d_name, "%16lx-%16lx.snap", &term, &index) == 2)
-            newest = MAX(newest, index);
-    closedir(dir);
-    return newest;
-}
-
 Test(raftd, one_snapshot_is_enough_while_the_log_moves_on)
 {
     struct cluster *c = cluster_new(3, SHORT_LOG);
@@ -410,6 +412,85 @@ Test(raftd, one_snapshot_is_enough_while_the_log_moves_on)
     cluster_free(c);
 }
 
+/* Writes until the node's log would no longer have the entries after `index`, unless they are held. */
+static void write_past(struct cluster *c, const struct node *n, uint64_t index)
+{
+    put_many(cluster_leader(c), 2200);
+    while (newest_marker(n) < index + 2000)
+        put_many(cluster_leader(c), 1);
+}
+
+static struct node *third_node(struct cluster *c, const struct node *a, const struct node *b)
+{
+    return &c->nodes[3 - a->i - b->i];
+}
+
+static struct node *begin_long_activation(struct cluster *c)
+{
+    struct node *behind;
+
+    fall_behind(c, &behind);
+    behind->break_at_activate = true;
+    node_start(behind);
+    WAIT(c, behind->snapshots_activated == 1 && cluster_leader(c) != NULL);
+    behind->break_at_activate = false;
+    return behind;
+}
+
+Test(raftd, one_snapshot_is_enough_for_a_member_that_restarts_after_it)
+{
+    struct cluster *c = cluster_new(3, SHORT_LOG);
+    struct node *behind = begin_long_activation(c), *leader = cluster_leader(c);
+
+    write_past(c, leader, behind->state.applied);
+    node_kill(behind, SIGKILL);
+    WAIT(c, !behind->stored_up);
+    write_past(c, leader, leader->state.applied);
+    node_start(behind);
+    WAIT(c, behind->stored_up && cluster_converged(c));
+    cr_expect_eq(behind->snapshots_activated, 1);
+    cluster_free(c);
+}
+
+Test(raftd, one_snapshot_is_enough_if_the_leader_changes_during_its_activation)
+{
+    struct cluster *c = cluster_new(3, SHORT_LOG);
+    struct node *behind = begin_long_activation(c), *first = cluster_leader(c);
+    struct node *second = third_node(c, behind, first);
+
+    write_past(c, second, behind->state.applied);
+    cr_assert_eq(node_move_leader(first, second->member_id), OUT_OK);
+    WAIT(c, cluster_leader(c) == second);
+    write_past(c, second, second->state.applied);
+    node_release_done(behind);
+    WAIT(c, cluster_converged(c));
+    cr_expect_eq(behind->snapshots_activated, 1);
+    cluster_free(c);
+}
+
+/* The log exceeds its size while stored has nothing durable but the snapshot. */
+Test(raftd, entries_outrun_the_keyspace_after_a_snapshot)
+{
+    static uint8_t value[1 << 20];
+    struct cluster *c = cluster_new(3, SHORT_LOG);
+    struct node *behind, *leader;
+
+    fall_behind(c, &behind);
+    behind->hold_applied = true;
+    node_start(behind);
+    WAIT(c, behind->snapshots_activated == 1 && cluster_leader(c) != NULL);
+    leader = cluster_leader(c);
+    for (int i = 0; i < 350; i++) {
+        uint64_t id = node_propose(leader, PROTO_KIND_PUT, bytes_of(value, sizeof(value)));
+
+        WAIT(c, request_settled(c, id));
+    }
+    WAIT(c, node_exited(behind) || cluster_converged(c));
+    cr_expect(behind->stored_up);
+    cr_expect_eq(behind->snapshots_activated, 1);
+    cluster_free(c);
+}
+
 Test(raftd, the_log_spares_an_absent_member_a_large_snapshot)
 {
     struct cluster *c = cluster_new(3, SHORT_LOG);
@@ -417,8 +498,6 @@ Test(raftd, the_log_spares_an_absent_member_a_large_snapshot)
 
     c->keyspace_bytes = 1 << 30;
     fall_behind(c, &behind);
-    while (newest_marker(cluster_leader(c)) < behind->state.applied + 2000)
-        put_many(cluster_leader(c), 1);
     node_start(behind);
     WAIT(c, behind->stored_up && cluster_converged(c));
     cr_expect_eq(behind->snapshots_activated, 0);

@@ -1,0 +1,66 @@
+/*
+ * Which entries a leader holds for a member beyond the log's usual length. Pure.
+ *
+ * A member that responds is waited for as long as it makes progress and the disk has room, because
+ * a snapshot would only put it further behind. Once it has begun to recover, that outlasts a
+ * restart or a broken connection. Any other member gets a part of what a snapshot would cost.
+ */
+#ifndef CONCLAVE_RAFTD_REPLICATION_HOLD_H
+#define CONCLAVE_RAFTD_REPLICATION_HOLD_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define HOLD_NONE UINT64_MAX
+
+enum {
+    /* Both are extended by the time in which a member reads its keyspace at HOLD_LOAD_BYTES_PER_MS,
+     * as it does at a start and after a snapshot. */
+    HOLD_STALL_MS = 180000,
+    HOLD_ABSENCE_MS = 15000,
+    HOLD_LOAD_BYTES_PER_MS = 10000,
+};
+
+struct hold_space {
+    uint64_t free_bytes;  /* of the WAL's file system */
+    uint64_t wal_bytes;   /* that the WAL takes now */
+    uint64_t usual_bytes; /* that it may always take */
+    uint64_t keyspace_bytes;
+    bool is_shared; /* The keyspace is on the same file system. */
+};
+
+/* The size to which the WAL may grow for a member that is waited for. */
+uint64_t hold_room_bytes(const struct hold_space *s);
+/* Likewise for any other member; 0: it gets no more than the usual log. */
+uint64_t hold_absent_bytes(const struct hold_space *s);
+
+/* Each index is one at which the log begins, or would begin. */
+struct hold_log {
+    uint64_t now_ms;
+    uint64_t keyspace_bytes;
+    uint64_t first_index;  /* now */
+    uint64_t usual_index;  /* if nothing were held */
+    uint64_t room_index;   /* with hold_room_bytes */
+    uint64_t absent_index; /* with hold_absent_bytes, or HOLD_NONE */
+};
+
+struct hold_member {
+    uint64_t match_index;  /* 0: unknown */
+    uint64_t needed_index; /* It needs the entries after this one, which may be its snapshot's. */
+    bool responds;
+    bool is_receiving; /* A snapshot is in flight, which has a timeout of its own. */
+};
+
+/* What is remembered of one member. All zero at first. */
+struct hold {
+    uint64_t needed_index, progress_ms, responded_ms;
+    bool is_recovering; /* It has made progress behind the usual log, and is still there. */
+    bool is_awaited; /* The result of hold_update is needed_index, as for a member that responds. */
+};
+
+/* Whether the log has the entries after `index`, and has room to keep them. */
+bool hold_is_possible(const struct hold_log *log, uint64_t index);
+/* Returns the index at which the log has to begin for this member at the latest, or HOLD_NONE. */
+uint64_t hold_update(struct hold *h, const struct hold_log *log, const struct hold_member *m);
+
+#endif

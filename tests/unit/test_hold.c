@@ -1,0 +1,103 @@
+/* Which entries a leader holds for a member. */
+#include <criterion/criterion.h>
+
+#include "lib/util/macros.h"
+#include "raftd/replication/hold.h"
+
+#define MIB (UINT64_C(1) << 20)
+#define GIB (UINT64_C(1) << 30)
+#define MINUTE_MS UINT64_C(60000)
+
+Test(hold, room_follows_the_free_space)
+{
+    static const struct {
+        struct hold_space space;
+        uint64_t room_bytes, absent_bytes;
+    } rows[] = {
+        {{400 * GIB, 256 * MIB, 256 * MIB, 100 * GIB, false}, 300 * GIB, 25 * GIB},
+        {{425 * GIB, 256 * MIB, 256 * MIB, 100 * GIB, true}, 300 * GIB, 25 * GIB},
+        /* What is held already does not count twice. */
+        {{100 * GIB, 300 * GIB + 256 * MIB, 256 * MIB, 100 * GIB, false}, 300 * GIB, 25 * GIB},
+        {{29 * GIB, 256 * MIB, 256 * MIB, 100 * GIB, true}, 3 * GIB, 3 * GIB},
+        {{20 * GIB, 256 * MIB, 256 * MIB, 100 * GIB, true}, 256 * MIB, 0},
+        {{4 * GIB, 256 * MIB, 256 * MIB, 100 * MIB, false}, 3 * GIB, 0},
+        {{0, 64 * MIB, 256 * MIB, 0, true}, 256 * MIB, 0},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        cr_expect_eq(hold_room_bytes(&rows[i].space), rows[i].room_bytes, "row %zu", i);
+        cr_expect_eq(hold_absent_bytes(&rows[i].space), rows[i].absent_bytes, "row %zu", i);
+    }
+}
+
+static struct hold_log log_of(uint64_t keyspace_bytes)
+{
+    return (struct hold_log){.now_ms = 1,
+                             .keyspace_bytes = keyspace_bytes,
+                             .first_index = 100,
+                             .usual_index = 1000,
+                             .absent_index = HOLD_NONE};
+}
+
+Test(hold, first_sight_of_a_member)
+{
+    static const struct {
+        struct hold_member member;
+        uint64_t room_index, absent_index, wanted;
+    } rows[] = {
+        {{500, 500, true, false}, 0, HOLD_NONE, 500},
+        {{500, 500, true, false}, 600, HOLD_NONE, HOLD_NONE},
+        {{500, 500, false, false}, 0, HOLD_NONE, HOLD_NONE},
+        {{500, 500, false, false}, 0, 400, 500},
+        {{500, 500, false, false}, 0, 600, HOLD_NONE},
+        {{50, 50, true, false}, 0, 10, HOLD_NONE},
+        {{50, 900, false, true}, 0, HOLD_NONE, 900},
+        {{0, 900, true, false}, 0, HOLD_NONE, 900},
+        {{0, 2000, false, false}, 0, 600, 600},
+    };
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        struct hold_log log = log_of(0);
+
+        log.room_index = rows[i].room_index;
+        log.absent_index = rows[i].absent_index;
+        cr_expect_eq(hold_update(&(struct hold){0}, &log, &rows[i].member), rows[i].wanted,
+                     "row %zu", i);
+    }
+}
+
+static uint64_t after(struct hold *h, struct hold_log *log, uint64_t ms, struct hold_member m)
+{
+    log->now_ms += ms;
+    return hold_update(h, log, &m);
+}
+
+Test(hold, a_large_member_is_awaited_through_transfer_activation_and_restart)
+{
+    struct hold_log log = log_of(100 * GIB);
+    struct hold h = {0};
+
+    for (int i = 0; i < 600; i++)
+        cr_assert_eq(after(&h, &log, MINUTE_MS, (struct hold_member){0, 900, true, true}), 900);
+    cr_assert_eq(after(&h, &log, 30 * MINUTE_MS, (struct hold_member){0, 900, true, false}), 900);
+    cr_assert_eq(after(&h, &log, 30 * MINUTE_MS, (struct hold_member){0, 900, false, false}), 900);
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){950, 950, true, false}), 950);
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){1000, 1000, true, false}), 1000);
+    log.usual_index = 2000;
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){1000, 1000, false, false}), HOLD_NONE,
+                 "it has recovered, and is absent like any other");
+}
+
+Test(hold, a_hung_or_absent_member_is_given_up)
+{
+    for (int responds = 0; responds <= 1; responds++) {
+        const struct hold_member m = {600, 600, responds, false};
+        struct hold_log log = log_of(0);
+        struct hold h = {0};
+
+        after(&h, &log, 0, (struct hold_member){500, 500, true, false});
+        after(&h, &log, 1, (struct hold_member){600, 600, true, false});
+        cr_expect_eq(after(&h, &log, (responds ? HOLD_STALL_MS : HOLD_ABSENCE_MS) - 1, m), 600);
+        cr_expect_eq(after(&h, &log, 1, m), HOLD_NONE);
+    }
+}
