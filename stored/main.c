@@ -3,6 +3,7 @@
 #include <string.h>
 #include "lib/daemon/daemon.h"
 #include "lib/loop/loop.h"
+#include "stored/engine/engine_jobs.h"
 #include "stored/state/anchor.h"
 #include "lib/datadir/member_files.h"
 #include "stored/state/state.h"
@@ -17,7 +18,7 @@ struct stored_process {
 
 static struct daemon *bus_error_daemon;
 
-/* LevelDB maps its tables, so their read errors arrive as SIGBUS. The fault is synchronous and in a
+/* A shared LevelDB maps its tables, so their read errors arrive as SIGBUS. The fault is synchronous and in a
  * read of table data, so this thread holds no lock that daemon_fatal needs. */
 static void on_bus_error(int number, siginfo_t *info, void *context)
 {
@@ -165,5 +166,7 @@ static const struct daemon_info stored_info = {
 
 int main(int argc, char **argv)
 {
+    /* The others sync, merge, write checkpoints and check passwords. */
+    loop_set_worker_count(ENGINE_READS_MAX + ENGINE_PIECES_MAX + 4);
     return daemon_main(&stored_info, argc, argv);
 }

@@ -17,6 +17,7 @@
 #include <errno.h>
 #include <sched.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/eventfd.h>
@@ -599,6 +600,14 @@ void loop_submit(struct loop *loop, const struct loop_job *job)
     work->loop = loop;
     work->job = *job;
     uv_queue_work(&loop->uv, &work->uv, on_work, on_work_done);
+}
+
+void loop_set_worker_count(unsigned int count)
+{
+    char text[16];
+
+    snprintf(text, sizeof(text), "%u", count);
+    (void)setenv("UV_THREADPOOL_SIZE", text, 1); /* libuv has no other way. */
 }
 
 /* ---- signals ---- */

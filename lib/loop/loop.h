@@ -108,6 +108,8 @@ struct loop_job {
     void *arg;
 };
 void loop_submit(struct loop *loop, const struct loop_job *job);
+/* For all loops of the process, before it has a second thread. The default is four. */
+void loop_set_worker_count(unsigned int count);
 
 /* Signals, delivered on the loop. */
 struct loop_signal *loop_signal_new(struct loop *loop, int signum, loop_cb cb, void *user);

@@ -1,7 +1,9 @@
 /*
- * The linker calls these in place of fdatasync and unlink in stored, and so in the static LevelDB, whose
- * C interface has no other hook. An fsync of the WAL waits for all that the device was given before
- * it. A large table is therefore written back in pieces, and its blocks are freed in pieces.
+ * The linker calls these in place of pread, fdatasync and unlink in stored, and so in the static LevelDB,
+ * whose C interface has no other hook. On the loop, a read of a table takes only what the page cache has.
+ *
+ * An fsync of the WAL waits for all that the device was given before it. A large table is therefore
+ * written back in pieces, and its blocks are freed in pieces.
  *
  * A merge may free gigabytes at once, and LevelDB's one thread must go on flushing meanwhile. Another
  * thread therefore shrinks the deleted tables. It gets their descriptors through a pipe.
@@ -12,6 +14,7 @@
 #include <pthread.h>
 #include <signal.h>
 #include <sys/stat.h>
+#include <sys/uio.h>
 #include <unistd.h>
 
 #include "lib/loop/loop.h"
@@ -29,10 +32,32 @@ enum {
 
 static int deleted[2] = {-1, -1};
 
+/* LevelDB calls one of these two, depending on how it was built. */
+ssize_t engine_pread(int fd, void *data, size_t len, long offset) __asm__("__wrap_pread");
+ssize_t engine_pread64(int fd, void *data, size_t len, off64_t offset) __asm__("__wrap_pread64");
+ssize_t libc_pread64(int fd, void *data, size_t len, off64_t offset) __asm__("__real_pread64");
 int engine_fdatasync(int fd) __asm__("__wrap_fdatasync");
 int libc_fdatasync(int fd) __asm__("__real_fdatasync");
 int engine_unlink(const char *path) __asm__("__wrap_unlink");
 int libc_unlink(const char *path) __asm__("__real_unlink");
+
+/* Any failure counts as a miss, also on a file system without RWF_NOWAIT. A job then repeats the
+ * read, and reports a real error. */
+ssize_t engine_pread64(int fd, void *data, size_t len, off64_t offset)
+{
+    if (!engine_attempt.is_running)
+        return libc_pread64(fd, data, len, offset);
+    if (preadv64v2(fd, &(struct iovec){data, len}, 1, offset, RWF_NOWAIT) == (ssize_t)len)
+        return (ssize_t)len;
+    engine_attempt.has_missed = true;
+    errno = EAGAIN;
+    return -1;
+}
+
+ssize_t engine_pread(int fd, void *data, size_t len, long offset)
+{
+    return engine_pread64(fd, data, len, offset);
+}
 
 static bool is_large(const struct stat *st)
 {

@@ -1,61 +1,98 @@
 /* Wraps each job, so that its `done` is called once: by the loop, or earlier by whoever finishes. */
 #include "stored/engine/engine_jobs.h"
 
+#include <assert.h>
 #include <semaphore.h>
 #include <stdlib.h>
 
 #include "lib/loop/loop.h"
+#include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/kv_engine.h"
 
-enum { RUNNING_MAX = 2 }; /* The other workers stay free for syncs and passwords. */
-
 struct wrapped_job {
     struct list node;
     struct engine_jobs *jobs; /* NULL: `done` was called */
+    struct engine_lane *lane;
     struct kv_engine_job job;
     bool skipped;
+    uint64_t began_ns, took_ns, cpu_ns;
     sem_t has_run;
 };
 
-void engine_jobs_init(struct engine_jobs *jobs, struct loop *loop, void (*ended)(void *user),
-                      void *user)
+static void run_timed(struct wrapped_job *r)
 {
-    *jobs = (struct engine_jobs){.loop = loop, .ended = ended, .user = user};
-    list_init(&jobs->waiting);
-    list_init(&jobs->running);
+    int64_t cpu_ns = clock_ns(CLOCK_THREAD_CPUTIME_ID);
+
+    r->job.run(r->job.arg);
+    r->cpu_ns = (uint64_t)(clock_ns(CLOCK_THREAD_CPUTIME_ID) - cpu_ns);
+    r->took_ns = loop_clock_ns() - r->began_ns;
 }
 
 static void on_worker(void *arg)
 {
     struct wrapped_job *r = arg;
 
-    if (!r->skipped)
+    if (!r->skipped && r->job.pace != NULL)
+        run_timed(r);
+    else if (!r->skipped)
         r->job.run(r->job.arg);
     sem_post(&r->has_run);
 }
 
 static void on_loop(void *arg);
 
-static void start_next(struct engine_jobs *jobs)
+static void start(struct wrapped_job *r)
 {
-    struct wrapped_job *r;
-
-    if (jobs->running_count == RUNNING_MAX || list_empty(&jobs->waiting))
-        return;
-    r = LIST_ENTRY(list_pop_front(&jobs->waiting), struct wrapped_job, node);
+    list_remove(&r->node);
+    list_push_back(&r->jobs->running, &r->node);
+    r->lane->running_count++;
     r->skipped = *r->job.cancelled;
-    list_push_back(&jobs->running, &r->node);
-    jobs->running_count++;
-    loop_submit(jobs->loop, &(struct loop_job){.run = on_worker, .done = on_loop, .arg = r});
+    loop_submit(r->jobs->loop, &(struct loop_job){.run = on_worker, .done = on_loop, .arg = r});
+}
+
+static void start_pieces(void *user)
+{
+    static const struct engine_load none;
+    struct engine_jobs *jobs = user;
+    uint64_t now_ns = loop_clock_ns(), next_ms = UINT64_MAX;
+
+    LIST_FOREACH_SAFE(it, tmp, &jobs->pieces.waiting) {
+        struct wrapped_job *r = LIST_ENTRY(it, struct wrapped_job, node);
+        bool is_free = jobs->is_finishing || *r->job.cancelled;
+        uint64_t ms;
+
+        if (jobs->pieces.running_count == ENGINE_PIECES_MAX)
+            return;
+        ms = engine_pace_begin(r->job.pace, is_free ? &none : &jobs->load, now_ns);
+        r->began_ns = now_ns;
+        if (ms == 0)
+            start(r);
+        else
+            next_ms = MIN(next_ms, ms);
+    }
+    if (next_ms != UINT64_MAX)
+        loop_timer_start(jobs->timer, next_ms, 0);
+}
+
+static void start_next(struct engine_jobs *jobs, struct engine_lane *lane)
+{
+    if (lane == &jobs->pieces)
+        start_pieces(jobs);
+    else if (lane->running_count < ENGINE_READS_MAX && !list_empty(&lane->waiting))
+        start(LIST_ENTRY(lane->waiting.next, struct wrapped_job, node));
 }
 
 static void complete(struct wrapped_job *r)
 {
+    struct engine_jobs *jobs = TAKE(r->jobs);
+
     list_remove(&r->node);
-    r->jobs->running_count--;
-    start_next(TAKE(r->jobs));
+    r->lane->running_count--;
+    if (r->job.pace != NULL && !r->skipped)
+        engine_pace_end(r->job.pace, &jobs->load, loop_clock_ns(), r->took_ns, r->cpu_ns);
+    start_next(jobs, r->lane);
     r->job.done(r->job.arg);
 }
 
@@ -73,23 +110,44 @@ static void on_loop(void *arg)
     free(r);
 }
 
+void engine_jobs_init(struct engine_jobs *jobs, struct loop *loop, void (*ended)(void *user),
+                      void *user)
+{
+    *jobs = (struct engine_jobs){.loop = loop, .ended = ended, .user = user};
+    list_init(&jobs->reads.waiting);
+    list_init(&jobs->pieces.waiting);
+    list_init(&jobs->running);
+    jobs->timer = loop_timer_new(loop, "pace of long jobs", start_pieces, jobs);
+}
+
 void engine_jobs_submit(struct engine_jobs *jobs, const struct kv_engine_job *job)
 {
     struct wrapped_job *r = xcalloc(1, sizeof(*r));
 
     r->jobs = jobs;
     r->job = *job;
+    r->lane = job->pace != NULL ? &jobs->pieces : &jobs->reads;
     sem_init(&r->has_run, 0, 0);
-    list_push_back(&jobs->waiting, &r->node);
-    start_next(jobs);
+    list_push_back(&r->lane->waiting, &r->node);
+    start_next(jobs, r->lane);
 }
 
 void engine_jobs_finish(struct engine_jobs *jobs)
 {
+    jobs->is_finishing = true;
+    start_pieces(jobs);
     while (!list_empty(&jobs->running)) {
         struct wrapped_job *r = LIST_ENTRY(jobs->running.next, struct wrapped_job, node);
 
         if (sem_wait(&r->has_run) == 0) /* A signal may interrupt the wait. */
             complete(r);
     }
+    jobs->is_finishing = false;
+}
+
+void engine_jobs_fini(struct engine_jobs *jobs)
+{
+    assert(list_empty(&jobs->running));
+    assert(list_empty(&jobs->pieces.waiting));
+    loop_timer_free(TAKE(jobs->timer));
 }

@@ -100,7 +100,7 @@ struct engine_leveldb {
     uint64_t log_bytes;      /* of the entries since then */
     uint64_t measured_bytes; /* written_bytes when disk_bytes was looked at */
     bool sync_again, fences_next;
-    size_t iter_count;
+    atomic_size_t iter_count; /* also of jobs */
     uint64_t opened_manifest_bytes;
     bool is_reopen_due;
     uint64_t disk_bytes, used_bytes, memory_bytes;
@@ -135,6 +135,12 @@ struct engine_leveldb {
 };
 
 static atomic_int hurried_count; /* of engines; global, because engine_hooks.c has no context */
+_Thread_local struct engine_attempt engine_attempt;
+
+/* leveldb::EnvPosixTestHelper::SetReadOnlyMMapLimit, which only the static library shows. */
+extern void
+limit_mapped_tables(int count) __asm__("_ZN7leveldb18EnvPosixTestHelper20SetReadOnlyMMapLimitEi")
+    __attribute__((weak));
 
 /* The linker calls this in place of leveldb::crc32c::Extend (configure.ac). Debian builds that one
  * without the CPU's instruction, and then it is the largest cost of a large value. */
@@ -538,9 +544,15 @@ void engine_leveldb_sync_written(struct engine_leveldb *e)
 
 void engine_leveldb_count_log(struct engine_leveldb *e, uint64_t bytes)
 {
+    engine_load_note(&e->jobs.load, loop_now_ns(e->args.loop), bytes);
     e->log_bytes += bytes;
     if (e->log_bytes >= e->args.sync_bytes)
         engine_leveldb_sync_written(e);
+}
+
+void engine_leveldb_count_read(struct engine_leveldb *e)
+{
+    engine_load_note(&e->jobs.load, loop_now_ns(e->args.loop), 0);
 }
 
 /* ---- merging ---- */
@@ -715,6 +727,10 @@ static int ops_get(struct kv_engine *kv, struct bytes key, struct buf *ret)
     size_t len = 0;
 
     value = leveldb_get(e->db, e->read_options, (const char *)key.data, key.len, &len, &error);
+    if (error != NULL && engine_attempt.has_missed) {
+        leveldb_free(error); /* LevelDB keeps no trace of a failed read. */
+        return -EAGAIN;
+    }
     if (error != NULL) {
         fail_with(e, "read", error);
         return -EIO;
@@ -724,6 +740,18 @@ static int ops_get(struct kv_engine *kv, struct bytes key, struct buf *ret)
     buf_append(ret, value, len);
     leveldb_free(value);
     return 0;
+}
+
+static int ops_try_get(struct kv_engine *kv, struct bytes key, struct buf *ret)
+{
+    int r;
+
+    if (limit_mapped_tables == NULL)
+        return -EAGAIN; /* The shared library maps its tables. */
+    engine_attempt.is_running = true;
+    r = ops_get(kv, key, ret);
+    engine_attempt = (struct engine_attempt){0};
+    return r;
 }
 
 struct kv_engine_iter {
@@ -750,9 +778,9 @@ static void ops_iter_free(struct kv_engine_iter *it)
 {
     if (it == NULL)
         return;
-    it->e->iter_count--;
     leveldb_iter_destroy(it->it);
     leveldb_readoptions_destroy(it->options);
+    it->e->iter_count--;
     free(it);
 }
 
@@ -826,6 +854,7 @@ static const struct kv_engine_ops engine_ops = {
     .fence = ops_fence,
     .written = ops_written,
     .get = ops_get,
+    .try_get = ops_try_get,
     .iter_new = ops_iter_new,
     .iter_free = ops_iter_free,
     .iter_seek = ops_iter_seek,
@@ -854,18 +883,13 @@ static bool is_recovered_from(const char *name)
            engine_file_number(name, "MANIFEST-", "") != 0 || strcmp(name, "CURRENT") == 0;
 }
 
-/* leveldb::EnvPosixTestHelper::SetReadOnlyMMapLimit, which only the static library shows. */
-extern void
-limit_mapped_tables(int count) __asm__("_ZN7leveldb18EnvPosixTestHelper20SetReadOnlyMMapLimitEi")
-    __attribute__((weak));
-
-/* The kernel reads hundreds of kilobytes around each missing page of a mapped table. LevelDB takes the
- * limit only before its first use in the process. */
-static void choose_mapping(const struct engine_leveldb *e)
+/* A missing page of a mapped table would stop the loop, and the kernel would read hundreds of
+ * kilobytes around it. LevelDB takes the limit only before its first use in the process. */
+static void forbid_mapping(void)
 {
-    static atomic_flag is_chosen = ATOMIC_FLAG_INIT;
+    static atomic_flag is_forbidden = ATOMIC_FLAG_INIT;
 
-    if (!atomic_flag_test_and_set(&is_chosen) && e->kv.is_large && limit_mapped_tables != NULL)
+    if (!atomic_flag_test_and_set(&is_forbidden) && limit_mapped_tables != NULL)
         limit_mapped_tables(0);
 }
 
@@ -930,7 +954,7 @@ static void reopen_if_due(struct engine_leveldb *e)
     int r;
 
     if ((!e->is_reopen_due && should_be_large(e) == e->kv.is_large) || e->iter_count > 0 ||
-        e->sync != NULL || e->merge != NULL || e->jobs.running_count > 0 || has_failed(e))
+        e->sync != NULL || e->merge != NULL || !list_empty(&e->jobs.running) || has_failed(e))
         return;
     e->is_reopen_due = false;
     pthread_mutex_lock(&e->db_lock);
@@ -952,6 +976,7 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
     int r;
 
     e->kv.ops = &engine_ops;
+    e->kv.defers_reads = args->defers_reads;
     e->args = *args;
     engine_jobs_init(&e->jobs, args->loop, args->job_ended, args->user);
     e->syncs.first_ns = SYNC_FIRST_NS;
@@ -980,7 +1005,7 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
     pthread_condattr_destroy(&attr);
 
     choose_size(e);
-    choose_mapping(e);
+    forbid_mapping();
     e->cache = leveldb_cache_create_lru(ENGINE_BLOCK_CACHE_BYTES);
     e->options = leveldb_options_create();
     leveldb_options_set_paranoid_checks(e->options, 1);
@@ -1037,6 +1062,7 @@ void engine_leveldb_close(struct engine_leveldb *e)
     if (e == NULL)
         return;
     engine_jobs_finish(&e->jobs);
+    engine_jobs_fini(&e->jobs);
     pthread_mutex_lock(&e->lock);
     e->stopping = true;
     update_hurried(e);

@@ -33,8 +33,7 @@ enum {
     ENGINE_WRITE_BUFFER_BYTES = 2 << 20, /* LevelDB keeps two of them; 4 MiB is not faster here */
     ENGINE_BLOCK_CACHE_BYTES = 1 << 20,  /* values are cached above */
     /* Every table stays open (LevelDB's own maximum). One that is not costs a read thirty times as
-     * much: it is opened, mapped, read through page faults and unmapped. An open one takes some ten
-     * kilobytes; mapped pages are the kernel's cache and go when memory is short. */
+     * much, because its index is read again. An open one takes some ten kilobytes. */
     ENGINE_OPEN_FILES_MAX = 50000,
     ENGINE_MERGE_BYTES_MAX = 512 << 10, /* of queued batches into one LevelDB write */
     ENGINE_GATHER_US = 10000,           /* how long a small batch may wait for company */
@@ -50,6 +49,7 @@ struct engine_leveldb_args {
     struct loop *loop;
     const char *path;          /* directory; created when absent; copied */
     bool no_fsync;             /* `durable` follows `written` without any sync */
+    bool defers_reads;         /* kv_engine.h */
     uint64_t sync_bytes;       /* 0: ENGINE_SYNC_BYTES */
     uint64_t sync_interval_ms; /* 0: ENGINE_SYNC_INTERVAL_MS */
     uint64_t gather_us;        /* UINT64_MAX: do not wait; 0: ENGINE_GATHER_US */
@@ -84,6 +84,8 @@ void engine_leveldb_sync_written(struct engine_leveldb *e);
 /* Counts applied entries toward the next sync. raftd keeps its log back to the durable index, and
  * an entry such as a failed transaction can be large and write almost nothing. */
 void engine_leveldb_count_log(struct engine_leveldb *e, uint64_t bytes);
+/* Long jobs give way to those entries, and to the clients' reads (engine_pace.h). */
+void engine_leveldb_count_read(struct engine_leveldb *e);
 
 /* LevelDB merges the tables of these ranges (engine_merge.h) on a worker, so that what was deleted
  * there takes no room any more; writes and reads continue. Takes the list, which may be empty. One merge
@@ -110,6 +112,13 @@ bool engine_leveldb_is_full(const struct engine_leveldb *e);
 bool engine_leveldb_is_behind(const struct engine_leveldb *e);
 /* Whether writes wait for LevelDB's background work, in any engine of the process. Any thread. */
 bool engine_leveldb_is_hurried(void);
+
+/* While this thread is within try_get, a read of a file must fail unless the page cache has its
+ * bytes. engine_hooks.c does that, and sets `has_missed` then. */
+struct engine_attempt {
+    bool is_running, has_missed;
+};
+extern _Thread_local struct engine_attempt engine_attempt;
 
 /* The engine as the keyspace sees it (kv_engine.h); lives as long as the engine. */
 struct kv_engine *engine_leveldb_kv(struct engine_leveldb *e);

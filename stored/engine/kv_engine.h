@@ -12,8 +12,8 @@
  * - A failed write or read check is the engine's to report; the process then ends. The keyspace
  *   passes a negative errno of a read on.
  *
- * Threads: all functions on the loop thread, except that one iterator may be used by one other
- * thread at a time.
+ * Threads: all functions are for the loop thread. A job may also use `get` and iterators, and an
+ * iterator may pass from one thread to another.
  */
 #ifndef CONCLAVE_STORED_KV_ENGINE_H
 #define CONCLAVE_STORED_KV_ENGINE_H
@@ -25,6 +25,7 @@
 #include "lib/util/bytes.h"
 #include "lib/wire/wire.h"
 
+struct engine_pace;
 struct kv_engine;
 struct kv_engine_iter;
 
@@ -33,6 +34,7 @@ struct kv_engine_job {
     void (*done)(void *arg); /* on the loop thread, at the latest when the engine closes */
     void *arg;
     const bool *cancelled; /* If it is true before the job begins, `run` is left out. */
+    struct engine_pace *pace; /* of the long job that this is a piece of; NULL: it starts at once */
 };
 
 struct kv_engine_ops {
@@ -44,6 +46,8 @@ struct kv_engine_ops {
     uint64_t (*written)(const struct kv_engine *e);
     /* Appends the value. 0, -ENOENT, or another negative errno. */
     int (*get)(struct kv_engine *e, struct bytes key, struct buf *ret);
+    /* The same, but it returns -EAGAIN instead of waiting for the disk. Only with defers_reads. */
+    int (*try_get)(struct kv_engine *e, struct bytes key, struct buf *ret);
 
     /* An iterator sees the state of its creation, whatever is written later. fill_cache: the
      * pages read are likely to be wanted again. */
@@ -73,8 +77,14 @@ struct kv_engine {
     /* An earlier release or another program may have written last. It stays so for later opens until
      * a batch has become durable. */
     bool is_foreign;
-    bool is_large; /* Many reads will have to wait for the disk. */
+    bool is_large;     /* Its files exceed ENGINE_LARGE_BYTES. */
+    bool defers_reads; /* The loop must leave every read that may wait for the disk to a job. */
 };
+
+static inline int kv_engine_try_get(struct kv_engine *e, struct bytes key, struct buf *ret)
+{
+    return e->defers_reads ? e->ops->try_get(e, key, ret) : e->ops->get(e, key, ret);
+}
 
 static inline void kv_engine_submit(struct kv_engine *e, struct kv_engine_job job)
 {

@@ -153,7 +153,8 @@ void kv_free(struct kv *kv)
     buf_fini(&kv->reclaim.tables_to);
     kv_extents_fini(&kv->extents);
     buf_fini(&kv->scratch);
-    buf_fini(&kv->scratch2);
+    buf_fini(&kv->record);
+    kv_loads_fini(&kv->entry_loads);
     buf_fini(&kv->reply_nodes);
     arena_fini(&kv->arena);
     free(kv->handed);
@@ -217,34 +218,37 @@ uint64_t kv_durable_index(const struct kv *kv)
 
 /* ---- values ---- */
 
-int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct buf *ret)
+static bool is_latest_record(const struct kv *kv, const struct kv_version *v)
 {
-    uint8_t key[KV_RECORD_KEY_BYTES];
-    struct bytes record;
-    size_t at = ret->len;
-    int r;
-
-    if (kv_cache_get(&kv->cache, main, sub, &record)) {
-        buf_append_bytes(ret, record);
-        return 0;
-    }
-    kv_record_key(key, main, sub);
-    r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), ret);
-    r = kv_check_stored(kv->engine, r, main, sub,
-                        ret->len > at ? bytes_of(ret->data + at, ret->len - at) : BYTES_EMPTY);
-    if (r == 0 && keep && ret->len - at <= kv->cache.segment_bytes)
-        memcpy(kv_cache_add(&kv->cache, main, sub, ret->len - at, 0), ret->data + at,
-               ret->len - at);
-    return r;
+    return kv->record.len > 0 && kv->record_at.main == v->main && kv->record_at.sub == v->sub;
 }
 
-int kv_version_record(struct kv *kv, const struct kv_version *v, bool keep, struct kv_record *ret)
+static int note_record(struct kv *kv, const struct kv_version *v, int result)
 {
-    int r;
+    kv->record_at = (struct kv_revision){v->main, v->sub};
+    if (result < 0)
+        buf_clear(&kv->record);
+    return result;
+}
 
-    buf_clear(&kv->scratch2);
-    r = kv_get_record(kv, v->main, v->sub, keep, &kv->scratch2);
-    return r == 0 ? kv_record_decode(buf_bytes(&kv->scratch2), ret) : r;
+int kv_version_load(struct kv *kv, struct kv_loads *loads, const struct kv_version *v, bool keep)
+{
+    if (is_latest_record(kv, v))
+        return 0;
+    buf_clear(&kv->record);
+    return note_record(kv, v, kv_load_record(kv, loads, v, keep, &kv->record));
+}
+
+int kv_version_record(struct kv *kv, const struct kv_loads *loads, const struct kv_version *v,
+                      struct kv_record *ret)
+{
+    int r = 0;
+
+    if (!is_latest_record(kv, v)) {
+        buf_clear(&kv->record);
+        r = note_record(kv, v, kv_get_record(kv, loads, v, &kv->record));
+    }
+    return r == 0 ? kv_record_decode(buf_bytes(&kv->record), ret) : r;
 }
 
 int kv_version_lease(struct kv *kv, const struct kv_entry *e, const struct kv_version *v,
@@ -254,7 +258,7 @@ int kv_version_lease(struct kv *kv, const struct kv_entry *e, const struct kv_ve
     int r = 0;
 
     if (!kv_index_knows_lease(kv, e, v))
-        r = kv_version_record(kv, v, false, &record);
+        r = kv_version_record(kv, NULL, v, &record);
     if (r == 0)
         *ret = record.lease;
     return r;
@@ -289,19 +293,25 @@ uint64_t kv_count_live(const struct kv *kv, const struct kv_bounds *b)
 int kv_check_put_state(struct kv *kv, const struct kv_put_request *m, bool in_txn)
 {
     bool lease_missing = m->lease != 0 && !kv_lease_exists(kv, m->lease);
+    const struct kv_entry *e = NULL;
     bool key_missing = false;
+    struct kv_version v;
+    int r;
 
     kv_ending_reach(kv, m->key);
     if (m->ignore_value || m->ignore_lease) {
-        const struct kv_entry *e = kv_index_find(&kv->index, m->key);
-
+        e = kv_index_find(&kv->index, m->key);
         key_missing = e == NULL || !kv_entry_is_live(e);
     }
     if (in_txn && key_missing)
         return OUT_KEY_NOT_FOUND;
     if (lease_missing)
         return OUT_LEASE_NOT_FOUND;
-    return key_missing ? OUT_KEY_NOT_FOUND : OUT_OK;
+    if (key_missing || !m->ignore_value)
+        return key_missing ? OUT_KEY_NOT_FOUND : OUT_OK;
+    v = kv_entry_newest(e);
+    r = kv_version_load(kv, &kv->entry_loads, &v, false);
+    return r == -EAGAIN ? OUT_OK : r;
 }
 
 static void batch_record(struct kv *kv, const struct kv_writer *w, struct bytes record)
@@ -329,11 +339,19 @@ static struct kv_entry *find_for_write(struct kv *kv, struct bytes key)
 static int append_prev_kv(struct kv *kv, const struct kv_writer *w, const struct kv_entry *e,
                           struct bytes key, struct kv_reply *reply)
 {
-    if (e->size > kv_reply_room(reply))
-        return kv_reply_query(reply, w, key, BYTES_EMPTY);
-    pb_put_tag(reply->out, PB_PUT_RESPONSE__PREV_KV, PB_LENGTH);
-    pb_put_varint(reply->out, e->size);
-    return kv_get_record(kv, e->mod_revision, e->mod_sub, false, reply->out);
+    struct kv_version v = kv_entry_newest(e);
+    size_t at = reply->out->len;
+    int r = -EAGAIN;
+
+    if (e->size <= kv_reply_room(reply)) {
+        pb_put_tag(reply->out, PB_PUT_RESPONSE__PREV_KV, PB_LENGTH);
+        pb_put_varint(reply->out, e->size);
+        r = kv_load_record(kv, NULL, &v, false, reply->out);
+    }
+    if (r != -EAGAIN)
+        return r;
+    reply->out->len = at;
+    return kv_reply_query(reply, w, key, BYTES_EMPTY);
 }
 
 int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request *m,
@@ -367,7 +385,7 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
     if (was_live && m->ignore_value) {
         struct kv_version v = kv_entry_newest(old);
 
-        r = kv_version_record(kv, &v, false, &old_record);
+        r = kv_version_record(kv, &kv->entry_loads, &v, &old_record);
         if (r < 0)
             return r;
         record.value = old_record.value;
@@ -383,6 +401,8 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
     batch_record(kv, w, bytes_of(p, size));
     if (was_live)
         kv_cache_superseded(&kv->cache, old->mod_revision, old->mod_sub, old->size);
+    if (old_lease != 0)
+        kv_checkpoint_note_lease(kv, old);
     e = kv_index_put(&kv->index, &(struct kv_put_args){
                                      .key = m->key,
                                      .main = w->main,
@@ -414,6 +434,7 @@ static void delete_entry(struct kv *kv, struct kv_writer *w, struct kv_entry *e)
     kv_cache_superseded(&kv->cache, e->mod_revision, e->mod_sub, e->size);
     if (e->lease != 0)
         lease_table_detach(&kv->leases, e->lease, record.key);
+    kv_checkpoint_note_lease(kv, e);
     kv_index_delete(&kv->index, e, w->main, w->sub);
     w->sub++;
 }
@@ -500,6 +521,8 @@ static int apply_put(struct kv *kv, struct apply *a, struct bytes body)
         outcome = kv_check_put_state(kv, &m, false);
     if (outcome != OUT_OK)
         return outcome;
+    if (kv_loads_wait(&kv->entry_loads))
+        return -EAGAIN;
     if (a->answer == NULL)
         return kv_write_put(kv, &a->writer, &m, NULL, NULL);
     kv_reply_begin(&reply, kv, a->answer, KV_OP_PUT);
@@ -840,6 +863,8 @@ int kv_apply(struct kv *kv, const struct proto_entry *entry, struct kv_answer *a
     outcome = apply_payload(kv, &a, entry);
     if (outcome < 0)
         return outcome; /* Unless it is -EAGAIN, the process ends before this turn does. */
+    if (UNLIKELY(kv->entry_loads.by_main.count > 0))
+        kv_loads_fini(&kv->entry_loads);
     if (outcome != OUT_OK && answer != NULL)
         answer->message->len = at;
     if (a.writer.sub > 0) {
@@ -853,6 +878,11 @@ int kv_apply(struct kv *kv, const struct proto_entry *entry, struct kv_answer *a
     kv->applied_index = MAX(kv->applied_index, entry->index);
     kv->applied_term = entry->term;
     return outcome;
+}
+
+bool kv_apply_waits(const struct kv *kv)
+{
+    return kv_loads_wait(&kv->entry_loads) || (kv->path != NULL && kv_loads_wait(&kv->path->loads));
 }
 
 uint64_t kv_end_turn(struct kv *kv)

@@ -136,6 +136,8 @@ void kv_begin_turn(struct kv *kv);
  * nobody waits. -EAGAIN: the entry needs more time. End the turn, run kv_ending_step, and pass the
  * same entry again. */
 int kv_apply(struct kv *kv, const struct proto_entry *entry, struct kv_answer *answer);
+/* Whether that entry needs a record from the disk. A job of the engine ends the wait. */
+bool kv_apply_waits(const struct kv *kv);
 /* Makes the first of these encoded entries faster to apply to a large index. Returns their end. */
 const uint8_t *kv_prefetch_entries(const struct kv *kv, struct bytes entries);
 /* The chain hash after an entry that was carried over from etcd's log (proto_carried). */
@@ -166,7 +168,7 @@ uint64_t kv_durable_index(const struct kv *kv);
 /* ---- reading ---- */
 
 /* Answers a range whose message is at most max_bytes: no allocation but the message's. -E2BIG:
- * larger, or needs a long walk: use kv_range_new. The request passed kv_check_range. */
+ * larger, or needs a long walk or the disk: use kv_range_new. The request passed kv_check_range. */
 int kv_range_now(struct kv *kv, const struct kv_range_request *m, const struct kv_header *header,
                  size_t max_bytes, struct buf *message);
 
@@ -198,6 +200,8 @@ void kv_loan_end(struct kv *kv, struct kv_loan *loan);
 uint64_t kv_range_total(const struct kv_range *range);
 /* Whether it waits to sort, or a step would find the engine's job still running. */
 bool kv_range_waits(const struct kv_range *range);
+/* Whether a step has been taken, and only its records are missing. They take memory until the next. */
+bool kv_range_is_fetching(const struct kv_range *range);
 /* Whether a step would exceed the memory for sorting, which other ranges hold. */
 bool kv_range_waits_to_sort(const struct kv_range *range);
 /* Gives that memory up. The next steps then sort the remaining keys again. */
@@ -246,7 +250,7 @@ void kv_set_lease_observer(struct kv *kv, kv_lease_observer fn, void *user);
  * are left). Records are not read: kv_event_record does. */
 struct kv_event_place {
     int64_t main;
-    uint32_t sub;
+    uint32_t sub, size; /* of a put's record */
     bool is_delete;
 };
 size_t kv_key_events(const struct kv *kv, struct bytes key, int64_t from, int64_t to,
@@ -259,18 +263,20 @@ struct kv_key_place {
 };
 size_t kv_range_events(const struct kv *kv, struct bytes key, struct bytes range_end, int64_t from,
                        int64_t to, size_t max_keys, struct kv_key_place *ret, size_t max);
-/* Appends the KeyValue of a put. */
-int kv_event_record(struct kv *kv, int64_t main, uint32_t sub, struct buf *ret);
+/* These three return as kv_load_record does (kv_load.h). The first appends the KeyValue of a put. */
+struct kv_loads;
+int kv_event_record(struct kv *kv, struct kv_loads *loads, const struct kv_event_place *at,
+                    struct buf *ret);
 /* Appends the KeyValue that the event replaced or deleted; nothing when there was none or when it
  * is compacted away. */
-int kv_event_prev(struct kv *kv, struct bytes key, int64_t main, struct buf *ret);
+int kv_event_prev(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main, struct buf *ret);
 /* The same, but a compacted KeyValue counts while it has not been removed. */
-int kv_event_prev_kept(struct kv *kv, struct bytes key, int64_t main, struct buf *ret);
+int kv_event_prev_kept(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main, struct buf *ret);
 /* Appends WatchResponse.events (field 11) with one event. prev empty: none. */
 void kv_event_encode(const struct kv_event *event, struct bytes prev, struct buf *ret);
 
 /* The log itself from (main, sub) on, as far as the engine has written it when this is called: up
- * to kv_written_revision, all of it. */
+ * to kv_written_revision, all of it. Its steps may wait for the disk, and may run in a job. */
 struct kv_log_iter;
 int64_t kv_written_revision(const struct kv *kv);
 struct kv_log_iter *kv_log_iter_new(struct kv *kv, int64_t main, uint32_t sub);

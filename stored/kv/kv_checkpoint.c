@@ -45,7 +45,11 @@ struct long_history {
 
 struct kv_checkpoint {
     struct kv *kv;
+    struct list node; /* in kv->checkpoints */
     struct kv_pin pin;
+    /* The leases that keys had before they changed; the index keeps only that of the newest version. */
+    struct hmap leases; /* from the entry's address to an int64_t in `arena` */
+    struct arena arena;
     uint64_t index;
     int64_t compacted; /* the index had dropped everything up to here when it began */
     uint64_t bytes;
@@ -133,6 +137,7 @@ struct kv_checkpoint *kv_checkpoint_new(struct kv *kv)
     kv->checkpoint = kv_position_now(kv);
     kv_extents_seal(&kv->extents, kv->checkpoint);
     list_push_back(&kv->pins, &c->pin.node);
+    list_push_back(&kv->checkpoints, &c->node);
 
     wire_put_u8(&c->head, BLOCK_HEAD);
     wire_put_u32(&c->head, CHECKPOINT_MAGIC);
@@ -165,6 +170,9 @@ void kv_checkpoint_free(struct kv_checkpoint *c)
     if (c == NULL)
         return;
     end_history(c);
+    list_remove(&c->node);
+    hmap_fini(&c->leases);
+    arena_fini(&c->arena);
     list_remove(&c->pin.node);
     kv_compact_wake(c->kv);
     kv_tables_end(&c->tables);
@@ -187,42 +195,32 @@ static bool entry_then(const struct kv_entry *e, int64_t revision, struct kv_ent
     return kv_entry_before(e, revision, ret, ret_cells);
 }
 
-static int lease_then(struct kv *kv, struct kv_entry *then)
+void kv_checkpoint_note_lease(struct kv *kv, const struct kv_entry *e)
 {
-    struct kv_record record;
-    int r;
+    LIST_FOREACH(it, &kv->checkpoints) {
+        struct kv_checkpoint *c = LIST_ENTRY(it, struct kv_checkpoint, node);
 
-    then->lease = 0;
-    if (!kv->lease_seen || !kv_entry_is_live(then))
-        return 0;
-    buf_clear(&kv->scratch);
-    r = kv_get_record(kv, then->mod_revision, then->mod_sub, false, &kv->scratch);
-    if (r == 0)
-        r = kv_record_decode(buf_bytes(&kv->scratch), &record);
-    if (r == 0)
-        then->lease = record.lease;
-    return r;
+        if (e->lease != 0 && e->mod_revision <= c->pin.revision)
+            hmap_put(&c->leases, (uintptr_t)e, arena_copy(&c->arena, &e->lease, sizeof(e->lease)));
+    }
 }
 
-static int put_entry(struct kv_checkpoint *c, const struct kv_entry *e)
+static void put_entry(struct kv_checkpoint *c, const struct kv_entry *e)
 {
+    const void *lease = e->mod_revision > c->pin.revision ? hmap_get(&c->leases, (uintptr_t)e) : NULL;
     struct kv_entry then;
     uint32_t cells;
-    int r = 0;
 
     if (!entry_then(e, c->pin.revision, &then, &cells))
-        return 0;
-    if (then.mod_revision != e->mod_revision || then.mod_sub != e->mod_sub)
-        r = lease_then(c->kv, &then);
-    if (r < 0)
-        return r;
+        return;
+    if (lease != NULL)
+        memcpy(&then.lease, lease, sizeof(then.lease));
     kv_packed_put(&c->block, &c->last_key, kv_entry_key(e), &then, cells);
     if (cells > CELLS_AT_ONCE)
         begin_history(c, cells);
     else
         buf_append_bytes(&c->block, kv_packed_cells(e, 0, cells));
     c->entry_count++;
-    return 0;
 }
 
 static void begin_block(struct kv_checkpoint *c)
@@ -238,26 +236,25 @@ static int put_entries(struct kv_checkpoint *c, struct buf *out)
     struct kv_index_iter it;
     const struct kv_entry *e;
     size_t looked = 0;
-    int r = 0;
 
     if (c->cursor.len > 0)
         kv_index_seek(&c->kv->index, buf_bytes(&c->cursor), &it);
     else
         kv_index_first(&c->kv->index, &it);
     begin_block(c);
-    for (; (e = kv_index_iter_get(&it)) != NULL && r == 0; kv_index_iter_next_with_history(&it)) {
+    for (; (e = kv_index_iter_get(&it)) != NULL; kv_index_iter_next_with_history(&it)) {
         if (c->block.len >= BLOCK_BYTES || looked++ == WALK_SLICE) {
             buf_clear(&c->cursor);
             buf_append_bytes(&c->cursor, kv_entry_key(e));
             break;
         }
-        r = put_entry(c, e);
+        put_entry(c, e);
         if (c->history.cells > 0)
             return 1;
     }
-    if (r == 0 && c->block.len > 1)
+    if (c->block.len > 1)
         put_block(out, buf_bytes(&c->block));
-    return r < 0 ? r : e != NULL;
+    return e != NULL;
 }
 
 static void write_tables_part(struct kv_checkpoint *c)

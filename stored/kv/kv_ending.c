@@ -197,6 +197,7 @@ static void delete_entry(struct kv *kv, const struct ending *ending, struct kv_e
     kv_cache_superseded(&kv->cache, e->mod_revision, e->mod_sub, e->size);
     if (e->lease != ending->lease)
         lease_table_detach(&kv->leases, e->lease, kv_entry_key(e));
+    kv_checkpoint_note_lease(kv, e);
     kv_index_delete(&kv->index, e, ending->first.main, sub);
     kv->endings.keys_left--;
 }

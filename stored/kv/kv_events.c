@@ -67,7 +67,7 @@ static size_t entry_events(const struct kv_entry *e, struct kv_revision from, in
         size_t got = kv_entry_versions(e, from.main, from.sub, to, cells, want);
 
         for (size_t i = 0; i < got; i++)
-            ret[count++] = (struct kv_event_place){cells[i].main, cells[i].sub,
+            ret[count++] = (struct kv_event_place){cells[i].main, cells[i].sub, cells[i].size,
                                                    cells[i].size == KV_CELL_DELETED};
         if (got < want)
             break;
@@ -115,24 +115,29 @@ size_t kv_range_events(const struct kv *kv, struct bytes key, struct bytes range
     return count;
 }
 
-int kv_event_record(struct kv *kv, int64_t main, uint32_t sub, struct buf *ret)
+int kv_event_record(struct kv *kv, struct kv_loads *loads, const struct kv_event_place *at,
+                    struct buf *ret)
 {
-    return kv_get_record(kv, main, sub, false, ret);
+    const struct kv_version v = {.main = at->main, .sub = at->sub, .size = at->size};
+
+    return kv_load_record(kv, loads, &v, false, ret);
 }
 
-int kv_event_prev(struct kv *kv, struct bytes key, int64_t main, struct buf *ret)
+int kv_event_prev(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main,
+                  struct buf *ret)
 {
-    return main - 1 < kv->compact_revision ? 0 : kv_event_prev_kept(kv, key, main, ret);
+    return main - 1 < kv->compact_revision ? 0 : kv_event_prev_kept(kv, loads, key, main, ret);
 }
 
-int kv_event_prev_kept(struct kv *kv, struct bytes key, int64_t main, struct buf *ret)
+int kv_event_prev_kept(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main,
+                       struct buf *ret)
 {
     const struct kv_entry *e = kv_index_find(&kv->index, key);
     struct kv_version v;
 
     if (e == NULL || !kv_entry_at(e, main - 1, &v))
         return 0;
-    return kv_get_record(kv, v.main, v.sub, false, ret);
+    return kv_load_record(kv, loads, &v, false, ret);
 }
 
 void kv_event_encode(const struct kv_event *event, struct bytes prev, struct buf *ret)
@@ -180,7 +185,6 @@ int64_t kv_written_revision(const struct kv *kv)
 struct kv_log_iter *kv_log_iter_new(struct kv *kv, int64_t main, uint32_t sub)
 {
     struct kv_log_iter *it = xcalloc(1, sizeof(*it));
-    uint8_t key[KV_RECORD_KEY_BYTES];
 
     it->engine = kv->engine;
     it->ops = kv->engine->ops;
@@ -188,8 +192,6 @@ struct kv_log_iter *kv_log_iter_new(struct kv *kv, int64_t main, uint32_t sub)
     it->written_revision = kv->written_revision;
     it->expected = (struct kv_revision){main, sub};
     it->it = it->ops->iter_new(kv->engine, false);
-    kv_record_key(key, main, sub);
-    it->ops->iter_seek(it->it, bytes_of(key, sizeof(key)));
     return it;
 }
 
@@ -223,11 +225,16 @@ static bool end_with_gap(struct kv_log_iter *it)
 
 bool kv_log_iter_next(struct kv_log_iter *it, struct kv_event *ret)
 {
+    uint8_t first[KV_RECORD_KEY_BYTES];
     int64_t main;
     uint32_t sub;
 
-    if (it->started)
+    if (it->started) {
         it->ops->iter_next(it->it);
+    } else {
+        kv_record_key(first, it->expected.main, it->expected.sub);
+        it->ops->iter_seek(it->it, bytes_of(first, sizeof(first)));
+    }
     it->started = true;
     for (; it->ops->iter_valid(it->it); it->ops->iter_next(it->it)) {
         if (!kv_record_key_parse(it->ops->iter_key(it->it), &main, &sub))

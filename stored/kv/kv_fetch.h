@@ -10,9 +10,10 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 
+struct kv;
 struct kv_engine;
-struct kv_engine_iter;
 struct kv_fetch;
+struct kv_loan;
 
 struct kv_hole {
     int64_t main;
@@ -20,20 +21,19 @@ struct kv_hole {
     size_t offset;
 };
 
-/* Puts the iterator on the hole's record. `is_near`: that lies a few steps ahead. Returns 0, or a
- * negative errno after it has reported the failure. */
-int kv_fetch_seek(struct kv_engine *engine, struct kv_engine_iter *it, const struct kv_hole *hole,
-                  bool is_near);
-/* The holes ascend by revision, and their offsets count from `base`. Any thread. */
-int kv_fetch_now(struct kv_engine *engine, struct kv_engine_iter *it, const struct kv_hole *holes,
-                 size_t count, uint8_t *base);
+/* The holes ascend by revision, and their offsets count from `base`. Returns 0, -EAGAIN if the
+ * engine wants a job for them, or another negative errno after it has reported the failure. */
+int kv_fetch_now(struct kv_engine *engine, const struct kv_hole *holes, size_t count,
+                 uint8_t *base);
 
-/* Takes the bytes of `out` from `from` on, and fills their holes in a job. */
-struct kv_fetch *kv_fetch_new(struct kv_engine *engine, const struct kv_hole *holes, size_t count,
-                              struct buf *out, size_t from);
+/* Takes the bytes of `out` from `from` on, whose holes a job will fill. The record of `lent` is
+ * not copied. That hole lies behind the others, or has the size 0. */
+struct kv_fetch *kv_fetch_new(struct kv *kv, const struct kv_hole *holes, size_t count,
+                              struct kv_hole lent, struct buf *out, size_t from);
 bool kv_fetch_waits(const struct kv_fetch *f);
-/* Appends the bytes once the job has ended. Returns 0 or a negative errno. */
-int kv_fetch_take(const struct kv_fetch *f, struct buf *out);
+/* Starts the job. Once that has ended, it appends the bytes, and sets the loan if a record is lent.
+ * Returns 0, -EAGAIN until then, or another negative errno. */
+int kv_fetch_take(struct kv_fetch *f, struct buf *out, struct kv_loan *ret_loan);
 /* Does not wait for the job. Accepts NULL. */
 void kv_fetch_free(struct kv_fetch *f);
 

@@ -38,6 +38,7 @@
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_extent.h"
 #include "stored/kv/kv_index.h"
+#include "stored/kv/kv_load.h"
 #include "stored/kv/kv_reclaim.h"
 #include "stored/kv/kv_sort.h"
 #include "stored/lease_table/lease_table.h"
@@ -187,6 +188,7 @@ struct kv {
     int64_t written_revision;
 
     struct list pins;
+    struct list checkpoints;             /* that are being produced */
     struct kv_position checkpoint;       /* the latest one begun */
     struct kv_garbage_head garbage_head; /* as in the engine */
     uint64_t checkpoint_sequence;        /* of what it has written to the engine so far */
@@ -198,6 +200,8 @@ struct kv {
     struct kv_position placed;   /* the checkpoint that a start would use; zero: none */
     struct kv_endings endings;
     struct kv_path *path; /* of the next entry, while its compares are evaluated */
+    struct kv_loads entry_loads; /* the values that the next entry puts again */
+    size_t lender_count;         /* kv_fetch.c */
     struct kv_sort_budget sort_budget;
     struct kv_extents extents;
     struct kv_reclaim reclaim;
@@ -212,7 +216,9 @@ struct kv {
     struct buf granted_with_orphans; /* int64_t */
 
     struct arena arena; /* of the request at hand */
-    struct buf scratch, scratch2, reply_nodes;
+    struct buf scratch, reply_nodes;
+    struct buf record; /* the latest of kv_version_load or kv_version_record */
+    struct kv_revision record_at;
     uint64_t put_total, delete_total, txn_total, range_total, put_bytes;
     uint64_t loaded_index, replayed; /* when it was opened: see struct kv_stats */
 };
@@ -347,11 +353,12 @@ uint64_t kv_tables_bytes(const struct kv *kv);
 
 /* ---- values ---- */
 
-/* Appends the record of a version; from the cache or the engine. Negative errno: it is gone. */
-int kv_get_record(struct kv *kv, int64_t main, uint32_t sub, bool keep, struct buf *ret);
-
-/* Decodes that record. Its bytes last until the next call. */
-int kv_version_record(struct kv *kv, const struct kv_version *v, bool keep, struct kv_record *ret);
+/* Reads the record of a version as kv_load_record does, for the functions below. Those wait for the
+ * disk if it is not the latest record that was read. */
+int kv_version_load(struct kv *kv, struct kv_loads *loads, const struct kv_version *v, bool keep);
+/* Decodes the record. Its bytes last until the next call of either function. */
+int kv_version_record(struct kv *kv, const struct kv_loads *loads, const struct kv_version *v,
+                      struct kv_record *ret);
 /* The index has only the lease of the newest version. */
 static inline bool kv_index_knows_lease(const struct kv *kv, const struct kv_entry *e,
                                         const struct kv_version *v)
@@ -426,6 +433,7 @@ int kv_write_put(struct kv *kv, struct kv_writer *w, const struct kv_put_request
 int kv_write_delete(struct kv *kv, struct kv_writer *w, const struct kv_delete_request *m,
                     const struct kv_header *header, struct kv_reply *reply);
 void kv_write_delete_key(struct kv *kv, struct kv_writer *w, struct bytes key); /* if it lives */
+/* If the put needs a value from the disk, kv->entry_loads waits afterwards. */
 int kv_check_put_state(struct kv *kv, const struct kv_put_request *m, bool in_txn);
 /* etcd refuses writes while an alarm is active: CORRUPT everything, NOSPACE what stores. */
 int kv_check_alarms(const struct kv *kv, uint64_t cost);
@@ -526,6 +534,9 @@ struct kv_path {
     struct kv_bounds first_end; /* No open condition ends before these bounds do. */
     struct buf cursor;          /* the next key, while a condition is open */
     size_t work;                /* of this slice */
+    bool is_brief;              /* It is given up after one slice, so it starts no job. */
+    bool is_interrupted;        /* at the cursor's key, which has to be read from the disk */
+    struct kv_loads loads;
 };
 /* Sets `succeeded` along the path. Returns 0 or a negative errno; -EAGAIN: use slices. */
 int kv_path_choose(struct kv *kv, struct kv_txn_request *m);
@@ -571,6 +582,8 @@ void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal);
 int64_t kv_reclaim_deletions_below(const struct kv *kv, size_t extent);
 
 /* ---- checkpoints ---- */
+/* Call this before the entry's newest version is replaced or deleted. */
+void kv_checkpoint_note_lease(struct kv *kv, const struct kv_entry *e);
 /* Adds the mark that tells a start without a checkpoint where the chain of batch records begins. */
 void kv_checkpoint_put_mark(const struct kv *kv, struct buf *batch);
 int kv_checkpoint_load(struct kv *kv, struct bytes file, char **ret_warning);

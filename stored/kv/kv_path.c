@@ -40,11 +40,17 @@ static int order_of(int64_t a, int64_t b)
 
 static int read_record(struct kv_path *p, struct subject *s, bool keep)
 {
+    int r;
+
     if (s->has_record)
         return 0;
+    r = kv_version_load(p->kv, p->is_brief ? NULL : &p->loads, &s->version, keep);
+    if (r < 0)
+        return r;
+    kv_loads_drop(&p->loads);
     s->has_record = true;
     p->work += (size_t)kv_record_cost(s->version.size);
-    return kv_version_record(p->kv, &s->version, keep, &s->record);
+    return kv_version_record(p->kv, NULL, &s->version, &s->record);
 }
 
 /* Returns whether the compare holds for one key, or a negative errno. */
@@ -175,11 +181,15 @@ int kv_path_step(struct kv_path *p)
             kv_index_seek(&p->kv->index, p->conditions[p->next].bounds.from, &it);
         e = kv_index_iter_get(&it);
         if (e != NULL && p->work >= p->kv->endings.keys_at_once) {
+            r = -EAGAIN;
+        } else { /* A test that is repeated after an interruption has the same result. */
+            r = visit(p, e, open_conditions(p, e) || p->is_interrupted);
+            p->is_interrupted = r == -EAGAIN;
+        }
+        if (r == -EAGAIN) {
             buf_clear(&p->cursor);
             buf_append_bytes(&p->cursor, kv_entry_key(e));
-            return -EAGAIN;
         }
-        r = visit(p, e, open_conditions(p, e));
         if (r < 0)
             return r;
         if (p->open_count > 0)
@@ -247,7 +257,7 @@ static void list_conditions(struct kv_path *p, struct kv_txn_request *m, struct 
 
 int kv_path_choose(struct kv *kv, struct kv_txn_request *m)
 {
-    struct kv_path p = {.kv = kv, .at = {kv->revision + 1, 0}};
+    struct kv_path p = {.kv = kv, .at = {kv->revision + 1, 0}, .is_brief = true};
     int r;
 
     collect(&p, m);
@@ -277,6 +287,7 @@ void kv_path_free(struct kv_path *p)
 {
     if (p == NULL)
         return;
+    kv_loads_fini(&p->loads);
     arena_fini(&p->arena);
     buf_fini(&p->cursor);
     free(p);

@@ -12,8 +12,9 @@
  * range sees.
  *
  * A slice of EMIT copies cached records and leaves holes for the others, which are then fetched
- * from the engine in revision order: the order they are stored in. In a large store a job fetches them,
- * and the next step returns the slice.
+ * from the engine in revision order: the order they are stored in. If they are many or on the disk,
+ * a job fetches them, and a later step returns the slice. A walk that needs a record from the disk
+ * ends its slice before that key.
  *
  * The keys of a large lease are listed as a range with a filter, because its own set has no order.
  */
@@ -36,7 +37,7 @@ enum {
     WALK_SLICE = 4096,      /* keys looked at per slice: well under a millisecond */
     SORT_COST = 4,          /* of a key that goes into or out of a window, in such keys */
     COLD_SLICE = 256,       /* records read from the engine per slice */
-    MANY_COLD = 8,          /* from so many on an iterator is worth its making */
+    LENT_BYTES_MIN = 64 << 10, /* for a caller that copies the record anyway */
     AHEAD = 16,             /* records whose memory is fetched while those before are copied */
     NOW_BYTES_PER_KEY = 64, /* kv_range_now looks at one key for so many bytes that it may append */
     EARLY_LIMIT_MAX = 128,  /* The walk of COUNT fills a window of up to so many keys too. */
@@ -85,7 +86,8 @@ struct kv_range {
     size_t cold_count, cold_cap;
     size_t lend_bytes; /* from this size on a record is lent; 0: never */
     struct kv_hole lent;
-    bool may_fetch_later;
+    bool is_brief; /* It is given up when it would have to wait, so it starts no job. */
+    struct kv_loads loads;
     size_t slice_at;        /* where the last slice began in its message */
     struct kv_fetch *fetch; /* has that slice */
 };
@@ -123,6 +125,21 @@ static size_t lease_cost(const struct kv_range *g, const struct item *item)
     return emits_records(g) || g->m.count_only || kv_index_knows_lease(g->kv, item->entry, &item->v)
                ? 0
                : (size_t)kv_record_cost(item->v.size);
+}
+
+/* Brings the record near, before anything has changed that a second attempt would repeat. */
+static int load(struct kv_range *g, const struct item *item)
+{
+    int r = kv_version_load(g->kv, g->is_brief ? NULL : &g->loads, &item->v, false);
+
+    if (r == 0)
+        kv_loads_drop(&g->loads);
+    return r;
+}
+
+static int load_lease(struct kv_range *g, const struct item *item)
+{
+    return lease_cost(g, item) > 0 ? load(g, item) : 0;
 }
 
 static int add_size(struct kv_range *g, const struct item *item)
@@ -191,7 +208,9 @@ static int is_seen(struct kv_range *g, struct item *item, size_t *work)
     *work += lease_cost(g, item);
     if (LIKELY(g->lease == 0))
         return 1;
-    r = kv_version_lease(g->kv, item->entry, &item->v, &lease);
+    r = load_lease(g, item);
+    if (r == 0)
+        r = kv_version_lease(g->kv, item->entry, &item->v, &lease);
     return r < 0 ? r : lease == g->lease;
 }
 
@@ -227,7 +246,7 @@ static int sort_item_of(struct kv_range *g, const struct item *item, uint32_t pl
         ret->number = item->v.main;
         break;
     case KV_BY_VALUE:
-        r = kv_version_record(g->kv, &item->v, false, &record);
+        r = kv_version_record(g->kv, NULL, &item->v, &record);
         ret->value = record.value.data;
         ret->value_len = (uint32_t)record.value.len;
         break;
@@ -240,11 +259,18 @@ static int sort_item_of(struct kv_range *g, const struct item *item, uint32_t pl
 /* One live key of the range. Returns what that has cost, or a negative errno. */
 static int visit(struct kv_range *g, const struct item *item)
 {
+    bool matches = !g->m.count_only && passes(&g->m, &item->v);
     struct kv_sort_item sortable;
     int r = 0;
 
+    if (matches && g->matched < g->take_max && g->phase == COUNT)
+        r = load_lease(g, item);
+    else if (matches && g->matched < g->take_max && g->sort.by_value)
+        r = load(g, item);
+    if (r < 0)
+        return r;
     g->size.count += g->phase == COUNT && !g->counted;
-    if (g->m.count_only || !passes(&g->m, &item->v))
+    if (!matches)
         return 0;
     if (g->matched == g->take_max) {
         g->size.more = true;
@@ -283,13 +309,11 @@ static int walk(struct kv_range *g, size_t max)
 
         if (kv_bounds_past(&g->bounds, kv_entry_key(item.entry)) || has_seen_enough(g))
             break;
-        if (work >= max) {
-            keep_cursor(g, kv_entry_key(item.entry));
-            return -EAGAIN;
-        }
-        r = is_seen(g, &item, &work);
+        r = work < max ? is_seen(g, &item, &work) : -EAGAIN;
         if (r > 0)
             r = visit(g, &item);
+        if (r == -EAGAIN)
+            keep_cursor(g, kv_entry_key(item.entry));
         if (r < 0)
             return r;
         work += 1 + (size_t)r;
@@ -383,8 +407,10 @@ static int begin_window(struct kv_range *g)
 
     if (g->taken > 0) {
         struct item last = item_of(g, g->last.entry);
-        int r = sort_item_of(g, &last, g->last.place, &after);
+        int r = g->sort.by_value ? load(g, &last) : 0;
 
+        if (r == 0)
+            r = sort_item_of(g, &last, g->last.place, &after);
         if (r < 0)
             return r;
     }
@@ -408,12 +434,18 @@ static int make_window(struct kv_range *g, size_t max)
     return g->is_sorted ? 0 : -EAGAIN;
 }
 
-static struct item take_from_window(struct kv_range *g)
+static int take_from_window(struct kv_range *g, struct item *ret)
 {
+    int r;
+
+    *ret = item_of(g, g->sort.items[g->next].entry);
+    r = load_lease(g, ret);
+    if (r < 0)
+        return r;
     g->last = g->sort.items[g->next++];
     if (g->next + AHEAD < g->sort.count)
         __builtin_prefetch(g->sort.items[g->next + AHEAD].entry);
-    return item_of(g, g->last.entry);
+    return 0;
 }
 
 static int measure(struct kv_range *g, size_t max)
@@ -421,8 +453,11 @@ static int measure(struct kv_range *g, size_t max)
     int r = 0;
 
     for (size_t work = 0; r == 0 && work < max && g->next < g->sort.count; g->taken++) {
-        struct item item = take_from_window(g);
+        struct item item;
 
+        r = take_from_window(g, &item);
+        if (r < 0)
+            return r;
         work += 1 + lease_cost(g, &item);
         r = add_size(g, &item);
     }
@@ -472,70 +507,18 @@ static void keep_cold(struct kv_range *g, const uint8_t *base)
     g->cold_count = 0;
 }
 
-static int fill_many(struct kv_range *g, struct buf *out)
-{
-    struct kv_engine *engine = g->kv->engine;
-    struct kv_engine_iter *it = engine->ops->iter_new(engine, true);
-    int r = kv_fetch_now(engine, it, g->cold, g->cold_count, out->data);
-
-    engine->ops->iter_free(it);
-    return r;
-}
-
-/* An iterator points into the engine's block, where `get` would copy the record three times. */
-static int lend(struct kv *kv, const struct kv_hole *c, struct kv_loan *ret)
-{
-    const struct kv_engine_ops *ops = kv->engine->ops;
-    int r;
-
-    ret->offset = c->offset;
-    if (kv_cache_get(&kv->cache, c->main, c->sub, &ret->record)) {
-        assert(ret->record.len == c->size);
-        return 0;
-    }
-    ret->it = ops->iter_new(kv->engine, true);
-    r = kv_fetch_seek(kv->engine, ret->it, c, false);
-    if (r == 0)
-        r = ops->iter_result(ret->it);
-    if (r < 0)
-        return r;
-    ret->record = ops->iter_value(ret->it);
-    return kv_check_stored(kv->engine, 0, c->main, c->sub, ret->record);
-}
-
-static int fill_few(struct kv_range *g, struct buf *out)
-{
-    struct kv *kv = g->kv;
-    int r = 0;
-
-    for (size_t i = 0; i < g->cold_count && r == 0; i++) {
-        const struct kv_hole *c = &g->cold[i];
-        uint8_t key[KV_RECORD_KEY_BYTES];
-
-        buf_clear(&kv->scratch);
-        kv_record_key(key, c->main, c->sub);
-        r = kv->engine->ops->get(kv->engine, bytes_of(key, sizeof(key)), &kv->scratch);
-        r = kv_check_stored(kv->engine, r, c->main, c->sub, buf_bytes(&kv->scratch));
-        if (r == 0 && kv->scratch.len != c->size)
-            r = kv_check_stored(kv->engine, 0, c->main, c->sub, BYTES_EMPTY);
-        if (r == 0)
-            memcpy(out->data + c->offset, kv->scratch.data, c->size);
-    }
-    return r;
-}
-
+/* Leaves the holes that need a job in g->cold. */
 static int fill_cold(struct kv_range *g, struct buf *out)
 {
     int r;
 
-    if (g->cold_count > 1)
-        qsort(g->cold, g->cold_count, sizeof(g->cold[0]), cold_cmp);
-    if (g->cold_count >= MANY_COLD && g->may_fetch_later && g->lent.size == 0)
+    if (g->cold_count == 0)
         return 0;
-    r = g->cold_count >= MANY_COLD ? fill_many(g, out) : fill_few(g, out);
+    qsort(g->cold, g->cold_count, sizeof(g->cold[0]), cold_cmp);
+    r = kv_fetch_now(g->kv->engine, g->cold, g->cold_count, out->data);
     if (r == 0)
         keep_cold(g, out->data);
-    return r;
+    return r == -EAGAIN && !g->is_brief ? 0 : r;
 }
 
 static void emit_record(struct kv_range *g, const struct kv_version *v, struct buf *out)
@@ -600,15 +583,20 @@ static int next_item(struct kv_range *g, struct kv_index_iter *it, struct item *
     int r;
 
     if (g->sorts) {
-        *ret = take_from_window(g);
+        r = take_from_window(g, ret);
         *work += lease_cost(g, ret);
-        return 1;
+        return r < 0 ? r : 1;
     }
     ret->entry = kv_index_iter_get(it);
     assert(ret->entry != NULL);
-    kv_index_iter_next(it);
     r = is_seen(g, ret, work);
-    return r > 0 ? passes(&g->m, &ret->v) : r;
+    if (r > 0)
+        r = passes(&g->m, &ret->v);
+    if (r > 0 && (r = load_lease(g, ret)) == 0)
+        r = 1;
+    if (r >= 0)
+        kv_index_iter_next(it);
+    return r;
 }
 
 static int emit_items(struct kv_range *g, size_t max, size_t max_bytes, struct buf *out)
@@ -629,9 +617,11 @@ static int emit_items(struct kv_range *g, size_t max, size_t max_bytes, struct b
         while (n < AHEAD && g->taken + n < end && bytes < max_bytes && skipped < max) {
             int belongs = next_item(g, &it, &items[n], &skipped);
 
-            if (belongs < 0)
+            if (belongs < 0 && belongs != -EAGAIN)
                 return belongs;
-            if (belongs)
+            if (belongs == -EAGAIN)
+                skipped = max;
+            else if (belongs)
                 bytes += items[n++].v.size;
             else
                 skipped++;
@@ -743,6 +733,7 @@ static void end(struct kv_range *g)
     buf_fini(&g->cursor);
     buf_fini(&g->keys);
     kv_fetch_free(g->fetch);
+    kv_loads_fini(&g->loads);
     free(g->cold);
 }
 
@@ -752,22 +743,23 @@ static int get_now(struct kv *kv, const struct kv_range_request *m, const struct
 {
     const struct kv_entry *e = kv_index_find(&kv->index, m->key);
     size_t at = message->len;
+    struct kv_version v;
     int r;
 
     if (e != NULL && !kv_entry_is_live(e))
         e = NULL;
     if (e != NULL && e->size > max_bytes)
         return -E2BIG;
-    kv->range_total++;
     kv_put_header(message, header, kv->revision);
     if (e == NULL)
         return OUT_OK;
     pb_put_tag(message, PB_RANGE_RESPONSE__KVS, PB_LENGTH);
     pb_put_varint(message, e->size);
-    r = kv_get_record(kv, e->mod_revision, e->mod_sub, true, message);
+    v = kv_entry_newest(e);
+    r = kv_load_record(kv, NULL, &v, true, message);
     if (r < 0) {
         message->len = at;
-        return r;
+        return r == -EAGAIN ? -E2BIG : r;
     }
     pb_put_u64(message, PB_RANGE_RESPONSE__COUNT, 1);
     return OUT_OK;
@@ -783,6 +775,7 @@ int kv_query_now(struct kv *kv, const struct kv_query *q, const struct kv_header
     if (q->m.range_end.len == 0)
         kv_ending_reach(kv, q->m.key);
     begin_now(&g, kv, q, header);
+    g.is_brief = true;
     while (r == 0 && g.phase != DONE)
         r = max == 0 || g.size.total > max_bytes || kv_range_waits(&g)
                 ? -EAGAIN
@@ -812,10 +805,11 @@ int kv_range_now(struct kv *kv, const struct kv_range_request *m, const struct k
     if (m->range_end.len == 0 && m->revision <= 0 && !m->keys_only && !m->count_only &&
         !has_filter(m)) {
         kv_ending_reach(kv, m->key);
-        return get_now(kv, m, header, max_bytes, message);
+        r = get_now(kv, m, header, max_bytes, message);
+    } else {
+        q = query_of(kv, m);
+        r = kv_query_now(kv, &q, header, max_bytes, message, NULL);
     }
-    q = query_of(kv, m);
-    r = kv_query_now(kv, &q, header, max_bytes, message, NULL);
     kv->range_total += r == 0;
     return r;
 }
@@ -854,7 +848,6 @@ int kv_range_new(struct kv *kv, const struct kv_range_request *m, const struct k
     g->keys = keys;
     g->header_copy = *header;
     g->header = &g->header_copy;
-    g->may_fetch_later = kv->engine->is_large;
     g->pin.revision = g->at.main - 1;
     list_push_back(&kv->pins, &g->pin.node);
     kv->range_total++;
@@ -899,45 +892,71 @@ void kv_range_free(struct kv_range *g)
     free(g);
 }
 
-static int take_fetched(struct kv_range *g, struct buf *message)
+static int take_fetched(struct kv_range *g, struct buf *message, struct kv_loan *ret)
 {
     size_t at = message->len;
-    int r = kv_fetch_take(g->fetch, message);
+    int r = kv_fetch_take(g->fetch, message, ret);
 
+    if (r < 0)
+        return r;
     for (size_t i = 0; i < g->cold_count; i++)
         g->cold[i].offset -= g->slice_at;
-    if (r == 0)
-        keep_cold(g, message->data + at);
+    keep_cold(g, message->data + at);
     kv_fetch_free(TAKE(g->fetch));
-    return r;
+    return 0;
+}
+
+/* A record of the cache can be lent only until the next call, so not beside a fetch. */
+static void lend_cached(struct kv_range *g, struct buf *message, struct kv_loan *ret)
+{
+    struct bytes record;
+
+    if (g->lent.size == 0 || !kv_cache_get(&g->kv->cache, g->lent.main, g->lent.sub, &record))
+        return;
+    assert(record.len == g->lent.size);
+    if (g->cold_count == 0)
+        *ret = (struct kv_loan){.offset = g->lent.offset, .record = record};
+    else
+        memcpy(message->data + g->lent.offset, record.data, record.len);
+    g->lent.size = 0;
+}
+
+static int step_lending(struct kv_range *g, size_t max_bytes, size_t lend_bytes,
+                        struct buf *message, struct kv_loan *ret)
+{
+    int r = 0;
+
+    if (g->fetch == NULL) {
+        g->lend_bytes = lend_bytes;
+        g->lent.size = 0;
+        r = step(g, WALK_SLICE, max_bytes, message);
+        if (r < 0 && r != -EAGAIN)
+            return r;
+        lend_cached(g, message, ret);
+        if (g->cold_count > 0 || g->lent.size > 0)
+            g->fetch = kv_fetch_new(g->kv, g->cold, g->cold_count, g->lent, message, g->slice_at);
+    }
+    if (g->fetch != NULL)
+        r = take_fetched(g, message, ret);
+    return r < 0 && r != -EAGAIN ? r : g->fetch != NULL || g->phase != DONE;
 }
 
 int kv_range_step(struct kv_range *g, size_t max_bytes, struct buf *message)
 {
-    int r;
+    size_t lend_bytes = g->kv->engine->defers_reads ? MAX(max_bytes, (size_t)LENT_BYTES_MIN) : 0;
+    struct kv_loan loan = {0};
+    int r = step_lending(g, max_bytes, lend_bytes, message, &loan);
 
-    if (g->fetch != NULL && kv_fetch_waits(g->fetch))
-        return 1;
-    r = g->fetch != NULL ? take_fetched(g, message) : step(g, WALK_SLICE, max_bytes, message);
-    if (r < 0 && r != -EAGAIN)
-        return r;
-    if (g->cold_count > 0)
-        g->fetch = kv_fetch_new(g->kv->engine, g->cold, g->cold_count, message, g->slice_at);
-    return g->fetch != NULL || g->phase != DONE;
+    if (loan.record.len > 0)
+        memcpy(message->data + loan.offset, loan.record.data, loan.record.len);
+    kv_loan_end(g->kv, &loan);
+    return r;
 }
 
 int kv_range_step_lending(struct kv_range *g, size_t max_bytes, struct buf *message,
                           struct kv_loan *ret)
 {
-    int more, r = 0;
-
-    g->lend_bytes = max_bytes;
-    g->lent.size = 0;
-    more = kv_range_step(g, max_bytes, message);
-    g->lend_bytes = 0;
-    if (more >= 0 && g->lent.size > 0)
-        r = lend(g->kv, &g->lent, ret);
-    return r < 0 ? r : more;
+    return step_lending(g, max_bytes, max_bytes, message, ret);
 }
 
 void kv_loan_end(struct kv *kv, struct kv_loan *loan)
@@ -965,7 +984,14 @@ bool kv_range_waits_to_sort(const struct kv_range *g)
 
 bool kv_range_waits(const struct kv_range *g)
 {
-    return g->fetch != NULL ? kv_fetch_waits(g->fetch) : kv_range_waits_to_sort(g);
+    if (g->fetch != NULL)
+        return kv_fetch_waits(g->fetch);
+    return kv_loads_wait(&g->loads) || kv_range_waits_to_sort(g);
+}
+
+bool kv_range_is_fetching(const struct kv_range *g)
+{
+    return g->fetch != NULL;
 }
 
 void kv_range_yield(struct kv_range *g)

@@ -1,7 +1,8 @@
 /*
  * Builds the responses of txns and deletions. While they are small, that is appending to a buffer.
  *
- * Once the buffer has reached its limit, key-values are left out: the results of ranges, and prev_kv.
+ * Key-values are left out once the buffer has reached its limit, or if they are on the disk: the
+ * results of ranges, and prev_kv.
  * A node remembers the request and its position among the txn's writes, and the versions at that
  * position are read later. The length of an operation's response precedes it, so a node also stands for
  * each operation that encloses one, and all are measured before the first byte is sent.
@@ -410,7 +411,13 @@ uint64_t kv_response_total(const struct kv_response *r)
 
 bool kv_response_waits(const struct kv_response *r)
 {
-    return r->range != NULL && kv_range_waits(r->range);
+    return (r->path != NULL && kv_loads_wait(&r->path->loads)) ||
+           (r->range != NULL && kv_range_waits(r->range));
+}
+
+const struct kv_range *kv_response_range(const struct kv_response *r)
+{
+    return r->range;
 }
 
 void kv_response_yield(struct kv_response *r)

@@ -9,12 +9,15 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 
+struct kv_range;
 struct kv_response;
 
 void kv_response_free(struct kv_response *r); /* before the kv; NULL is fine */
 int kv_response_step(struct kv_response *r, size_t max_bytes, struct buf *message);
 uint64_t kv_response_total(const struct kv_response *r);
-bool kv_response_waits(const struct kv_response *r); /* only ever to sort */
+bool kv_response_waits(const struct kv_response *r); /* to sort, or for the disk */
+/* The range that it is reading now, or NULL. */
+const struct kv_range *kv_response_range(const struct kv_response *r);
 void kv_response_yield(struct kv_response *r);
 /* After the last step. A read-only txn with long compares may be refused without a message. */
 int kv_response_outcome(const struct kv_response *r);

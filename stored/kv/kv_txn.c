@@ -124,6 +124,8 @@ int kv_txn_execute(struct kv *kv, struct kv_writer *w, const struct kv_txn_reque
     uint64_t before = kv->put_total + kv->delete_total + kv->range_total;
     int r = check_path(kv, w, m);
 
+    if (r == OUT_OK && kv->in_turn && kv_loads_wait(&kv->entry_loads))
+        return -EAGAIN;
     if (r == OUT_OK)
         r = execute_path(kv, w, m, reply);
     kv->txn_total += kv->put_total + kv->delete_total + kv->range_total > before + 1;

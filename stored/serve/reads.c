@@ -31,6 +31,7 @@
 #include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
 #include "stored/auth/auth_service.h"
+#include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_auth.h"
 #include "stored/kv/kv_freeze.h"
@@ -175,6 +176,8 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
         stored_gateway_send_result(gw, id, OUT_MALFORMED, BYTES_EMPTY);
         return;
     }
+    if (m.kind == PROTO_READ_RANGE || m.kind == PROTO_READ_TXN)
+        engine_leveldb_count_read(stored_state_engine(reads->args.state));
     if (m.kind == PROTO_READ_LEASE_KEEP_ALIVE || m.kind == PROTO_READ_LEASE_KEEP_ALIVE_SHARED ||
         m.kind == PROTO_READ_LEASE_TTL) {
         int refused = kv_freeze_admit_read(kv_of(reads), m.kind);

@@ -36,18 +36,24 @@ enum {
     BLOCKING_MS_MAX = 1000, /* while writes wait for the history that the read holds */
 };
 
+static const struct kv_range *range_of(const struct stored_read *read)
+{
+    return read->response != NULL ? kv_response_range(read->response) : read->range;
+}
+
 bool stored_read_may_send(const struct stored_read *read)
 {
     if (read->is_announced && !read->is_acked)
         return false; /* gatewayd has no room for it yet. */
+    /* A part that waits for the disk has passed the window already. */
     return ipc_link_writable(read->lane->gw->link) &&
-           read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES;
+           (read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES ||
+            (range_of(read) != NULL && kv_range_is_fetching(range_of(read))));
 }
 
 static bool waits_to_sort(const struct stored_read *read)
 {
-    return ((read->range != NULL && kv_range_waits_to_sort(read->range)) ||
-            (read->response != NULL && kv_response_waits(read->response))) &&
+    return range_of(read) != NULL && kv_range_waits_to_sort(range_of(read)) &&
            stored_read_may_send(read);
 }
 

@@ -300,6 +300,7 @@ int stored_state_open(struct stored_state *state, uint64_t token_ttl_ms)
         &(struct engine_leveldb_args){.loop = state->args.loop,
                                       .path = state->dir.db,
                                       .no_fsync = state->args.conf->unsafe_no_fsync,
+                                      .defers_reads = true,
                                       .written = on_written,
                                       .durable = on_durable,
                                       .job_ended = on_job_ended,

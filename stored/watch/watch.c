@@ -227,6 +227,7 @@ static void cohort_free(struct watch_hub *hub, struct watch_cohort *c)
     struct watch_stream *s = c->stream;
     struct watch_group *g = c->group;
 
+    watch_reader_drop(hub, c);
     leave_head(hub, c);
     list_remove(&c->node);
     list_remove(&c->stream_node);
@@ -290,6 +291,8 @@ void watch_cohort_join_head(struct watch_hub *hub, struct watch_cohort *c)
 
     assert(!c->at_head);
     hub->behind_count -= c->count;
+    watch_reader_drop(hub, c);
+    c->missed_prev = false;
     place_at_head(hub, c);
     watch_stream_schedule(hub, s);
 }
@@ -303,6 +306,7 @@ void watch_cohort_split(struct watch_hub *hub, struct watch_cohort *c, uint32_t 
     rest->next = c->next;
     rest->next_sub = c->next_sub;
     rest->part_open = c->part_open;
+    rest->missed_prev = c->missed_prev;
     hub->behind_count -= c->count - keep;
     for (uint32_t i = keep; i < c->count; i++)
         cohort_add(hub, rest, c->ids[i]);
@@ -338,6 +342,7 @@ struct watch_hub *watch_hub_new(const struct watch_hub_args *args)
     watch_ranges_init(&hub->ranges);
     list_init(&hub->runnable);
     list_init(&hub->waiting);
+    list_init(&hub->readers);
     list_init(&hub->touched);
     list_init(&hub->fell);
     return hub;
@@ -622,6 +627,16 @@ static struct watch_stream *next_runnable(struct watch_hub *hub)
     return NULL;
 }
 
+/* A cohort that waits for the disk must not hold up the others of its stream. */
+static void skip_cohort(struct watch_hub *hub, struct watch_stream *s, const struct watch_cohort *c)
+{
+    if (list_empty(&s->node) || (c->reader != NULL && s->skipped_count++ < s->reader_count))
+        return;
+    s->skipped_count = 0;
+    list_remove(&s->node);
+    list_push_back(&hub->waiting, &s->node);
+}
+
 int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
 {
     struct watch_stream *s;
@@ -630,6 +645,8 @@ int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
     hub->now_ms = now_ms;
     if (hub->head > kv_settled_revision(watch_log_kv(hub->args.log)))
         return 0;
+    hub->lacks_readers = hub->has_freed_reader = false;
+    watch_readers_wake(hub);
     while ((node = list_pop_front(&hub->waiting)) != NULL)
         watch_stream_schedule(hub, LIST_ENTRY(node, struct watch_stream, node));
     while (hub->args.sink->writable(hub->args.user) && (s = next_runnable(hub)) != NULL) {
@@ -641,14 +658,14 @@ int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
         r = watch_history_step(hub, c);
         if (r < 0)
             return r;
-        if (r == 0 && !list_empty(&s->node)) {
-            list_remove(&s->node);
-            list_push_back(&hub->waiting, &s->node);
-        }
-        if (loop_clock_ns() >= deadline_ns)
-            return !list_empty(&hub->runnable);
+        if (r == 0)
+            skip_cohort(hub, s, c);
+        else
+            s->skipped_count = 0;
+        if (loop_clock_ns() >= deadline_ns && !list_empty(&hub->runnable))
+            return 1;
     }
-    return 0;
+    return hub->lacks_readers && hub->has_freed_reader;
 }
 
 /* From the old head to the new one. */

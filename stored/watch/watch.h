@@ -70,12 +70,17 @@ void watch_hub_cancel_refused(struct watch_hub *hub,
  * takes no more. */
 int watch_hub_dispatch(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms);
 /* Slices for those behind, until the clock says deadline_ns. 1: there is more to do now; 0: not
- * before something happens (credit, a writable link, the engine has written). */
+ * before something happens (credit, a writable link, the engine has written or read). */
 int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms);
 /* The keyspace was replaced by a newer state: everybody goes on from where he stood. */
 void watch_hub_restart(struct watch_hub *hub, uint64_t now_ms);
 /* Every so often: tells the head, cancels the watchers of stalled streams. */
 void watch_hub_tick(struct watch_hub *hub, uint64_t now_ms);
+
+/* Whether the removal of compacted history has to wait, because previous values are being read. */
+bool watch_hub_reads_history(const struct watch_hub *hub);
+/* Call this before the keyspace is closed. NULL is fine. */
+void watch_hub_drop_readers(struct watch_hub *hub);
 
 /* The events from this place on have to stay in the log's memory; UINT64_MAX: none. */
 uint64_t watch_hub_first_needed(const struct watch_hub *hub);

@@ -3,10 +3,12 @@
  * ranges and noted in the groups they concern; then every group's cohorts get the group's list, as
  * far as their streams have credit. What does not fit a message of reasonable size (one revision
  * with very many events) is not sent here: whom it concerns falls behind and reads it in slices.
+ * Likewise, whoever wants a previous value that is on the disk falls behind and waits for it there.
  */
 #include "stored/watch/watch_internal.h"
 
 #include <assert.h>
+#include <errno.h>
 #include <stdlib.h>
 
 #include "lib/loop/loop.h"
@@ -38,6 +40,7 @@ struct chunk {
     uint64_t hits;
     struct kv_event event;
     uint32_t plain, with_prev; /* its places in the table */
+    bool misses_prev;          /* Then `with_prev` lacks the previous value. */
     struct {
         int64_t revision;
         uint32_t bytes;
@@ -121,10 +124,11 @@ static uint32_t place_of(struct chunk *c, bool prev_kv)
         return *place;
     buf_clear(&hub->prev);
     if (prev_kv && !watch_event_creates(&c->event)) {
-        int r = kv_event_prev_kept(watch_log_kv(hub->args.log), c->event.key, c->event.main,
+        int r = kv_event_prev_kept(watch_log_kv(hub->args.log), NULL, c->event.key, c->event.main,
                                    &hub->prev);
 
-        if (r < 0)
+        c->misses_prev = r == -EAGAIN;
+        if (r < 0 && r != -EAGAIN)
             c->result = r;
     }
     *place = add_to_table(c, buf_bytes(&hub->prev));
@@ -133,6 +137,7 @@ static uint32_t place_of(struct chunk *c, bool prev_kv)
 
 static void hit(struct chunk *c, struct watch_group *g)
 {
+    bool wants_prev = (g->flags & PROTO_WATCH_PREV_KV) != 0 && !g->misses_prev;
     uint32_t place;
 
     /* A cohort may come to the head between two slices of a large revision. */
@@ -143,7 +148,8 @@ static void hit(struct chunk *c, struct watch_group *g)
             list_push_back(&c->hub->touched, &g->touched_node);
         return;
     }
-    place = place_of(c, (g->flags & PROTO_WATCH_PREV_KV) != 0);
+    place = place_of(c, wants_prev);
+    g->misses_prev = g->misses_prev || (wants_prev && c->misses_prev);
     if (g->hit_count == g->hit_cap) {
         g->hit_cap = g->hit_cap * 2 + 4;
         g->hits = xreallocarray(g->hits, g->hit_cap, sizeof(g->hits[0]));
@@ -169,6 +175,7 @@ void watch_hub_forget_hits(struct watch_hub *hub)
         struct watch_group *g = LIST_ENTRY(node, struct watch_group, touched_node);
 
         g->hit_count = g->hit_bytes = 0;
+        g->misses_prev = false;
         if (g->hit_cap > HITS_KEEP) {
             free(g->hits);
             g->hits = NULL;
@@ -191,6 +198,7 @@ static bool match(struct chunk *c)
             return false;
         c->event = watch_log_at(c->hub->args.log, place);
         c->plain = c->with_prev = NOT_IN_TABLE;
+        c->misses_prev = false;
         watch_ranges_match(&c->hub->ranges, c->event.key, on_match, c);
     }
     return true;
@@ -221,7 +229,7 @@ static void give(struct chunk *chunk, struct watch_cohort *c, size_t skip, size_
 
     /* gatewayd relies on a watcher's revisions never going back. */
     assert(hit_revision(chunk, c->group, skip) >= MAX(c->next, hub->head + 1));
-    if (!chunk->only_fall && watch_stream_has_credit(hub, c->stream) &&
+    if (!chunk->only_fall && !c->group->misses_prev && watch_stream_has_credit(hub, c->stream) &&
         (c->count == 1 || bytes * c->count <= COHORT_BYTES_MAX) &&
         hub->table.len + hub->slice.len + hub->ids.len + list_bytes <= MESSAGE_BYTES_MAX) {
         buf_append(&hub->ids, c->ids, list_bytes);
@@ -229,6 +237,7 @@ static void give(struct chunk *chunk, struct watch_cohort *c, size_t skip, size_
         return;
     }
     c->next = hit_revision(chunk, c->group, skip);
+    c->missed_prev = c->group->misses_prev;
     list_remove(&c->node);
     list_push_back(&hub->fell, &c->node);
 }

@@ -1,5 +1,5 @@
-/* Shared by watch.c (watchers, streams, cohorts), watch_dispatch.c (new events) and
- * watch_history.c (old ones). */
+/* Shared by watch.c (watchers, streams, cohorts), watch_dispatch.c (new events),
+ * watch_history.c (old ones) and watch_reader.c (those on the disk). */
 #ifndef CONCLAVE_STORED_WATCH_INTERNAL_H
 #define CONCLAVE_STORED_WATCH_INTERNAL_H
 
@@ -12,6 +12,7 @@
 #include "lib/util/list.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
+#include "stored/kv/kv_load.h"
 #include "stored/watch/watch.h"
 #include "stored/watch/watch_log.h"
 #include "stored/watch/watch_ranges.h"
@@ -31,6 +32,7 @@ struct watch_group {
     uint32_t *hits;
     size_t hit_count, hit_cap;
     size_t hit_bytes;
+    bool misses_prev; /* A previous value is on the disk, so its cohorts fall behind. */
 };
 
 /* Clients take turns at the history, and so do the streams of a client. */
@@ -50,6 +52,16 @@ struct watch_stream {
     struct buf identity; /* of its last watcher that had one */
     uint64_t sent_units, acked_units;
     uint64_t progress_ms; /* of the last acknowledgement, or when something was sent first */
+    uint32_t reader_count;
+    uint32_t skipped_count; /* readers that were found waiting, in a row */
+};
+
+/* What jobs read from the engine for a cohort that is behind. */
+struct watch_reader {
+    struct list node; /* in hub.readers */
+    struct watch_cohort *cohort;
+    struct kv_loads loads;
+    struct kv_log_piece *piece;
 };
 
 /* Watchers of one group and stream with the same place. */
@@ -61,6 +73,8 @@ struct watch_cohort {
     bool at_head;
     bool joined;           /* at the head and in hub.heads: its `next` is hub.head + 1 */
     bool part_open;        /* a revision was sent in part */
+    bool missed_prev;      /* That is why it is behind, so it gets what it would have at the head. */
+    struct watch_reader *reader; /* NULL: it needs nothing from the disk */
     uint8_t narrow_slices; /* until the next long walk of the index (watch_history.c) */
     int64_t next;          /* at the head and not joined: nothing below it is wanted */
     uint32_t next_sub;
@@ -82,6 +96,9 @@ struct watch_hub {
     struct list runnable; /* struct watch_client.node */
     struct list waiting;  /* struct watch_stream.node: for the engine to write */
     size_t behind_count;  /* watchers */
+    struct list readers;
+    size_t reader_count;
+    bool lacks_readers, has_freed_reader; /* in this call of watch_hub_work */
     uint64_t unacked_units;
     uint64_t now_ms;
     size_t drop_pos; /* in streams: those before it were dropped */
@@ -137,8 +154,16 @@ static inline bool watch_event_creates(const struct kv_event *e)
 }
 
 /* One slice for a cohort that is behind, which may free it. 1: made progress; 0: it waits for the
- * engine to write; negative errno. */
+ * engine; negative errno. */
 int watch_history_step(struct watch_hub *hub, struct watch_cohort *c);
+
+/* Gives the cohort a reader, unless it has one. Returns NULL while the hub has too many. */
+struct watch_reader *watch_reader_get(struct watch_hub *hub, struct watch_cohort *c);
+/* Frees the cohort's reader, if it has one. */
+void watch_reader_drop(struct watch_hub *hub, struct watch_cohort *c);
+bool watch_reader_waits(const struct watch_reader *reader);
+/* Moves the cohorts whose records have arrived to the front of their streams. */
+void watch_readers_wake(struct watch_hub *hub);
 
 /* Answers the requests for progress that have waited for the head. */
 void watch_hub_tell_progress(struct watch_hub *hub);

@@ -248,7 +248,7 @@ bool stored_watch_work(struct stored_watch *watch)
         }
         if (r > 0 || more > 0)
             stored_turn_request(watch->args.turn);
-        events_left = events_left || more > 0;
+        events_left = events_left || more > 0 || watch_hub_reads_history(hub);
     }
     trim_log(watch);
     return events_left;
@@ -278,7 +278,10 @@ void stored_watch_state_open(struct stored_watch *watch)
 
 void stored_watch_state_close(struct stored_watch *watch)
 {
-
+    for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
+        watch_hub_drop_readers(watch->lanes[i].hub);
+        watch_hub_drop_readers(watch->lanes[i].dropped);
+    }
     watch_log_attach(watch->log, NULL);
 }
 
