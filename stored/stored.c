@@ -141,6 +141,34 @@ static void make_services(struct stored *s)
     });
 }
 
+/* Replaces one of the two parts of the status line. */
+static void show_status(struct stored *s, char **part, const char *new_text)
+{
+    CLEANUP(freep) char *text = NULL;
+
+    free(*part);
+    *part = *new_text != '\0' ? xstrdup(new_text) : NULL;
+    text = xasprintf("%s%s%s", s->alarms_text != NULL ? s->alarms_text : "",
+                     s->alarms_text != NULL && s->progress_text != NULL ? ", " : "",
+                     s->progress_text != NULL ? s->progress_text : "");
+    if (s->args.status != NULL)
+        s->args.status(s->args.user, text);
+}
+
+static void on_alarms(void *user, const char *text)
+{
+    struct stored *s = user;
+
+    show_status(s, &s->alarms_text, text);
+}
+
+static void on_progress(void *user, const char *text)
+{
+    struct stored *s = user;
+
+    show_status(s, &s->progress_text, text);
+}
+
 static void make_upkeep(struct stored *s)
 {
     s->space = stored_space_new(&(struct stored_space_args){
@@ -150,8 +178,8 @@ static void make_upkeep(struct stored *s)
         .state = s->state,
         .raftd = s->raftd,
         .gateways = s->gateways,
-        .status = s->args.status,
-        .user = s->args.user,
+        .status = on_alarms,
+        .user = s,
     });
     s->offsite_mark = stored_offsite_mark_new(&(struct stored_offsite_mark_args){
         .loop = s->args.loop,
@@ -209,11 +237,9 @@ static void make_upkeep(struct stored *s)
         .checkpoint = s->checkpoint,
     });
     s->contents = stored_contents_new(&(struct stored_contents_args){
-        .loop = s->args.loop,
         .turn = s->turn,
         .state = s->state,
         .raftd = s->raftd,
-        .space = s->space,
     });
     s->defragment = stored_defragment_new(&(struct stored_defragment_args){
         .loop = s->args.loop,
@@ -228,6 +254,8 @@ static void make_upkeep(struct stored *s)
 static void make_transfer(struct stored *s)
 {
     s->transfer = stored_transfer_new(&(struct stored_transfer_args){
+        .status = on_progress,
+        .user = s,
         .loop = s->args.loop,
         .conf = s->args.conf,
         .turn = s->turn,
@@ -401,6 +429,8 @@ void stored_close(struct stored *s)
     stored_apply_free(s->apply);
     stored_report_free(s->report);
     stored_transfer_free(s->transfer);
+    free(TAKE(s->alarms_text));
+    free(TAKE(s->progress_text));
     stored_defragment_free(s->defragment);
     stored_contents_free(s->contents);
     stored_scrub_free(s->scrub);

@@ -102,6 +102,7 @@ struct stored {
     struct stored_report *report;
     struct stored_apply *apply;
     struct stored_status *status;
+    char *alarms_text, *progress_text; /* the parts of the status line; NULL: empty */
     struct stored_usage *usage;
     struct stored_reads *reads;
 };

@@ -13,17 +13,10 @@
 #include "lib/survey/verdict.h"
 #include "lib/util/buf.h"
 #include "lib/util/pod.h"
+#include "lib/util/progress_text.h"
 #include "lib/util/xmalloc.h"
 
-enum { COLUMNS = 7, PROBLEMS_SHOWN = 6, NAMES_SHOWN = 8, MIB = 1 << 20, GIB = 1 << 30 };
-
-static char *size_text(int64_t bytes)
-{
-    if (bytes < MIB)
-        return xasprintf("%.1f KiB", (double)bytes / 1024);
-    return bytes >= GIB ? xasprintf("%.1f GiB", (double)bytes / GIB)
-                        : xasprintf("%.1f MiB", (double)bytes / MIB);
-}
+enum { COLUMNS = 7, PROBLEMS_SHOWN = 6, NAMES_SHOWN = 8 };
 
 static void put_time(struct buf *b, int64_t when)
 {
@@ -189,6 +182,21 @@ static void put_quota(struct buf *b, const struct survey *s)
                     100 * share_of(fullest));
 }
 
+static void put_transfers(struct buf *b, const struct survey *s)
+{
+    const char *title = "Transfers:";
+
+    FOR_EACH(m, s->members, s->member_count) {
+        struct transfer_fact t;
+
+        for (size_t kind = 0; facts_next_transfer(m->facts, &kind, &t); title = "") {
+            CLEANUP(freep) char *text = progress_text(t.bytes, t.total, t.remaining_s);
+
+            buf_appendf(b, "%-14s%s %s: %s\n", title, m->name, t.doing, text);
+        }
+    }
+}
+
 static void put_backup(struct buf *b, const struct survey *s)
 {
     buf_appendf(b, "Last backup:  ");
@@ -318,6 +326,7 @@ static void put_cluster(struct buf *b, struct host_survey *host)
                 s->alarms.count > 0                        ? texts_join(&s->pool, &s->alarms, ", ")
                 : fact(s->replicated, M_ALARM_ACTIVE) == 0 ? "none"
                                                            : "unknown");
+    put_transfers(b, s);
     if (!in_pod() || !s->offsite.is_on) /* A pod makes no local backups. */
         put_backup(b, s);
     put_offsite(b, host);

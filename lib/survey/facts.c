@@ -132,6 +132,35 @@ int64_t facts_disk_free(const struct facts *f, const char *dir)
     return count_of(fact_at(f, M_DISK_FREE, labels));
 }
 
+static uint64_t transfer_gauge(const struct facts *f, enum metric m, const char *kind)
+{
+    char labels[32];
+    double value;
+
+    snprintf(labels, sizeof(labels), "kind=\"%s\"", kind);
+    value = fact_at(f, m, labels);
+    return value > 0 && value < (double)INT64_MAX ? (uint64_t)value : 0;
+}
+
+bool facts_next_transfer(const struct facts *f, size_t *position, struct transfer_fact *ret)
+{
+    static const struct transfer_fact kinds[] = {
+        {.kind = "receive", .doing = "receives the keyspace"},
+        {.kind = "send", .doing = "sends its keyspace to a member"},
+        {.kind = "snapshot", .doing = "sends a snapshot to a client"},
+    };
+
+    while (*position < ARRAY_LEN(kinds)) {
+        *ret = kinds[(*position)++];
+        ret->bytes = transfer_gauge(f, M_TRANSFER_DONE, ret->kind);
+        ret->total = transfer_gauge(f, M_TRANSFER_SIZE, ret->kind);
+        ret->remaining_s = transfer_gauge(f, M_TRANSFER_REMAINING, ret->kind);
+        if (ret->bytes > 0)
+            return true;
+    }
+    return false;
+}
+
 int64_t facts_certificate_expiry(const struct facts *f)
 {
     int64_t first = count_of(fmin(fmin(fact(f, M_CLIENT_EXPIRY), fact(f, M_PEER_EXPIRY)),

@@ -52,6 +52,14 @@ int64_t facts_certificate_expiry(const struct facts *f);
 /* Its clock minus this host's. A slow response is no offset. NAN: unknown. */
 double facts_clock_offset_s(const struct facts *f);
 
+/* A running transfer of the keyspace. A total or a time of 0 is unknown. */
+struct transfer_fact {
+    const char *kind, *doing; /* "send", "sends its keyspace to a member" */
+    uint64_t bytes, total, remaining_s;
+};
+/* for (size_t position = 0; facts_next_transfer(f, &position, &t);) */
+bool facts_next_transfer(const struct facts *f, size_t *position, struct transfer_fact *ret);
+
 /* Appends the lines of `page` that metrics.def names. */
 void facts_select(struct bytes page, struct buf *out);
 /* The route for only those lines, for slow links. Other servers ignore the query. */

@@ -76,6 +76,23 @@ static json_t *describe_ports(const struct survey_member *m)
     return all;
 }
 
+/* The key is there only while the member has a transfer. */
+static void put_transfers(json_t *o, const struct facts *f)
+{
+    struct transfer_fact t;
+
+    for (size_t position = 0; facts_next_transfer(f, &position, &t);) {
+        json_t *one = json_pack("{ss}", "kind", t.kind);
+
+        put_count(one, "done_bytes", (int64_t)t.bytes);
+        put_count(one, "size_bytes", t.total > 0 ? (int64_t)t.total : -1);
+        put_count(one, "remaining_seconds", t.remaining_s > 0 ? (int64_t)t.remaining_s : -1);
+        if (json_object_get(o, "transfers") == NULL)
+            json_object_set_new(o, "transfers", json_array());
+        json_array_append_new(json_object_get(o, "transfers"), one);
+    }
+}
+
 static json_t *describe_member(const struct survey_member *m)
 {
     json_t *o = json_pack("{ss ss sb so so so}", "role", survey_role_name(m), "state",
@@ -96,6 +113,7 @@ static json_t *describe_member(const struct survey_member *m)
     put_count(o, "last_backup", m->last_backup);
     put_flag(o, "open_to_clients", m->facts, M_OPEN_TO_CLIENTS);
     put_flag(o, "open_to_peers", m->facts, M_OPEN_TO_PEERS);
+    put_transfers(o, m->facts);
     put_certificate(o, m->facts, survey_failure_of(m));
     if (survey_failure_of(m) != NULL)
         put_failure(o, survey_failure_of(m));

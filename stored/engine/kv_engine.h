@@ -33,7 +33,7 @@ struct kv_engine_job {
     void (*run)(void *arg);  /* on any thread */
     void (*done)(void *arg); /* on the loop thread, at the latest when the engine closes */
     void *arg;
-    const bool *cancelled; /* If it is true before the job begins, `run` is left out. */
+    const bool *cancelled;    /* If it is true before the job begins, `run` is left out. */
     struct engine_pace *pace; /* of the long job that this is a piece of; NULL: it starts at once */
 };
 

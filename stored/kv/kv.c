@@ -129,6 +129,7 @@ void kv_free(struct kv *kv)
     if (kv == NULL)
         return;
     assert(list_empty(&kv->pins));
+    assert(list_empty(&kv->reclaim.holds));
     kv_ending_drop(kv);
     kv_path_free(kv->path);
     kv_index_fini(&kv->index);

@@ -215,7 +215,8 @@ void kv_alarm_list(struct kv *kv, struct bytes alarm_request, const struct kv_he
                    struct buf *message);
 
 /* HashKVResponse in slices, etcd's algorithm over the records up to `revision` (0: current).
- * kv_hash_step: 1: call again, 0: message appended. */
+ * Steps read max_records from the index, and then start the pieces of a long job, which reads the
+ * engine. kv_hash_step: 1: call again, 0: message appended. */
 struct kv_hash;
 int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
                 struct kv_hash **ret_hash);
@@ -225,7 +226,10 @@ int kv_hash_new_cached(struct kv *kv, int64_t revision, const struct kv_header *
 int kv_hash_step(struct kv_hash *hash, size_t max_records, struct buf *message);
 /* Whether a step would do nothing until the engine has written or has ended a job. */
 bool kv_hash_waits(const struct kv_hash *hash);
-void kv_hash_free(struct kv_hash *hash);
+/* Whether it is still reading the index, and so keeps compaction from removing history. */
+bool kv_hash_holds_history(const struct kv_hash *hash);
+void kv_hash_hurry(struct kv_hash *hash); /* Its pieces then follow each other without pauses. */
+void kv_hash_free(struct kv_hash *hash);  /* Does not wait for the job. */
 
 /* ---- events: what a watcher is told (kv_events.c) ---- */
 
@@ -269,9 +273,11 @@ int kv_event_record(struct kv *kv, struct kv_loads *loads, const struct kv_event
                     struct buf *ret);
 /* Appends the KeyValue that the event replaced or deleted; nothing when there was none or when it
  * is compacted away. */
-int kv_event_prev(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main, struct buf *ret);
+int kv_event_prev(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main,
+                  struct buf *ret);
 /* The same, but a compacted KeyValue counts while it has not been removed. */
-int kv_event_prev_kept(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main, struct buf *ret);
+int kv_event_prev_kept(struct kv *kv, struct kv_loads *loads, struct bytes key, int64_t main,
+                       struct buf *ret);
 /* Appends WatchResponse.events (field 11) with one event. prev empty: none. */
 void kv_event_encode(const struct kv_event *event, struct bytes prev, struct buf *ret);
 
@@ -340,6 +346,8 @@ struct kv_view *kv_snapshot_view(struct kv_snapshot *s);
 /* False until the engine has written everything the snapshot contains; then kv_snapshot_step may
  * be called. */
 bool kv_snapshot_ready(struct kv_snapshot *s);
+/* About how large the stream is without the small tables, once it is ready. */
+uint64_t kv_snapshot_bytes(const struct kv_snapshot *s);
 /* Once this is false, the steps read only the engine and may run on another thread. */
 bool kv_snapshot_in_tables(const struct kv_snapshot *s);
 /* 1: more to come, 0: that was all (the last 32 bytes are the SHA-256 of everything before). */
@@ -355,6 +363,8 @@ int kv_restore_feed(struct kv_restore *r, struct bytes data); /* 0, -EBADMSG, -E
 /* Sequence handed to the engine last: wait for it to be written before more is fed (flow). */
 uint64_t kv_restore_sequence(const struct kv_restore *r);
 int kv_restore_finish(struct kv_restore *r, struct kv_snapshot_meta *ret_meta); /* 0 or -EBADMSG */
+/* About how large the whole stream is; 0: unknown. */
+uint64_t kv_restore_bytes(const struct kv_restore *r);
 /* What -EBADMSG was about, for the log. */
 const char *kv_restore_problem(const struct kv_restore *r);
 void kv_restore_free(struct kv_restore *r);

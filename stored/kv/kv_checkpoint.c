@@ -207,7 +207,8 @@ void kv_checkpoint_note_lease(struct kv *kv, const struct kv_entry *e)
 
 static void put_entry(struct kv_checkpoint *c, const struct kv_entry *e)
 {
-    const void *lease = e->mod_revision > c->pin.revision ? hmap_get(&c->leases, (uintptr_t)e) : NULL;
+    const void *lease =
+        e->mod_revision > c->pin.revision ? hmap_get(&c->leases, (uintptr_t)e) : NULL;
     struct kv_entry then;
     uint32_t cells;
 

@@ -1,8 +1,8 @@
 /*
  * The small buckets are copied when the export begins, leases in slices from then on
  * (lease_view.h); the large one, of revisions, comes from a kv_view, which sees the state of that
- * moment as long as it lives, as a reference to the tree of API 2 does. Both walks verify the view,
- * the first one before any byte is sent.
+ * moment as long as it lives, as a reference to the tree of API 2 does. The first walk takes the sizes
+ * from the index. The second reads and verifies the versions, so a corrupt store yields no complete file.
  *
  * A frozen state (kv_freeze.h) has to compare equal between members and at any time, so its file lacks
  * what still moves: the applied index, the time that leases have left, and the v2 history.
@@ -290,7 +290,7 @@ struct kv_export *kv_export_new(struct kv *kv)
     struct kv_export *e = xcalloc(1, sizeof(*e));
 
     assert(!kv->in_turn);
-    e->versions = kv_view_new(kv);
+    e->versions = kv_view_new(kv, KV_VIEW_FILE);
     e->revision = kv->revision;
     e->is_frozen = kv_freeze_index(kv) != 0;
     e->index = e->is_frozen ? kv_freeze_index(kv) : kv->applied_index;
@@ -389,16 +389,15 @@ static int give_version(struct kv_export *e)
 {
     uint8_t out[ETCD_TOMBSTONE_BYTES];
     struct kv_viewed v;
-    bool is_delete;
-    int r = kv_view_next(e->versions, &v);
+    int r = e->measured ? kv_view_next(e->versions, &v) : kv_view_next_size(e->versions, &v);
 
     if (r != 1)
         return r;
-    is_delete = v.record.len > 0 && v.record.data[0] == 0;
     etcd_revision_key(out, v.main, v.sub);
     bbolt_writer_add(e->writer,
-                     bytes_of(out, is_delete ? ETCD_TOMBSTONE_BYTES : ETCD_REVISION_BYTES),
-                     bytes_of(v.record.data + is_delete, v.record.len - is_delete));
+                     bytes_of(out, v.is_delete ? ETCD_TOMBSTONE_BYTES : ETCD_REVISION_BYTES),
+                     (struct bytes){e->measured ? v.record.data + v.is_delete : NULL,
+                                    v.record.len - v.is_delete});
     return 1;
 }
 
@@ -498,8 +497,6 @@ static int walk_on(struct kv_export *e)
     }
     if (!e->in_bucket) {
         bbolt_writer_begin(e->writer, bytes_str(etcd_bucket_names[e->bucket]));
-        if (e->bucket == ETCD_KEY)
-            kv_view_rewind(e->versions);
         e->in_bucket = true;
         e->next_lease = 0;
         return 1;
@@ -543,7 +540,7 @@ int64_t kv_export_revision(const struct kv_export *e)
     return e->revision;
 }
 
-int kv_export_produce(struct kv_export *e, size_t max_bytes, struct buf *out)
+static int produce(struct kv_export *e, size_t max_bytes, struct buf *out)
 {
     size_t at = out->len;
     struct bbolt_layout layout;
@@ -555,12 +552,14 @@ int kv_export_produce(struct kv_export *e, size_t max_bytes, struct buf *out)
         walk_begin(e, bbolt_writer_new(&e->layout, out));
     else
         bbolt_writer_redirect(e->writer, out);
+    kv_view_begin_piece(e->versions, max_bytes);
     while (r == 1 && out->len - at < max_bytes)
         r = walk_on(e);
+    kv_view_end_piece(e->versions);
     e->done = r == 0;
     if (e->done)
         bbolt_writer_finish(e->writer, &layout);
-    return r;
+    return r == -EAGAIN ? 1 : r;
 }
 
 int kv_export_step(struct kv_export *e, size_t max_bytes, struct buf *out)
@@ -571,12 +570,13 @@ int kv_export_step(struct kv_export *e, size_t max_bytes, struct buf *out)
 
     if (e->done)
         return 0;
-    r = kv_export_produce(e, max_bytes, out);
+    r = produce(e, max_bytes, out);
     if (r < 0)
         return r;
     if (e->sha == NULL)
         e->sha = sha256_new();
-    sha256_add(e->sha, bytes_of(out->data + at, out->len - at));
+    if (out->len > at)
+        sha256_add(e->sha, bytes_of(out->data + at, out->len - at));
     if (r == 0) {
         sha256_end(e->sha, digest);
         buf_append(out, digest, sizeof(digest));

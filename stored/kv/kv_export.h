@@ -36,10 +36,8 @@ bool kv_export_ready(struct kv_export *e);
 int kv_export_measure(struct kv_export *e, size_t max_records);
 /* Bytes of the file and the hash behind it; once measured. */
 uint64_t kv_export_total(const struct kv_export *e);
-/* Appends about max_bytes. 1: more to come; 0: that was all; negative errno. */
+/* Appends up to about max_bytes. 1: more to come; 0: that was all; negative errno. */
 int kv_export_step(struct kv_export *e, size_t max_bytes, struct buf *out);
-/* Instead of kv_export_step, for a caller that computes and appends the hash itself. */
-int kv_export_produce(struct kv_export *e, size_t max_bytes, struct buf *out);
 
 int64_t kv_export_revision(const struct kv_export *e);
 

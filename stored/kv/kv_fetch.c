@@ -215,10 +215,9 @@ int kv_fetch_take(struct kv_fetch *f, struct buf *out, struct kv_loan *ret_loan)
     if (!f->is_started && !kv_fetch_waits(f)) {
         f->is_started = f->job_running = true;
         f->kv->lender_count += f->lent.size > 0;
-        kv_engine_submit(f->engine, (struct kv_engine_job){.run = job_run,
-                                                           .done = job_done,
-                                                           .arg = f,
-                                                           .cancelled = &f->abandoned});
+        kv_engine_submit(
+            f->engine, (struct kv_engine_job){
+                           .run = job_run, .done = job_done, .arg = f, .cancelled = &f->abandoned});
     }
     if (kv_fetch_waits(f))
         return -EAGAIN;
@@ -226,9 +225,8 @@ int kv_fetch_take(struct kv_fetch *f, struct buf *out, struct kv_loan *ret_loan)
         return report(f->engine, f->result, f->last);
     buf_append(out, f->bytes.data, f->lent.offset);
     if (f->lent.size > 0) {
-        *ret_loan = (struct kv_loan){.offset = out->len,
-                                     .record = f->engine->ops->iter_value(f->lender),
-                                     .it = f->lender};
+        *ret_loan = (struct kv_loan){
+            .offset = out->len, .record = f->engine->ops->iter_value(f->lender), .it = f->lender};
         f->lender = NULL;
         buf_reserve(out, f->lent.size);
         out->len += f->lent.size;

@@ -17,22 +17,24 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
+#include "stored/engine/engine_pace.h"
 #include "stored/engine/kv_engine.h"
-#include "stored/kv/kv_scan.h"
+#include "stored/kv/kv_view.h"
 
 struct kv_hash {
     struct kv *kv;
-    struct kv_pin pin;
+    struct kv_pin pin; /* until the view has its own */
     struct kv_header header;
     int64_t revision, current, compact_revision;
-    int64_t scanned_revision; /* 0: keys are still being deleted in steps */
-    uint64_t needs_sequence, digest;
-    struct kv_scan *scan; /* NULL: the engine has not written enough yet */
+    bool is_cached; /* the result is to be remembered */
+    bool is_ready;  /* the view is */
+    bool job_running, abandoned, done;
+    struct engine_pace pace;
+
+    /* A running job owns the fields below. */
+    struct kv_view *view; /* NULL: keys are still being deleted in steps, or the result is known */
     uint32_t crc;
-    bool has_live_keys; /* at the hashed revision */
-    bool is_cached;     /* the result is to be remembered */
-    bool is_known;      /* it was */
-    bool done;
+    int result; /* 1: there are more versions */
 };
 
 static const struct kv_hash_result *find_result(const struct kv_hashes *hashes, int64_t revision)
@@ -76,17 +78,21 @@ static bool has_live_keys(const struct kv *kv, int64_t revision)
     return false;
 }
 
-/* The digest is known for the whole log, whenever no ending is under way. */
-static void fix_end(struct kv_hash *h)
+/*
+ * etcd's HashByRev counts a version at or below the compact revision when a read at the hashed
+ * revision sees it. Only when such a read sees no key at all it skips none: then everything that a
+ * compacted store still has counts.
+ */
+static void begin_view(struct kv_hash *h)
 {
     struct kv *kv = h->kv;
 
-    if (h->scanned_revision != 0 || kv_is_ending(kv))
+    if (h->view != NULL || kv_is_ending(kv))
         return;
-    h->scanned_revision = kv->revision;
-    h->needs_sequence = kv->sequence - 1;
-    h->digest = kv->extents.added;
-    h->has_live_keys = has_live_keys(kv, h->revision);
+    h->view =
+        kv_view_new_hashed(kv, h->compact_revision, h->revision,
+                           has_live_keys(kv, h->revision) ? h->revision : h->compact_revision);
+    kv_unpin(kv, &h->pin);
 }
 
 int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
@@ -106,9 +112,10 @@ int kv_hash_new(struct kv *kv, int64_t revision, const struct kv_header *header,
     h->current = kv->revision;
     h->compact_revision = kv->compact_revision;
     h->crc = crc32c(0, "key", 3); /* the name of etcd's bucket */
-    fix_end(h);
+    h->result = 1;
     h->pin.revision = kv->compact_revision;
     list_push_back(&kv->pins, &h->pin.node);
+    begin_view(h);
     *ret_hash = h;
     return OUT_OK;
 }
@@ -133,7 +140,7 @@ int kv_hash_new_cached(struct kv *kv, int64_t revision, const struct kv_header *
                           .current = kv->revision,
                           .compact_revision = known->compact_revision,
                           .crc = known->crc,
-                          .is_known = true};
+                          .is_ready = true};
     list_init(&h->pin.node);
     *ret_hash = h;
     return OUT_OK;
@@ -143,74 +150,88 @@ void kv_hash_free(struct kv_hash *h)
 {
     if (h == NULL)
         return;
-    list_remove(&h->pin.node);
-    kv_compact_wake(h->kv);
-    kv_scan_free(h->scan);
+    h->abandoned = true;
+    if (h->job_running)
+        return;
+    kv_unpin(h->kv, &h->pin);
+    kv_view_free(h->view);
     free(h);
 }
 
-static void add_version(struct kv_hash *h, int64_t main, uint32_t sub, struct bytes value)
+static void add_version(struct kv_hash *h, const struct kv_viewed *v)
 {
-    bool is_delete = value.len > 0 && value.data[0] == 0;
     uint8_t key[18] = {[8] = '_'};
 
-    wire_store_be64(key, (uint64_t)main);
-    wire_store_be64(key + 9, sub);
+    wire_store_be64(key, (uint64_t)v->main);
+    wire_store_be64(key + 9, v->sub);
     key[17] = 't';
-    h->crc = crc32c(h->crc, key, is_delete ? 18 : 17);
-    h->crc = crc32c(h->crc, value.data + is_delete, value.len - is_delete);
+    h->crc = crc32c(h->crc, key, v->is_delete ? 18 : 17);
+    h->crc = crc32c(h->crc, v->record.data + v->is_delete, v->record.len - v->is_delete);
 }
 
-/*
- * etcd's HashByRev counts a version at or below the compact revision when a read at the hashed
- * revision sees it. Only when such a read sees no key at all it skips none: then everything that a
- * compacted store still has counts.
- */
-static bool is_kept(const struct kv_hash *h, int64_t main, uint32_t sub, struct bytes value)
+static void job_run(void *arg)
 {
-    struct kv_record record;
-    const struct kv_entry *e;
+    struct kv_hash *h = arg;
+    struct kv_viewed v;
+    int r;
 
-    if (main > h->compact_revision)
-        return true;
-    if (kv_record_decode(value, &record) != 0)
-        return false;
-    e = kv_index_find(&h->kv->index, record.key);
-    return e != NULL &&
-           kv_entry_keeps(e, main, sub, h->has_live_keys ? h->revision : h->compact_revision);
+    kv_view_begin_piece(h->view, engine_pace_piece_bytes(&h->pace));
+    while ((r = kv_view_next(h->view, &v)) == 1)
+        add_version(h, &v);
+    kv_view_end_piece(h->view);
+    h->result = r == -EAGAIN ? 1 : r;
+}
+
+static void job_done(void *arg)
+{
+    struct kv_hash *h = arg;
+
+    h->job_running = false;
+    if (h->abandoned)
+        kv_hash_free(h);
 }
 
 bool kv_hash_waits(const struct kv_hash *h)
 {
-    if (h->is_known)
-        return false;
-    if (h->scanned_revision == 0)
-        return kv_is_ending(h->kv);
-    return h->scan != NULL ? kv_scan_waits(h->scan) : !kv_has_written(h->kv, h->needs_sequence);
+    if (h->is_ready)
+        return h->job_running;
+    return h->view != NULL ? kv_view_waits(h->view) : kv_is_ending(h->kv);
+}
+
+bool kv_hash_holds_history(const struct kv_hash *h)
+{
+    return !h->is_ready;
+}
+
+void kv_hash_hurry(struct kv_hash *h)
+{
+    h->pace.urgency = ENGINE_URGENT;
 }
 
 /* Returns 1 to be called again, 0 at the end, or a negative errno. */
 static int add_versions(struct kv_hash *h, size_t max_records)
 {
-    struct kv_scanned v;
-    int r = 1;
-
-    fix_end(h);
-    if (kv_hash_waits(h))
+    if (!h->is_ready) {
+        begin_view(h);
+        h->is_ready =
+            h->view != NULL && kv_view_prepare(h->view, max_records) && kv_view_ready(h->view);
+    }
+    if (!h->is_ready || h->job_running)
         return 1;
-    if (h->scan == NULL)
-        h->scan = kv_scan_new(&(struct kv_scan_args){.engine = h->kv->engine,
-                                                     .last = {h->scanned_revision, 0},
-                                                     .digest = h->digest - h->kv->extents.erased});
-    while (max_records-- > 0 && (r = kv_scan_next(h->scan, &v)) == 1)
-        if (v.main <= h->revision && is_kept(h, v.main, v.sub, v.data))
-            add_version(h, v.main, v.sub, v.data);
-    return r == -EAGAIN ? 1 : r;
+    if (h->result != 1)
+        return h->result;
+    h->job_running = true;
+    kv_engine_submit(h->kv->engine, (struct kv_engine_job){.run = job_run,
+                                                           .done = job_done,
+                                                           .arg = h,
+                                                           .cancelled = &h->abandoned,
+                                                           .pace = &h->pace});
+    return 1;
 }
 
 int kv_hash_step(struct kv_hash *h, size_t max_records, struct buf *message)
 {
-    int r = h->done || h->is_known ? 0 : add_versions(h, max_records);
+    int r = add_versions(h, max_records);
 
     if (h->done || r != 0)
         return r;

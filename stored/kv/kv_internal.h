@@ -17,6 +17,7 @@
 #ifndef CONCLAVE_STORED_KV_INTERNAL_H
 #define CONCLAVE_STORED_KV_INTERNAL_H
 
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -70,6 +71,13 @@ struct kv_pin {
     int64_t revision;
 };
 
+/* Revisions that a view has yet to read: the extents with any of them are not erased. */
+struct kv_hold {
+    struct list node;
+    _Atomic int64_t first_main; /* The reading thread raises it. */
+    int64_t last_main;
+};
+
 struct kv_handed {
     uint64_t sequence, index;
     int64_t revision;
@@ -106,6 +114,9 @@ struct kv_reclaim {
     enum kv_reclaim_goal goal;
     uint64_t needs_index; /* of a checkpoint in place, before the round is planned */
     struct kv_reclaim_run *run;
+    struct list holds;
+    bool is_owed; /* A hold has ended, and no round has been planned and completed since. */
+    bool pays;    /* The running round was planned without any hold. */
     uint64_t checkpoint_bytes;   /* of the latest file */
     uint64_t placed_batch_bytes; /* the checkpoint's own batch record, once a scan has met it */
     uint64_t secrets_index; /* Batch records up to here may have v2 values or password hashes. */
@@ -199,7 +210,7 @@ struct kv {
     uint64_t tree_changes;       /* and what v2.change_count was then */
     struct kv_position placed;   /* the checkpoint that a start would use; zero: none */
     struct kv_endings endings;
-    struct kv_path *path; /* of the next entry, while its compares are evaluated */
+    struct kv_path *path;        /* of the next entry, while its compares are evaluated */
     struct kv_loads entry_loads; /* the values that the next entry puts again */
     size_t lender_count;         /* kv_fetch.c */
     struct kv_sort_budget sort_budget;
@@ -578,6 +589,12 @@ uint64_t kv_hand_over(struct kv *kv, struct buf *batch); /* outside of a turn: i
 /* *ret_needs_index: of the checkpoint that must be in place first. */
 bool kv_reclaim_is_due(const struct kv *kv, enum kv_reclaim_goal goal, uint64_t *ret_needs_index);
 void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal);
+/* Whether a new view of so many bytes may hold extents. */
+bool kv_reclaim_may_hold(const struct kv *kv, uint64_t bytes);
+bool kv_reclaim_is_held(const struct kv *kv, size_t extent);
+/* These two are in kv_reclaim.c. Releasing is harmless for a hold that is in no list. */
+void kv_reclaim_hold(struct kv *kv, struct kv_hold *hold);
+void kv_reclaim_release(struct kv *kv, struct kv_hold *hold);
 /* Dead deletions of lower revisions hide no put in the extents before this one. */
 int64_t kv_reclaim_deletions_below(const struct kv *kv, size_t extent);
 

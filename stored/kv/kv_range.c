@@ -34,11 +34,11 @@
 #include "stored/kv/kv_orphans.h"
 
 enum {
-    WALK_SLICE = 4096,      /* keys looked at per slice: well under a millisecond */
-    SORT_COST = 4,          /* of a key that goes into or out of a window, in such keys */
-    COLD_SLICE = 256,       /* records read from the engine per slice */
+    WALK_SLICE = 4096,         /* keys looked at per slice: well under a millisecond */
+    SORT_COST = 4,             /* of a key that goes into or out of a window, in such keys */
+    COLD_SLICE = 256,          /* records read from the engine per slice */
     LENT_BYTES_MIN = 64 << 10, /* for a caller that copies the record anyway */
-    AHEAD = 16,             /* records whose memory is fetched while those before are copied */
+    AHEAD = 16,                /* records whose memory is fetched while those before are copied */
     NOW_BYTES_PER_KEY = 64, /* kv_range_now looks at one key for so many bytes that it may append */
     EARLY_LIMIT_MAX = 128,  /* The walk of COUNT fills a window of up to so many keys too. */
     LEASE_SHARE_MIN = 512,  /* A lease with a smaller share of all keys is not worth their walk. */

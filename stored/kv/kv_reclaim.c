@@ -54,16 +54,40 @@ struct erased {
     struct kv_position after, last;
 };
 
-void kv_reclaim_cancel(struct kv *kv)
+static void drop_run(struct kv *kv)
 {
     struct kv_reclaim_run *run = TAKE(kv->reclaim.run);
 
-    kv->reclaim.in_round = false;
     if (run == NULL)
         return;
     kv_scan_free(run->scan);
     buf_fini(&run->batch);
     free(run);
+}
+
+void kv_reclaim_cancel(struct kv *kv)
+{
+    kv->reclaim.in_round = false;
+    drop_run(kv);
+}
+
+void kv_reclaim_hold(struct kv *kv, struct kv_hold *hold)
+{
+    list_push_back(&kv->reclaim.holds, &hold->node);
+    if (kv->reclaim.run != NULL && kv->reclaim.run->scan != NULL)
+        drop_run(kv);
+    for (size_t i = 0; i < kv->extents.count; i++)
+        if (kv_reclaim_is_held(kv, i))
+            kv->extents.list[i].is_chosen = false;
+}
+
+void kv_reclaim_release(struct kv *kv, struct kv_hold *hold)
+{
+    if (list_empty(&hold->node))
+        return;
+    list_remove(&hold->node);
+    kv->reclaim.is_owed = true;
+    kv->reclaim.pays = false;
 }
 
 bool kv_reclaim_begin(struct kv *kv, enum kv_reclaim_goal goal)
@@ -106,6 +130,7 @@ static void begin_run(struct kv *kv, size_t first)
     run->deletions_below = kv_reclaim_deletions_below(kv, first);
     for (struct kv_extent *e = &x->list[first];
          e->is_chosen && run->part_count < RUN_EXTENTS_MAX && records < RUN_RECORDS_MAX; e++) {
+        assert(!kv_reclaim_is_held(kv, (size_t)(e - x->list)));
         e->is_chosen = false;
         run->parts[run->part_count++] = (struct part){.before = *e, .after.end = e->end};
         digest += e->digest;
@@ -122,8 +147,10 @@ static void begin_run(struct kv *kv, size_t first)
 
 static void begin_next(struct kv *kv)
 {
-    if (!kv->reclaim.is_planned)
+    if (!kv->reclaim.is_planned) {
         kv_reclaim_choose(kv, kv->reclaim.goal);
+        kv->reclaim.pays = list_empty(&kv->reclaim.holds);
+    }
     kv->reclaim.is_planned = true;
     for (size_t i = 0; i < kv->extents.count; i++) {
         if (kv->extents.list[i].is_chosen) {
@@ -132,6 +159,7 @@ static void begin_next(struct kv *kv)
         }
     }
     kv->reclaim.in_round = false;
+    kv->reclaim.is_owed = kv->reclaim.is_owed && !kv->reclaim.pays;
 }
 
 /* ---- scanning ---- */
@@ -259,7 +287,7 @@ static void erase_run(struct kv *kv)
 /* The deletes are durable. What was dropped since the scan began may have been left. */
 static void settle_run(struct kv *kv)
 {
-    struct kv_reclaim_run *run = TAKE(kv->reclaim.run);
+    const struct kv_reclaim_run *run = kv->reclaim.run;
 
     for (size_t i = 0; i < run->part_count; i++) {
         const struct part *p = &run->parts[i];
@@ -269,8 +297,7 @@ static void settle_run(struct kv *kv)
         e->dead_deletion_bytes += p->after.dead_deletion_bytes - p->before.dead_deletion_bytes;
         e->erased_revision = run->compacted;
     }
-    buf_fini(&run->batch);
-    free(run);
+    drop_run(kv);
 }
 
 static int scan_some(struct kv *kv, size_t max_records)

@@ -53,7 +53,8 @@ void kv_reclaim_visit_all(const struct kv *kv, kv_range_visitor visit, void *use
 struct kv_reclaim_stats {
     uint64_t stored_bytes;    /* of all records in the engine, and the checkpoint */
     uint64_t garbage_bytes;   /* of those */
-    uint64_t cheap_bytes;     /* of that: in extents that are mostly garbage */
+    uint64_t viewed_bytes;    /* of that: what has to wait for a snapshot or a hash */
+    uint64_t cheap_bytes;     /* of the rest: in extents that are mostly garbage */
     uint64_t reclaimed_bytes; /* erased by this process */
 };
 struct kv_reclaim_stats kv_reclaim_stats(const struct kv *kv);

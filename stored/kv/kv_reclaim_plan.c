@@ -4,6 +4,8 @@
  * Erasing makes LevelDB rewrite what is still needed around it. So garbage accumulates up to a
  * budget that grows with the store, and a round then takes the extents where it is densest. Those
  * hold at least half of it, so each byte that is freed costs a bounded number of rewritten ones.
+ *
+ * Garbage that has to wait for a view counts as needed, so that it causes no useless rounds.
  */
 #include "stored/kv/kv_internal.h"
 
@@ -19,6 +21,7 @@ enum {
 
 struct survey {
     uint64_t needed_bytes, garbage_bytes;
+    uint64_t viewed_bytes;         /* of needed_bytes */
     uint64_t held_bytes;           /* garbage: deletions that wait for earlier extents */
     uint64_t unplaced_bytes;       /* garbage after the checkpoint in place */
     uint64_t cheap_bytes;          /* garbage in extents where it has CHEAP_SHARE */
@@ -28,7 +31,7 @@ struct survey {
 
 /* One extent's garbage. The counts of dead bytes may be too high. */
 struct garbage {
-    uint64_t erasable_bytes, held_bytes;
+    uint64_t erasable_bytes, held_bytes, viewed_bytes;
     size_t share;
 };
 
@@ -51,6 +54,23 @@ static uint64_t extent_bytes(const struct kv_extent *e)
     return e->version_bytes + e->batch_bytes;
 }
 
+bool kv_reclaim_is_held(const struct kv *kv, size_t extent)
+{
+    LIST_FOREACH(it, &kv->reclaim.holds) {
+        const struct kv_hold *hold = LIST_ENTRY(it, struct kv_hold, node);
+
+        if (kv->extents.list[extent].end.revision >= hold->first_main &&
+            kv_extents_start(&kv->extents, extent).revision < hold->last_main)
+            return true;
+    }
+    return false;
+}
+
+static bool is_held(const struct kv *kv, const struct kv_extent *e)
+{
+    return kv_reclaim_is_held(kv, (size_t)(e - kv->extents.list));
+}
+
 static struct garbage garbage_of(const struct kv *kv, const struct kv_extent *e,
                                  int64_t deletions_below)
 {
@@ -64,6 +84,10 @@ static struct garbage garbage_of(const struct kv *kv, const struct kv_extent *e,
         g.erasable_bytes += deletions;
     else
         g.held_bytes = deletions;
+    if (is_held(kv, e))
+        return (struct garbage){.viewed_bytes = g.erasable_bytes + g.held_bytes};
+    if (!list_empty(&kv->reclaim.holds)) /* The puts that they wait for may be held. */
+        g = (struct garbage){.erasable_bytes = g.erasable_bytes, .viewed_bytes = g.held_bytes};
     g.share = g.erasable_bytes * SHARES / MAX(extent_bytes(e), 1);
     return g;
 }
@@ -76,7 +100,7 @@ static bool is_placed(const struct kv *kv, const struct kv_extent *e)
 static bool is_small(const struct kv *kv, const struct kv_extent *e)
 {
     return is_placed(kv, e) && extent_bytes(e) < kv->extents.bytes_max / SMALL_EXTENT_PART &&
-           e->version_count < KV_EXTENT_RECORDS / SMALL_EXTENT_PART;
+           e->version_count < KV_EXTENT_RECORDS / SMALL_EXTENT_PART && !is_held(kv, e);
 }
 
 static struct survey survey(const struct kv *kv)
@@ -90,6 +114,7 @@ static struct survey survey(const struct kv *kv)
 
         s.garbage_bytes += g.erasable_bytes + g.held_bytes;
         s.needed_bytes += extent_bytes(e) - g.erasable_bytes - g.held_bytes;
+        s.viewed_bytes += g.viewed_bytes;
         s.cheap_bytes += g.share >= CHEAP_SHARE ? g.erasable_bytes : 0;
         s.joinable_count += i > 0 && is_small(kv, e - 1) && is_small(kv, e);
         if (is_placed(kv, e)) {
@@ -135,6 +160,22 @@ bool kv_reclaim_is_due(const struct kv *kv, enum kv_reclaim_goal goal, uint64_t 
     return goal == KV_RECLAIM_ALL || is_over || is_cheap || s.joinable_count > SMALL_EXTENTS_MAX;
 }
 
+/* Holds that overlap or follow each other could keep the garbage forever. Once that is over the
+ * budget, a new one therefore has to wait for a round. A small view costs little either way. */
+bool kv_reclaim_may_hold(const struct kv *kv, uint64_t bytes)
+{
+    const struct kv_reclaim *r = &kv->reclaim;
+    struct survey s;
+
+    if (bytes < r->slack_bytes || (r->in_round && r->goal == KV_RECLAIM_ALL))
+        return false;
+    if (list_empty(&r->holds) && !r->is_owed)
+        return true;
+    s = survey(kv);
+    s.needed_bytes -= s.viewed_bytes;
+    return s.garbage_bytes + s.viewed_bytes <= budget_bytes(kv, &s);
+}
+
 /* The highest share from which on the extents hold half of the erasable garbage. */
 static size_t share_for_half(const struct survey *s)
 {
@@ -176,7 +217,7 @@ void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal)
                            (g.erasable_bytes > 0 && g.share >= share);
         else
             e->is_chosen = g.erasable_bytes > 0 && g.share >= share;
-        e->is_chosen = e->is_chosen || is_joinable;
+        e->is_chosen = (e->is_chosen || is_joinable) && !is_held(kv, e);
         below = lower_deletions_below(below, e);
     }
 }
@@ -188,7 +229,8 @@ struct kv_reclaim_stats kv_reclaim_stats(const struct kv *kv)
     return (struct kv_reclaim_stats){
         .stored_bytes =
             s.needed_bytes + s.garbage_bytes + kv->reclaim.checkpoint_bytes + kv_tables_bytes(kv),
-        .garbage_bytes = s.garbage_bytes,
+        .garbage_bytes = s.garbage_bytes + s.viewed_bytes,
+        .viewed_bytes = s.viewed_bytes,
         .cheap_bytes = s.cheap_bytes,
         .reclaimed_bytes = kv->reclaim.reclaimed_bytes,
     };

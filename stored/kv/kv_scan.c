@@ -8,6 +8,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "stored/engine/engine_pace.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_internal.h"
 
@@ -21,6 +22,7 @@ struct kv_scan {
     struct buf chunk;
     struct wire_reader unread; /* of the chunk */
     bool job_running, abandoned;
+    struct engine_pace pace; /* a copy, because an abandoned job outlives the caller's */
 
     /* A running job owns the fields below. */
     struct kv_engine_iter *it;
@@ -37,7 +39,6 @@ static void copy_record(struct kv_scan *s, struct bytes key, struct bytes value)
 
     if (kv_record_key_parse(key, &v.main, &v.sub)) {
         v.hash = kv_version_hash(v.main, v.sub, value);
-        v.data = value;
         s->digest += v.hash;
         if (s->args.detail == KV_SCAN_KEYS && kv_record_decode(value, &record) == 0) {
             v.data = record.key;
@@ -59,6 +60,7 @@ static bool copy_records(struct kv_scan *s)
 {
     const struct kv_engine_ops *ops = s->args.engine->ops;
     uint8_t last[KV_BATCH_KEY_BYTES];
+    size_t max_bytes = s->args.pace != NULL ? engine_pace_piece_bytes(&s->pace) : READ_BYTES;
     size_t read_bytes = 0;
 
     kv_batch_key(last, s->args.last.revision, s->args.last.index);
@@ -67,7 +69,7 @@ static bool copy_records(struct kv_scan *s)
 
         if (bytes_cmp(key, bytes_of(last, sizeof(last))) > 0)
             return false;
-        if (s->ahead.len >= CHUNK_BYTES || read_bytes >= READ_BYTES)
+        if (s->ahead.len >= CHUNK_BYTES || read_bytes >= max_bytes)
             return true;
         copy_record(s, key, value);
         read_bytes += key.len + value.len;
@@ -104,15 +106,19 @@ static void read_ahead_done(void *arg)
     s->job_running = false;
     if (s->abandoned)
         kv_scan_free(s);
+    else if (s->args.pace != NULL)
+        *s->args.pace = s->pace;
 }
 
 static void submit(struct kv_scan *s)
 {
     s->job_running = true;
-    kv_engine_submit(s->args.engine, (struct kv_engine_job){.run = read_ahead,
-                                                            .done = read_ahead_done,
-                                                            .arg = s,
-                                                            .cancelled = &s->abandoned});
+    kv_engine_submit(s->args.engine,
+                     (struct kv_engine_job){.run = read_ahead,
+                                            .done = read_ahead_done,
+                                            .arg = s,
+                                            .cancelled = &s->abandoned,
+                                            .pace = s->args.pace != NULL ? &s->pace : NULL});
 }
 
 struct kv_scan *kv_scan_new(const struct kv_scan_args *args)
@@ -120,6 +126,8 @@ struct kv_scan *kv_scan_new(const struct kv_scan_args *args)
     struct kv_scan *s = xcalloc(1, sizeof(*s));
 
     s->args = *args;
+    if (args->pace != NULL)
+        s->pace = *args->pace;
     s->it = args->engine->ops->iter_new(args->engine, false);
     submit(s);
     return s;

@@ -13,20 +13,21 @@
 #include "lib/util/bytes.h"
 #include "stored/kv/kv_extent.h"
 
+struct engine_pace;
 struct kv_engine;
 struct kv_scan;
 
 enum kv_scan_detail {
-    KV_SCAN_VERSIONS, /* with their records */
-    KV_SCAN_KEYS,     /* versions with their keys alone, and batch records without their content */
-    KV_SCAN_NOTHING,  /* only the digest is checked */
+    KV_SCAN_KEYS,    /* versions with their keys alone, and batch records without their content */
+    KV_SCAN_NOTHING, /* only the digest is checked */
 };
 
 struct kv_scan_args {
     struct kv_engine *engine;
     struct kv_position after, last;
     enum kv_scan_detail detail;
-    uint64_t digest; /* that the versions must have */
+    uint64_t digest;          /* that the versions must have */
+    struct engine_pace *pace; /* borrowed until the scan is freed; NULL: there are no pauses */
 };
 
 struct kv_scanned {
@@ -35,7 +36,7 @@ struct kv_scanned {
     uint64_t hash;
     uint32_t sub, size;
     bool is_batch, is_delete;
-    struct bytes data; /* the record or the key; borrowed until the next call */
+    struct bytes data; /* the key; borrowed until the next call */
 };
 
 /* The scan sees what the engine has written by now. */

@@ -6,6 +6,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "stored/engine/engine_pace.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/kv_scan.h"
 
@@ -14,6 +15,7 @@ struct kv_scrub {
     struct kv_position done, last;
     struct kv_scan *scan;
     uint64_t scan_bytes;
+    struct engine_pace pace;
 };
 
 struct kv_scrub *kv_scrub_new(struct kv *kv)
@@ -21,6 +23,7 @@ struct kv_scrub *kv_scrub_new(struct kv *kv)
     struct kv_scrub *s = xcalloc(1, sizeof(*s));
 
     s->kv = kv;
+    s->pace.urgency = ENGINE_PATIENT;
     s->last = kv_position_now(kv);
     return s;
 }
@@ -48,7 +51,8 @@ static bool begin_scan(struct kv_scrub *s)
                                                  .after = kv_extents_start(&kv->extents, i),
                                                  .last = end,
                                                  .detail = KV_SCAN_NOTHING,
-                                                 .digest = e->digest});
+                                                 .digest = e->digest,
+                                                 .pace = &s->pace});
     s->scan_bytes = e->version_bytes + e->batch_bytes;
     s->done = end;
     return true;

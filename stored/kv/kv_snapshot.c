@@ -7,7 +7,8 @@
  *
  * The SHA-256 only shows that the bytes arrived as they were read. So the sender verifies what it reads
  * (kv_view.h), and the head's prev_hash has a digest of the sender's index, with which the receiver
- * compares the versions. Earlier releases send 0 there, and ignore it.
+ * compares the versions. Its prev_index has the size of the versions' frames, for the receiver's progress.
+ * Earlier releases may send 0 in either, and ignore it.
  *
  * The receiver writes the base record last and only when the hash is right. Without it an opened
  * store is empty, so half a transfer can never pass for a state. It also refuses whatever kv_open
@@ -42,7 +43,7 @@ struct kv_snapshot {
     struct sha256 *sha;
     struct kv_tables_writer tables; /* until all of it was sent */
     struct buf frame;
-    bool head_done, tables_done, versions_begun, done;
+    bool head_done, tables_done, done;
 };
 
 struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_meta)
@@ -50,7 +51,7 @@ struct kv_snapshot *kv_snapshot_new(struct kv *kv, struct kv_snapshot_meta *ret_
     struct kv_snapshot *s = xcalloc(1, sizeof(*s));
 
     assert(!kv->in_turn);
-    s->view = kv_view_new(kv);
+    s->view = kv_view_new(kv, KV_VIEW_STREAM);
     s->meta = (struct kv_snapshot_meta){
         .index = kv->applied_index,
         .term = kv->applied_term,
@@ -85,6 +86,13 @@ bool kv_snapshot_ready(struct kv_snapshot *s)
     return kv_view_ready(s->view);
 }
 
+uint64_t kv_snapshot_bytes(const struct kv_snapshot *s)
+{
+    struct kv_view_totals totals = kv_view_totals(s->view);
+
+    return totals.record_bytes + totals.count * (2 * sizeof(uint32_t) + KV_RECORD_KEY_BYTES);
+}
+
 /* Never 0, which stands for none. */
 static uint64_t announced(uint64_t list_digest)
 {
@@ -96,14 +104,16 @@ static void fill_head(struct kv_snapshot *s)
     wire_put_u32(&s->frame, SNAPSHOT_MAGIC);
     wire_put_u32(&s->frame, SNAPSHOT_VERSION);
     wire_put_u64(&s->frame, s->meta.index);
-    kv_batch_record_encode(&s->frame, &(struct kv_batch_record){
-                                          .is_base = true,
-                                          .prev_hash = announced(kv_view_list_digest(s->view)),
-                                          .hash = s->meta.chain_hash,
-                                          .term = s->meta.term,
-                                          .revision = s->meta.revision,
-                                          .compact_revision = s->meta.compact_revision,
-                                      });
+    kv_batch_record_encode(&s->frame,
+                           &(struct kv_batch_record){
+                               .is_base = true,
+                               .prev_index = kv_snapshot_bytes(s),
+                               .prev_hash = announced(kv_view_totals(s->view).list_digest),
+                               .hash = s->meta.chain_hash,
+                               .term = s->meta.term,
+                               .revision = s->meta.revision,
+                               .compact_revision = s->meta.compact_revision,
+                           });
 }
 
 static void put_frame(struct kv_snapshot *s, struct buf *out)
@@ -138,22 +148,20 @@ static int report_gap(struct kv_snapshot *s)
     struct kv_viewed v;
     int r;
 
+    kv_view_begin_piece(s->view, SIZE_MAX);
     do
         r = kv_view_next(s->view, &v);
     while (r == 1);
     return r < 0 ? r : -EBADMSG;
 }
 
-/* Fills a frame. Returns 1 if there may be more versions, 0 at the end, or a negative errno. */
+/* Fills a frame. Returns as kv_view_next does. */
 static int fill_frame(struct kv_snapshot *s)
 {
     uint8_t key[KV_RECORD_KEY_BYTES];
     struct kv_viewed v;
     int r = 1;
 
-    if (!s->versions_begun)
-        kv_view_rewind(s->view);
-    s->versions_begun = true;
     while (s->frame.len < FRAME_BYTES && (r = kv_view_next(s->view, &v)) == 1) {
         if (v.main > MAX(MAX(s->last_main, s->meta.compact_revision), 1) + 1)
             return report_gap(s);
@@ -189,13 +197,17 @@ int kv_snapshot_step(struct kv_snapshot *s, size_t max_bytes, struct buf *out)
             return 1;
         put_frame(s, out);
     }
-    while (r == 1 && out->len - at < max_bytes) {
+    if (!s->tables_done)
+        return 1;
+    kv_view_begin_piece(s->view, max_bytes);
+    while (r == 1) {
         r = fill_frame(s);
         if (s->frame.len > 0)
             put_frame(s, out);
     }
+    kv_view_end_piece(s->view);
     if (r != 0)
-        return r;
+        return r == -EAGAIN ? 1 : r;
     put_frame(s, out); /* the empty one */
     sha256_end(s->sha, digest);
     buf_append(out, digest, sizeof(digest));
@@ -223,6 +235,7 @@ struct kv_restore {
     int64_t last_main;
     uint32_t last_sub;
     uint64_t announced_digest, list_digest;
+    uint64_t announced_bytes;
     bool head_done, ended, complete;
     int result;
     const char *problem;
@@ -263,6 +276,11 @@ uint64_t kv_restore_sequence(const struct kv_restore *r)
     return r->sequence;
 }
 
+uint64_t kv_restore_bytes(const struct kv_restore *r)
+{
+    return r->announced_bytes;
+}
+
 const char *kv_restore_problem(const struct kv_restore *r)
 {
     return r->problem;
@@ -295,6 +313,7 @@ static int take_head(struct kv_restore *r, struct bytes payload)
     if (!kv_batch_record_is_sane(&base) || base.revision > KV_REVISION_MAX)
         return refuse(r, "its head names an impossible revision");
     r->announced_digest = base.prev_hash;
+    r->announced_bytes = base.prev_index;
     r->meta.term = base.term;
     r->meta.chain_hash = base.hash;
     r->meta.revision = base.revision;
@@ -363,6 +382,7 @@ static int take_record(struct kv_restore *r, struct bytes key, struct bytes valu
         return refuse(r, "a record in it has no place there");
     if (check_part(r, r->parts++, value) != 0)
         return refuse(r, "its tables are damaged");
+    r->announced_bytes += r->announced_bytes != 0 ? value.len : 0;
     return 0;
 }
 

@@ -31,7 +31,7 @@ enum {
     SLICE_NS = 1000000, /* per turn */
     GENTLE_SLICE_NS = 100000,
     HASH_RECORDS_PER_STEP = 100,
-    HASHING_MAX = 8,         /* at a time, because each has buffers of its own */
+    HASHING_MAX = 2,         /* at a time, because each lists the versions of all keys */
     PIECE_BYTES = 250 << 10, /* of a large value: gatewayd sends one while the next is copied */
 };
 

@@ -1,7 +1,7 @@
 /*
  * Ends responses in parts whose clients stall or read too slowly. Such a response is a view of the
  * past: a range keeps compaction from removing history, which counts toward the quota; a snapshot
- * keeps LevelDB's obsolete files on the disk; a v2 listing keeps old nodes in memory.
+ * keeps what it has not sent yet on the disk; a v2 listing keeps old nodes in memory.
  *
  * Each read has a debt. It grows while the read waits for its client, the faster the more harm the
  * read does, and reading pays it off. The read ends when the debt reaches read-stall-timeout. So
@@ -75,7 +75,8 @@ static const char *charge(struct stored_reads *reads, struct stored_read *read,
     uint64_t timeout_ms = reads->args.conf->read_stall_ns / 1000000;
     uint64_t read_bytes = MIN(read->acked_bytes - read->paid_bytes, (uint64_t)PAYOFF_BYTES);
     bool is_overtaken = compact_revision > read->held_revision && read->list == NULL;
-    bool holds_history = is_overtaken && read->export == NULL;
+    bool holds_history = is_overtaken && read->export == NULL &&
+                         (read->hash == NULL || kv_hash_holds_history(read->hash));
 
     if (holds_history && stored_space_awaited_bytes(reads->args.space) > 0)
         read->blocking_ms += TICK_MS;

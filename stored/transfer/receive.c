@@ -43,7 +43,8 @@ struct stored_snap_in {
     struct proto_snap_meta meta; /* conf_state not kept */
     struct engine_leveldb *engine;
     struct kv_restore *restore;
-    uint64_t received_bytes, acked_bytes;
+    struct progress progress;
+    uint64_t acked_bytes;
     uint64_t sequence;  /* the engine's last batch of this state */
     atomic_bool failed; /* set on any thread when the engine fails */
     struct loop_wake *failed_wake;
@@ -55,6 +56,7 @@ void snap_in_end(struct stored_transfer *transfer)
 
     if (in == NULL)
         return;
+    progress_end(transfer, &in->progress);
     kv_restore_free(in->restore);
     engine_leveldb_close(in->engine);
     loop_wake_free(in->failed_wake);
@@ -85,14 +87,14 @@ static void in_ack(struct stored_snap_in *in)
 {
     struct buf *b;
 
-    if (in->acked_bytes == in->received_bytes || engine_leveldb_is_full(in->engine))
+    if (in->acked_bytes == in->progress.bytes || engine_leveldb_is_full(in->engine))
         return;
     b = ipc_link_begin(stored_raftd_link(in->transfer->args.raftd), PROTO_SNAP_ACK, in->id);
     if (b == NULL)
         return;
-    proto_u64_encode(b, &(struct proto_u64){in->received_bytes});
+    proto_u64_encode(b, &(struct proto_u64){in->progress.bytes});
     ipc_link_end(stored_raftd_link(in->transfer->args.raftd));
-    in->acked_bytes = in->received_bytes;
+    in->acked_bytes = in->progress.bytes;
 }
 
 static void in_written(void *user, uint64_t sequence)
@@ -179,6 +181,7 @@ int snap_in_begin(struct stored_transfer *transfer, uint64_t id, struct bytes bo
     }
     in->restore = kv_restore_new(engine_leveldb_kv(in->engine));
     transfer->snap_in = in;
+    progress_begin(transfer, &in->progress, PROGRESS_RECEIVE);
     log_info("receiving the state at index %" PRIu64, meta.index);
     return 0;
 }
@@ -195,12 +198,13 @@ int snap_in_chunk(struct stored_transfer *transfer, uint64_t id, struct bytes bo
         return r;
     if (in == NULL || in->id != id || in->state != RECEIVING)
         return 0; /* The chunk belongs to a transfer that has ended. */
-    if (chunk.offset != in->received_bytes) {
+    if (chunk.offset != in->progress.bytes) {
         in_refuse(transfer, "a chunk is missing");
         return 0;
     }
     r = kv_restore_feed(in->restore, chunk.data);
-    in->received_bytes += chunk.data.len;
+    in->progress.bytes += chunk.data.len;
+    in->progress.total = kv_restore_bytes(in->restore);
     if (r == 0 && !chunk.last) {
         in_ack(in);
         return 0;
@@ -243,9 +247,10 @@ void snap_in_stage(struct stored_transfer *transfer)
         return;
     }
     in->state = STAGED;
+    progress_end(transfer, &in->progress);
     metrics_histogram_add(&transfer->received, loop_clock_ns() - in->begun_ns);
     log_info("received the state at index %" PRIu64 ": %" PRIu64 " bytes", in->meta.index,
-             in->received_bytes);
+             in->progress.bytes);
     answer(transfer, PROTO_SNAP_STAGED, in->id, OUT_OK);
 }
 

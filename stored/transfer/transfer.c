@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/messages.h"
 #include "lib/util/xmalloc.h"
@@ -67,6 +68,7 @@ void stored_transfer_metrics(const struct stored_transfer *transfer, struct buf 
     metrics_u64(b, "etcd_server_snapshot_apply_in_progress_total", "gauge",
                 "1 if the server is applying the incoming snapshot. 0 if none.",
                 transfer->snap_in != NULL);
+    progress_metrics(transfer, b);
 }
 
 bool stored_transfer_is_sending(const struct stored_transfer *transfer)
@@ -84,6 +86,8 @@ struct stored_transfer *stored_transfer_new(const struct stored_transfer_args *a
     struct stored_transfer *transfer = xcalloc(1, sizeof(*transfer));
 
     transfer->args = *args;
+    list_init(&transfer->progresses);
+    transfer->progress_timer = loop_timer_new(args->loop, "progress", progress_on_timer, transfer);
     transfer->snapshots = (struct metrics_histogram){.first_ns = 10000000, .buckets = 17};
     transfer->received = (struct metrics_histogram){.first_ns = 100000000, .buckets = 10};
     transfer->received_syncs = (struct metrics_histogram){.first_ns = 1000000, .buckets = 14};
@@ -95,5 +99,6 @@ void stored_transfer_free(struct stored_transfer *transfer)
     if (transfer == NULL)
         return;
     stored_transfer_down(transfer);
+    loop_timer_free(transfer->progress_timer);
     free(transfer);
 }

@@ -31,6 +31,8 @@ struct stored_transfer_args {
     struct stored_turn *turn;
     struct stored_state *state;
     struct stored_raftd *raftd;
+    void (*status)(void *user, const char *text); /* gets the progress, or ""; may be NULL */
+    void *user;
 };
 
 struct stored_transfer *stored_transfer_new(const struct stored_transfer_args *args);

@@ -6,6 +6,7 @@
 
 #include "lib/metrics/metrics.h"
 #include "lib/util/bytes.h"
+#include "lib/util/list.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/state/state.h"
 #include "stored/transfer/transfer.h"
@@ -15,6 +16,17 @@ struct kv_view;
 struct stored_snap_in;
 struct stored_snap_out;
 
+/* The status line shows the first kind of which there is a transfer. */
+enum progress_kind { PROGRESS_RECEIVE, PROGRESS_SEND, PROGRESS_EXPORT, PROGRESS_KINDS };
+
+struct progress {
+    uint64_t bytes, total; /* The transfer sets these two; a total of 0 is unknown. */
+    struct list node;
+    enum progress_kind kind;
+    uint64_t tick_count, ticked_ms, ticked_bytes;
+    uint64_t bytes_per_s, rate_count;
+};
+
 struct stored_transfer {
     struct stored_transfer_args args;
     struct stored_snap_out *snap_out; /* NULL: not sending */
@@ -22,6 +34,9 @@ struct stored_transfer {
     unsigned int export_count;
     struct metrics_histogram snapshots; /* durations of sending and of exports */
     struct metrics_histogram received, received_syncs;
+    struct list progresses; /* the oldest first */
+    struct loop_timer *progress_timer;
+    bool has_status;
 };
 
 static inline struct kv *kv_of(const struct stored_transfer *transfer)
@@ -33,6 +48,12 @@ static inline struct kv_engine *engine_of(const struct stored_transfer *transfer
 {
     return engine_leveldb_kv(stored_state_engine(transfer->args.state));
 }
+
+/* progress.c */
+void progress_begin(struct stored_transfer *transfer, struct progress *p, enum progress_kind kind);
+void progress_end(struct stored_transfer *transfer, struct progress *p); /* harmless if repeated */
+void progress_on_timer(void *user);
+void progress_metrics(const struct stored_transfer *transfer, struct buf *b);
 
 /* send.c */
 /* Reads the index for one time slice. Returns whether the view is complete. */

@@ -1,7 +1,7 @@
 /*
  * Decides when a checkpoint is due and takes it through these states:
  *
- *     idle --timer or entries--> PRODUCING (slices on the loop, file writes on a worker)
+ *     idle --timer or entries--> PRODUCING (slices on the loop, paced file writes on a worker)
  *          --> SYNCING (worker) --> WAITING for the engine --> RENAMING (worker)
  *          --> PLACED (the keyspace is told) --> idle
  *
@@ -33,6 +33,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
+#include "stored/engine/engine_pace.h"
+#include "stored/engine/kv_engine.h"
 #include "stored/kv/kv.h"
 #include "stored/state/state.h"
 #include "stored/state/stored_dir.h"
@@ -42,9 +44,9 @@
 
 enum {
     STEP_BYTES = 4 << 10,
-    BLOCK_BYTES = 1 << 20, /* handed to the worker at once */
-    GENTLE_BLOCK_BYTES = 128 << 10,
-    TABLES_PART_NS = 8000000,   /* between two parts of the small tables: 8 MB/s for LevelDB */
+    BLOCK_BYTES = 1 << 20, /* written at once at a stop */
+    TABLES_PART_BYTES =
+        128 << 10,              /* what a part of 64 KiB costs, because LevelDB merges it again */
     RETRY_NS = 2000000000,      /* after a failed write */
     POLL_MS = 1000,             /* between checks whether a checkpoint is due */
     KEYS_PER_CHANGE = 10,       /* a checkpoint is due after one change for every ten keys */
@@ -64,12 +66,14 @@ struct checkpoint_file {
     enum checkpoint_state state;
     struct kv_checkpoint *source;
     uint64_t index, changes, put_bytes;
-    uint64_t next_part_ns;
+    struct engine_pace pace;
+    size_t next_bytes; /* A piece is produced before the pace is asked, so it has the last size. */
+    size_t tables_bytes; /* since the last piece */
     int fd;
     char *tmp_path, *path;
     struct buf block;
     uint64_t bytes;
-    bool last_block, no_fsync, job_running;
+    bool last_block, no_fsync, job_running, cancelled;
     bool is_hurried; /* disk space waits for it */
     int result;
 };
@@ -149,11 +153,13 @@ static void job_run(void *arg)
 {
     struct checkpoint_file *c = arg;
 
+    c->next_bytes = c->pace.piece_bytes;
+    c->pace.piece_bytes = c->block.len + c->tables_bytes;
     if (c->state == RENAMING)
         c->result = replace_gently(c);
     else if (c->state == SYNCING)
         c->result = sync_file(c);
-    else
+    else if (c->block.len > 0)
         c->result = write_block_gently(c);
 }
 
@@ -166,6 +172,7 @@ static void drop(struct stored_checkpoint *cp)
     if (c == NULL)
         return;
     kv_checkpoint_free(TAKE(c->source));
+    c->cancelled = true;
     if (c->job_running)
         c->cp = NULL;
     else
@@ -195,6 +202,7 @@ static void job_done(void *arg)
     switch (c->state) {
     case PRODUCING:
         buf_clear(&c->block);
+        c->tables_bytes = 0;
         if (c->last_block)
             c->state = SYNCING;
         break;
@@ -224,29 +232,39 @@ static void submit(struct stored_checkpoint *cp)
                 &(struct loop_job){.run = job_run, .done = job_done, .arg = cp->file});
 }
 
-/* At a faster pace, LevelDB would have so much to merge that entries would have to wait. */
+static void submit_piece(struct stored_checkpoint *cp, struct checkpoint_file *c)
+{
+    if (c->is_hurried)
+        c->pace.urgency = ENGINE_URGENT;
+    else /* At a faster pace of the tables, LevelDB would have so much to merge that entries wait. */
+        c->pace.urgency = c->tables_bytes > 0 ? ENGINE_PATIENT : ENGINE_USUAL;
+    c->job_running = true;
+    kv_engine_submit(engine_leveldb_kv(stored_state_engine(cp->args.state)),
+                     (struct kv_engine_job){.run = job_run,
+                                            .done = job_done,
+                                            .arg = c,
+                                            .cancelled = &c->cancelled,
+                                            .pace = &c->pace});
+}
+
 static void produce_tables(struct stored_checkpoint *cp, struct checkpoint_file *c)
 {
-    uint64_t now = loop_clock_ns();
+    uint64_t deadline =
+        stored_state_takes_upkeep(cp->args.state) ? stored_turn_take_slice(cp->args.turn) : 0;
 
-    if (c->is_hurried) {
-        uint64_t deadline =
-            stored_state_takes_upkeep(cp->args.state) ? stored_turn_take_slice(cp->args.turn) : 0;
-
-        while (kv_checkpoint_in_tables(c->source) && loop_clock_ns() < deadline)
-            kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
-        return;
+    while (kv_checkpoint_in_tables(c->source) && c->tables_bytes < c->next_bytes &&
+           loop_clock_ns() < deadline) {
+        kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
+        c->tables_bytes += TABLES_PART_BYTES;
     }
-    if (now < c->next_part_ns)
-        return;
-    kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
-    c->next_part_ns = now + TABLES_PART_NS;
-    loop_timer_start(cp->timer, TABLES_PART_NS / 1000000 + 1, POLL_MS);
+    if (!kv_checkpoint_in_tables(c->source))
+        c->tables_bytes = 0;
+    else if (c->tables_bytes >= c->next_bytes)
+        submit_piece(cp, c);
 }
 
 static void produce(struct stored_checkpoint *cp, struct checkpoint_file *c)
 {
-    size_t block_bytes = stored_turn_is_gentle(cp->args.turn) ? GENTLE_BLOCK_BYTES : BLOCK_BYTES;
     uint64_t deadline;
     int r = 1;
 
@@ -255,7 +273,7 @@ static void produce(struct stored_checkpoint *cp, struct checkpoint_file *c)
         return;
     }
     deadline = stored_turn_take_slice(cp->args.turn);
-    while (r == 1 && c->block.len < block_bytes && loop_clock_ns() < deadline) {
+    while (r == 1 && c->block.len < c->next_bytes && loop_clock_ns() < deadline) {
         size_t before = c->block.len;
 
         r = kv_checkpoint_step(c->source, STEP_BYTES, &c->block);
@@ -271,8 +289,8 @@ static void produce(struct stored_checkpoint *cp, struct checkpoint_file *c)
         kv_checkpoint_free(TAKE(c->source));
         stored_state_release_checkpoint(cp->args.state);
     }
-    if (r == 0 || c->block.len >= block_bytes)
-        submit(cp);
+    if (r == 0 || c->block.len >= c->next_bytes)
+        submit_piece(cp, c);
 }
 
 static void advance(struct stored_checkpoint *cp)
@@ -333,6 +351,7 @@ static void begin(struct stored_checkpoint *cp)
     struct checkpoint_file *c = xcalloc(1, sizeof(*c));
 
     c->cp = cp;
+    c->next_bytes = ENGINE_PIECE_BYTES_MIN;
     paths_init(c, cp);
     c->source = kv_checkpoint_new(kv_of(cp));
     c->index = kv_checkpoint_index(c->source);

@@ -1,6 +1,6 @@
 /*
- * Reads the tree of API 2 from memory and then every version from the engine. The slices are
- * short, and have pauses between them unless something waits for the hash to end.
+ * Reads the tree of API 2 and the index in time slices, and then has a long job read every version
+ * from the engine.
  *
  * Earlier releases hash the tree only once the cluster has begun to write by API 2, which happens at
  * the same entry everywhere. Until then it goes into the bits of the metadata, which they lack.
@@ -22,37 +22,29 @@
 #include "lib/util/buf.h"
 #include "lib/util/crc32c.h"
 #include "lib/util/macros.h"
-#include "lib/util/processors.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"
-#include "stored/upkeep/space.h"
 #include "stored/v2/v2_state.h"
 #include "stored/v2/v2_store.h"
 
 enum {
-    SLICE_NS = 1000000,
-    PAUSE_MS = 4, /* The hash takes about a fifth of a processor, or of our smaller share. */
-    RECORDS_PER_STEP = 50,
+    RECORDS_PER_STEP = 200,
     TREE_BYTES_PER_STEP = 16 << 10,
-    SHORT_OF_SPACE_PERCENT = 80,
 };
 
 struct stored_contents {
     struct stored_contents_args args;
-    struct kv_hash *hash;     /* NULL: idle */
-    uint64_t index;           /* of the entry that asked */
-    int64_t compact_revision; /* as of that entry; no later compaction frees anything meanwhile */
-    uint64_t used_bytes;      /* of the quota, likewise */
-    bool has_given_way;       /* since the last complete hash */
+    struct kv_hash *hash; /* NULL: idle */
+    uint64_t index;       /* of the entry that asked */
+    bool has_given_way;   /* since the last complete hash */
     struct v2_state tree;
     bool tree_is_read;
     uint32_t tree_crc;
     uint64_t metadata_hash;
-    struct loop_timer *timer;
 };
 
 static void tell(struct stored_contents *contents, uint64_t index, uint64_t hash)
@@ -71,7 +63,6 @@ static void end(struct stored_contents *contents)
 {
     kv_hash_free(TAKE(contents->hash));
     v2_state_fini(&contents->tree);
-    loop_timer_stop(contents->timer);
 }
 
 /* Returns false if the slice ended before the whole tree was read. */
@@ -110,52 +101,26 @@ static uint32_t add_response(uint32_t crc, struct bytes response)
     return crc32c(crc, b.data, b.len);
 }
 
-static bool holds_compacted_history(const struct stored_contents *contents)
-{
-    struct kv_state state;
-
-    kv_get_state(stored_state_kv(contents->args.state), &state);
-    return state.compact_revision != contents->compact_revision;
-}
-
-static bool is_short_of_space(const struct stored_contents *contents)
-{
-    struct quota_usage usage = stored_space_usage(contents->args.space);
-
-    return quota_exceeds_percent(&usage, SHORT_OF_SPACE_PERCENT);
-}
-
-/* A hash may use up half of the room that it began with, or a nearly full store would finish none. */
-static bool holds_needed_space(const struct stored_contents *contents)
-{
-    struct quota_usage usage;
-
-    if (!holds_compacted_history(contents))
-        return false;
-    usage = stored_space_usage(contents->args.space);
-    return stored_space_awaited_bytes(contents->args.space) != 0 ||
-           (is_short_of_space(contents) && usage.used > contents->used_bytes / 2 + usage.quota / 2);
-}
-
 /* What has ended the last hash is likely to recur. */
 static bool is_hurried(const struct stored_contents *contents)
 {
     return stored_raftd_role(contents->args.raftd)->member_state == MEMBER_JOINING ||
-           contents->has_given_way ||
-           (holds_compacted_history(contents) && is_short_of_space(contents));
+           contents->has_given_way;
 }
 
-static void work_slice(void *user)
+void stored_contents_work(struct stored_contents *contents)
 {
-    struct stored_contents *contents = user;
     CLEANUP(buf_fini) struct buf response = BUF_INIT; /* HashKVResponse without its header */
-    uint64_t deadline = loop_clock_ns() + SLICE_NS;
+    uint64_t deadline = 0;
     int r;
 
-    if (holds_needed_space(contents)) {
-        stored_contents_give_way(contents);
+    if (contents->hash == NULL || kv_hash_waits(contents->hash))
+        return; /* A turn follows when the engine has written or read. */
+    if (is_hurried(contents))
+        kv_hash_hurry(contents->hash);
+    if (kv_hash_holds_history(contents->hash) &&
+        (deadline = stored_turn_take_slice(contents->args.turn)) == 0)
         return;
-    }
     if (!contents->tree_is_read && !read_tree(contents, deadline))
         return;
     do
@@ -179,16 +144,6 @@ static void work_slice(void *user)
     end(contents);
 }
 
-void stored_contents_work(struct stored_contents *contents)
-{
-    if (contents->hash == NULL || !is_hurried(contents))
-        return;
-    work_slice(contents);
-    /* Otherwise a turn follows when the engine has read. */
-    if (contents->hash != NULL && !kv_hash_waits(contents->hash))
-        stored_turn_request(contents->args.turn);
-}
-
 static void begin_tree(struct stored_contents *contents)
 {
     CLEANUP(buf_fini) struct buf head = BUF_INIT;
@@ -203,21 +158,16 @@ static void begin_tree(struct stored_contents *contents)
 void stored_contents_begin(struct stored_contents *contents, uint64_t index)
 {
     static const struct kv_header nobody = {0};
-    uint64_t pause_ms = PAUSE_MS * 1000 / MIN(processors_usable(), 1000U);
-    struct kv_state state;
     int r;
 
     end(contents);
     r = kv_hash_new(stored_state_kv(contents->args.state), 0, &nobody, &contents->hash);
     assert(r == OUT_OK); /* the present is never compacted away */
     contents->index = index;
-    kv_get_state(stored_state_kv(contents->args.state), &state);
-    contents->compact_revision = state.compact_revision;
-    contents->used_bytes = stored_space_usage(contents->args.space).used;
     contents->metadata_hash = kv_hash_metadata(stored_state_kv(contents->args.state));
     begin_tree(contents);
     tell(contents, index, 0);
-    loop_timer_start(contents->timer, pause_ms, pause_ms);
+    stored_turn_request(contents->args.turn);
 }
 
 void stored_contents_give_up(struct stored_contents *contents)
@@ -233,8 +183,7 @@ void stored_contents_give_way(struct stored_contents *contents)
     if (contents->hash == NULL)
         return;
     if (contents->has_given_way)
-        log_warn("the comparison of the contents is postponed again; raise quota-backend-bytes, or "
-                 "pause physical compactions and defragmentations");
+        log_warn("the comparison of the contents is postponed again; pause the defragmentations");
     else
         log_info("the comparison of the contents is postponed, so that space can be freed");
     contents->has_given_way = true;
@@ -252,8 +201,6 @@ struct stored_contents *stored_contents_new(const struct stored_contents_args *a
     struct stored_contents *contents = xcalloc(1, sizeof(*contents));
 
     contents->args = *args;
-    contents->timer =
-        loop_timer_new(contents->args.loop, "hash of everything", work_slice, contents);
     return contents;
 }
 
@@ -261,6 +208,5 @@ void stored_contents_free(struct stored_contents *contents)
 {
     if (contents == NULL)
         return;
-    loop_timer_free(contents->timer);
     free(contents);
 }

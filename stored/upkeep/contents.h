@@ -1,8 +1,8 @@
 /*
  * Hashes the whole keyspace for raftd, which compares the members to find corruption. A CONTENTS
  * entry asks for the hash, so all members read the same state, however far each has come and
- * however much compacted history it has removed. The hash keeps later compactions from freeing
- * space, so it is given up if the quota or a client needs that space. raftd then asks again.
+ * however much compacted history it has removed. The hash keeps what it has not read yet on
+ * the disk, so it is given up for a defragmentation. raftd then asks again.
  */
 #ifndef CONCLAVE_STORED_UPKEEP_CONTENTS_H
 #define CONCLAVE_STORED_UPKEEP_CONTENTS_H
@@ -10,20 +10,16 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-struct loop;
 struct stored_contents;
 struct stored_raftd;
-struct stored_space;
 struct stored_state;
 struct stored_turn;
 
 /* Everything here is borrowed and outlives the object. */
 struct stored_contents_args {
-    struct loop *loop;
     struct stored_turn *turn;
     struct stored_state *state;
     struct stored_raftd *raftd;
-    const struct stored_space *space;
 };
 
 struct stored_contents *stored_contents_new(const struct stored_contents_args *args);

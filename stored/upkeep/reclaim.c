@@ -202,6 +202,7 @@ static void set_throttle(struct stored_reclaim *reclaim)
     struct engine_leveldb_stats files;
     struct throttle_sample sample;
     struct kv_stats stats;
+    uint64_t viewed;
 
     if (now - reclaim->throttled_ms < CHECK_MS)
         return;
@@ -212,11 +213,12 @@ static void set_throttle(struct stored_reclaim *reclaim)
     }
     engine_leveldb_get_stats(engine, &files);
     kv_get_stats(kv, &stats);
+    viewed = reclaim->records.viewed_bytes; /* Slower writes would not free that any sooner. */
     sample = (struct throttle_sample){
         .now_ms = now,
-        .disk_bytes = files.disk_bytes,
-        .stored_bytes = reclaim->records.stored_bytes,
-        .garbage_bytes = reclaim->records.garbage_bytes,
+        .disk_bytes = files.disk_bytes - MIN(viewed, files.disk_bytes),
+        .stored_bytes = reclaim->records.stored_bytes - viewed,
+        .garbage_bytes = reclaim->records.garbage_bytes - viewed,
         .cheap_bytes = reclaim->records.cheap_bytes,
         .used_bytes = stats.record_bytes,
         .put_total = stats.put_total,

@@ -1,5 +1,5 @@
 /*
- * A pass has these stages, with a pause after each file and extent:
+ * A pass has these stages, at the lowest pace of long jobs (engine/engine_pace.h):
  *
  *     LISTING     CURRENT, the MANIFEST and the logs
  *     TABLES      every block of every table, from the device
@@ -27,6 +27,7 @@
 #include "lib/util/page_cache.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
+#include "stored/engine/engine_pace.h"
 #include "stored/engine/engine_verify.h"
 #include "stored/kv/kv.h"
 #include "stored/engine/kv_engine.h"
@@ -40,7 +41,6 @@
 enum {
     FIRST_PASS_MS = 1000,
     RETRY_MS = 60000,
-    BYTES_PER_MS = 16 << 10, /* 16 MB/s, 1.4 TB a day */
     CHECKPOINT_STEP_BYTES = 1 << 20,
 };
 
@@ -51,6 +51,7 @@ struct pass {
     uint64_t begun_ms;
     struct kv_scrub *records;
     bool job_running, cancelled;
+    struct engine_pace pace;
 
     /* A running job owns the fields below. */
     enum stage stage;
@@ -67,7 +68,7 @@ struct pass {
 
 struct stored_scrub {
     struct stored_scrub_args args;
-    struct loop_timer *timer; /* until the next pass, or the next step of one */
+    struct loop_timer *timer; /* until the next pass */
     struct pass *pass;
     uint64_t pass_count, bytes, completed_unix;
 };
@@ -96,12 +97,6 @@ static void end_pass(struct stored_scrub *scrub)
 static uint64_t interval_ms(const struct stored_scrub *scrub)
 {
     return loop_ms_from_ns(scrub->args.conf->scrub_interval_ns);
-}
-
-static void pause_after(struct stored_scrub *scrub, uint64_t bytes)
-{
-    scrub->bytes += bytes;
-    loop_timer_start(scrub->timer, bytes / BYTES_PER_MS, 0);
 }
 
 /* ---- files; on a worker ---- */
@@ -151,6 +146,7 @@ static void job_run(void *arg)
         p->stage = CHECKPOINT;
         check_checkpoint(p);
     }
+    p->pace.piece_bytes = p->bytes;
 }
 
 /* ---- the loop's side ---- */
@@ -174,7 +170,7 @@ static void job_done(void *arg)
             log_warn("scrub: %s/" DATA_CHECKPOINT " is corrupt; writing a new one", p->dir);
             stored_checkpoint_rewrite(scrub->args.checkpoint);
         }
-        pause_after(scrub, p->bytes);
+        scrub->bytes += p->bytes;
     }
 }
 
@@ -195,10 +191,9 @@ static void check_records(struct stored_scrub *scrub)
 
     if (scrub->pass->records == NULL)
         scrub->pass->records = kv_scrub_new(stored_state_kv(scrub->args.state));
-    r = kv_scrub_step(scrub->pass->records, &bytes);
-    if (r == 1)
-        pause_after(scrub, bytes);
-    else if (r == 0)
+    while ((r = kv_scrub_step(scrub->pass->records, &bytes)) == 1)
+        scrub->bytes += bytes;
+    if (r == 0)
         complete_pass(scrub);
     else if (r != -EAGAIN)
         stored_turn_fatal(scrub->args.turn, "scrub: the engine cannot be read");
@@ -208,8 +203,7 @@ void stored_scrub_work(struct stored_scrub *scrub)
 {
     struct pass *p = scrub->pass;
 
-    if (p == NULL || p->job_running || loop_timer_active(scrub->timer) ||
-        stored_turn_has_failed(scrub->args.turn))
+    if (p == NULL || p->job_running || stored_turn_has_failed(scrub->args.turn))
         return;
     if (p->stage == RECORDS) {
         check_records(scrub);
@@ -217,8 +211,11 @@ void stored_scrub_work(struct stored_scrub *scrub)
     }
     p->job_running = true;
     kv_engine_submit(engine_leveldb_kv(stored_state_engine(scrub->args.state)),
-                     (struct kv_engine_job){
-                         .run = job_run, .done = job_done, .arg = p, .cancelled = &p->cancelled});
+                     (struct kv_engine_job){.run = job_run,
+                                            .done = job_done,
+                                            .arg = p,
+                                            .cancelled = &p->cancelled,
+                                            .pace = &p->pace});
 }
 
 static void on_timer(void *user)
@@ -230,6 +227,7 @@ static void on_timer(void *user)
         *scrub->pass = (struct pass){.scrub = scrub,
                                      .begun_ms = loop_now_ms(scrub->args.loop),
                                      .dir = xstrdup(stored_state_dir(scrub->args.state)->db),
+                                     .pace.urgency = ENGINE_PATIENT,
                                      .checkpoint_fd = -1};
     }
     stored_turn_request(scrub->args.turn);

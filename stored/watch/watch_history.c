@@ -53,8 +53,8 @@ struct slice {
     bool earlier;    /* whole revisions before it were passed in this slice */
     int64_t next;    /* where it ended */
     uint32_t next_sub;
-    struct buf record;   /* of an event that the index has listed */
-    bool looks_ahead;    /* It has ended, because a record is on the disk. */
+    struct buf record; /* of an event that the index has listed */
+    bool looks_ahead;  /* It has ended, because a record is on the disk. */
     size_t ahead_events, ahead_bytes;
 };
 
@@ -377,7 +377,7 @@ int watch_history_step(struct watch_hub *hub, struct watch_cohort *c)
     if (r < 0)
         return r;
     if (s.next == c->next && s.next_sub == c->next_sub && hub->slice.len == 0)
-        return 0;              /* what comes next is not written or read yet */
+        return 0; /* what comes next is not written or read yet */
     release_reader(hub, c);
     assert(s.next >= c->next); /* gatewayd resumes the watch from there. */
     more = s.next_sub > 0;

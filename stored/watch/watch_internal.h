@@ -71,12 +71,12 @@ struct watch_cohort {
     struct watch_group *group;
     struct watch_stream *stream;
     bool at_head;
-    bool joined;           /* at the head and in hub.heads: its `next` is hub.head + 1 */
-    bool part_open;        /* a revision was sent in part */
-    bool missed_prev;      /* That is why it is behind, so it gets what it would have at the head. */
+    bool joined;      /* at the head and in hub.heads: its `next` is hub.head + 1 */
+    bool part_open;   /* a revision was sent in part */
+    bool missed_prev; /* That is why it is behind, so it gets what it would have at the head. */
     struct watch_reader *reader; /* NULL: it needs nothing from the disk */
-    uint8_t narrow_slices; /* until the next long walk of the index (watch_history.c) */
-    int64_t next;          /* at the head and not joined: nothing below it is wanted */
+    uint8_t narrow_slices;       /* until the next long walk of the index (watch_history.c) */
+    int64_t next;                /* at the head and not joined: nothing below it is wanted */
     uint32_t next_sub;
     uint32_t count, cap;
     uint32_t *ids; /* == &one when cap is 1 */

@@ -107,21 +107,26 @@ Test(kv_corruption, hash)
     try_each_reported(2, true, hash);
 }
 
-static int measure_export(void)
+static int make_export(void)
 {
+    CLEANUP(buf_fini) struct buf file = BUF_INIT;
     struct kv_export *e = kv_export_new(h.kv);
     int r;
 
     cr_assert(kv_export_take_leases(e, 1) && kv_export_ready(e));
     while ((r = kv_export_measure(e, 7)) == 1) {
     }
+    cr_assert_eq(r, 0);
+    while ((r = kv_export_step(e, 100, &file)) == 1) {
+    }
+    cr_assert_eq(file.len == kv_export_total(e), r == 0, "only a verified file gets its hash");
     kv_export_free(e);
     return r;
 }
 
-Test(kv_corruption, export_before_its_first_byte)
+Test(kv_corruption, export)
 {
-    try_each_reported(2, true, measure_export);
+    try_each_reported(2, true, make_export);
 }
 
 static int make_stream(struct buf *stream)
@@ -321,7 +326,7 @@ Test(kv_corruption, two_versions_of_a_key_in_the_compact_revision_are_no_corrupt
         cr_assert_eq(send_state(), 0);
         harness_finish_compaction(&h);
         harness_reclaim(&h, KV_RECLAIM_ALL);
-        cr_assert_eq(measure_export(), 0);
+        cr_assert_eq(make_export(), 0);
         cr_assert_eq(make_stream(&stream), 0);
         cr_assert_eq(receive_state(buf_bytes(&stream)), 0);
         harness_close(&h);
