@@ -49,6 +49,7 @@ enum {
     LARGE_BLOCK_BYTES = 8 << 10,
     LARGE_QUEUED_BYTES_MAX = 32 << 20,
     HURRIED_BYTES = ENGINE_QUEUED_BYTES_MAX / 2,
+    BUSY_BYTES_PER_S = 4 << 20,
     THROTTLED_BYTES_MAX = 4 << 20, /* of one write; a longer pause would look like a stall */
 };
 
@@ -56,7 +57,7 @@ struct engine_batch {
     struct engine_batch *next;
     uint64_t sequence;
     struct buf ops; /* kv_engine.h "The bytes of a batch" */
-    bool is_fenced;
+    bool is_fenced, is_apart;
 };
 
 struct engine_sync {
@@ -99,7 +100,7 @@ struct engine_leveldb {
     uint64_t synced_bytes;   /* written_bytes when the last sync began */
     uint64_t log_bytes;      /* of the entries since then */
     uint64_t measured_bytes; /* written_bytes when disk_bytes was looked at */
-    bool sync_again, fences_next;
+    bool sync_again, fences_next, sets_next_apart;
     atomic_size_t iter_count; /* also of jobs */
     uint64_t opened_manifest_bytes;
     bool is_reopen_due;
@@ -131,6 +132,7 @@ struct engine_leveldb {
     uint64_t written_sequence, written_bytes;
     struct metrics_histogram writes;
     unsigned int level0_files;
+    bool is_busy; /* Clients write so much that merges need the disk's whole speed. */
     bool is_hurried;
 };
 
@@ -226,7 +228,7 @@ static void fail_with(struct engine_leveldb *e, const char *doing, char *leveldb
 /* Under the lock. */
 static void update_hurried(struct engine_leveldb *e)
 {
-    bool is_hurried = e->queued_bytes > HURRIED_BYTES || e->throttle_us_per_mib > 0 || e->stopping;
+    bool is_hurried = e->queued_bytes > HURRIED_BYTES || e->is_busy || e->throttle_us_per_mib > 0 || e->stopping;
 
     if (is_hurried != e->is_hurried)
         hurried_count += is_hurried ? 1 : -1;
@@ -276,7 +278,7 @@ static struct engine_batch *take_batches(struct engine_leveldb *e)
     if (head != NULL) {
         bytes = head->ops.len;
         for (last = head; last->next != NULL; last = last->next) {
-            if (bytes + last->next->ops.len > ENGINE_MERGE_BYTES_MAX || last->next->is_fenced)
+            if (bytes + last->next->ops.len > ENGINE_MERGE_BYTES_MAX || last->next->is_fenced || last->is_apart || last->next->is_apart)
                 break;
             bytes += last->next->ops.len;
         }
@@ -330,6 +332,18 @@ static bool pass_fence(struct engine_leveldb *e)
     return false;
 }
 
+/* A table with old and new keys would overlap all others, and LevelDB would rewrite the new records
+ * in level after level. Without a batch, a write begins a new table (DBImpl::MakeRoomForWrite). */
+static void write_to_db(struct engine_leveldb *e, bool is_apart, char **ret_error)
+{
+    if (is_apart)
+        leveldb_write(e->db, e->write_options, NULL, ret_error);
+    if (*ret_error == NULL)
+        leveldb_write(e->db, e->write_options, e->write_batch, ret_error);
+    if (*ret_error == NULL && is_apart)
+        leveldb_write(e->db, e->write_options, NULL, ret_error);
+}
+
 static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
 {
     uint64_t bytes = 0, sequence = 0, started = loop_clock_ns(), took;
@@ -346,7 +360,7 @@ static void write_batches(struct engine_leveldb *e, struct engine_batch *head)
         sequence = b->sequence;
     }
     if (may_write)
-        leveldb_write(e->db, e->write_options, e->write_batch, &error);
+        write_to_db(e, head->is_apart, &error);
     took = loop_clock_ns() - started;
     while (head != NULL) {
         struct engine_batch *next = head->next;
@@ -684,8 +698,8 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
     assert(sequence > e->handed_sequence);
     assert(batch->len > 0);
     e->handed_sequence = sequence;
-    *b = (struct engine_batch){.sequence = sequence, .ops = *batch, .is_fenced = e->fences_next};
-    e->fences_next = false;
+    *b = (struct engine_batch){.sequence = sequence, .ops = *batch, .is_fenced = e->fences_next, .is_apart = e->sets_next_apart};
+    e->fences_next = e->sets_next_apart = false;
     *batch = BUF_INIT;
     pthread_mutex_lock(&e->lock);
     *e->queue_tail = b;
@@ -694,6 +708,7 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
                               e->queued_bytes + b->ops.len >= GATHER_ENOUGH_BYTES);
     e->writer_idle = false;
     e->queued_bytes += b->ops.len;
+    e->is_busy = e->jobs.load.write_bytes_before >= BUSY_BYTES_PER_S;
     update_hurried(e);
     if (e->large_bytes == 0 && b->ops.len > ENGINE_QUEUED_BYTES_MAX / 2) {
         e->large_sequence = sequence;
@@ -707,6 +722,11 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
 static void ops_fence(struct kv_engine *kv)
 {
     engine_of(kv)->fences_next = true;
+}
+
+static void ops_set_apart(struct kv_engine *kv)
+{
+    engine_of(kv)->sets_next_apart = kv->is_large || getenv("APART");
 }
 
 static uint64_t ops_written(const struct kv_engine *kv)
@@ -852,6 +872,7 @@ static void ops_corrupt(struct kv_engine *kv, const char *text)
 static const struct kv_engine_ops engine_ops = {
     .write = ops_write,
     .fence = ops_fence,
+    .set_apart = ops_set_apart,
     .written = ops_written,
     .get = ops_get,
     .try_get = ops_try_get,

@@ -42,6 +42,8 @@ struct kv_engine_ops {
     void (*write)(struct kv_engine *e, uint64_t sequence, struct buf *batch);
     /* The next batch survives a crash of the host only if all earlier ones do. It costs an fsync. */
     void (*fence)(struct kv_engine *e);
+    /* A hint that the next batch has keys far from those of the batches around it. May be NULL. */
+    void (*set_apart)(struct kv_engine *e);
     /* Every batch up to here is visible to get and to new iterators. */
     uint64_t (*written)(const struct kv_engine *e);
     /* Appends the value. 0, -ENOENT, or another negative errno. */

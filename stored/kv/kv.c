@@ -190,6 +190,14 @@ uint64_t kv_hand_over(struct kv *kv, struct buf *batch)
     return sequence;
 }
 
+uint64_t kv_hand_over_apart(struct kv *kv, struct buf *batch)
+{
+    kv_ending_before_batch(kv);
+    if (kv->engine->ops->set_apart != NULL)
+        kv->engine->ops->set_apart(kv->engine);
+    return kv_hand_over(kv, batch);
+}
+
 void kv_on_written(struct kv *kv, uint64_t sequence)
 {
     if (sequence <= kv->written_sequence)

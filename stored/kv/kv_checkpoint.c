@@ -273,7 +273,9 @@ static void write_tables_part(struct kv_checkpoint *c)
     }
     kv_tables_note(c->kv, c->index, c->tables.next_part - 1, value.len, c->older_tree);
     kv_batch_put(&batch, key, value);
-    c->kv->checkpoint_sequence = kv_hand_over(c->kv, &batch);
+    /* Most stores have only this part. A table for each of thousands would cost more than it saves. */
+    c->kv->checkpoint_sequence =
+        c->tables.next_part == 1 ? kv_hand_over_apart(c->kv, &batch) : kv_hand_over(c->kv, &batch);
 }
 
 static void put_lease_journal(const struct kv_checkpoint *c, struct buf *batch)
@@ -300,7 +302,7 @@ static void write_extents(struct kv_checkpoint *c)
         kv->garbage_head = (struct kv_garbage_head){c->index, c->compacted};
     kv_extents_put_garbage(&kv->extents, kv->garbage_head, &batch);
     put_lease_journal(c, &batch);
-    kv->checkpoint_sequence = kv_hand_over(kv, &batch);
+    kv->checkpoint_sequence = kv_hand_over_apart(kv, &batch);
     kv->reclaim.checkpoint_bytes = c->bytes;
 }
 
@@ -367,7 +369,7 @@ void kv_checkpoint_placed(struct kv *kv, uint64_t index)
     if (batch.len == 0)
         return;
     kv_checkpoint_put_mark(kv, &batch);
-    kv->reclaim.tables_sequence = kv_hand_over(kv, &batch);
+    kv->reclaim.tables_sequence = kv_hand_over_apart(kv, &batch);
 }
 
 /* ---- checking ---- */

@@ -62,7 +62,6 @@ enum {
 #define KV_META_JOURNAL KV_META_KEY("journal")
 #define KV_META_TRIMMED KV_META_KEY("trimmed")
 
-struct kv_reclaim_run;
 struct proto_payload;
 
 /* A revision that somebody still reads: compaction removes nothing it needs. */
@@ -113,7 +112,14 @@ struct kv_reclaim {
     bool in_round, is_planned;
     enum kv_reclaim_goal goal;
     uint64_t needs_index; /* of a checkpoint in place, before the round is planned */
-    struct kv_reclaim_run *run;
+    bool is_merging;
+
+    /* the next batch of deletes */
+    enum { KV_RECLAIM_SCANNING, KV_RECLAIM_SCANNED, KV_RECLAIM_HANDED_OVER } stage;
+    struct list runs; /* ascending; only the last one can have a scan */
+    struct buf batch;
+    uint64_t batch_deletes, batch_erased_bytes;
+
     struct list holds;
     bool is_owed; /* A hold has ended, and no round has been planned and completed since. */
     bool pays;    /* The running round was planned without any hold. */
@@ -584,6 +590,8 @@ void kv_unpin(struct kv *kv, struct kv_pin *pin); /* harmless if it is in no lis
 void kv_compact_finish(struct kv *kv);            /* at a start */
 void kv_hash_note_compaction(struct kv *kv);
 uint64_t kv_hand_over(struct kv *kv, struct buf *batch); /* outside of a turn: its sequence */
+/* The same for a batch with keys before the end of the log (kv_engine.h, set_apart). */
+uint64_t kv_hand_over_apart(struct kv *kv, struct buf *batch);
 
 /* ---- reclaiming (kv_reclaim_plan.c) ---- */
 /* *ret_needs_index: of the checkpoint that must be in place first. */
@@ -595,8 +603,8 @@ bool kv_reclaim_is_held(const struct kv *kv, size_t extent);
 /* These two are in kv_reclaim.c. Releasing is harmless for a hold that is in no list. */
 void kv_reclaim_hold(struct kv *kv, struct kv_hold *hold);
 void kv_reclaim_release(struct kv *kv, struct kv_hold *hold);
-/* Dead deletions of lower revisions hide no put in the extents before this one. */
-int64_t kv_reclaim_deletions_below(const struct kv *kv, size_t extent);
+/* Lowers `below`, so that dead deletions of lower revisions hide no put in the extents [from, to). */
+int64_t kv_reclaim_deletions_below(const struct kv *kv, int64_t below, size_t from, size_t to);
 
 /* ---- checkpoints ---- */
 /* Call this before the entry's newest version is replaced or deleted. */

@@ -314,6 +314,7 @@ static struct kv *kv_new(const struct kv_args *args)
     list_init(&kv->pins);
     list_init(&kv->checkpoints);
     list_init(&kv->reclaim.holds);
+    list_init(&kv->reclaim.runs);
     list_init(&kv->endings.queue);
     kv->endings.keys_at_once = args->keys_at_once != 0 ? args->keys_at_once : SIZE_MAX;
     kv->sort_budget.bytes_max = args->sort_bytes != 0 ? args->sort_bytes : KV_SORT_BYTES_DEFAULT;

@@ -1,8 +1,9 @@
 /*
- * Erases one run of chosen extents at a time (kv_reclaim_plan.c chooses them):
+ * Erases runs of adjacent chosen extents (kv_reclaim_plan.c chooses them), several in one batch:
  *
- *     NEXT -> SCAN (verify the digest, ask the index about each version) -> ERASE (one batch)
- *       ^------------------------ when that batch is durable -----------------'
+ *     NEXT -> SCAN a run (verify the digest, ask the index about each version) -> ERASE (the batch)
+ *       ^------------ until the batch is full ---'                                  |
+ *       '-------------------------- when the batch is durable ----------------------'
  *
  * The batch has the deletes, the new digests and the checkpoint's mark, so a crash keeps all of it or
  * nothing. Only extents before the checkpoint in place are touched, so a start never misses a record
@@ -28,6 +29,9 @@ enum {
     RUN_EXTENTS_MAX = 16,
     /* LevelDB needs about 30 ms for so many deletes, and later entries queue up behind them. */
     RUN_RECORDS_MAX = 2 * KV_EXTENT_RECORDS,
+    /* Each batch costs a merge through all levels, and a large store has a longer queue. */
+    LARGE_BATCH_RUNS = 8,
+    BATCH_ERASED_BYTES_MAX = 256 << 20,
     BATCH_RECORD_BYTES = 64, /* at least */
 };
 
@@ -38,14 +42,14 @@ struct part {
 };
 
 struct kv_reclaim_run {
+    struct list node;
     struct kv_position start;
     struct kv_position placed;
     int64_t compacted;       /* the index had dropped everything up to here */
     int64_t deletions_below; /* the dead ones of lower revisions may go */
-    struct kv_scan *scan;    /* NULL: the batch was handed over */
+    struct kv_scan *scan;    /* NULL: it has ended */
     struct part parts[RUN_EXTENTS_MAX];
     size_t part_count, at;
-    struct buf batch;
     uint64_t erased_digest, erased_bytes, placed_batch_bytes;
 };
 
@@ -54,28 +58,46 @@ struct erased {
     struct kv_position after, last;
 };
 
-static void drop_run(struct kv *kv)
+static struct kv_reclaim_run *run_of(const struct list *node)
 {
-    struct kv_reclaim_run *run = TAKE(kv->reclaim.run);
+    return LIST_ENTRY(node, struct kv_reclaim_run, node);
+}
 
-    if (run == NULL)
-        return;
-    kv_scan_free(run->scan);
-    buf_fini(&run->batch);
-    free(run);
+static struct kv_reclaim_run *last_run(const struct kv *kv)
+{
+    return list_empty(&kv->reclaim.runs) ? NULL : run_of(kv->reclaim.runs.prev);
+}
+
+static struct kv_scan *scan_of(const struct kv *kv)
+{
+    return last_run(kv) != NULL ? last_run(kv)->scan : NULL;
+}
+
+static void drop_runs(struct kv *kv)
+{
+    struct kv_reclaim *r = &kv->reclaim;
+    struct list *node;
+
+    while ((node = list_pop_front(&r->runs)) != NULL) {
+        kv_scan_free(run_of(node)->scan);
+        free(run_of(node));
+    }
+    buf_fini(&r->batch);
+    r->batch_deletes = r->batch_erased_bytes = 0;
+    r->stage = KV_RECLAIM_SCANNING;
 }
 
 void kv_reclaim_cancel(struct kv *kv)
 {
     kv->reclaim.in_round = false;
-    drop_run(kv);
+    drop_runs(kv);
 }
 
 void kv_reclaim_hold(struct kv *kv, struct kv_hold *hold)
 {
     list_push_back(&kv->reclaim.holds, &hold->node);
-    if (kv->reclaim.run != NULL && kv->reclaim.run->scan != NULL)
-        drop_run(kv);
+    if (kv->reclaim.stage != KV_RECLAIM_HANDED_OVER)
+        drop_runs(kv);
     for (size_t i = 0; i < kv->extents.count; i++)
         if (kv_reclaim_is_held(kv, i))
             kv->extents.list[i].is_chosen = false;
@@ -111,12 +133,31 @@ enum kv_reclaim_need kv_reclaim_need(const struct kv *kv)
         return KV_RECLAIM_CHECKPOINT;
     if (kv_is_ending(kv) || !kv_reclaim_is_written(kv))
         return KV_RECLAIM_WAIT;
-    if (r->run != NULL && r->run->scan != NULL)
-        return kv_scan_waits(r->run->scan) ? KV_RECLAIM_WAIT : KV_RECLAIM_STEP;
+    if (scan_of(kv) != NULL)
+        return kv_scan_waits(scan_of(kv)) ? KV_RECLAIM_WAIT : KV_RECLAIM_STEP;
+    if (r->stage == KV_RECLAIM_SCANNED && r->is_merging)
+        return KV_RECLAIM_WAIT;
     return kv->durable_sequence < kv->extents.erased_sequence ? KV_RECLAIM_SYNC : KV_RECLAIM_STEP;
 }
 
+void kv_reclaim_set_merging(struct kv *kv, bool is_merging)
+{
+    kv->reclaim.is_merging = is_merging;
+}
+
 /* ---- beginning a run ---- */
+
+/* The puts of the batch's earlier runs go together with the deletions. */
+static int64_t deletions_below(const struct kv *kv, size_t first)
+{
+    const struct kv_reclaim_run *before = last_run(kv);
+
+    if (before == NULL)
+        return kv_reclaim_deletions_below(kv, kv->compact.removed, 0, first);
+    return kv_reclaim_deletions_below(
+        kv, before->deletions_below,
+        kv_extents_find(&kv->extents, before->parts[before->part_count - 1].before.end) + 1, first);
+}
 
 static void begin_run(struct kv *kv, size_t first)
 {
@@ -127,7 +168,7 @@ static void begin_run(struct kv *kv, size_t first)
     run->start = kv_extents_start(x, first);
     run->placed = kv->placed;
     run->compacted = kv->compact.removed;
-    run->deletions_below = kv_reclaim_deletions_below(kv, first);
+    run->deletions_below = deletions_below(kv, first);
     for (struct kv_extent *e = &x->list[first];
          e->is_chosen && run->part_count < RUN_EXTENTS_MAX && records < RUN_RECORDS_MAX; e++) {
         assert(!kv_reclaim_is_held(kv, (size_t)(e - x->list)));
@@ -136,13 +177,22 @@ static void begin_run(struct kv *kv, size_t first)
         digest += e->digest;
         records += e->version_count + e->batch_bytes / BATCH_RECORD_BYTES;
     }
-    kv->reclaim.run = run;
+    list_push_back(&kv->reclaim.runs, &run->node);
     run->scan =
         kv_scan_new(&(struct kv_scan_args){.engine = kv->engine,
                                            .after = run->start,
                                            .last = run->parts[run->part_count - 1].before.end,
                                            .detail = KV_SCAN_KEYS,
                                            .digest = digest});
+}
+
+static bool is_batch_full(const struct kv *kv)
+{
+    const struct kv_reclaim *r = &kv->reclaim;
+    uint64_t runs = kv->engine->is_large ? LARGE_BATCH_RUNS : 1;
+
+    return r->batch_deletes >= runs * RUN_RECORDS_MAX / 2 ||
+           r->batch_erased_bytes >= BATCH_ERASED_BYTES_MAX;
 }
 
 static void begin_next(struct kv *kv)
@@ -152,11 +202,15 @@ static void begin_next(struct kv *kv)
         kv->reclaim.pays = list_empty(&kv->reclaim.holds);
     }
     kv->reclaim.is_planned = true;
-    for (size_t i = 0; i < kv->extents.count; i++) {
+    for (size_t i = 0; i < kv->extents.count && !is_batch_full(kv); i++) {
         if (kv->extents.list[i].is_chosen) {
             begin_run(kv, i);
             return;
         }
+    }
+    if (last_run(kv) != NULL) {
+        kv->reclaim.stage = KV_RECLAIM_SCANNED;
+        return;
     }
     kv->reclaim.in_round = false;
     kv->reclaim.is_owed = kv->reclaim.is_owed && !kv->reclaim.pays;
@@ -164,9 +218,17 @@ static void begin_next(struct kv *kv)
 
 /* ---- scanning ---- */
 
-static void take_batch_record(struct kv_reclaim_run *run, struct kv_extent *after,
-                              const struct kv_scanned *v)
+static void add_delete(struct kv *kv, struct bytes key, const struct kv_scanned *v)
 {
+    kv_batch_delete(&kv->reclaim.batch, key);
+    kv->reclaim.batch_deletes++;
+    kv->reclaim.batch_erased_bytes += v->size + KV_RECORD_OVERHEAD_BYTES;
+    last_run(kv)->erased_bytes += v->size + KV_RECORD_OVERHEAD_BYTES;
+}
+
+static void take_batch_record(struct kv *kv, struct kv_extent *after, const struct kv_scanned *v)
+{
+    struct kv_reclaim_run *run = last_run(kv);
     uint64_t bytes = v->size + KV_RECORD_OVERHEAD_BYTES;
     uint8_t key[KV_BATCH_KEY_BYTES];
 
@@ -176,13 +238,12 @@ static void take_batch_record(struct kv_reclaim_run *run, struct kv_extent *afte
         return;
     }
     kv_batch_key(key, v->main, v->index);
-    kv_batch_delete(&run->batch, bytes_of(key, sizeof(key)));
-    run->erased_bytes += bytes;
+    add_delete(kv, bytes_of(key, sizeof(key)), v);
 }
 
 static void take_version(struct kv *kv, struct kv_extent *after, const struct kv_scanned *v)
 {
-    struct kv_reclaim_run *run = kv->reclaim.run;
+    struct kv_reclaim_run *run = last_run(kv);
     const struct kv_entry *e = kv_index_find(&kv->index, v->data);
     /* The compact revision itself stays whole, for watchers that start there. */
     bool is_dead =
@@ -195,20 +256,19 @@ static void take_version(struct kv *kv, struct kv_extent *after, const struct kv
         return;
     }
     kv_record_key(key, v->main, v->sub);
-    kv_batch_delete(&run->batch, bytes_of(key, sizeof(key)));
+    add_delete(kv, bytes_of(key, sizeof(key)), v);
     run->erased_digest += v->hash;
-    run->erased_bytes += v->size + KV_RECORD_OVERHEAD_BYTES;
 }
 
 static void take_record(struct kv *kv, const struct kv_scanned *v)
 {
-    struct kv_reclaim_run *run = kv->reclaim.run;
+    struct kv_reclaim_run *run = last_run(kv);
 
     while (kv_position_cmp(run->parts[run->at].after.end, (struct kv_position){v->main, v->index}) <
            0)
         run->at++;
     if (v->is_batch)
-        take_batch_record(run, &run->parts[run->at].after, v);
+        take_batch_record(kv, &run->parts[run->at].after, v);
     else
         take_version(kv, &run->parts[run->at].after, v);
 }
@@ -237,9 +297,8 @@ static void note_erased(struct kv_reclaim *r, struct erased range, uint64_t byte
 
 /* Replaces the run's extents with what is left of them, and joins the small ones. The garbage still
  * counts, until settle_run. */
-static size_t replace_extents(struct kv *kv, size_t first)
+static size_t replace_extents(struct kv *kv, const struct kv_reclaim_run *run, size_t first)
 {
-    struct kv_reclaim_run *run = kv->reclaim.run;
     struct kv_extents *x = &kv->extents;
     struct kv_extent left[RUN_EXTENTS_MAX];
     size_t count = 0;
@@ -255,40 +314,47 @@ static size_t replace_extents(struct kv *kv, size_t first)
             left[count++] = e;
             continue;
         }
-        kv_extents_delete(left[count - 1].end, &run->batch);
+        kv_extents_delete(left[count - 1].end, &kv->reclaim.batch);
         left[count - 1] = joined;
     }
     kv_extents_replace(x, first, run->part_count, left, count);
     return count;
 }
 
-static void erase_run(struct kv *kv)
+static void erase_run(struct kv *kv, const struct kv_reclaim_run *run)
 {
-    struct kv_reclaim_run *run = kv->reclaim.run;
     struct kv_extents *x = &kv->extents;
     size_t first = kv_extents_find(x, run->parts[0].before.end);
-    size_t count = replace_extents(kv, first);
+    size_t count = replace_extents(kv, run, first);
 
-    kv_scan_free(TAKE(run->scan));
     if (run->placed.index == kv->placed.index && run->placed_batch_bytes > 0)
         kv->reclaim.placed_batch_bytes = run->placed_batch_bytes;
-    if (run->batch.len == 0)
+    if (run->erased_bytes == 0 && count == run->part_count)
         return;
     for (size_t i = first; i < first + count; i++)
-        kv_extents_put(x, i, &run->batch);
-    kv_checkpoint_put_mark(kv, &run->batch);
+        kv_extents_put(x, i, &kv->reclaim.batch);
     x->erased += run->erased_digest;
-    x->erased_sequence = kv_hand_over(kv, &run->batch);
     if (run->erased_bytes > 0)
         note_erased(&kv->reclaim, (struct erased){run->start, x->list[first + count - 1].end},
                     run->erased_bytes);
 }
 
-/* The deletes are durable. What was dropped since the scan began may have been left. */
-static void settle_run(struct kv *kv)
+static void erase_runs(struct kv *kv)
 {
-    const struct kv_reclaim_run *run = kv->reclaim.run;
+    struct kv_reclaim *r = &kv->reclaim;
 
+    LIST_FOREACH(it, &r->runs)
+        erase_run(kv, run_of(it));
+    r->stage = KV_RECLAIM_HANDED_OVER;
+    if (r->batch.len == 0)
+        return;
+    kv_checkpoint_put_mark(kv, &r->batch);
+    kv->extents.erased_sequence = kv_hand_over_apart(kv, &r->batch);
+}
+
+/* The deletes are durable. What was dropped since the scan began may have been left. */
+static void settle_run(struct kv *kv, const struct kv_reclaim_run *run)
+{
     for (size_t i = 0; i < run->part_count; i++) {
         const struct part *p = &run->parts[i];
         struct kv_extent *e = &kv->extents.list[kv_extents_find(&kv->extents, p->after.end)];
@@ -297,12 +363,11 @@ static void settle_run(struct kv *kv)
         e->dead_deletion_bytes += p->after.dead_deletion_bytes - p->before.dead_deletion_bytes;
         e->erased_revision = run->compacted;
     }
-    drop_run(kv);
 }
 
 static int scan_some(struct kv *kv, size_t max_records)
 {
-    struct kv_scan *scan = kv->reclaim.run->scan;
+    struct kv_scan *scan = scan_of(kv);
     struct bytes keys[KV_INDEX_PREFETCH_MAX];
     struct kv_scanned v;
     int r = 1;
@@ -315,7 +380,7 @@ static int scan_some(struct kv *kv, size_t max_records)
             take_record(kv, &v);
     }
     if (r == 0)
-        erase_run(kv);
+        kv_scan_free(TAKE(last_run(kv)->scan));
     return r < 0 && r != -EAGAIN ? r : 0;
 }
 
@@ -324,12 +389,21 @@ int kv_reclaim_step(struct kv *kv, size_t max_records)
     assert(!kv->in_turn);
     if (kv_reclaim_need(kv) != KV_RECLAIM_STEP)
         return 0;
-    if (kv->reclaim.run == NULL)
-        begin_next(kv);
-    else if (kv->reclaim.run->scan != NULL)
+    if (scan_of(kv) != NULL)
         return scan_some(kv, max_records);
-    else
-        settle_run(kv);
+    switch (kv->reclaim.stage) {
+    case KV_RECLAIM_SCANNING:
+        begin_next(kv);
+        break;
+    case KV_RECLAIM_SCANNED:
+        erase_runs(kv);
+        break;
+    case KV_RECLAIM_HANDED_OVER:
+        LIST_FOREACH(it, &kv->reclaim.runs)
+            settle_run(kv, run_of(it));
+        drop_runs(kv);
+        break;
+    }
     return 0;
 }
 

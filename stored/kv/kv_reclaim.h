@@ -24,7 +24,7 @@ enum kv_reclaim_goal {
 enum kv_reclaim_need {
     KV_RECLAIM_DONE,
     KV_RECLAIM_STEP,       /* call kv_reclaim_step */
-    KV_RECLAIM_WAIT,       /* until the engine has written or has ended a job */
+    KV_RECLAIM_WAIT,       /* until the engine has written, or has ended a job or a merge */
     KV_RECLAIM_SYNC,       /* the engine must sync what it has written */
     KV_RECLAIM_CHECKPOINT, /* one of the present state must be put in place */
 };
@@ -34,6 +34,8 @@ bool kv_reclaim_begin(struct kv *kv, enum kv_reclaim_goal goal);
 enum kv_reclaim_need kv_reclaim_need(const struct kv *kv);
 /* Looks at up to max_records. Returns 0 or a negative errno. */
 int kv_reclaim_step(struct kv *kv, size_t max_records);
+/* While the engine merges, a round scans ahead, but erases nothing. */
+void kv_reclaim_set_merging(struct kv *kv, bool is_merging);
 /* Drops a running scan, before the engine's jobs are finished. */
 void kv_reclaim_cancel(struct kv *kv);
 

@@ -40,11 +40,9 @@ static int64_t lower_deletions_below(int64_t below, const struct kv_extent *earl
     return earlier->dead_put_bytes > 0 ? MIN(below, earlier->erased_revision) : below;
 }
 
-int64_t kv_reclaim_deletions_below(const struct kv *kv, size_t extent)
+int64_t kv_reclaim_deletions_below(const struct kv *kv, int64_t below, size_t from, size_t to)
 {
-    int64_t below = kv->compact.removed;
-
-    for (size_t i = 0; i < extent; i++)
+    for (size_t i = from; i < to; i++)
         below = lower_deletions_below(below, &kv->extents.list[i]);
     return below;
 }

@@ -6,7 +6,7 @@
  * A merge that a stop interrupted, or that an earlier release never made, leaves tables that are
  * larger than their records, and an iterator keeps merged tables on disk. Both are looked for whenever the files are much larger than expected.
  *
- * Nothing is erased during a merge. Each table with new deletes would overlap its range, so LevelDB
+ * During a merge the next extents are scanned, but nothing is erased. Each table with new deletes would overlap its range, so LevelDB
  * would repeat the first level forever, with ever more data, until writes stop.
  */
 #include "stored/upkeep/reclaim.h"
@@ -38,6 +38,7 @@ enum {
     SEARCH_MS = 20000,      /* between searches for oversized tables */
     UNMERGED_BYTES_MIN = 4 << 20,
     UNMERGED_BYTES_MAX = 256 << 20, /* a longer round merges on its way */
+    LARGE_UNMERGED_BYTES = 32 << 20, /* There one batch of deletes is enough for a merge. */
     UNEXPECTED_BYTES = 32 << 20,    /* more than write buffers, MANIFEST and info logs take */
     OVERSIZE_BYTES = 256 << 10,
 };
@@ -86,6 +87,7 @@ static void add_range_if_oversized(void *user, struct bytes from, struct bytes t
 static void merge(struct stored_reclaim *reclaim, struct buf *ranges)
 {
     reclaim->is_merging = true;
+    kv_reclaim_set_merging(kv_of(reclaim), true);
     engine_leveldb_merge(stored_state_engine(reclaim->args.state), ranges, on_merged, reclaim);
 }
 
@@ -120,6 +122,7 @@ static void on_merged(void *user)
     struct stored_reclaim *reclaim = user;
 
     reclaim->is_merging = false;
+    kv_reclaim_set_merging(kv_of(reclaim), false);
     reclaim->checked_ms = 0;
     stored_turn_request(reclaim->args.turn);
     if (reclaim->is_all_merged) {
@@ -248,9 +251,8 @@ void stored_reclaim_work(struct stored_reclaim *reclaim)
         check(reclaim);
         break;
     case KV_RECLAIM_STEP:
-        if (reclaim->is_merging)
-            break;
-        if (kv_reclaim_unmerged_bytes(kv) >= UNMERGED_BYTES_MAX && !reclaim->is_all_begun)
+        if (!reclaim->is_merging && !reclaim->is_all_begun &&
+            kv_reclaim_unmerged_bytes(kv) >= (is_large(reclaim) ? LARGE_UNMERGED_BYTES : UNMERGED_BYTES_MAX))
             merge_erased(reclaim);
         else
             erase_slice(reclaim);
