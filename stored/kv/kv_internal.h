@@ -36,6 +36,7 @@
 #include "lib/metrics/metrics.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_cache.h"
+#include "stored/engine/engine_pace.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv_extent.h"
 #include "stored/kv/kv_index.h"
@@ -112,7 +113,8 @@ struct kv_reclaim {
     bool in_round, is_planned;
     enum kv_reclaim_goal goal;
     uint64_t needs_index; /* of a checkpoint in place, before the round is planned */
-    bool is_merging;
+    bool is_merging, is_paced;
+    struct engine_pace pace; /* of its scans */
 
     /* the next batch of deletes */
     enum { KV_RECLAIM_SCANNING, KV_RECLAIM_SCANNED, KV_RECLAIM_HANDED_OVER } stage;

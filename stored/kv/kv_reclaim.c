@@ -145,6 +145,11 @@ void kv_reclaim_set_merging(struct kv *kv, bool is_merging)
     kv->reclaim.is_merging = is_merging;
 }
 
+void kv_reclaim_set_paced(struct kv *kv, bool is_paced)
+{
+    kv->reclaim.is_paced = is_paced;
+}
+
 /* ---- beginning a run ---- */
 
 /* The puts of the batch's earlier runs go together with the deletions. */
@@ -183,7 +188,8 @@ static void begin_run(struct kv *kv, size_t first)
                                            .after = run->start,
                                            .last = run->parts[run->part_count - 1].before.end,
                                            .detail = KV_SCAN_KEYS,
-                                           .digest = digest});
+                                           .digest = digest,
+.pace = kv->reclaim.is_paced ? &kv->reclaim.pace : NULL});
 }
 
 static bool is_batch_full(const struct kv *kv)

@@ -36,6 +36,8 @@ enum kv_reclaim_need kv_reclaim_need(const struct kv *kv);
 int kv_reclaim_step(struct kv *kv, size_t max_records);
 /* While the engine merges, a round scans ahead, but erases nothing. */
 void kv_reclaim_set_merging(struct kv *kv, bool is_merging);
+/* Whether the next scans give way to clients, as a long job does (engine_pace.h). */
+void kv_reclaim_set_paced(struct kv *kv, bool is_paced);
 /* Drops a running scan, before the engine's jobs are finished. */
 void kv_reclaim_cancel(struct kv *kv);
 

@@ -3,7 +3,7 @@
  *
  * Erasing makes LevelDB rewrite what is still needed around it. So garbage accumulates up to a
  * budget that grows with the store, and a round then takes the extents where it is densest. Those
- * hold at least half of it, so each byte that is freed costs a bounded number of rewritten ones.
+ * hold a fixed part of it, so each byte that is freed costs a bounded number of rewritten ones.
  *
  * Garbage that has to wait for a view counts as needed, so that it causes no useless rounds.
  */
@@ -174,15 +174,16 @@ bool kv_reclaim_may_hold(const struct kv *kv, uint64_t bytes)
     return s.garbage_bytes + s.viewed_bytes <= budget_bytes(kv, &s);
 }
 
-/* The highest share from which on the extents hold half of the erasable garbage. */
-static size_t share_for_half(const struct survey *s)
+/* The highest share from which on the extents hold half of the erasable garbage. A quarter is
+ * denser, and is still plenty for a round in a large store. */
+static size_t share_for_round(const struct kv *kv, const struct survey *s)
 {
     uint64_t all = 0, taken = 0;
     size_t share = SHARES;
 
     for (size_t i = 0; i <= SHARES; i++)
         all += s->by_share[i];
-    while ((taken += s->by_share[share]) < all / 2)
+    while ((taken += s->by_share[share]) < all / (kv->engine->is_large ? 4 : 2))
         share--;
     return share;
 }
@@ -199,7 +200,7 @@ void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal)
     bool is_over = s.garbage_bytes > budget_bytes(kv, &s) / 2;
     /* Held deletions go only after all garbage before them. */
     bool takes_all = goal == KV_RECLAIM_ALL || (is_over && s.held_bytes > s.garbage_bytes / 3);
-    size_t share = is_over ? MIN(share_for_half(&s), (size_t)CHEAP_SHARE) : CHEAP_SHARE;
+    size_t share = is_over ? MIN(share_for_round(kv, &s), (size_t)CHEAP_SHARE) : CHEAP_SHARE;
     int64_t below = kv->compact.removed;
 
     for (struct kv_extent *e = kv->extents.list; is_placed(kv, e); e++) {

@@ -229,6 +229,7 @@ static int append_all(struct kv_response *response, struct buf *message)
 {
     int r;
 
+    assert(!response->kv->engine->defers_reads);
     while ((r = kv_response_step(response, SIZE_MAX, message)) == 1) {
     }
     if (r == 0)

@@ -210,8 +210,6 @@ static uint64_t copy_spans(struct kv_view *v)
                                              : (struct span){v->hold.last_main, rest};
         rest -= e->digest;
         bytes += e->version_bytes;
-        if (e->end.revision >= v->revision)
-            break;
     }
     return bytes;
 }

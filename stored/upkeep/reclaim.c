@@ -230,6 +230,7 @@ static void set_throttle(struct stored_reclaim *reclaim)
         .is_reclaiming = reclaim->is_merging || kv_reclaim_need(kv) != KV_RECLAIM_DONE,
     };
     reclaim->pauses = throttle_update(&reclaim->throttle, &sample);
+    kv_reclaim_set_paced(kv, reclaim->all_done == NULL && throttle_has_room(&sample));
     engine_leveldb_throttle(engine, reclaim->pauses.engine);
     stored_turn_set_hurried(reclaim->args.turn, reclaim->pauses.entries > 0);
 }

@@ -72,3 +72,8 @@ struct throttle_pauses throttle_update(struct throttle *t, const struct throttle
         .entries = for_growth,
     };
 }
+
+bool throttle_has_room(const struct throttle_sample *s)
+{
+    return s->is_large && s->disk_bytes < 2 * s->used_bytes - s->used_bytes / 8;
+}

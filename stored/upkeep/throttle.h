@@ -35,5 +35,7 @@ struct throttle_pauses {
 };
 
 struct throttle_pauses throttle_update(struct throttle *t, const struct throttle_sample *s);
+/* Whether the files of a large store are so far below their bound that reclaiming may take its time. */
+bool throttle_has_room(const struct throttle_sample *s);
 
 #endif

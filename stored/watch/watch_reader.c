@@ -78,6 +78,8 @@ bool watch_hub_reads_history(const struct watch_hub *hub)
 {
     struct kv_state state;
 
+    if (hub->reader_count == 0)
+        return false;
     kv_get_state(watch_log_kv(hub->args.log), &state);
     LIST_FOREACH(it, &hub->readers) {
         const struct watch_cohort *c = cohort_of(it);

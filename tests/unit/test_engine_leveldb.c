@@ -25,6 +25,7 @@
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
+#include "stored/engine/engine_jobs.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/engine/engine_merge.h"
 #include "stored/engine/engine_verify.h"
@@ -398,6 +399,22 @@ static size_t count_mapped_tables(void)
     return n;
 }
 
+static size_t count_open_tables(void)
+{
+    char target[PATH_MAX];
+    size_t n = 0;
+    glob_t fds;
+
+    cr_assert_eq(glob("/proc/self/fd/*", 0, NULL, &fds), 0);
+    for (size_t i = 0; i < fds.gl_pathc; i++) {
+        ssize_t len = readlink(fds.gl_pathv[i], target, sizeof(target));
+
+        n += len > 4 && memcmp(target + len - 4, ".ldb", 4) == 0;
+    }
+    globfree(&fds);
+    return n;
+}
+
 /* A table that is closed again and again makes random reads of a large store thirty times slower. */
 Test(engine, every_table_stays_open)
 {
@@ -418,7 +435,20 @@ Test(engine, every_table_stays_open)
     for (uint64_t s = 1; s <= TABLES; s++)
         cr_assert_eq(get_len(s * 10, &len), 0);
     cr_assert_geq(count_tables(), TABLES - 1);
-    cr_assert_eq(count_mapped_tables(), count_tables());
+    cr_assert_eq(count_open_tables(), count_tables());
+    cr_assert_eq(count_mapped_tables(), 0, "a page fault would stop the loop");
+}
+
+Test(engine, a_batch_that_is_set_apart_gets_a_table_of_its_own)
+{
+    kve()->is_large = true;
+    write_one(1, 1, 10);
+    kve()->ops->set_apart(kve());
+    write_one(2, 1, 10);
+    write_one(3, 1, 10);
+    while (count_tables() < 2)
+        sched_yield();
+    wait_written(3);
 }
 
 /* The name of the one *.log file in the directory. */
@@ -1023,7 +1053,7 @@ static void seek_last_done(void *arg)
 
 Test(engine, closing_brings_each_job_to_its_end_once)
 {
-    struct seeking jobs[20] = {0};
+    struct seeking jobs[2 * ENGINE_READS_MAX] = {0};
 
     write_one(1, 1, 10);
     wait_written(1);
@@ -1036,7 +1066,7 @@ Test(engine, closing_brings_each_job_to_its_end_once)
         while (jobs[0].done_count == 0)
             loop_run_once(loop, 1000);
     }
-    jobs[5].cancelled = true; /* It still waits for a worker. */
+    jobs[ENGINE_READS_MAX + 3].cancelled = true; /* It still waits for a worker. */
     engine_leveldb_close(engine);
     engine = NULL;
     cr_assert_eq(jobs[ARRAY_LEN(jobs) - 1].done_count, 1);

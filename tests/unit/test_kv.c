@@ -996,7 +996,7 @@ static void run_held_job(void)
     held_job.done(held_job.arg);
 }
 
-Test(kv, a_range_in_a_large_store_reads_the_engine_only_in_jobs)
+Test(kv, a_large_range_reads_the_engine_only_in_jobs)
 {
     enum { KEYS = 2 * 256 + 100 };
     struct kv_range_request all = {.key = KEY("k"), .range_end = BYTES_LIT("l")};
@@ -1018,7 +1018,7 @@ Test(kv, a_range_in_a_large_store_reads_the_engine_only_in_jobs)
     counted.ops.iter_seek = counted_seek;
     counted.ops.submit = hold_job;
     engine->ops = &counted.ops;
-    engine->is_large = true;
+    engine->defers_reads = true;
 
     cr_assert_eq(kv_range_new(h.kv, &all, &harness_header, &range), OUT_OK);
     while (!kv_range_waits(range))

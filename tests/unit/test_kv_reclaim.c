@@ -6,6 +6,7 @@
 #include "lib/util/prng.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_internal.h"
+#include "stored/kv/kv_view.h"
 #include "tests/unit/kv_harness.h"
 
 enum { VALUE_BYTES = 1000, EXTENT_BYTES = 16000, SLACK_BYTES = 64000 };
@@ -185,4 +186,76 @@ Test(kv_reclaim, the_extents_of_many_checkpoints_are_joined)
         harness_reclaim(&h, KV_RECLAIM_BUDGET);
         cr_assert_lt(h.kv->extents.count, 300);
     }
+}
+
+/* ---- beside views ---- */
+
+enum { VIEWED_KEYS = 2000, VIEWED_BYTES = VIEWED_KEYS * VALUE_BYTES };
+
+static void replace_all_keys(void)
+{
+    for (int i = 0; i < VIEWED_KEYS; i++)
+        put("k", i);
+    cr_assert_eq(harness_compact(&h, h.kv->revision), OUT_OK);
+    harness_finish_compaction(&h);
+    for (int rounds = 0; harness_reclaim(&h, KV_RECLAIM_CHEAP); rounds++)
+        cr_assert_lt(rounds, 20, "garbage that has to wait causes no rounds");
+}
+
+static struct kv_view *ready_view(void)
+{
+    struct kv_view *view = kv_view_new(h.kv, KV_VIEW_STREAM);
+
+    cr_assert(kv_view_ready(view));
+    return view;
+}
+
+/* Returns the number of versions. */
+static int read_piece(struct kv_view *view, size_t bytes)
+{
+    struct kv_viewed v;
+    int count = 0;
+
+    kv_view_begin_piece(view, bytes);
+    while (kv_view_next(view, &v) == 1)
+        count++;
+    kv_view_end_piece(view);
+    cr_assert_eq(engine_mem_corruption_count(h.engine), 0);
+    return count;
+}
+
+Test(kv_reclaim, what_a_view_has_passed_is_erased)
+{
+    struct kv_view *view;
+    int count = 0;
+
+    replace_all_keys();
+    view = ready_view();
+    for (int quarter = 1; quarter < 4; quarter++) {
+        uint64_t unread = VIEWED_BYTES / 4 * (uint64_t)(4 - quarter);
+
+        count += read_piece(view, VIEWED_BYTES / 4);
+        replace_all_keys();
+        cr_expect_geq(kv_reclaim_stats(h.kv).viewed_bytes, unread);
+        cr_expect_lt(engine_mem_bytes(h.engine), (VIEWED_BYTES + unread) * 5 / 4);
+    }
+    cr_assert_eq(count + read_piece(view, SIZE_MAX), VIEWED_KEYS);
+    kv_view_free(view);
+}
+
+Test(kv_reclaim, views_that_overlap_do_not_keep_the_garbage_forever)
+{
+    struct kv_view *views[3] = {0};
+
+    for (size_t i = 0; i < 12; i++) {
+        struct kv_view **view = &views[i % ARRAY_LEN(views)];
+
+        replace_all_keys();
+        cr_assert_lt(engine_mem_bytes(h.engine), 4 * VIEWED_BYTES);
+        cr_assert(*view == NULL || read_piece(*view, SIZE_MAX) == VIEWED_KEYS);
+        kv_view_free(*view);
+        *view = ready_view();
+    }
+    for (size_t i = 0; i < ARRAY_LEN(views); i++)
+        kv_view_free(views[i]);
 }

@@ -242,3 +242,31 @@ Test(kv_slices, an_abandoned_checkpoint_lets_the_compaction_go_on)
     kv_checkpoint_free(c);
     cr_assert(kv_compact_pending(h.kv));
 }
+
+Test(kv_slices, a_checkpoint_has_the_leases_of_its_moment_without_reading_the_engine)
+{
+    CLEANUP(buf_fini) struct buf grant = grant_body(7);
+    CLEANUP(buf_fini) struct buf put = put_body(&(struct kv_put_request){.key = KEY("k"), .lease = 7});
+    CLEANUP(buf_fini) struct buf expected = BUF_INIT;
+
+    cr_assert_eq(harness_apply(&h, PROTO_KIND_LEASE_GRANT, buf_bytes(&grant)), OUT_OK);
+    for (int deletes = 0; deletes < 2; deletes++) {
+        struct kv_checkpoint *c;
+        struct kv_stats before, after;
+
+        cr_assert_eq(harness_apply(&h, PROTO_KIND_PUT, buf_bytes(&put)), OUT_OK);
+        harness_checkpoint(&h);
+        buf_fini(&expected);
+        expected = h.checkpoint;
+        h.checkpoint = BUF_INIT;
+        c = kv_checkpoint_new(h.kv);
+        cr_assert_eq(deletes ? harness_delete(&h, "k", "") : harness_put(&h, "k", "v"), OUT_OK);
+        kv_get_stats(h.kv, &before);
+        while (kv_checkpoint_step(c, 100, &h.checkpoint) == 1) {
+        }
+        kv_checkpoint_free(c);
+        kv_get_stats(h.kv, &after);
+        cr_assert_eq(after.cache_hits + after.cache_misses, before.cache_hits + before.cache_misses);
+        cr_assert(bytes_eq(buf_bytes(&h.checkpoint), buf_bytes(&expected)));
+    }
+}

@@ -16,10 +16,12 @@
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_mem.h"
+#include "stored/kv/kv_response.h"
 #include "stored/watch/watch.h"
 #include "stored/watch/watch_log.h"
 #include "stored/watch/watch_ranges.h"
 #include "tests/unit/kv_harness.h"
+#include "tests/unit/slow_disk.h"
 
 enum { KEYS = 12, WATCHERS = 64, STREAMS = 8, EVENTS_MAX = 40000 };
 
@@ -66,6 +68,7 @@ struct world {
     uint16_t frame_type;
     uint64_t frame_id;
     bool writable;
+    unsigned int miss_percent; /* of the slow disk; 0: there is none */
     int64_t head;
     struct happened *history;
     size_t history_count;
@@ -452,6 +455,7 @@ static void delete_range(struct world *w, unsigned int from, unsigned int to)
     key_name(from, name);
     key_name(to, end);
     cr_assert_eq(harness_delete(&w->h, name, end), OUT_OK);
+    kv_response_free(TAKE(w->h.rest));
     for (unsigned int key = from; key < to; key++)
         any = any || w->live[key];
     w->revision += any;
@@ -636,7 +640,7 @@ static void write_some(struct world *w, size_t count)
     kv_on_written(w->h.kv, engine_mem_write(w->h.engine, count));
     if (below(w, 3) == 0)
         kv_on_durable(w->h.kv, engine_mem_sync(w->h.engine));
-    while (kv_compact_pending(w->h.kv) && below(w, 3) != 0)
+    while (kv_compact_pending(w->h.kv) && !watch_hub_reads_history(w->hub) && below(w, 3) != 0)
         kv_compact_step(w->h.kv, 3);
 }
 
@@ -645,7 +649,10 @@ static void replace_keyspace(struct world *w)
 {
     write_some(w, 1000000);
     kv_on_durable(w->h.kv, engine_mem_sync(w->h.engine));
+    watch_hub_drop_readers(w->hub);
     watch_log_attach(w->log, NULL);
+    if (w->miss_percent > 0)
+        slow_disk_detach();
     for (uint64_t n = below(w, 20); n > 0; n--)
         put(w, (unsigned int)below(w, KEYS));
     write_some(w, 1000000);
@@ -653,6 +660,8 @@ static void replace_keyspace(struct world *w)
     harness_close(&w->h);
     engine_mem_kill(w->h.engine); /* everything is written: nothing is lost */
     cr_assert_eq(harness_open(&w->h), 0);
+    if (w->miss_percent > 0)
+        slow_disk_attach(engine_mem_kv(w->h.engine), below(w, 1000), w->miss_percent);
     watch_log_attach(w->log, w->h.kv);
     watch_hub_restart(w->hub, w->now_ms);
 }
@@ -662,6 +671,8 @@ static void step(struct world *w)
     uint32_t id = (uint32_t)below(w, WATCHERS), stream = (uint32_t)below(w, STREAMS);
 
     w->now_ms += below(w, 5);
+    while (w->miss_percent > 0 && below(w, 4) != 0 && slow_disk_run_job()) {
+    }
     switch (below(w, 24)) {
     case 0:
         if (!w->clients[id].used)
@@ -718,6 +729,7 @@ static void settle(struct world *w)
     w->writable = true;
     for (int i = 0; i < 20000; i++) {
         write_some(w, 1000);
+        slow_disk_run_job();
         for (uint32_t s = 0; s < STREAMS; s++) {
             w->acked[s] = w->received[s];
             watch_hub_ack(w->hub, s, w->acked[s], w->now_ms);
@@ -749,6 +761,32 @@ static void run(uint64_t seed, uint64_t window, size_t steps)
     settle(w);
     world_fini(w);
     free(w);
+}
+
+/* Previous values and history come from the disk. */
+Test(watch, model_with_a_slow_disk)
+{
+    for (uint64_t seed = 200; seed <= 212; seed++) {
+        CLEANUP(freep) struct world *w = xcalloc(1, sizeof(*w));
+        size_t jobs = slow_disk_job_count();
+
+        world_init(w, seed, seed % 2 == 0 ? 2000 : 1 << 20);
+        watch_log_attach(w->log, NULL);
+        harness_close(&w->h);
+        w->h.cache_bytes = 1;
+        w->h.answer_bytes = 1000;
+        cr_assert_eq(harness_open(&w->h), 0);
+        w->miss_percent = seed % 3 == 0 ? 100 : 40;
+        slow_disk_attach(engine_mem_kv(w->h.engine), seed, w->miss_percent);
+        watch_log_attach(w->log, w->h.kv);
+        for (size_t i = 0; i < 2000; i++)
+            step(w);
+        settle(w);
+        cr_assert_gt(slow_disk_job_count(), jobs);
+        watch_hub_drop_readers(w->hub);
+        slow_disk_detach();
+        world_fini(w);
+    }
 }
 
 Test(watch, model_with_room)
