@@ -136,7 +136,7 @@ struct engine_leveldb {
     bool is_hurried;
 };
 
-static atomic_int hurried_count; /* of engines; global, because engine_hooks.c has no context */
+static atomic_int hurried_count; /* of engines; global, because the hooks have no context */
 _Thread_local struct engine_attempt engine_attempt;
 
 /* leveldb::EnvPosixTestHelper::SetReadOnlyMMapLimit, which only the static library shows. */
@@ -228,7 +228,8 @@ static void fail_with(struct engine_leveldb *e, const char *doing, char *leveldb
 /* Under the lock. */
 static void update_hurried(struct engine_leveldb *e)
 {
-    bool is_hurried = e->queued_bytes > HURRIED_BYTES || e->is_busy || e->throttle_us_per_mib > 0 || e->stopping;
+    bool is_hurried =
+        e->queued_bytes > HURRIED_BYTES || e->is_busy || e->throttle_us_per_mib > 0 || e->stopping;
 
     if (is_hurried != e->is_hurried)
         hurried_count += is_hurried ? 1 : -1;
@@ -278,7 +279,8 @@ static struct engine_batch *take_batches(struct engine_leveldb *e)
     if (head != NULL) {
         bytes = head->ops.len;
         for (last = head; last->next != NULL; last = last->next) {
-            if (bytes + last->next->ops.len > ENGINE_MERGE_BYTES_MAX || last->next->is_fenced || last->is_apart || last->next->is_apart)
+            if (bytes + last->next->ops.len > ENGINE_MERGE_BYTES_MAX || last->next->is_fenced ||
+                last->is_apart || last->next->is_apart)
                 break;
             bytes += last->next->ops.len;
         }
@@ -698,7 +700,10 @@ static void ops_write(struct kv_engine *kv, uint64_t sequence, struct buf *batch
     assert(sequence > e->handed_sequence);
     assert(batch->len > 0);
     e->handed_sequence = sequence;
-    *b = (struct engine_batch){.sequence = sequence, .ops = *batch, .is_fenced = e->fences_next, .is_apart = e->sets_next_apart};
+    *b = (struct engine_batch){.sequence = sequence,
+                               .ops = *batch,
+                               .is_fenced = e->fences_next,
+                               .is_apart = e->sets_next_apart};
     e->fences_next = e->sets_next_apart = false;
     *batch = BUF_INIT;
     pthread_mutex_lock(&e->lock);
@@ -726,7 +731,7 @@ static void ops_fence(struct kv_engine *kv)
 
 static void ops_set_apart(struct kv_engine *kv)
 {
-    engine_of(kv)->sets_next_apart = kv->is_large || getenv("APART");
+    engine_of(kv)->sets_next_apart = true;
 }
 
 static uint64_t ops_written(const struct kv_engine *kv)

@@ -43,6 +43,7 @@ enum {
     ENGINE_QUEUED_BYTES_MAX = 4 << 20, /* above it the caller should stop applying */
     /* From this size of the files on, the buffers, the queue and the tables are larger (README.md). */
     ENGINE_LARGE_BYTES = 1 << 30,
+    ENGINE_SMALL_FILE_BYTES_MAX = 4 << 20, /* more than the tables and logs of a small store have */
 };
 
 struct engine_leveldb_args {
@@ -114,7 +115,7 @@ bool engine_leveldb_is_behind(const struct engine_leveldb *e);
 bool engine_leveldb_is_hurried(void);
 
 /* While this thread is within try_get, a read of a file must fail unless the page cache has its
- * bytes. engine_hooks.c does that, and sets `has_missed` then. */
+ * bytes. hook_read.c does that, and sets `has_missed` then. */
 struct engine_attempt {
     bool is_running, has_missed;
 };

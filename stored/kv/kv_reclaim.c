@@ -183,13 +183,13 @@ static void begin_run(struct kv *kv, size_t first)
         records += e->version_count + e->batch_bytes / BATCH_RECORD_BYTES;
     }
     list_push_back(&kv->reclaim.runs, &run->node);
-    run->scan =
-        kv_scan_new(&(struct kv_scan_args){.engine = kv->engine,
-                                           .after = run->start,
-                                           .last = run->parts[run->part_count - 1].before.end,
-                                           .detail = KV_SCAN_KEYS,
-                                           .digest = digest,
-.pace = kv->reclaim.is_paced ? &kv->reclaim.pace : NULL});
+    run->scan = kv_scan_new(
+        &(struct kv_scan_args){.engine = kv->engine,
+                               .after = run->start,
+                               .last = run->parts[run->part_count - 1].before.end,
+                               .detail = KV_SCAN_KEYS,
+                               .digest = digest,
+                               .pace = kv->reclaim.is_paced ? &kv->reclaim.pace : NULL});
 }
 
 static bool is_batch_full(const struct kv *kv)

@@ -122,7 +122,7 @@ static int write_block(struct checkpoint_file *c)
     return c->fd < 0 ? -errno : file_write_all(c->fd, buf_bytes(&c->block));
 }
 
-/* Not fdatasync, which would write the file back in pieces (engine/engine_hooks.c). */
+/* Not fdatasync, which would write the file back in pieces (engine/hook_write.c). */
 static int sync_file(struct checkpoint_file *c)
 {
     int r = c->no_fsync || fsync(c->fd) == 0 ? 0 : -errno;

@@ -37,9 +37,9 @@ enum {
     CHEAP_ROUND_MS = 20000, /* after any other round */
     SEARCH_MS = 20000,      /* between searches for oversized tables */
     UNMERGED_BYTES_MIN = 4 << 20,
-    UNMERGED_BYTES_MAX = 256 << 20, /* a longer round merges on its way */
+    UNMERGED_BYTES_MAX = 256 << 20,  /* a longer round merges on its way */
     LARGE_UNMERGED_BYTES = 32 << 20, /* There one batch of deletes is enough for a merge. */
-    UNEXPECTED_BYTES = 32 << 20,    /* more than write buffers, MANIFEST and info logs take */
+    UNEXPECTED_BYTES = 32 << 20,     /* more than write buffers, MANIFEST and info logs take */
     OVERSIZE_BYTES = 256 << 10,
 };
 
@@ -253,7 +253,8 @@ void stored_reclaim_work(struct stored_reclaim *reclaim)
         break;
     case KV_RECLAIM_STEP:
         if (!reclaim->is_merging && !reclaim->is_all_begun &&
-            kv_reclaim_unmerged_bytes(kv) >= (is_large(reclaim) ? LARGE_UNMERGED_BYTES : UNMERGED_BYTES_MAX))
+            kv_reclaim_unmerged_bytes(kv) >=
+                (is_large(reclaim) ? LARGE_UNMERGED_BYTES : UNMERGED_BYTES_MAX))
             merge_erased(reclaim);
         else
             erase_slice(reclaim);

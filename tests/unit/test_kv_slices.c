@@ -246,7 +246,8 @@ Test(kv_slices, an_abandoned_checkpoint_lets_the_compaction_go_on)
 Test(kv_slices, a_checkpoint_has_the_leases_of_its_moment_without_reading_the_engine)
 {
     CLEANUP(buf_fini) struct buf grant = grant_body(7);
-    CLEANUP(buf_fini) struct buf put = put_body(&(struct kv_put_request){.key = KEY("k"), .lease = 7});
+    CLEANUP(buf_fini) struct buf put =
+        put_body(&(struct kv_put_request){.key = KEY("k"), .lease = 7});
     CLEANUP(buf_fini) struct buf expected = BUF_INIT;
 
     cr_assert_eq(harness_apply(&h, PROTO_KIND_LEASE_GRANT, buf_bytes(&grant)), OUT_OK);
@@ -266,7 +267,8 @@ Test(kv_slices, a_checkpoint_has_the_leases_of_its_moment_without_reading_the_en
         }
         kv_checkpoint_free(c);
         kv_get_stats(h.kv, &after);
-        cr_assert_eq(after.cache_hits + after.cache_misses, before.cache_hits + before.cache_misses);
+        cr_assert_eq(after.cache_hits + after.cache_misses,
+                     before.cache_hits + before.cache_misses);
         cr_assert(bytes_eq(buf_bytes(&h.checkpoint), buf_bytes(&expected)));
     }
 }

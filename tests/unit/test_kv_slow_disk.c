@@ -259,9 +259,10 @@ static bool step_read(struct read *r)
         r->result = kv_hash_step(r->hash, 20, &r->got);
     else if (r->result == 1 && kv_view_prepare(view_of(r), 40) && kv_view_ready(view_of(r))) {
         r->job_running = true;
-        kv_engine_submit(slow.kv->engine,
-                         (struct kv_engine_job){
-                             .run = run_stream, .done = stream_done, .arg = r, .cancelled = &never});
+        kv_engine_submit(slow.kv->engine, (struct kv_engine_job){.run = run_stream,
+                                                                 .done = stream_done,
+                                                                 .arg = r,
+                                                                 .cancelled = &never});
     }
     if (r->result == 1)
         return true;
@@ -275,8 +276,8 @@ static bool step_read(struct read *r)
         restore(&r->got);
         restore(&r->expected);
     }
-    cr_assert(outcome != OUT_OK || bytes_eq(buf_bytes(&r->got), buf_bytes(&r->expected)), "seed %lu",
-              seed);
+    cr_assert(outcome != OUT_OK || bytes_eq(buf_bytes(&r->got), buf_bytes(&r->expected)),
+              "seed %lu", seed);
     end_read(r);
     return true;
 }
