@@ -45,7 +45,7 @@ def test_a_large_store_keeps_its_values():
         earlier = dict(values)
         restart(member.stop)
         check("a small store", values)
-        expect("it maps its tables", maps_tables())
+        expect("it maps no tables", not maps_tables())
 
         if subprocess.run(["fallocate", "--length", "1GiB", f"{db}/ballast"]).returncode != 0:
             raise Skip("the file system cannot reserve 1 GiB")

@@ -9,7 +9,7 @@ from tests import lib
 from tests.cluster.shared.divergence import COPIED, SHORT_LOG, change_on_disk, has_mark, leave_behind, make_chains_differ, refuses_reads
 from tests.cluster.shared.membership import ctl
 from tests.cluster.shared.v2 import Keys
-from tests.lib import expect, options, until
+from tests.lib import expect, options, throughout, until
 from tests.lib.wire.protobuf import msg
 
 
@@ -178,6 +178,7 @@ def put_and_compact(client, size=0, is_physical=False):
 
 @options(cases=["near-the-quota", "physical", "defragmented"], not_on_etcd="about comparisons of ours")
 def test_comparison_gives_way_to_a_compaction(case: str) -> None:
+    """A comparison holds no quota. It holds files, so only a defragmentation ends it."""
     with always_comparing(32 if case == "near-the-quota" else 256) as cluster:
         leader = cluster.wait_leader()
         with leader.client() as client:
@@ -190,7 +191,10 @@ def test_comparison_gives_way_to_a_compaction(case: str) -> None:
                 return "so that space can be freed" in leader.log()
 
             fill(client)
-            until("a hash is given up", compact, 60)
+            if case == "defragmented":
+                until("a hash is given up", compact, 60)
+            else:
+                throughout("no hash is given up", lambda: not compact(), 3)
         marks = {m: m.log_mark() for m in cluster.members}  # The load may have moved the leadership.
         until("a comparison is complete", lambda: any("compared what 2 of 2" in m.log(mark) for m, mark in marks.items()), 60)
         expect("the alarms", ctl(leader, "alarm", "list"), "")
