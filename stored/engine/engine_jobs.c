@@ -9,12 +9,10 @@
 #include "lib/util/clock.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/engine/kv_engine.h"
 
 struct wrapped_job {
     struct list node;
     struct engine_jobs *jobs; /* NULL: `done` was called */
-    struct engine_lane *lane;
     struct kv_engine_job job;
     bool skipped;
     uint64_t began_ns, took_ns, cpu_ns;
@@ -43,11 +41,16 @@ static void on_worker(void *arg)
 
 static void on_loop(void *arg);
 
+static unsigned int *running_count(struct engine_jobs *jobs, const struct kv_engine_job *job)
+{
+    return job->pace != NULL ? &jobs->piece_count : &jobs->read_count;
+}
+
 static void start(struct wrapped_job *r)
 {
     list_remove(&r->node);
     list_push_back(&r->jobs->running, &r->node);
-    r->lane->running_count++;
+    ++*running_count(r->jobs, &r->job);
     r->skipped = *r->job.cancelled;
     loop_submit(r->jobs->loop, &(struct loop_job){.run = on_worker, .done = on_loop, .arg = r});
 }
@@ -58,12 +61,12 @@ static void start_pieces(void *user)
     struct engine_jobs *jobs = user;
     uint64_t now_ns = loop_clock_ns(), next_ms = UINT64_MAX;
 
-    LIST_FOREACH_SAFE(it, tmp, &jobs->pieces.waiting) {
+    LIST_FOREACH_SAFE(it, tmp, &jobs->pieces) {
         struct wrapped_job *r = LIST_ENTRY(it, struct wrapped_job, node);
         bool is_free = jobs->is_finishing || *r->job.cancelled;
         uint64_t ms;
 
-        if (jobs->pieces.running_count == ENGINE_PIECES_MAX)
+        if (jobs->piece_count == ENGINE_PIECES_MAX)
             return;
         ms = engine_pace_begin(r->job.pace, is_free ? &none : &jobs->load, now_ns);
         r->began_ns = now_ns;
@@ -76,12 +79,23 @@ static void start_pieces(void *user)
         loop_timer_start(jobs->timer, next_ms, 0);
 }
 
-static void start_next(struct engine_jobs *jobs, struct engine_lane *lane)
+static void start_read(struct engine_jobs *jobs)
 {
-    if (lane == &jobs->pieces)
+    for (int i = 0; i < KV_QUEUE_COUNT && jobs->read_count < ENGINE_READS_MAX; i++) {
+        jobs->last_queue = (jobs->last_queue + 1) % KV_QUEUE_COUNT;
+        if (!list_empty(&jobs->reads[jobs->last_queue])) {
+            start(LIST_ENTRY(jobs->reads[jobs->last_queue].next, struct wrapped_job, node));
+            return;
+        }
+    }
+}
+
+static void start_next(struct engine_jobs *jobs, const struct kv_engine_job *like)
+{
+    if (like->pace != NULL)
         start_pieces(jobs);
-    else if (lane->running_count < ENGINE_READS_MAX && !list_empty(&lane->waiting))
-        start(LIST_ENTRY(lane->waiting.next, struct wrapped_job, node));
+    else
+        start_read(jobs);
 }
 
 static void complete(struct wrapped_job *r)
@@ -89,10 +103,10 @@ static void complete(struct wrapped_job *r)
     struct engine_jobs *jobs = TAKE(r->jobs);
 
     list_remove(&r->node);
-    r->lane->running_count--;
+    --*running_count(jobs, &r->job);
     if (r->job.pace != NULL && !r->skipped)
         engine_pace_end(r->job.pace, &jobs->load, loop_clock_ns(), r->took_ns, r->cpu_ns);
-    start_next(jobs, r->lane);
+    start_next(jobs, &r->job);
     r->job.done(r->job.arg);
 }
 
@@ -114,8 +128,9 @@ void engine_jobs_init(struct engine_jobs *jobs, struct loop *loop, void (*ended)
                       void *user)
 {
     *jobs = (struct engine_jobs){.loop = loop, .ended = ended, .user = user};
-    list_init(&jobs->reads.waiting);
-    list_init(&jobs->pieces.waiting);
+    for (int i = 0; i < KV_QUEUE_COUNT; i++)
+        list_init(&jobs->reads[i]);
+    list_init(&jobs->pieces);
     list_init(&jobs->running);
     jobs->timer = loop_timer_new(loop, "pace of long jobs", start_pieces, jobs);
 }
@@ -126,10 +141,9 @@ void engine_jobs_submit(struct engine_jobs *jobs, const struct kv_engine_job *jo
 
     r->jobs = jobs;
     r->job = *job;
-    r->lane = job->pace != NULL ? &jobs->pieces : &jobs->reads;
     sem_init(&r->has_run, 0, 0);
-    list_push_back(&r->lane->waiting, &r->node);
-    start_next(jobs, r->lane);
+    list_push_back(job->pace != NULL ? &jobs->pieces : &jobs->reads[job->queue], &r->node);
+    start_next(jobs, &r->job);
 }
 
 void engine_jobs_finish(struct engine_jobs *jobs)
@@ -148,6 +162,6 @@ void engine_jobs_finish(struct engine_jobs *jobs)
 void engine_jobs_fini(struct engine_jobs *jobs)
 {
     assert(list_empty(&jobs->running));
-    assert(list_empty(&jobs->pieces.waiting));
+    assert(list_empty(&jobs->pieces));
     loop_timer_free(TAKE(jobs->timer));
 }

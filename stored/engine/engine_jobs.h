@@ -14,8 +14,8 @@
 
 #include "lib/util/list.h"
 #include "stored/engine/engine_pace.h"
+#include "stored/engine/kv_engine.h"
 
-struct kv_engine_job;
 struct loop;
 struct loop_timer;
 
@@ -24,17 +24,14 @@ enum {
     ENGINE_PIECES_MAX = 2,
 };
 
-struct engine_lane {
-    struct list waiting;
-    unsigned int running_count;
-};
-
 struct engine_jobs {
     struct loop *loop;
     void (*ended)(void *user); /* after each `done` that the loop brings; may be NULL */
     void *user;
-    struct engine_lane reads, pieces;
+    struct list reads[KV_QUEUE_COUNT], pieces; /* that wait */
     struct list running;
+    unsigned int read_count, piece_count; /* that run */
+    unsigned int last_queue;
     struct loop_timer *timer; /* until the next piece is due */
     struct engine_load load;
     bool is_finishing;

@@ -491,7 +491,6 @@ static void report_written(struct engine_leveldb *e, uint64_t sequence)
 }
 
 static void sync_start(struct engine_leveldb *e);
-static void reopen_if_due(struct engine_leveldb *e);
 
 static void sync_done(void *arg)
 {
@@ -663,7 +662,7 @@ static void on_written(void *user)
     struct engine_leveldb *e = user;
     uint64_t sequence, bytes;
 
-    reopen_if_due(e);
+    engine_leveldb_reopen_if_due(e);
     if (e->db == NULL)
         return;
     pthread_mutex_lock(&e->lock);
@@ -729,9 +728,12 @@ static void ops_fence(struct kv_engine *kv)
     engine_of(kv)->fences_next = true;
 }
 
+/* A small store with few writes has cheap merges, so the two flushes would cost more than they save. */
 static void ops_set_apart(struct kv_engine *kv)
 {
-    engine_of(kv)->sets_next_apart = true;
+    struct engine_leveldb *e = engine_of(kv);
+
+    e->sets_next_apart = kv->is_large || e->is_busy;
 }
 
 static uint64_t ops_written(const struct kv_engine *kv)
@@ -974,7 +976,7 @@ static int open_db(struct engine_leveldb *e, uint64_t sequence, char **ret_error
 }
 
 /* LevelDB appends to its MANIFEST with every table, and starts a new one only when it opens. */
-static void reopen_if_due(struct engine_leveldb *e)
+void engine_leveldb_reopen_if_due(struct engine_leveldb *e)
 {
     CLEANUP(freep) char *error = NULL;
     int r;

@@ -76,6 +76,9 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
 void engine_leveldb_close(struct engine_leveldb *e);
 /* Waits for every kv_engine_job and calls its `done`. Closing does that too. */
 void engine_leveldb_finish_jobs(struct engine_leveldb *e);
+/* Reopens LevelDB if that is due and nothing reads it (README.md). The engine tries that after each
+ * write. A job that opens one iterator after another calls this between them. */
+void engine_leveldb_reopen_if_due(struct engine_leveldb *e);
 /* Starts a sync now (one at a time; asked for during one, another follows). */
 void engine_leveldb_sync(struct engine_leveldb *e);
 

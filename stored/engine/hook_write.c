@@ -2,8 +2,8 @@
  * Replaces the calls with which the static LevelDB writes a table (README.md, "Hooks").
  *
  * LevelDB makes a system call for each block, which costs several times as much as its bytes. The
- * blocks are therefore gathered here. LevelDB syncs every table before it uses it, on the thread that
- * has opened it, so nothing can be left behind.
+ * blocks are therefore gathered here. LevelDB syncs and closes every table before it uses it, on the
+ * thread that has opened it, so nothing can be left behind.
  *
  * An fsync of the WAL waits for all that the device was given before it. A large table is therefore
  * written back in pieces.
@@ -48,6 +48,8 @@ ssize_t engine_write(int fd, const void *data, size_t len) __asm__("__wrap_write
 ssize_t libc_write(int fd, const void *data, size_t len) __asm__("__real_write");
 int engine_fdatasync(int fd) __asm__("__wrap_fdatasync");
 int libc_fdatasync(int fd) __asm__("__real_fdatasync");
+int engine_fsync(int fd) __asm__("__wrap_fsync");
+int libc_fsync(int fd) __asm__("__real_fsync");
 int engine_close(int fd) __asm__("__wrap_close");
 int libc_close(int fd) __asm__("__real_close");
 
@@ -141,11 +143,22 @@ int engine_fdatasync(int fd)
     return -1;
 }
 
-int engine_close(int fd)
+/* LevelDB can also be built to use this one. */
+int engine_fsync(int fd)
 {
     struct table **place = find_table(fd);
 
-    if (place != NULL)
+    return place != NULL && write_gathered(*place) < 0 ? -1 : libc_fsync(fd);
+}
+
+int engine_close(int fd)
+{
+    struct table **place = find_table(fd);
+    int r = 0;
+
+    if (place != NULL) {
+        r = write_gathered(*place);
         free(TAKE(*place));
-    return libc_close(fd);
+    }
+    return libc_close(fd) < 0 ? -1 : r;
 }

@@ -29,12 +29,21 @@ struct engine_pace;
 struct kv_engine;
 struct kv_engine_iter;
 
+/* Jobs without a pace take turns by these, so that a flood of one kind does not hold up the others. */
+enum kv_queue {
+    KV_QUEUE_READS,
+    KV_QUEUE_WATCHES,
+    KV_QUEUE_WRITES, /* what entries wait for */
+    KV_QUEUE_COUNT,
+};
+
 struct kv_engine_job {
     void (*run)(void *arg);  /* on any thread */
     void (*done)(void *arg); /* on the loop thread, at the latest when the engine closes */
     void *arg;
     const bool *cancelled;    /* If it is true before the job begins, `run` is left out. */
     struct engine_pace *pace; /* of the long job that this is a piece of; NULL: it starts at once */
+    enum kv_queue queue;
 };
 
 struct kv_engine_ops {

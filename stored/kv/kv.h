@@ -230,6 +230,8 @@ bool kv_hash_waits(const struct kv_hash *hash);
 bool kv_hash_holds_history(const struct kv_hash *hash);
 void kv_hash_hurry(struct kv_hash *hash); /* Its pieces then follow each other without pauses. */
 void kv_hash_free(struct kv_hash *hash);  /* Does not wait for the job. */
+/* Whether a hash that was freed still keeps its data from being erased, for a moment. */
+bool kv_hashes_are_ending(const struct kv *kv);
 
 /* ---- events: what a watcher is told (kv_events.c) ---- */
 

@@ -304,13 +304,6 @@ bool kv_entry_has(const struct kv_entry *e, int64_t main, uint32_t sub)
     return false;
 }
 
-bool kv_entry_keeps(const struct kv_entry *e, int64_t main, uint32_t sub, int64_t compact)
-{
-    struct kv_version v;
-
-    return main > compact || (kv_entry_at(e, compact, &v) && v.main == main && v.sub == sub);
-}
-
 int64_t kv_entry_compact_part(const struct kv_entry *e, int64_t revision, uint32_t max)
 {
     const struct kv_history *h = e->history;

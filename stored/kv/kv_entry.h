@@ -131,8 +131,6 @@ size_t kv_entry_versions(const struct kv_entry *e, int64_t from, uint32_t from_s
                          struct kv_cell *ret, size_t max);
 /* Is (main, sub) a version of this key, a deletion included, that is not compacted away? */
 bool kv_entry_has(const struct kv_entry *e, int64_t main, uint32_t sub);
-/* Is (main, sub) a put of this key that a read at `compact` or later can see? */
-bool kv_entry_keeps(const struct kv_entry *e, int64_t main, uint32_t sub, int64_t compact);
 
 /* The highest revision <= `revision` at which kv_entry_compact drops about `max` versions at most. */
 int64_t kv_entry_compact_part(const struct kv_entry *e, int64_t revision, uint32_t max);

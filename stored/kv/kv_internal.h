@@ -220,6 +220,7 @@ struct kv {
     struct kv_endings endings;
     struct kv_path *path;        /* of the next entry, while its compares are evaluated */
     struct kv_loads entry_loads; /* the values that the next entry puts again */
+    size_t abandoned_hash_count; /* Their last piece has not ended yet. */
     size_t lender_count;         /* kv_fetch.c */
     struct kv_sort_budget sort_budget;
     struct kv_extents extents;

@@ -13,7 +13,7 @@ struct load {
     struct load *next; /* of the same main revision */
     struct kv_loads *loads;
     uint32_t sub, size;
-    bool job_running, abandoned;
+    bool job_running, abandoned, is_used;
 
     /* A running job owns the fields below. */
     struct kv_engine *engine;
@@ -62,14 +62,16 @@ static void begin(struct kv *kv, struct kv_loads *loads, const struct kv_version
     l->next = hmap_put(&loads->by_main, (uint64_t)v->main, l);
     loads->running_count++;
     loads->running_bytes += v->size;
-    kv_engine_submit(kv->engine,
-                     (struct kv_engine_job){
-                         .run = job_run, .done = job_done, .arg = l, .cancelled = &l->abandoned});
+    kv_engine_submit(kv->engine, (struct kv_engine_job){.run = job_run,
+                                                        .done = job_done,
+                                                        .arg = l,
+                                                        .cancelled = &l->abandoned,
+                                                        .queue = loads->queue});
 }
 
-static const struct load *find(const struct kv_loads *loads, const struct kv_version *v)
+static struct load *find(const struct kv_loads *loads, const struct kv_version *v)
 {
-    const struct load *l = loads != NULL ? hmap_get(&loads->by_main, (uint64_t)v->main) : NULL;
+    struct load *l = loads != NULL ? hmap_get(&loads->by_main, (uint64_t)v->main) : NULL;
 
     while (l != NULL && l->sub != v->sub)
         l = l->next;
@@ -108,13 +110,17 @@ static int read_record(struct kv *kv, const struct load *l, const struct kv_vers
 int kv_load_record(struct kv *kv, struct kv_loads *loads, const struct kv_version *v, bool keep,
                    struct buf *ret)
 {
-    const struct load *l = find(loads, v);
+    struct load *l = find(loads, v);
     int r = read_record(kv, l, v, false, keep, ret);
 
-    if (r != -EAGAIN || loads == NULL || l != NULL)
-        return r;
-    begin(kv, loads, v);
-    return read_record(kv, find(loads, v), v, false, keep, ret);
+    if (r == -EAGAIN && loads != NULL && l == NULL) {
+        begin(kv, loads, v);
+        l = find(loads, v);
+        r = l->job_running ? r : read_record(kv, l, v, false, keep, ret);
+    }
+    if (r == 0 && l != NULL && !loads->looks_ahead)
+        l->is_used = true;
+    return r;
 }
 
 int kv_get_record(struct kv *kv, const struct kv_loads *loads, const struct kv_version *v,
@@ -123,7 +129,7 @@ int kv_get_record(struct kv *kv, const struct kv_loads *loads, const struct kv_v
     return read_record(kv, find(loads, v), v, true, false, ret);
 }
 
-static void drop(struct kv_loads *loads, bool keeps_running)
+static void drop(struct kv_loads *loads, bool keeps_running, bool keeps_unused)
 {
     struct hmap kept = HMAP_INIT;
     size_t pos = 0;
@@ -133,7 +139,7 @@ static void drop(struct kv_loads *loads, bool keeps_running)
     while (hmap_next(&loads->by_main, &pos, &main, &first)) {
         for (struct load *l = first, *next; l != NULL; l = next) {
             next = l->next;
-            if (l->job_running && keeps_running)
+            if (l->job_running ? keeps_running : keeps_unused && !l->is_used)
                 l->next = hmap_put(&kept, main, l);
             else
                 load_free(l);
@@ -143,14 +149,14 @@ static void drop(struct kv_loads *loads, bool keeps_running)
     loads->by_main = kept;
 }
 
-void kv_loads_drop(struct kv_loads *loads)
+void kv_loads_drop(struct kv_loads *loads, bool also_unused)
 {
     if (loads->by_main.count > 0)
-        drop(loads, true);
+        drop(loads, true, !also_unused);
 }
 
 void kv_loads_fini(struct kv_loads *loads)
 {
-    drop(loads, false);
-    *loads = (struct kv_loads){0};
+    drop(loads, false, false);
+    *loads = (struct kv_loads){.queue = loads->queue};
 }

@@ -12,12 +12,15 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/hmap.h"
+#include "stored/engine/kv_engine.h"
 
 struct kv;
 struct kv_version;
 
-/* The records of one reader. Starts as all zeros, and must not move while it has any. */
+/* The records of one reader. It starts as all zeros but for the queue, and must not move while it has any. */
 struct kv_loads {
+    enum kv_queue queue;
+    bool looks_ahead; /* What is read meanwhile does not count as used. */
     struct hmap by_main;
     size_t running_count;
     uint64_t running_bytes;
@@ -36,9 +39,9 @@ static inline bool kv_loads_wait(const struct kv_loads *loads)
 {
     return loads->running_count > 0;
 }
-/* Frees the records that have arrived. */
-void kv_loads_drop(struct kv_loads *loads);
-/* Also gives up the others, without waiting for them. The struct can be used again. */
+/* Frees the records that have been used, or all that have arrived. */
+void kv_loads_drop(struct kv_loads *loads, bool also_unused);
+/* Gives up all records, without waiting for them. The struct can be used again. */
 void kv_loads_fini(struct kv_loads *loads);
 
 #endif

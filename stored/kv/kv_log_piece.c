@@ -95,9 +95,11 @@ struct kv_log_piece *kv_log_piece_new(struct kv *kv, int64_t main, uint32_t sub,
     p->last = sub > 0 ? main : last;
     p->it = kv_log_iter_new(kv, main, sub); /* It sees no later erasing. */
     p->job_running = true;
-    kv_engine_submit(kv->engine,
-                     (struct kv_engine_job){
-                         .run = job_run, .done = job_done, .arg = p, .cancelled = &p->abandoned});
+    kv_engine_submit(kv->engine, (struct kv_engine_job){.run = job_run,
+                                                        .done = job_done,
+                                                        .arg = p,
+                                                        .cancelled = &p->abandoned,
+                                                        .queue = KV_QUEUE_WATCHES});
     return p;
 }
 

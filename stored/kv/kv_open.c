@@ -324,6 +324,7 @@ static struct kv *kv_new(const struct kv_args *args)
     kv_extents_init(&kv->extents, args->extent_bytes != 0 ? args->extent_bytes : KV_EXTENT_BYTES);
     kv->reclaim.slack_bytes = args->slack_bytes != 0 ? args->slack_bytes : KV_SLACK_BYTES_DEFAULT;
     kv->sequence = 1;
+    kv->entry_loads.queue = KV_QUEUE_WRITES;
     return kv;
 }
 

@@ -47,7 +47,7 @@ static int read_record(struct kv_path *p, struct subject *s, bool keep)
     r = kv_version_load(p->kv, p->is_brief ? NULL : &p->loads, &s->version, keep);
     if (r < 0)
         return r;
-    kv_loads_drop(&p->loads);
+    kv_loads_drop(&p->loads, true);
     s->has_record = true;
     p->work += (size_t)kv_record_cost(s->version.size);
     return kv_version_record(p->kv, NULL, &s->version, &s->record);
@@ -182,8 +182,9 @@ int kv_path_step(struct kv_path *p)
         e = kv_index_iter_get(&it);
         if (e != NULL && p->work >= p->kv->endings.keys_at_once) {
             r = -EAGAIN;
-        } else { /* A test that is repeated after an interruption has the same result. */
-            r = visit(p, e, open_conditions(p, e) || p->is_interrupted);
+        } else {
+            /* A repeated test has the same result. Opening again could begin the ranges too early. */
+            r = visit(p, e, p->is_interrupted || open_conditions(p, e));
             p->is_interrupted = r == -EAGAIN;
         }
         if (r == -EAGAIN) {
@@ -275,6 +276,7 @@ struct kv_path *kv_path_new(struct kv *kv, struct bytes txn_request)
     int outcome;
 
     *p = (struct kv_path){.kv = kv, .at = {kv->revision + 1, 0}};
+    p->loads.queue = kv->in_turn ? KV_QUEUE_WRITES : KV_QUEUE_READS;
     txn_request.data = arena_copy(&p->arena, txn_request.data, txn_request.len);
     outcome = kv_decode_txn(txn_request, SIZE_MAX, &p->arena, &p->txn);
     assert(outcome == OUT_OK);

@@ -133,7 +133,7 @@ static int load(struct kv_range *g, const struct item *item)
     int r = kv_version_load(g->kv, g->is_brief ? NULL : &g->loads, &item->v, false);
 
     if (r == 0)
-        kv_loads_drop(&g->loads);
+        kv_loads_drop(&g->loads, true);
     return r;
 }
 

@@ -118,7 +118,8 @@ static void submit(struct kv_scan *s)
                                             .done = read_ahead_done,
                                             .arg = s,
                                             .cancelled = &s->abandoned,
-                                            .pace = s->args.pace != NULL ? &s->pace : NULL});
+                                            .pace = s->args.pace != NULL ? &s->pace : NULL,
+                                            .queue = KV_QUEUE_WRITES});
 }
 
 struct kv_scan *kv_scan_new(const struct kv_scan_args *args)

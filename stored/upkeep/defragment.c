@@ -61,7 +61,8 @@ static void start_round(struct stored_defragment *defrag)
         list_empty(&defrag->callers) || defrag->merging)
         return;
     stored_contents_give_way(defrag->args.contents);
-    if (kv_compact_unfinished(stored_state_kv(defrag->args.state))) {
+    if (kv_compact_unfinished(stored_state_kv(defrag->args.state)) ||
+        kv_hashes_are_ending(stored_state_kv(defrag->args.state))) {
         loop_timer_start(defrag->timer, LOOK_AGAIN_MS, 0);
         return;
     }

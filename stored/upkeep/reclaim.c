@@ -57,6 +57,7 @@ struct stored_reclaim {
     uint64_t surveyed_ms; /* when `records` was taken */
     struct throttle_pauses pauses;
     uint64_t throttled_ms; /* when they were last set */
+    uint64_t throttled_total_ms;
 };
 
 static struct kv *kv_of(const struct stored_reclaim *reclaim)
@@ -209,6 +210,7 @@ static void set_throttle(struct stored_reclaim *reclaim)
 
     if (now - reclaim->throttled_ms < CHECK_MS)
         return;
+    reclaim->throttled_total_ms += reclaim->pauses.engine > 0 ? now - reclaim->throttled_ms : 0;
     reclaim->throttled_ms = now;
     if (!is_large(reclaim) || now - reclaim->surveyed_ms >= LARGE_CHECK_MS) {
         reclaim->surveyed_ms = now;
@@ -291,6 +293,7 @@ void stored_reclaim_all(struct stored_reclaim *reclaim, void (*done)(void *user)
 void stored_reclaim_abandon(struct stored_reclaim *reclaim)
 {
     kv_reclaim_cancel(kv_of(reclaim));
+    kv_reclaim_set_merging(kv_of(reclaim), false);
     reclaim->is_merging = reclaim->is_all_begun = reclaim->is_all_merged = false;
     reclaim->all_done = NULL;
     reclaim->searched_ms = reclaim->surveyed_ms = 0;
@@ -312,6 +315,9 @@ void stored_reclaim_metrics(const struct stored_reclaim *reclaim, struct buf *b)
     metrics_u64(b, "conclave_stored_reclaim_throttling", "gauge",
                 "1 while writes are slowed down so that reclaiming keeps up.",
                 reclaim->pauses.engine > 0);
+    metrics_seconds(b, "conclave_stored_reclaim_throttled_seconds_total", "counter",
+                    "Time for which writes were slowed down in that way.",
+                    (double)reclaim->throttled_total_ms / 1000);
 }
 
 struct stored_reclaim *stored_reclaim_new(const struct stored_reclaim_args *args)

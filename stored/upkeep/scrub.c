@@ -191,8 +191,12 @@ static void check_records(struct stored_scrub *scrub)
 
     if (scrub->pass->records == NULL)
         scrub->pass->records = kv_scrub_new(stored_state_kv(scrub->args.state));
-    while ((r = kv_scrub_step(scrub->pass->records, &bytes)) == 1)
+    while ((r = kv_scrub_step(scrub->pass->records, &bytes)) == 1) {
         scrub->bytes += bytes;
+        engine_leveldb_reopen_if_due(stored_state_engine(scrub->args.state));
+        if (stored_turn_has_failed(scrub->args.turn))
+            return;
+    }
     if (r == 0)
         complete_pass(scrub);
     else if (r != -EAGAIN)

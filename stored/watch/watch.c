@@ -189,6 +189,7 @@ static struct watch_cohort *cohort_new(struct watch_group *g, struct watch_strea
     c->ids = &c->one;
     c->cap = 1;
     list_init(&c->node);
+    list_init(&c->missed_node);
     list_push_back(&s->cohorts, &c->stream_node);
     g->cohort_count++;
     return c;
@@ -228,6 +229,7 @@ static void cohort_free(struct watch_hub *hub, struct watch_cohort *c)
     struct watch_group *g = c->group;
 
     watch_reader_drop(hub, c);
+    list_remove(&c->missed_node);
     leave_head(hub, c);
     list_remove(&c->node);
     list_remove(&c->stream_node);
@@ -292,7 +294,7 @@ void watch_cohort_join_head(struct watch_hub *hub, struct watch_cohort *c)
     assert(!c->at_head);
     hub->behind_count -= c->count;
     watch_reader_drop(hub, c);
-    c->missed_prev = false;
+    list_remove(&c->missed_node);
     place_at_head(hub, c);
     watch_stream_schedule(hub, s);
 }
@@ -306,7 +308,8 @@ void watch_cohort_split(struct watch_hub *hub, struct watch_cohort *c, uint32_t 
     rest->next = c->next;
     rest->next_sub = c->next_sub;
     rest->part_open = c->part_open;
-    rest->missed_prev = c->missed_prev;
+    if (!list_empty(&c->missed_node))
+        list_push_back(&hub->missed, &rest->missed_node);
     hub->behind_count -= c->count - keep;
     for (uint32_t i = keep; i < c->count; i++)
         cohort_add(hub, rest, c->ids[i]);
@@ -342,6 +345,7 @@ struct watch_hub *watch_hub_new(const struct watch_hub_args *args)
     watch_ranges_init(&hub->ranges);
     list_init(&hub->runnable);
     list_init(&hub->waiting);
+    list_init(&hub->missed);
     list_init(&hub->readers);
     list_init(&hub->touched);
     list_init(&hub->fell);
@@ -639,13 +643,14 @@ static void skip_cohort(struct watch_hub *hub, struct watch_stream *s, const str
 
 int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
 {
+    bool has_moved = false;
     struct watch_stream *s;
     struct list *node;
 
     hub->now_ms = now_ms;
     if (hub->head > kv_settled_revision(watch_log_kv(hub->args.log)))
         return 0;
-    hub->lacks_readers = hub->has_freed_reader = false;
+    hub->lacks_readers = false;
     watch_readers_wake(hub);
     while ((node = list_pop_front(&hub->waiting)) != NULL)
         watch_stream_schedule(hub, LIST_ENTRY(node, struct watch_stream, node));
@@ -658,6 +663,7 @@ int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
         r = watch_history_step(hub, c);
         if (r < 0)
             return r;
+        has_moved = has_moved || r > 0;
         if (r == 0)
             skip_cohort(hub, s, c);
         else
@@ -665,7 +671,7 @@ int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
         if (loop_clock_ns() >= deadline_ns && !list_empty(&hub->runnable))
             return 1;
     }
-    return hub->lacks_readers && hub->has_freed_reader;
+    return hub->lacks_readers && has_moved;
 }
 
 /* From the old head to the new one. */

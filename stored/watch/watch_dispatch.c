@@ -237,7 +237,8 @@ static void give(struct chunk *chunk, struct watch_cohort *c, size_t skip, size_
         return;
     }
     c->next = hit_revision(chunk, c->group, skip);
-    c->missed_prev = c->group->misses_prev;
+    if (c->group->misses_prev)
+        list_push_back(&hub->missed, &c->missed_node);
     list_remove(&c->node);
     list_push_back(&hub->fell, &c->node);
 }

@@ -102,8 +102,9 @@ static int read_records(struct slice *s, struct kv_loads *loads, struct kv_event
         e->record = buf_bytes(&s->record);
     }
     if ((s->c->group->flags & PROTO_WATCH_PREV_KV) != 0 && !watch_event_creates(e))
-        prev_result = s->c->missed_prev ? kv_event_prev_kept(kv_of(s), loads, e->key, e->main, prev)
-                                        : kv_event_prev(kv_of(s), loads, e->key, e->main, prev);
+        prev_result = !list_empty(&s->c->missed_node)
+                          ? kv_event_prev_kept(kv_of(s), loads, e->key, e->main, prev)
+                          : kv_event_prev(kv_of(s), loads, e->key, e->main, prev);
     return r == 0 || (r == -EAGAIN && prev_result < 0) ? prev_result : r;
 }
 
@@ -136,7 +137,9 @@ static enum more look_ahead(struct slice *s, struct kv_event e, const struct kv_
         return STOP;
     if (!is_wanted(s, &e))
         return MORE;
+    s->c->reader->loads.looks_ahead = true;
     r = complete(s, &e, at);
+    s->c->reader->loads.looks_ahead = false;
     s->ahead_events++;
     s->ahead_bytes += s->record.len + s->hub->prev.len;
     *ret_result = r == -EAGAIN ? 0 : r;
@@ -345,14 +348,16 @@ static int read_slice(struct slice *s)
     return r;
 }
 
-/* The slice has used the records that had arrived. */
-static void release_reader(struct watch_hub *hub, struct watch_cohort *c)
+/* Before a new miss, a slice has used all records that it will ever need. */
+static void release_reader(const struct slice *s)
 {
-    if (c->reader == NULL)
+    struct watch_reader *reader = s->c->reader;
+
+    if (reader == NULL)
         return;
-    kv_loads_drop(&c->reader->loads);
-    if (c->reader->piece == NULL && !kv_loads_wait(&c->reader->loads))
-        watch_reader_drop(hub, c);
+    kv_loads_drop(&reader->loads, s->looks_ahead);
+    if (reader->piece == NULL && reader->loads.by_main.count == 0)
+        watch_reader_drop(s->hub, s->c);
 }
 
 int watch_history_step(struct watch_hub *hub, struct watch_cohort *c)
@@ -378,7 +383,7 @@ int watch_history_step(struct watch_hub *hub, struct watch_cohort *c)
         return r;
     if (s.next == c->next && s.next_sub == c->next_sub && hub->slice.len == 0)
         return 0; /* what comes next is not written or read yet */
-    release_reader(hub, c);
+    release_reader(&s);
     assert(s.next >= c->next); /* gatewayd resumes the watch from there. */
     more = s.next_sub > 0;
     if (c->count > 1 && hub->slice.len * c->count > COHORT_BYTES_MAX)

@@ -71,9 +71,11 @@ struct watch_cohort {
     struct watch_group *group;
     struct watch_stream *stream;
     bool at_head;
-    bool joined;      /* at the head and in hub.heads: its `next` is hub.head + 1 */
-    bool part_open;   /* a revision was sent in part */
-    bool missed_prev; /* That is why it is behind, so it gets what it would have at the head. */
+    bool joined;    /* at the head and in hub.heads: its `next` is hub.head + 1 */
+    bool part_open; /* a revision was sent in part */
+    /* In hub.missed if it is behind only for a previous value. It then gets those that it would have
+     * got at the head, even if they are compacted meanwhile. */
+    struct list missed_node;
     struct watch_reader *reader; /* NULL: it needs nothing from the disk */
     uint8_t narrow_slices;       /* until the next long walk of the index (watch_history.c) */
     int64_t next;                /* at the head and not joined: nothing below it is wanted */
@@ -96,9 +98,9 @@ struct watch_hub {
     struct list runnable; /* struct watch_client.node */
     struct list waiting;  /* struct watch_stream.node: for the engine to write */
     size_t behind_count;  /* watchers */
-    struct list readers;
+    struct list missed, readers;
     size_t reader_count;
-    bool lacks_readers, has_freed_reader; /* in this call of watch_hub_work */
+    bool lacks_readers; /* in this call of watch_hub_work */
     uint64_t unacked_units;
     uint64_t now_ms;
     size_t drop_pos; /* in streams: those before it were dropped */

@@ -35,6 +35,7 @@ struct watch_reader *watch_reader_get(struct watch_hub *hub, struct watch_cohort
         return c->reader;
     c->reader = xcalloc(1, sizeof(*c->reader));
     c->reader->cohort = c;
+    c->reader->loads.queue = KV_QUEUE_WATCHES;
     list_push_back(&hub->readers, &c->reader->node);
     hub->reader_count++;
     c->stream->reader_count++;
@@ -49,7 +50,6 @@ void watch_reader_drop(struct watch_hub *hub, struct watch_cohort *c)
         return;
     list_remove(&reader->node);
     hub->reader_count--;
-    hub->has_freed_reader = true;
     c->stream->reader_count--;
     kv_loads_fini(&reader->loads);
     kv_log_piece_free(reader->piece);
@@ -76,15 +76,16 @@ void watch_readers_wake(struct watch_hub *hub)
 
 bool watch_hub_reads_history(const struct watch_hub *hub)
 {
+    const struct kv *kv = watch_log_kv(hub->args.log);
     struct kv_state state;
 
-    if (hub->reader_count == 0)
+    if (kv == NULL || !kv_compact_pending(kv) || !hub->args.sink->writable(hub->args.user))
         return false;
-    kv_get_state(watch_log_kv(hub->args.log), &state);
-    LIST_FOREACH(it, &hub->readers) {
-        const struct watch_cohort *c = cohort_of(it);
+    kv_get_state(kv, &state);
+    LIST_FOREACH(it, &hub->missed) {
+        const struct watch_cohort *c = LIST_ENTRY(it, struct watch_cohort, missed_node);
 
-        if (c->missed_prev && c->next <= state.compact_revision &&
+        if (c->next <= MIN(state.compact_revision, hub->head) &&
             watch_stream_has_credit(hub, c->stream))
             return true;
     }

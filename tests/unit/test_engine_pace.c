@@ -91,6 +91,32 @@ Test(engine_pace, a_busy_loop_does_not_lower_the_rate)
     expect_about(simulate(m), rate);
 }
 
+Test(engine_pace, clients_pause_a_job_for_one_piece_whatever_it_has_read_before)
+{
+    struct engine_pace pace = {.urgency = ENGINE_PATIENT};
+    struct engine_load load = {0};
+    uint64_t now = 1000ULL * MS, paused_ms = 0;
+
+    for (int i = 0; i < 10000; i++) {
+        cr_assert_eq(engine_pace_begin(&pace, &load, now), 0);
+        engine_pace_end(&pace, &load, now += MS, MS, MS);
+    }
+    for (int pieces = 0; pieces < 2;) {
+        uint64_t ms;
+
+        engine_load_note(&load, now, 0);
+        ms = engine_pace_begin(&pace, &load, now);
+        now += ms * MS;
+        paused_ms += ms;
+        if (ms == 0) {
+            engine_pace_end(&pace, &load, now, 0, 0);
+            pieces++;
+        }
+    }
+    cr_expect_gt(paused_ms, 0);
+    cr_expect_leq(paused_ms, 1000ULL * ENGINE_PIECE_BYTES_MAX / ENGINE_PACE_BYTES_PER_S_MIN);
+}
+
 Test(engine_pace, urgency)
 {
     struct machine m = {.urgency = ENGINE_PATIENT, .cpu_ns_per_mib = MS, .wait_ns_per_mib = MS};

@@ -116,14 +116,17 @@ static struct buf random_txn(bool writes)
     struct op_parts ops[2 * OPS_MAX];
 
     for (size_t i = 0; i < OPS_MAX; i++) {
-        int32_t target = below(2) == 0 ? KV_TARGET_VALUE : KV_TARGET_LEASE;
+        static const int32_t targets[] = {KV_TARGET_VALUE, KV_TARGET_VALUE, KV_TARGET_LEASE,
+                                          KV_TARGET_VERSION};
+        int32_t target = targets[below(ARRAY_LEN(targets))];
 
         compares[i] = (struct kv_compare){.key = random_key(), .target = target};
         compares[i].union_target = target;
         compares[i].range_end = random_end();
-        compares[i].result = below(4) == 0 ? (int32_t)below(4) : 3; /* "not equal" mostly holds */
+        /* "Not equal" holds for most keys, so that a single one decides a range. */
+        compares[i].result = below(4) == 0 ? (int32_t)below(4) : 3;
         compares[i].value = random_value();
-        compares[i].number = (int64_t)below(30);
+        compares[i].number = (int64_t)below(target == KV_TARGET_LEASE ? 12 : 6);
     }
     for (size_t i = 0; i < ARRAY_LEN(ops); i++) {
         uint64_t kind = writes ? below(7) : 0;

@@ -9,7 +9,6 @@
 
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
-#include "lib/util/processors.h"
 #include "lib/util/xmalloc.h"
 #include "stored/apply/apply.h"
 #include "stored/transfer/transfer_internal.h"
@@ -303,54 +302,6 @@ Test(stored_snapshot, an_export_is_of_when_it_was_asked_and_waits_for_acks)
     cr_assert_eq(revision_in(id), 4001);
     cr_assert_eq(revision_in(other), 4101);
     cr_assert_eq(one.s.transfer->export_count, 0);
-}
-
-__typeof__(processors_usable) __real_processors_usable, __wrap_processors_usable;
-__typeof__(loop_timer_new) __real_loop_timer_new, __wrap_loop_timer_new;
-__typeof__(loop_timer_start) __real_loop_timer_start, __wrap_loop_timer_start;
-
-static uint32_t processors; /* in thousandths; 0: as many as there are */
-static struct loop_timer *pace_timer;
-static uint64_t pause_ms;
-
-uint32_t __wrap_processors_usable(void)
-{
-    return processors != 0 ? processors : __real_processors_usable();
-}
-
-struct loop_timer *__wrap_loop_timer_new(struct loop *l, const char *name, loop_cb cb, void *user)
-{
-    struct loop_timer *timer = __real_loop_timer_new(l, name, cb, user);
-
-    if (strcmp(name, "snapshot pace") == 0)
-        pace_timer = timer;
-    return timer;
-}
-
-void __wrap_loop_timer_start(struct loop_timer *timer, uint64_t after_ms, uint64_t repeat_ms)
-{
-    if (timer == pace_timer)
-        pause_ms = after_ms;
-    __real_loop_timer_start(timer, after_ms, repeat_ms);
-}
-
-Test(stored_snapshot, writes_pause_an_export_for_one_piece_whatever_it_has_sent_before)
-{
-    enum { MS_PER_KIB = 56, PIECE_KIB_MAX = 512, LOOK_NS = 50000000 };
-    uint64_t id;
-
-    processors = 1;
-    side_put_many(&one, 4000, 1000);
-    id = ask_snapshot();
-    until_window_is_full(id);
-    while (pause_ms == 0 && !side_answered(&one, id)) {
-        for (uint64_t end_ns = loop_clock_ns() + LOOK_NS; loop_clock_ns() < end_ns;)
-            side_put_many(&one, 500, 1);
-        ack(id);
-    }
-    if (pause_ms == 0)
-        cr_skip_test("this machine is too slow for 1000 entries per second");
-    cr_assert_leq(pause_ms, MS_PER_KIB * PIECE_KIB_MAX);
 }
 
 Test(stored_snapshot, an_export_ends_with_whoever_asked_for_it)

@@ -286,10 +286,10 @@ Test(stored_upkeep, erasing_pauses_during_a_merge_and_resumes_after_it)
     make_garbage(kv);
     until(is_merge_held);
     make_garbage(kv);
-    until(kv_reclaim_need(kv) == KV_RECLAIM_STEP || kv->reclaim.erased.len > 0);
+    until(kv->reclaim.stage == KV_RECLAIM_SCANNED || kv->reclaim.erased.len > 0);
     for (int i = 0; i < 20; i++)
         side_expect_outcome(&one, side_put(&one, "k", "v"), OUT_OK);
-    cr_expect(kv_reclaim_need(kv) == KV_RECLAIM_STEP && kv->reclaim.run == NULL);
+    cr_expect(kv_reclaim_need(kv) == KV_RECLAIM_WAIT && kv->reclaim.stage == KV_RECLAIM_SCANNED);
     cr_expect_eq(kv->reclaim.erased.len, 0);
     holds_merges = false;
     until(kv_reclaim_stats(kv).garbage_bytes < 2 << 20 && kv_reclaim_unmerged_bytes(kv) < 4 << 20);
