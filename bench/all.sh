@@ -8,7 +8,7 @@ here=$(dirname "${BASH_SOURCE[0]}")
 
 # Each section with its approximate minutes on two cores.
 main=(one-member:11 three-members:6 large-values:6 maintenance:2 kubernetes:5 proxy:2 one-client:6 fairness:10 builds:7)
-rest=(more-fairness:11 lone:9 large-store:5 more-rows:9 more-one-client:15 redis:4 idle:2 failover:3 degradation:8 jobs:12 starts:5 console:2)
+rest=(more-fairness:11 lone:9 large-store:5 more-rows:9 more-one-client:15 redis:4 idle:2 failover:3 degradation:8 jobs:12 cold-reads:12 starts:5 console:2)
 
 usage() {
     echo "usage: [ROUNDS=3] [ROUND_SECONDS=10] $0 PREFIX ETCD OLD_PREFIX [SECTION | main | rest ...]"
@@ -76,6 +76,7 @@ section() {
     failover) measure failover.py "${both[@]}" --rounds 5 ;;
     degradation) measure degradation.py "${both[@]}" ;;
     jobs) measure steady.py "${both[@]}" "${rounds[@]}" --scale 0.1 --settle 2 --lease-ttl 15 --seconds 3 ;;
+    cold-reads) measure cold_reads.py "${both[@]}" "${timed[@]}" ;;
     starts) measure size.py "${both[@]}" "${rounds[@]}" --keys 1000000 ;;
     console) measure console.py --conclave "$new" --without "$old" ;;
     esac

@@ -11,6 +11,7 @@ fresh cluster. Latencies are in ms, as p50 / p99 / maximum of the requests of al
 
 import argparse
 import collections
+import concurrent.futures
 import contextlib
 import functools
 import json
@@ -19,6 +20,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import threading
 import time
 from typing import Any, Iterator
 
@@ -26,7 +28,7 @@ sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import rounds  # noqa: E402
 from servers import find_program  # noqa: E402
-from tests.lib import Cluster, Target, links  # noqa: E402
+from tests.lib import Cluster, Target, links, until  # noqa: E402
 from tests.load import neighbors  # noqa: E402
 from tests.load.flooder import FLOODS  # noqa: E402
 
@@ -35,11 +37,51 @@ KINDS = ("put", "get", "list", "event", "watch", "keep-alive", "expiry", "login"
 LONE = {"put-1x1": ("put", 1, 1, 256), "put-1x1000": ("put", 1, 1000, 256), "put-100x10": ("put", 100, 10, 256),
         "put-1x4000": ("put", 1, 4000, 256), "large-put-1x32": ("put", 1, 32, 1_000_000), "get-1x1000": ("get", 1, 1000, 256)}
 DELAYS = {"none": (0, 0), "fsync": (20, 0), "network": (0, 20)}  # ms of each fsync, and of a round trip
+# The flags that make a job repeat by itself; the others are repeated by a client.
+JOBS = {"snapshot": [], "hash": [], "transfer": [], "checkpoint": ["--checkpoint-interval=1s"], "scrub": ["--scrub-interval=1s"]}
+JOB_MB = 400  # More than the WAL keeps, so that a new member needs a transfer.
+
+
+def run_job(job: str, cluster: Any, member: Any) -> None:
+    with member.client() as client:
+        if job == "snapshot":
+            with client.stream("Maintenance/Snapshot") as stream:
+                stream.send(b"")
+                stream.half_close()
+                collections.deque(stream, 0)
+        elif job == "hash":
+            client.call("Maintenance/Hash", timeout=600)
+        else:
+            learner = cluster.add_member(learner=True)
+            learner.launch()
+            until("it has caught up", lambda: learner.state_name() == "learner", 600)
+            cluster.remove_member(learner)
 
 
 @contextlib.contextmanager
-def running(target: Any, size: int, fsync_ms: float, round_trip_ms: float, mbit: float) -> Iterator[Any]:
-    with Cluster(size, neighbors.FLAGS, disks=fsync_ms > 0, target=target) as cluster:
+def beside_job(job: str | None, cluster: Any) -> Iterator[None]:
+    done = threading.Event()
+
+    def repeat(name: str, member: Any) -> None:
+        while not done.is_set():
+            run_job(name, cluster, member)
+
+    with cluster.client() as client:
+        for i in range(JOB_MB if job else 0):
+            client.put(f"ballast/{i}", os.urandom(1_000_000))
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        repeating = pool.submit(repeat, job, cluster.wait_leader()) if job and not JOBS[job] else None
+        try:
+            yield
+        finally:
+            done.set()
+        if repeating:
+            repeating.result()
+
+
+@contextlib.contextmanager
+def running(target: Any, size: int, fsync_ms: float, round_trip_ms: float, mbit: float, job: str | None = None) -> Iterator[Any]:
+    with Cluster(size, [*neighbors.FLAGS, *JOBS.get(job or "", [])], disks=fsync_ms > 0, target=target) as cluster:
         if round_trip_ms:
             cluster.links.delay(round_trip_ms / 1000)
         cluster.start()
@@ -64,12 +106,13 @@ def measure_flood(args: argparse.Namespace, flood: str, place: str, target: Any)
     with contextlib.ExitStack() as stack:
         ways = []
         for _ in range(2 if args.apart else 1):
-            cluster = stack.enter_context(running(target, 1 if "single" in place else 3, args.fsync_ms, args.round_trip_ms, args.mbit))
+            cluster = stack.enter_context(running(target, 1 if "single" in place else 3, args.fsync_ms, args.round_trip_ms, args.mbit,
+                                                  args.job))
             if flood == "logins" or args.auth:
                 neighbors.enable_auth(cluster)
             ways.append(neighbors.ways_in(cluster, place))
         flooded, used = ways[0][0], ways[-1][1]
-        with neighbors.LightClient(used) as light, \
+        with beside_job(args.job, cluster), neighbors.LightClient(used) as light, \
                 neighbors.Flood(flood, flooded, connections=args.connections, share=args.share) as load:
             pids = ",".join(str(process["pid"]) for process in flooded.processes())
             with subprocess.Popen(shlex.split(args.during.replace("PIDS", pids))):
@@ -140,6 +183,7 @@ def main() -> None:
     parser.add_argument("--fsync-ms", type=float, default=0, help="added to each fsync during floods")
     parser.add_argument("--round-trip-ms", type=float, default=0, help="between hosts during floods")
     parser.add_argument("--mbit", type=float, default=0, help="the rate of each member's link during floods")
+    parser.add_argument("--job", choices=JOBS, help=f"is repeated on {JOB_MB} MB of data during each flood")
     parser.add_argument("--during", default="true", metavar="COMMAND",
                         help="runs during each flood; PIDS stands for the flooded processes")
     parser.add_argument("--lone", nargs="*", choices=LONE, help="measure a lone client instead, with these loads or all")

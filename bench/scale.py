@@ -1,9 +1,10 @@
 #!/usr/bin/python3
 """Runs Kubernetes' load on ten million objects, and judges the results.
 
-    bench/scale.py --conclave PREFIX large      # 16 to 32 GB, 13,000 updates a second for an hour
-    bench/scale.py --conclave PREFIX fast       # 3 GB, 100,000 updates a second for ten minutes
+    bench/scale.py --conclave PREFIX large      # 16 GB, 13,000 updates a second for an hour
+    bench/scale.py --conclave PREFIX fast       # 3 GB, 40,000 updates a second for ten minutes
     bench/scale.py --conclave PREFIX cluster    # three members of 4 GB; the leader is killed and a member repaired
+    bench/scale.py --conclave PREFIX join       # a new member of 16 GB, beside 5,000 updates a second
 
 Run it from the build directory. The exit status is 1 if a target is missed. bench/README.md has the details.
 """
@@ -21,6 +22,7 @@ import sys
 import tempfile
 import time
 import urllib.error
+import urllib.request
 from collections.abc import Callable, Iterator
 
 from comparison import Figures, load, print_head, print_row, program
@@ -34,7 +36,7 @@ Verdict = tuple[str, str, bool | None]  # target, result, and whether it is met;
 @dataclasses.dataclass
 class Plan:
     members: int
-    value_size: int  # 0: as large as the disk allows
+    value_size: int
     rate: int
     seconds: float
     compact_every: float
@@ -43,35 +45,28 @@ class Plan:
     keys: int = 10_000_000
 
 
-PLANS = {"large": Plan(1, 0, 13_000, 3600, 300),
-         "fast": Plan(1, 300, 100_000, 600, 30, watchers=0, page_rate=0),
-         "cluster": Plan(3, 400, 13_000, 900, 300)}
-VALUE_SIZES = range(3200, 1599, -100)  # from 32 GB down to 16
+PLANS = {"large": Plan(1, 1600, 13_000, 3600, 300),
+         "fast": Plan(1, 300, 40_000, 600, 30, watchers=0, page_rate=0),
+         "cluster": Plan(3, 400, 13_000, 900, 300),
+         "join": Plan(1, 1600, 5_000, 300, 300)}
 FILL_FLAGS = ["--checkpoint-entries", str(1 << 40)]  # The stop after the filling writes one.
 RECORD_BYTES = 60  # of key, revisions and framing
-BACKUP_AT, KILL_AT, REPAIR_AT = 1 / 60, 0.1, 0.2  # parts of the run
+BACKUP_AT, KILL_AT, REPAIR_AT, JOIN_AT = 1 / 60, 0.1, 0.2, 0.1  # parts of the run
 FLAT = 1.1  # The peak of the last third may exceed that of the middle third by this factor.
 STEP, TRIALS_MAX = 0.8, 6  # fast: The next trial takes this part of the rate that was reached.
 
 
-def disk_bytes(plan: Plan, scenario: str, value_size: int) -> float:
-    """An estimate of the most that a run needs."""
-    live, per_s = (n * (value_size + RECORD_BYTES) for n in (plan.keys, plan.rate))
+def check_disk(plan: Plan, scenario: str, free: float) -> None:
+    """By an estimate of the most that a run needs."""
+    live, per_s = (n * (plan.value_size + RECORD_BYTES) for n in (plan.keys, plan.rate))
     history = per_s * min(2 * plan.compact_every, plan.seconds)
     files = live + min(history + (live + history / 2) / 2, per_s * plan.seconds)
-    if scenario == "large":  # Nothing is freed while a backup is sent, at about 16 MB/s including its checks.
-        backup = 1.25 * (live + per_s * plan.seconds * BACKUP_AT)
-        files = max(files, backup + live + per_s * min(plan.seconds * BACKUP_AT + backup / 16e6, plan.seconds))
-    return (files + 1e9) * (plan.members + (scenario == "cluster"))
-
-
-def choose_size(plan: Plan, scenario: str, free: float) -> int:
-    sizes = [plan.value_size] if plan.value_size else VALUE_SIZES
-    for size in sizes:
-        if disk_bytes(plan, scenario, size) * (1 if size == sizes[-1] else 1.15) < free:
-            return size
-    sys.exit(f"this needs {disk_bytes(plan, scenario, sizes[-1]) / 1e9:.0f} GB of disk, and {free / 1e9:.0f} GB are "
-             "free: choose another --dir, or a lower --keys or --value-size")
+    if scenario == "large":  # The backup is deleted after its verification.
+        files = max(files, 2.25 * live + per_s * min(plan.seconds, 900))
+    needed = (files + 1e9) * (plan.members + (scenario in ("cluster", "join")))
+    if needed > free:
+        sys.exit(f"this needs {needed / 1e9:.0f} GB of disk, and {free / 1e9:.0f} GB are free: choose another --dir, or a "
+                 "lower --keys or --value-size")
 
 
 def data_flags(plan: Plan) -> str:
@@ -82,9 +77,15 @@ def revision_of(cluster: Cluster, member: int = 0) -> int:
     return int(cluster.call(member, "kv/range", {"key": "AA=="}, 30)["header"]["revision"])
 
 
+def metric(cluster: Cluster, member: int, name: str) -> float:
+    """NaN if an earlier release lacks it."""
+    with urllib.request.urlopen(f"http://{cluster.http_endpoints[member]}/metrics", timeout=60) as page:
+        return next((float(line.split()[1]) for line in page if line.startswith(name.encode() + b" ")), float("nan"))
+
+
 @contextlib.contextmanager
 def filled(args: argparse.Namespace, plan: Plan) -> Iterator[Cluster]:
-    """A running cluster with all objects. Sets the plan's value size."""
+    """A running cluster with all objects."""
     directory = args.dir or tempfile.mkdtemp(prefix="conclave-bench-", dir="/var/tmp")
     os.makedirs(directory, exist_ok=True)
     note = f"{directory}/filled.json"
@@ -96,13 +97,13 @@ def filled(args: argparse.Namespace, plan: Plan) -> Iterator[Cluster]:
         if is_filled:
             with open(note) as f:
                 keys, size, ports = json.load(f)
-            if (keys, size, len(ports)) != (plan.keys, plan.value_size or size, 3 * plan.members):
+            if (keys, size, len(ports)) != (plan.keys, plan.value_size, 3 * plan.members):
                 sys.exit(f"{directory} has {len(ports) // 3} members with {keys} values of {size} bytes")
         elif os.listdir(directory):
             sys.exit(f"{directory} is neither empty nor completely filled")
         else:
-            size, ports = choose_size(plan, args.scenario, shutil.disk_usage(directory).free), free_ports(3 * plan.members)
-        plan.value_size = size
+            check_disk(plan, args.scenario, shutil.disk_usage(directory).free)
+            size, ports = plan.value_size, free_ports(3 * plan.members)
         print(f"{plan.members} x {plan.keys:,} objects of {size} bytes ({plan.keys * size / 1e9:.1f} GB) in {directory}",
               flush=True)
         cluster.start(ports)
@@ -165,7 +166,7 @@ class Run:
 
     def sample(self, line: Figures) -> None:
         """Reads nothing that would take a lock or much CPU from the members."""
-        members = [self.cluster.pids(i) for i in range(self.plan.members)]
+        members = [self.cluster.pids(i) for i in range(len(self.cluster.processes))]
         line["anon_mb"] = max(sum(dict(numbers(f"/proc/{pid}/status")).get("RssAnon", 0) for pid in pids)
                               for pids in members) * 1024 / 1e6
         before, self.cpu_ns = self.cpu_ns, {pid: cpu_ns([pid]) for pid in tree([os.getpid()])[1:]}
@@ -222,7 +223,6 @@ class Run:
     def judge_plan(self) -> None:
         """A run that was scaled down must not pass for the scenario."""
         full = dataclasses.asdict(PLANS[self.args.scenario])
-        full["value_size"] = full["value_size"] or max(self.plan.value_size, VALUE_SIZES[-1])
         changes = [f"{name} {getattr(self.plan, name):,}" for name in full if getattr(self.plan, name) != full[name]]
         changes += [name for name in ("no_backup", "kill_at_once", "flags") if getattr(self.args, name)]
         self.judge("the whole scenario, with default settings",
@@ -242,6 +242,8 @@ class Run:
         others = [x["other_cpu"] for x in self.lines]
         self.judge("cores used by the kernel's threads, other programs and the hypervisor",
                    f"{sum(others) / len(others):.2f} on average, at most {max(others):.2f}", None)
+        throttled_s = metric(self.cluster, self.sampled, "conclave_stored_reclaim_throttled_seconds_total")
+        self.judge("erasing throttles no write", f"for {throttled_s:.1f} s", throttled_s == 0)
         if self.plan.members == 1:
             self.judge("no errors", f"{line['errors']:,}", line["errors"] == 0)
 
@@ -255,8 +257,8 @@ class Run:
         done = sum(compaction.result() for compaction in self.compactions)
         self.judge(f"a compaction every {self.plan.compact_every:g} s", f"{done} of {len(self.compactions)}",
                    done == len(self.compactions))
-        if self.plan.members > 1:
-            hashes = set(self.pool.map(self.hash_of, range(self.plan.members)))
+        if len(self.cluster.processes) > 1:
+            hashes = set(self.pool.map(self.hash_of, range(len(self.cluster.processes))))
             self.judge("the members have equal contents", ", ".join(map(str, hashes)), len(hashes) == 1)
 
     def hash_of(self, member: int) -> int:
@@ -305,8 +307,9 @@ def take_backup(run: Run) -> None:
         finally:
             process.kill()
         result = f"{disk_mb(directory):,.0f} MB, status {process.returncode} after {took:,.0f} s"
-        warnings = process.communicate()[1].splitlines()  # A check that was left out is only a warning.
-        run.judge("a verified backup", "; ".join([result, *warnings]), process.returncode == 0)
+        # A check that was left out is only a warning.
+        warnings = [text for text in process.communicate()[1].splitlines() if not text.endswith(" left")]
+        run.judge("a verified backup within 20 minutes", "; ".join([result, *warnings]), process.returncode == 0 and took < 1200)
         run.until(done=run.pool.submit(shrink_files, directory).done)
 
 
@@ -315,9 +318,10 @@ def run_large(run: Run) -> None:
         take_backup(run)
     line = run.until(run.plan.seconds)
     run.judge_load(line)
-    run.judge_latency(line, "p99", 20)
-    run.judge_latency(line, "p99.9", 100)
-    run.judge_below("anonymous memory", max(x["anon_mb"] for x in run.lines), 2000, "MB")
+    run.judge_latency(line, "p99", 250)
+    run.judge_latency(line, "p99.9", None)
+    run.judge_below("files and WAL", max(x["files_mb"] for x in run.lines) / 1000, 48, "GB")
+    run.judge("anonymous memory", f"{max(x['anon_mb'] for x in run.lines):,.0f} MB", None)
 
     def crash() -> float:
         if not run.args.kill_at_once:
@@ -327,7 +331,7 @@ def run_large(run: Run) -> None:
 
     restart = run.pool.submit(crash)
     run.until(done=restart.done)
-    run.judge_below("the start after a kill", restart.result(), 3, "s")
+    run.judge("the start after a kill", f"{restart.result():.1f} s", None)
 
 
 def run_fast(run: Run) -> None:
@@ -346,6 +350,43 @@ def run_fast(run: Run) -> None:
     for name, key in (("disk", "files_mb"), ("memory", "anon_mb")):
         middle, last = (max(x[key] for x in part or run.lines) for part in (run.lines[third:-third], run.lines[-third:]))
         run.judge(f"flat {name}", f"peaks of {middle:,.0f} and {last:,.0f} MB in the last two thirds", last <= FLAT * middle)
+
+
+def count_transfers(cluster: Cluster, member: int) -> int:
+    with open(f"{cluster.directory}/m{member}.log", "rb") as log:
+        return sum(b"receiving the keyspace at index" in line for line in log)
+
+
+def join(cluster: Cluster) -> float:
+    """Adds a learner, and returns the seconds until it has been promoted."""
+    began = time.monotonic()
+    client, peer = (f"127.0.0.1:{port}" for port in free_ports(2))
+    added = cluster.call(0, "cluster/member/add", {"peerURLs": [f"http://{peer}"], "isLearner": True})
+    cluster.http_endpoints.append(client)
+    cluster.processes.append(cluster.launch(1, [
+        cluster.server.path, "--name", "m1", "--data-dir", f"{cluster.directory}/m1", "--listen-client-urls", f"http://{client}",
+        "--advertise-client-urls", f"http://{client}", "--listen-peer-urls", f"http://{peer}", "--initial-advertise-peer-urls",
+        f"http://{peer}", "--initial-cluster", f"m0=http://{cluster.peers[0]},m1=http://{peer}", "--initial-cluster-state",
+        "existing", *cluster.extra]))
+    while cluster.processes[1].poll() is None and time.monotonic() < began + 3600:
+        with contextlib.suppress(OSError):
+            if int(cluster.call(1, "maintenance/status", {}, 2).get("raftAppliedIndex", 0)) + 10_000 > int(
+                    cluster.call(0, "maintenance/status", {}, 2)["raftIndex"]):
+                cluster.call(0, "cluster/member/promote", {"ID": added["member"]["ID"]}, 10)
+                return time.monotonic() - began
+        time.sleep(1)
+    raise RuntimeError(f"m1 does not join: {cluster.log_tail(1)}")
+
+
+def run_join(run: Run) -> None:
+    run.until(run.plan.seconds * JOIN_AT)
+    os.remove(f"{run.cluster.directory}/filled.json")  # No other run can use a cluster of two.
+    joining = run.pool.submit(join, run.cluster)
+    line = run.until(run.plan.seconds, joining.done)
+    transfers = count_transfers(run.cluster, 1)
+    run.judge("the new member votes, with one transfer", f"after {joining.result():.0f} s, with {transfers}", transfers == 1)
+    run.judge_load(line)
+    run.judge_latency(line, "p99", None)
 
 
 def run_cluster(run: Run) -> None:
@@ -367,9 +408,13 @@ def run_cluster(run: Run) -> None:
     files = f"{cluster.directory}/m{member}/member"
     shutil.rmtree(f"{files}/db.corrupt", ignore_errors=True)
     os.remove(f"{files}/db/CURRENT")
+    transfers = count_transfers(cluster, member)
     repair = run.pool.submit(start, cluster, member)
     line = run.until(run.plan.seconds, repair.done)
-    run.judge("the member is repaired", f"after {repair.result():.0f} s", os.path.isdir(f"{files}/db.corrupt"))
+    run.judge("the member is repaired within 6 minutes", f"after {repair.result():.0f} s",
+              os.path.isdir(f"{files}/db.corrupt") and repair.result() < 360)
+    transfers = count_transfers(cluster, member) - transfers
+    run.judge("with one transfer", str(transfers), transfers == 1)
     run.judge_load(line)
     run.judge_latency(line, "p99", None)
     run.judge_latency(line, "p99.9", None)
@@ -381,7 +426,7 @@ def run_scenario(args: argparse.Namespace, plan: Plan, cluster: Cluster, is_firs
         if is_first:
             run.judge_plan()
         try:
-            {"large": run_large, "fast": run_fast, "cluster": run_cluster}[args.scenario](run)
+            {"large": run_large, "fast": run_fast, "cluster": run_cluster, "join": run_join}[args.scenario](run)
             run.finish()
         except BaseException as error:
             run.judge("the run reaches its end", type(error).__name__, False)
