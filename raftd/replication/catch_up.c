@@ -44,8 +44,6 @@ struct catch_up {
     uint64_t held_bytes;
 
     raft_term led_term; /* 0: this member does not lead */
-    /* The former leader's held index counts until the members have had the time to respond. */
-    uint64_t inherited_index, inherited_until_ms;
     /* A member has caught up when it has applied what the leader had at most an election timeout ago. */
     uint64_t goal_index, goal_until_ms;
 
@@ -131,15 +129,18 @@ static void sync_rows(struct catch_up *c)
 static struct hold_member describe(const struct catch_up *c, const struct row *row)
 {
     struct raft_progress p = {0};
+    uint64_t index;
 
     (void)raft_get_progress(consensus_raft(c->args.consensus), row->id, &p);
+    index = row->transfer.index != 0 ? row->transfer.index
+            : p.state == RAFT_PROBE  ? p.next_index - 1
+                                     : p.match_index;
     return (struct hold_member){
         .match_index = p.match_index,
-        .needed_index = row->transfer.index != 0 ? row->transfer.index
-                        : p.state == RAFT_PROBE  ? p.next_index - 1
-                                                 : p.match_index,
+        .needed_index = index,
         .responds = p.recently_active && states_hears(c->args.states, row->id),
         .is_receiving = row->transfer.index != 0,
+        .backlog_bytes = wal_bytes_from(disk_wal(c->args.disk), index + 1),
     };
 }
 
@@ -149,8 +150,13 @@ static uint64_t hold_for(struct catch_up *c, struct row *row, const struct hold_
     bool was_awaited = row->hold.is_awaited;
     uint64_t index = hold_update(&row->hold, log, &m);
 
-    if (was_awaited && m.needed_index + 1 >= log->first_index &&
-        !hold_is_possible(log, m.needed_index))
+    if (!was_awaited || row->hold.needed_index + 1 < log->first_index)
+        return index;
+    if (row->hold.is_too_far)
+        log_warn("member %016" PRIx64 " is slower than the writes and has lost more than %" PRIu64
+                 " MiB on them, so the entries that it lacks are dropped, and it needs a snapshot",
+                 row->id, hold_backlog_bytes_max(log->keyspace_bytes) >> 20);
+    else if (!hold_is_possible(log, row->hold.needed_index))
         log_warn("the disk has no room for more than %" PRIu64
                  " MiB of WAL, so the entries that member %016" PRIx64
                  " lacks are dropped, and it needs a new snapshot",
@@ -238,13 +244,14 @@ static void limit_writes(struct catch_up *c)
 
 /* ---- the roles ---- */
 
-static void begin_leading(struct catch_up *c, raft_term term)
+static void begin_leading(struct catch_up *c, const struct hold_log *log, raft_term term)
 {
     c->led_term = term;
     c->row_count = 0;
     c->backpressure = (struct backpressure){0};
-    c->inherited_index = c->held_index;
-    c->inherited_until_ms = self_now_ms(c->args.self) + HOLD_ABSENCE_MS;
+    sync_rows(c);
+    for (size_t i = 0; i < c->row_count && c->held_index != 0; i++)
+        hold_inherit(&c->rows[i].hold, log, c->held_index);
     begin_round(c);
 }
 
@@ -254,14 +261,11 @@ static uint64_t lead(struct catch_up *c, const struct hold_log *log)
     uint64_t index = HOLD_NONE, shared = HOLD_NONE;
 
     if (c->led_term != term)
-        begin_leading(c, term);
+        begin_leading(c, log, term);
     if (log->now_ms >= c->goal_until_ms) {
         c->goal_index = feed_applied_index(c->args.feed);
         c->goal_until_ms = log->now_ms + c->args.self->conf->election_ms;
     }
-    if (c->inherited_index != 0 && log->now_ms < c->inherited_until_ms &&
-        hold_is_possible(log, c->inherited_index))
-        shared = c->inherited_index;
     sync_rows(c);
     for (struct row *row = c->rows; row != c->rows + c->row_count; row++) {
         uint64_t held;
@@ -275,7 +279,7 @@ static uint64_t lead(struct catch_up *c, const struct hold_log *log)
     }
     limit_writes(c);
     c->held_index = shared != HOLD_NONE ? MAX(shared, (uint64_t)1) : 0;
-    return MIN(index, shared);
+    return index;
 }
 
 /* Without a leader the log does not grow, and the last report stands. */
@@ -287,7 +291,7 @@ static uint64_t follow(struct catch_up *c, const struct hold_log *log)
     c->backpressure.limit = 0;
     if (leader != 0 && states_of(c->args.states, leader).state != MEMBER_STARTING)
         c->held_index = states_of(c->args.states, leader).held_index;
-    return c->held_index != 0 && hold_is_possible(log, c->held_index) ? c->held_index : HOLD_NONE;
+    return c->held_index != 0 ? hold_nearest(log, c->held_index) : HOLD_NONE;
 }
 
 uint64_t catch_up_run(struct catch_up *c, const struct catch_up_log *usual)

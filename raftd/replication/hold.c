@@ -9,7 +9,11 @@ enum {
     FREE_BYTES_MIN = 256 << 20,
     /* With a keyspace of at least this size, a log of up to a quarter of it is cheaper than a snapshot. */
     LARGE_KEYSPACE_BYTES = 256 << 20,
+    /* A log of several times the keyspace's size takes longer than a snapshot, and a voter that is so
+     * far behind stops all commits if another fails. The minimum lets a small store ride out a burst. */
+    BACKLOG_KEYSPACES = 4,
 };
+static const uint64_t BACKLOG_BYTES_MIN = UINT64_C(2) << 30;
 
 /* The room shrinks as anything else grows, but deleting segments takes time. So the keyspace, whose
  * merges write before they delete, has a reserve, and a quarter of the rest is left to others. */
@@ -32,38 +36,72 @@ uint64_t hold_absent_bytes(const struct hold_space *s)
                                                      : 0;
 }
 
+uint64_t hold_backlog_bytes_max(uint64_t keyspace_bytes)
+{
+    return MAX(BACKLOG_BYTES_MIN, BACKLOG_KEYSPACES * keyspace_bytes);
+}
+
 bool hold_is_possible(const struct hold_log *log, uint64_t index)
 {
     return index + 1 >= MAX(log->first_index, log->room_index);
 }
 
+uint64_t hold_nearest(const struct hold_log *log, uint64_t index)
+{
+    return hold_is_possible(log, index) ? index : MAX(log->first_index, log->room_index) - 1;
+}
+
+void hold_inherit(struct hold *h, const struct hold_log *log, uint64_t index)
+{
+    *h = (struct hold){
+        .progress_ms = log->now_ms, .responded_ms = log->now_ms, .is_recovering = true};
+    h->needed_index = h->start_index = hold_nearest(log, index);
+    h->excused_bytes = UINT64_MAX;
+}
+
+/* What is written during a transfer and its activation says nothing about the member's speed. */
+static void follow_start(struct hold *h, const struct hold_member *m)
+{
+    if (m->is_receiving) {
+        h->start_index = m->needed_index;
+        h->excused_bytes = UINT64_MAX;
+    } else if (m->match_index >= h->start_index) {
+        h->start_index = 0;
+        h->excused_bytes = MIN(h->excused_bytes, m->backlog_bytes);
+    }
+}
+
 static void follow(struct hold *h, const struct hold_log *log, const struct hold_member *m)
 {
+    uint64_t index = m->match_index == 0 && h->start_index != 0 ? h->start_index : m->needed_index;
+    uint64_t lost_bytes = m->backlog_bytes - MIN(m->backlog_bytes, h->excused_bytes);
     bool is_new = h->progress_ms == 0;
-    bool is_behind = m->is_receiving || m->match_index < log->usual_index;
-    bool advances = m->is_receiving || (!is_new && m->needed_index > h->needed_index);
+    bool is_behind = h->start_index != 0 || m->match_index < log->usual_index;
+    bool advances = m->is_receiving || (!is_new && index > h->needed_index);
 
     if (is_new || advances || !is_behind)
         h->progress_ms = log->now_ms;
     if (m->responds || m->is_receiving)
         h->responded_ms = log->now_ms;
     h->is_recovering = is_behind && (h->is_recovering || advances);
-    h->needed_index = m->needed_index;
+    h->is_too_far = is_behind && lost_bytes > hold_backlog_bytes_max(log->keyspace_bytes);
+    h->needed_index = index;
 }
 
 uint64_t hold_update(struct hold *h, const struct hold_log *log, const struct hold_member *m)
 {
     uint64_t load_ms = log->keyspace_bytes / HOLD_LOAD_BYTES_PER_MS;
 
+    follow_start(h, m);
     follow(h, log, m);
-    h->is_awaited = hold_is_possible(log, m->needed_index) &&
+    h->is_awaited = hold_is_possible(log, h->needed_index) && !h->is_too_far &&
                     log->now_ms - h->progress_ms < HOLD_STALL_MS + load_ms &&
                     (m->responds || (h->is_recovering &&
                                      log->now_ms - h->responded_ms < HOLD_ABSENCE_MS + load_ms));
     if (h->is_awaited)
-        return m->needed_index;
+        return h->needed_index;
     if (m->match_index == 0) /* A new leader does not know what an absent member has. */
         return log->absent_index;
-    return m->needed_index + 1 >= MAX(log->first_index, log->absent_index) ? m->needed_index
+    return h->needed_index + 1 >= MAX(log->first_index, log->absent_index) ? h->needed_index
                                                                            : HOLD_NONE;
 }

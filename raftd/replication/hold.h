@@ -1,9 +1,9 @@
 /*
  * Which entries a leader holds for a member beyond the log's usual length. Pure.
  *
- * A member that responds is waited for as long as it makes progress and the disk has room, because
- * a snapshot would only put it further behind. Once it has begun to recover, that outlasts a
- * restart or a broken connection. Any other member gets a part of what a snapshot would cost.
+ * A member that responds is waited for as long as it makes progress, the disk has room, and it has
+ * not lost so much ground that a snapshot is far cheaper. Once it has begun to recover, that outlasts
+ * a restart or a broken connection. Any other member gets a part of what a snapshot would cost.
  */
 #ifndef CONCLAVE_RAFTD_REPLICATION_HOLD_H
 #define CONCLAVE_RAFTD_REPLICATION_HOLD_H
@@ -33,6 +33,7 @@ struct hold_space {
 uint64_t hold_room_bytes(const struct hold_space *s);
 /* Likewise for any other member; 0: it gets no more than the usual log. */
 uint64_t hold_absent_bytes(const struct hold_space *s);
+uint64_t hold_backlog_bytes_max(uint64_t keyspace_bytes);
 
 /* Each index is one at which the log begins, or would begin. */
 struct hold_log {
@@ -48,18 +49,27 @@ struct hold_member {
     uint64_t match_index;  /* 0: unknown */
     uint64_t needed_index; /* It needs the entries after this one, which may be its snapshot's. */
     bool responds;
-    bool is_receiving; /* A snapshot is in flight, which has a timeout of its own. */
+    bool is_receiving;      /* A snapshot is in flight, which has a timeout of its own. */
+    uint64_t backlog_bytes; /* of the entries after needed_index */
 };
 
 /* What is remembered of one member. All zero at first. */
 struct hold {
     uint64_t needed_index, progress_ms, responded_ms;
-    bool is_recovering; /* It has made progress behind the usual log, and is still there. */
+    /* Of its snapshot, or what the former leader held. 0 once it has acknowledged that index. */
+    uint64_t start_index;
+    uint64_t excused_bytes; /* its smallest backlog since then, which does not count against it */
+    bool is_too_far;        /* The rest of its backlog exceeds hold_backlog_bytes_max. */
+    bool is_recovering;     /* It has made progress behind the usual log, and is still there. */
     bool is_awaited; /* The result of hold_update is needed_index, as for a member that responds. */
 };
 
 /* Whether the log has the entries after `index`, and has room to keep them. */
 bool hold_is_possible(const struct hold_log *log, uint64_t index);
+/* The first index from `index` on for which that is so. */
+uint64_t hold_nearest(const struct hold_log *log, uint64_t index);
+/* For a new leader: any member may be the one that `index` was held for, until it has told what it has. */
+void hold_inherit(struct hold *h, const struct hold_log *log, uint64_t index);
 /* Returns the index at which the log has to begin for this member at the latest, or HOLD_NONE. */
 uint64_t hold_update(struct hold *h, const struct hold_log *log, const struct hold_member *m);
 

@@ -45,15 +45,15 @@ Test(hold, first_sight_of_a_member)
         struct hold_member member;
         uint64_t room_index, absent_index, wanted;
     } rows[] = {
-        {{500, 500, true, false}, 0, HOLD_NONE, 500},
-        {{500, 500, true, false}, 600, HOLD_NONE, HOLD_NONE},
-        {{500, 500, false, false}, 0, HOLD_NONE, HOLD_NONE},
-        {{500, 500, false, false}, 0, 400, 500},
-        {{500, 500, false, false}, 0, 600, HOLD_NONE},
-        {{50, 50, true, false}, 0, 10, HOLD_NONE},
-        {{50, 900, false, true}, 0, HOLD_NONE, 900},
-        {{0, 900, true, false}, 0, HOLD_NONE, 900},
-        {{0, 2000, false, false}, 0, 600, 600},
+        {{500, 500, true, false, 0}, 0, HOLD_NONE, 500},
+        {{500, 500, true, false, 0}, 600, HOLD_NONE, HOLD_NONE},
+        {{500, 500, false, false, 0}, 0, HOLD_NONE, HOLD_NONE},
+        {{500, 500, false, false, 0}, 0, 400, 500},
+        {{500, 500, false, false, 0}, 0, 600, HOLD_NONE},
+        {{50, 50, true, false, 0}, 0, 10, HOLD_NONE},
+        {{50, 900, false, true, 0}, 0, HOLD_NONE, 900},
+        {{0, 900, true, false, 0}, 0, HOLD_NONE, 900},
+        {{0, 2000, false, false, 0}, 0, 600, 600},
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
@@ -78,26 +78,87 @@ Test(hold, a_large_member_is_awaited_through_transfer_activation_and_restart)
     struct hold h = {0};
 
     for (int i = 0; i < 600; i++)
-        cr_assert_eq(after(&h, &log, MINUTE_MS, (struct hold_member){0, 900, true, true}), 900);
-    cr_assert_eq(after(&h, &log, 30 * MINUTE_MS, (struct hold_member){0, 900, true, false}), 900);
-    cr_assert_eq(after(&h, &log, 30 * MINUTE_MS, (struct hold_member){0, 900, false, false}), 900);
-    cr_assert_eq(after(&h, &log, 1, (struct hold_member){950, 950, true, false}), 950);
-    cr_assert_eq(after(&h, &log, 1, (struct hold_member){1000, 1000, true, false}), 1000);
+        cr_assert_eq(after(&h, &log, MINUTE_MS, (struct hold_member){0, 900, true, true, 0}), 900);
+    cr_assert_eq(after(&h, &log, 30 * MINUTE_MS, (struct hold_member){0, 900, true, false, 0}),
+                 900);
+    cr_assert_eq(after(&h, &log, 30 * MINUTE_MS, (struct hold_member){0, 900, false, false, 0}),
+                 900);
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){950, 950, true, false, 0}), 950);
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){1000, 1000, true, false, 0}), 1000);
     log.usual_index = 2000;
-    cr_assert_eq(after(&h, &log, 1, (struct hold_member){1000, 1000, false, false}), HOLD_NONE,
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){1000, 1000, false, false, 0}), HOLD_NONE,
                  "it has recovered, and is absent like any other");
 }
 
 Test(hold, a_hung_or_absent_member_is_given_up)
 {
     for (int responds = 0; responds <= 1; responds++) {
-        const struct hold_member m = {600, 600, responds, false};
+        const struct hold_member m = {600, 600, responds, false, 0};
         struct hold_log log = log_of(0);
         struct hold h = {0};
 
-        after(&h, &log, 0, (struct hold_member){500, 500, true, false});
-        after(&h, &log, 1, (struct hold_member){600, 600, true, false});
+        after(&h, &log, 0, (struct hold_member){500, 500, true, false, 0});
+        after(&h, &log, 1, (struct hold_member){600, 600, true, false, 0});
         cr_expect_eq(after(&h, &log, (responds ? HOLD_STALL_MS : HOLD_ABSENCE_MS) - 1, m), 600);
         cr_expect_eq(after(&h, &log, 1, m), HOLD_NONE);
     }
+}
+
+static struct hold_member behind_by(uint64_t match_index, uint64_t bytes)
+{
+    return (struct hold_member){match_index, match_index, true, false, bytes};
+}
+
+Test(hold, a_slow_member_is_given_up_when_a_snapshot_is_far_cheaper)
+{
+    static const struct {
+        uint64_t keyspace_bytes, backlog_bytes;
+    } rows[] = {{50 * MIB, 2 * GIB}, {16 * GIB, 64 * GIB}};
+
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        struct hold_log log = log_of(rows[i].keyspace_bytes);
+        struct hold h = {0};
+
+        cr_expect_eq(after(&h, &log, 1, behind_by(500, rows[i].backlog_bytes)), 500);
+        cr_expect_eq(after(&h, &log, 1, behind_by(600, rows[i].backlog_bytes + 1)), HOLD_NONE);
+        cr_expect(h.is_too_far);
+    }
+}
+
+Test(hold, the_backlog_of_a_transfer_is_excused_while_the_member_gains)
+{
+    struct hold_log log = log_of(50 * MIB);
+    struct hold h = {0};
+
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){50, 500, true, true, 10 * GIB}), 500);
+    cr_assert_eq(after(&h, &log, 1, (struct hold_member){50, 500, true, false, 20 * GIB}), 500);
+    cr_assert_eq(after(&h, &log, 1, behind_by(500, 30 * GIB)), 500);
+    cr_assert_eq(after(&h, &log, 1, behind_by(600, 9 * GIB)), 600);
+    cr_assert_eq(after(&h, &log, 1, behind_by(700, 11 * GIB)), 700);
+    cr_assert_eq(after(&h, &log, 1, behind_by(800, 11 * GIB + 1)), HOLD_NONE);
+}
+
+Test(hold, a_new_leader_holds_on_until_the_member_has_told_what_it_has)
+{
+    const struct hold_member absent = {.needed_index = 2000};
+    struct hold_log log = log_of(UINT64_C(1000000000));
+    struct hold h, other;
+
+    hold_inherit(&h, &log, 500);
+    cr_assert_eq(after(&h, &log, HOLD_ABSENCE_MS + 100000 - 1, absent), 500);
+    other = h;
+    cr_expect_eq(after(&other, &log, 0, behind_by(2000, 0)), 2000);
+    other = h;
+    cr_expect_eq(after(&other, &log, 0, behind_by(600, 30 * GIB)), 600);
+    cr_expect_eq(after(&h, &log, 1, absent), HOLD_NONE);
+}
+
+Test(hold, a_follower_holds_what_it_still_has_and_has_room_for)
+{
+    struct hold_log log = log_of(0);
+
+    cr_expect_eq(hold_nearest(&log, 500), 500);
+    cr_expect_eq(hold_nearest(&log, 50), 99);
+    log.room_index = 600;
+    cr_expect_eq(hold_nearest(&log, 500), 599);
 }
