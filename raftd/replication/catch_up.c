@@ -22,6 +22,7 @@
 
 enum { ROUND_MS = 2000 };             /* of the backpressure; a member reports six times in it */
 enum { BACKLOG_BYTES_MIN = 1 << 20 }; /* Less is not worth any client's time. */
+enum { MEASURE_MS = 1000 };           /* of the free space */
 /* Assumed for a file system that reports no size. */
 static const uint64_t UNKNOWN_FREE_BYTES = UINT64_C(3) << 30;
 
@@ -39,7 +40,8 @@ struct catch_up {
     struct catch_up_args args;
     struct row rows[RAFT_MEMBERS_MAX];
     size_t row_count;
-    uint64_t room_bytes;
+    uint64_t room_bytes, absent_bytes, measured_until_ms;
+    bool knows_held;     /* It has led, or has had a leader's report, since it started. */
     uint64_t held_index; /* 0: none */
     uint64_t held_bytes;
 
@@ -66,38 +68,51 @@ void catch_up_free(struct catch_up *c)
 
 /* ---- the log ---- */
 
-static struct hold_space measure_space(const struct catch_up *c, uint64_t usual_bytes)
+static void measure_disk(const struct raftd_conf *conf, struct hold_space *s)
 {
-    const struct raftd_conf *conf = c->args.self->conf;
-    struct hold_space s = {.wal_bytes = wal_bytes(disk_wal(c->args.disk)),
-                           .usual_bytes = usual_bytes,
-                           .keyspace_bytes = feed_keyspace_bytes(c->args.feed),
-                           .is_shared = *conf->wal_dir == '\0'};
     struct statvfs fs, data_fs;
 
-    if (statvfs(s.is_shared ? conf->data_dir : conf->wal_dir, &fs) != 0)
-        return s;
-    s.free_bytes = fs.f_blocks != 0 ? (uint64_t)fs.f_bavail * fs.f_frsize
-                                    : UNKNOWN_FREE_BYTES - MIN(s.wal_bytes, UNKNOWN_FREE_BYTES);
-    s.is_shared =
-        s.is_shared || statvfs(conf->data_dir, &data_fs) != 0 || data_fs.f_fsid == fs.f_fsid;
-    return s;
+    s->free_bytes = 0;
+    s->is_shared = *conf->wal_dir == '\0';
+    if (statvfs(s->is_shared ? conf->data_dir : conf->wal_dir, &fs) != 0)
+        return;
+    s->free_bytes = fs.f_blocks != 0 ? (uint64_t)fs.f_bavail * fs.f_frsize
+                                     : UNKNOWN_FREE_BYTES - MIN(s->wal_bytes, UNKNOWN_FREE_BYTES);
+    s->is_shared =
+        s->is_shared || statvfs(conf->data_dir, &data_fs) != 0 || data_fs.f_fsid == fs.f_fsid;
+}
+
+/* While nothing is held, the log has its usual size, and the disk sets no bound to a new hold's first tick. */
+static void measure_room(struct catch_up *c, uint64_t usual_bytes)
+{
+    uint64_t now_ms = self_now_ms(c->args.self);
+    struct hold_space s = {.free_bytes = UINT64_MAX / 2,
+                           .wal_bytes = wal_bytes(disk_wal(c->args.disk)),
+                           .usual_bytes = usual_bytes,
+                           .keyspace_bytes = feed_keyspace_bytes(c->args.feed)};
+
+    if (now_ms < c->measured_until_ms)
+        return;
+    if (c->held_index != 0 || c->held_bytes != 0) {
+        measure_disk(c->args.self->conf, &s);
+        c->measured_until_ms = now_ms + MEASURE_MS;
+    }
+    c->room_bytes = hold_room_bytes(&s);
+    c->absent_bytes = hold_absent_bytes(&s);
 }
 
 static struct hold_log measure_log(struct catch_up *c, const struct catch_up_log *usual)
 {
     const struct wal *wal = disk_wal(c->args.disk);
-    const struct hold_space space = measure_space(c, usual->usual_bytes);
-    uint64_t absent_bytes = hold_absent_bytes(&space);
 
-    c->room_bytes = hold_room_bytes(&space);
+    measure_room(c, usual->usual_bytes);
     return (struct hold_log){
         .now_ms = self_now_ms(c->args.self),
-        .keyspace_bytes = space.keyspace_bytes,
+        .keyspace_bytes = feed_keyspace_bytes(c->args.feed),
         .first_index = consensus_status(c->args.consensus)->first_index,
         .usual_index = usual->usual_index,
         .room_index = wal_index_of_tail(wal, c->room_bytes),
-        .absent_index = absent_bytes != 0 ? wal_index_of_tail(wal, absent_bytes) : HOLD_NONE,
+        .absent_index = c->absent_bytes != 0 ? wal_index_of_tail(wal, c->absent_bytes) : HOLD_NONE,
     };
 }
 
@@ -278,20 +293,24 @@ static uint64_t lead(struct catch_up *c, const struct hold_log *log)
         follow_progress(c, row, log->now_ms);
     }
     limit_writes(c);
+    c->knows_held = true;
     c->held_index = shared != HOLD_NONE ? MAX(shared, (uint64_t)1) : 0;
     return index;
 }
 
-/* Without a leader the log does not grow, and the last report stands. */
+/* Without a leader the log does not grow, and the last report stands. Before the first, any
+ * entry may be wanted. */
 static uint64_t follow(struct catch_up *c, const struct hold_log *log)
 {
     uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
 
     c->led_term = 0;
     c->backpressure.limit = 0;
-    if (leader != 0 && states_of(c->args.states, leader).state != MEMBER_STARTING)
+    if (leader != 0 && states_of(c->args.states, leader).state != MEMBER_STARTING) {
         c->held_index = states_of(c->args.states, leader).held_index;
-    return c->held_index != 0 ? hold_nearest(log, c->held_index) : HOLD_NONE;
+        c->knows_held = true;
+    }
+    return c->held_index != 0 || !c->knows_held ? hold_nearest(log, c->held_index) : HOLD_NONE;
 }
 
 uint64_t catch_up_run(struct catch_up *c, const struct catch_up_log *usual)
@@ -300,6 +319,9 @@ uint64_t catch_up_run(struct catch_up *c, const struct catch_up_log *usual)
     uint64_t index;
 
     consensus_refresh(c->args.consensus);
+    /* A member may be elected before any report. Only the size of its WAL then tells of a hold. */
+    if (!c->knows_held && wal_bytes(disk_wal(c->args.disk)) > usual->usual_bytes)
+        c->held_index = 1;
     log = measure_log(c, usual);
     index = consensus_is_leader(c->args.consensus) ? lead(c, &log) : follow(c, &log);
     proposer_limit_writes(c->args.proposer, c->backpressure.limit);
