@@ -9,6 +9,9 @@ enum {
         15, /* Then the free rate is measured again, because the load may have changed. */
     GAINING_ROUNDS = 5, /* of one attempt, which make up for the earlier failures */
     DOUBLINGS_MAX = 8,
+    SHORT_LAG_ROUNDS = LOSING_ROUNDS - 1, /* so that it is settled before a limit begins */
+    /* A short transfer leaves a short lag, which a limit gets the time to remove. */
+    SHORT_LAG_ROUNDS_AFTER_TRANSFER = 4 * LIMITED_ROUNDS,
 };
 
 /* The lowest speed of at least `least`, or 0. */
@@ -53,7 +56,7 @@ static uint64_t after_limited_round(struct backpressure *t, uint64_t write_rate,
                                     const uint64_t *speeds, size_t count)
 {
     uint64_t speed = slowest(speeds, count, MAX(t->free_rate * 3 / 5, gaining_speed(write_rate)));
-    bool is_over = ++t->limited_rounds == LIMITED_ROUNDS;
+    bool is_over = ++t->limited_rounds == LIMITED_ROUNDS || t->load_has_changed;
 
     if (speed == 0 && !t->has_gained) {
         t->failures = MIN(t->failures + 1, (unsigned int)DOUBLINGS_MAX);
@@ -66,6 +69,13 @@ static uint64_t after_limited_round(struct backpressure *t, uint64_t write_rate,
     if (++t->gaining_rounds == GAINING_ROUNDS)
         t->failures = 0;
     return is_over || limit_for(t, speed) >= t->free_rate ? 0 : limit_for(t, speed);
+}
+
+void backpressure_note_bytes(struct backpressure *t, uint64_t bytes_per_s)
+{
+    if (t->limit == 0)
+        t->free_bytes_per_s = bytes_per_s;
+    t->load_has_changed = bytes_per_s < t->free_bytes_per_s * 2 / 5;
 }
 
 uint64_t backpressure_update(struct backpressure *t, uint64_t write_rate, const uint64_t *speeds,
@@ -94,6 +104,22 @@ uint64_t backpressure_transfer_speed(const struct backpressure_transfer *t)
     entries =
         (double)(t->room_bytes - t->held_bytes) / (double)t->held_bytes * (double)t->held_entries;
     return (uint64_t)MIN(entries / seconds, (double)UINT32_MAX);
+}
+
+void lag_init(struct lag *l, uint64_t leader_index)
+{
+    l->short_rounds = 0;
+    for (size_t i = 0; i < LAG_ROUNDS; i++)
+        l->leader_indexes[i] = leader_index;
+}
+
+bool lag_update(struct lag *l, uint64_t leader_index, uint64_t member_index, bool had_transfer)
+{
+    l->short_rounds = member_index >= l->leader_indexes[0] ? l->short_rounds + 1 : 0;
+    for (size_t i = 1; i < LAG_ROUNDS; i++)
+        l->leader_indexes[i - 1] = l->leader_indexes[i];
+    l->leader_indexes[LAG_ROUNDS - 1] = leader_index;
+    return l->short_rounds >= (had_transfer ? SHORT_LAG_ROUNDS_AFTER_TRANSFER : SHORT_LAG_ROUNDS);
 }
 
 void meter_note(struct meter *m, uint64_t value, uint64_t now_ms)

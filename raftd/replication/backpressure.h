@@ -23,12 +23,16 @@
 /* All zero at first. */
 struct backpressure {
     uint64_t limit; /* 0: none */
-    uint64_t free_rate;
+    uint64_t free_rate, free_bytes_per_s;
+    bool load_has_changed; /* since the free rate was measured */
     unsigned int losing_rounds, limited_rounds, gaining_rounds, resting_rounds;
     bool has_gained;       /* in the last round */
     unsigned int failures; /* attempts without a lasting gain */
 };
 
+/* Precedes backpressure_update. The limit counts entries, so it fits only writes like those of the
+ * free round, and ends when it lets far fewer than half of their bytes pass. */
+void backpressure_note_bytes(struct backpressure *t, uint64_t bytes_per_s);
 /* Ends a round, given the speeds of all members that are catching up. Returns the limit for the next. */
 uint64_t backpressure_update(struct backpressure *t, uint64_t write_rate, const uint64_t *speeds,
                              size_t count);
@@ -41,6 +45,19 @@ struct backpressure_transfer {
 /* The speed of a member that receives a snapshot: the rate at which the log's room lasts until the
  * snapshot is active. 0 if that is unknown. */
 uint64_t backpressure_transfer_speed(const struct backpressure_transfer *t);
+
+/* How far a member is behind in time. One with a slow disk stays some seconds behind at any write rate. */
+enum { LAG_ROUNDS = 3 };
+struct lag {
+    uint64_t
+        leader_indexes[LAG_ROUNDS]; /* applied at the ends of the last rounds, the oldest first */
+    unsigned int short_rounds;
+};
+
+void lag_init(struct lag *l, uint64_t leader_index);
+/* Ends a round, given the applied indexes. Returns whether the lag has stayed within LAG_ROUNDS for
+ * long enough to count the member as caught up. */
+bool lag_update(struct lag *l, uint64_t leader_index, uint64_t member_index, bool had_transfer);
 
 /* The rate of a counter that is reported now and then. All zero at first. */
 struct meter {

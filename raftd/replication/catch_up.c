@@ -32,7 +32,10 @@ struct row {
     /* It has caught up since it was last absent or got a keyspace. If it falls behind again, it is
      * slower than the others, and clients do not wait for it. */
     bool has_caught_up;
+    bool had_transfer; /* since it last caught up */
+    struct lag lag;
     struct snap_progress transfer;
+    uint64_t transfer_speed; /* the last known one, for the activation */
     struct meter applied, sent;
 };
 
@@ -50,7 +53,7 @@ struct catch_up {
     uint64_t goal_index, goal_until_ms;
 
     struct backpressure backpressure;
-    uint64_t round_ms, round_index; /* at the beginning of the round */
+    uint64_t round_ms, round_index, round_bytes; /* at the beginning of the round */
 };
 
 struct catch_up *catch_up_new(const struct catch_up_args *args)
@@ -134,8 +137,10 @@ static void sync_rows(struct catch_up *c)
 
         while (at < count && c->rows[at].id != id)
             at++;
-        if (at == count && id != c->args.self->member_id)
-            c->rows[count++] = (struct row){.id = id};
+        if (at == count && id != c->args.self->member_id) {
+            c->rows[count] = (struct row){.id = id};
+            lag_init(&c->rows[count++].lag, feed_applied_index(c->args.feed));
+        }
     }
     c->row_count = count;
 }
@@ -193,10 +198,13 @@ static void follow_progress(struct catch_up *c, struct row *row, uint64_t now_ms
     const struct member_report report = states_of(c->args.states, row->id);
 
     if (report.state == MEMBER_STARTING || member_is_under_repair(report.state) ||
-        !states_hears(c->args.states, row->id) || row->transfer.index != 0)
+        !states_hears(c->args.states, row->id) || row->transfer.index != 0) {
         row->has_caught_up = false;
-    else if (is_close(c, report.applied_index))
+        lag_init(&row->lag, feed_applied_index(c->args.feed));
+    } else if (is_close(c, report.applied_index)) {
         row->has_caught_up = true;
+    }
+    row->had_transfer = !row->has_caught_up && (row->had_transfer || row->transfer.index != 0);
     meter_note(&row->applied, report.applied_index, now_ms);
     meter_note(&row->sent, row->transfer.sent_bytes, now_ms);
 }
@@ -207,12 +215,15 @@ static uint64_t take_speed(const struct catch_up *c, struct row *row)
 {
     const struct wal *wal = disk_wal(c->args.disk);
     uint64_t applied_per_s = meter_take(&row->applied), bytes_per_s = meter_take(&row->sent);
+    uint64_t speed;
 
-    if (!row->hold.is_awaited)
-        return 0;
+    if (!row->hold.is_awaited || row->hold.start_index == 0) {
+        row->transfer_speed = 0;
+        return row->hold.is_awaited ? applied_per_s : 0;
+    }
     if (row->transfer.index == 0)
-        return applied_per_s;
-    return backpressure_transfer_speed(&(struct backpressure_transfer){
+        return row->transfer_speed;
+    speed = backpressure_transfer_speed(&(struct backpressure_transfer){
         .total_bytes = row->transfer.total_bytes,
         .sent_bytes = row->transfer.sent_bytes,
         .bytes_per_s = bytes_per_s,
@@ -220,24 +231,33 @@ static uint64_t take_speed(const struct catch_up *c, struct row *row)
         .held_bytes = wal_bytes_from(wal, row->transfer.index),
         .room_bytes = c->room_bytes,
     });
+    if (speed != 0)
+        row->transfer_speed = speed;
+    return speed;
 }
 
 static void begin_round(struct catch_up *c)
 {
     c->round_ms = self_now_ms(c->args.self);
     c->round_index = consensus_status(c->args.consensus)->last_index;
+    c->round_bytes = proposer_appended_bytes(c->args.proposer);
 }
 
 static void end_round(struct catch_up *c, uint64_t took_ms)
 {
     uint64_t written = consensus_status(c->args.consensus)->last_index - c->round_index;
+    uint64_t bytes = proposer_appended_bytes(c->args.proposer) - c->round_bytes;
     uint64_t speeds[RAFT_MEMBERS_MAX];
     size_t count = 0;
 
     for (struct row *row = c->rows; row != c->rows + c->row_count; row++) {
+        if (lag_update(&row->lag, feed_applied_index(c->args.feed),
+                       states_of(c->args.states, row->id).applied_index, row->had_transfer))
+            row->has_caught_up = true;
         speeds[count] = take_speed(c, row);
         count += !row->has_caught_up;
     }
+    backpressure_note_bytes(&c->backpressure, bytes * 1000 / took_ms);
     backpressure_update(&c->backpressure, written * 1000 / took_ms, speeds, count);
     begin_round(c);
 }

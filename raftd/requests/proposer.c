@@ -50,6 +50,7 @@ struct proposer {
     struct allowance allowances[RAFT_MEMBERS_MAX];
     struct write_limit limit;
     struct loop_timer *retry;
+    uint64_t appended_bytes;
     bool delays, delayed_before; /* since the last proposer_begin_retry; in the round before */
     struct log_pace refusals;
 };
@@ -203,7 +204,14 @@ int proposer_append(struct proposer *p, struct bytes payload)
     out = begin_v2(p, payload);
     if (out == 0)
         out = raft_propose(consensus_raft(p->args.consensus), RAFT_ENTRY_NORMAL, payload, &place);
+    if (out == 0)
+        p->appended_bytes += payload.len;
     return out == OUT_TOO_MANY_REQUESTS ? delay(p, LIMIT_UNCOMMITTED_BYTES) : out;
+}
+
+uint64_t proposer_appended_bytes(const struct proposer *p)
+{
+    return p->appended_bytes;
 }
 
 /* ---- forwarding ---- */

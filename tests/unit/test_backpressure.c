@@ -106,3 +106,41 @@ Test(backpressure, a_meter_counts_from_report_to_report)
     meter_note(&m, 0, 700);
     cr_expect_eq(meter_take(&m), 0, "the member has restarted");
 }
+
+static uint64_t round_of(struct backpressure *t, uint64_t write_rate, uint64_t entry_bytes)
+{
+    backpressure_note_bytes(t, write_rate * entry_bytes);
+    return backpressure_update(t, write_rate, &(uint64_t){5}, 1);
+}
+
+Test(backpressure, a_limit_for_large_writes_ends_when_small_ones_come)
+{
+    struct backpressure t = {0};
+
+    for (int i = 0; i < 3; i++)
+        round_of(&t, 6, 1000000);
+    cr_assert_eq(t.limit, 3);
+    cr_assert_eq(round_of(&t, 3, 1000000), 3);
+    cr_assert_eq(round_of(&t, 3, 100), 0);
+    cr_assert_eq(round_of(&t, FREE_RATE, 100), 0);
+}
+
+/* Returns the round in which a member counts as caught up, or 0. */
+static uint64_t settling_round(uint64_t lag_rounds, bool had_transfer)
+{
+    struct lag l;
+
+    lag_init(&l, 100 * FREE_RATE);
+    for (uint64_t i = 1; i < ROUNDS_MAX; i++)
+        if (lag_update(&l, (100 + i) * FREE_RATE, (100 + i - lag_rounds) * FREE_RATE, had_transfer))
+            return i;
+    return 0;
+}
+
+Test(backpressure, a_member_that_stays_a_few_seconds_behind_has_caught_up)
+{
+    cr_expect_eq(settling_round(2, false), 3, "A limit would begin after this round.");
+    cr_expect_eq(settling_round(LAG_ROUNDS, false), 4);
+    cr_expect_eq(settling_round(LAG_ROUNDS + 1, false), 0);
+    cr_expect_eq(settling_round(1, true), 60);
+}
