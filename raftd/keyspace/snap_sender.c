@@ -46,10 +46,12 @@ struct outgoing {
     bool started;
     bool fetched;                    /* The receiver asked for it, not the core. */
     uint64_t index_min, total_bytes; /* of this member's keyspace when the transfer began */
-    uint64_t acked_bytes;
+    uint64_t sent_bytes, acked_bytes;
     struct list unacked;
     bool receiver_resumes; /* Releases up to 0.3.0 reject a repeated chunk. */
+    /* Chunks may be lost, until one is acknowledged that was first sent after the last cut or resend. */
     bool was_cut;
+    uint64_t doubtful_bytes; /* sent_bytes at that time */
     uint64_t connected_ms, resent_ms;
 };
 
@@ -200,6 +202,7 @@ static void enqueue(struct snap_sender *s, uint64_t peer_id, bool fetched)
 /* Without an acknowledgement, the receiver may not even know of the transfer. */
 static void out_cut(struct snap_sender *s, struct outgoing *out)
 {
+    out->doubtful_bytes = out->sent_bytes;
     if (out->receiver_resumes && out->acked_bytes != 0)
         out->was_cut = true;
     else
@@ -245,6 +248,11 @@ struct snap_progress snap_sender_progress(struct snap_sender *s, uint64_t peer_i
 
 /* ---- frames ---- */
 
+static bool is_later_than_0_3(const struct snap_sender *s, uint64_t peer_id)
+{
+    return !peers_lacks(s->args.peers, peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES);
+}
+
 int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
 {
     struct outgoing *out = out_by_id(s, f->id);
@@ -269,9 +277,8 @@ int snap_sender_on_meta(struct snap_sender *s, const struct ipc_frame *f)
     }
     m = (struct peer_snap_meta){
         .transfer_id = out->transfer_id, .term = out->term, .meta = f->body};
-    out->receiver_resumes =
-        !peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES);
-    if (!peers_lacks(s->args.peers, out->peer_id, PEER_HEADER_KNOWS_RESERVED_LEASES))
+    out->receiver_resumes = is_later_than_0_3(s, out->peer_id);
+    if (is_later_than_0_3(s, out->peer_id))
         m.comparison = s->args.get_comparison(s->args.user);
     peer_snap_meta_encode(b, &m);
     peers_end(s->args.peers);
@@ -307,9 +314,10 @@ void snap_sender_on_chunk(struct snap_sender *s, const struct ipc_frame *f)
         return;
     }
     chunk = xmalloc(sizeof(*chunk) + f->body.len);
-    /* The last chunk may be empty, and only the end of the transfer acknowledges it. */
-    *chunk = (struct chunk){.end_offset = m.last ? UINT64_MAX : m.offset + m.data.len,
-                            .len = f->body.len};
+    out->sent_bytes = m.offset + m.data.len;
+    /* Only the end of the transfer acknowledges the last chunk. */
+    *chunk =
+        (struct chunk){.end_offset = m.last ? UINT64_MAX : out->sent_bytes, .len = f->body.len};
     memcpy(chunk->body, f->body.data, f->body.len);
     list_push_back(&out->unacked, &chunk->node);
     if (!send_chunk(s, out, chunk))
@@ -338,6 +346,7 @@ int snap_sender_on_ack(struct snap_sender *s, uint64_t from, struct bytes body)
     if (m.consumed > out->acked_bytes) {
         out->acked_bytes = m.consumed;
         out->acked_ms = self_now_ms(s->args.self);
+        out->was_cut = out->was_cut && m.consumed <= out->doubtful_bytes;
         forget_chunks(out, m.consumed);
     }
     b = stored_link_begin(s->args.stored, PROTO_SNAP_ACK, out->transfer_id);
@@ -413,6 +422,7 @@ static void resend_if_due(struct snap_sender *s, struct outgoing *out, uint64_t 
         peers_backlog(s->args.peers, out->peer_id, PEER_LANE_BULK) != 0)
         return;
     out->resent_ms = now_ms;
+    out->doubtful_bytes = out->sent_bytes;
     LIST_FOREACH(it, &out->unacked) {
         if (!send_chunk(s, out, LIST_ENTRY(it, struct chunk, node)))
             return;
