@@ -209,7 +209,7 @@ static int save_snapshot(const char *socket, const char *path)
 
     if (admin_run(&(struct admin_run){
             .argv = argv, .env = (const char *[]){NULL}, .out = &out, .err = &err}) != 0)
-        return admin_fail("cannot save a snapshot: %s", (const char *)err.data);
+        return admin_fail("cannot save a snapshot: %s", admin_ctl_reason(&err));
     return 0;
 }
 

@@ -221,6 +221,16 @@ int admin_run(const struct admin_run *run)
     return WIFEXITED(status) ? WEXITSTATUS(status) : EXIT_SIGNAL_BASE + WTERMSIG(status);
 }
 
+const char *admin_ctl_reason(const struct buf *err)
+{
+    static const char prefix[] = "Error: ";
+    const char *line = (const char *)err->data, *end;
+
+    while (strncmp(line, prefix, strlen(prefix)) != 0 && (end = strchr(line, '\n')) != NULL)
+        line = end + 1;
+    return line;
+}
+
 int admin_systemctl_argv(const char *const *argv)
 {
     CLEANUP(buf_fini) struct buf err = BUF_INIT;

@@ -39,7 +39,7 @@ static int verify(struct restore_source *source, json_t **ret)
     admin_progress("Verifying %s.", source->point != NULL ? source->point : source->name);
     if (admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err}) != 0 ||
         (*ret = json_loads((const char *)out.data, 0, NULL)) == NULL)
-        return admin_fail("%s cannot be restored: %s", source->name, (const char *)err.data);
+        return admin_fail("%s cannot be restored: %s", source->name, admin_ctl_reason(&err));
     if (source->point == NULL)
         source->point = xasprintf("revision %" PRId64, field_number(*ret, "revision"));
     return 0;
