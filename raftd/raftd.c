@@ -513,6 +513,7 @@ static void make_replication(struct raftd *r)
         .snap_sender = r->snap_sender,
         .states = r->states,
         .proposer = r->proposer,
+        .messenger = r->messenger,
     });
     r->retention = retention_new(&(struct retention_args){
         .self = &r->self,

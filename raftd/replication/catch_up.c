@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <sys/statvfs.h>
 #include "lib/log/log.h"
+#include "lib/log/log_pace.h"
 #include "lib/metrics/metrics.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
@@ -15,6 +16,7 @@
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/replication/hold.h"
 #include "raftd/replication/backpressure.h"
+#include "raftd/replication/messenger.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
@@ -23,6 +25,7 @@
 enum { ROUND_MS = 2000 };             /* of the backpressure; a member reports six times in it */
 enum { BACKLOG_BYTES_MIN = 1 << 20 }; /* Less is not worth any client's time. */
 enum { MEASURE_MS = 1000 };           /* of the free space */
+enum { FULL_LOG_MS = 60000, ACTIVATION_BYTES_PER_MS = 50000 };
 /* Assumed for a file system that reports no size. */
 static const uint64_t UNKNOWN_FREE_BYTES = UINT64_C(3) << 30;
 
@@ -35,7 +38,7 @@ struct row {
     bool had_transfer; /* since it last caught up */
     struct lag lag;
     struct snap_progress transfer;
-    uint64_t transfer_speed; /* the last known one, for the activation */
+    uint64_t transfer_speed, activation_until_ms; /* The last known speed stands until then. */
     struct meter applied, sent;
 };
 
@@ -47,6 +50,7 @@ struct catch_up {
     bool knows_held;     /* It has led, or has had a leader's report, since it started. */
     uint64_t held_index; /* 0: none */
     uint64_t held_bytes;
+    struct log_pace full_pace;
 
     raft_term led_term; /* 0: this member does not lead */
     /* A member has caught up when it has applied what the leader had at most an election timeout ago. */
@@ -117,6 +121,28 @@ static struct hold_log measure_log(struct catch_up *c, const struct catch_up_log
         .room_index = wal_index_of_tail(wal, c->room_bytes),
         .absent_index = c->absent_bytes != 0 ? wal_index_of_tail(wal, c->absent_bytes) : HOLD_NONE,
     };
+}
+
+/* A member that has nothing left to apply takes entries, or it could wait for ever. */
+static bool is_full(struct catch_up *c, uint64_t usual_bytes)
+{
+    const struct raft_status *status = consensus_status(c->args.consensus);
+    const struct wal *wal = disk_wal(c->args.disk);
+    uint64_t bytes =
+        wal_bytes_from(wal, MAX(feed_durable_index(c->args.feed) + 1, wal_info(wal)->first_index));
+    struct hold_space s = {.wal_bytes = wal_bytes(wal), .usual_bytes = usual_bytes};
+
+    if (bytes <= usual_bytes || feed_applied_index(c->args.feed) >= status->commit_index)
+        return false;
+    measure_disk(c->args.self->conf, &s);
+    if (!hold_is_full(&s, bytes))
+        return false;
+    if (log_pace_every(&c->full_pace, FULL_LOG_MS, self_now_ms(c->args.self), NULL))
+        log_warn("the disk has no room for more than the %" PRIu64
+                 " MiB of WAL that are not applied yet, so this member takes no entries until they "
+                 "are applied or space is freed",
+                 bytes >> 20);
+    return true;
 }
 
 /* ---- the members ---- */
@@ -221,8 +247,14 @@ static uint64_t take_speed(const struct catch_up *c, struct row *row)
         row->transfer_speed = 0;
         return row->hold.is_awaited ? applied_per_s : 0;
     }
+    /* A member that has died or hangs would keep the last speed for as long as it is waited for. */
     if (row->transfer.index == 0)
-        return row->transfer_speed;
+        return states_hears(c->args.states, row->id) &&
+                       self_now_ms(c->args.self) < row->activation_until_ms
+                   ? row->transfer_speed
+                   : 0;
+    row->activation_until_ms =
+        self_now_ms(c->args.self) + row->transfer.total_bytes / ACTIVATION_BYTES_PER_MS;
     speed = backpressure_transfer_speed(&(struct backpressure_transfer){
         .total_bytes = row->transfer.total_bytes,
         .sent_bytes = row->transfer.sent_bytes,
@@ -345,6 +377,7 @@ uint64_t catch_up_run(struct catch_up *c, const struct catch_up_log *usual)
     log = measure_log(c, usual);
     index = consensus_is_leader(c->args.consensus) ? lead(c, &log) : follow(c, &log);
     proposer_limit_writes(c->args.proposer, c->backpressure.limit);
+    messenger_refuse_entries(c->args.messenger, c->led_term == 0 && is_full(c, usual->usual_bytes));
     c->held_bytes = 0;
     if (index < log.usual_index)
         c->held_bytes = wal_bytes_from(disk_wal(c->args.disk), MAX(index, log.first_index)) -

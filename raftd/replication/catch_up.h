@@ -3,7 +3,8 @@
  * for them (hold.h), and limits the clients' writes if they do not gain (backpressure.h).
  *
  * Only the leader knows those members. It reports what it holds for those that it waits for, and the
- * followers hold the same, so that the next leader has those entries too.
+ * followers hold the same, so that the next leader has those entries too. A follower that has no
+ * room for its own backlog leaves it with the leader.
  */
 #ifndef CONCLAVE_RAFTD_REPLICATION_CATCH_UP_H
 #define CONCLAVE_RAFTD_REPLICATION_CATCH_UP_H
@@ -15,6 +16,7 @@ struct catch_up;
 struct consensus;
 struct disk;
 struct feed;
+struct messenger;
 struct proposer;
 struct raftd_self;
 struct snap_sender;
@@ -28,6 +30,7 @@ struct catch_up_args {
     struct snap_sender *snap_sender;
     struct states *states;
     struct proposer *proposer;
+    struct messenger *messenger;
 };
 
 struct catch_up_log {

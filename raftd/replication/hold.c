@@ -36,6 +36,12 @@ uint64_t hold_absent_bytes(const struct hold_space *s)
                                                      : 0;
 }
 
+/* As in spare_bytes, a quarter is left, here for what stored makes of the entries. */
+bool hold_is_full(const struct hold_space *s, uint64_t unapplied_bytes)
+{
+    return unapplied_bytes > s->usual_bytes && s->free_bytes < FREE_BYTES_MIN + unapplied_bytes / 3;
+}
+
 uint64_t hold_backlog_bytes_max(uint64_t keyspace_bytes)
 {
     return MAX(BACKLOG_BYTES_MIN, BACKLOG_KEYSPACES * keyspace_bytes);

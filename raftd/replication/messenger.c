@@ -21,6 +21,7 @@
 struct messenger {
     struct messenger_args args;
     struct appends appends;
+    bool refuses_entries;
 };
 
 struct messenger *messenger_new(const struct messenger_args *args)
@@ -93,7 +94,8 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
         return 0;
     }
     own_log_check_leader(ms->args.self, roster_members(ms->args.roster), raft, &m);
-    if (!leader_guard_admits(ms->args.guard, &m)) {
+    if ((ms->refuses_entries && m.type == RAFT_MSG_APPEND && m.entry_count != 0) ||
+        !leader_guard_admits(ms->args.guard, &m)) {
         raft_msg_fini(&m);
         return 0;
     }
@@ -103,6 +105,11 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
     raft_msg_fini(&m);
     consensus_arm(ms->args.consensus);
     return out != 0 ? -EBADMSG : 0;
+}
+
+void messenger_refuse_entries(struct messenger *ms, bool refuses)
+{
+    ms->refuses_entries = refuses;
 }
 
 const struct appends *messenger_appends(const struct messenger *ms)

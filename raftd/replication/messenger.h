@@ -4,6 +4,8 @@
 #ifndef CONCLAVE_RAFTD_REPLICATION_MESSENGER_H
 #define CONCLAVE_RAFTD_REPLICATION_MESSENGER_H
 
+#include <stdbool.h>
+
 struct appends;
 struct consensus;
 struct messenger;
@@ -36,6 +38,8 @@ void messenger_send(struct messenger *ms, const struct raft_msg *m);
 /* Steps the core with a peer's RAFT frame. Returns 0 or -EBADMSG. */
 int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
                        const struct peer_frame *f);
+/* Appends with entries are dropped meanwhile, and the leader repeats them as if they were lost. */
+void messenger_refuse_entries(struct messenger *ms, bool refuses);
 const struct appends *messenger_appends(const struct messenger *ms);
 
 #endif

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import subprocess
 import threading
 
 from tests.degradation.test_links import MB, SNAPSHOT_FLAGS, fall_behind
@@ -76,6 +77,29 @@ def test_gigabytes_are_written_during_the_transfer():
         learner.wait_log_exactly(RECEIVING)
         learner.wait_state("learner")
         leader.wait_metric(HELD, 0)
+
+
+@options(namespaces=True, timeout_s=300, not_on_etcd=NOT_ETCD)
+def test_backlog_does_not_fill_the_members_own_disk():
+    with Cluster(1, [*SNAPSHOT_FLAGS, "--child-watchdog-timeout=10m"]) as cluster:
+        leader = cluster.start().wait_leader()
+        learner = cluster.add_member(learner=True)
+        os.makedirs(learner.data_dir, exist_ok=True)
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=900m,mode=700", "tmpfs", learner.data_dir], check=True)
+        try:
+            learner.launch()
+            learner.wait_state("learner")
+            processes = learner.processes()
+            paused = learner.pause(["stored"])
+            with leader.client() as client:
+                for _ in range(700):
+                    client.call("KV/Txn", log_only(1_500_000), timeout=60)
+            learner.wait_log("takes no entries until")
+            learner.resume(paused)
+            until("the learner has caught up", lambda: distance(leader, learner) == 0, 200)
+            expect("its processes", [p["pid"] for p in learner.processes()], [p["pid"] for p in processes])
+        finally:
+            subprocess.run(["umount", "--lazy", learner.data_dir], check=True)
 
 
 @options(network=True, cases=("snapshot", "repair"), not_on_etcd=NOT_ETCD)

@@ -8,6 +8,17 @@
 #define GIB (UINT64_C(1) << 30)
 #define MINUTE_MS UINT64_C(60000)
 
+Test(hold, only_a_large_backlog_on_a_tight_disk_stops_a_follower)
+{
+    struct hold_space s = {.free_bytes = GIB, .usual_bytes = 256 * MIB};
+
+    cr_expect_not(hold_is_full(&s, 2 * GIB));
+    cr_expect(hold_is_full(&s, 3 * GIB));
+    s.free_bytes = 0;
+    cr_expect_not(hold_is_full(&s, 256 * MIB));
+    cr_expect(hold_is_full(&s, 257 * MIB));
+}
+
 Test(hold, room_follows_the_free_space)
 {
     static const struct {
