@@ -335,7 +335,8 @@ static bool pass_fence(struct engine_leveldb *e)
 }
 
 /* A table with old and new keys would overlap all others, and LevelDB would rewrite the new records
- * in level after level. Without a batch, a write begins a new table (DBImpl::MakeRoomForWrite). */
+ * in level after level. Without a batch, a write begins a new table (DBImpl::MakeRoomForWrite).
+ * The C API passes NULL on only because the batch is the first member of its struct; a test checks that. */
 static void write_to_db(struct engine_leveldb *e, bool is_apart, char **ret_error)
 {
     if (is_apart)

@@ -571,12 +571,24 @@ static bool stream_is_synced(const struct watch_hub *hub, const struct watch_str
     return !list_empty(&s->cohorts);
 }
 
+static bool stream_has_missed(const struct watch_stream *s)
+{
+    LIST_FOREACH(it, &s->behind) {
+        if (!list_empty(&LIST_ENTRY(it, struct watch_cohort, node)->missed_node))
+            return true;
+    }
+    return false;
+}
+
+/* As in etcd, a client that is behind gets no response. One that only waits for our disk gets it later. */
 static void send_progress(struct watch_hub *hub, uint32_t id, bool whole_stream)
 {
-    const struct watch_stream *s = whole_stream ? hmap_get(&hub->streams, id) : NULL;
+    struct watch_stream *s = whole_stream ? hmap_get(&hub->streams, id) : NULL;
     const struct watch_cohort *c = whole_stream ? NULL : hmap_get(&hub->watchers, id);
     struct buf *b;
 
+    if (s != NULL)
+        s->owes_progress = stream_has_missed(s);
     if (whole_stream ? s == NULL || !stream_is_synced(hub, s) : c == NULL || !is_synced(hub, c))
         return;
     b = begin(hub, PROTO_WATCH_PROGRESSED, id);
@@ -664,6 +676,8 @@ int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
         if (r < 0)
             return r;
         has_moved = has_moved || r > 0;
+        if (s->owes_progress && r > 0)
+            send_progress(hub, s->number, true);
         if (r == 0)
             skip_cohort(hub, s, c);
         else

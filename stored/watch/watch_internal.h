@@ -54,6 +54,7 @@ struct watch_stream {
     uint64_t progress_ms; /* of the last acknowledgement, or when something was sent first */
     uint32_t reader_count;
     uint32_t skipped_count; /* readers that were found waiting, in a row */
+    bool owes_progress;     /* The client has asked while a previous value was being read. */
 };
 
 /* What jobs read from the engine for a cohort that is behind. */

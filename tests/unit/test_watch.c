@@ -763,7 +763,19 @@ static void run(uint64_t seed, uint64_t window, size_t steps)
     free(w);
 }
 
-/* Previous values and history come from the disk. */
+/* Previous values and history then come from the disk. */
+static void slow_down(struct world *w, uint64_t seed, unsigned int miss_percent)
+{
+    watch_log_attach(w->log, NULL);
+    harness_close(&w->h);
+    w->h.cache_bytes = 1;
+    w->h.answer_bytes = 1000;
+    cr_assert_eq(harness_open(&w->h), 0);
+    w->miss_percent = miss_percent;
+    slow_disk_attach(engine_mem_kv(w->h.engine), seed, w->miss_percent);
+    watch_log_attach(w->log, w->h.kv);
+}
+
 Test(watch, model_with_a_slow_disk)
 {
     for (uint64_t seed = 200; seed <= 212; seed++) {
@@ -771,14 +783,7 @@ Test(watch, model_with_a_slow_disk)
         size_t jobs = slow_disk_job_count();
 
         world_init(w, seed, seed % 2 == 0 ? 2000 : 1 << 20);
-        watch_log_attach(w->log, NULL);
-        harness_close(&w->h);
-        w->h.cache_bytes = 1;
-        w->h.answer_bytes = 1000;
-        cr_assert_eq(harness_open(&w->h), 0);
-        w->miss_percent = seed % 3 == 0 ? 100 : 40;
-        slow_disk_attach(engine_mem_kv(w->h.engine), seed, w->miss_percent);
-        watch_log_attach(w->log, w->h.kv);
+        slow_down(w, seed, seed % 3 == 0 ? 100 : 40);
         for (size_t i = 0; i < 2000; i++)
             step(w);
         settle(w);
@@ -956,6 +961,29 @@ Test(watch, creation)
     w->clients[5].created = false; /* the same number again */
     create_as(w, 5, &rows[0].as);
     cr_assert_eq(w->clients[5].outcome, OUT_MALFORMED);
+    end_world(w);
+}
+
+Test(watch, progress_waits_for_a_previous_value_from_the_disk)
+{
+    struct world *w = small_world();
+
+    slow_down(w, 1, 100);
+    put_and_dispatch(w, 1);
+    for (int i = 0; i < 2000; i++) { /* more than the smallest cache holds */
+        put_and_dispatch(w, 2);
+        write_some(w, 1000);
+    }
+    create_as(w, 0, &(struct client){.key = "k01", .flags = PROTO_WATCH_PREV_KV});
+    put_and_dispatch(w, 1);
+    watch_hub_progress(w->hub, 0, true);
+    cr_assert(w->clients[0].got == 0 && w->progressed == 0);
+    settle(w);
+    cr_assert(w->clients[0].got == 1 && w->prevs == 1);
+    cr_assert_eq(w->progressed, 1);
+    cr_assert_eq(w->progress_revision, w->revision);
+    watch_hub_drop_readers(w->hub);
+    slow_disk_detach();
     end_world(w);
 }
 
