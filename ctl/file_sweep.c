@@ -51,9 +51,12 @@ void file_sweep_reach(struct file_sweep *s, struct bytes part)
 {
     size_t at = (size_t)(part.data - s->image.data);
 
-    if (at > s->hashed + JUMP_BYTES || at < s->dropped) {
+    if (!s->has_jumped && (at > s->hashed + JUMP_BYTES || at < s->dropped)) {
+        s->has_jumped = true;
         s->fd = -1;
         hash_up_to(s, s->image.len);
+        /* Each miss of the walk would read a large page. */
+        (void)madvise((void *)(uintptr_t)s->image.data, s->image.len, MADV_NOHUGEPAGE);
     }
     hash_up_to(s, at + part.len);
     while (s->fd >= 0 && at >= s->dropped + 2 * DROP_BYTES)

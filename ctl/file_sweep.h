@@ -10,6 +10,7 @@ struct file_sweep {
     int fd;             /* of that file, to drop it from the page cache; or -1 */
     struct sha256 *sha256;
     size_t hashed, dropped;
+    bool has_jumped;
     struct ctl_progress progress;
 };
 

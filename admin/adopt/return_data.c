@@ -206,10 +206,11 @@ static int save_snapshot(const char *socket, const char *path)
     const char *argv[] = {admin_program("conclavectl"), endpoint, "snapshot", "save", path, NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT;
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
+    int status = admin_run(
+        &(struct admin_run){.argv = argv, .env = (const char *[]){NULL}, .out = &out, .err = &err});
 
-    if (admin_run(&(struct admin_run){
-            .argv = argv, .env = (const char *[]){NULL}, .out = &out, .err = &err}) != 0)
-        return admin_fail("cannot save a snapshot: %s", admin_ctl_reason(&err));
+    if (status != 0)
+        return admin_fail("cannot save a snapshot: %s", admin_ctl_reason(status, &err));
     return 0;
 }
 

@@ -221,11 +221,15 @@ int admin_run(const struct admin_run *run)
     return WIFEXITED(status) ? WEXITSTATUS(status) : EXIT_SIGNAL_BASE + WTERMSIG(status);
 }
 
-const char *admin_ctl_reason(const struct buf *err)
+const char *admin_ctl_reason(int status, const struct buf *err)
 {
     static const char prefix[] = "Error: ";
     const char *line = (const char *)err->data, *end;
 
+    if (status == EXIT_SIGNAL_BASE + SIGKILL)
+        return "conclavectl was killed, perhaps for lack of memory";
+    if (status > EXIT_SIGNAL_BASE)
+        return "conclavectl was ended by a signal";
     while (strncmp(line, prefix, strlen(prefix)) != 0 && (end = strchr(line, '\n')) != NULL)
         line = end + 1;
     return line;

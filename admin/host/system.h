@@ -61,8 +61,8 @@ struct admin_run {
 /* Runs a program, and reports nothing. Returns its exit status, 127 if it cannot be
  * executed, or 128 plus the signal that ended it. */
 int admin_run(const struct admin_run *run);
-/* The reason for a failure within conclavectl's standard error, which may begin with progress lines. */
-const char *admin_ctl_reason(const struct buf *err);
+/* Why conclavectl failed, from admin_run's result and the standard error without its progress lines. */
+const char *admin_ctl_reason(int status, const struct buf *err);
 
 /* admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER) */
 #define admin_systemctl(...)                                                                       \

@@ -35,11 +35,13 @@ static int verify(struct restore_source *source, json_t **ret)
         admin_program("conclavectl"), "snapshot", "status", "-w", "json", source->path, NULL};
     const char *env[] = {NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+    int status;
 
     admin_progress("Verifying %s.", source->point != NULL ? source->point : source->name);
-    if (admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err}) != 0 ||
-        (*ret = json_loads((const char *)out.data, 0, NULL)) == NULL)
-        return admin_fail("%s cannot be restored: %s", source->name, admin_ctl_reason(&err));
+    status = admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err});
+    if (status != 0 || (*ret = json_loads((const char *)out.data, 0, NULL)) == NULL)
+        return admin_fail("%s cannot be restored: %s", source->name,
+                          admin_ctl_reason(status, &err));
     if (source->point == NULL)
         source->point = xasprintf("revision %" PRId64, field_number(*ret, "revision"));
     return 0;
