@@ -74,7 +74,8 @@ def phase(args: argparse.Namespace, cluster: Cluster, reads: str | None) -> tupl
     with evicting(cluster), slow_reads(cluster, args.iops), contextlib.ExitStack() as stack:
         beside = {} if reads is None else stack.enter_context(
             load_beside(cluster, f"{keys} {reads} --rate {args.read_rate} --duration 3600 --until-eof"))
-        return load(cluster, f"{keys} --workload put --rate {args.rate} --duration {args.seconds}"), beside
+        puts = load(cluster, f"{keys} --workload put --rate {args.rate} --duration {args.seconds}")
+    return puts, beside
 
 
 def main() -> None:

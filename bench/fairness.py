@@ -38,7 +38,8 @@ LONE = {"put-1x1": ("put", 1, 1, 256), "put-1x1000": ("put", 1, 1000, 256), "put
         "put-1x4000": ("put", 1, 4000, 256), "large-put-1x32": ("put", 1, 32, 1_000_000), "get-1x1000": ("get", 1, 1000, 256)}
 DELAYS = {"none": (0, 0), "fsync": (20, 0), "network": (0, 20)}  # ms of each fsync, and of a round trip
 # The flags that make a job repeat by itself; the others are repeated by a client.
-JOBS = {"snapshot": [], "hash": [], "transfer": [], "checkpoint": ["--checkpoint-interval=1s"], "scrub": ["--scrub-interval=1s"]}
+JOBS: dict[str, list[str]] = {"snapshot": [], "hash": [], "transfer": [], "checkpoint": ["--checkpoint-interval=1s"],
+                              "scrub": ["--scrub-interval=1s"]}
 JOB_MB = 400  # More than the WAL keeps, so that a new member needs a transfer.
 
 
@@ -81,7 +82,7 @@ def beside_job(job: str | None, cluster: Any) -> Iterator[None]:
 
 @contextlib.contextmanager
 def running(target: Any, size: int, fsync_ms: float, round_trip_ms: float, mbit: float, job: str | None = None) -> Iterator[Any]:
-    with Cluster(size, [*neighbors.FLAGS, *JOBS.get(job or "", [])], disks=fsync_ms > 0, target=target) as cluster:
+    with Cluster(size, neighbors.FLAGS + JOBS.get(job or "", []), disks=fsync_ms > 0, target=target) as cluster:
         if round_trip_ms:
             cluster.links.delay(round_trip_ms / 1000)
         cluster.start()
