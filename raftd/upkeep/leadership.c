@@ -105,7 +105,8 @@ static void check_handover(struct leadership *l)
     if (!consensus_is_leader(l->args.consensus) ? raft_leader(raft) != 0
                                                 : raft_transferee(raft) == 0)
         handed_over(l);
-    else if (self_now_ms(l->args.self) >= l->handover_until_ms)
+    else if (self_now_ms(l->args.self) >= l->handover_until_ms ||
+             !states_hears_quorum(l->args.states)) /* Then nobody can be elected. */
         handed_over(l);
     else
         offer_to_next(l);

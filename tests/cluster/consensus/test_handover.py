@@ -85,3 +85,22 @@ def test_handover_fails_no_request(target):
         cluster.check_equal()
         cluster.stop()
         return f"{puts} puts, each executed once"
+
+
+@options(not_on_etcd="etcd waits for its timeout")
+def test_handover_ends_when_the_others_are_gone(target):
+    with Cluster(target, 3).start() as cluster:
+        member, *others = cluster.members
+        member.stop()
+        cluster.flags.append("--election-timeout=50000")
+        member.launch()
+        cluster.wait_healthy()
+        until("it leads", lambda: (leader := cluster.wait_leader()) is member or move(leader, member))
+        for other in others:
+            other.pause(["raftd"])
+        mark = member.log_mark()
+        member.terminate()
+        member.wait_log("handing leadership", mark)
+        for other in others:
+            other.destroy()
+        member.stop()
