@@ -131,7 +131,8 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, has_met_earlier_release(s));
     wire_put_u8(b, peers_is_at_former_url(s->args.peers, id));
     known_tables_encode(s->args.tables, b);
-    wire_put_u64(b, s->own.held_index);
+    if (s->own.held_index != 0) /* The first frames of a connection should fit one small segment. */
+        wire_put_u64(b, s->own.held_index);
     peers_end(s->args.peers);
 }
 
