@@ -350,8 +350,7 @@ static uint64_t lead(struct catch_up *c, const struct hold_log *log)
     return index;
 }
 
-/* Without a leader the log does not grow, and the last report stands. Before the first, any
- * entry may be wanted. */
+/* Without a leader the log does not grow, and the last report stands. */
 static uint64_t follow(struct catch_up *c, const struct hold_log *log)
 {
     uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
@@ -362,7 +361,7 @@ static uint64_t follow(struct catch_up *c, const struct hold_log *log)
         c->held_index = states_of(c->args.states, leader).held_index;
         c->knows_held = true;
     }
-    return c->held_index != 0 || !c->knows_held ? hold_nearest(log, c->held_index) : HOLD_NONE;
+    return c->held_index != 0 ? hold_nearest(log, c->held_index) : HOLD_NONE;
 }
 
 uint64_t catch_up_run(struct catch_up *c, const struct catch_up_log *usual)
@@ -371,7 +370,7 @@ uint64_t catch_up_run(struct catch_up *c, const struct catch_up_log *usual)
     uint64_t index;
 
     consensus_refresh(c->args.consensus);
-    /* A member may be elected before any report. Only the size of its WAL then tells of a hold. */
+    /* Before the first report, only the size of the WAL tells of a hold. */
     if (!c->knows_held && wal_bytes(disk_wal(c->args.disk)) > usual->usual_bytes)
         c->held_index = 1;
     log = measure_log(c, usual);
