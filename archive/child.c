@@ -3,9 +3,11 @@
 
 #include <assert.h>
 #include <errno.h>
+#include <fnmatch.h>
 #include <signal.h>
 #include <spawn.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -48,22 +50,39 @@ int child_start(struct child *c, const struct arguments *a, const char *const *w
     return 0;
 }
 
+/* Leaves out conclavectl's progress lines, which would displace the reason for a failure. Closes `fd`. */
+static size_t read_said(int fd, char *text, size_t size)
+{
+    FILE *file = lseek(fd, 0, SEEK_SET) == 0 ? fdopen(fd, "r") : NULL;
+    size_t len = 0;
+
+    if (file == NULL) {
+        close(fd);
+        return 0;
+    }
+    while (len + 1 < size && fgets(text + len, (int)(size - len), file) != NULL)
+        if (fnmatch("*: * of *, about * left\n", text + len, 0) != 0)
+            len += strlen(text + len);
+    text[len] = '\0';
+    fclose(file);
+    return len;
+}
+
 bool child_reap(struct child *c, const struct arguments *a)
 {
     char text[sizeof(c->said)] = "";
-    ssize_t len;
+    size_t len;
     int status;
 
     if (c->pid == 0 || waitpid(c->pid, &status, WNOHANG) != c->pid)
         return false;
-    len = pread(c->stderr_fd, text, sizeof(text) - 1, 0);
-    close(c->stderr_fd);
+    len = read_said(c->stderr_fd, text, sizeof(text));
     c->pid = 0;
-    for (ssize_t i = 0; i < len; i++)
+    for (size_t i = 0; i < len; i++)
         if (text[i] == '\n')
             text[i] = i + 1 < len ? ' ' : '\0';
     snprintf(c->said, sizeof(c->said), "%s",
-             len <= 0 && status != 0 ? "it was killed"
+             len == 0 && status != 0 ? "it was killed"
                                      : text + (starts_with(text, "Error: ") ? 7 : 0));
     if (status != 0)
         c->retry_ms = clock_monotonic_ms() + (a->period_ms << MIN(c->failures, BACKOFF_SHIFT_MAX));

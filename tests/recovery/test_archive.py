@@ -302,6 +302,20 @@ def test_an_older_location_and_a_slow_backup():
         expect("a backup claims no time after the next write", backup_ms <= site.fetch(last + 1)["time_ms"])
 
 
+def test_progress_lines_do_not_displace_the_reason_of_a_failure():
+    with running() as (site, archiver, client):
+        archiver.reach(put(client, "key"))
+        archiver.stop()
+        with open(f"{site.dir}/conclavectl", "w", encoding="utf-8") as file:
+            file.write("#!/bin/sh\nfor i in $(seq 60); do echo 'Verifying the snapshot: 3.0 GB of 16 GB, about 40s left'; done >&2\n"
+                       "echo 'Error: the reason' >&2\nexit 1\n")
+        os.chmod(file.name, 0o755)
+        archiver.environment = {"CONCLAVE_BINDIR": site.dir}
+        archiver.start().reach(put(client, "later"))
+        archiver.proc.send_signal(signal.SIGUSR1)
+        archiver.wait("the reason is shown", lambda status: "the backup failed: the reason" in json.dumps(status))
+
+
 def test_retention():
     with Bucket(page_size=20) as bucket, running(bucket, keep=2) as (site, archiver, client):
         timeline = site.timelines()[0]["id"]
