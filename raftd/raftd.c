@@ -511,6 +511,7 @@ static void make_replication(struct raftd *r)
         .consensus = r->consensus,
         .feed = r->feed,
         .snap_sender = r->snap_sender,
+        .snap_receiver = r->snap_receiver,
         .states = r->states,
         .proposer = r->proposer,
         .messenger = r->messenger,

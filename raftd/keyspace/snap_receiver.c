@@ -28,6 +28,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/buf.h"
+#include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"
@@ -451,6 +452,13 @@ void snap_receiver_settle(struct snap_receiver *in)
 uint64_t snap_receiver_source(const struct snap_receiver *in)
 {
     return in->state != SNAP_IN_NONE ? in->from : 0;
+}
+
+uint64_t snap_receiver_missing_bytes(const struct snap_receiver *in, uint64_t total_bytes)
+{
+    if (in->state == SNAP_IN_NONE)
+        return total_bytes;
+    return in->state == SNAP_IN_RECEIVING ? total_bytes - MIN(in->consumed_bytes, total_bytes) : 0;
 }
 
 bool snap_receiver_has_keyspace_of(const struct snap_receiver *in, uint64_t id)

@@ -13,6 +13,7 @@
 #include "raftd/consensus/disk.h"
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
+#include "raftd/keyspace/snap_receiver.h"
 #include "raftd/keyspace/snap_sender.h"
 #include "raftd/replication/hold.h"
 #include "raftd/replication/backpressure.h"
@@ -123,25 +124,41 @@ static struct hold_log measure_log(struct catch_up *c, const struct catch_up_log
     };
 }
 
+/* The leader reports its keyspace's size only to a member under repair. */
+static struct hold_backlog measure_backlog(const struct catch_up *c)
+{
+    const struct wal *wal = disk_wal(c->args.disk);
+    uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
+    uint64_t total = leader != 0 ? states_of(c->args.states, leader).keyspace_bytes : 0;
+    uint64_t first = MAX(feed_durable_index(c->args.feed) + 1, wal_info(wal)->first_index);
+
+    return (struct hold_backlog){
+        .unapplied_bytes = wal_bytes_from(wal, first),
+        .copy_bytes = snap_receiver_missing_bytes(c->args.snap_receiver, total),
+        .copy_is_ahead =
+            snap_receiver_held_index(c->args.snap_receiver) > wal_info(wal)->last_index,
+    };
+}
+
 /* A member that has nothing left to apply takes entries, or it could wait for ever. */
 static bool is_full(struct catch_up *c, uint64_t usual_bytes)
 {
     const struct raft_status *status = consensus_status(c->args.consensus);
-    const struct wal *wal = disk_wal(c->args.disk);
-    uint64_t bytes =
-        wal_bytes_from(wal, MAX(feed_durable_index(c->args.feed) + 1, wal_info(wal)->first_index));
-    struct hold_space s = {.wal_bytes = wal_bytes(wal), .usual_bytes = usual_bytes};
+    const struct hold_backlog b = measure_backlog(c);
+    struct hold_space s = {.wal_bytes = wal_bytes(disk_wal(c->args.disk)),
+                           .usual_bytes = usual_bytes};
 
-    if (bytes <= usual_bytes || feed_applied_index(c->args.feed) >= status->commit_index)
+    if (b.unapplied_bytes <= usual_bytes ||
+        feed_applied_index(c->args.feed) >= status->commit_index)
         return false;
     measure_disk(c->args.self->conf, &s);
-    if (!hold_is_full(&s, bytes))
+    if (!hold_is_full(&s, &b))
         return false;
     if (log_pace_every(&c->full_pace, FULL_LOG_MS, self_now_ms(c->args.self), NULL))
         log_warn("the disk has no room for more than the %" PRIu64
                  " MiB of WAL that are not applied yet, so this member takes no entries until they "
                  "are applied or space is freed",
-                 bytes >> 20);
+                 b.unapplied_bytes >> 20);
     return true;
 }
 

@@ -19,6 +19,7 @@ struct feed;
 struct messenger;
 struct proposer;
 struct raftd_self;
+struct snap_receiver;
 struct snap_sender;
 struct states;
 
@@ -28,6 +29,7 @@ struct catch_up_args {
     struct consensus *consensus;
     struct feed *feed;
     struct snap_sender *snap_sender;
+    const struct snap_receiver *snap_receiver;
     struct states *states;
     struct proposer *proposer;
     struct messenger *messenger;

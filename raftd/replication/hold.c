@@ -36,10 +36,17 @@ uint64_t hold_absent_bytes(const struct hold_space *s)
                                                      : 0;
 }
 
-/* As in spare_bytes, a quarter is left, here for what stored makes of the entries. */
-bool hold_is_full(const struct hold_space *s, uint64_t unapplied_bytes)
+/* As in spare_bytes, a quarter is left, here for what stored makes of the entries. A copy that cannot
+ * fit gets no reserve, because that would only take the member out of the quorum sooner. */
+bool hold_is_full(const struct hold_space *s, const struct hold_backlog *b)
 {
-    return unapplied_bytes > s->usual_bytes && s->free_bytes < FREE_BYTES_MIN + unapplied_bytes / 3;
+    uint64_t reserve = FREE_BYTES_MIN;
+
+    if (!b->copy_is_ahead)
+        reserve += b->unapplied_bytes / 3;
+    if (s->is_shared && b->copy_bytes <= s->free_bytes)
+        reserve += b->copy_bytes;
+    return b->unapplied_bytes > s->usual_bytes && s->free_bytes < reserve;
 }
 
 uint64_t hold_backlog_bytes_max(uint64_t keyspace_bytes)

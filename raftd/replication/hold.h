@@ -33,9 +33,17 @@ struct hold_space {
 uint64_t hold_room_bytes(const struct hold_space *s);
 /* Likewise for any other member; 0: it gets no more than the usual log. */
 uint64_t hold_absent_bytes(const struct hold_space *s);
-/* Whether a follower has to stop taking entries, because those that stored has yet to apply would fill its disk. */
-bool hold_is_full(const struct hold_space *s, uint64_t unapplied_bytes);
 uint64_t hold_backlog_bytes_max(uint64_t keyspace_bytes);
+
+/* What a follower has to find room for. */
+struct hold_backlog {
+    uint64_t unapplied_bytes; /* of the entries that stored has yet to apply */
+    uint64_t copy_bytes;      /* of a repair's keyspace, which have yet to arrive */
+    bool copy_is_ahead;       /* That has arrived, and cannot be used before the log reaches it. */
+};
+
+/* Whether a follower has to stop taking entries, because they would fill its disk. */
+bool hold_is_full(const struct hold_space *s, const struct hold_backlog *b);
 
 /* Each index is one at which the log begins, or would begin. */
 struct hold_log {

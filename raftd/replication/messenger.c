@@ -71,6 +71,13 @@ static void count_append(struct messenger *ms, const struct raft_msg *m, size_t 
         appends_acknowledged(&ms->appends, m->from, m->log_index, loop_clock_ns());
 }
 
+/* The rejection of an empty append that follows dropped entries would make the leader send those again. */
+static bool is_refused(const struct messenger *ms, const struct raft_msg *m)
+{
+    return ms->refuses_entries && m->type == RAFT_MSG_APPEND &&
+           (m->entry_count != 0 || m->log_index > consensus_status(ms->args.consensus)->last_index);
+}
+
 int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
                        const struct peer_frame *f)
 {
@@ -94,8 +101,7 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
         return 0;
     }
     own_log_check_leader(ms->args.self, roster_members(ms->args.roster), raft, &m);
-    if ((ms->refuses_entries && m.type == RAFT_MSG_APPEND && m.entry_count != 0) ||
-        !leader_guard_admits(ms->args.guard, &m)) {
+    if (is_refused(ms, &m) || !leader_guard_admits(ms->args.guard, &m)) {
         raft_msg_fini(&m);
         return 0;
     }

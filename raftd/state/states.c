@@ -113,6 +113,7 @@ static void tell(struct states *s, uint64_t id)
 {
     struct row *row = peers_knows_states(s->args.peers, id) ? row_of(s, id) : NULL;
     bool hears = states_hears(s, id);
+    bool needs_copy = row != NULL && row->has_report && member_is_under_repair(row->report.state);
     uint64_t ids[RAFT_MEMBERS_MAX];
     size_t quorum;
     struct buf *b = row != NULL ? peers_begin(s->args.peers, id, PEER_LANE_MAIN, PEER_STATE) : NULL;
@@ -131,8 +132,11 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, has_met_earlier_release(s));
     wire_put_u8(b, peers_is_at_former_url(s->args.peers, id));
     known_tables_encode(s->args.tables, b);
-    if (s->own.held_index != 0) /* The first frames of a connection should fit one small segment. */
+    /* The first frames of a connection should fit one small segment. */
+    if (s->own.held_index != 0 || needs_copy)
         wire_put_u64(b, s->own.held_index);
+    if (needs_copy)
+        wire_put_u64(b, s->own.keyspace_bytes);
     peers_end(s->args.peers);
 }
 
@@ -199,10 +203,11 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
     if (row == NULL)
         return 0;
     sender = raftd_members_find(s->args.members, from);
-    m.held_index = 0;
+    m.held_index = m.keyspace_bytes = 0;
     if (sender != NULL && !sender->removed) {
         known_tables_hear(s->args.tables, s->args.members, &r);
         m.held_index = wire_get_u64(&r);
+        m.keyspace_bytes = wire_get_u64(&r);
     }
     row->has_report = true;
     row->report = m;

@@ -35,6 +35,8 @@ struct member_report {
     bool met_earlier_release;
     bool misses_you; /* The receiver has not responded to the sender at its updated peer URLs. */
     uint64_t held_index; /* replication/catch_up.h */
+    uint64_t
+        keyspace_bytes; /* It is sent only to a member under repair, which needs room for a copy. */
 };
 
 struct states_args {

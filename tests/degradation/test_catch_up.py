@@ -1,6 +1,7 @@
 """A new or repaired member catches up with one transfer, while clients keep writing."""
 
 import contextlib
+import glob
 import os
 import shutil
 import subprocess
@@ -79,27 +80,57 @@ def test_gigabytes_are_written_during_the_transfer():
         leader.wait_metric(HELD, 0)
 
 
+@contextlib.contextmanager
+def learner_on_small_disk(cluster, megabytes):
+    learner = cluster.add_member(learner=True)
+    os.makedirs(learner.data_dir, exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={megabytes}m,mode=700", "tmpfs", learner.data_dir], check=True)
+    try:
+        learner.launch()
+        learner.wait_state("learner")
+        yield learner
+    finally:
+        subprocess.run(["umount", "--lazy", learner.data_dir], check=True)
+
+
+def outrun(leader, learner):
+    """Writes a gigabyte that the learner's stored does not get to see, and lets it catch up."""
+    paused = learner.pause(["stored"])
+    with leader.client() as client:
+        for _ in range(700):
+            client.call("KV/Txn", log_only(1_500_000), timeout=60)
+    learner.wait_log("takes no entries until")
+    learner.resume(paused)
+    until("the learner has caught up", lambda: distance(leader, learner) == 0, 200)
+
+
 @options(namespaces=True, timeout_s=300, not_on_etcd=NOT_ETCD)
 def test_backlog_does_not_fill_the_members_own_disk():
     with Cluster(1, [*SNAPSHOT_FLAGS, "--child-watchdog-timeout=10m"]) as cluster:
         leader = cluster.start().wait_leader()
-        learner = cluster.add_member(learner=True)
-        os.makedirs(learner.data_dir, exist_ok=True)
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=900m,mode=700", "tmpfs", learner.data_dir], check=True)
-        try:
-            learner.launch()
-            learner.wait_state("learner")
+        with learner_on_small_disk(cluster, 900) as learner:
             processes = learner.processes()
-            paused = learner.pause(["stored"])
-            with leader.client() as client:
-                for _ in range(700):
-                    client.call("KV/Txn", log_only(1_500_000), timeout=60)
-            learner.wait_log("takes no entries until")
-            learner.resume(paused)
-            until("the learner has caught up", lambda: distance(leader, learner) == 0, 200)
+            outrun(leader, learner)
             expect("its processes", [p["pid"] for p in learner.processes()], [p["pid"] for p in processes])
-        finally:
-            subprocess.run(["umount", "--lazy", learner.data_dir], check=True)
+
+
+@options(namespaces=True, timeout_s=300, not_on_etcd=NOT_ETCD)
+def test_backlog_leaves_room_for_the_copy_of_a_repair():
+    with Cluster(1, [*SNAPSHOT_FLAGS, "--child-watchdog-timeout=10m"]) as cluster:
+        leader = cluster.start().wait_leader()
+        with learner_on_small_disk(cluster, 1400) as learner:
+            with leader.client() as client:
+                for i in range(700):
+                    client.put(f"large{i}", os.urandom(MB))
+            cluster.settle()
+            learner.stop()
+            for table in glob.glob(f"{learner.data_dir}/member/db/*.ldb"):
+                os.remove(table)
+            mark = learner.log_mark()
+            learner.launch()
+            learner.wait_log(RECEIVING, mark)
+            outrun(leader, learner)
+            learner.wait_log_exactly(RECEIVING, since=mark)
 
 
 @options(network=True, cases=("snapshot", "repair"), not_on_etcd=NOT_ETCD)

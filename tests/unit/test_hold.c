@@ -10,13 +10,32 @@
 
 Test(hold, only_a_large_backlog_on_a_tight_disk_stops_a_follower)
 {
-    struct hold_space s = {.free_bytes = GIB, .usual_bytes = 256 * MIB};
+    static const struct {
+        uint64_t free_bytes;
+        struct hold_backlog backlog;
+        bool is_shared, is_full;
+    } rows[] = {
+        {GIB, {.unapplied_bytes = 2 * GIB}, true, false},
+        {GIB, {.unapplied_bytes = 3 * GIB}, true, true},
+        {0, {.unapplied_bytes = 256 * MIB}, true, false},
+        {0, {.unapplied_bytes = 257 * MIB}, true, true},
+        /* The copy of a repair comes first, if it is on the same disk and can fit. */
+        {20 * GIB, {3 * GIB, 18 * GIB, false}, true, false},
+        {19 * GIB, {3 * GIB, 18 * GIB, false}, true, true},
+        {19 * GIB, {3 * GIB, 18 * GIB, false}, false, false},
+        {17 * GIB, {3 * GIB, 18 * GIB, false}, true, false},
+        /* Nothing is applied before the log has reached the copy. */
+        {GIB, {3 * GIB, 0, true}, true, false},
+        {255 * MIB, {3 * GIB, 0, true}, true, true},
+    };
 
-    cr_expect_not(hold_is_full(&s, 2 * GIB));
-    cr_expect(hold_is_full(&s, 3 * GIB));
-    s.free_bytes = 0;
-    cr_expect_not(hold_is_full(&s, 256 * MIB));
-    cr_expect(hold_is_full(&s, 257 * MIB));
+    for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
+        const struct hold_space s = {.free_bytes = rows[i].free_bytes,
+                                     .usual_bytes = 256 * MIB,
+                                     .is_shared = rows[i].is_shared};
+
+        cr_expect_eq(hold_is_full(&s, &rows[i].backlog), rows[i].is_full, "row %zu", i);
+    }
 }
 
 Test(hold, room_follows_the_free_space)
