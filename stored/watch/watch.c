@@ -495,9 +495,12 @@ void watch_hub_create(struct watch_hub *hub, uint32_t id, const struct proto_wat
     watch_stream_schedule(hub, s);
 }
 
+static void send_progress(struct watch_hub *hub, uint32_t id, bool whole_stream);
+
 void watch_hub_cancel(struct watch_hub *hub, uint32_t id)
 {
     struct watch_cohort *c = hmap_get(&hub->watchers, id);
+    const struct watch_stream *s = c != NULL ? c->stream : NULL;
     uint32_t i = 0;
 
     if (c != NULL) {
@@ -510,6 +513,8 @@ void watch_hub_cancel(struct watch_hub *hub, uint32_t id)
     }
     send_canceled(hub, id,
                   &(struct proto_watch_canceled){.reply = true, .revision = store_revision(hub)});
+    if (s != NULL && s->owes_progress)
+        send_progress(hub, s->number, true);
 }
 
 void watch_hub_cancel_refused(struct watch_hub *hub,

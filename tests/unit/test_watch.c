@@ -964,7 +964,8 @@ Test(watch, creation)
     end_world(w);
 }
 
-Test(watch, progress_waits_for_a_previous_value_from_the_disk)
+/* Watcher 0 then waits for the disk, and its stream has asked for the progress. */
+static struct world *world_that_owes_progress(void)
 {
     struct world *w = small_world();
 
@@ -975,16 +976,38 @@ Test(watch, progress_waits_for_a_previous_value_from_the_disk)
         write_some(w, 1000);
     }
     create_as(w, 0, &(struct client){.key = "k01", .flags = PROTO_WATCH_PREV_KV});
+    create_as(w, 1, &(struct client){.key = "k03"});
     put_and_dispatch(w, 1);
     watch_hub_progress(w->hub, 0, true);
     cr_assert(w->clients[0].got == 0 && w->progressed == 0);
-    settle(w);
-    cr_assert(w->clients[0].got == 1 && w->prevs == 1);
+    return w;
+}
+
+static void expect_progress_and_end(struct world *w)
+{
     cr_assert_eq(w->progressed, 1);
     cr_assert_eq(w->progress_revision, w->revision);
     watch_hub_drop_readers(w->hub);
     slow_disk_detach();
     end_world(w);
+}
+
+Test(watch, progress_waits_for_a_previous_value_from_the_disk)
+{
+    struct world *w = world_that_owes_progress();
+
+    settle(w);
+    cr_assert(w->clients[0].got == 1 && w->prevs == 1);
+    expect_progress_and_end(w);
+}
+
+Test(watch, progress_follows_the_cancellation_of_the_watcher_that_waited)
+{
+    struct world *w = world_that_owes_progress();
+
+    watch_hub_cancel(w->hub, 0);
+    settle(w);
+    expect_progress_and_end(w);
 }
 
 Test(watch, progress_only_when_nothing_is_to_come)
