@@ -414,6 +414,17 @@ static int check_lineage(struct kv_import *m, const struct kv_record *record, ch
     return -EBADMSG;
 }
 
+/* A view computes the size of a deletion from its key, so any other field of `message` is left out. */
+static void put_deletion(struct buf *b, struct bytes message)
+{
+    struct kv_record record;
+
+    (void)kv_record_decode(message, &record);
+    buf_clear(b);
+    buf_append_u8(b, 0);
+    pb_put_bytes(b, PB_KEY_VALUE__KEY, record.key);
+}
+
 /* `message` is the KeyValue of a put, which has been decoded before. */
 static void put_without_value(struct buf *b, struct bytes message)
 {
@@ -465,7 +476,10 @@ static int take_version(struct kv_import *m, const struct bbolt_item *item, char
     r = check_lineage(m, &record, ret_error);
     if (r != 0)
         return r;
-    if (m->args.without_values && !is_delete) {
+    if (is_delete) {
+        put_deletion(&m->value, item->value);
+        value = buf_bytes(&m->value);
+    } else if (m->args.without_values) {
         put_without_value(&m->value, item->value);
         value = buf_bytes(&m->value);
     }

@@ -419,6 +419,24 @@ Test(kv_import, versions_follow_each_other_across_the_compact_revision)
     cr_assert_not(is_accepted((struct item[]){mark, first, third}, 3));
 }
 
+Test(kv_import, a_deletion_with_more_fields_can_be_exported_again)
+{
+    const struct item items[] = {
+        {ETCD_KEY, REV("\2"), BYTES_LIT("\x0a\001a\x10\x02\x18\x02\x20\x01")},
+        {ETCD_KEY, BYTES_LIT("\0\0\0\0\0\0\0\3_\0\0\0\0\0\0\0\0t"), BYTES_LIT("\x0a\001a\x18\x03")},
+    };
+    CLEANUP(buf_fini) struct buf file = make_file(items, ARRAY_LEN(items));
+    CLEANUP(freep) char *error = NULL;
+    struct harness first, second;
+
+    cr_assert_eq(import_with(buf_bytes(&file), 0, &first, &error), 0, "%s", error);
+    CLEANUP(buf_fini) struct buf again = backup_export(&first);
+    cr_assert_eq(import_with(buf_bytes(&again), 0, &second, &error), 0, "%s", error);
+    cr_assert_eq(state_of(&second).revision, 3);
+    harness_fini(&first);
+    harness_fini(&second);
+}
+
 Test(kv_import, not_etcds)
 {
     struct bbolt_writer *w = bbolt_writer_new(NULL, NULL);
