@@ -13,6 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "ctl/backup_file.h"
+#include "lib/util/gentle_io.h"
 #include "lib/util/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -147,14 +148,16 @@ int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision
     for (size_t i = d->older_count; i-- > 0;) {
         CLEANUP(freep) char *path = xasprintf("%s/%s", d->path, d->older[i]->d_name);
         struct stat st;
+        int e;
 
         if (!is_of_kind(d->older[i], lacks_v2) || lstat(path, &st) < 0 || !S_ISREG(st.st_mode) ||
             retain(&state, path))
             continue;
-        if (unlink(path) == 0)
+        e = gentle_unlink(path); /* A member's WAL may be on this disk. */
+        if (e == 0)
             printf("Removed %s\n", path);
         else
-            r = -errno;
+            r = e;
     }
     return r;
 }

@@ -17,6 +17,7 @@
 #include "ctl/ctl.h"
 #include "ctl/snapshot_fetch.h"
 #include "lib/util/atomic_file.h"
+#include "lib/util/gentle_io.h"
 #include "lib/util/xmalloc.h"
 
 enum { FETCHES_MAX = 3, CATCH_UP_US = 100000 };
@@ -118,7 +119,7 @@ static bool fetch_from(struct ctl *c, char *endpoint, const char *part, struct o
 
     if (why == NULL)
         return true;
-    unlink(part);
+    (void)gentle_unlink(part);
     fprintf(stderr, "No backup from %s: %s\n", endpoint, why);
     return false;
 }
@@ -144,7 +145,7 @@ static struct origin fetch_from_any(struct ctl *c, const char *part)
 {
     struct origin origin;
 
-    unlink(part); /* of a run that was killed */
+    (void)gentle_unlink(part); /* of a run that was killed */
     if (fetch_from_member(c, part, &origin))
         return origin;
     for (size_t i = 0; i < c->endpoint_count; i++)

@@ -45,3 +45,25 @@ void gentle_close(int fd, bool hurried)
     }
     close(fd);
 }
+
+/* The kernel grants a write lease only on a file's sole descriptor. */
+static bool is_only_descriptor(int fd)
+{
+    return fcntl(fd, F_SETLEASE, F_WRLCK) == 0 && fcntl(fd, F_SETLEASE, F_UNLCK) == 0;
+}
+
+int gentle_unlink(const char *path)
+{
+    int fd = open(path, O_WRONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
+    int r = unlink(path) == 0 ? 0 : -errno;
+    struct stat st;
+
+    if (fd < 0)
+        return r;
+    /* While it has a name, another open could break the lease, and the signal for that is fatal. */
+    if (fstat(fd, &st) == 0 && st.st_nlink == 0 && is_only_descriptor(fd))
+        gentle_close(fd, false);
+    else
+        close(fd);
+    return r;
+}

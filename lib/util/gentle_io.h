@@ -19,5 +19,8 @@ int gentle_write_back_piece(int fd, uint64_t offset, uint64_t len);
  * shrinks in steps, because a file system may discard all its blocks at once. A hurried call takes
  * larger steps. A file on which a reader holds a flock stays whole. */
 void gentle_close(int fd, bool hurried);
+/* Like unlink, for a file that any program may be reading: it shrinks only if none has it open.
+ * Returns 0 or a negative errno. */
+int gentle_unlink(const char *path);
 
 #endif
