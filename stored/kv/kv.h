@@ -301,6 +301,8 @@ int kv_log_iter_result(const struct kv_log_iter *it);
 bool kv_compact_pending(const struct kv *kv);
 /* There is something to do, now or after a wait for the engine or a checkpoint. */
 bool kv_compact_unfinished(const struct kv *kv);
+/* The removal up to that revision has to wait, but only until a view has read the index. */
+bool kv_compact_awaits_view(const struct kv *kv, int64_t revision);
 /* The removal begins only when the applied entries have become durable. */
 bool kv_compact_needs_sync(const struct kv *kv);
 void kv_compact_step(struct kv *kv, size_t max_keys);

@@ -72,6 +72,17 @@ bool kv_compact_unfinished(const struct kv *kv)
     return kv->compact.is_walking;
 }
 
+bool kv_compact_awaits_view(const struct kv *kv, int64_t revision)
+{
+    LIST_FOREACH(node, &kv->pins) {
+        const struct kv_pin *pin = LIST_ENTRY(node, struct kv_pin, node);
+
+        if (pin->is_brief && pin->revision < revision)
+            return true;
+    }
+    return false;
+}
+
 int64_t kv_compact_finished_revision(const struct kv *kv)
 {
     return kv->compact.removed;

@@ -69,6 +69,7 @@ struct proto_payload;
 struct kv_pin {
     struct list node;
     int64_t revision;
+    bool is_brief; /* It goes after a walk over the index, whatever any client does. */
 };
 
 /* Revisions that a view has yet to read: the extents with any of them are not erased. */

@@ -86,6 +86,7 @@ static struct kv_view *view_new(struct kv *kv, int64_t compact_revision, int64_t
     v->unread.main = 1;
     kv_listing_init(&v->listing, &kv->extents);
     list_init(&v->hold.node);
+    v->pin.is_brief = true;
     list_push_back(&kv->pins, &v->pin.node);
     return v;
 }

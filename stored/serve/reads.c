@@ -176,7 +176,7 @@ void stored_reads_request(struct stored_reads *reads, struct stored_gateway *gw,
         stored_gateway_send_result(gw, id, OUT_MALFORMED, BYTES_EMPTY);
         return;
     }
-    if (m.kind == PROTO_READ_RANGE || m.kind == PROTO_READ_TXN)
+    if (m.kind == PROTO_READ_RANGE || m.kind == PROTO_READ_TXN || m.kind == PROTO_READ_V2_GET)
         engine_leveldb_count_read(stored_state_engine(reads->args.state));
     if (m.kind == PROTO_READ_LEASE_KEEP_ALIVE || m.kind == PROTO_READ_LEASE_KEEP_ALIVE_SHARED ||
         m.kind == PROTO_READ_LEASE_TTL) {

@@ -20,6 +20,7 @@
 #include "lib/util/hmap.h"
 #include "lib/util/list.h"
 #include "lib/util/xmalloc.h"
+#include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_response.h"
 #include "stored/links/gateways.h"
@@ -156,6 +157,7 @@ static void step_range(struct stored_reads *reads, struct stored_read *read)
     struct kv_loan loan = {0};
     int r;
 
+    engine_leveldb_count_read(stored_state_engine(reads->args.state));
     if (read->is_of_write && !read->is_announced && total > BUDGET_SMALL_BYTES) {
         read->is_announced = true;
         stored_gateway_send_part(read->lane->gw, read->id, total, BYTES_EMPTY);

@@ -75,7 +75,8 @@ static void release_held(struct stored_compact *compact)
         struct held_answer *held = LIST_ENTRY(it, struct held_answer, node);
         struct stored_gateway *gw;
 
-        if (held->revision > finished && kv_compact_unfinished(kv_of(compact)))
+        if (held->revision > finished && (kv_compact_unfinished(kv_of(compact)) ||
+                                          kv_compact_awaits_view(kv_of(compact), held->revision)))
             continue;
         gw = stored_gateways_find(compact->args.gateways, held->gateway_generation);
         if (gw != NULL)

@@ -210,6 +210,24 @@ static struct kv_view *ready_view(void)
     return view;
 }
 
+Test(kv_reclaim, a_removal_waits_for_a_view_only_until_that_is_ready)
+{
+    struct kv_view *view;
+
+    for (int i = 0; i < 10; i++)
+        put("k", 0);
+    view = kv_view_new(h.kv, KV_VIEW_STREAM);
+    cr_assert_eq(harness_compact(&h, h.kv->revision), OUT_OK);
+    harness_finish_compaction(&h);
+    cr_assert_lt(kv_compact_finished_revision(h.kv), h.kv->revision);
+    cr_assert(kv_compact_awaits_view(h.kv, h.kv->revision));
+    cr_assert(kv_view_ready(view));
+    cr_assert_not(kv_compact_awaits_view(h.kv, h.kv->revision));
+    harness_finish_compaction(&h);
+    cr_assert_eq(kv_compact_finished_revision(h.kv), h.kv->revision);
+    kv_view_free(view);
+}
+
 /* Returns the number of versions. */
 static int read_piece(struct kv_view *view, size_t bytes)
 {
