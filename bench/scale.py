@@ -309,7 +309,8 @@ def take_backup(run: Run) -> None:
         result = f"{disk_mb(directory):,.0f} MB, status {process.returncode} after {took:,.0f} s"
         # A check that was left out is only a warning.
         warnings = [text for text in process.communicate()[1].splitlines() if not text.endswith(" left")]
-        run.judge("a verified backup within 20 minutes", "; ".join([result, *warnings]), process.returncode == 0 and took < 1200)
+        run.judge("a verified backup within 20 minutes", "; ".join([result, *warnings]),
+                  process.returncode == 0 and not warnings and took < 1200)
         run.until(done=run.pool.submit(shrink_files, directory).done)
 
 

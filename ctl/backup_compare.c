@@ -17,10 +17,11 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
+#include "stored/engine/engine_pace.h"
 #include "stored/kv/kv_rehearsal.h"
 
 enum { PAGE_KEYS = 10000 };
-static const uint64_t TIMEOUT_NS = UINT64_C(120) * 1000000000; /* a hash reads the whole store */
+enum { TIMEOUT_S = 120 };
 
 struct comparison {
     struct grpc_channel *channel;
@@ -181,11 +182,17 @@ static char *compare(struct comparison *cmp)
     return NULL;
 }
 
+/* A hash reads the whole store, and a busy member may give it no more than its minimum rate. */
+static uint64_t timeout_ns(const struct backup_file *f)
+{
+    return (TIMEOUT_S + (uint64_t)f->file.image.len / ENGINE_PACE_BYTES_PER_S_MIN) * 1000000000;
+}
+
 char *backup_compare(const struct ctl *c, struct grpc_channel *channel, const struct backup_file *f)
 {
     struct comparison cmp = {
         .channel = channel,
-        .timeout_ns = ctl_args_given(c->args, "command-timeout") ? c->command_ns : TIMEOUT_NS,
+        .timeout_ns = ctl_args_given(c->args, "command-timeout") ? c->command_ns : timeout_ns(f),
         .file = f,
     };
     char *why = compare(&cmp);

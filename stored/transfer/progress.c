@@ -54,7 +54,7 @@ static const struct progress *oldest_of(const struct stored_transfer *transfer,
     return NULL;
 }
 
-static void show_status(struct stored_transfer *transfer)
+void progress_show(struct stored_transfer *transfer)
 {
     const struct progress *p = NULL;
     CLEANUP(freep) char *text = NULL;
@@ -65,6 +65,16 @@ static void show_status(struct stored_transfer *transfer)
     if (transfer->args.status != NULL && (text != NULL || transfer->has_status))
         transfer->args.status(transfer->args.user, text != NULL ? text : "");
     transfer->has_status = text != NULL;
+}
+
+void progress_show_activation(struct stored_transfer *transfer)
+{
+    static const char text[] = "reading the received keyspace to build its index";
+
+    log_info("%s; no entries are applied meanwhile", text);
+    if (transfer->args.status != NULL)
+        transfer->args.status(transfer->args.user, text);
+    transfer->has_status = true;
 }
 
 static void tick(struct progress *p, uint64_t now_ms)
@@ -90,7 +100,7 @@ void progress_on_timer(void *user)
 
     LIST_FOREACH(it, &transfer->progresses)
         tick(LIST_ENTRY(it, struct progress, node), loop_now_ms(transfer->args.loop));
-    show_status(transfer);
+    progress_show(transfer);
 }
 
 void progress_begin(struct stored_transfer *transfer, struct progress *p, enum progress_kind kind)
@@ -106,7 +116,7 @@ void progress_end(struct stored_transfer *transfer, struct progress *p)
     list_remove(&p->node);
     if (list_empty(&transfer->progresses))
         loop_timer_stop(transfer->progress_timer);
-    show_status(transfer);
+    progress_show(transfer);
 }
 
 static uint64_t bytes_of_progress(const struct progress *p)

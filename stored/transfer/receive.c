@@ -270,6 +270,7 @@ bool stored_transfer_take_staged(struct stored_transfer *transfer, uint64_t id)
     }
     /* The engine and the restore are freed already, and the directory must stay. */
     free(TAKE(transfer->snap_in));
+    progress_show_activation(transfer);
     return true;
 }
 
@@ -280,5 +281,6 @@ void stored_transfer_activated(struct stored_transfer *transfer, uint64_t id)
     kv_get_state(kv_of(transfer), &state);
     log_info("activated the received state: index %" PRIu64 ", revision %" PRId64,
              state.applied_index, state.revision);
+    progress_show(transfer);
     answer(transfer, PROTO_SNAP_DONE, id, OUT_OK);
 }

@@ -52,6 +52,9 @@ static inline struct kv_engine *engine_of(const struct stored_transfer *transfer
 /* progress.c */
 void progress_begin(struct stored_transfer *transfer, struct progress *p, enum progress_kind kind);
 void progress_end(struct stored_transfer *transfer, struct progress *p); /* harmless if repeated */
+void progress_show(struct stored_transfer *transfer); /* Updates the status line. */
+/* The loop is about to block for minutes, if the keyspace is large. progress_show ends this status. */
+void progress_show_activation(struct stored_transfer *transfer);
 void progress_on_timer(void *user);
 void progress_metrics(const struct stored_transfer *transfer, struct buf *b);
 
