@@ -8,6 +8,8 @@ enum {
     EARLY_BYTES_MIN = 128 << 20,
     EARLY_PUTS = 1000,     /* that may arrive during a round, however large they are */
     RAMP_BYTES = 20 << 20, /* over which the engine's pause grows to US_PER_MIB */
+    /* Likewise below the bound. Fast writes add tens of megabytes during a round that keeps up. */
+    EARLY_RAMP_BYTES = 128 << 20,
     US_PER_MIB = 40000,
     US_PER_MIB_MAX = 200000,
     GROWTH_PART = 8, /* of the bound, over which that of entries grows to US_PER_MIB_MAX */
@@ -59,6 +61,11 @@ static uint64_t pause_for_growth(struct throttle *t, const struct throttle_sampl
     return growth * US_PER_MIB_MAX / ramp;
 }
 
+static uint64_t pause_above(uint64_t disk_bytes, uint64_t from, uint64_t ramp)
+{
+    return disk_bytes > from ? MIN(disk_bytes - from, ramp) * US_PER_MIB / ramp : 0;
+}
+
 struct throttle_pauses throttle_update(struct throttle *t, const struct throttle_sample *s)
 {
     uint64_t bound = 2 * update_peak(&t->used, s->used_bytes, s->now_ms) + BOUND_SLACK_BYTES;
@@ -68,7 +75,8 @@ struct throttle_pauses throttle_update(struct throttle *t, const struct throttle
     if (s->disk_bytes <= from || !s->is_reclaiming)
         return (struct throttle_pauses){0};
     return (struct throttle_pauses){
-        .engine = MIN(s->disk_bytes - from, (uint64_t)RAMP_BYTES) * US_PER_MIB / RAMP_BYTES,
+        .engine = MAX(pause_above(s->disk_bytes, early, EARLY_RAMP_BYTES),
+                      pause_above(s->disk_bytes, bound, RAMP_BYTES)),
         .entries = for_growth,
     };
 }

@@ -96,3 +96,26 @@ Test(throttle, tiny_records_without_garbage_do_not_pause_entries)
         cr_assert_eq(throttle_update(&t, &s).entries, 0);
     }
 }
+
+static uint64_t pause_of_small_store(uint64_t used, uint64_t disk)
+{
+    const struct throttle_sample sample = {.disk_bytes = disk,
+                                           .stored_bytes = disk,
+                                           .garbage_bytes = disk - used,
+                                           .cheap_bytes = disk - used,
+                                           .used_bytes = used,
+                                           .is_reclaiming = true};
+
+    return throttle_update(&(struct throttle){0}, &sample).engine;
+}
+
+Test(throttle, a_small_store_is_slowed_little_until_it_nears_its_bound)
+{
+    uint64_t full = pause_of_small_store(400 * MB, 900 * MB);
+
+    cr_expect_eq(pause_of_small_store(400 * MB, 405 * MB), 0);
+    cr_expect_gt(pause_of_small_store(400 * MB, 440 * MB), 0);
+    cr_expect_lt(pause_of_small_store(400 * MB, 440 * MB), full / 4);
+    /* Here the bound comes first. */
+    cr_expect_eq(pause_of_small_store(40 * MB, 170 * MB), full);
+}
