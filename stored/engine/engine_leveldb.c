@@ -817,6 +817,22 @@ static void ops_iter_seek(struct kv_engine_iter *it, struct bytes key)
     leveldb_iter_seek(it->it, key.len != 0 ? (const char *)key.data : "", key.len);
 }
 
+/* Its creation may open tables, so that is part of the attempt. */
+static struct kv_engine_iter *ops_iter_try_at(struct kv_engine *kv, struct bytes key)
+{
+    struct kv_engine_iter *it;
+
+    if (limit_mapped_tables == NULL)
+        return NULL;
+    engine_attempt.is_running = true;
+    it = ops_iter_new(kv, false);
+    ops_iter_seek(it, key);
+    if (engine_attempt.has_missed)
+        ops_iter_free(TAKE(it));
+    engine_attempt = (struct engine_attempt){0};
+    return it;
+}
+
 static void ops_iter_seek_last(struct kv_engine_iter *it)
 {
     leveldb_iter_seek_to_last(it->it);
@@ -885,6 +901,7 @@ static const struct kv_engine_ops engine_ops = {
     .get = ops_get,
     .try_get = ops_try_get,
     .iter_new = ops_iter_new,
+    .iter_try_at = ops_iter_try_at,
     .iter_free = ops_iter_free,
     .iter_seek = ops_iter_seek,
     .iter_seek_last = ops_iter_seek_last,

@@ -63,6 +63,8 @@ struct kv_engine_ops {
     /* An iterator sees the state of its creation, whatever is written later. fill_cache: the
      * pages read are likely to be wanted again. */
     struct kv_engine_iter *(*iter_new)(struct kv_engine *e, bool fill_cache);
+    /* A new iterator after iter_seek, or NULL instead of waiting for the disk. Only with defers_reads. */
+    struct kv_engine_iter *(*iter_try_at)(struct kv_engine *e, struct bytes key);
     void (*iter_free)(struct kv_engine_iter *it);
     void (*iter_seek)(struct kv_engine_iter *it, struct bytes key); /* first key >= key */
     void (*iter_seek_last)(struct kv_engine_iter *it);

@@ -167,6 +167,25 @@ static int lend(struct kv_fetch *f)
     return r < 0 ? r : check(&f->lent, ops->iter_value(f->lender));
 }
 
+/* On a worker, a large record costs a third more, because another CPU then has it in its cache. */
+bool kv_fetch_lend_now(struct kv_engine *engine, const struct kv_hole *hole, struct kv_loan *ret)
+{
+    const struct kv_engine_ops *ops = engine->ops;
+    uint8_t encoded[KV_RECORD_KEY_BYTES];
+    struct bytes key = {encoded, sizeof(encoded)};
+    struct kv_engine_iter *it;
+
+    kv_record_key(encoded, hole->main, hole->sub);
+    it = engine->defers_reads ? ops->iter_try_at(engine, key) : NULL;
+    if (it == NULL || !ops->iter_valid(it) || !bytes_eq(ops->iter_key(it), key) ||
+        ops->iter_result(it) < 0 || check(hole, ops->iter_value(it)) < 0) {
+        ops->iter_free(it);
+        return false;
+    }
+    *ret = (struct kv_loan){.offset = hole->offset, .record = ops->iter_value(it), .it = it};
+    return true;
+}
+
 static void job_run(void *arg)
 {
     struct kv_fetch *f = arg;

@@ -26,6 +26,9 @@ struct kv_hole {
 int kv_fetch_now(struct kv_engine *engine, const struct kv_hole *holes, size_t count,
                  uint8_t *base);
 
+/* Lends the record of that hole if that takes no wait for the disk. Otherwise a job has to. */
+bool kv_fetch_lend_now(struct kv_engine *engine, const struct kv_hole *hole, struct kv_loan *ret);
+
 /* Takes the bytes of `out` from `from` on, whose holes a job will fill. The record of `lent` is
  * not copied. That hole lies behind the others, or has the size 0. */
 struct kv_fetch *kv_fetch_new(struct kv *kv, const struct kv_hole *holes, size_t count,

@@ -933,6 +933,9 @@ static int step_lending(struct kv_range *g, size_t max_bytes, size_t lend_bytes,
         if (r < 0 && r != -EAGAIN)
             return r;
         lend_cached(g, message, ret);
+        if (g->cold_count == 0 && g->lent.size > 0 &&
+            kv_fetch_lend_now(g->kv->engine, &g->lent, ret))
+            g->lent.size = 0;
         if (g->cold_count > 0 || g->lent.size > 0)
             g->fetch = kv_fetch_new(g->kv, g->cold, g->cold_count, g->lent, message, g->slice_at);
     }

@@ -40,6 +40,17 @@ static int try_get(struct kv_engine *e, struct bytes key, struct buf *ret)
     return disk.plain->get(e, key, ret);
 }
 
+static struct kv_engine_iter *try_at(struct kv_engine *e, struct bytes key)
+{
+    struct kv_engine_iter *it;
+
+    if (prng_below(&disk.prng, 100) < disk.miss_percent)
+        return NULL;
+    it = disk.plain->iter_new(e, false);
+    disk.plain->iter_seek(it, key);
+    return it;
+}
+
 static void seek(struct kv_engine_iter *it, struct bytes key)
 {
     cr_assert(disk.in_job, "an iterator seeks on the loop");
@@ -64,6 +75,7 @@ void slow_disk_attach(struct kv_engine *engine, uint64_t seed, unsigned int miss
     disk.ops = *engine->ops;
     disk.ops.get = get;
     disk.ops.try_get = try_get;
+    disk.ops.iter_try_at = try_at;
     disk.ops.iter_seek = seek;
     disk.ops.iter_next = next;
     disk.ops.submit = submit;
