@@ -510,6 +510,7 @@ static void make_replication(struct raftd *r)
         .disk = r->disk,
         .consensus = r->consensus,
         .feed = r->feed,
+        .stored = r->stored,
         .snap_sender = r->snap_sender,
         .snap_receiver = r->snap_receiver,
         .states = r->states,

@@ -15,6 +15,7 @@
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/snap_receiver.h"
 #include "raftd/keyspace/snap_sender.h"
+#include "raftd/links/stored_link.h"
 #include "raftd/replication/hold.h"
 #include "raftd/replication/backpressure.h"
 #include "raftd/replication/messenger.h"
@@ -124,12 +125,12 @@ static struct hold_log measure_log(struct catch_up *c, const struct catch_up_log
     };
 }
 
-/* The leader reports its keyspace's size only to a member under repair. */
 static struct hold_backlog measure_backlog(const struct catch_up *c)
 {
     const struct wal *wal = disk_wal(c->args.disk);
     uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
-    uint64_t total = leader != 0 ? states_of(c->args.states, leader).keyspace_bytes : 0;
+    bool needs_copy = leader != 0 && stored_link_is_repairing(c->args.stored);
+    uint64_t total = needs_copy ? states_of(c->args.states, leader).keyspace_bytes : 0;
     uint64_t first = MAX(feed_durable_index(c->args.feed) + 1, wal_info(wal)->first_index);
 
     return (struct hold_backlog){
@@ -213,6 +214,8 @@ static uint64_t hold_for(struct catch_up *c, struct row *row, const struct hold_
     bool was_awaited = row->hold.is_awaited;
     uint64_t index = hold_update(&row->hold, log, &m);
 
+    if (m.responds && states_of(c->args.states, row->id).state == MEMBER_REPAIRING_KEYSPACE)
+        hold_note_repair(&row->hold, log);
     if (!was_awaited || row->hold.needed_index + 1 < log->first_index)
         return index;
     if (row->hold.is_too_far)

@@ -22,12 +22,14 @@ struct raftd_self;
 struct snap_receiver;
 struct snap_sender;
 struct states;
+struct stored_link;
 
 struct catch_up_args {
     const struct raftd_self *self;
     struct disk *disk;
     struct consensus *consensus;
     struct feed *feed;
+    const struct stored_link *stored;
     struct snap_sender *snap_sender;
     const struct snap_receiver *snap_receiver;
     struct states *states;

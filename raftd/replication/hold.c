@@ -72,6 +72,11 @@ void hold_inherit(struct hold *h, const struct hold_log *log, uint64_t index)
     h->excused_bytes = UINT64_MAX;
 }
 
+void hold_note_repair(struct hold *h, const struct hold_log *log)
+{
+    h->progress_ms = log->now_ms;
+}
+
 /* What is written during a transfer and its activation says nothing about the member's speed. */
 static void follow_start(struct hold *h, const struct hold_member *m)
 {

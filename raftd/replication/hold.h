@@ -80,6 +80,8 @@ bool hold_is_possible(const struct hold_log *log, uint64_t index);
 uint64_t hold_nearest(const struct hold_log *log, uint64_t index);
 /* For a new leader: any member may be the one that `index` was held for, until it has told what it has. */
 void hold_inherit(struct hold *h, const struct hold_log *log, uint64_t index);
+/* The member fetches a keyspace for a repair, which counts as progress even if it takes no entries. */
+void hold_note_repair(struct hold *h, const struct hold_log *log);
 /* Returns the index at which the log has to begin for this member at the latest, or HOLD_NONE. */
 uint64_t hold_update(struct hold *h, const struct hold_log *log, const struct hold_member *m);
 

@@ -17,11 +17,16 @@
 #include "raftd/replication/appends.h"
 #include "raftd/replication/leader_guard.h"
 #include "raftd/requests/abilities.h"
+#include "raftd/self.h"
+
+enum { REJECTION_MS = 10000 };
 
 struct messenger {
     struct messenger_args args;
     struct appends appends;
     bool refuses_entries;
+    raft_term rejected_term; /* of the last append that was let through meanwhile, to be rejected */
+    uint64_t rejected_ms;
 };
 
 struct messenger *messenger_new(const struct messenger_args *args)
@@ -71,11 +76,21 @@ static void count_append(struct messenger *ms, const struct raft_msg *m, size_t 
         appends_acknowledged(&ms->appends, m->from, m->log_index, loop_clock_ns());
 }
 
-/* The rejection of an empty append that follows dropped entries would make the leader send those again. */
-static bool is_refused(const struct messenger *ms, const struct raft_msg *m)
+/* The rejection of an empty append beyond the log makes the leader send its whole window again, so that
+ * has to be rare. A new leader needs one to learn which entries to hold. */
+static bool is_refused(struct messenger *ms, const struct raft_msg *m)
 {
-    return ms->refuses_entries && m->type == RAFT_MSG_APPEND &&
-           (m->entry_count != 0 || m->log_index > consensus_status(ms->args.consensus)->last_index);
+    uint64_t now_ms = self_now_ms(ms->args.self);
+
+    if (!ms->refuses_entries || m->type != RAFT_MSG_APPEND)
+        return false;
+    if (m->entry_count != 0 || m->log_index <= consensus_status(ms->args.consensus)->last_index)
+        return m->entry_count != 0;
+    if (m->term == ms->rejected_term && now_ms - ms->rejected_ms < REJECTION_MS)
+        return true;
+    ms->rejected_term = m->term;
+    ms->rejected_ms = now_ms;
+    return false;
 }
 
 int messenger_on_frame(struct messenger *ms, const struct peer_header *h,

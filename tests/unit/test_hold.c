@@ -134,6 +134,19 @@ Test(hold, a_hung_or_absent_member_is_given_up)
     }
 }
 
+Test(hold, a_member_under_repair_is_awaited_although_it_takes_no_entries)
+{
+    const struct hold_member stuck = {500, 500, true, false, GIB};
+    struct hold_log log = log_of(100 * MIB);
+    struct hold h = {0};
+
+    for (int i = 0; i < 60; i++) {
+        cr_assert_eq(after(&h, &log, MINUTE_MS, stuck), 500);
+        hold_note_repair(&h, &log);
+    }
+    cr_assert_eq(after(&h, &log, 10 * MINUTE_MS, stuck), HOLD_NONE);
+}
+
 static struct hold_member behind_by(uint64_t match_index, uint64_t bytes)
 {
     return (struct hold_member){match_index, match_index, true, false, bytes};
