@@ -86,7 +86,6 @@ static struct kv_view *view_new(struct kv *kv, int64_t compact_revision, int64_t
     v->unread.main = 1;
     kv_listing_init(&v->listing, &kv->extents);
     list_init(&v->hold.node);
-    v->pin.is_brief = true;
     list_push_back(&kv->pins, &v->pin.node);
     return v;
 }
@@ -172,6 +171,7 @@ bool kv_view_prepare(struct kv_view *v, size_t max_versions)
     const struct kv_entry *e;
     size_t looked = 0;
 
+    v->pin.is_brief = true; /* Until now, it may have waited for other views. */
     if (v->is_prepared)
         return true;
     if (v->cursor.len > 0)

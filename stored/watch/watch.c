@@ -536,6 +536,8 @@ void watch_hub_cancel_refused(struct watch_hub *hub,
             if (outcome != OUT_OK)
                 watch_cohort_cancel(hub, c, outcome);
         }
+        if (s->owes_progress)
+            send_progress(hub, s->number, true);
     }
 }
 
