@@ -41,8 +41,7 @@ static void alarm_request(struct grpc_call *call)
 /* The hash of this member itself: local, so that members can be compared. */
 static void hash_kv(struct grpc_call *call)
 {
-    call->backend.patient =
-        call->base.deadline_ns != 0; /* a large store needs more than a request's time */
+    call->backend.patient = true; /* A large store needs more than a request's time. */
     grpc_forward_read(call, PROTO_READ_HASH_KV, false);
 }
 
@@ -72,6 +71,7 @@ static void on_hash(struct backend_call *backend, int outcome, struct bytes part
 static void hash(struct grpc_call *call)
 {
     call->backend.done = on_hash;
+    call->backend.patient = true;
     call->backend.deadline_ns = call->base.deadline_ns;
     backend_read(call->gw->backend, &call->backend, PROTO_READ_HASH_KV, false);
 }

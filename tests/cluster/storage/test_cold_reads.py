@@ -125,6 +125,22 @@ def test_reads_go_on_while_an_entry_needs_a_value(case):
             expect("the value", client.get(key_of(10))[0].value == value_of(10))
 
 
+@options(cases=("hash", "hashkv"), not_on_etcd=NOT_ETCD)
+def test_hash_without_a_deadline_outlasts_the_request_timeout(method):
+    with Cluster(1, ["--scrub-interval=0"]) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+        hang = hanging_disk(cluster)
+        member, _ = start_with_tables(cluster)
+        hang.touch()
+        try:
+            hashing = pool.submit(member.http, f"/v3/maintenance/{method}", "{}", 60)
+            for _ in range(2):  # The second one has certainly begun after the hash.
+                status, text = member.http("/v3/kv/txn", '{"compare": [{"key": "Y29sZC8wMTA=", "target": "VALUE", "value": ""}]}', 60)
+                expect("a compare of key 10", (status, "timed out" in text), (503, True))
+        finally:
+            hang.unlink()
+        expect("the hash's status", hashing.result()[0], 200)
+
+
 @options(not_on_etcd=NOT_ETCD)
 def test_values_that_the_kernel_has_dropped():
     with Cluster(1, ["--value-cache-bytes=100000"]) as cluster:
