@@ -340,8 +340,12 @@ int snap_receiver_on_staged(struct snap_receiver *in, const struct ipc_frame *f)
 
     if (in->state != SNAP_IN_RECEIVING || f->id != in->local_id)
         return 0;
-    if (proto_outcome_decode(f->body, &outcome) != 0 || outcome.outcome != OUT_OK) {
+    if (proto_outcome_decode(f->body, &outcome) != 0 || outcome.outcome == OUT_CORRUPT) {
         in_fail(in, OUT_CORRUPT, "it did not arrive whole");
+        return 0;
+    }
+    if (outcome.outcome != OUT_OK) {
+        in_fail(in, OUT_INTERNAL, "it could not be written");
         return 0;
     }
     if (proto_snap_meta_decode(buf_bytes(&in->meta), &meta) != 0 ||

@@ -74,12 +74,12 @@ static void answer(struct stored_transfer *transfer, enum proto_type type, uint6
     ipc_link_end(stored_raftd_link(transfer->args.raftd));
 }
 
-static void in_refuse(struct stored_transfer *transfer, const char *why)
+static void in_refuse(struct stored_transfer *transfer, int outcome, const char *why)
 {
     struct stored_snap_in *in = transfer->snap_in;
 
     log_error("discarded the received snapshot at index %" PRIu64 ": %s", in->meta.index, why);
-    answer(transfer, PROTO_SNAP_STAGED, in->id, OUT_CORRUPT);
+    answer(transfer, PROTO_SNAP_STAGED, in->id, outcome);
     snap_in_end(transfer);
 }
 
@@ -134,7 +134,7 @@ static void in_on_failed(void *user)
     struct stored_transfer *transfer = user;
 
     if (transfer->snap_in != NULL && atomic_load(&transfer->snap_in->failed))
-        in_refuse(transfer, "it could not be written");
+        in_refuse(transfer, OUT_INTERNAL, "it could not be written");
 }
 
 int snap_in_begin(struct stored_transfer *transfer, uint64_t id, struct bytes body)
@@ -199,7 +199,7 @@ int snap_in_chunk(struct stored_transfer *transfer, uint64_t id, struct bytes bo
     if (in == NULL || in->id != id || in->state != RECEIVING)
         return 0; /* The chunk belongs to a transfer that has ended. */
     if (chunk.offset != in->progress.bytes) {
-        in_refuse(transfer, "a chunk is missing");
+        in_refuse(transfer, OUT_CORRUPT, "a chunk is missing");
         return 0;
     }
     r = kv_restore_feed(in->restore, chunk.data);
@@ -212,12 +212,13 @@ int snap_in_chunk(struct stored_transfer *transfer, uint64_t id, struct bytes bo
     if (r == 0)
         r = kv_restore_finish(in->restore, &got);
     if (r < 0) {
-        in_refuse(transfer, r == -EBADMSG ? kv_restore_problem(in->restore) : strerror(-r));
+        in_refuse(transfer, OUT_CORRUPT,
+                  r == -EBADMSG ? kv_restore_problem(in->restore) : strerror(-r));
         return 0;
     }
     if (got.index != in->meta.index || got.term != in->meta.term ||
         got.chain_hash != in->meta.chain_hash) {
-        in_refuse(transfer, "it is not the state that was announced");
+        in_refuse(transfer, OUT_CORRUPT, "it is not the state that was announced");
         return 0;
     }
     in->state = SYNCING;
@@ -243,7 +244,7 @@ void snap_in_stage(struct stored_transfer *transfer)
             ? -EIO
             : stored_dir_recv_stage(stored_state_dir(transfer->args.state));
     if (r < 0) {
-        in_refuse(transfer, strerror(-r));
+        in_refuse(transfer, OUT_INTERNAL, strerror(-r));
         return;
     }
     in->state = STAGED;
