@@ -120,7 +120,7 @@ static struct hold_log measure_log(struct catch_up *c, const struct catch_up_log
         .keyspace_bytes = feed_keyspace_bytes(c->args.feed),
         .first_index = consensus_status(c->args.consensus)->first_index,
         .usual_index = usual->usual_index,
-        .room_index = wal_index_of_tail(wal, c->room_bytes),
+        .room_index = MIN(wal_index_of_tail(wal, c->room_bytes), usual->usual_index + 1),
         .absent_index = c->absent_bytes != 0 ? wal_index_of_tail(wal, c->absent_bytes) : HOLD_NONE,
     };
 }
@@ -131,10 +131,11 @@ static struct hold_backlog measure_backlog(const struct catch_up *c)
     uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
     bool needs_copy = leader != 0 && stored_link_is_repairing(c->args.stored);
     uint64_t total = needs_copy ? states_of(c->args.states, leader).keyspace_bytes : 0;
-    uint64_t first = MAX(feed_durable_index(c->args.feed) + 1, wal_info(wal)->first_index);
+    uint64_t first = wal_info(wal)->first_index;
 
     return (struct hold_backlog){
-        .unapplied_bytes = wal_bytes_from(wal, first),
+        .undurable_bytes = wal_bytes_from(wal, MAX(feed_durable_index(c->args.feed) + 1, first)),
+        .unapplied_bytes = wal_bytes_from(wal, MAX(feed_applied_index(c->args.feed) + 1, first)),
         .copy_bytes = snap_receiver_missing_bytes(c->args.snap_receiver, total),
         .copy_is_ahead =
             snap_receiver_held_index(c->args.snap_receiver) > wal_info(wal)->last_index,
@@ -149,7 +150,7 @@ static bool is_full(struct catch_up *c, uint64_t usual_bytes)
     struct hold_space s = {.wal_bytes = wal_bytes(disk_wal(c->args.disk)),
                            .usual_bytes = usual_bytes};
 
-    if (b.unapplied_bytes <= usual_bytes ||
+    if (!hold_may_be_full(&b, usual_bytes) ||
         feed_applied_index(c->args.feed) >= status->commit_index)
         return false;
     measure_disk(c->args.self->conf, &s);
@@ -159,7 +160,7 @@ static bool is_full(struct catch_up *c, uint64_t usual_bytes)
         log_warn("the disk has no room for more than the %" PRIu64
                  " MiB of WAL that are not applied yet, so this member takes no entries until they "
                  "are applied or space is freed",
-                 b.unapplied_bytes >> 20);
+                 b.undurable_bytes >> 20);
     return true;
 }
 

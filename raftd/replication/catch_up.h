@@ -39,7 +39,7 @@ struct catch_up_args {
 
 struct catch_up_log {
     uint64_t usual_index; /* at which the log would begin if nothing were held */
-    uint64_t usual_bytes; /* that it may take whatever the disk has free */
+    uint64_t usual_bytes; /* that it may take if nothing is held */
 };
 
 struct catch_up *catch_up_new(const struct catch_up_args *args);

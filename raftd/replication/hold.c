@@ -7,6 +7,9 @@ enum {
     /* This leaves room for the next segments, and stays clear of the 128 MiB at which proxies avoid
      * a member. */
     FREE_BYTES_MIN = 256 << 20,
+    /* Below this, the WAL gets no more than it cannot do without, even if it has its usual size. */
+    LAST_BYTES = 128 << 20,
+    LAST_BACKLOG_BYTES = 16 << 20, /* more than a member that keeps up has yet to apply */
     /* With a keyspace of at least this size, a log of up to a quarter of it is cheaper than a snapshot. */
     LARGE_KEYSPACE_BYTES = 256 << 20,
     /* A log of several times the keyspace's size takes longer than a snapshot, and a voter that is so
@@ -27,7 +30,10 @@ static uint64_t spare_bytes(const struct hold_space *s)
 
 uint64_t hold_room_bytes(const struct hold_space *s)
 {
-    return MAX(spare_bytes(s), s->usual_bytes);
+    uint64_t available = s->free_bytes + s->wal_bytes;
+
+    return MAX(spare_bytes(s),
+               MIN(s->usual_bytes, available - MIN(available, (uint64_t)LAST_BYTES)));
 }
 
 uint64_t hold_absent_bytes(const struct hold_space *s)
@@ -36,17 +42,23 @@ uint64_t hold_absent_bytes(const struct hold_space *s)
                                                      : 0;
 }
 
+bool hold_may_be_full(const struct hold_backlog *b, uint64_t usual_bytes)
+{
+    return b->undurable_bytes > usual_bytes || b->unapplied_bytes > LAST_BACKLOG_BYTES;
+}
+
 /* As in spare_bytes, a quarter is left, here for what stored makes of the entries. A copy that cannot
  * fit gets no reserve, because that would only take the member out of the quorum sooner. */
 bool hold_is_full(const struct hold_space *s, const struct hold_backlog *b)
 {
-    uint64_t reserve = FREE_BYTES_MIN;
+    bool is_large = b->undurable_bytes > s->usual_bytes;
+    uint64_t copy_bytes = s->is_shared && b->copy_bytes <= s->free_bytes ? b->copy_bytes : 0;
 
-    if (!b->copy_is_ahead)
-        reserve += b->unapplied_bytes / 3;
-    if (s->is_shared && b->copy_bytes <= s->free_bytes)
-        reserve += b->copy_bytes;
-    return b->unapplied_bytes > s->usual_bytes && s->free_bytes < reserve;
+    if (b->copy_is_ahead)
+        return is_large && s->free_bytes < FREE_BYTES_MIN;
+    return hold_may_be_full(b, s->usual_bytes) &&
+           s->free_bytes <
+               copy_bytes + (is_large ? FREE_BYTES_MIN + b->undurable_bytes / 3 : LAST_BYTES);
 }
 
 uint64_t hold_backlog_bytes_max(uint64_t keyspace_bytes)

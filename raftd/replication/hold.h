@@ -24,7 +24,7 @@ enum {
 struct hold_space {
     uint64_t free_bytes;  /* of the WAL's file system */
     uint64_t wal_bytes;   /* that the WAL takes now */
-    uint64_t usual_bytes; /* that it may always take */
+    uint64_t usual_bytes; /* that it may take unless the disk is nearly full */
     uint64_t keyspace_bytes;
     bool is_shared; /* The keyspace is on the same file system. */
 };
@@ -37,11 +37,14 @@ uint64_t hold_backlog_bytes_max(uint64_t keyspace_bytes);
 
 /* What a follower has to find room for. */
 struct hold_backlog {
-    uint64_t unapplied_bytes; /* of the entries that stored has yet to apply */
+    uint64_t undurable_bytes; /* of the entries that the WAL has to keep for stored */
+    uint64_t unapplied_bytes; /* of those that stored has not even applied */
     uint64_t copy_bytes;      /* of a repair's keyspace, which have yet to arrive */
     bool copy_is_ahead;       /* That has arrived, and cannot be used before the log reaches it. */
 };
 
+/* If not, hold_is_full is false whatever the disk has free. */
+bool hold_may_be_full(const struct hold_backlog *b, uint64_t usual_bytes);
 /* Whether a follower has to stop taking entries, because they would fill its disk. */
 bool hold_is_full(const struct hold_space *s, const struct hold_backlog *b);
 

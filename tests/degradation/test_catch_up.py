@@ -81,16 +81,22 @@ def test_gigabytes_are_written_during_the_transfer():
 
 
 @contextlib.contextmanager
+def small_disk(member, megabytes):
+    os.makedirs(member.data_dir, exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={megabytes}m,mode=700", "tmpfs", member.data_dir], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", "--lazy", member.data_dir], check=True)
+
+
+@contextlib.contextmanager
 def learner_on_small_disk(cluster, megabytes):
     learner = cluster.add_member(learner=True)
-    os.makedirs(learner.data_dir, exist_ok=True)
-    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={megabytes}m,mode=700", "tmpfs", learner.data_dir], check=True)
-    try:
+    with small_disk(learner, megabytes):
         learner.launch()
         learner.wait_state("learner")
         yield learner
-    finally:
-        subprocess.run(["umount", "--lazy", learner.data_dir], check=True)
 
 
 def outrun(leader, learner):
@@ -102,6 +108,26 @@ def outrun(leader, learner):
     learner.wait_log("takes no entries until")
     learner.resume(paused)
     until("the learner has caught up", lambda: distance(leader, learner) == 0, 200)
+
+
+@options(network=True, timeout_s=300, not_on_etcd=NOT_ETCD)
+def test_held_log_does_not_fill_a_small_disk():
+    with Cluster(1, [*SNAPSHOT_FLAGS, "--child-watchdog-timeout=10m"]) as cluster, small_disk(cluster.members[0], 250):
+        leader = cluster.start().wait_leader()
+        processes = leader.processes()
+        learner = add_learner_behind(cluster, 12)
+        cluster.links.limit(20, learner)
+        learner.launch()
+        learner.wait_log(RECEIVING)
+        paused = learner.pause(["stored"])
+        cluster.links.heal()
+        with leader.client() as client:
+            for _ in range(2000):
+                client.call("KV/Txn", log_only(150_000), timeout=60)
+        leader.wait_log("the disk has no room")
+        learner.resume(paused)
+        until("the learner has caught up", lambda: distance(leader, learner) == 0, 200)
+        expect("the leader's processes", [p["pid"] for p in leader.processes()], [p["pid"] for p in processes])
 
 
 @options(namespaces=True, timeout_s=300, not_on_etcd=NOT_ETCD)

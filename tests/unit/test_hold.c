@@ -15,18 +15,24 @@ Test(hold, only_a_large_backlog_on_a_tight_disk_stops_a_follower)
         struct hold_backlog backlog;
         bool is_shared, is_full;
     } rows[] = {
-        {GIB, {.unapplied_bytes = 2 * GIB}, true, false},
-        {GIB, {.unapplied_bytes = 3 * GIB}, true, true},
-        {0, {.unapplied_bytes = 256 * MIB}, true, false},
-        {0, {.unapplied_bytes = 257 * MIB}, true, true},
+        {GIB, {.undurable_bytes = 2 * GIB}, true, false},
+        {GIB, {.undurable_bytes = 3 * GIB}, true, true},
+        {0, {.undurable_bytes = 256 * MIB}, true, false},
+        {0, {.undurable_bytes = 257 * MIB}, true, true},
+        /* On a disk that is nearly full, a member that is behind stops sooner. */
+        {128 * MIB, {100 * MIB, 100 * MIB, 0, false}, true, false},
+        {127 * MIB, {100 * MIB, 100 * MIB, 0, false}, true, true},
+        {127 * MIB, {100 * MIB, 16 * MIB, 0, false}, true, false},
+        {400 * MIB, {100 * MIB, 100 * MIB, 300 * MIB, false}, true, true},
         /* The copy of a repair comes first, if it is on the same disk and can fit. */
-        {20 * GIB, {3 * GIB, 18 * GIB, false}, true, false},
-        {19 * GIB, {3 * GIB, 18 * GIB, false}, true, true},
-        {19 * GIB, {3 * GIB, 18 * GIB, false}, false, false},
-        {17 * GIB, {3 * GIB, 18 * GIB, false}, true, false},
+        {20 * GIB, {3 * GIB, 3 * GIB, 18 * GIB, false}, true, false},
+        {19 * GIB, {3 * GIB, 3 * GIB, 18 * GIB, false}, true, true},
+        {19 * GIB, {3 * GIB, 3 * GIB, 18 * GIB, false}, false, false},
+        {17 * GIB, {3 * GIB, 3 * GIB, 18 * GIB, false}, true, false},
         /* Nothing is applied before the log has reached the copy. */
-        {GIB, {3 * GIB, 0, true}, true, false},
-        {255 * MIB, {3 * GIB, 0, true}, true, true},
+        {GIB, {3 * GIB, 3 * GIB, 0, true}, true, false},
+        {255 * MIB, {3 * GIB, 3 * GIB, 0, true}, true, true},
+        {64 * MIB, {100 * MIB, 100 * MIB, 0, true}, true, false},
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
@@ -51,7 +57,9 @@ Test(hold, room_follows_the_free_space)
         {{29 * GIB, 256 * MIB, 256 * MIB, 100 * GIB, true}, 3 * GIB, 3 * GIB},
         {{20 * GIB, 256 * MIB, 256 * MIB, 100 * GIB, true}, 256 * MIB, 0},
         {{4 * GIB, 256 * MIB, 256 * MIB, 100 * MIB, false}, 3 * GIB, 0},
-        {{0, 64 * MIB, 256 * MIB, 0, true}, 256 * MIB, 0},
+        {{320 * MIB, 64 * MIB, 256 * MIB, 0, true}, 256 * MIB, 0},
+        {{192 * MIB, 64 * MIB, 256 * MIB, 0, true}, 128 * MIB, 0},
+        {{0, 64 * MIB, 256 * MIB, 0, true}, 0, 0},
     };
 
     for (size_t i = 0; i < ARRAY_LEN(rows); i++) {
