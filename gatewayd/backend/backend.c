@@ -226,6 +226,13 @@ static void expires_in(struct backend *b, struct backend_call *call, uint64_t ns
         call->expires_ns = call->deadline_ns;
 }
 
+static bool has_expired(const struct backend *b, const struct backend_call *call, uint64_t now_ns)
+{
+    return call->expires_ns <= now_ns ||
+           (call->is_prompt_until_sent && !call->sent &&
+            now_ns - call->began_ns >= request_timeout_ns(b, call->type));
+}
+
 /* A member that cannot serve a call responds as one without a leader, so that clients go elsewhere
  * at once. A proposal that was sent to an exiting raftd would end with an unknown result instead. */
 static bool is_refused(const struct backend *b, const struct backend_call *call)
@@ -436,7 +443,7 @@ static void on_expire_tick(void *user)
         LIST_FOREACH(it, &b->calls) {
             struct backend_call *call = LIST_ENTRY(it, struct backend_call, node);
 
-            if (call->expires_ns <= now || is_refused(b, call)) {
+            if (has_expired(b, call, now) || is_refused(b, call)) {
                 late = call;
                 break;
             }

@@ -63,7 +63,9 @@ struct backend_call {
     struct bytes identity; /* the caller's stamp (v3/identity.h), borrowed likewise; empty: none */
     uint64_t deadline_ns;  /* loop clock; 0: the request timeout alone */
     bool patient;          /* no request timeout: the deadline alone, or none */
-    const char *peer;      /* the client's address, for the log; may be NULL */
+    /* Although it is patient, it waits no longer than others for a daemon that is down. */
+    bool is_prompt_until_sent;
+    const char *peer;               /* the client's address, for the log; may be NULL */
     struct server_request *request; /* the client's; may be NULL */
     uint64_t key_tag; /* of the client's managed key, so that the leader can refuse it; or 0 */
     enum member_service partial_service; /* A read is also sent while stored serves only this. */

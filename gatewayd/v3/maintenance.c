@@ -38,10 +38,17 @@ static void alarm_request(struct grpc_call *call)
         grpc_forward_proposal(call, PROTO_KIND_ALARM);
 }
 
+/* A large store needs more than a request's time. */
+static void await_hash(struct grpc_call *call)
+{
+    call->backend.patient = true;
+    call->backend.is_prompt_until_sent = call->base.deadline_ns == 0;
+}
+
 /* The hash of this member itself: local, so that members can be compared. */
 static void hash_kv(struct grpc_call *call)
 {
-    call->backend.patient = true; /* A large store needs more than a request's time. */
+    await_hash(call);
     grpc_forward_read(call, PROTO_READ_HASH_KV, false);
 }
 
@@ -71,7 +78,7 @@ static void on_hash(struct backend_call *backend, int outcome, struct bytes part
 static void hash(struct grpc_call *call)
 {
     call->backend.done = on_hash;
-    call->backend.patient = true;
+    await_hash(call);
     call->backend.deadline_ns = call->base.deadline_ns;
     backend_read(call->gw->backend, &call->backend, PROTO_READ_HASH_KV, false);
 }
