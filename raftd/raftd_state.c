@@ -238,6 +238,7 @@ bool raftd_state_update(struct raftd *r)
                                   .is_steady = s->steadiness.is_steady && !is_unlisted,
                                   .held_index = catch_up_held_index(r->catch_up),
                                   .keyspace_bytes = feed_keyspace_bytes(r->feed),
+                                  .is_fetching = snap_receiver_is_fetching(r->snap_receiver),
                               });
     if (raft != NULL)
         raft_hold_back(raft, s->standing.leads == MEMBER_LEADS_LAST &&

@@ -458,6 +458,11 @@ uint64_t snap_receiver_source(const struct snap_receiver *in)
     return in->state != SNAP_IN_NONE ? in->from : 0;
 }
 
+bool snap_receiver_is_fetching(const struct snap_receiver *in)
+{
+    return in->state == SNAP_IN_RECEIVING && in->term == 0;
+}
+
 uint64_t snap_receiver_missing_bytes(const struct snap_receiver *in, uint64_t total_bytes)
 {
     if (in->state == SNAP_IN_NONE)

@@ -70,6 +70,8 @@ void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot
 void snap_receiver_settle(struct snap_receiver *in);
 /* The sender of the keyspace that is on its way or staged; 0: none. */
 uint64_t snap_receiver_source(const struct snap_receiver *in);
+/* Whether a keyspace that this member has asked for is still arriving. */
+bool snap_receiver_is_fetching(const struct snap_receiver *in);
 /* How much of a keyspace of that size has yet to arrive. */
 uint64_t snap_receiver_missing_bytes(const struct snap_receiver *in, uint64_t total_bytes);
 /* Whether the active or staged keyspace was received while the running process of that member led. */

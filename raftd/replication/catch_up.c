@@ -128,6 +128,7 @@ static struct hold_log measure_log(struct catch_up *c, const struct catch_up_log
 static struct hold_backlog measure_backlog(const struct catch_up *c)
 {
     const struct wal *wal = disk_wal(c->args.disk);
+    const struct raft_status *status = consensus_status(c->args.consensus);
     uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
     bool needs_copy = leader != 0 && stored_link_is_repairing(c->args.stored);
     uint64_t total = needs_copy ? states_of(c->args.states, leader).keyspace_bytes : 0;
@@ -137,8 +138,8 @@ static struct hold_backlog measure_backlog(const struct catch_up *c)
         .undurable_bytes = wal_bytes_from(wal, MAX(feed_durable_index(c->args.feed) + 1, first)),
         .unapplied_bytes = wal_bytes_from(wal, MAX(feed_applied_index(c->args.feed) + 1, first)),
         .copy_bytes = snap_receiver_missing_bytes(c->args.snap_receiver, total),
-        .copy_is_ahead =
-            snap_receiver_held_index(c->args.snap_receiver) > wal_info(wal)->last_index,
+        .copy_is_ahead = snap_receiver_held_index(c->args.snap_receiver) >
+                         MIN(status->commit_index, status->stored_index),
     };
 }
 
@@ -215,7 +216,7 @@ static uint64_t hold_for(struct catch_up *c, struct row *row, const struct hold_
     bool was_awaited = row->hold.is_awaited;
     uint64_t index = hold_update(&row->hold, log, &m);
 
-    if (m.responds && states_of(c->args.states, row->id).state == MEMBER_REPAIRING_KEYSPACE)
+    if (m.responds && states_of(c->args.states, row->id).is_fetching)
         hold_note_repair(&row->hold, log);
     if (!was_awaited || row->hold.needed_index + 1 < log->first_index)
         return index;

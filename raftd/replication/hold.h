@@ -24,7 +24,7 @@ enum {
 struct hold_space {
     uint64_t free_bytes;  /* of the WAL's file system */
     uint64_t wal_bytes;   /* that the WAL takes now */
-    uint64_t usual_bytes; /* that it may take unless the disk is nearly full */
+    uint64_t usual_bytes; /* that it may take if nothing is held */
     uint64_t keyspace_bytes;
     bool is_shared; /* The keyspace is on the same file system. */
 };

@@ -133,10 +133,11 @@ static void tell(struct states *s, uint64_t id)
     wire_put_u8(b, peers_is_at_former_url(s->args.peers, id));
     known_tables_encode(s->args.tables, b);
     /* The first frames of a connection should fit one small segment. */
-    if (s->own.held_index != 0 || needs_copy)
+    if (s->own.held_index != 0 || needs_copy || s->own.is_fetching) {
         wire_put_u64(b, s->own.held_index);
-    if (needs_copy)
         wire_put_u64(b, s->own.keyspace_bytes);
+        wire_put_u8(b, s->own.is_fetching);
+    }
     peers_end(s->args.peers);
 }
 
@@ -204,10 +205,12 @@ int states_on_peer(struct states *s, uint64_t from, struct bytes body)
         return 0;
     sender = raftd_members_find(s->args.members, from);
     m.held_index = m.keyspace_bytes = 0;
+    m.is_fetching = false;
     if (sender != NULL && !sender->removed) {
         known_tables_hear(s->args.tables, s->args.members, &r);
         m.held_index = wire_get_u64(&r);
         m.keyspace_bytes = wire_get_u64(&r);
+        m.is_fetching = wire_get_u8(&r) != 0;
     }
     row->has_report = true;
     row->report = m;

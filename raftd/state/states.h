@@ -34,9 +34,9 @@ struct member_report {
     /* Some member ran 0.2.0 or earlier when the sender last reached it. */
     bool met_earlier_release;
     bool misses_you; /* The receiver has not responded to the sender at its updated peer URLs. */
-    uint64_t held_index; /* replication/catch_up.h */
-    uint64_t
-        keyspace_bytes; /* It is sent only to a member under repair, which needs room for a copy. */
+    uint64_t held_index;     /* replication/catch_up.h */
+    uint64_t keyspace_bytes; /* A member under repair needs room for a copy. Others may get 0. */
+    bool is_fetching;        /* It is under repair, and a copy is on its way. */
 };
 
 struct states_args {
