@@ -82,6 +82,11 @@ static char *compare_current_keys(struct comparison *cmp)
     CLEANUP(buf_fini) struct buf next = BUF_INIT;
     char *why = NULL;
 
+    fprintf(
+        stderr,
+        "Warning: revision %" PRId64
+        " was compacted during the backup, so the file was compared with the current keys instead of the count and the hash\n",
+        cmp->file->revision);
     range.limit = PAGE_KEYS;
     for (bool more = true; more && why == NULL;) {
         Etcdserverpb__RangeResponse *page = request(cmp, &etcd_method_range, &range.base);
@@ -119,8 +124,7 @@ static enum hash_result compare_hash(struct comparison *cmp)
     query.revision = f->revision;
     response = request(cmp, &etcd_method_hash_kv, &query.base);
     if (response == NULL) {
-        if (cmp->error.code != GRPC_OUT_OF_RANGE)
-            fprintf(stderr, "Warning: the hash was not compared: %s\n", cmp->error.message);
+        fprintf(stderr, "Warning: the hash was not compared: %s\n", cmp->error.message);
         return HASH_UNKNOWN;
     }
     /* A member that lags, behind a proxy, has hashed history that the file no longer has. */
