@@ -17,11 +17,10 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
-#include "stored/engine/engine_pace.h"
 #include "stored/kv/kv_rehearsal.h"
 
 enum { PAGE_KEYS = 10000 };
-enum { TIMEOUT_S = 120 };
+enum { TIMEOUT_S = 120, HASH_BYTES_PER_S_MIN = 16 << 20 };
 
 struct comparison {
     struct grpc_channel *channel;
@@ -189,7 +188,7 @@ static char *compare(struct comparison *cmp)
 /* A hash reads the whole store, and a busy member may give it no more than its minimum rate. */
 static uint64_t timeout_ns(const struct backup_file *f)
 {
-    return (TIMEOUT_S + (uint64_t)f->file.image.len / ENGINE_PACE_BYTES_PER_S_MIN) * 1000000000;
+    return (TIMEOUT_S + (uint64_t)f->file.image.len / HASH_BYTES_PER_S_MIN) * 1000000000;
 }
 
 char *backup_compare(const struct ctl *c, struct grpc_channel *channel, const struct backup_file *f)
