@@ -283,7 +283,7 @@ static uint64_t take_speed(const struct catch_up *c, struct row *row)
         .bytes_per_s = bytes_per_s,
         .held_entries = wal_info(wal)->last_index - row->transfer.index,
         .held_bytes = wal_bytes_from(wal, row->transfer.index),
-        .room_bytes = c->room_bytes,
+        .room_bytes = wal_tail_room(wal, c->room_bytes, row->transfer.index),
     });
     if (speed != 0)
         row->transfer_speed = speed;

@@ -157,6 +157,8 @@ int wal_entry_term(const struct wal *w, uint64_t index, uint64_t *ret_term);
 
 /* The index at which the newest segments of `bytes` in total begin; 0 if there are no older ones. */
 uint64_t wal_index_of_tail(const struct wal *w, uint64_t bytes);
+/* How far wal_bytes_from(index) can grow before that entry is older than such a tail. */
+uint64_t wal_tail_room(const struct wal *w, uint64_t bytes, uint64_t index);
 
 /* Estimates of the space that all segments take, and the entries from `index` on; 0 if that one is
  * not in the log. */

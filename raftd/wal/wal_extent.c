@@ -23,6 +23,15 @@ uint64_t wal_bytes_from(const struct wal *w, uint64_t index)
     return end - MIN(p->offset, w->options.segment_bytes);
 }
 
+uint64_t wal_tail_room(const struct wal *w, uint64_t bytes, uint64_t index)
+{
+    uint64_t segment = w->options.segment_bytes, room = MAX(bytes / segment, (uint64_t)1) * segment;
+
+    if (index < w->index.first || index > w->index.last)
+        return room;
+    return room - MIN(w->index.points[wal_index_find(&w->index, index)].offset, segment);
+}
+
 int wal_find_extent(const struct wal *w, uint64_t index, uint64_t bytes, struct wal_extent *ret)
 {
     const struct wal_point *p, *next, *end = w->index.points + w->index.point_count;

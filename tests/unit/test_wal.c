@@ -202,6 +202,10 @@ Test(wal, extents_follow_each_other)
     cr_expect_eq(wal_find_extent(w, 601, 1, &e), -ENOENT);
     cr_expect_eq(wal_bytes_from(w, 601), 0);
     cr_expect_leq(wal_bytes_from(w, 1), wal_bytes(w));
+    for (uint64_t bytes = 1; bytes < wal_bytes(w); bytes += 1500)
+        for (uint64_t i = 1; i <= 600; i++)
+            cr_assert_eq(wal_bytes_from(w, i) <= wal_tail_room(w, bytes, i),
+                         i >= wal_index_of_tail(w, bytes), "entry %d", (int)i);
     wal_close(w);
     wal_disk_free(d);
 }
