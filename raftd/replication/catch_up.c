@@ -52,6 +52,7 @@ struct catch_up {
     bool knows_held;     /* It has led, or has had a leader's report, since it started. */
     uint64_t held_index; /* 0: none */
     uint64_t held_bytes;
+    uint64_t copy_bytes; /* of the keyspace that this member needs for its repair; 0: none */
     struct log_pace full_pace;
 
     raft_term led_term; /* 0: this member does not lead */
@@ -125,19 +126,29 @@ static struct hold_log measure_log(struct catch_up *c, const struct catch_up_log
     };
 }
 
-static struct hold_backlog measure_backlog(const struct catch_up *c)
+/* The leader's keyspace goes on growing, but a copy keeps the size that it began with. */
+static uint64_t missing_copy_bytes(struct catch_up *c)
+{
+    uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
+
+    if (!stored_link_is_repairing(c->args.stored))
+        c->copy_bytes = 0;
+    else if (leader != 0 &&
+             (c->copy_bytes == 0 || snap_receiver_source(c->args.snap_receiver) == 0))
+        c->copy_bytes = states_of(c->args.states, leader).keyspace_bytes;
+    return snap_receiver_missing_bytes(c->args.snap_receiver, c->copy_bytes);
+}
+
+static struct hold_backlog measure_backlog(struct catch_up *c)
 {
     const struct wal *wal = disk_wal(c->args.disk);
     const struct raft_status *status = consensus_status(c->args.consensus);
-    uint64_t leader = raft_leader(consensus_raft(c->args.consensus));
-    bool needs_copy = leader != 0 && stored_link_is_repairing(c->args.stored);
-    uint64_t total = needs_copy ? states_of(c->args.states, leader).keyspace_bytes : 0;
     uint64_t first = wal_info(wal)->first_index;
 
     return (struct hold_backlog){
         .undurable_bytes = wal_bytes_from(wal, MAX(feed_durable_index(c->args.feed) + 1, first)),
         .unapplied_bytes = wal_bytes_from(wal, MAX(feed_applied_index(c->args.feed) + 1, first)),
-        .copy_bytes = snap_receiver_missing_bytes(c->args.snap_receiver, total),
+        .copy_bytes = missing_copy_bytes(c),
         .copy_is_ahead = snap_receiver_held_index(c->args.snap_receiver) >
                          MIN(status->commit_index, status->stored_index),
     };

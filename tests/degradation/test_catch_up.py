@@ -99,13 +99,17 @@ def learner_on_small_disk(cluster, megabytes):
         yield learner
 
 
-def outrun(leader, learner):
+def outrun(leader, learner, grows=False):
     """Writes a gigabyte that the learner's stored does not get to see, and lets it catch up."""
     paused = learner.pause(["stored"])
     with leader.client() as client:
         for _ in range(700):
             client.call("KV/Txn", log_only(1_500_000), timeout=60)
-    learner.wait_log("takes no entries until")
+        learner.wait_log("takes no entries until")
+        if grows:  # The leader's keyspace then exceeds the learner's free space, for a while.
+            for _ in range(400):
+                client.put("history", bytes(1_500_000))
+            client.call("KV/Compact", pb.CompactionRequest(revision=client.put("history").header.revision), timeout=60)
     learner.resume(paused)
     until("the learner has caught up", lambda: distance(leader, learner) == 0, 200)
 
@@ -155,7 +159,7 @@ def test_backlog_leaves_room_for_the_copy_of_a_repair():
             mark = learner.log_mark()
             learner.launch()
             learner.wait_log(RECEIVING, mark)
-            outrun(leader, learner)
+            outrun(leader, learner, grows=True)
             learner.wait_log_exactly(RECEIVING, since=mark)
 
 
