@@ -10,6 +10,7 @@
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <string.h>
 
 #include "ctl/backup_file.h"
 #include "ctl/ctl.h"
@@ -165,8 +166,10 @@ static char *compare(struct comparison *cmp)
     range.count_only = true;
     counted = request(cmp, &etcd_method_range, &range.base);
     if (counted == NULL)
-        return cmp->error.code == GRPC_OUT_OF_RANGE ? compare_current_keys(cmp)
-                                                    : request_failed(cmp);
+        return cmp->error.code == GRPC_OUT_OF_RANGE &&
+                       strstr(cmp->error.message, "compacted") != NULL
+                   ? compare_current_keys(cmp)
+                   : request_failed(cmp);
     count = (uint64_t)counted->count;
     ctl_answer_free(&counted->base);
     hash = compare_hash(cmp);
