@@ -76,7 +76,7 @@ def test_backup_incomplete_snapshots(target):
         must(5, "lacks a version", *run)
         expect("the backups after failed runs", numbers(), [1])
         forger.file = download(c)
-        must(0, "was compacted during the backup", *run)
+        expect("it is verified", "verified" in must(0, "was compacted during the backup", *run))
 
         Path("saved/conclave-000003-20260101T000000Z.db").write_bytes(broken_chain)
         backup(m, "--keep=2", says="does not follow")
