@@ -498,7 +498,7 @@ void snap_receiver_on_peer_up(struct snap_receiver *in, uint64_t peer_id)
 /* A member under repair has to give up before it can ask another one. A leader just begins again. */
 static bool awaits_fetched_chunk(const struct snap_receiver *in)
 {
-    return in->state == SNAP_IN_RECEIVING && in->term == 0 && !in->has_last_chunk;
+    return snap_receiver_is_fetching(in) && !in->has_last_chunk;
 }
 
 void snap_receiver_on_peer_down(struct snap_receiver *in, uint64_t peer_id)
