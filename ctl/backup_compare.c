@@ -85,7 +85,7 @@ static char *compare_current_keys(struct comparison *cmp)
     fprintf(
         stderr,
         "Warning: revision %" PRId64
-        " was compacted during the backup, so the file was compared with the current keys instead of the count and the hash\n",
+        " was compacted during the backup, so the file is compared with the current keys instead of the count and the hash\n",
         cmp->file->revision);
     range.limit = PAGE_KEYS;
     for (bool more = true; more && why == NULL;) {
@@ -132,6 +132,10 @@ static enum hash_result compare_hash(struct comparison *cmp)
         result = file_hash_at(&f->hash, f->restored, response->compact_revision) == response->hash
                      ? HASH_EQUAL
                      : HASH_DIFFERENT;
+    else
+        fputs("Warning: the hash was not compared: the member that computed it has not applied the "
+              "last compaction\n",
+              stderr);
     ctl_answer_free(&response->base);
     return result;
 }

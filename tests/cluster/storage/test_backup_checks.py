@@ -16,10 +16,11 @@ from tests.lib.harness import Cluster, Target, pb
 
 
 class Forger(grpc.GenericRpcHandler):
-    """Passes requests on to a member, but serves `self.file` as its snapshot."""
+    """Passes requests on to a member, but serves `self.file` as its snapshot, and `self.hash` if that is set."""
 
     def __init__(self, client):
         self.client, self.file, self.meanwhile = client, b"", lambda: None
+        self.hash = None
         self.server = grpc.server(ThreadPoolExecutor(2), handlers=[self])
         self.address = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
         self.server.start()
@@ -30,6 +31,8 @@ class Forger(grpc.GenericRpcHandler):
 
     def service(self, details):
         def forward(request, context):
+            if self.hash and details.method.endswith("/HashKV"):
+                return self.hash.SerializeToString()
             try:
                 return self.client.channel.unary_unary(details.method)(request, timeout=30)
             except grpc.RpcError as e:
@@ -86,6 +89,18 @@ def test_backup_incomplete_snapshots(target):
         must(1, "--skip-hash-check", program, "snapshot", "restore", "bad.db")
         must(0, "Warning: the history is incomplete", program, "snapshot", "restore", "bad.db", "--skip-hash-check")
     return "none is verified, and none displaces a good backup"
+
+
+def test_backup_warns_of_a_hash_from_before_the_compaction(target):
+    with Cluster(target, 1).start() as cluster, cluster.members[0].client() as c:
+        forger = Forger(c)
+        c.put("key", "first")
+        revision = c.put("key", "second").header.revision
+        forger.hash = c.maintenance.HashKV(pb.HashKVRequest(revision=revision), timeout=30)
+        compact(c, revision)
+        forger.file = download(c)
+        must(0, "has not applied the last compaction", target.program + "ctl", f"--endpoints={forger.address}", *PATIENT,
+             "snapshot", "backup", cluster.dir + "/saved", "--min-free-mib=1")
 
 
 def churn(member, stop):
