@@ -146,6 +146,22 @@ void engine_jobs_submit(struct engine_jobs *jobs, const struct kv_engine_job *jo
     start_next(jobs, &r->job);
 }
 
+static bool has_cancelled_piece(const struct list *list)
+{
+    LIST_FOREACH(it, list) {
+        const struct kv_engine_job *job = &LIST_ENTRY(it, struct wrapped_job, node)->job;
+
+        if (job->pace != NULL && *job->cancelled)
+            return true;
+    }
+    return false;
+}
+
+bool engine_jobs_are_ending(const struct engine_jobs *jobs)
+{
+    return has_cancelled_piece(&jobs->pieces) || has_cancelled_piece(&jobs->running);
+}
+
 void engine_jobs_finish(struct engine_jobs *jobs)
 {
     jobs->is_finishing = true;

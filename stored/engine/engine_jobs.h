@@ -40,6 +40,8 @@ struct engine_jobs {
 void engine_jobs_init(struct engine_jobs *jobs, struct loop *loop, void (*ended)(void *user),
                       void *user);
 void engine_jobs_submit(struct engine_jobs *jobs, const struct kv_engine_job *job);
+/* Whether a long job was cancelled, but still has what it holds, because its `done` is yet to come. */
+bool engine_jobs_are_ending(const struct engine_jobs *jobs);
 /* Waits for every job and calls its `done`. */
 void engine_jobs_finish(struct engine_jobs *jobs);
 /* After engine_jobs_finish. Then nothing refers to `jobs`. */

@@ -1100,6 +1100,11 @@ void engine_leveldb_finish_jobs(struct engine_leveldb *e)
     engine_jobs_finish(&e->jobs);
 }
 
+bool engine_leveldb_jobs_are_ending(const struct engine_leveldb *e)
+{
+    return engine_jobs_are_ending(&e->jobs);
+}
+
 void engine_leveldb_close(struct engine_leveldb *e)
 {
     CLEANUP(freep) char *error = NULL;

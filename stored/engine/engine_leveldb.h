@@ -76,6 +76,7 @@ int engine_leveldb_open(const struct engine_leveldb_args *args, struct engine_le
 void engine_leveldb_close(struct engine_leveldb *e);
 /* Waits for every kv_engine_job and calls its `done`. Closing does that too. */
 void engine_leveldb_finish_jobs(struct engine_leveldb *e);
+bool engine_leveldb_jobs_are_ending(const struct engine_leveldb *e); /* See engine_jobs.h. */
 /* Reopens LevelDB if that is due and nothing reads it (README.md). The engine tries that after each
  * write. A job that opens one iterator after another calls this between them. */
 void engine_leveldb_reopen_if_due(struct engine_leveldb *e);

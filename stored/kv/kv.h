@@ -230,8 +230,6 @@ bool kv_hash_waits(const struct kv_hash *hash);
 bool kv_hash_holds_history(const struct kv_hash *hash);
 void kv_hash_hurry(struct kv_hash *hash); /* Its pieces then follow each other without pauses. */
 void kv_hash_free(struct kv_hash *hash);  /* Does not wait for the job. */
-/* Whether a hash that was freed still keeps its data from being erased, for a moment. */
-bool kv_hashes_are_ending(const struct kv *kv);
 
 /* ---- events: what a watcher is told (kv_events.c) ---- */
 
@@ -301,8 +299,9 @@ int kv_log_iter_result(const struct kv_log_iter *it);
 bool kv_compact_pending(const struct kv *kv);
 /* There is something to do, now or after a wait for the engine or a checkpoint. */
 bool kv_compact_unfinished(const struct kv *kv);
-/* The removal up to that revision has to wait, but only until a view has read the index. */
-bool kv_compact_awaits_view(const struct kv *kv, int64_t revision);
+/* The removal up to that revision has to wait, but only until a view or a checkpoint has read the
+ * index. */
+bool kv_compact_awaits_pin(const struct kv *kv, int64_t revision);
 /* The removal begins only when the applied entries have become durable. */
 bool kv_compact_needs_sync(const struct kv *kv);
 void kv_compact_step(struct kv *kv, size_t max_keys);

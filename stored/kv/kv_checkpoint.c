@@ -133,6 +133,7 @@ struct kv_checkpoint *kv_checkpoint_new(struct kv *kv)
     c->kv = kv;
     c->index = kv->applied_index;
     c->pin.revision = kv->revision;
+    c->pin.is_brief = true;
     c->compacted = kv->compact.removed;
     kv->checkpoint = kv_position_now(kv);
     kv_extents_seal(&kv->extents, kv->checkpoint);

@@ -72,7 +72,7 @@ bool kv_compact_unfinished(const struct kv *kv)
     return kv->compact.is_walking;
 }
 
-bool kv_compact_awaits_view(const struct kv *kv, int64_t revision)
+bool kv_compact_awaits_pin(const struct kv *kv, int64_t revision)
 {
     LIST_FOREACH(node, &kv->pins) {
         const struct kv_pin *pin = LIST_ENTRY(node, struct kv_pin, node);

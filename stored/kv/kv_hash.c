@@ -151,7 +151,6 @@ void kv_hash_free(struct kv_hash *h)
     if (h == NULL)
         return;
     h->abandoned = true;
-    h->kv->abandoned_hash_count += h->job_running;
     if (h->job_running)
         return;
     kv_unpin(h->kv, &h->pin);
@@ -188,14 +187,8 @@ static void job_done(void *arg)
     struct kv_hash *h = arg;
 
     h->job_running = false;
-    h->kv->abandoned_hash_count -= h->abandoned;
     if (h->abandoned)
         kv_hash_free(h);
-}
-
-bool kv_hashes_are_ending(const struct kv *kv)
-{
-    return kv->abandoned_hash_count > 0;
 }
 
 bool kv_hash_waits(const struct kv_hash *h)

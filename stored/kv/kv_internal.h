@@ -114,7 +114,7 @@ struct kv_reclaim {
     bool in_round, is_planned;
     enum kv_reclaim_goal goal;
     uint64_t needs_index; /* of a checkpoint in place, before the round is planned */
-    bool is_merging, is_paced;
+    bool is_merging, is_paced, forbids_holds;
     struct engine_pace pace; /* of its scans */
 
     /* the next batch of deletes */
@@ -221,7 +221,6 @@ struct kv {
     struct kv_endings endings;
     struct kv_path *path;        /* of the next entry, while its compares are evaluated */
     struct kv_loads entry_loads; /* the values that the next entry puts again */
-    size_t abandoned_hash_count; /* Their last piece has not ended yet. */
     size_t lender_count;         /* kv_fetch.c */
     struct kv_sort_budget sort_budget;
     struct kv_extents extents;

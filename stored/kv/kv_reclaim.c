@@ -150,6 +150,11 @@ void kv_reclaim_set_paced(struct kv *kv, bool is_paced)
     kv->reclaim.is_paced = is_paced;
 }
 
+void kv_reclaim_forbid_holds(struct kv *kv, bool forbids)
+{
+    kv->reclaim.forbids_holds = forbids;
+}
+
 /* ---- beginning a run ---- */
 
 /* The puts of the batch's earlier runs go together with the deletions. */

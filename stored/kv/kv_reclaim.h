@@ -38,6 +38,8 @@ int kv_reclaim_step(struct kv *kv, size_t max_records);
 void kv_reclaim_set_merging(struct kv *kv, bool is_merging);
 /* Whether the next scans give way to clients, as a long job does (engine_pace.h). */
 void kv_reclaim_set_paced(struct kv *kv, bool is_paced);
+/* Whether new views must leave all garbage erasable, because a round of KV_RECLAIM_ALL is coming. */
+void kv_reclaim_forbid_holds(struct kv *kv, bool forbids);
 /* Drops a running scan, before the engine's jobs are finished. */
 void kv_reclaim_cancel(struct kv *kv);
 

@@ -165,7 +165,7 @@ bool kv_reclaim_may_hold(const struct kv *kv, uint64_t bytes)
     const struct kv_reclaim *r = &kv->reclaim;
     struct survey s;
 
-    if (bytes < r->slack_bytes || (r->in_round && r->goal == KV_RECLAIM_ALL))
+    if (bytes < r->slack_bytes || r->forbids_holds)
         return false;
     if (list_empty(&r->holds) && !r->is_owed)
         return true;

@@ -76,7 +76,7 @@ static void release_held(struct stored_compact *compact)
         struct stored_gateway *gw;
 
         if (held->revision > finished && (kv_compact_unfinished(kv_of(compact)) ||
-                                          kv_compact_awaits_view(kv_of(compact), held->revision)))
+                                          kv_compact_awaits_pin(kv_of(compact), held->revision)))
             continue;
         gw = stored_gateways_find(compact->args.gateways, held->gateway_generation);
         if (gw != NULL)

@@ -36,6 +36,7 @@ struct stored_defragment {
     struct stored_defragment_args args;
     struct list callers; /* struct waiting */
     size_t caller_count;
+    int64_t compact_revision; /* when the last caller arrived */
     bool merging;
     uint64_t merging_since_ns;
     struct loop_timer *timer;
@@ -55,14 +56,22 @@ static void answer(struct stored_defragment *defrag, struct waiting *w)
 
 static void on_merged(void *user);
 
+/* Whether some history that is compacted already will be erasable only in a moment. */
+static bool is_too_early(const struct stored_defragment *defrag)
+{
+    const struct kv *kv = stored_state_kv(defrag->args.state);
+
+    return kv_compact_unfinished(kv) || kv_compact_awaits_pin(kv, defrag->compact_revision) ||
+           engine_leveldb_jobs_are_ending(stored_state_engine(defrag->args.state));
+}
+
 static void start_round(struct stored_defragment *defrag)
 {
     if (stored_state_kv(defrag->args.state) == NULL || stored_turn_has_failed(defrag->args.turn) ||
         list_empty(&defrag->callers) || defrag->merging)
         return;
     stored_contents_give_way(defrag->args.contents);
-    if (kv_compact_unfinished(stored_state_kv(defrag->args.state)) ||
-        kv_hashes_are_ending(stored_state_kv(defrag->args.state))) {
+    if (is_too_early(defrag)) {
         loop_timer_start(defrag->timer, LOOK_AGAIN_MS, 0);
         return;
     }
@@ -94,6 +103,7 @@ static void on_merged(void *user)
 int stored_defragment_request(struct stored_defragment *defrag, struct stored_gateway *gw,
                               uint64_t id)
 {
+    struct kv_state state;
     struct waiting *w;
 
     if (defrag->caller_count >= WAITING_MAX) {
@@ -105,6 +115,8 @@ int stored_defragment_request(struct stored_defragment *defrag, struct stored_ga
     w->id = id;
     list_push_back(&defrag->callers, &w->node);
     defrag->caller_count++;
+    kv_get_state(stored_state_kv(defrag->args.state), &state);
+    defrag->compact_revision = state.compact_revision;
     if (!defrag->merging)
         log_info("defragmenting");
     start_round(defrag);

@@ -128,6 +128,7 @@ static void on_merged(void *user)
     stored_turn_request(reclaim->args.turn);
     if (reclaim->is_all_merged) {
         reclaim->is_all_begun = reclaim->is_all_merged = false;
+        kv_reclaim_forbid_holds(kv_of(reclaim), false);
         TAKE(reclaim->all_done)(reclaim->all_user);
     } else if (reclaim->is_all_begun && kv_reclaim_need(kv_of(reclaim)) == KV_RECLAIM_DONE) {
         reclaim->is_all_merged = true;
@@ -285,6 +286,7 @@ void stored_reclaim_all(struct stored_reclaim *reclaim, void (*done)(void *user)
     assert(reclaim->all_done == NULL);
     reclaim->all_done = done;
     reclaim->all_user = user;
+    kv_reclaim_forbid_holds(kv_of(reclaim), true);
     reclaim->is_all_flushed = false;
     reclaim->checked_ms = 0;
     stored_turn_request(reclaim->args.turn);
@@ -293,6 +295,7 @@ void stored_reclaim_all(struct stored_reclaim *reclaim, void (*done)(void *user)
 void stored_reclaim_abandon(struct stored_reclaim *reclaim)
 {
     kv_reclaim_cancel(kv_of(reclaim));
+    kv_reclaim_forbid_holds(kv_of(reclaim), false);
     kv_reclaim_set_merging(kv_of(reclaim), false);
     reclaim->is_merging = reclaim->is_all_begun = reclaim->is_all_merged = false;
     reclaim->all_done = NULL;

@@ -220,11 +220,11 @@ Test(kv_reclaim, a_removal_waits_for_a_view_only_until_that_is_ready)
     cr_assert_eq(harness_compact(&h, h.kv->revision), OUT_OK);
     harness_finish_compaction(&h);
     cr_assert_lt(kv_compact_finished_revision(h.kv), h.kv->revision);
-    cr_assert_not(kv_compact_awaits_view(h.kv, h.kv->revision), "its turn may be far off");
+    cr_assert_not(kv_compact_awaits_pin(h.kv, h.kv->revision), "its turn may be far off");
     cr_assert_not(kv_view_prepare(view, 0));
-    cr_assert(kv_compact_awaits_view(h.kv, h.kv->revision));
+    cr_assert(kv_compact_awaits_pin(h.kv, h.kv->revision));
     cr_assert(kv_view_ready(view));
-    cr_assert_not(kv_compact_awaits_view(h.kv, h.kv->revision));
+    cr_assert_not(kv_compact_awaits_pin(h.kv, h.kv->revision));
     harness_finish_compaction(&h);
     cr_assert_eq(kv_compact_finished_revision(h.kv), h.kv->revision);
     kv_view_free(view);

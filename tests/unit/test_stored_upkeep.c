@@ -12,6 +12,7 @@
 #include "lib/wire/pb.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/kv/kv_reclaim.h"
+#include "stored/kv/kv_view.h"
 #include "stored/kv/store_alarms.h"
 #include "stored/upkeep/checkpoint.h"
 #include "stored/upkeep/contents.h"
@@ -344,6 +345,51 @@ Test(stored_upkeep, a_defragmentation_rewrites_only_where_history_was_compacted)
     cr_expect_geq(kv_reclaim_stats(stored_state_kv(one.s.state)).reclaimed_bytes, sizeof(value));
     cr_expect(was_merged[49]);
     cr_expect(!was_merged[20]);
+}
+
+Test(stored_upkeep, a_view_that_begins_during_a_defragmentation_keeps_nothing_from_it)
+{
+    struct kv *kv = stored_state_kv(one.s.state);
+    uint64_t id = one.next_id++;
+    struct kv_view *view;
+
+    make_garbage(kv);
+    holds_merges = true;
+    side_read(&one, id, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
+    until(is_merge_held && stored_defragment_stats(one.s.defragment).merging);
+    cr_assert_eq(kv_reclaim_stats(kv).reclaimed_bytes, 0, "the round has begun already");
+    kv->reclaim.slack_bytes = 1 << 20;
+    view = kv_view_new(kv, KV_VIEW_FILE);
+    until(kv_view_ready(view));
+    holds_merges = false;
+    side_expect_outcome(&one, id, OUT_OK);
+    cr_expect_geq(kv_reclaim_stats(kv).reclaimed_bytes, 99 * (100 << 10));
+    kv_view_free(view);
+}
+
+Test(stored_upkeep, a_physical_compaction_and_a_defragmentation_wait_for_a_checkpoint)
+{
+    struct kv *kv = stored_state_kv(one.s.state);
+    struct kv_checkpoint *checkpoint;
+    uint64_t compaction, defragmentation = one.next_id++;
+
+    side_put_many(&one, 1, 100);
+    checkpoint = kv_checkpoint_new(kv);
+    for (int i = 0; i < 10; i++)
+        side_put_many(&one, 1, 100);
+    compaction = side_compact(&one, kv->revision, true);
+    until(kv_compact_finished_revision(kv) == 2);
+    side_read(&one, defragmentation, PROTO_READ_DEFRAGMENT, false, BYTES_EMPTY);
+    side_expect_outcome(&one, side_put(&one, "k", "v"), OUT_OK);
+    until(stored_defragment_stats(one.s.defragment).has_callers ||
+          side_answer(&one, defragmentation) != NULL);
+    cr_expect_null(side_answer(&one, compaction));
+    cr_expect_null(side_answer(&one, defragmentation));
+    cr_expect_not(stored_defragment_stats(one.s.defragment).merging);
+    kv_checkpoint_free(checkpoint);
+    side_expect_outcome(&one, defragmentation, OUT_OK);
+    side_expect_outcome(&one, compaction, OUT_OK);
+    cr_expect_eq(kv_compact_finished_revision(kv), kv->compact_revision);
 }
 
 Test(stored_upkeep, a_defragmentation_makes_up_for_merges_that_a_stop_has_prevented)
