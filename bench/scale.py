@@ -301,8 +301,11 @@ def take_backup(run: Run) -> None:
     began = run.until(run.plan.seconds * BACKUP_AT)["elapsed_s"]
     with tempfile.TemporaryDirectory(dir=run.cluster.directory) as directory, subprocess.Popen(
             ["nice", "-n", "10", f"{run.args.conclave}/bin/conclavectl", "--endpoints", run.cluster.endpoints[0],
-             "snapshot", "backup", directory], stderr=subprocess.PIPE, text=True) as process:
+             "snapshot", "backup", directory], stderr=subprocess.PIPE, text=True, start_new_session=True) as process:
         try:
+            # If the kernel groups processes by session, only the session's own nice value counts, like a unit's CPUWeight.
+            with contextlib.suppress(FileNotFoundError), open(f"/proc/{process.pid}/autogroup", "w") as group:
+                group.write("10")
             took = run.until(done=lambda: process.poll() is not None)["elapsed_s"] - began
         finally:
             process.kill()
