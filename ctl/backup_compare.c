@@ -3,19 +3,22 @@
  * member's index in memory can, so the number of keys at the file's revision is compared. HashKV
  * adds the values and the history.
  *
- * A compaction may remove that revision meanwhile. Then the current keys are listed instead: those
- * that are older than the file have to be in it.
+ * Both are requested when the download begins, if the member announces the revision: A large file
+ * takes longer than Kubernetes keeps its history. If a compaction has removed the revision anyway,
+ * the current keys are listed instead, and those that are older than the file have to be in it.
  */
 #include "ctl/backup_compare.h"
 
 #include <inttypes.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "ctl/backup_file.h"
 #include "ctl/ctl.h"
 #include "ctl/file_hash.h"
 #include "lib/etcd/rpc.pb-c.h"
+#include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_rehearsal.h"
@@ -23,15 +26,27 @@
 enum { PAGE_KEYS = 10000 };
 enum { TIMEOUT_S = 120, HASH_BYTES_PER_S_MIN = 16 << 20 };
 
-struct comparison {
+/* A request that runs beside the download. */
+struct question {
+    struct backup_compare *cmp;
+    const struct etcd_method *method;
+    struct grpc_rpc *call;      /* NULL: it is not under way */
+    ProtobufCMessage *response; /* NULL without a call: it has failed, or was not asked */
+    struct grpc_error error;
+};
+
+struct backup_compare {
+    const struct ctl *ctl;
     struct grpc_channel *channel;
+    int64_t revision; /* of the questions; -1: none was asked */
     uint64_t timeout_ns;
+    struct question count, hash;
     const struct backup_file *file;
     struct grpc_error error; /* of the last request */
 };
 
 /* Returns the response (ctl_answer_free), or NULL with the error in cmp->error. */
-static void *request(struct comparison *cmp, const struct etcd_method *method,
+static void *request(struct backup_compare *cmp, const struct etcd_method *method,
                      const ProtobufCMessage *message)
 {
     ProtobufCMessage *response = NULL;
@@ -53,17 +68,91 @@ static Etcdserverpb__RangeRequest range_of_all_keys(int64_t revision)
     return range;
 }
 
-static char *request_failed(const struct comparison *cmp)
+static char *request_failed(const struct grpc_error *error)
 {
-    return xasprintf("cannot compare the snapshot with the cluster: %s", cmp->error.message);
+    return xasprintf("cannot compare the snapshot with the cluster: %s", error->message);
 }
 
-static int64_t revision_in_file(const struct comparison *cmp, const Mvccpb__KeyValue *kv)
+/* ---- the count and the hash ---- */
+
+static void ask_hash(struct backup_compare *cmp);
+
+static void forget_response(struct question *q)
+{
+    if (q->response != NULL)
+        ctl_answer_free(TAKE(q->response));
+}
+
+static void on_response(void *user, struct bytes message)
+{
+    struct question *q = user;
+
+    forget_response(q);
+    q->response = protobuf_c_message_unpack(etcd_method_types(q->method)->output, NULL, message.len,
+                                            message.data);
+}
+
+/* The count is linearizable, so it makes a member behind a proxy reach the revision of the hash. */
+static void on_done(void *user, int code, const char *message)
+{
+    struct question *q = user;
+
+    q->call = NULL;
+    if (code != 0) {
+        forget_response(q);
+        q->error = (struct grpc_error){.code = code, .message = xstrdup(message)};
+    } else if (q->response == NULL) {
+        q->error = (struct grpc_error){.code = GRPC_INTERNAL,
+                                       .message = xstrdup("the response is malformed")};
+    } else if (q == &q->cmp->count) {
+        ask_hash(q->cmp);
+    }
+}
+
+static void ask(struct question *q, const ProtobufCMessage *message)
+{
+    static const struct grpc_rpc_handler handler = {.on_message = on_response, .on_done = on_done};
+
+    q->call =
+        grpc_rpc_start(q->cmp->channel, &(struct grpc_rpc_args){.method = q->method,
+                                                                .request = message,
+                                                                .timeout_ns = q->cmp->timeout_ns,
+                                                                .handler = &handler,
+                                                                .user = q});
+}
+
+static void ask_hash(struct backup_compare *cmp)
+{
+    Etcdserverpb__HashKVRequest query = ETCDSERVERPB__HASH_KVREQUEST__INIT;
+
+    query.revision = cmp->revision;
+    ask(&cmp->hash, &query.base);
+}
+
+static const void *await(const struct question *q)
+{
+    while (q->call != NULL)
+        loop_run_once(q->cmp->ctl->loop, 1000);
+    return q->response;
+}
+
+static void forget(struct question *q)
+{
+    if (q->call != NULL)
+        grpc_rpc_free(TAKE(q->call));
+    forget_response(q);
+    grpc_error_fini(&q->error);
+    q->error = (struct grpc_error){0};
+}
+
+/* ---- the comparison ---- */
+
+static int64_t revision_in_file(const struct backup_compare *cmp, const Mvccpb__KeyValue *kv)
 {
     return kv_rehearsal_mod_revision(cmp->file->restored, bytes_of(kv->key.data, kv->key.len));
 }
 
-static char *compare_key(const struct comparison *cmp, const Mvccpb__KeyValue *kv)
+static char *compare_key(const struct backup_compare *cmp, const Mvccpb__KeyValue *kv)
 {
     int64_t revision = cmp->file->revision, in_file = revision_in_file(cmp, kv);
 
@@ -76,7 +165,7 @@ static char *compare_key(const struct comparison *cmp, const Mvccpb__KeyValue *k
                      revision, kv->create_revision);
 }
 
-static char *compare_current_keys(struct comparison *cmp)
+static char *compare_current_keys(struct backup_compare *cmp)
 {
     Etcdserverpb__RangeRequest range = range_of_all_keys(0);
     CLEANUP(buf_fini) struct buf next = BUF_INIT;
@@ -92,7 +181,7 @@ static char *compare_current_keys(struct comparison *cmp)
         Etcdserverpb__RangeResponse *page = request(cmp, &etcd_method_range, &range.base);
 
         if (page == NULL)
-            return request_failed(cmp);
+            return request_failed(&cmp->error);
         for (size_t i = 0; i < page->n_kvs && why == NULL; i++)
             why = compare_key(cmp, page->kvs[i]);
         more = page->more && page->n_kvs > 0;
@@ -111,38 +200,31 @@ static char *compare_current_keys(struct comparison *cmp)
 
 enum hash_result { HASH_EQUAL, HASH_DIFFERENT, HASH_UNKNOWN };
 
-static enum hash_result compare_hash(struct comparison *cmp)
+static enum hash_result compare_hash(struct backup_compare *cmp)
 {
-    Etcdserverpb__HashKVRequest query = ETCDSERVERPB__HASH_KVREQUEST__INIT;
     const struct backup_file *f = cmp->file;
-    Etcdserverpb__HashKVResponse *response;
-    enum hash_result result = HASH_UNKNOWN;
+    const Etcdserverpb__HashKVResponse *response;
 
     /* Without a live key, etcd's hash depends on how far the removal of history has come. */
     if (f->key_count == 0)
         return HASH_UNKNOWN;
-    query.revision = f->revision;
-    response = request(cmp, &etcd_method_hash_kv, &query.base);
-    if (response == NULL) {
-        fprintf(stderr, "Warning: the hash was not compared: %s\n", cmp->error.message);
+    response = await(&cmp->hash);
+    /* A member that lags, behind a proxy, has hashed history that the file no longer has. */
+    if (response == NULL || MAX(response->compact_revision, (int64_t)0) < f->compact_revision) {
+        fprintf(stderr, "Warning: the hash was not compared: %s\n",
+                response == NULL
+                    ? cmp->hash.error.message
+                    : "the member that computed it has not applied the last compaction");
         return HASH_UNKNOWN;
     }
-    /* A member that lags, behind a proxy, has hashed history that the file no longer has. */
-    if (MAX(response->compact_revision, (int64_t)0) >= f->compact_revision)
-        result = file_hash_at(&f->hash, f->restored, response->compact_revision) == response->hash
-                     ? HASH_EQUAL
-                     : HASH_DIFFERENT;
-    else
-        fputs("Warning: the hash was not compared: the member that computed it has not applied the "
-              "last compaction\n",
-              stderr);
-    ctl_answer_free(&response->base);
-    return result;
+    return file_hash_at(&f->hash, f->restored, response->compact_revision) == response->hash
+               ? HASH_EQUAL
+               : HASH_DIFFERENT;
 }
 
 /* etcd's proxy with a namespace passes the whole snapshot on, but shows only some keys, and those
  * without their prefix. */
-static bool sees_other_keys(struct comparison *cmp)
+static bool sees_other_keys(struct backup_compare *cmp)
 {
     Etcdserverpb__RangeRequest range = range_of_all_keys(0);
     Etcdserverpb__RangeResponse *first;
@@ -159,23 +241,19 @@ static bool sees_other_keys(struct comparison *cmp)
     return other;
 }
 
-static char *compare(struct comparison *cmp)
+static char *compare(struct backup_compare *cmp)
 {
     const struct backup_file *f = cmp->file;
-    Etcdserverpb__RangeRequest range = range_of_all_keys(f->revision);
-    Etcdserverpb__RangeResponse *counted;
+    const Etcdserverpb__RangeResponse *counted = await(&cmp->count);
+    const struct grpc_error *error = &cmp->count.error;
     enum hash_result hash;
     uint64_t count;
 
-    range.count_only = true;
-    counted = request(cmp, &etcd_method_range, &range.base);
     if (counted == NULL)
-        return cmp->error.code == GRPC_OUT_OF_RANGE &&
-                       strstr(cmp->error.message, "compacted") != NULL
+        return error->code == GRPC_OUT_OF_RANGE && strstr(error->message, "compacted") != NULL
                    ? compare_current_keys(cmp)
-                   : request_failed(cmp);
+                   : request_failed(error);
     count = (uint64_t)counted->count;
-    ctl_answer_free(&counted->base);
     hash = compare_hash(cmp);
     if (count < f->key_count && hash == HASH_EQUAL && sees_other_keys(cmp)) {
         fprintf(stderr,
@@ -192,21 +270,46 @@ static char *compare(struct comparison *cmp)
     return NULL;
 }
 
-/* A hash reads the whole store, and a busy member may give it no more than its minimum rate. */
-static uint64_t timeout_ns(const struct backup_file *f)
+void backup_compare_begin(struct backup_compare *cmp, int64_t revision, uint64_t file_bytes)
 {
-    return (TIMEOUT_S + (uint64_t)f->file.image.len / HASH_BYTES_PER_S_MIN) * 1000000000;
+    Etcdserverpb__RangeRequest range = range_of_all_keys(revision);
+
+    forget(&cmp->count);
+    forget(&cmp->hash);
+    cmp->revision = revision;
+    /* A hash reads the whole store, and a busy member may give it no more than its minimum rate. */
+    cmp->timeout_ns = ctl_args_given(cmp->ctl->args, "command-timeout")
+                          ? cmp->ctl->command_ns
+                          : (TIMEOUT_S + file_bytes / HASH_BYTES_PER_S_MIN) * 1000000000;
+    range.count_only = true;
+    ask(&cmp->count, &range.base);
 }
 
-char *backup_compare(const struct ctl *c, struct grpc_channel *channel, const struct backup_file *f)
+/* A count that has failed beside the download gets a second chance, because the backup depends on it. */
+char *backup_compare_finish(struct backup_compare *cmp, const struct backup_file *f)
 {
-    struct comparison cmp = {
-        .channel = channel,
-        .timeout_ns = ctl_args_given(c->args, "command-timeout") ? c->command_ns : timeout_ns(f),
-        .file = f,
-    };
-    char *why = compare(&cmp);
+    if (cmp->revision != f->revision || cmp->count.error.code != 0)
+        backup_compare_begin(cmp, f->revision, f->file.image.len);
+    cmp->file = f;
+    return compare(cmp);
+}
 
-    grpc_error_fini(&cmp.error);
-    return why;
+struct backup_compare *backup_compare_new(const struct ctl *c, struct grpc_channel *channel)
+{
+    struct backup_compare *cmp = xmalloc(sizeof(*cmp));
+
+    *cmp = (struct backup_compare){.ctl = c,
+                                   .channel = channel,
+                                   .revision = -1,
+                                   .count = {.cmp = cmp, .method = &etcd_method_range},
+                                   .hash = {.cmp = cmp, .method = &etcd_method_hash_kv}};
+    return cmp;
+}
+
+void backup_compare_free(struct backup_compare *cmp)
+{
+    forget(&cmp->count);
+    forget(&cmp->hash);
+    grpc_error_fini(&cmp->error);
+    free(cmp);
 }

@@ -75,17 +75,24 @@ static char *fetch_file(struct ctl *c, struct grpc_channel *channel,
     return backup_file_open(file, target->path, &why) == 0 ? NULL : why;
 }
 
+static void on_revision(void *comparison, int64_t revision, uint64_t file_bytes)
+{
+    backup_compare_begin(comparison, revision, file_bytes);
+}
+
 /* Returns NULL, or the reason for the failure (free()). */
 static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, struct origin *ret)
 {
     CLEANUP(closep) int fd = open(part, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     CLEANUP(backup_file_close) struct backup_file file = {0};
-    const struct snapshot_target target = {
-        .endpoint = endpoint,
-        .token_replaces_v2_user = true,
-        .fd = fd,
-        .path = part,
-        .free_bytes_min = (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20};
+    struct snapshot_target target = {.endpoint = endpoint,
+                                     .token_replaces_v2_user = true,
+                                     .fd = fd,
+                                     .path = part,
+                                     .on_revision = on_revision,
+                                     .free_bytes_min =
+                                         (uint64_t)ctl_args_int(c->args, "min-free-mib") << 20};
+    struct backup_compare *comparison;
     struct grpc_channel *channel;
     struct origin current = {0};
     char *why = NULL;
@@ -95,6 +102,7 @@ static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, str
     channel = connect_current(c, endpoint, &current, &why);
     if (channel == NULL)
         return why;
+    target.user = comparison = backup_compare_new(c, channel);
     /* A proxy may take the snapshot from another member, which has yet to apply that revision. */
     for (int i = 0; i < FETCHES_MAX && why == NULL && (i == 0 || file.revision < current.revision);
          i++) {
@@ -106,7 +114,8 @@ static char *fetch_verified(struct ctl *c, char *endpoint, const char *part, str
                         ", but the cluster had reached %" PRId64,
                         file.revision, current.revision);
     if (why == NULL)
-        why = backup_compare(c, channel, &file);
+        why = backup_compare_finish(comparison, &file);
+    backup_compare_free(comparison);
     grpc_channel_free(channel);
     *ret = current;
     ret->revision = file.revision;

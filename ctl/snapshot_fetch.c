@@ -113,6 +113,9 @@ static void on_chunk(void *user, struct bytes message)
         etcdserverpb__snapshot_response__unpack(NULL, message.len, message.data);
 
     if (r != NULL) {
+        if (s->bytes == 0 && r->header != NULL && s->target->on_revision != NULL)
+            s->target->on_revision(s->target->user, r->header->revision,
+                                   r->blob.len + r->remaining_bytes);
         s->bytes += r->blob.len;
         buf_append(&s->pending, r->blob.data, r->blob.len);
         write_pending(s, false);

@@ -22,6 +22,9 @@ struct snapshot_target {
     int fd;
     const char *path;        /* for messages */
     uint64_t free_bytes_min; /* the transfer stops before it leaves less on the file system */
+    /* May be NULL. It is called when a file begins, if the server announces its revision. */
+    void (*on_revision)(void *user, int64_t revision, uint64_t file_bytes);
+    void *user;
 };
 
 /* Returns NULL once the file is complete and synced, or else the reason. *ret_version is the

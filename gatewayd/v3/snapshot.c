@@ -24,25 +24,42 @@
 #include "lib/util/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
+#include "lib/wire/wire.h"
 
 enum {
     CHUNK_BYTES = 32 << 10, /* etcd v3rpc/maintenance.go snapshotSendBufferSize */
     HASH_BYTES = 32,
+    REVISION_BYTES = 8, /* which stored sends before the file */
 };
 
 /* One message with its prefix. */
-static void put_chunk(struct buf *b, struct bytes blob, uint64_t remaining_bytes)
+static void put_chunk(struct buf *b, struct bytes header, struct bytes blob,
+                      uint64_t remaining_bytes)
 {
     static const struct bytes version = BYTES_LIT(ETCD_CLUSTER_VERSION); /* as in /version */
-    size_t len = pb_size_u64(PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes) +
+    size_t len = pb_size_bytes(PB_SNAPSHOT_RESPONSE__HEADER, header.len) +
+                 pb_size_u64(PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes) +
                  pb_size_bytes(PB_SNAPSHOT_RESPONSE__BLOB, blob.len) +
                  pb_size_bytes(PB_SNAPSHOT_RESPONSE__VERSION, version.len);
 
     grpc_put_prefix(buf_reserve(b, GRPC_PREFIX_BYTES), len);
     b->len += GRPC_PREFIX_BYTES;
+    pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__HEADER, header);
     pb_put_u64(b, PB_SNAPSHOT_RESPONSE__REMAINING_BYTES, remaining_bytes);
     pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__BLOB, blob);
     pb_put_bytes(b, PB_SNAPSHOT_RESPONSE__VERSION, version);
+}
+
+/* Takes the file's revision from the first part. etcd sends no header, so only conclavectl gets one,
+ * which needs the revision before a compaction removes it (ctl/backup_compare.c). */
+static void take_header(const struct grpc_call *call, struct bytes *part, struct buf *header)
+{
+    struct wire_reader r = wire_reader(*part);
+    int64_t revision = wire_get_i64(&r);
+
+    *part = wire_rest(&r);
+    if (pb_find_bytes(call->base.message, SNAPSHOT_FIELD_WHOLE).len > 0)
+        pb_put_i64(header, PB_RESPONSE_HEADER__REVISION, revision);
 }
 
 /* What is left of the file after `at` bytes of file and hash. */
@@ -79,11 +96,12 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
 {
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
     CLEANUP(buf_fini) struct buf messages = BUF_INIT;
+    CLEANUP(buf_fini) struct buf header = BUF_INIT;
     uint64_t at = backend->received_bytes - part.len;
     bool lacks_v2 = buf_bytes(call->state).data[0] == SNAPSHOT_WITHOUT_V2;
     size_t count = 0;
 
-    if (outcome == OUT_OK && total_bytes <= HASH_BYTES)
+    if (outcome == OUT_OK && total_bytes <= REVISION_BYTES + HASH_BYTES)
         outcome = OUT_INTERNAL;
     if (outcome != OUT_OK) {
         fail(call, outcome);
@@ -92,12 +110,19 @@ static void on_part(struct backend_call *backend, int outcome, struct bytes part
     if (lacks_v2 && at == 0)
         log_warn("a snapshot for %s: " SNAPSHOT_LACKS_V2_TEXT,
                  http_req_peer(call->base.request->http));
+    total_bytes -= REVISION_BYTES;
+    if (at == 0)
+        take_header(call, &part, &header);
+    else
+        at -= REVISION_BYTES;
     for (; part.len > 0; count++) {
         /* the hash is a message of its own, wherever stored ends its parts */
         uint64_t left = remaining(total_bytes, at);
         size_t len = (size_t)MIN(part.len, left > 0 ? MIN(left, CHUNK_BYTES) : HASH_BYTES);
 
-        put_chunk(&messages, bytes_of(part.data, len), remaining(total_bytes, at + len));
+        put_chunk(&messages, buf_bytes(&header), bytes_of(part.data, len),
+                  remaining(total_bytes, at + len));
+        buf_clear(&header);
         part = bytes_of(part.data + len, part.len - len);
         at += len;
     }

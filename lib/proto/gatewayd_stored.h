@@ -44,8 +44,8 @@ enum proto_read_kind {
 
     PROTO_READ_METRICS = 49,    /* empty -> stored's metrics, as lib/metrics writes them */
     PROTO_READ_DEFRAGMENT = 50, /* empty -> empty, when what was compacted away is gone from disk */
-    PROTO_READ_SNAPSHOT = 60,   /* snapshot_scope, token -> etcd's database file, its SHA-256 */
-    PROTO_READ_ADMIT = 51,      /* u64: bytes a write would add -> empty, or OUT_NO_SPACE, when the
+    PROTO_READ_SNAPSHOT = 60, /* snapshot_scope, token -> i64 revision, etcd's file, its SHA-256 */
+    PROTO_READ_ADMIT = 51,    /* u64: bytes a write would add -> empty, or OUT_NO_SPACE, when the
                                    NOSPACE alarm that says so is active */
 
     PROTO_READ_SPACE_BY_PREFIX = 52, /* empty -> the JSON of /conclave/space */

@@ -601,7 +601,7 @@ uint64_t kv_hand_over_apart(struct kv *kv, struct buf *batch);
 bool kv_reclaim_is_due(const struct kv *kv, enum kv_reclaim_goal goal, uint64_t *ret_needs_index);
 void kv_reclaim_choose(struct kv *kv, enum kv_reclaim_goal goal);
 /* Whether a new view of so many bytes may hold extents. */
-bool kv_reclaim_may_hold(const struct kv *kv, uint64_t bytes);
+bool kv_reclaim_may_hold(const struct kv *kv, int64_t revision, uint64_t bytes);
 bool kv_reclaim_is_held(const struct kv *kv, size_t extent);
 /* These two are in kv_reclaim.c. Releasing is harmless for a hold that is in no list. */
 void kv_reclaim_hold(struct kv *kv, struct kv_hold *hold);

@@ -158,16 +158,23 @@ bool kv_reclaim_is_due(const struct kv *kv, enum kv_reclaim_goal goal, uint64_t 
     return goal == KV_RECLAIM_ALL || is_over || is_cheap || s.joinable_count > SMALL_EXTENTS_MAX;
 }
 
+/* Whether the view shows nothing newer than the oldest hold, as a backup's hash beside its download. */
+static bool is_first_or_beside_it(const struct kv_reclaim *r, int64_t revision)
+{
+    return list_empty(&r->holds) ||
+           revision <= LIST_ENTRY(r->holds.next, struct kv_hold, node)->last_main;
+}
+
 /* Holds that overlap or follow each other could keep the garbage forever. Once that is over the
  * budget, a new one therefore has to wait for a round. A small view costs little either way. */
-bool kv_reclaim_may_hold(const struct kv *kv, uint64_t bytes)
+bool kv_reclaim_may_hold(const struct kv *kv, int64_t revision, uint64_t bytes)
 {
     const struct kv_reclaim *r = &kv->reclaim;
     struct survey s;
 
     if (bytes < r->slack_bytes || r->forbids_holds)
         return false;
-    if (list_empty(&r->holds) && !r->is_owed)
+    if (is_first_or_beside_it(r, revision) && !r->is_owed)
         return true;
     s = survey(kv);
     s.needed_bytes -= s.viewed_bytes;

@@ -222,7 +222,7 @@ bool kv_view_ready(struct kv_view *v)
     kv_view_prepare(v, SIZE_MAX);
     if (kv_view_waits(v))
         return false;
-    v->keeps_iterator = !kv_reclaim_may_hold(v->kv, copy_spans(v));
+    v->keeps_iterator = !kv_reclaim_may_hold(v->kv, v->revision, copy_spans(v));
     if (v->keeps_iterator)
         v->it = v->engine->ops->iter_new(v->engine, false);
     else

@@ -231,6 +231,7 @@ static bool step_export(struct stored_reads *reads, struct stored_read *read)
 {
     struct bytes part;
     struct buf *out;
+    uint64_t total_bytes;
     int r = stored_export_next(read->export, STORED_PART_BYTES, &part);
 
     if (r == 0)
@@ -244,11 +245,16 @@ static bool step_export(struct stored_reads *reads, struct stored_read *read)
     out = ipc_link_begin(read->lane->gw->link, PROTO_RESULT, read->id);
     if (out == NULL)
         return false; /* The gatewayd is gone, and the read ends with its link. */
-    proto_result_encode(out, &(struct proto_result){
-                                 .total_bytes = stored_export_total(read->export), .part = part});
+    total_bytes = sizeof(int64_t) + stored_export_total(read->export);
+    proto_result_encode(out, &(struct proto_result){.total_bytes = total_bytes});
+    if (read->sent_bytes == 0) {
+        wire_put_i64(out, stored_export_revision(read->export));
+        read->sent_bytes = sizeof(int64_t);
+    }
+    buf_append_bytes(out, part);
     ipc_link_end(read->lane->gw->link);
     read->sent_bytes += part.len;
-    if (read->sent_bytes == stored_export_total(read->export))
+    if (read->sent_bytes == total_bytes)
         end_active(read, OUT_OK);
     return true;
 }

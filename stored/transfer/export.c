@@ -115,3 +115,8 @@ uint64_t stored_export_total(const struct stored_export *x)
     assert(x->progress.total > 0);
     return x->progress.total;
 }
+
+int64_t stored_export_revision(const struct stored_export *x)
+{
+    return kv_export_revision(x->export);
+}

@@ -63,6 +63,7 @@ void stored_export_free(struct stored_export *x);
 int stored_export_next(struct stored_export *x, size_t max_bytes, struct bytes *ret_part);
 /* The size of the export, which is known from the first part on. */
 uint64_t stored_export_total(const struct stored_export *x);
+int64_t stored_export_revision(const struct stored_export *x);
 
 bool stored_transfer_is_sending(const struct stored_transfer *transfer);
 const struct metrics_histogram *stored_transfer_send_times(const struct stored_transfer *transfer);

@@ -263,6 +263,26 @@ Test(kv_reclaim, what_a_view_has_passed_is_erased)
     kv_view_free(view);
 }
 
+Test(kv_reclaim, a_hash_of_a_held_revision_does_not_keep_all_files)
+{
+    struct kv_view *download, *hash;
+    int64_t revision;
+
+    for (int i = 0; i < 5 * VIEWED_KEYS; i++)
+        put("k", i % VIEWED_KEYS);
+    revision = h.kv->revision;
+    cr_assert_eq(harness_compact(&h, revision), OUT_OK);
+    harness_finish_compaction(&h);
+    download = ready_view();
+    put("k", 0);
+    cr_assert_not(kv_reclaim_may_hold(h.kv, h.kv->revision, UINT64_MAX), "it is within the budget");
+    hash = kv_view_new_hashed(h.kv, revision, revision, revision);
+    cr_assert(kv_view_ready(hash));
+    kv_view_free(download);
+    cr_expect_not(list_empty(&h.kv->reclaim.holds));
+    kv_view_free(hash);
+}
+
 Test(kv_reclaim, views_that_overlap_do_not_keep_the_garbage_forever)
 {
     struct kv_view *views[3] = {0};

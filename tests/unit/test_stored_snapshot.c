@@ -10,6 +10,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
+#include "lib/wire/wire.h"
 #include "stored/apply/apply.h"
 #include "stored/transfer/transfer_internal.h"
 
@@ -271,13 +272,15 @@ static int64_t revision_in(uint64_t id)
     CLEANUP(freep) char *error = NULL;
     struct snapshot_file f;
     struct snapshot_status status;
+    struct wire_reader r = wire_reader(buf_bytes(&side_answer(&one, id)->message));
+    int64_t announced = wire_get_i64(&r);
 
     cr_assert_eq(side_answer(&one, id)->outcome, OUT_OK);
-    cr_assert_eq(snapshot_file_of(buf_bytes(&side_answer(&one, id)->message), &f, &error), 0, "%s",
-                 error);
+    cr_assert_eq(snapshot_file_of(wire_rest(&r), &f, &error), 0, "%s", error);
     cr_assert_eq(snapshot_file_verify_hash(&f, &error), 0, "%s", error);
     cr_assert_eq(snapshot_file_status(&f, &status, &error), 0, "%s", error);
     cr_assert_eq(status.revision_count, (uint64_t)status.revision - 1, "one version a revision");
+    cr_assert_eq(announced, status.revision);
     return status.revision;
 }
 

@@ -3,6 +3,7 @@
 import hashlib
 import os
 import random
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -11,7 +12,7 @@ import grpc
 
 from tests.cluster.shared.backups import PATIENT, backup, ctl, damage, must, numbers
 from tests.cluster.shared.v2 import backup as v2_backup
-from tests.lib import expect
+from tests.lib import expect, options
 from tests.lib.harness import Cluster, Target, pb
 
 
@@ -29,12 +30,15 @@ class Forger(grpc.GenericRpcHandler):
         self.meanwhile()
         yield pb.SnapshotResponse(blob=self.file).SerializeToString()
 
+    def forward(self, method, request):
+        if self.hash and method.endswith("/HashKV"):
+            return self.hash.SerializeToString()
+        return self.client.channel.unary_unary(method)(request, timeout=30)
+
     def service(self, details):
         def forward(request, context):
-            if self.hash and details.method.endswith("/HashKV"):
-                return self.hash.SerializeToString()
             try:
-                return self.client.channel.unary_unary(details.method)(request, timeout=30)
+                return self.forward(details.method, request)
             except grpc.RpcError as e:
                 return context.abort(e.code(), e.details())
 
@@ -101,6 +105,44 @@ def test_backup_warns_of_a_hash_from_before_the_compaction(target):
         forger.file = download(c)
         must(0, "has not applied the last compaction", target.program + "ctl", f"--endpoints={forger.address}", *PATIENT,
              "snapshot", "backup", cluster.dir + "/saved", "--min-free-mib=1")
+
+
+class SlowLink(Forger):
+    """Passes the member's own snapshot on, but its end only after the hash, and after `self.meanwhile`."""
+
+    def __init__(self, client):
+        self.hashed = threading.Event()
+        super().__init__(client)
+
+    def snapshot(self, request, context):
+        first, *rest = self.client.channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")(request, timeout=30)
+        yield first
+        self.hashed.wait(20)
+        self.meanwhile()
+        yield from rest
+
+    def forward(self, method, request):
+        response = super().forward(method, request)
+        if method.endswith("/HashKV"):
+            self.hashed.set()
+        return response
+
+
+@options(not_on_etcd="etcd does not announce a snapshot's revision")
+def test_backup_is_compared_although_a_compaction_overtakes_its_download(target):
+    with Cluster(target, 1).start() as cluster, cluster.members[0].client() as c:
+        link = SlowLink(c)
+        run = [target.program + "ctl", f"--endpoints={link.address}", *PATIENT, "snapshot", "backup", cluster.dir + "/saved",
+               "--min-free-mib=1"]
+        c.put("key", "first")
+        link.meanwhile = lambda: compact(c, c.put("key", "later").header.revision)
+        done = subprocess.run(run, capture_output=True, text=True, timeout=120, check=False)
+        expect("its status and warnings", (done.returncode, done.stderr), (0, ""))
+        link.hashed.clear()
+        link.hash = pb.HashKVResponse(hash=1, compact_revision=3)
+        must(5, "hash at revision 3 differs", *run)
+        first = next(c.maintenance.Snapshot(pb.SnapshotRequest(), timeout=30))
+        expect("another client gets a header, unlike from etcd", first.HasField("header"), False)
 
 
 def churn(member, stop):
