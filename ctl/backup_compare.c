@@ -38,8 +38,8 @@ struct question {
 struct backup_compare {
     const struct ctl *ctl;
     struct grpc_channel *channel;
-    int64_t revision; /* of the questions; -1: none was asked */
-    uint64_t timeout_ns;
+    int64_t revision;    /* of the questions; -1: none was asked */
+    uint64_t timeout_ns; /* 0: no limit */
     struct question count, hash;
     const struct backup_file *file;
     struct grpc_error error; /* of the last request */
@@ -113,12 +113,10 @@ static void ask(struct question *q, const ProtobufCMessage *message)
 {
     static const struct grpc_rpc_handler handler = {.on_message = on_response, .on_done = on_done};
 
-    q->call =
-        grpc_rpc_start(q->cmp->channel, &(struct grpc_rpc_args){.method = q->method,
-                                                                .request = message,
-                                                                .timeout_ns = q->cmp->timeout_ns,
-                                                                .handler = &handler,
-                                                                .user = q});
+    q->call = grpc_rpc_start(q->cmp->channel, &(struct grpc_rpc_args){.method = q->method,
+                                                                      .request = message,
+                                                                      .handler = &handler,
+                                                                      .user = q});
 }
 
 static void ask_hash(struct backup_compare *cmp)
@@ -129,13 +127,6 @@ static void ask_hash(struct backup_compare *cmp)
     ask(&cmp->hash, &query.base);
 }
 
-static const void *await(const struct question *q)
-{
-    while (q->call != NULL)
-        loop_run_once(q->cmp->ctl->loop, 1000);
-    return q->response;
-}
-
 static void forget(struct question *q)
 {
     if (q->call != NULL)
@@ -143,6 +134,21 @@ static void forget(struct question *q)
     forget_response(q);
     grpc_error_fini(&q->error);
     q->error = (struct grpc_error){0};
+}
+
+/* The timeout begins here and not with the call, because nothing is received during the verification. */
+static const void *await(struct question *q)
+{
+    uint64_t began_ns = loop_clock_ns(), timeout_ns = q->cmp->timeout_ns;
+
+    while (q->call != NULL && (timeout_ns == 0 || loop_clock_ns() - began_ns < timeout_ns))
+        loop_run_once(q->cmp->ctl->loop, 100);
+    if (q->call != NULL) {
+        forget(q);
+        q->error = (struct grpc_error){.code = GRPC_DEADLINE_EXCEEDED,
+                                       .message = xstrdup("context deadline exceeded")};
+    }
+    return q->response;
 }
 
 /* ---- the comparison ---- */
@@ -288,7 +294,7 @@ void backup_compare_begin(struct backup_compare *cmp, int64_t revision, uint64_t
 /* A count that has failed beside the download gets a second chance, because the backup depends on it. */
 char *backup_compare_finish(struct backup_compare *cmp, const struct backup_file *f)
 {
-    if (cmp->revision != f->revision || cmp->count.error.code != 0)
+    if (cmp->revision != f->revision || await(&cmp->count) == NULL)
         backup_compare_begin(cmp, f->revision, f->file.image.len);
     cmp->file = f;
     return compare(cmp);

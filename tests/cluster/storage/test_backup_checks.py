@@ -145,6 +145,36 @@ def test_backup_is_compared_although_a_compaction_overtakes_its_download(target)
         expect("another client gets a header, unlike from etcd", first.HasField("header"), False)
 
 
+class Election(Forger):
+    """Announces the file's revision, and fails the first count once the file has been sent."""
+
+    def __init__(self, client):
+        self.revision, self.sent, self.counts = 0, threading.Event(), 0
+        super().__init__(client)
+
+    def snapshot(self, request, context):
+        context.add_callback(self.sent.set)
+        yield pb.SnapshotResponse(header=pb.ResponseHeader(revision=self.revision), blob=self.file).SerializeToString()
+
+    def forward(self, method, request):
+        if method.endswith("/Range") and pb.RangeRequest.FromString(request).count_only:
+            self.counts += 1
+            if self.counts == 1:
+                self.sent.wait(20)
+                raise TimeoutError
+        return super().forward(method, request)
+
+
+def test_backup_repeats_a_count_that_fails_beside_its_download(target):
+    with Cluster(target, 1).start() as cluster, cluster.members[0].client() as c:
+        server = Election(c)
+        server.revision = c.put("key", "value").header.revision
+        server.file = download(c)
+        must(0, "verified", target.program + "ctl", f"--endpoints={server.address}", *PATIENT, "snapshot", "backup",
+             cluster.dir + "/saved", "--min-free-mib=1")
+        expect("the counts", server.counts, 2)
+
+
 def churn(member, stop):
     rng = random.Random(1)
     with member.client() as c:
