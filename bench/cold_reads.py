@@ -74,7 +74,8 @@ def phase(args: argparse.Namespace, cluster: Cluster, reads: str | None) -> tupl
     with evicting(cluster), slow_reads(cluster, args.iops), contextlib.ExitStack() as stack:
         beside = {} if reads is None else stack.enter_context(
             load_beside(cluster, f"{keys} {reads} --rate {args.read_rate} --duration 3600 --until-eof"))
-        puts = load(cluster, f"{keys} --workload put --rate {args.rate} --duration {args.seconds}")
+        with load_beside(cluster, f"{keys} --workload put --rate {args.rate} --duration {args.seconds}") as puts:
+            pass  # Unlike load(), this leaves failed requests to the table.
     return puts, beside
 
 
@@ -95,15 +96,17 @@ def main() -> None:
             for name, reads in READS.items():
                 alone, _ = phase(args, cluster, None)
                 puts, beside = phase(args, cluster, reads)
-                rows[name] = [alone["p99_us"] / 1000, puts["p99_us"] / 1000, puts["p99_us"] / alone["p99_us"], beside["p99_us"] / 1000]
+                rows[name] = [alone["p99_us"] / 1000, puts["p99_us"] / 1000, puts["p99_us"] / alone["p99_us"], beside["p99_us"] / 1000,
+                              sum(sum(figures["errors"].values()) for figures in (alone, puts, beside))]
         return rows
 
     results = rounds.alternate(servers_of(args), args.rounds, measure)
     print(rounds.caption(args.rounds, args.seconds))
-    print_head(["reads", "server"], ["p99 of puts alone", "beside the reads", "ratio", "p99 of the reads"])
+    print_head(["reads", "server"], ["p99 of puts alone", "beside the reads", "ratio", "p99 of the reads", "failed requests"])
     for name in READS:
         for server, side in zip(servers_of(args), results):
-            print_row(name, server.name, *map(rounds.figure, zip(*(rows[name] for rows in side))))
+            *latencies, failed = zip(*(rows[name] for rows in side))
+            print_row(name, server.name, *map(rounds.figure, latencies), str(sum(failed)))
 
 
 if __name__ == "__main__":
