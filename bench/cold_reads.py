@@ -93,6 +93,7 @@ def main() -> None:
         rows = {}
         with running(server, 1, flags="--scrub-interval 0" if server.name != "etcd" else "") as cluster:
             load(cluster, f"--key-space {args.keys} --value-size {args.value_size} --random-values --fill --shuffle --total 1")
+            phase(args, cluster, None)  # What the filling leaves to be written would slow the first puts, and lower the ratio.
             for name, reads in READS.items():
                 alone, _ = phase(args, cluster, None)
                 puts, beside = phase(args, cluster, reads)
