@@ -471,6 +471,8 @@ def main() -> None:
     args = parser.parse_args()
     plan = dataclasses.replace(PLANS[args.scenario],
                                **{name: value for name, _ in overrides if (value := getattr(args, name)) is not None})
+    if plan.compact_every < args.interval:
+        parser.error("--compact-every must not be below --interval, because there is at most one compaction per line")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     with filled(args, plan) as cluster:
         run = run_scenario(args, plan, cluster)
