@@ -9,8 +9,8 @@
 #include "admin/host/system.h"
 #include "lib/survey/survey_run.h"
 #include "lib/util/buf.h"
-#include "lib/util/pod.h"
-#include "lib/util/process_one.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/process/process_one.h"
 #include "lib/util/xmalloc.h"
 
 static const struct ctl_command *const commands[] = {

@@ -2,7 +2,7 @@
 #include "archive/base.h"
 
 #include "archive/segment.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/etcd_buckets.h"
 #include "stored/v2/v2_backup.h"

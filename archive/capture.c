@@ -12,7 +12,7 @@
 #include <unistd.h>
 #include "install_dirs.h"
 #include "lib/util/macros.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 /* Its reasons go to our standard error. */

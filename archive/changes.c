@@ -13,7 +13,7 @@
 #include "lib/offsite/change_stream.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/clock.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 struct changes {

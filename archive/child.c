@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "lib/util/clock.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 
 enum { BACKOFF_SHIFT_MAX = 6, WORDS_MAX = 16 };
 

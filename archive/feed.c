@@ -14,10 +14,10 @@
 #include "lib/etcd/lease_origin.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
-#include "lib/util/crc32c.h"
-#include "lib/util/disk_space.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/hash/crc32c.h"
+#include "lib/util/fs/disk_space.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
 enum {

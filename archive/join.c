@@ -1,7 +1,7 @@
 /* A leader's process has one history. A receipt's name has the leader, so it is seldom read. */
 #include "archive/join.h"
 
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 
 /* An uploader that was absent at the backup has continued a head that names those who were not.
  * That proves only the keys, so it must also have compared the backup's users and v2 keys. */

@@ -7,8 +7,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "lib/stream/pack.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/text.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 

@@ -13,7 +13,7 @@
 #include "archive/provenance.h"
 #include "archive/store/store.h"
 #include "lib/offsite/settings.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/macros.h"
 
 #define LAYOUT_MANIFEST_SUFFIX ".json"

@@ -2,7 +2,7 @@
 #include "archive/layout.h"
 
 #include <inttypes.h>
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { JSON_BYTES_MAX = 1 << 20 };

@@ -3,7 +3,7 @@
 
 #include <assert.h>
 #include "archive/segment.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 
 #define MAGIC BYTES_LIT("conclave leases 1\n")
 

@@ -2,7 +2,7 @@
 #ifndef CONCLAVE_ARCHIVE_LEASE_SET_H
 #define CONCLAVE_ARCHIVE_LEASE_SET_H
 
-#include "lib/util/omap.h"
+#include "lib/util/containers/omap.h"
 
 /* A zeroed one is empty. */
 struct lease_set {

@@ -6,7 +6,7 @@
 
 #include <stdio.h>
 #include "archive/rehearsal/findings.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 static bool is_given_up(const struct timeline *t)

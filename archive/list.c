@@ -9,7 +9,7 @@
 #include "lib/cli/moment.h"
 #include "lib/stream/pack.h"
 #include "lib/stream/plain_file.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* A restore does not fall back from a lost backup to an earlier one, which has earlier users. */

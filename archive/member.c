@@ -8,7 +8,7 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { SILENCE_MS = 10000 }; /* Only a new connection leaves a frozen host behind a shared name. */

@@ -10,7 +10,7 @@
 #include "archive/times.h"
 #include "lib/cli/moment.h"
 #include "lib/offsite/bucket.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* Returns the location without the name of a backup; free(). */

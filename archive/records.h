@@ -4,7 +4,7 @@
 
 #include "archive/base.h"
 #include "archive/segment.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 struct history {
     const struct base *base;

@@ -18,7 +18,7 @@
 #include "lib/loop/loop.h"
 #include "lib/offsite/status.h"
 #include "lib/util/clock.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 enum {

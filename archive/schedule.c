@@ -10,7 +10,7 @@
 #include "lib/log/log.h"
 #include "lib/offsite/authority.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
-#include "lib/util/atomic_file.h"
-#include "lib/util/disk_space.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/disk_space.h"
 #include "lib/util/xmalloc.h"
 
 enum { PENDING_BYTES_MAX = 1 << 20 };

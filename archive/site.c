@@ -5,7 +5,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/offsite/authority.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 
 enum { BUSY_SEGMENT_BYTES = 8 << 20 }; /* Only a member under load fills one so far. */
 

@@ -6,7 +6,7 @@
 #define CONCLAVE_ARCHIVE_TTLS_H
 
 #include "archive/segment.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 struct ttls {
     struct hmap by_id;

@@ -15,9 +15,9 @@
 #include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
 #include "lib/tls/transport.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/macros.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -19,7 +19,7 @@
 #include <stdint.h>
 #include "lib/api/grpc_code.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct grpc_client;
 struct loop;

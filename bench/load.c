@@ -11,7 +11,7 @@
 #include <unistd.h>
 #include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
 enum {

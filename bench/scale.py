@@ -289,7 +289,7 @@ def start(cluster: Cluster, member: int) -> float:
 
 
 def shrink_files(directory: str) -> None:
-    """As the next backup would when it prunes this one (lib/util/gentle_io.h)."""
+    """As the next backup would when it prunes this one (lib/util/fs/gentle_io.h)."""
     for entry in os.scandir(directory):
         for size in range(entry.stat().st_size, 0, -(512 << 10)):
             os.truncate(entry.path, size)

@@ -20,10 +20,10 @@
 #include <unistd.h>
 
 #include "bench/histogram.h"
-#include "lib/util/base64.h"
+#include "lib/util/text/base64.h"
 #include "lib/util/buf.h"
-#include "lib/util/digits.h"
-#include "lib/util/tcp.h"
+#include "lib/util/text/digits.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -13,8 +13,8 @@
 #include <time.h>
 #include <unistd.h>
 #include "ctl/backup_file.h"
-#include "lib/util/gentle_io.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/gentle_io.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 static const char *ending_of(bool lacks_v2)

@@ -12,7 +12,7 @@
 #include "lib/stream/compression.h"
 #include "lib/stream/owner.h"
 #include "lib/util/clock.h"
-#include "lib/util/scratch_dir.h"
+#include "lib/util/fs/scratch_dir.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/etcd_buckets.h"
 

@@ -16,8 +16,8 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "ctl/snapshot_fetch.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/gentle_io.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/gentle_io.h"
 #include "lib/util/xmalloc.h"
 
 enum { FETCHES_MAX = 3, CATCH_UP_US = 100000 };

@@ -13,8 +13,8 @@
 #include "ctl/export_file.h"
 #include "ctl/key_source.h"
 #include "lib/cli/moment.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { WRITE_BYTES = 256 << 10 };

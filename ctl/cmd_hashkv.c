@@ -16,8 +16,8 @@
 #include "ctl/print.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/fields.h"
-#include "lib/util/crc32c.h"
-#include "lib/util/go_text.h"
+#include "lib/util/hash/crc32c.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 

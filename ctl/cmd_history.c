@@ -18,7 +18,7 @@
 #include "lib/cli/moment.h"
 #include "lib/loop/loop.h"
 #include "lib/util/arena.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/xmalloc.h"
 
 enum {

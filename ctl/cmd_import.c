@@ -11,7 +11,7 @@
 #include "lib/cli/ctl_text.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/arena.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 enum {
     BATCH_KEYS = 128, /* the default of max-txn-ops */

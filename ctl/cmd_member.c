@@ -8,7 +8,7 @@
 #include "lib/cli/ctl_text.h"
 #include "ctl/print.h"
 #include "lib/util/buf.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 static uint64_t member_id(const struct ctl_args *a)

@@ -13,8 +13,8 @@
 #include "lib/client/ctl_watch.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
 enum { PAGE_KEYS = 1000, REPORT_MS = 30000, PROBE_MARGIN_NS = 500000000 };

@@ -20,7 +20,7 @@
 #include "ctl/snapshot_fetch.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/buf.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 #define INPUT_HELP "The file may be -, a pipe, or compressed with gzip or zstd."

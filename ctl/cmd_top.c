@@ -14,7 +14,7 @@
 #include "ctl/print_top.h"
 #include "lib/client/v2_http.h"
 #include "lib/loop/loop.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { ROWS_MAX = 50, ERROR_BYTES_MAX = 300 };

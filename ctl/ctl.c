@@ -16,7 +16,7 @@
 #include "install_dirs.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 void ctl_flush(void)

@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "lib/util/buf.h"
-#include "lib/util/dns_srv.h"
+#include "lib/util/net/dns_srv.h"
 #include "lib/util/xmalloc.h"
 
 /* Appends "scheme://host:port" of each record. NULL, or why there is none: free(). */

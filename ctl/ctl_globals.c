@@ -16,7 +16,7 @@
 #include "lib/client/ctl_secure.h"
 #include "lib/loop/loop.h"
 #include "lib/etcd/rpc.pb-c.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 #define STRING(n, u)                                                                               \

@@ -9,8 +9,8 @@
 #include <jansson.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include "lib/util/base64.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/base64.h"
+#include "lib/util/text/utf8.h"
 
 enum {
     CHUNK_BYTES = 64 << 10,

@@ -2,8 +2,8 @@
 #include "ctl/export_file.h"
 
 #include <inttypes.h>
-#include "lib/util/base64.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/base64.h"
+#include "lib/util/text/utf8.h"
 
 /* UTF-8 without control characters, other than tabs and line ends. */
 static bool is_text(struct bytes bytes)

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 
 #include "lib/bbolt/bbolt.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

@@ -3,7 +3,7 @@
 #define CONCLAVE_CTL_FILE_SWEEP_H
 
 #include "ctl/ctl_progress.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 
 struct file_sweep {
     struct bytes image; /* a mapping from the start of the file */

@@ -19,8 +19,8 @@
 #include "lib/etcd/kv_check.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/arena.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
 enum {

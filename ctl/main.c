@@ -8,7 +8,7 @@
 #include "ctl/ctl.h"
 #include "ctl/v2/v2.h"
 #include "lib/loop/loop.h"
-#include "lib/util/process_one.h"
+#include "lib/util/process/process_one.h"
 
 /* Called by the name of one of etcd's tools, the program has that tool's name and version. */
 static struct ctl_help_conf choose_program(bool is_etcdutl, bool api2)

@@ -6,8 +6,8 @@
 #include <string.h>
 
 #include "lib/cli/ctl_text.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/key_prefix.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/cluster/key_prefix.h"
 #include "lib/util/xmalloc.h"
 
 static const struct {

@@ -17,9 +17,9 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
-#include "lib/util/gentle_io.h"
-#include "lib/util/go_text.h"
-#include "lib/util/snapshot_token.h"
+#include "lib/util/fs/gentle_io.h"
+#include "lib/util/text/go_text.h"
+#include "lib/util/cluster/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 

@@ -14,8 +14,8 @@
 #include "lib/client/v2_http.h"
 #include "lib/datadir/names.h"
 #include "lib/http/http_endpoint.h"
-#include "lib/util/hosts.h"
-#include "lib/util/snapshot_token.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/cluster/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 
 enum { TOKEN_BYTES_MAX = 256 };

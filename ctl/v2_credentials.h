@@ -11,7 +11,7 @@ struct grpc_channel;
 
 /* Sends --user as a v2 user, unless the login has given a token. */
 void v2_credentials_offer_user(const struct ctl *c, struct grpc_channel *channel);
-/* Appends the different snapshot tokens of local members of that cluster (lib/util/snapshot_token.h),
+/* Appends the different snapshot tokens of local members of that cluster (lib/util/cluster/snapshot_token.h),
  * each with its NUL. Returns whether it withheld one, because the server at `endpoint` may not be
  * trusted with it. */
 bool v2_credentials_find_tokens(const struct ctl *c, const char *endpoint, uint64_t cluster_id,

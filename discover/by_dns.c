@@ -12,8 +12,8 @@
 
 #include "discover/registry.h"
 #include "lib/util/buf.h"
-#include "lib/util/dns_srv.h"
-#include "lib/util/url_match.h"
+#include "lib/util/net/dns_srv.h"
+#include "lib/util/net/url_match.h"
 #include "lib/util/xmalloc.h"
 
 /* Adds the targets' URLs. The results are those of dns_srv_lookup. */

@@ -10,7 +10,7 @@
 #include <stdint.h>
 #include "lib/conf/conf.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 
 /* The settings, by their names. Texts are "" when not given. */
 struct discover_conf {

@@ -10,7 +10,7 @@
 
 #include "lib/datadir/names.h"
 #include "lib/util/buf.h"
-#include "lib/util/member_id.h"
+#include "lib/util/cluster/member_id.h"
 #include "lib/util/xmalloc.h"
 
 enum { SIZE_MAX_MEMBERS = 100, PAUSE_SHIFT_MAX = 4 };

@@ -12,7 +12,7 @@
 #include "lib/client/v2_json.h"
 #include "lib/client/v2_url.h"
 #include "lib/conf/settings_mask.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 enum {

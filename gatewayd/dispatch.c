@@ -20,7 +20,7 @@
 #include "lib/http/http_access.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 
 enum { LEADERLESS_TIMEOUTS = 3 }; /* etcd: maxNoLeaderCnt */
 #define FENCE_WAIT_NS UINT64_C(30000000000)

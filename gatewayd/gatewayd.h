@@ -13,7 +13,7 @@
 #include "lib/conf/conf.h"
 #include "lib/log/log_pace.h"
 #include "lib/server/server.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct activity;
 struct auth_cache;

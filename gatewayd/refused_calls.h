@@ -7,7 +7,7 @@
 #define CONCLAVE_GATEWAYD_REFUSED_CALLS_H
 
 #include <stdint.h>
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 /* Stands for the deadline of a call that has none, and that may come back after any time. */
 #define CALL_IS_PATIENT UINT64_MAX

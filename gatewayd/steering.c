@@ -14,7 +14,7 @@
 #include "lib/http/http_steer.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -10,7 +10,7 @@
 #include "lib/http/http_steer.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 enum { REFRESH_MS = 5000, ADDRESS_BYTES = 64 };

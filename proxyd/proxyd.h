@@ -11,8 +11,8 @@
 #include "lib/conf/conf.h"
 #include "lib/server/server.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 
 struct daemon;
 struct loop;

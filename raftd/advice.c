@@ -1,15 +1,15 @@
-/* Words the commands that replace or restore this member; see lib/util/advice.h for the rules. */
+/* Words the commands that replace or restore this member; see lib/util/cluster/advice.h for the rules. */
 #include "raftd/advice.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include "lib/datadir/layout.h"
-#include "lib/util/advice.h"
+#include "lib/util/cluster/advice.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/pod.h"
-#include "lib/util/url.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"

@@ -8,7 +8,7 @@
 #include <inttypes.h>
 #include <stdbool.h>
 #include "lib/datadir/names.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 
 struct raftd_members;
 struct raftd_self;

@@ -5,7 +5,7 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 

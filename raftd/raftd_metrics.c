@@ -13,7 +13,7 @@
 #include "lib/metrics/setting_info.h"
 #include "lib/server/limits.h"
 #include "lib/tls/tls.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 #include "lib/proto/gatewayd_raftd.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"

@@ -5,7 +5,7 @@
 #include <string.h>
 #include "lib/log/log.h"
 #include "lib/proto/messages.h"
-#include "lib/util/disk_space.h"
+#include "lib/util/fs/disk_space.h"
 #include "lib/util/macros.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"

@@ -4,7 +4,7 @@
 #include <inttypes.h>
 #include <sys/statvfs.h>
 #include "config.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/consensus/disk.h"
 #include "raftd/identity/identity.h"

@@ -10,7 +10,7 @@
 #include <time.h>
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "raftd/raftd_conf.h"
 
 struct daemon;

@@ -20,7 +20,7 @@
 #include <unistd.h>
 
 #include "lib/datadir/names.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"

@@ -11,7 +11,7 @@
 #include "lib/etcd/txn_checks.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/base64.h"
+#include "lib/util/text/base64.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

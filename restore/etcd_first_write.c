@@ -6,7 +6,7 @@
 
 #include "lib/etcd/fields.h"
 #include "lib/etcd/rpc.pb-c.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

@@ -10,7 +10,7 @@
 
 #include "lib/bbolt/bbolt_format.h"
 #include "lib/bbolt/bbolt_internal.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

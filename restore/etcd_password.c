@@ -3,7 +3,7 @@
 
 #include <string.h>
 #include "lib/util/buf.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "restore/report.h"
 #include "lib/auth/auth_password.h"

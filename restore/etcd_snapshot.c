@@ -14,7 +14,7 @@
 
 #include "lib/datadir/names.h"
 #include "lib/etcd/fields.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

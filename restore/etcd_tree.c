@@ -9,7 +9,7 @@
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "restore/etcd_log.h"

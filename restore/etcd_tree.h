@@ -10,7 +10,7 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "lib/util/omap.h"
+#include "lib/util/containers/omap.h"
 #include "stored/kv/store_members.h"
 #include "stored/v2/v2_store.h"
 

@@ -9,7 +9,7 @@
 
 #include "lib/proto/entry.h"
 #include "lib/proto/v2_auth.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "restore/etcd_members.h"

@@ -12,7 +12,7 @@
 #include "lib/datadir/names.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"

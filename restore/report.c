@@ -4,7 +4,7 @@
 #include <stdbool.h>
 #include <stdio.h>
 #include "lib/util/buf.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 
 static bool is_json;

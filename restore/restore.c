@@ -15,13 +15,13 @@
 #include "lib/stream/plain_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_id.h"
+#include "lib/util/cluster/member_id.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/boot_cluster.h"
 #include "restore/member_build.h"
 #include "restore/member_export.h"
 #include "restore/scratch.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 
 enum { FIRST_TERM = 1 /* as etcd's restore */ };
 

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "lib/util/macros.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 
 /* Passes the blocked `signals` on to the child, and returns its status. */
 static int wait_for(pid_t child, const sigset_t *signals)

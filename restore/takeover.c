@@ -29,7 +29,7 @@
 #include "restore/report.h"
 #include "restore/scratch.h"
 #include "restore/takeover_internal.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "stored/kv/etcd_buckets.h"
 #include "stored/kv/kv.h"
 #include "stored/lease_table/lease_table.h"

@@ -14,7 +14,7 @@
 #include "lib/datadir/layout.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 
 static char *in(const char *dir, const char *name)
 {

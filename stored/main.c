@@ -8,7 +8,7 @@
 #include "lib/datadir/member_files.h"
 #include "stored/state/state.h"
 #include "stored/stored.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 
 struct stored_process {
     struct stored stored;

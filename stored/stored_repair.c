@@ -9,7 +9,7 @@
 #include "lib/log/log.h"
 #include "lib/proto/messages.h"
 #include "lib/util/macros.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/store_members.h"

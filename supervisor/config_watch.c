@@ -2,8 +2,8 @@
 #include "supervisor/config_watch.h"
 
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
-#include "lib/util/small_file.h"
+#include "lib/util/hash/sha256.h"
+#include "lib/util/fs/small_file.h"
 
 enum { FILE_BYTES_MAX = 2 << 20 }; /* more than the settings accept */
 

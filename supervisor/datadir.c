@@ -21,11 +21,11 @@
 #include <unistd.h>
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/datadir/format.h"
 #include "lib/datadir/member_files.h"
 #include "lib/datadir/uncompared.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/takeover.h"
 

@@ -19,7 +19,7 @@
 #include <unistd.h>
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/daemons.h"
 #include "lib/settings/settings.h"

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/util/process_one.h"
+#include "lib/util/process/process_one.h"
 #include "supervisor/systemd/notify.h"
 
 enum {

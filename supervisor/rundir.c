@@ -20,7 +20,7 @@
 #include "lib/tls/tls.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/snapshot_token.h"
+#include "lib/util/cluster/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 
 /* Builds that held no lock made "conclave-XXXXXX": such a name never matches. */

@@ -8,8 +8,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/datadir.h"
 #include "lib/settings/settings.h"

@@ -7,7 +7,7 @@
 #include <unistd.h>
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings.h"
 

@@ -13,7 +13,7 @@
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/trust/renumber.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 

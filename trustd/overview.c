@@ -2,7 +2,7 @@
 #include <time.h>
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 #include "trustd/trustd.h"
 
 static bool is_silent(const struct trustd *t, const char *id, const json_t *host)

@@ -5,7 +5,7 @@
 #include <time.h>
 #include "lib/log/log.h"
 #include "lib/trust/presence.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 

@@ -17,8 +17,8 @@
 #include "lib/tls/tls.h"
 #include "lib/trust/files.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
-#include "lib/util/tcp.h"
+#include "lib/util/containers/list.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 

@@ -7,7 +7,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "admin/host/system.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 
 char *path_existing_part(const char *path)

@@ -12,7 +12,7 @@
 #include "admin/host/system.h"
 #include "lib/etcd/adopt_note.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum {

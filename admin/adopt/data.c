@@ -18,7 +18,7 @@
 #include "admin/host/config.h"
 #include "admin/host/system.h"
 #include "lib/datadir/member_files.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 enum { COPY_STEP_BYTES = 64 << 20, SETTINGS_BYTES = 1 << 20 };

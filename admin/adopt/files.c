@@ -11,7 +11,7 @@
 #include "admin/adopt/access.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -9,7 +9,7 @@
 #include "admin/adopt/return_vote.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define AGAIN                                                                                      \

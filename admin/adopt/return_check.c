@@ -11,9 +11,9 @@
 #include "admin/host/config.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/same_file.h"
-#include "lib/util/small_file.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/fs/same_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 #define ETCD_DEFAULT_QUOTA (INT64_C(2) << 30)

@@ -10,7 +10,7 @@
 #define CONCLAVE_ADMIN_ADOPT_RETURN_DIGEST_H
 
 #include <stdint.h>
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 
 struct snapshot_file;
 

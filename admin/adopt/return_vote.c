@@ -3,7 +3,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/trust/call.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 
 enum { READ_TIMEOUT_MS = 2000, WRITE_TIMEOUT_MS = 10000 };
 

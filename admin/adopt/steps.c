@@ -22,8 +22,8 @@
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/tree.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 #define DROP_IN "/etc/systemd/system/conclave.service.d/adopted.conf"

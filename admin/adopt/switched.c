@@ -7,8 +7,8 @@
 #include "admin/host/system.h"
 #include "lib/datadir/names.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/advice.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -15,8 +15,8 @@
 #include "admin/adopt/memory_hold.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/small_file.h"
-#include "lib/util/text.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 const char *words_next(const struct buf *words, const char *word)

@@ -5,7 +5,7 @@
 #include "admin/cli/output.h"
 #include "admin/offsite/access.h"
 #include "lib/cli/ctl_text.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 static int run_prune(const struct managed *m, const json_t *settings, const char *name,

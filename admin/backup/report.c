@@ -7,8 +7,8 @@
 #include "admin/offsite/access.h"
 #include "lib/cli/moment.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/pod.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { REHEARSAL_INTERVAL_MS = 256000 }; /* at the period that the unit has */

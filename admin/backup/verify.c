@@ -12,9 +12,9 @@
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
 #include "lib/trust/registry.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/pod.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/process/pod.h"
 
 static int build_member(const struct restore_source *source, const char *dir)
 {

@@ -10,7 +10,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/cli/ctl_text.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 char *authority_dir(const struct ctl_args *args, bool needs_member)

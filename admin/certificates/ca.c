@@ -5,7 +5,7 @@
 #include "admin/cluster/removal.h"
 #include "admin/host/system.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { POLL_MS = 300 };

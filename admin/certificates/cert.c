@@ -7,12 +7,12 @@
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/call.h"
 #include "lib/trust/host.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/small_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 enum { AUTH_CALL_MS = 3000 };

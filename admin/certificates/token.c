@@ -4,7 +4,7 @@
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 

@@ -9,8 +9,8 @@
 #include <time.h>
 #include <unistd.h>
 #include "lib/util/buf.h"
-#include "lib/util/go_text.h"
-#include "lib/util/pod.h"
+#include "lib/util/text/go_text.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { WAITING_REPEAT_S = 10 };

@@ -8,7 +8,7 @@
 #include "lib/proto/removal.h"
 #include "lib/trust/call.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 

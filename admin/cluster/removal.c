@@ -4,7 +4,7 @@
 #include "admin/cli/output.h"
 #include "lib/trust/host.h"
 #include "lib/util/buf.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { NAMES_SHOWN = 10, OVERVIEW_MS = 5000 };

@@ -6,7 +6,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/address.h"
 #include "admin/host/system.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/presence.h"
 #include "lib/util/xmalloc.h"
 

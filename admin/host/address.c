@@ -9,8 +9,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "admin/cli/output.h"
-#include "lib/util/tcp.h"
-#include "lib/util/url.h"
+#include "lib/util/net/tcp.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* The only IPv4 address of the list, or without any its only address. */

@@ -4,7 +4,7 @@
 
 #include <jansson.h>
 #include "lib/trust/token.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 
 /* The address from which this host reaches the token's members. Without a token: its only address,
  * or that of the interface with the default route. IPv4 is preferred. */

@@ -8,9 +8,9 @@
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "lib/offsite/status.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/pod.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 #define DROP_IN "/etc/systemd/system/conclave.service.d/data-dir.conf"

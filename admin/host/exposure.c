@@ -7,8 +7,8 @@
 #include "admin/host/system.h"
 #include "lib/offsite/profiles.h"
 #include "lib/trust/files.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/same_file.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 
 #define UNIT_INSTANCES "conclave@*.service"

@@ -8,8 +8,8 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/hosts.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/cluster/hosts.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 

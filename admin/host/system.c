@@ -16,9 +16,9 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "install_dirs.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/pod.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 #define LOCK_FILE "/run/conclave-admin.lock"

@@ -12,7 +12,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/datadir/layout.h"
-#include "lib/util/advice.h"
+#include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
 
 static int read_lifetime(const struct ctl_args *args, int64_t *ret_s)

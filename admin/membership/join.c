@@ -21,9 +21,9 @@
 #include "admin/host/exposure.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/small_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 /* A token whose members do not respond at all is usually wrong, so that wait is short by default. */

@@ -16,7 +16,7 @@
 #include "admin/host/system.h"
 #include "lib/offsite/status.h"
 #include "lib/trust/files.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE_ADVICE "To leave without the cluster's consent, run `conclave leave --force`"

@@ -13,9 +13,9 @@
 #include "lib/offsite/settings.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/tree.h"
-#include "lib/util/url.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/fs/tree.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* While it exists, conclave-first-backup.path makes no backup when a standby is promoted. */

@@ -8,7 +8,7 @@
 #include "admin/host/config.h"
 #include "lib/cli/ctl_flags.h"
 #include "lib/trust/host.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 
 #define MANAGED_FLAG_TEXT(flag, text)                                                              \
     {                                                                                              \

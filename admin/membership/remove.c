@@ -9,7 +9,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* A host asks every five seconds, and shows its new certificate the next time. */

@@ -17,9 +17,9 @@
 #include "admin/membership/quorum.h"
 #include "lib/trust/files.h"
 #include "lib/trust/presence.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/text.h"
-#include "lib/util/url.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/text/text.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* A member counts a silent connection for five seconds. */

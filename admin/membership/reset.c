@@ -7,7 +7,7 @@
 #include "admin/cluster/cluster.h"
 #include "admin/cluster/standing.h"
 #include "admin/membership/leave.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { OVERVIEW_MS = 3000 };

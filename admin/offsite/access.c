@@ -9,9 +9,9 @@
 #include "lib/offsite/bucket.h"
 #include "lib/stream/keys.h"
 #include "lib/trust/files.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/pod.h"
-#include "lib/util/text.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { WORDS_MAX = 32 };

@@ -10,8 +10,8 @@
 #include "lib/stream/owner.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/pod.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum { ASK_MS = 3000 };

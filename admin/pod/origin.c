@@ -9,8 +9,8 @@
 #include "lib/cli/moment.h"
 #include "lib/offsite/status.h"
 #include "lib/util/clock.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/text.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 static char *path_of(const struct admin_settings *s)

@@ -11,8 +11,8 @@
 #include "admin/host/system.h"
 #include "lib/datadir/names.h"
 #include "lib/datadir/rescue_request.h"
-#include "lib/util/pod.h"
-#include "lib/util/text.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* The container ends with its member, so kubectl would report this command as killed. */

@@ -12,7 +12,7 @@
 #include "admin/offsite/mark.h"
 #include "lib/offsite/status.h"
 #include "lib/util/clock.h"
-#include "lib/util/process_one.h"
+#include "lib/util/process/process_one.h"
 #include "lib/util/xmalloc.h"
 
 #define SETTINGS_FILE ADMIN_TRUST_DIR "/" OFFSITE_SETTINGS_FILE

@@ -10,7 +10,7 @@
 #include "admin/membership/managed.h"
 #include "lib/survey/causes.h"
 #include "lib/trust/presence.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 
 enum { LOOK_MS = 3000 };
 

@@ -9,9 +9,9 @@
 #include "admin/host/system.h"
 #include "lib/cli/password.h"
 #include "lib/client/request.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/pod.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 
 enum { TIMEOUT_MS = 30000, HTTP_OK = 200, HTTP_NOT_FOUND = 404 };

@@ -19,7 +19,7 @@
 #include "admin/host/yaml_edit.h"
 #include "lib/util/clock.h"
 #include "lib/trust/presence.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 #define FORCE "force-new-cluster"

@@ -25,7 +25,7 @@
 #include "lib/offsite/settings.h"
 #include "lib/stream/owner.h"
 #include "lib/trust/files.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* The check restores the file in memory, so a bad one is found while the member still serves. */

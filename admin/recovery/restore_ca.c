@@ -14,7 +14,7 @@
 #include "lib/trust/files.h"
 #include "lib/trust/registry.h"
 #include "lib/util/buf.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 bool restore_ca_is_unused(const struct managed *m)

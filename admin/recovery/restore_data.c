@@ -21,8 +21,8 @@
 #include "admin/host/system.h"
 #include "lib/datadir/layout.h"
 #include "lib/datadir/member_files.h"
-#include "lib/util/text.h"
-#include "lib/util/tree.h"
+#include "lib/util/text/text.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 

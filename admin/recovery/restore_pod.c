@@ -12,8 +12,8 @@
 #include "lib/cli/moment.h"
 #include "lib/datadir/layout.h"
 #include "lib/util/clock.h"
-#include "lib/util/go_text.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/go_text.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { LOOK_MS = 2000 };

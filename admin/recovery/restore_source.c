@@ -21,8 +21,8 @@
 #include "lib/stream/plain_file.h"
 #include "lib/trust/authority.h"
 #include "lib/trust/files.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { FETCH_EXIT_USAGE = 2, FETCH_EXIT_NOTHING = 3 };

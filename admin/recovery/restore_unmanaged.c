@@ -21,7 +21,7 @@
 #include "lib/cli/moment.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 static const char usage[] =

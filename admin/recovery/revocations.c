@@ -10,7 +10,7 @@
 #include "lib/trust/registry.h"
 #include "lib/survey/pool.h"
 #include "lib/util/buf.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 char *revocations_recall(const struct managed *m, const char *expel)

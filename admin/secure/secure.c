@@ -9,10 +9,10 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
-#include "lib/util/hosts.h"
-#include "lib/util/small_file.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { SEARCH_MS = 2000, TOKEN_TTL_S = 24 * 3600 };

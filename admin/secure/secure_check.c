@@ -8,8 +8,8 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/address.h"
 #include "admin/host/system.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/url.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* ---- this host ---- */

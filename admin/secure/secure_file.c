@@ -15,11 +15,11 @@
 #include "admin/host/yaml_edit.h"
 #include "lib/conf/settings_table.h"
 #include "lib/trust/call.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
-#include "lib/util/hosts.h"
-#include "lib/util/text.h"
-#include "lib/util/url.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/text/text.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* A local proxy would let in programs that have no certificate. The remark tells this value from

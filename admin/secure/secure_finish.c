@@ -11,10 +11,10 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
-#include "lib/util/hosts.h"
-#include "lib/util/text.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 #define BACKUP_ENVIRONMENT "/etc/conclave/backup.env"

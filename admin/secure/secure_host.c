@@ -13,8 +13,8 @@
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
-#include "lib/util/hosts.h"
-#include "lib/util/url.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 enum { REQUEST_MS = 3000 };

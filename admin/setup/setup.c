@@ -18,7 +18,7 @@
 #include "admin/setup/setup_file.h"
 #include "lib/datadir/layout.h"
 #include "lib/settings/drift.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 #include "lib/settings/settings.h"
 
 static const char usage[] =

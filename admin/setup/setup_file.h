@@ -4,7 +4,7 @@
 
 #include <stdbool.h>
 #include "lib/util/buf.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 
 struct setup {
     struct hosts hosts;

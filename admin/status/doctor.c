@@ -19,9 +19,9 @@
 #include "lib/survey/report.h"
 #include "lib/survey/visit.h"
 #include "lib/trust/way_back.h"
-#include "lib/util/tcp.h"
-#include "lib/util/text.h"
-#include "lib/util/url.h"
+#include "lib/util/net/tcp.h"
+#include "lib/util/text/text.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 enum { EXIT_BAD_FLAG = 128 }; /* as conclavectl doctor; 1 and 2 are verdicts */

@@ -7,10 +7,10 @@
 #include <stdlib.h>
 #include <string.h>
 #include "admin/status/status_listed.h"
-#include "lib/util/hosts.h"
-#include "lib/util/pod.h"
-#include "lib/util/text.h"
-#include "lib/util/url.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/text/text.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 #define UNLISTED "the file does not list the member "

@@ -7,7 +7,7 @@
 #include "admin/adopt/return.h"
 #include "admin/host/system.h"
 #include "lib/conf/settings_table.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* ---- the unit's sandbox ---- */

@@ -12,8 +12,8 @@
 #include "lib/survey/survey_json.h"
 #include "lib/survey/verdict.h"
 #include "lib/util/buf.h"
-#include "lib/util/pod.h"
-#include "lib/util/progress_text.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/text/progress_text.h"
 #include "lib/util/xmalloc.h"
 
 enum { COLUMNS = 7, PROBLEMS_SHOWN = 6, NAMES_SHOWN = 8 };

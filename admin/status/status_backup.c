@@ -7,7 +7,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <time.h>
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 /* The value of the file's last line that begins with BACKUP_DIR=, or NULL; free(). */

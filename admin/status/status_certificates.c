@@ -8,7 +8,7 @@
 #include "admin/status/status_problems.h"
 #include "lib/survey/causes.h"
 #include "lib/tls/tls.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/xmalloc.h"
 

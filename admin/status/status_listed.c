@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* `secure` changes the scheme in the file and in the cluster at different times. */

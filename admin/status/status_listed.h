@@ -4,7 +4,7 @@
 
 #include <jansson.h>
 #include "admin/status/status_survey.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 
 bool status_shares_url(const struct url_list *texts, const struct texts *urls);
 /* NULL if no member has one of these peer URLs. */

@@ -13,8 +13,8 @@
 #include "lib/survey/causes.h"
 #include "lib/survey/verdict.h"
 #include "lib/trust/files.h"
-#include "lib/util/pod.h"
-#include "lib/util/url.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 char *status_proxy_problem(const struct host_survey *s)

@@ -19,8 +19,8 @@
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
 #include "lib/datadir/member_files.h"
-#include "lib/util/pod.h"
-#include "lib/util/url.h"
+#include "lib/util/process/pod.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000, TIMEOUT_MS_MAX = 600000, GRACE_MS = 2000 };

@@ -3,8 +3,8 @@
 
 #include <stdio.h>
 #include <stdlib.h>
-#include "lib/util/crc32c.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/hash/crc32c.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define FIELD(field)                                                                               \

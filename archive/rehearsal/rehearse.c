@@ -12,7 +12,7 @@
 #include "archive/rehearsal/scrub.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/clock.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 
 /* Retention removes a backup before its segments, so this tells its work from a loss. */
 static int check_retention(struct rehearsal *x, struct io_error *e)

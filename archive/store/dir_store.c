@@ -20,8 +20,8 @@
 #include "lib/offsite/settings.h"
 #include "lib/stream/owner.h"
 #include "lib/stream/plain_file.h"
-#include "lib/util/gentle_io.h"
-#include "lib/util/text.h"
+#include "lib/util/fs/gentle_io.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 #define PARTIAL ".partial-"

@@ -13,7 +13,7 @@
 #include "archive/store/outage.h"
 #include "archive/store/xml.h"
 #include "lib/util/clock.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 enum {

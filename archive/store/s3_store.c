@@ -9,8 +9,8 @@
 #include "archive/store/backend.h"
 #include "archive/store/s3_client.h"
 #include "archive/store/xml.h"
-#include "lib/util/go_text.h"
-#include "lib/util/text.h"
+#include "lib/util/text/go_text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { PART_BYTES = 8 << 20, PARTS_MAX = 10000 };

@@ -5,8 +5,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "archive/store/backend.h"
-#include "lib/util/text.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/text.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 
 #define HOST_LABEL "abcdefghijklmnopqrstuvwxyz0123456789-"

@@ -6,7 +6,7 @@
 #include <strings.h>
 #include "archive/store/backend.h"
 #include "lib/offsite/settings.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/xmalloc.h"
 
 struct store_options settings_store_options(const struct offsite_settings *s)

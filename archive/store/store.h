@@ -12,7 +12,7 @@
 
 #include <stdatomic.h>
 #include "lib/stream/source.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 
 /* Strings are copied, and "" counts as NULL. */
 struct store_options {

@@ -2,8 +2,8 @@
 #include "archive/store/xml.h"
 
 #include <stdlib.h>
-#include "lib/util/text.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/text.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 
 static const struct {

@@ -6,7 +6,7 @@
 #define CONCLAVE_CTL_AUDIT_COVERAGE_H
 
 #include "lib/util/buf.h"
-#include "lib/util/omap.h"
+#include "lib/util/containers/omap.h"
 
 struct coverage_gap {
     int64_t first, last;

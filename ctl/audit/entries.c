@@ -9,7 +9,7 @@
 #include <time.h>
 #include <xxhash.h>
 #include "lib/http/http_path.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 /* A line is written when its response is, which is not exactly in the order of the revisions. */

@@ -6,7 +6,7 @@
 #include "ctl/key_range.h"
 #include "lib/cli/moment.h"
 #include "lib/util/arena.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 enum truth { NO, MAYBE, YES };
 

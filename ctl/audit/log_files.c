@@ -17,7 +17,7 @@
 #include "lib/audit/target.h"
 #include "lib/settings/settings.h"
 #include "lib/stream/compression.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { LINE_BYTES_MAX = 1 << 20 }; /* A server's longest has about 80 KiB. */

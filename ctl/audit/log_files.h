@@ -4,7 +4,7 @@
 #define CONCLAVE_CTL_AUDIT_LOG_FILES_H
 
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 /* The caller sets the first three fields, and zeroes the others. */
 struct log_files {

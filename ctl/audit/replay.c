@@ -5,7 +5,7 @@
 #include "ctl/audit/replay.h"
 
 #include <stdlib.h>
-#include "lib/util/omap.h"
+#include "lib/util/containers/omap.h"
 #include "lib/util/xmalloc.h"
 
 /* A wanted key that some entry puts. */

@@ -13,7 +13,7 @@
 #include "lib/http/http.h"
 #include "lib/http/http_path.h"
 #include "lib/loop/loop.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 struct endpoint {

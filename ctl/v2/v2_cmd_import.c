@@ -20,7 +20,7 @@
 #include "ctl/v2/v2_keys.h"
 #include "lib/client/v2_url.h"
 #include "lib/loop/loop.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 enum {

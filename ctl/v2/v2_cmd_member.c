@@ -5,7 +5,7 @@
 #include "ctl/v2/v2.h"
 #include "ctl/v2/v2_members.h"
 #include "lib/cli/ctl_text.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 static void members_or_fail(struct v2_client *client, const char *what, struct v2_member_list *ret)

@@ -6,7 +6,7 @@
 #include "ctl/v2/v2.h"
 #include "ctl/v2/v2_auth.h"
 #include "lib/cli/password.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 
 static const char *name_of(const struct ctl_args *a)

@@ -7,7 +7,7 @@
 #ifndef CONCLAVE_GATEWAYD_ACTIVITY_COUNTERS_H
 #define CONCLAVE_GATEWAYD_ACTIVITY_COUNTERS_H
 
-#include "lib/util/heavy_hitters.h"
+#include "lib/util/containers/heavy_hitters.h"
 
 struct activity;
 struct buf;

@@ -15,7 +15,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/server/json_switch.h"
 #include "lib/server/request.h"
-#include "lib/util/key_prefix.h"
+#include "lib/util/cluster/key_prefix.h"
 #include "lib/util/xmalloc.h"
 
 enum { ROWS_PER_COLUMN = 50 };

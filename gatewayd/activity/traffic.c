@@ -9,7 +9,7 @@
 #include "lib/http/http_path.h"
 #include "lib/server/call.h"
 #include "lib/server/client.h"
-#include "lib/util/key_prefix.h"
+#include "lib/util/cluster/key_prefix.h"
 
 enum { HEALTH_CHECK_BYTES_MAX = 256, WAITED_DIGITS_MAX = 6 };
 

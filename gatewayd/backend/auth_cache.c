@@ -9,9 +9,9 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 
 enum {

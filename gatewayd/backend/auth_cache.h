@@ -10,7 +10,7 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/member_state.h"
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct auth_cache;
 struct auth_entry;

@@ -6,7 +6,7 @@
 #include "gatewayd/backend/auth_cache.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/passive.h"
-#include "lib/util/base64.h"
+#include "lib/util/text/base64.h"
 
 bool auth_read_basic(struct bytes header, struct buf *ret)
 {

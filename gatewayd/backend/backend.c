@@ -20,7 +20,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/server/client.h"
 #include "lib/server/limits.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 

@@ -29,7 +29,7 @@
 #include "lib/proto/messages.h"
 #include "lib/server/budget.h"
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct backend;
 struct backend_call;

@@ -8,7 +8,7 @@
 #include "lib/proto/entry.h"
 #include "lib/server/request.h"
 #include "lib/server/server.h"
-#include "lib/util/member_id.h"
+#include "lib/util/cluster/member_id.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 

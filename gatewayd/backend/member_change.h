@@ -8,7 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/buf.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 
 struct backend;
 struct server_conf;

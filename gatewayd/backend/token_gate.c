@@ -6,7 +6,7 @@
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/token.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

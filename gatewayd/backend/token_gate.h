@@ -13,7 +13,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct backend;
 struct backend_call;

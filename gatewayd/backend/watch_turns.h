@@ -11,8 +11,8 @@
 
 #include <stdbool.h>
 #include <stdint.h>
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 
 enum { WATCH_TURNS_BUDGET = 256 << 10 }; /* up to a millisecond */
 

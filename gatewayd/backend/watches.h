@@ -20,7 +20,7 @@
 #include "gatewayd/backend/backend.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct large_place;
 struct loop;

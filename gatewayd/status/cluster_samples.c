@@ -13,7 +13,7 @@
 #include "lib/http/http_path.h"
 #include "lib/server/request.h"
 #include "lib/util/clock.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 enum {

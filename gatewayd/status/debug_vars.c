@@ -14,7 +14,7 @@
 #include "lib/json/json_string.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 enum { RAFTD_WAIT_MS = 1000 };

@@ -11,7 +11,7 @@
 #include "lib/api/errors.h"
 #include "lib/etcd/fields.h"
 #include "lib/server/request.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 

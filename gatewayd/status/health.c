@@ -18,7 +18,7 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/disk_space.h"
+#include "lib/util/fs/disk_space.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 

@@ -13,7 +13,7 @@
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/metrics/setting_info.h"
 #include "lib/server/json_switch.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/wire/wire.h"
 
 static void put_cluster(const struct proto_raft_status *raft, struct buf *b)

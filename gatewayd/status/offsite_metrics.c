@@ -6,7 +6,7 @@
 #include "lib/metrics/metrics.h"
 #include "lib/offsite/status.h"
 #include "lib/util/buf.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 
 static void put_number(struct buf *b, const char *name, const char *help, int64_t number)

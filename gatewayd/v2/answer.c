@@ -8,8 +8,8 @@
 #include "gatewayd/v2/v2.h"
 #include "lib/http/http_server.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/digits.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/digits.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 
 /* ---- headers ---- */

@@ -3,8 +3,8 @@
 #include <errno.h>
 #include <string.h>
 #include "lib/http/http_path.h"
-#include "lib/util/go_text.h"
-#include "lib/util/text.h"
+#include "lib/util/text/go_text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 static const char *const names[FORM_NAME_COUNT] = {

@@ -18,7 +18,7 @@
 #include "lib/json/json_codec.h"
 #include "lib/log/log.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

@@ -7,7 +7,7 @@
 #include "lib/proto/append_stats.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/clock.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 

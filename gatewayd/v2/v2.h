@@ -15,7 +15,7 @@
 #include "lib/http/http.h"
 #include "lib/proto/v2.h"
 #include "lib/util/buf.h"
-#include "lib/util/digits.h"
+#include "lib/util/text/digits.h"
 
 struct gatewayd;
 struct http_req;

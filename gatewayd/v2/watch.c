@@ -22,7 +22,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/budget.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

@@ -3,7 +3,7 @@
 
 #include <stdlib.h>
 #include "lib/etcd/fields.h"
-#include "lib/util/bytes_array.h"
+#include "lib/util/containers/bytes_array.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 

@@ -28,7 +28,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/loop/loop.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"

@@ -21,7 +21,7 @@
 #include "lib/log/log.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
-#include "lib/util/snapshot_token.h"
+#include "lib/util/cluster/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"

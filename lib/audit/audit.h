@@ -11,7 +11,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct audit;
 struct audit_effects;

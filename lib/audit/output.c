@@ -11,7 +11,7 @@
 
 #include "lib/audit/target.h"
 #include "lib/log/log_pump.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 void audit_output_init(struct audit_output *o, const char *path, bool syncs)

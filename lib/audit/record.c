@@ -1,8 +1,8 @@
 /* See record.h. It runs for each write, so it uses neither printf nor a JSON library. */
 #include "lib/audit/record.h"
 
-#include "lib/util/digits.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/digits.h"
+#include "lib/util/text/utf8.h"
 
 enum { SUMMARY_KEYS_MAX = 4 };
 

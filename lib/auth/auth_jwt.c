@@ -17,7 +17,7 @@
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_mask.h"
 #include "lib/util/macros.h"
-#include "lib/util/pem.h"
+#include "lib/util/text/pem.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -10,9 +10,9 @@
 #include <unistd.h>
 
 #include "lib/util/buf.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 

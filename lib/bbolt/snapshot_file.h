@@ -11,7 +11,7 @@
 #include <stdint.h>
 #include "lib/bbolt/bbolt.h"
 #include "lib/util/bytes.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 
 enum { SNAPSHOT_HASH_BYTES = SHA256_BYTES, SNAPSHOT_BLOCK_BYTES = 512 };
 

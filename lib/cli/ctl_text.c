@@ -5,10 +5,10 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
-#include "lib/util/base64.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/base64.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 
 /* The rune at p and its length; 0 length: not UTF-8. */

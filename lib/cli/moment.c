@@ -14,8 +14,8 @@
 #include <sys/stat.h>
 #include <time.h>
 #include "lib/util/macros.h"
-#include "lib/util/pasted.h"
-#include "lib/util/text.h"
+#include "lib/util/text/pasted.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { DAY_S = 24 * 60 * 60, OFFSET_HOURS_MAX = 23, AGO_DIGITS_MAX = 9, UNIX_DIGITS = 10 };

@@ -5,7 +5,7 @@
 #include <string.h>
 #include <unistd.h>
 #include "lib/tls/tls.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 /* In the words of the one who opens them; what is wrong inside is the TLS library's to say. */

@@ -11,8 +11,8 @@
 #include "lib/loop/lookup.h"
 #include "lib/loop/loop.h"
 #include "lib/tls/tls.h"
-#include "lib/util/dns_srv.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/dns_srv.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 enum { PATIENCE_MS = 5000 }; /* for one address to answer */

@@ -12,8 +12,8 @@
 #include <string.h>
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
-#include "lib/util/base64.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/base64.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 enum { TURN_NS_MAX = 1000000000 };

@@ -7,7 +7,7 @@
 #include "lib/conf/settings_table.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 /* Images of etcd define variables of their own, such as ETCD_ROOT_PASSWORD. */

@@ -7,7 +7,7 @@
 #include <string.h>
 #include <strings.h>
 #include <yaml.h>
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

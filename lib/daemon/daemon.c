@@ -35,8 +35,8 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
-#include "lib/util/processors.h"
+#include "lib/util/containers/list.h"
+#include "lib/util/process/processors.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -1,7 +1,7 @@
 /* The shell commands that move a member's files; layout.h declares them. */
 #include <stdlib.h>
 #include "lib/datadir/layout.h"
-#include "lib/util/advice.h"
+#include "lib/util/cluster/advice.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

@@ -8,11 +8,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/datadir/names.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/buf.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 static const char *const origins[ORIGIN_COUNT] = {"unknown", "bootstrap", "migration",

@@ -15,7 +15,7 @@
 #include "lib/datadir/predecessors.h"
 #include "lib/datadir/uncompared.h"
 #include "lib/util/macros.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -9,10 +9,10 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "lib/util/atomic_file.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 /* Older releases read the first line and ignore the checksum after it. Returns that line's length. */

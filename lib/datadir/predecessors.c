@@ -4,9 +4,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { BRIEF_S = 600 }; /* twice the longest pause of a kubelet between two starts */

@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <time.h>
 #include "lib/datadir/names.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 /* The other members may regain a quorum meanwhile, so this is little more than the five minutes for

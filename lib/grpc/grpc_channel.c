@@ -19,8 +19,8 @@
 #include "lib/loop/loop.h"
 #include "lib/etcd/rpc.pb-c.h"
 #include "lib/util/buf.h"
-#include "lib/util/go_text.h"
-#include "lib/util/list.h"
+#include "lib/util/text/go_text.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

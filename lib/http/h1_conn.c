@@ -13,7 +13,7 @@
 #include <assert.h>
 #include <errno.h>
 #include <stdlib.h>
-#include "lib/util/digits.h"
+#include "lib/util/text/digits.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -1,7 +1,7 @@
 #include "lib/http/h1_message.h"
 
 #include <assert.h>
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 
 enum {
     CHUNK_DIGITS_MAX = 15, /* 2^60 bytes: no sum of them overflows */

@@ -10,7 +10,7 @@
 #include <assert.h>
 #include <stdlib.h>
 #include "lib/http/http_internal.h"
-#include "lib/util/digits.h"
+#include "lib/util/text/digits.h"
 #include "lib/util/xmalloc.h"
 
 enum {

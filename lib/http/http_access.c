@@ -6,7 +6,7 @@
 #include "lib/http/http_server.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 /* True when `item` is an element of the comma list, or the list is "*" or empty. */

@@ -18,7 +18,7 @@
 #include <string.h>
 #include <sys/un.h>
 #include <unistd.h>
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 enum { CONNECT_MS_DEFAULT = 5000, HEADER_BYTES_DEFAULT = 65536 };

@@ -8,7 +8,7 @@
 #include <string.h>
 #include <sys/socket.h>
 #include "lib/util/macros.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 /* "unix://PATH", "unix:PATH" and the same with TLS. False: something else. */

@@ -23,8 +23,8 @@
 #include "lib/loop/loop.h"
 #include "lib/tls/transport.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 
 struct h2_block;
 struct http_conn;

@@ -2,9 +2,9 @@
 
 #include <errno.h>
 #include <string.h>
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 
 /* ---- escapes ---- */
 

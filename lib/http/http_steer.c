@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/loop/loop.h"
-#include "lib/util/crc32c.h"
-#include "lib/util/tcp.h"
+#include "lib/util/hash/crc32c.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -5,9 +5,9 @@
 #include <openssl/evp.h>
 #include <string.h>
 
-#include "lib/util/base64.h"
+#include "lib/util/text/base64.h"
 #include "lib/util/macros.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 #include "lib/wire/wire.h"
 
 enum {

@@ -6,7 +6,7 @@
 #include "lib/http/http_server.h"
 #include "lib/http/websocket.h"
 #include "lib/util/macros.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 
 static const struct bytes bearer = BYTES_LIT("Bearer");
 

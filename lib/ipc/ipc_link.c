@@ -31,7 +31,7 @@
 #include "lib/ipc/ipc_ring.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -14,8 +14,8 @@
 #include "lib/json/json_numbers.h"
 #include "lib/json/json_scan.h"
 #include "lib/json/json_string.h"
-#include "lib/util/base64.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/base64.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 

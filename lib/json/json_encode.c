@@ -8,8 +8,8 @@
 #include <errno.h>
 #include "lib/json/json_codec.h"
 #include "lib/json/json_string.h"
-#include "lib/util/base64.h"
-#include "lib/util/digits.h"
+#include "lib/util/text/base64.h"
+#include "lib/util/text/digits.h"
 #include "lib/wire/pb.h"
 
 /* ---- scalars ---- */

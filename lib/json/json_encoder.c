@@ -7,7 +7,7 @@
 #include <assert.h>
 #include <errno.h>
 #include "lib/json/json_encode.h"
-#include "lib/util/base64.h"
+#include "lib/util/text/base64.h"
 #include "lib/util/macros.h"
 
 enum {

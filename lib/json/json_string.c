@@ -1,7 +1,7 @@
 #include "lib/json/json_string.h"
 
 #include <string.h>
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 
 /* ---- reading ---- */
 

@@ -26,7 +26,7 @@
 #include "lib/log/log_relay.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 /* syslog.h owns the names LOG_*; ours are LOG_LEVEL_* */

@@ -25,7 +25,7 @@
 #include <unistd.h>
 #include <uv.h>
 #include "lib/loop/awake.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
 struct loop {

@@ -3,8 +3,8 @@
 
 #include <ctype.h>
 #include <stdlib.h>
-#include "lib/util/pasted.h"
-#include "lib/util/text.h"
+#include "lib/util/text/pasted.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 #define BLANKS " \t"

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "lib/offsite/settings.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* No record of these tables is ever deleted, its version only grows, and these flags stay set. */

@@ -5,9 +5,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "lib/offsite/profiles.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/pasted.h"
-#include "lib/util/text.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/text/pasted.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { WARNINGS_MAX = 10, AMAZON_KEY_ID_CHARS = 20 };

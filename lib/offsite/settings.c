@@ -4,7 +4,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 static const char *text_or_null(const json_t *object, const char *name)

@@ -5,9 +5,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include "lib/util/atomic_file.h"
-#include "lib/util/json_fields.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/text/json_fields.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
 #define FIELD(field)                                                                               \

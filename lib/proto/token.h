@@ -4,7 +4,7 @@
 
 #include <assert.h>
 #include <string.h>
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 
 /* `token` is "LETTERS.INDEX". Only the letters count, because the index is that of the login's entry. */
 static inline void proto_token_digest(struct bytes token, uint8_t ret[SHA256_BYTES])

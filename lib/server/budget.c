@@ -10,7 +10,7 @@
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/server/limits.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -17,7 +17,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct budget_client;
 struct buf;

@@ -18,7 +18,7 @@
 #include "lib/metrics/metrics.h"
 #include "lib/server/limits.h"
 #include "lib/server/request.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct loop_timer;
 struct server_call_writer;

@@ -7,8 +7,8 @@
 
 #include "lib/server/server_private.h"
 #include "lib/tls/tls.h"
-#include "lib/util/crc32c.h"
-#include "lib/util/network.h"
+#include "lib/util/hash/crc32c.h"
+#include "lib/util/net/network.h"
 #include "lib/util/xmalloc.h"
 
 /* ---- the setting ---- */

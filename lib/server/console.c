@@ -8,7 +8,7 @@
 #include "lib/log/log.h"
 #include "lib/server/json_switch.h"
 #include "lib/server/server_private.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 #define ROOT "/console"

@@ -14,7 +14,7 @@
 #include "lib/server/passive.h"
 #include "lib/server/server_private.h"
 #include "lib/tls/tls.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* ---- DNS rebinding ---- */

@@ -9,7 +9,7 @@
 
 #include "lib/api/grpc_code.h"
 #include "lib/json/json_encoder.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct server_call;
 struct shared_bytes;

@@ -20,8 +20,8 @@
 #include "lib/server/pipeline.h"
 #include "lib/server/server_private.h"
 #include "lib/tls/tls.h"
-#include "lib/util/tcp.h"
-#include "lib/util/url.h"
+#include "lib/util/net/tcp.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 enum {

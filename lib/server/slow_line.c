@@ -11,7 +11,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/server/server_private.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/xmalloc.h"
 
 enum { CLIENT_LINES_MAX = 3, TEXT_BYTES_MAX = 256, STAGES_MAX = 8, NS_PER_MS = 1000000 };

@@ -9,10 +9,10 @@
 #include "lib/datadir/layout.h"
 #include "lib/tls/tls_etcd.h"
 #include "lib/util/macros.h"
-#include "lib/util/network.h"
-#include "lib/util/same_file.h"
-#include "lib/util/text.h"
-#include "lib/util/url.h"
+#include "lib/util/net/network.h"
+#include "lib/util/fs/same_file.h"
+#include "lib/util/text/text.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 struct side {

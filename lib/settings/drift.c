@@ -6,10 +6,10 @@
 #include <string.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/util/advice.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/cluster/advice.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/datadir/member_files.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings.h"
 

@@ -2,7 +2,7 @@
 #ifndef CONCLAVE_SETTINGS_PLAN_H
 #define CONCLAVE_SETTINGS_PLAN_H
 
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 #include "lib/settings/settings.h"
 
 struct plan {

@@ -16,7 +16,7 @@
 #include "lib/conf/size.h"
 #include "lib/http/http_access.h"
 #include "lib/log/log.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 int settings_find_yaml(const char *path)

@@ -21,7 +21,7 @@
 #include "lib/conf/settings_table.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 
 /* Longest text of one value: far above any real one. */
 enum { SETTING_BYTES_MAX = 64 * 1024 };

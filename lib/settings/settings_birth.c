@@ -8,9 +8,9 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include "lib/util/go_text.h"
-#include "lib/util/hosts.h"
-#include "lib/util/url_match.h"
+#include "lib/util/text/go_text.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/net/url_match.h"
 #include "lib/util/xmalloc.h"
 
 struct cluster_url {

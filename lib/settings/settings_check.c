@@ -18,8 +18,8 @@
 #include "lib/audit/target.h"
 #include "lib/auth/auth_jwt.h"
 #include "lib/conf/conf.h"
-#include "lib/util/network.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/network.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/log_rotation_conf.h"
 

@@ -13,7 +13,7 @@
 #include "lib/log/log_output.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/plan.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 
 static bool has_text(const struct settings *s, const char *name)
 {

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/conf/settings_mask.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 static const char etcd_prefix[] = "ETCD_";

@@ -11,7 +11,7 @@
 #include <string.h>
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_mask.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 static int flag_error(struct settings_error *error, char *text)

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/util/macros.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 #include "lib/settings/settings.h"
 

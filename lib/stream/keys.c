@@ -2,8 +2,8 @@
 #include "lib/stream/keys.h"
 
 #include <ctype.h>
-#include "lib/util/pasted.h"
-#include "lib/util/text.h"
+#include "lib/util/text/pasted.h"
+#include "lib/util/text/text.h"
 
 #define ALNUM "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
 #define BASE64 ALNUM "+/="

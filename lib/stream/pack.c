@@ -17,9 +17,9 @@
 #include <unistd.h>
 #include "lib/stream/compression.h"
 #include "lib/stream/keys.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/pasted.h"
-#include "lib/util/text.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/text/pasted.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 enum { IDENTITY_BYTES_MAX = 1 << 20, KEY_FILES_MAX = 64, FIRST_KEY_FD = 3 };

@@ -8,8 +8,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "lib/stream/compression.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/disk_space.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/disk_space.h"
 #include "lib/util/xmalloc.h"
 
 int plain_file_append(int fd, struct bytes data)

@@ -10,8 +10,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "lib/stream/owner.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/go_text.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 int io_fail(struct io_error *e, enum io_code code, const char *format, ...)

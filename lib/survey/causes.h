@@ -3,7 +3,7 @@
 #define CONCLAVE_SURVEY_CAUSES_H
 
 #include "lib/survey/survey.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 
 /* A later cause can explain an earlier one, at the same member or at another. */
 enum cause {

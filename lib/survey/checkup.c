@@ -4,7 +4,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 
 struct finding *checkup_add(struct checkup *d, enum grade grade, double badness, const char *fmt,
                             ...)

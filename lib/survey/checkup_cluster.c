@@ -7,7 +7,7 @@
 #include <time.h>
 #include "lib/survey/causes.h"
 #include "lib/survey/visit.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 
 enum { HOUR_S = 3600, CAUGHT_UP_ENTRIES = 1000 };
 

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 #include "lib/survey/causes.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 
 enum { CLOCK_OFFSET_S_MAX = 1, HOUR_S = 3600, RECENT_S = 7 * 24 * HOUR_S };
 static const double share_warning = 0.8, share_failed = 0.95, default_heartbeat_s = 0.1;

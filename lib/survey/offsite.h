@@ -3,7 +3,7 @@
 #define CONCLAVE_SURVEY_OFFSITE_H
 
 #include "lib/survey/survey.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 
 #define OFFSITE_NO_TRIAL                                                                           \
     host_or_pod(                                                                                   \

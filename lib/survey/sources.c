@@ -2,7 +2,7 @@
 #include "lib/survey/sources.h"
 
 #include <stdlib.h>
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 
 static uint64_t id_of(const char *hex)
 {

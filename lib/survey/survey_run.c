@@ -7,8 +7,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/survey/fetches.h"
-#include "lib/util/hosts.h"
-#include "lib/util/url.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* A refused certificate is blamed on the clocks if they differ by more. */

@@ -14,7 +14,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/util/macros.h"
-#include "lib/util/utf8.h"
+#include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
 
 enum { RSA_EXPONENT_BITS_MAX = 31, OID_CHARS_MAX = 80 };

@@ -6,7 +6,7 @@
 #include <openssl/err.h>
 #include <string.h>
 #include "lib/tls/tls_internal.h"
-#include "lib/util/pem.h"
+#include "lib/util/text/pem.h"
 #include "lib/util/xmalloc.h"
 
 static bool go_reads(struct bytes text, struct bytes der)

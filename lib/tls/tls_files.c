@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
-#include "lib/util/pem.h"
+#include "lib/util/text/pem.h"
 #include "lib/util/xmalloc.h"
 
 enum { FILE_BYTES_MAX = 16 << 20 }; /* the largest revocation lists have a few megabytes */

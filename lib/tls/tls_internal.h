@@ -8,7 +8,7 @@
 #include <sys/stat.h>
 #include "lib/tls/tls.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 enum {
     TLS_RECORD_BYTES = 16 * 1024,

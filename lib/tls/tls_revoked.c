@@ -15,8 +15,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/tls/tls_relay.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/key_list.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/cluster/key_list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

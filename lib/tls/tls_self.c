@@ -17,8 +17,8 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "lib/util/atomic_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 enum { DAYS_PER_YEAR = 365, SERIAL_BITS = 127 };

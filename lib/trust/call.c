@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/api/grpc_code.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/trust/pki.h"
 #include "lib/util/macros.h"

@@ -8,7 +8,7 @@
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/trust/introduction.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 #include "lib/util/xmalloc.h"
 
 enum { JOIN_MS = 30000 };

@@ -12,13 +12,13 @@
 #include <unistd.h>
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/trust/pki.h"
 #include "lib/trust/registry.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/buf.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 #define SERVICE_USER "conclave"

@@ -6,7 +6,7 @@
 #include <sys/types.h>
 #include "lib/trust/error.h"
 #include "lib/trust/names.h"
-#include "lib/util/key_list.h"
+#include "lib/util/cluster/key_list.h"
 
 #define TRUST_KEY_FILE "host.key"
 #define TRUST_NEXT_KEY_FILE "authority/next.key"

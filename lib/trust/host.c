@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "lib/trust/call.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/trust/rivals.h"
 #include "lib/trust/way_back.h"

@@ -12,11 +12,11 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "lib/trust/call.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/files.h"
-#include "lib/util/hosts.h"
-#include "lib/util/small_file.h"
-#include "lib/util/url.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 enum { MAC_BYTES = 6, ANNOUNCE_MS = 2000 };

@@ -4,7 +4,7 @@
 #include <string.h>
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

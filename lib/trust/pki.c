@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -36,7 +36,7 @@
 #define CONCLAVE_TRUST_REGISTRY_H
 
 #include "lib/trust/error.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/pki.h"
 
 /* All borrowed, and NULL if missing. */

@@ -6,7 +6,7 @@
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 #include "lib/util/xmalloc.h"
 
 enum { VISIT_MS = 4000, LOCATE_MS = 8000, CHANGE_MS = 20000 };

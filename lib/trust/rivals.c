@@ -4,7 +4,7 @@
 #include <time.h>
 #include "lib/trust/call.h"
 #include "lib/trust/numbers.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/trust/files.h"
 #include "lib/trust/member_keys.h"
 #include "lib/trust/way_back.h"

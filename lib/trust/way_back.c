@@ -12,7 +12,7 @@
 #include "lib/trust/member_keys.h"
 #include "lib/trust/numbers.h"
 #include "lib/util/buf.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

@@ -12,7 +12,7 @@
 #include <stdint.h>
 #include "lib/server/budget.h"
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "proxyd/upstream/traffic.h"
 
 struct endpoint;

@@ -13,7 +13,7 @@
 #include "lib/server/json_switch.h"
 #include "lib/server/passive.h"
 #include "lib/server/server.h"
-#include "lib/util/digits.h"
+#include "lib/util/text/digits.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 #include "proxyd/upstream/peek.h"

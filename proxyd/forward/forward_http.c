@@ -13,7 +13,7 @@
 #include "lib/http/http_path.h"
 #include "lib/server/passive.h"
 #include "lib/server/slow_line.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "proxyd/forward/attempts.h"
 #include "proxyd/forward/forward_headers.h"
 #include "proxyd/forward/v2_position.h"

@@ -7,7 +7,7 @@
 
 #include "lib/loop/loop.h"
 #include "lib/server/budget.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/shared_bytes.h"
 #include "lib/util/xmalloc.h"

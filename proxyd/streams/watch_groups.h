@@ -14,7 +14,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "proxyd/streams/watch_feed.h"
 
 struct shared_bytes;

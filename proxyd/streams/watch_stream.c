@@ -26,7 +26,7 @@
 #include "lib/loop/loop.h"
 #include "lib/server/limits.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

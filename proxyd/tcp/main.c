@@ -13,7 +13,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
-#include "lib/util/process_one.h"
+#include "lib/util/process/process_one.h"
 
 /* As etcd: the shell sees which signal it was. The first process of a container cannot end so. */
 static void end_by(int signum)

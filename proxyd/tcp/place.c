@@ -4,7 +4,7 @@
 #include <string.h>
 #include "lib/loop/lookup.h"
 #include "lib/loop/loop.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 
 /* As long as a name server's answer counts at least, mostly; and a lookup in so much time costs

@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <sys/socket.h>
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 
 struct loop;
 struct place;

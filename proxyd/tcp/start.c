@@ -15,8 +15,8 @@
 #include "lib/client/srv.h"
 #include "lib/log/log.h"
 #include "lib/loop/lookup.h"
-#include "lib/util/tcp.h"
-#include "lib/util/url.h"
+#include "lib/util/net/tcp.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
 /* etcd writes what is wrong with flags to standard output, and what the system refuses to the other. */

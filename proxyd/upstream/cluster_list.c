@@ -10,7 +10,7 @@
 
 #include "lib/datadir/names.h"
 #include "lib/etcd/fields.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/upstream/peek.h"

@@ -9,7 +9,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "proxyd/upstream/probe.h"
 
 /* The IDs of the clusters that a managed proxy has left, newest first; 0: none. */

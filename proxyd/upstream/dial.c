@@ -7,7 +7,7 @@
 
 #include "lib/tls/tls.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 

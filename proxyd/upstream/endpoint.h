@@ -7,7 +7,7 @@
 
 #include <stdbool.h>
 #include <stdint.h>
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "proxyd/upstream/fitness.h"
 #include "proxyd/upstream/probe.h"
 

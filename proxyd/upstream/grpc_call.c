@@ -7,7 +7,7 @@
 #include "lib/server/audit_needs.h"
 #include "lib/server/client.h"
 #include "lib/server/passive.h"
-#include "lib/util/digits.h"
+#include "lib/util/text/digits.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/upstream/peek.h"
 

@@ -8,10 +8,10 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "lib/util/hosts.h"
-#include "lib/util/json_fields.h"
+#include "lib/util/cluster/hosts.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 

@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"

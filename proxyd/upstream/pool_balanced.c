@@ -3,7 +3,7 @@
 
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "proxyd/upstream/pool_internal.h"
 #include "proxyd/upstream/pulse.h"
 

@@ -6,7 +6,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "proxyd/proxyd.h"
 #include "proxyd/upstream/pool_internal.h"
 

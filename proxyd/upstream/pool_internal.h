@@ -4,7 +4,7 @@
 
 #include "lib/http/http_client.h"
 #include "lib/log/log_pace.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "proxyd/upstream/pool.h"
 #include "proxyd/upstream/probe.h"
 

@@ -14,7 +14,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

@@ -12,7 +12,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/birth/applicant.h"

@@ -5,7 +5,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "lib/util/macros.h"
-#include "lib/util/url_match.h"
+#include "lib/util/net/url_match.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/boot_cluster.h"
 

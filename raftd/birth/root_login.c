@@ -9,7 +9,7 @@
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/wire/pb.h"
 #include "raftd/core/raft.h"
 #include "raftd/self.h"

@@ -15,7 +15,7 @@
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/identity/identity.h"
 #include "raftd/self.h"

@@ -12,7 +12,7 @@
 #include "lib/log/log.h"
 #include "lib/util/clock.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/identity/pairing.h"
 #include "lib/datadir/identity_record.h"

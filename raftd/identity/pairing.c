@@ -3,10 +3,10 @@
 
 #include <inttypes.h>
 #include <stdlib.h>
-#include "lib/util/advice.h"
+#include "lib/util/cluster/advice.h"
 #include "lib/util/macros.h"
 #include "lib/datadir/member_files.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "lib/datadir/identity_record.h"
 #include "raftd/wal/wal.h"

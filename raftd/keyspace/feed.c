@@ -12,7 +12,7 @@
 #include "lib/proto/entry.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"

@@ -4,7 +4,7 @@
 #include <errno.h>
 #include <stdlib.h>
 #include "lib/proto/entry.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

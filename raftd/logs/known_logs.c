@@ -3,7 +3,7 @@
 
 #include <assert.h>
 #include <errno.h>
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/sim_bug.h"
 #include "lib/wire/wire.h"

@@ -3,7 +3,7 @@
 
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "raftd/logs/known_logs.h"
 
 int known_logs_read(const char *path, uint64_t cluster_id, struct known_logs *ret)

@@ -5,8 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include "lib/util/macros.h"
-#include "lib/util/member_id.h"
-#include "lib/util/url_match.h"
+#include "lib/util/cluster/member_id.h"
+#include "lib/util/net/url_match.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/members/table.h"
 

@@ -6,8 +6,8 @@
 #include <string.h>
 #include "lib/proto/entry.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_id.h"
-#include "lib/util/url_match.h"
+#include "lib/util/cluster/member_id.h"
+#include "lib/util/net/url_match.h"
 #include "lib/util/xmalloc.h"
 
 void boot_cluster_fini(struct boot_cluster *c)

@@ -9,7 +9,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/buf.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "raftd/members/table.h"
 
 struct boot_member {

@@ -8,7 +8,7 @@
 #include "lib/datadir/member_files.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_id.h"
+#include "lib/util/cluster/member_id.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/file_saver.h"

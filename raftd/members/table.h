@@ -11,7 +11,7 @@
 #include <stdint.h>
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "raftd/core/raft.h"
 
 struct raftd_member {

@@ -5,7 +5,7 @@
 #ifndef CONCLAVE_RAFTD_PEER_NAME_CACHE_H
 #define CONCLAVE_RAFTD_PEER_NAME_CACHE_H
 
-#include "lib/util/url_match.h"
+#include "lib/util/net/url_match.h"
 
 struct loop;
 struct name_cache;

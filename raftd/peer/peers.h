@@ -19,7 +19,7 @@
 #include <stdint.h>
 #include "lib/metrics/metrics.h"
 #include "lib/util/buf.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "raftd/peer/peer_msg.h"
 #include "raftd/peer/peer_tls.h"
 

@@ -25,8 +25,8 @@
 #include "lib/loop/peer_names.h"
 #include "lib/tls/transport.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
-#include "lib/util/url.h"
+#include "lib/util/containers/list.h"
+#include "lib/util/net/url.h"
 #include "raftd/peer/peer_window.h"
 #include "raftd/peer/peers.h"
 

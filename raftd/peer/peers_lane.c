@@ -22,7 +22,7 @@
 #include "lib/log/log.h"
 #include "lib/tls/tls.h"
 #include "lib/util/macros.h"
-#include "lib/util/tcp.h"
+#include "lib/util/net/tcp.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/peer/peers_internal.h"
 

@@ -15,7 +15,7 @@
 #include "lib/log/log.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/messages.h"
-#include "lib/util/advice.h"
+#include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"

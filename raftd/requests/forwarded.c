@@ -10,7 +10,7 @@
 #include "lib/proto/entry.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/limits.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "raftd/consensus/consensus.h"

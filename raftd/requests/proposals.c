@@ -17,7 +17,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/limits.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

@@ -11,7 +11,7 @@
 #include <stdlib.h>
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"

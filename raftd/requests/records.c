@@ -2,7 +2,7 @@
 #include "raftd/requests/records.h"
 
 #include <stdlib.h>
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 
 enum { BUCKETS_MIN = 1024, RECORDS_PER_SLAB = 256 };

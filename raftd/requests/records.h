@@ -8,7 +8,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "raftd/links/gateways.h"
 
 struct gateway_call;

@@ -5,7 +5,7 @@
 #include <string.h>
 #include "lib/proto/entry.h"
 #include "lib/proto/stages.h"
-#include "lib/util/id_notes.h"
+#include "lib/util/containers/id_notes.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
 #include "raftd/links/gateways.h"

@@ -8,11 +8,11 @@
 #include <unistd.h>
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
-#include "lib/util/atomic_file.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 

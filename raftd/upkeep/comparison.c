@@ -10,7 +10,7 @@
 #include "lib/datadir/uncompared.h"
 #include "lib/log/log.h"
 #include "lib/proto/entry.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/advice.h"

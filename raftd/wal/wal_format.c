@@ -7,7 +7,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include "lib/datadir/names.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 
 uint32_t wal_crc_seed(uint64_t salt, uint64_t sequence)
 {

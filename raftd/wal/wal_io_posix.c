@@ -21,10 +21,10 @@
 #include <sys/uio.h>
 #include <unistd.h>
 #include "lib/loop/loop.h"
-#include "lib/util/gentle_io.h"
+#include "lib/util/fs/gentle_io.h"
 #include "lib/util/macros.h"
-#include "lib/util/page_cache.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/page_cache.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 
 enum {

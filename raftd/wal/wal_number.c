@@ -1,5 +1,5 @@
 /* Derives a log's public number from its secret salt. Only this part of the WAL needs libcrypto. */
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "raftd/wal/wal.h"
 
 uint64_t wal_head_number(const struct wal_head *head)

@@ -13,7 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "lib/datadir/names.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 

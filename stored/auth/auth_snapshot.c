@@ -7,10 +7,10 @@
 #include <unistd.h>
 #include "lib/log/log.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
-#include "lib/util/snapshot_token.h"
+#include "lib/util/hash/sha256.h"
+#include "lib/util/cluster/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 #include "stored/auth_store/auth_store.h"
 #include "stored/kv/kv_auth.h"

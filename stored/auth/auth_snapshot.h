@@ -1,11 +1,11 @@
-/* Who may take a snapshot, and the token of lib/util/snapshot_token.h. */
+/* Who may take a snapshot, and the token of lib/util/cluster/snapshot_token.h. */
 #ifndef CONCLAVE_STORED_AUTH_SNAPSHOT_H
 #define CONCLAVE_STORED_AUTH_SNAPSHOT_H
 
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/snapshot_token.h"
+#include "lib/util/cluster/snapshot_token.h"
 
 struct kv;
 

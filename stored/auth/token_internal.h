@@ -3,8 +3,8 @@
 #define CONCLAVE_STORED_AUTH_TOKEN_INTERNAL_H
 
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 #include "stored/auth/token_page.h"
 #include "stored/auth/token_service.h"
 

@@ -4,7 +4,7 @@
 #include <openssl/crypto.h>
 #include <string.h>
 #include <xxhash.h>
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/wire/wire.h"
 
 enum { STAMP_OF_V3 = 1, STAMP_OF_V2 = 2 };

@@ -16,9 +16,9 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
-#include "lib/util/sha256.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
+#include "lib/util/hash/sha256.h"
 
 enum {
     AUTH_TOKEN_DIGEST_BYTES = SHA256_BYTES,

@@ -12,7 +12,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "stored/engine/engine_pace.h"
 #include "stored/engine/kv_engine.h"
 

@@ -27,9 +27,9 @@
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
-#include "lib/util/page_cache.h"
+#include "lib/util/fs/page_cache.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_jobs.h"

@@ -13,8 +13,8 @@
 #include <unistd.h>
 
 #include "lib/datadir/names.h"
-#include "lib/util/crc32c.h"
-#include "lib/util/gentle_io.h"
+#include "lib/util/hash/crc32c.h"
+#include "lib/util/fs/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 

@@ -13,7 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "lib/util/gentle_io.h"
+#include "lib/util/fs/gentle_io.h"
 #include "stored/engine/engine_leveldb.h"
 
 static int deleted[2] = {-1, -1};

@@ -18,7 +18,7 @@
 #include <unistd.h>
 
 #include "lib/loop/loop.h"
-#include "lib/util/gentle_io.h"
+#include "lib/util/fs/gentle_io.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #include "lib/util/buf.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 

@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/omap.h"
+#include "lib/util/containers/omap.h"
 
 enum { LDB_LOG_BLOCK_BYTES = 32 << 10 }; /* No fragment of a record crosses one. */
 

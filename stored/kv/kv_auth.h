@@ -50,7 +50,7 @@ void kv_auth_put_header(const struct kv *kv, const struct kv_header *header, str
 int kv_auth_make_stamp(struct kv *kv, const struct auth_identity *who, struct buf *stamp);
 /* There are users and no key to sign with: the leader's stored proposes one. */
 bool kv_auth_needs_key(const struct kv *kv);
-/* Such data needs the key too, for the token of lib/util/snapshot_token.h. */
+/* Such data needs the key too, for the token of lib/util/cluster/snapshot_token.h. */
 bool kv_auth_has_migrated_v2_data(const struct kv *kv);
 /* Rises with every change of auth. */
 uint64_t kv_auth_generation(const struct kv *kv);

@@ -23,7 +23,7 @@
 #include "lib/proto/freeze.h"
 #include "lib/util/arena.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/etcd_buckets.h"

@@ -9,7 +9,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/etcd_buckets.h"

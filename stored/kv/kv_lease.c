@@ -14,7 +14,7 @@
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/bytes_array.h"
+#include "lib/util/containers/bytes_array.h"
 #include "lib/util/sim_bug.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"

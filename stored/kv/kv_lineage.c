@@ -7,7 +7,7 @@
 
 #include "lib/util/buf.h"
 #include "lib/util/clock.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_internal.h"

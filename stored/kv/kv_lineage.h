@@ -10,7 +10,7 @@
 #include <stdint.h>
 
 #include "lib/util/arena.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 struct kv_record;
 

@@ -11,7 +11,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "stored/engine/kv_engine.h"
 
 struct kv;

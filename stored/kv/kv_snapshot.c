@@ -21,7 +21,7 @@
 #include <stdlib.h>
 
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/kv_engine.h"

@@ -4,8 +4,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#include "lib/util/heavy_hitters.h"
-#include "lib/util/key_prefix.h"
+#include "lib/util/containers/heavy_hitters.h"
+#include "lib/util/cluster/key_prefix.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/v2/v2_walk.h"

@@ -26,7 +26,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/lease/lease_time.h"
 

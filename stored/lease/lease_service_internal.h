@@ -8,7 +8,7 @@
 
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "stored/kv/kv.h"
 #include "stored/lease/lease_clock.h"
 #include "stored/lease/lease_host.h"

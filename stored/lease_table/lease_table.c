@@ -7,7 +7,7 @@
 #include <xxhash.h>
 
 #include "lib/proto/outcome.h"
-#include "lib/util/bytes_array.h"
+#include "lib/util/containers/bytes_array.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

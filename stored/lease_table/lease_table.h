@@ -21,8 +21,8 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
-#include "lib/util/omap.h"
+#include "lib/util/containers/list.h"
+#include "lib/util/containers/omap.h"
 #include "lib/util/sim_bug.h"
 #include "stored/lease_table/lease_journal.h"
 #include "stored/lease_table/v2_lease.h"

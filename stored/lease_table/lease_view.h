@@ -12,8 +12,8 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
-#include "lib/util/omap.h"
+#include "lib/util/containers/list.h"
+#include "lib/util/containers/omap.h"
 #include "stored/lease_table/lease_table.h"
 
 struct lease_record {

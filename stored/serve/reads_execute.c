@@ -11,7 +11,7 @@
 #include "lib/metrics/metrics.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/wire/pb.h"
 #include "stored/auth/auth_service.h"
 #include "stored/auth/auth_snapshot.h"

@@ -8,9 +8,9 @@
 #include "lib/log/log_pace.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
-#include "lib/util/id_notes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/id_notes.h"
+#include "lib/util/containers/list.h"
 #include "stored/serve/reads.h"
 #include "stored/state/state.h"
 

@@ -6,8 +6,8 @@
 
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/kv_response.h"
 #include "stored/transfer/transfer.h"

@@ -9,7 +9,7 @@
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
-#include "lib/util/same_file.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 
 enum { CHECK_MS = 1000 };

@@ -16,7 +16,7 @@
 #include "lib/datadir/names.h"
 #include "lib/util/bytes.h"
 #include "lib/util/macros.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 /* Syncs the parent too, because a file is only as durable as its directory's name. */

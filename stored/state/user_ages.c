@@ -14,9 +14,9 @@
 
 #include "lib/daemon/run_files.h"
 #include "lib/log/log.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "stored/auth_store/auth_store.h"

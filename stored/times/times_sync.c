@@ -14,7 +14,7 @@
 #include <string.h>
 
 #include "lib/proto/outcome.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"

@@ -7,7 +7,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/progress_text.h"
+#include "lib/util/text/progress_text.h"
 #include "lib/util/xmalloc.h"
 
 enum {

@@ -6,7 +6,7 @@
 
 #include "lib/metrics/metrics.h"
 #include "lib/util/bytes.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/state/state.h"
 #include "stored/transfer/transfer.h"

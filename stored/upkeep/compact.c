@@ -12,7 +12,7 @@
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"

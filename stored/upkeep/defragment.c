@@ -14,7 +14,7 @@
 #include "lib/metrics/metrics.h"
 #include "lib/proto/outcome.h"
 #include "lib/server/limits.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"

@@ -11,7 +11,7 @@
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv_orphans.h"

@@ -24,7 +24,7 @@
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
 #include "lib/util/macros.h"
-#include "lib/util/page_cache.h"
+#include "lib/util/fs/page_cache.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/engine/engine_pace.h"

@@ -21,7 +21,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/server/limits.h"
 #include "lib/util/buf.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"

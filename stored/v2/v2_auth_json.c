@@ -1,7 +1,7 @@
 /* Users and roles as clients see them (etcd v2http/client_auth.go). */
 #include "stored/v2/v2_auth.h"
 
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 #include "stored/v2/v2_json.h"
 

@@ -4,8 +4,8 @@
 #include <stddef.h>
 #include <time.h>
 
-#include "lib/util/digits.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/digits.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
 
 enum { NS_PER_S = 1000000000 };

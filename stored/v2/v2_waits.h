@@ -8,8 +8,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/hmap.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/hmap.h"
+#include "lib/util/containers/list.h"
 #include "stored/v2/v2_event.h"
 
 struct v2_wait {

@@ -10,7 +10,7 @@
 #include <stddef.h>
 #include <stdint.h>
 #include "lib/util/bytes.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 
 struct watch_group;
 

@@ -3,7 +3,7 @@
 #include <errno.h>
 #include <sys/mman.h>
 #include <unistd.h>
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/xmalloc.h"
 
 int conf_fd_make(struct bytes conf)

@@ -7,7 +7,7 @@
 #include <sys/wait.h>
 #include "lib/log/log.h"
 #include "lib/util/macros.h"
-#include "lib/util/pod.h"
+#include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
 enum {

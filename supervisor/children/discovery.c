@@ -8,7 +8,7 @@
 
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/conf_fd.h"

@@ -8,9 +8,9 @@
 #include "lib/log/log.h"
 #include "lib/settings/settings.h"
 #include "lib/util/clock.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/macros.h"
-#include "lib/util/text.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 #include "supervisor/children/discovery.h"
 

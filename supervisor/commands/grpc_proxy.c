@@ -20,7 +20,7 @@
 #include "lib/tls/tls.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/process_one.h"
+#include "lib/util/process/process_one.h"
 #include "lib/util/xmalloc.h"
 
 enum { SETTINGS_MAX = 32 };

@@ -10,7 +10,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/settings/settings.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "tests/fuzz/fuzz_input.h"
 #include "tests/fuzz/fuzz_wrap.h"
 

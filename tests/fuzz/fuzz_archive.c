@@ -9,7 +9,7 @@
 #include "archive/ttls.h"
 #include "lib/etcd/fields.h"
 #include "lib/stream/compression.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/wire/wire.h"
 #include "tests/fuzz/fuzz_input.h"
 

@@ -14,8 +14,8 @@
 #include "lib/http/http_endpoint.h"
 #include "lib/stream/keys.h"
 #include "lib/trust/token.h"
-#include "lib/util/network.h"
-#include "lib/util/pasted.h"
+#include "lib/util/net/network.h"
+#include "lib/util/text/pasted.h"
 #include "raftd/members/boot_cluster.h"
 #include "tests/fuzz/fuzz_exit.h"
 

@@ -5,7 +5,7 @@
 #include <assert.h>
 
 #include "gatewayd/status/sampler.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/wire/wire.h"
 #include "raftd/logs/fork_rules.h"
 #include "raftd/logs/known_logs.h"

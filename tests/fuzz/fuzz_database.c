@@ -14,7 +14,7 @@
 #include "lib/bbolt/etcd_release.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 #include "restore/etcd_live_db.h"

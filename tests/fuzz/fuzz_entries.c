@@ -12,7 +12,7 @@
 #include "lib/proto/raftd_stored.h"
 #include "lib/proto/v2.h"
 #include "lib/util/arena.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 #include "ctl/ctl.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "tests/fuzz/fuzz_wrap.h"
 
 FUZZ_WRAP(malloc);

@@ -8,8 +8,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "lib/util/atomic_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/atomic_file.h"
+#include "lib/util/fs/tree.h"
 
 void fuzz_run_part(fuzz_part *const *parts, size_t count, struct bytes input)
 {

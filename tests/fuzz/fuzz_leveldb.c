@@ -4,7 +4,7 @@
  */
 #include <assert.h>
 
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/ldb_format.h"

@@ -5,7 +5,7 @@
 
 #include "lib/tls/tls_etcd.h"
 #include "lib/tls/tls_internal.h"
-#include "lib/util/pem.h"
+#include "lib/util/text/pem.h"
 #include "tests/fuzz/fuzz_chain.h"
 
 enum part { BLOCKS, KEY_PAIR, CRL, REVOKED };

@@ -9,7 +9,7 @@
 #include "lib/offsite/settings.h"
 #include "lib/offsite/status.h"
 #include "lib/trust/member_keys.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/datadir/identity_record.h"
 #include "raftd/members/known_tables.h"
 #include "stored/auth_store/auth_store.h"

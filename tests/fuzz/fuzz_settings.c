@@ -5,7 +5,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "lib/util/hosts.h"
+#include "lib/util/cluster/hosts.h"
 #include "lib/settings/settings.h"
 #include "tests/fuzz/fuzz.h"
 

@@ -6,10 +6,10 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
 #include "tests/fuzz/fuzz.h"

@@ -7,7 +7,7 @@
 #include "lib/datadir/names.h"
 #include "lib/etcd/fields.h"
 #include "lib/proto/outcome.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/times/time_file.h"

@@ -12,7 +12,7 @@
 #include "lib/tls/tls_internal.h"
 #include "lib/trust/files.h"
 #include "lib/trust/way_back.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "tests/fuzz/fuzz_chain.h"
 #include "tests/fuzz/fuzz_trustd.h"
 #include "tests/fuzz/fuzz_wrap.h"

@@ -6,7 +6,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "lib/util/url.h"
+#include "lib/util/net/url.h"
 #include "tests/fuzz/fuzz.h"
 
 static void read_url(struct bytes text)

@@ -32,7 +32,7 @@ PART_OF = {
 }
 NAMES = "lib/datadir/names.h"
 # The paths in these are not in a data directory.
-OTHER_PATHS = ("lib/trust/", "trustd/", "lib/util/processors.c", "discover/registry")
+OTHER_PATHS = ("lib/trust/", "trustd/", "lib/util/process/processors.c", "discover/registry")
 COMMENT_OR_LITERAL = re.compile(r"""/\*.*?\*/|//[^\n]*|'(?:\\.|[^'\\])+'|"(?:\\.|[^"\\\n])*\"""", re.S)
 
 

@@ -28,7 +28,7 @@
 #include <stdint.h>
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
-#include "lib/util/hmap.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"

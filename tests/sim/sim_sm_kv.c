@@ -13,7 +13,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/proto/raftd_stored.h"
 #include "lib/proto/v2.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/sim_bug.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_mem.h"

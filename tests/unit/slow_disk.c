@@ -4,8 +4,8 @@
 #include <criterion/criterion.h>
 #include <errno.h>
 
-#include "lib/util/crc32c.h"
-#include "lib/util/hmap.h"
+#include "lib/util/hash/crc32c.h"
+#include "lib/util/containers/hmap.h"
 #include "lib/util/prng.h"
 #include "stored/engine/engine_pace.h"
 #include "stored/engine/kv_engine.h"

@@ -5,10 +5,10 @@
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "lib/util/atomic_file.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/fs/tree.h"
 
 static char dir[] = "/tmp/conclave-atomic-XXXXXX";
 

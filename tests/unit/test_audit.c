@@ -10,7 +10,7 @@
 #include "lib/audit/record.h"
 #include "lib/log/log_output.h"
 #include "lib/util/prng.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/wire/pb.h"
 
 static const char *line_of(struct buf *out, const struct audit_record *record)

@@ -9,8 +9,8 @@
 #include "lib/datadir/layout.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/small_file.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
 static char top[] = "/tmp/conclave-datadir-XXXXXX";

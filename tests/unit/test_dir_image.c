@@ -4,8 +4,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "lib/util/gentle_io.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/gentle_io.h"
+#include "lib/util/fs/tree.h"
 #include "restore/dir_image.h"
 
 enum { SIZE = 4 << 20 };

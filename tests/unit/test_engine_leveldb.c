@@ -20,7 +20,7 @@
 
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"

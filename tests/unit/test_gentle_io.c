@@ -7,7 +7,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "lib/util/gentle_io.h"
+#include "lib/util/fs/gentle_io.h"
 
 enum { SIZE = 4 << 20 };
 

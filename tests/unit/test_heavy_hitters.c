@@ -4,8 +4,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "lib/util/heavy_hitters.h"
-#include "lib/util/key_prefix.h"
+#include "lib/util/containers/heavy_hitters.h"
+#include "lib/util/cluster/key_prefix.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 

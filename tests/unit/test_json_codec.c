@@ -8,7 +8,7 @@
 #include "lib/json/json_codec.h"
 #include "lib/json/json_scan.h"
 #include "lib/json/json_string.h"
-#include "lib/util/base64.h"
+#include "lib/util/text/base64.h"
 
 #define PUT &etcdserverpb__put_request__descriptor
 #define USER &etcdserverpb__auth_user_add_request__descriptor

@@ -4,7 +4,7 @@
 #include <errno.h>
 #include "lib/proto/raftd_stored.h"
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/engine/engine_mem.h"

@@ -7,7 +7,7 @@
 #include <xxhash.h>
 
 #include "lib/util/prng.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_export.h"
 #include "stored/kv/kv_internal.h"

@@ -3,7 +3,7 @@
 #include <errno.h>
 
 #include "lib/util/macros.h"
-#include "lib/util/sha256.h"
+#include "lib/util/hash/sha256.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_internal.h"
 #include "tests/unit/kv_harness.h"

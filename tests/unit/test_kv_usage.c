@@ -4,7 +4,7 @@
 #include <jansson.h>
 #include <stdio.h>
 
-#include "lib/util/json_fields.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/prng.h"
 #include "stored/kv/kv_usage.h"
 #include "tests/unit/kv_harness.h"

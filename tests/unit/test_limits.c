@@ -6,7 +6,7 @@
 #include <sys/resource.h>
 #include "lib/server/budget.h"
 #include "lib/server/limits.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "tests/unit/http_fixture.h"
 
 static size_t count_in(struct buf *text, const char *what)

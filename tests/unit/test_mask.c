@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include "lib/conf/settings_mask.h"
 #include "lib/util/macros.h"
-#include "lib/util/mask.h"
+#include "lib/util/text/mask.h"
 #include "lib/util/xmalloc.h"
 
 /* The second text of a row is NULL if the first one stays as it is. */

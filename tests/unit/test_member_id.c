@@ -2,8 +2,8 @@
 #include <criterion/criterion.h>
 #include <stdlib.h>
 
-#include "lib/util/member_id.h"
-#include "lib/util/url.h"
+#include "lib/util/cluster/member_id.h"
+#include "lib/util/net/url.h"
 
 Test(member_id, known_clusters)
 {

@@ -6,7 +6,7 @@
 
 #include "lib/proto/member_state.h"
 #include "lib/util/macros.h"
-#include "lib/util/small_file.h"
+#include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/state/served.h"
 #include "raftd/state/standing.h"

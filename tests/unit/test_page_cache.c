@@ -6,7 +6,7 @@
 #include <string.h>
 #include <sys/mman.h>
 #include <unistd.h>
-#include "lib/util/page_cache.h"
+#include "lib/util/fs/page_cache.h"
 
 enum { BYTES = 64 << 10 };
 

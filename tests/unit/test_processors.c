@@ -8,7 +8,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include "lib/util/macros.h"
-#include "lib/util/processors.h"
+#include "lib/util/process/processors.h"
 #include "lib/util/xmalloc.h"
 
 static char dir[64];

@@ -6,7 +6,7 @@
 
 #include "lib/api/methods.h"
 #include "lib/util/macros.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "proxyd/upstream/pin.h"
 #include "proxyd/upstream/traffic.h"
 

@@ -9,7 +9,7 @@
 #include <unistd.h>
 #include "discover/registry.h"
 #include "lib/util/macros.h"
-#include "lib/util/member_id.h"
+#include "lib/util/cluster/member_id.h"
 #include "lib/util/xmalloc.h"
 
 enum end { FOUND = 40, DUPLICATE, SURPLUS, KILLED };

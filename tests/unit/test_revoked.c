@@ -9,7 +9,7 @@
 #include "lib/tls/tls_internal.h"
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
-#include "lib/util/key_list.h"
+#include "lib/util/cluster/key_list.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "tests/unit/tls_certs.h"

@@ -14,7 +14,7 @@
 #include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 
 static void expect_success(long result)
 {

@@ -8,7 +8,7 @@
 
 #include "lib/proto/entry.h"
 #include "lib/util/buf.h"
-#include "lib/util/crc32c.h"
+#include "lib/util/hash/crc32c.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
@@ -19,7 +19,7 @@
 #include "restore/etcd_members.h"
 #include "restore/etcd_tree.h"
 #include "restore/takeover_place.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/auth/auth_password.h"
 
 /* ---- a log as etcd writes it ---- */

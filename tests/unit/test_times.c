@@ -9,7 +9,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/keyspace/commit_time.h"
 #include "stored/times/time_clock.h"

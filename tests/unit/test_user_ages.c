@@ -8,7 +8,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
-#include "lib/util/tree.h"
+#include "lib/util/fs/tree.h"
 #include "stored/auth_store/auth_store.h"
 #include "stored/state/user_ages.h"
 

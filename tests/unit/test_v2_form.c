@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include "lib/http/http_path.h"
 #include "gatewayd/v2/form.h"
-#include "lib/util/go_text.h"
+#include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
 static struct form read_form(const char *text, char **ret_error)

@@ -11,7 +11,7 @@
 
 #include "lib/proto/messages.h"
 #include "lib/proto/watch.h"
-#include "lib/util/list.h"
+#include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
