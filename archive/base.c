@@ -1,10 +1,10 @@
-/* The buckets are described in stored/kv/etcd_buckets.h. */
+/* The buckets are described in stored/kv/snapshot/etcd_buckets.h. */
 #include "archive/base.h"
 
 #include "archive/segment.h"
 #include "lib/util/hash/sha256.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 #include "stored/v2/v2_backup.h"
 
 static struct bytes value_of(const struct base *b, enum etcd_bucket which, const char *key)

@@ -1,5 +1,5 @@
 /*
- * A lease exists while a key has it, unless that is an orphan (stored/kv/kv_orphans.h). One whose last
+ * A lease exists while a key has it, unless that is an orphan (stored/kv/apply/kv_orphans.h). One whose last
  * key was deleted may have been revoked, and is left out, so that its client does not believe that it
  * still holds a lock.
  *

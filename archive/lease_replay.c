@@ -8,7 +8,7 @@
 #include <inttypes.h>
 #include "archive/lease_log.h"
 #include "lib/etcd/fields.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 enum { OMITTED_MS = 1000 }; /* A time may lack the changes of so long before it, as for keys. */
 

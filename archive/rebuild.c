@@ -14,7 +14,7 @@
 #include "lib/bbolt/bbolt_writer.h"
 #include "lib/etcd/fields.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 struct rebuild {
     struct history history;

@@ -3,7 +3,7 @@
 
 #include <xxhash.h>
 #include "lib/wire/wire.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 void records_init(struct records *r, const struct history *h)
 {

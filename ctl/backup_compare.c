@@ -21,7 +21,7 @@
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_rehearsal.h"
+#include "stored/kv/snapshot/kv_rehearsal.h"
 
 enum { PAGE_KEYS = 10000 };
 enum { TIMEOUT_S = 120, HASH_BYTES_PER_S_MIN = 16 << 20 };

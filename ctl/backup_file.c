@@ -12,9 +12,9 @@
 #include "ctl/file_sweep.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/etcd_buckets.h"
-#include "stored/kv/kv_import.h"
-#include "stored/kv/kv_rehearsal.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
+#include "stored/kv/snapshot/kv_import.h"
+#include "stored/kv/snapshot/kv_rehearsal.h"
 
 enum { IMPORT_BYTES = 1 << 20 }; /* far less than the sweep leaves in memory behind the walk */
 

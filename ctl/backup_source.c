@@ -14,7 +14,7 @@
 #include "lib/util/clock.h"
 #include "lib/util/fs/scratch_dir.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 enum { WORDS_MAX = 64 };
 

@@ -14,8 +14,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/etcd_buckets.h"
-#include "stored/kv/kv_rehearsal.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
+#include "stored/kv/snapshot/kv_rehearsal.h"
 
 /* Packed, because there is one for each of many millions of versions. */
 struct __attribute__((packed)) file_hash_version {

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 struct version {
     const uint8_t *key, *record; /* in the file; a deletion has no record */

@@ -19,7 +19,7 @@
 #include "restore/etcd_password.h"
 #include "restore/etcd_tree.h"
 #include "lib/auth/auth_password.h"
-#include "stored/kv/store_alarms.h"
+#include "stored/kv/apply/store_alarms.h"
 
 static int refuse(const struct etcd_entry *e, const char *why, char **ret_error)
 {

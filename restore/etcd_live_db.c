@@ -14,7 +14,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 enum { ATTEMPTS = 50, COPY_STEP_BYTES = 64 << 20, COMPACTION_IDLE_S = 1 };
 

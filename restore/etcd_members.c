@@ -18,7 +18,7 @@
 #include "lib/wire/pb.h"
 #include "restore/etcd_log.h"
 #include "restore/etcd_snapshot.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 /* Fields of etcd's membership.proto. */
 enum { ATTR_SET_ATTRIBUTES = 2, ATTRIBUTES_NAME = 1, ATTRIBUTES_CLIENT_URLS = 2 };

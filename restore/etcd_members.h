@@ -8,7 +8,7 @@
 
 #include <stdint.h>
 #include "lib/proto/entry.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/apply/store_members.h"
 
 struct bbolt;
 struct etcd_entry;

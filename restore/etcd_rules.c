@@ -1,7 +1,7 @@
 /*
  * See etcd_rules.h. Apart from inverted ranges, stored is nowhere more lenient than etcd. So only an
  * entry that it has refused can be in doubt, and the state is then still the one before that entry.
- * The exceptions concern keys whose lease was missing (stored/kv/kv_orphans.h), and
+ * The exceptions concern keys whose lease was missing (stored/kv/apply/kv_orphans.h), and
  * a database that is ahead of its index (etcd_first_write.h).
  */
 #include "restore/etcd_rules.h"
@@ -23,9 +23,9 @@
 #include "lib/wire/pb.h"
 #include "stored/auth_store/auth_store.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_auth.h"
-#include "stored/kv/kv_orphans.h"
-#include "stored/kv/store_alarms.h"
+#include "stored/kv/apply/kv_auth.h"
+#include "stored/kv/apply/kv_orphans.h"
+#include "stored/kv/apply/store_alarms.h"
 #include "stored/lease_table/lease_table.h"
 
 enum { FIRST_MINOR = 4, SERIES_COUNT = 4, NEVER = 1000 };

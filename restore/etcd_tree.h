@@ -11,7 +11,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 #include "lib/util/containers/omap.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/apply/store_members.h"
 #include "stored/v2/v2_store.h"
 
 struct etcd_entry;

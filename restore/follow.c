@@ -26,7 +26,7 @@
 #include "restore/replica.h"
 #include "restore/takeover_internal.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/lease_table/lease_table.h"
 
 #define MS UINT64_C(1000000)

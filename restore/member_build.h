@@ -9,7 +9,7 @@
 #include <stdint.h>
 #include "lib/util/bytes.h"
 #include "raftd/wal/wal.h"
-#include "stored/kv/kv_import.h"
+#include "stored/kv/snapshot/kv_import.h"
 
 struct kv;
 struct loop;

@@ -24,8 +24,8 @@
 #include "restore/dir_image.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_export.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/snapshot/kv_export.h"
+#include "stored/kv/apply/store_members.h"
 
 enum {
     WAIT_MS = 100,

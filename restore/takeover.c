@@ -30,7 +30,7 @@
 #include "restore/scratch.h"
 #include "restore/takeover_internal.h"
 #include "lib/util/fs/tree.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 #include "stored/kv/kv.h"
 #include "stored/lease_table/lease_table.h"
 

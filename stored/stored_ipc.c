@@ -22,7 +22,7 @@
 #include "stored/auth/auth_service.h"
 #include "stored/auth/token_service.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/apply/store_members.h"
 #include "stored/lease/lease_service.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"

@@ -12,7 +12,7 @@
 #include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/apply/store_members.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/state/stored_dir.h"

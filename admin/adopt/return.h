@@ -4,7 +4,7 @@
  *   check and rehearse -> ready -> export -> set etcd's old files aside -> install -> ADOPT_RETURN
  *   \------ Conclave serves -----/\- frozen -/\------------ the state is final ------------/
  *
- * The hosts agree through Conclave's log (stored/kv/kv_freeze.h), and no host leads. Until the state
+ * The hosts agree through Conclave's log (stored/kv/apply/kv_freeze.h), and no host leads. Until the state
  * is final, a host has only added files of its own, and any failure cancels the return for all. From
  * then on, each ready host has all that it needs on its disk, and finishes without the others.
  *

@@ -1,5 +1,5 @@
 /*
- * The agreement on a last state, with which a cluster returns to etcd (stored/kv/kv_freeze.h).
+ * The agreement on a last state, with which a cluster returns to etcd (stored/kv/apply/kv_freeze.h).
  *
  * Its requests are AlarmRequests, and its state is rows of the alarm table, with types that etcd does
  * not have. So it needs no kind of entry or record of its own. The numbers stay in logs and keyspaces.

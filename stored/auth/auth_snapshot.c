@@ -13,8 +13,8 @@
 #include "lib/util/cluster/snapshot_token.h"
 #include "lib/util/xmalloc.h"
 #include "stored/auth_store/auth_store.h"
-#include "stored/kv/kv_auth.h"
-#include "stored/kv/kv_v2.h"
+#include "stored/kv/apply/kv_auth.h"
+#include "stored/kv/apply/kv_v2.h"
 #include "stored/v2/v2_store.h"
 
 /* The MAC covers root's password hash, so a new password revokes the token. The prefix keeps the

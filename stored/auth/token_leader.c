@@ -8,7 +8,7 @@
 #include "lib/util/macros.h"
 #include "lib/wire/wire.h"
 #include "stored/auth_store/auth_tokens.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/apply/store_members.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 

@@ -11,7 +11,7 @@
 #include "lib/server/limits.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"

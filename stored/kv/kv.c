@@ -9,9 +9,9 @@
  * After an entry that was carried over from etcd's log it begins anew, from index and term alone: members
  * that were taken over begin with the states that etcd had written, each as of another entry.
  */
-#include "stored/kv/kv_freeze.h"
+#include "stored/kv/apply/kv_freeze.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_offsite.h"
+#include "stored/kv/apply/kv_offsite.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -30,7 +30,7 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/kv_engine.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/kv/kv_xxh3.h"
 
 enum { BATCH_BYTES_HINT_MAX = 512 << 10 };

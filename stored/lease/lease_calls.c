@@ -34,7 +34,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/links/gateways.h"
 
 enum {

@@ -28,7 +28,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/lease/lease_keeper.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/lease_table/lease_view.h"

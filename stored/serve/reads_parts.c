@@ -22,7 +22,7 @@
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_response.h"
+#include "stored/kv/read/kv_response.h"
 #include "stored/links/gateways.h"
 #include "stored/transfer/transfer.h"
 #include "stored/turn/turn.h"

@@ -9,7 +9,7 @@
 #include "lib/util/containers/hmap.h"
 #include "lib/util/containers/list.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_response.h"
+#include "stored/kv/read/kv_response.h"
 #include "stored/transfer/transfer.h"
 #include "stored/serve/v2_service.h"
 

@@ -18,7 +18,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_response.h"
+#include "stored/kv/read/kv_response.h"
 #include "stored/links/gateways.h"
 #include "stored/stored_conf.h"
 #include "stored/turn/turn.h"

@@ -10,7 +10,7 @@
 #include "lib/util/buf.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_usage.h"
+#include "stored/kv/read/kv_usage.h"
 #include "stored/links/gateways.h"
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"

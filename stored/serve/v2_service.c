@@ -24,7 +24,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_v2.h"
+#include "stored/kv/apply/kv_v2.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"

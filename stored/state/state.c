@@ -19,7 +19,7 @@
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_leveldb.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/state/stored_dir.h"
 #include "stored/state/user_ages.h"
 #include "stored/stored_conf.h"

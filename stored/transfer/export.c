@@ -11,8 +11,8 @@
 #include "lib/server/limits.h"
 #include "lib/util/xmalloc.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_export.h"
-#include "stored/kv/kv_freeze.h"
+#include "stored/kv/snapshot/kv_export.h"
+#include "stored/kv/apply/kv_freeze.h"
 #include "stored/transfer/producer.h"
 #include "stored/turn/turn.h"
 

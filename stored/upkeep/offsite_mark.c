@@ -9,7 +9,7 @@
 #include "lib/proto/messages.h"
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
-#include "stored/kv/kv_offsite.h"
+#include "stored/kv/apply/kv_offsite.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/stored_conf.h"

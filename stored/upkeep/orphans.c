@@ -14,7 +14,7 @@
 #include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_orphans.h"
+#include "stored/kv/apply/kv_orphans.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"

@@ -1,5 +1,5 @@
 /*
- * Proposes the puts that clear the lease of orphans (stored/kv/kv_orphans.h).
+ * Proposes the puts that clear the lease of orphans (stored/kv/apply/kv_orphans.h).
  *
  * While the store may have orphans (proto_space), gatewayd asks before it proposes the grant of an
  * ID that a client has chosen. That request waits until the ID has no orphans here. They only become

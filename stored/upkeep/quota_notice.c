@@ -5,7 +5,7 @@
 
 #include "lib/log/log.h"
 #include "lib/proto/freeze.h"
-#include "stored/kv/store_alarms.h"
+#include "stored/kv/apply/store_alarms.h"
 #include "stored/upkeep/quota_policy.h"
 
 enum {

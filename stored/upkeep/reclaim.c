@@ -23,7 +23,7 @@
 #include "stored/engine/engine_merge.h"
 #include "stored/engine/kv_engine.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_reclaim.h"
+#include "stored/kv/disk/kv_reclaim.h"
 #include "stored/state/state.h"
 #include "stored/turn/turn.h"
 #include "stored/upkeep/checkpoint.h"

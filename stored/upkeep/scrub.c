@@ -31,7 +31,7 @@
 #include "stored/engine/engine_verify.h"
 #include "stored/kv/kv.h"
 #include "stored/engine/kv_engine.h"
-#include "stored/kv/kv_scrub.h"
+#include "stored/kv/disk/kv_scrub.h"
 #include "stored/state/state.h"
 #include "stored/state/stored_dir.h"
 #include "stored/stored_conf.h"

@@ -22,7 +22,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_log_piece.h"
+#include "stored/kv/read/kv_log_piece.h"
 
 enum {
     SLICE_BYTES = 64 << 10, /* of one cohort's responses together */

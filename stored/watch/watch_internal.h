@@ -12,7 +12,7 @@
 #include "lib/util/containers/list.h"
 #include "lib/wire/pb.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_load.h"
+#include "stored/kv/read/kv_load.h"
 #include "stored/watch/watch.h"
 #include "stored/watch/watch_log.h"
 #include "stored/watch/watch_ranges.h"

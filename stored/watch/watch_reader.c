@@ -8,7 +8,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_log_piece.h"
+#include "stored/kv/read/kv_log_piece.h"
 
 enum { READERS_MAX = 64 };
 

@@ -17,7 +17,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/auth_store/auth_check.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/links/gateways.h"
 #include "stored/stored_conf.h"
 #include "stored/turn/turn.h"

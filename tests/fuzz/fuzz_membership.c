@@ -10,7 +10,7 @@
 #include "restore/etcd_log.h"
 #include "restore/etcd_members.h"
 #include "restore/etcd_snapshot.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/apply/store_members.h"
 #include "tests/fuzz/fuzz_input.h"
 #include "tests/fuzz/fuzz_stores.h"
 #include "tests/unit/kv_backup.h"

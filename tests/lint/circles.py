@@ -30,6 +30,8 @@ PART_OF = {
     "stored/v2/v2_map.c": "stored/v2/v2_node.c",  # The nodes and maps are one recursive data structure.
     "lib/http/h1_conn.c": "lib/http/http_internal.h",  # It includes that header through h1_message.h.
 }
+# Its subfolders all implement struct kv. They group the files by job, and are not layers.
+ONE_OBJECT = "stored/kv"
 NAMES = "lib/datadir/names.h"
 # The paths in these are not in a data directory.
 OTHER_PATHS = ("lib/trust/", "trustd/", "lib/util/process/processors.c", "discover/registry")
@@ -97,12 +99,16 @@ def product_files(top: pathlib.Path) -> dict[str, str]:
     return {path: (top / path).read_text() for part in PARTS for path in files_of(top, part, "*.[ch]")}
 
 
+def folder_of(path: str) -> str:
+    return ONE_OBJECT if path.startswith(ONE_OBJECT + "/") else path.rpartition("/")[0]
+
+
 def folder_cycles(files: dict[str, str]) -> Iterator[str]:
     """A program's top folder is both above its subfolders, which it connects, and below them, with its settings."""
     graph: dict[str, dict[str, str]] = {}
     for path, text in files.items():
         for header in re.findall(r'^\s*#\s*include "(.*/.*)"', text, re.M):
-            user, used = path.rpartition("/")[0], header.rpartition("/")[0]
+            user, used = folder_of(path), folder_of(header)
             if user != used and used not in PARTS:
                 graph.setdefault(user, {})[used] = f"{header} (in {path})"
     yield from cycle_in(graph)

@@ -5,7 +5,7 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/kv_export.h"
+#include "stored/kv/snapshot/kv_export.h"
 #include "tests/unit/kv_harness.h"
 
 struct buf backup_export(struct harness *h)

@@ -5,7 +5,7 @@
 #include <stdint.h>
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
-#include "stored/kv/kv_import.h"
+#include "stored/kv/snapshot/kv_import.h"
 
 struct engine_mem;
 struct harness;

@@ -10,7 +10,7 @@
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/kv_scrub.h"
+#include "stored/kv/disk/kv_scrub.h"
 
 const struct kv_header harness_header = {
     .cluster_id = 0xcdf818194e3a8c32,

@@ -13,7 +13,7 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
 #include "stored/kv/kv.h"
-#include "stored/kv/kv_reclaim.h"
+#include "stored/kv/disk/kv_reclaim.h"
 
 struct engine_mem;
 

@@ -11,7 +11,7 @@
 #include "lib/bbolt/bbolt_format.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_rehearsal.h"
+#include "stored/kv/snapshot/kv_rehearsal.h"
 #include "tests/unit/kv_backup.h"
 #include "tests/unit/kv_harness.h"
 

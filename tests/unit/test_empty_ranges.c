@@ -9,7 +9,7 @@
 #include "lib/util/arena.h"
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
-#include "stored/kv/kv_auth.h"
+#include "stored/kv/apply/kv_auth.h"
 #include "stored/kv/kv_internal.h"
 #include "tests/unit/kv_harness.h"
 

@@ -10,11 +10,11 @@
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/kv_freeze.h"
+#include "stored/kv/apply/kv_freeze.h"
 #include "stored/kv/kv_internal.h"
 #include "stored/engine/kv_engine.h"
-#include "stored/kv/store_alarms.h"
-#include "stored/kv/store_members.h"
+#include "stored/kv/apply/store_alarms.h"
+#include "stored/kv/apply/store_members.h"
 #include "tests/unit/kv_harness.h"
 
 static struct harness h;

@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
-#include "stored/kv/kv_cache.h"
+#include "stored/kv/index/kv_cache.h"
 
 enum { BUDGET = 8 << 20, RECORD = 300 };
 

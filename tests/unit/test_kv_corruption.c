@@ -9,9 +9,9 @@
 #include "lib/util/prng.h"
 #include "lib/util/hash/sha256.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/kv_export.h"
+#include "stored/kv/snapshot/kv_export.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_view.h"
+#include "stored/kv/read/kv_view.h"
 #include "stored/kv/kv_xxh3.h"
 #include "tests/unit/kv_harness.h"
 

@@ -15,7 +15,7 @@
 #include "lib/wire/wire.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_response.h"
+#include "stored/kv/read/kv_response.h"
 #include "tests/unit/kv_harness.h"
 
 enum { KEYS = 80, LEASES = 3, AT_ONCE = 4, SORT_BYTES = 600, OPS = 4 };

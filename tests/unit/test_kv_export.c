@@ -8,8 +8,8 @@
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/etcd_buckets.h"
-#include "stored/kv/kv_export.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
+#include "stored/kv/snapshot/kv_export.h"
 #include "stored/kv/kv_internal.h"
 #include "tests/unit/kv_harness.h"
 

@@ -9,10 +9,10 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/etcd_buckets.h"
-#include "stored/kv/kv_import.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
+#include "stored/kv/snapshot/kv_import.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_rehearsal.h"
+#include "stored/kv/snapshot/kv_rehearsal.h"
 #include "tests/unit/kv_backup.h"
 #include "tests/unit/kv_harness.h"
 

@@ -8,8 +8,8 @@
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
-#include "stored/kv/kv_index.h"
-#include "stored/kv/kv_packed.h"
+#include "stored/kv/index/kv_index.h"
+#include "stored/kv/index/kv_packed.h"
 
 enum { KEYS = 600, VERSIONS = 400 };
 

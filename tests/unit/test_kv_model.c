@@ -14,7 +14,7 @@
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_view.h"
+#include "stored/kv/read/kv_view.h"
 #include "tests/unit/kv_harness.h"
 
 enum { KEYS = 24 };

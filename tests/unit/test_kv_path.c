@@ -8,7 +8,7 @@
 
 #include "lib/util/arena.h"
 #include "lib/util/prng.h"
-#include "stored/kv/kv_response.h"
+#include "stored/kv/read/kv_response.h"
 #include "tests/unit/kv_harness.h"
 
 enum { KEYS = 24, COMPARES_MAX = 4, NESTED_MAX = 2, DEPTH_MAX = 3, LEASE = 2 };

@@ -6,7 +6,7 @@
 #include "lib/util/prng.h"
 #include "stored/engine/engine_mem.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_view.h"
+#include "stored/kv/read/kv_view.h"
 #include "tests/unit/kv_harness.h"
 
 enum { VALUE_BYTES = 1000, EXTENT_BYTES = 16000, SLACK_BYTES = 64000 };

@@ -17,10 +17,10 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_orphans.h"
-#include "stored/kv/kv_view.h"
+#include "stored/kv/apply/kv_orphans.h"
+#include "stored/kv/read/kv_view.h"
 #include "tests/unit/kv_backup.h"
 #include "tests/unit/kv_harness.h"
 

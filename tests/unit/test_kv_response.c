@@ -6,7 +6,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_response.h"
+#include "stored/kv/read/kv_response.h"
 #include "tests/unit/kv_harness.h"
 
 static const char *const keys[] = {"a", "b", "c", "d", "e", "f", "g", "h"};

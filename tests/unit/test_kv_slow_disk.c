@@ -13,10 +13,10 @@
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/kv_export.h"
+#include "stored/kv/snapshot/kv_export.h"
 #include "stored/kv/kv_internal.h"
-#include "stored/kv/kv_response.h"
-#include "stored/kv/kv_view.h"
+#include "stored/kv/read/kv_response.h"
+#include "stored/kv/read/kv_view.h"
 #include "tests/unit/kv_harness.h"
 #include "tests/unit/slow_disk.h"
 

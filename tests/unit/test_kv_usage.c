@@ -6,7 +6,7 @@
 
 #include "lib/util/text/json_fields.h"
 #include "lib/util/prng.h"
-#include "stored/kv/kv_usage.h"
+#include "stored/kv/read/kv_usage.h"
 #include "tests/unit/kv_harness.h"
 
 enum { PREFIXES = 5, KEYS = 12, SEEDS = 20, ROUNDS = 6 };

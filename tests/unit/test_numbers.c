@@ -25,7 +25,7 @@
 #include "raftd/peer/peers.h"
 #include "raftd/wal/wal_internal.h"
 #include "stored/auth_store/auth_store.h"
-#include "stored/kv/store_alarms.h"
+#include "stored/kv/apply/store_alarms.h"
 #include "stored/lease_table/lease_table.h"
 #include "stored/times/times_internal.h"
 

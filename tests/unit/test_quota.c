@@ -4,7 +4,7 @@
 
 #include "lib/util/macros.h"
 #include "lib/util/prng.h"
-#include "stored/kv/kv_forecast.h"
+#include "stored/kv/disk/kv_forecast.h"
 #include "stored/upkeep/quota_notice.h"
 #include "stored/upkeep/quota_policy.h"
 #include "tests/unit/kv_harness.h"

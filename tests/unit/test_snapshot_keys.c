@@ -7,7 +7,7 @@
 #include "lib/etcd/fields.h"
 #include "lib/util/prng.h"
 #include "lib/wire/pb.h"
-#include "stored/kv/etcd_buckets.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
 
 enum { KEYS = 250, REVISIONS = 1500 };
 

@@ -5,8 +5,8 @@
 
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
-#include "stored/kv/kv_auth.h"
-#include "stored/kv/kv_v2.h"
+#include "stored/kv/apply/kv_auth.h"
+#include "stored/kv/apply/kv_v2.h"
 #include "stored/v2/v2_auth.h"
 #include "tests/unit/kv_harness.h"
 

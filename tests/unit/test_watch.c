@@ -16,7 +16,7 @@
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 #include "stored/engine/engine_mem.h"
-#include "stored/kv/kv_response.h"
+#include "stored/kv/read/kv_response.h"
 #include "stored/watch/watch.h"
 #include "stored/watch/watch_log.h"
 #include "stored/watch/watch_ranges.h"

@@ -8,7 +8,7 @@ from typing import Any
 from tests.cluster.shared.host_status import Host, site
 from tests.lib import Target, expect, expect_in, options, start_together, until
 
-FREEZE_READY = 0x46520001  # stored/kv/kv_freeze.h
+FREEZE_READY = 0x46520001  # stored/kv/apply/kv_freeze.h
 
 
 def report(host: Host, *words: str) -> Any:

@@ -1,0 +1,834 @@
+#include "stored/kv/apply/kv_auth.h"
+
+#include <assert.h>
+#include <errno.h>
+#include <string.h>
+#include "lib/etcd/fields.h"
+#include "lib/etcd/txn_checks.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/macros.h"
+#include "lib/wire/pb.h"
+#include "lib/wire/wire.h"
+#include "stored/kv/kv_internal.h"
+
+/* What an entry or read needs. */
+enum need {
+    NEED_REFUSED, /* not in the table: nobody may, while auth is enabled */
+    NEED_CONTENT, /* keys in the request decide */
+    NEED_USER,
+    NEED_ROOT,
+    NEED_ANYONE,   /* tells nothing of what is stored, or is how one becomes somebody */
+    NEED_OWN,      /* kv_auth_read decides: one may ask about oneself */
+    NEED_INTERNAL, /* what daemons say of themselves; raftd takes it from no gatewayd */
+};
+
+static const uint8_t entry_needs[PROTO_KIND_MAX + 1] = {
+    [PROTO_KIND_PUT] = NEED_CONTENT,
+    [PROTO_KIND_DELETE_RANGE] = NEED_CONTENT,
+    [PROTO_KIND_TXN] = NEED_CONTENT,
+    [PROTO_KIND_COMPACT] = NEED_ROOT,
+    [PROTO_KIND_ALARM] = NEED_ROOT,
+    [PROTO_KIND_LEASE_GRANT] = NEED_USER,
+    [PROTO_KIND_LEASE_GRANT_RESERVED] = NEED_USER,
+    [PROTO_KIND_LEASE_REVOKE] = NEED_CONTENT,
+    [PROTO_KIND_MEMBER_ATTR] = NEED_INTERNAL,
+    [PROTO_KIND_CLUSTER_VERSION] = NEED_INTERNAL,
+    /* raft has carried it out already: asked of stored (AUTH_NEED) before it is proposed */
+    [PROTO_KIND_CONF_CHANGE] = NEED_ANYONE,
+    [PROTO_KIND_LEASE_KEEPER] = NEED_INTERNAL,
+    [PROTO_KIND_LEASE_CLOCK] = NEED_INTERNAL,
+    [PROTO_KIND_LEASE_EXPIRE] = NEED_INTERNAL,
+    [PROTO_KIND_AUTH_KEY] = NEED_INTERNAL,
+    [PROTO_KIND_AUTH_ENABLE] = NEED_ROOT,
+    [PROTO_KIND_AUTH_DISABLE] = NEED_ROOT,
+    [PROTO_KIND_AUTH_TOKEN] = NEED_USER,
+    [PROTO_KIND_USER_ADD] = NEED_ROOT,
+    [PROTO_KIND_USER_DELETE] = NEED_ROOT,
+    [PROTO_KIND_USER_CHANGE_PASSWORD] = NEED_ROOT,
+    [PROTO_KIND_USER_GRANT_ROLE] = NEED_ROOT,
+    [PROTO_KIND_USER_REVOKE_ROLE] = NEED_ROOT,
+    [PROTO_KIND_ROLE_ADD] = NEED_ROOT,
+    [PROTO_KIND_ROLE_DELETE] = NEED_ROOT,
+    [PROTO_KIND_ROLE_GRANT_PERMISSION] = NEED_ROOT,
+    [PROTO_KIND_ROLE_REVOKE_PERMISSION] = NEED_ROOT,
+    [PROTO_KIND_DOWNGRADE] = NEED_ROOT,
+    [PROTO_KIND_CONTENTS] = NEED_INTERNAL,
+    [PROTO_KIND_V2_BEGIN] = NEED_INTERNAL,
+    [PROTO_KIND_NOTHING] = NEED_INTERNAL,
+    [PROTO_KIND_V2_EXPIRE] = NEED_INTERNAL,
+    /* API 2 has users and roles of its own: kv_v2.h. The same goes for the reads */
+    [PROTO_KIND_V2_WRITE] = NEED_ANYONE,
+    [PROTO_KIND_V2_AUTH] = NEED_ANYONE,
+};
+
+static const uint8_t read_needs[PROTO_READ_MAX + 1] = {
+    [PROTO_READ_RANGE] = NEED_CONTENT,
+    [PROTO_READ_TXN] = NEED_CONTENT,
+    /* gatewayd asks these for itself too (health, metrics); it asks for a user's rights before */
+    [PROTO_READ_MEMBERS] = NEED_ANYONE,
+    [PROTO_READ_MEMBER_TABLE] = NEED_ANYONE,
+    [PROTO_READ_ALARMS] = NEED_ANYONE,
+    [PROTO_READ_STATUS] = NEED_ANYONE,
+    [PROTO_READ_METRICS] = NEED_ANYONE,
+    [PROTO_READ_SPACE_BY_PREFIX] = NEED_ANYONE, /* gatewayd requires the root role */
+    [PROTO_READ_TIMES] = NEED_USER,
+    [PROTO_READ_ADMIT_GRANT] = NEED_USER,
+    [PROTO_READ_LEASE_HISTORY] = NEED_ROOT,
+    [PROTO_READ_HASH_KV] = NEED_ROOT,
+    [PROTO_READ_SNAPSHOT] = NEED_ROOT,
+    [PROTO_READ_LEASE_KEEP_ALIVE] = NEED_CONTENT,
+    [PROTO_READ_LEASE_KEEP_ALIVE_SHARED] = NEED_CONTENT,
+    [PROTO_READ_LEASE_TTL] = NEED_CONTENT,
+    [PROTO_READ_LEASES] = NEED_USER, /* and kv_auth_check_all_leases */
+    [PROTO_READ_AUTH_IDENTITY] = NEED_ANYONE,
+    [PROTO_READ_AUTH_LOGIN] = NEED_ANYONE,
+    [PROTO_READ_AUTH_HASH] = NEED_ROOT,
+    [PROTO_READ_AUTH_NEED] = NEED_CONTENT,
+    [PROTO_READ_AUTH_STATUS] = NEED_ANYONE,
+    [PROTO_READ_USER_GET] = NEED_OWN,
+    [PROTO_READ_USER_LIST] = NEED_ROOT,
+    [PROTO_READ_ROLE_GET] = NEED_OWN,
+    [PROTO_READ_ROLE_LIST] = NEED_ROOT,
+    [PROTO_READ_DEFRAGMENT] = NEED_ROOT,
+    [PROTO_READ_V2_GET] = NEED_ANYONE,
+    [PROTO_READ_V2_STATS] = NEED_ANYONE,
+    [PROTO_READ_V2_AUTH] = NEED_ANYONE,
+    [PROTO_READ_V2_HASH] = NEED_ANYONE,
+    [PROTO_READ_ADMIT] = NEED_ANYONE, /* gatewayd asks it before it proposes a write */
+};
+
+/* ---- the check ---- */
+
+struct auth_tokens *kv_auth_tokens(struct kv *kv)
+{
+    return &kv->auth_tokens;
+}
+
+const struct auth_store *kv_auth_store(const struct kv *kv)
+{
+    return &kv->auth;
+}
+
+uint64_t kv_auth_generation(const struct kv *kv)
+{
+    return kv->auth_generation;
+}
+
+struct lease_visit {
+    const struct kv *kv;
+    bool (*visit)(void *visitor, struct bytes key);
+    void *visitor;
+};
+
+static bool visit_attached(void *user, struct bytes key)
+{
+    const struct lease_visit *v = user;
+
+    return kv_ending_has_detached(v->kv, key) || v->visit(v->visitor, key);
+}
+
+static void each_lease_key(const void *user, int64_t lease,
+                           bool (*visit)(void *visitor, struct bytes key), void *visitor)
+{
+    const struct kv *kv = user;
+    const struct lease *l = lease_table_find_client(&kv->leases, lease);
+
+    if (l != NULL)
+        lease_keys_each(&l->keys, visit_attached, &(struct lease_visit){kv, visit, visitor});
+}
+
+static bool span_of_lease(const void *user, int64_t lease, struct bytes *ret_key,
+                          struct bytes *ret_end)
+{
+    const struct kv *kv = user;
+    const struct lease *l = lease_table_find_client(&kv->leases, lease);
+
+    if (l == NULL || l->keys.span == NULL)
+        return false;
+    *ret_key = bytes_of(l->keys.span->key, l->keys.span->key_len);
+    *ret_end = bytes_of(l->keys.span->range_end, l->keys.span->range_end_len);
+    return true;
+}
+
+static struct auth_lease_keys lease_keys(const struct kv *kv)
+{
+    return (struct auth_lease_keys){.each = each_lease_key, .span = span_of_lease, .user = kv};
+}
+
+static int who_is(struct kv *kv, struct bytes stamp, struct auth_identity *ret_who)
+{
+    return auth_stamp_verify(&kv->auth_stamps, &kv->auth, stamp, ret_who) && !ret_who->of_v2
+               ? OUT_OK
+               : OUT_INVALID_AUTH_TOKEN;
+}
+
+int kv_auth_check(struct kv *kv, struct bytes stamp, const struct auth_op *op)
+{
+    struct auth_identity who;
+    int outcome;
+
+    if (LIKELY(!kv->auth.enabled))
+        return OUT_OK;
+    outcome = who_is(kv, stamp, &who);
+    return outcome != OUT_OK ? outcome : auth_check(&kv->auth, &who, op);
+}
+
+int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op *op)
+{
+    const struct auth_user *user;
+    struct auth_identity who;
+    int outcome;
+
+    if (LIKELY(!kv->auth.enabled))
+        return OUT_OK;
+    outcome = who_is(kv, stamp, &who);
+    if (outcome != OUT_OK)
+        return outcome;
+    user = auth_store_user(&kv->auth, who.name);
+    if (user != NULL && who.revision < user->added_revision)
+        return OUT_PERMISSION_DENIED;
+    who.revision = kv->auth.revision;
+    return auth_check(&kv->auth, &who, op);
+}
+
+int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    struct auth_identity who;
+    int outcome;
+
+    if (LIKELY(!kv->auth.enabled))
+        return OUT_OK;
+    outcome = who_is(kv, stamp, &who);
+    who.revision = kv->auth.revision;
+    /* Root needs no walk over the keys, of which a lease may have millions. */
+    if (outcome != OUT_OK ||
+        auth_check(&kv->auth, &who, &(struct auth_op){.type = AUTH_OP_ROOT}) == OUT_OK)
+        return outcome;
+    return auth_check_lease(&kv->auth, &who, lease, AUTH_OP_WRITE, &keys);
+}
+
+int kv_auth_check_all_leases(struct kv *kv, struct bytes stamp, size_t max, uint64_t *next)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    struct omap_iter it = omap_seek(&kv->leases.by_id, *next);
+    struct auth_identity who;
+    size_t looked = 0;
+    int outcome;
+    void *value;
+
+    if (LIKELY(!kv->auth.enabled))
+        return OUT_OK;
+    outcome = who_is(kv, stamp, &who);
+    if (outcome != OUT_OK ||
+        auth_check(&kv->auth, &who, &(struct auth_op){.type = AUTH_OP_ROOT}) == OUT_OK)
+        return outcome;
+    while (outcome == OUT_OK && omap_next(&it, next, &value)) {
+        const struct lease *l = value;
+
+        if (looked > max)
+            return -EAGAIN;
+        looked += 1 + l->keys.count;
+        outcome = auth_check_lease(&kv->auth, &who, l->client_id, AUTH_OP_READ, &keys);
+    }
+    return outcome;
+}
+
+static int check_txn(struct kv *kv, const struct auth_identity *who, struct bytes body,
+                     uint64_t omitted)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    struct kv_txn_request m;
+    int outcome;
+
+    arena_reset(&kv->arena);
+    outcome = kv_decode_txn(body, SIZE_MAX, &kv->arena, &m);
+    if (outcome != OUT_OK)
+        return outcome;
+    return omitted != 0 ? auth_check_txn_content(&kv->auth, who, &m, &keys, omitted)
+                        : auth_check_txn(&kv->auth, who, &m, &keys);
+}
+
+static int check_put(struct kv *kv, const struct auth_identity *who, struct bytes body)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    struct kv_put_request m;
+    int outcome = kv_decode_put(body, &m);
+
+    return outcome != OUT_OK ? outcome : auth_check_put(&kv->auth, who, &m, &keys);
+}
+
+static int check_delete(struct kv *kv, const struct auth_identity *who, struct bytes body)
+{
+    struct kv_delete_request m;
+    int outcome = kv_decode_delete(body, &m);
+
+    return outcome != OUT_OK ? outcome : auth_check_delete(&kv->auth, who, &m);
+}
+
+static int check_range(struct kv *kv, const struct auth_identity *who, struct bytes body)
+{
+    struct kv_range_request m;
+    int outcome = kv_decode_range(body, &m);
+
+    return outcome != OUT_OK ? outcome : auth_check_range(&kv->auth, who, &m);
+}
+
+/* LeaseRevokeRequest, LeaseTimeToLiveRequest: 1 is the id. */
+static int check_lease(struct kv *kv, const struct auth_identity *who, struct bytes body,
+                       enum auth_op_type type, bool is_carried)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    struct pb_reader r = pb_reader(body);
+    struct pb_field f;
+    int64_t lease = 0;
+
+    while (pb_next(&r, &f))
+        if (f.number == PB_LEASE_REVOKE_REQUEST__ID && f.type == PB_VARINT)
+            lease = (int64_t)f.value;
+    if (r.bad)
+        return OUT_MALFORMED;
+    return is_carried ? auth_check_lease_keys(&kv->auth, who, lease, type, &keys)
+                      : auth_check_lease(&kv->auth, who, lease, type, &keys);
+}
+
+static int check_renewals(struct kv *kv, const struct auth_identity *who, struct bytes ids)
+{
+    struct auth_lease_keys keys = lease_keys(kv);
+    struct wire_reader r = wire_reader(ids);
+    int outcome = auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_USER});
+
+    /* As in etcd, root renews any lease, also with a JWT of an older auth revision. */
+    if (ids.len % sizeof(int64_t) == 0 &&
+        auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_ROOT}) == OUT_OK)
+        return OUT_OK;
+    while (outcome == OUT_OK && r.pos < r.end && !r.bad)
+        outcome = auth_check_lease(&kv->auth, who, wire_get_i64(&r), AUTH_OP_WRITE, &keys);
+    return r.bad ? OUT_MALFORMED : outcome;
+}
+
+/* LeaseTimeToLiveRequest: the keys are told only when field 2 asks for them. */
+static int check_time_to_live(struct kv *kv, const struct auth_identity *who, struct bytes body)
+{
+    struct pb_reader r = pb_reader(body);
+    struct pb_field f;
+    bool keys = false;
+
+    while (pb_next(&r, &f))
+        if (f.number == PB_LEASE_TIME_TO_LIVE_REQUEST__KEYS && f.type == PB_VARINT)
+            keys = f.value != 0;
+    if (!keys && !r.bad)
+        return auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_USER});
+    return check_lease(kv, who, body, AUTH_OP_READ, false);
+}
+
+static int check_entry_content(struct kv *kv, const struct auth_identity *who,
+                               const struct proto_payload *payload)
+{
+    switch (payload->kind) {
+    case PROTO_KIND_PUT:
+        return check_put(kv, who, payload->body);
+    case PROTO_KIND_DELETE_RANGE:
+        return check_delete(kv, who, payload->body);
+    case PROTO_KIND_TXN:
+        return check_txn(kv, who, payload->body, 0);
+    case PROTO_KIND_LEASE_REVOKE:
+        return check_lease(kv, who, payload->body, AUTH_OP_WRITE, false);
+    default:
+        return OUT_PERMISSION_DENIED;
+    }
+}
+
+static int check_need(struct kv *kv, const struct auth_identity *who, struct bytes body)
+{
+    enum auth_op_type type = AUTH_OP_REFUSED;
+
+    if (body.len == 1 && body.data[0] == PROTO_AUTH_NEED_USER)
+        type = AUTH_OP_USER;
+    else if (body.len == 1 && body.data[0] == PROTO_AUTH_NEED_ROOT)
+        type = AUTH_OP_ROOT;
+    return auth_check(&kv->auth, who, &(struct auth_op){.type = type});
+}
+
+static int check_read_content(struct kv *kv, const struct auth_identity *who,
+                              enum proto_read_kind kind, struct bytes body)
+{
+    switch (kind) {
+    case PROTO_READ_RANGE:
+        return check_range(kv, who, body);
+    case PROTO_READ_TXN:
+        return check_txn(kv, who, body, 0);
+    case PROTO_READ_LEASE_KEEP_ALIVE:
+    case PROTO_READ_LEASE_KEEP_ALIVE_SHARED:
+        return check_renewals(kv, who, body);
+    case PROTO_READ_LEASE_TTL:
+        return check_time_to_live(kv, who, body);
+    case PROTO_READ_AUTH_NEED:
+        return check_need(kv, who, body);
+    default:
+        return OUT_PERMISSION_DENIED;
+    }
+}
+
+/* Whatever the keys do not decide; OUT_OK with NEED_CONTENT means: look at them. */
+static int check_kind(struct kv *kv, const struct auth_identity *who, enum need need)
+{
+    switch (need) {
+    case NEED_ANYONE:
+    case NEED_OWN:
+    case NEED_CONTENT:
+        return OUT_OK;
+    case NEED_USER:
+        return auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_USER});
+    case NEED_ROOT:
+        return auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_ROOT});
+    case NEED_INTERNAL:
+    case NEED_REFUSED:
+        break;
+    }
+    return auth_check(&kv->auth, who, &(struct auth_op){.type = AUTH_OP_REFUSED});
+}
+
+/* etcd looks less closely when it executes an entry (apply_auth.go), and members of its that did are to agree with
+ * those that do it here. */
+static enum need need_when_carried(enum proto_kind kind)
+{
+    enum need need = (enum need)entry_needs[kind];
+
+    if (kind == PROTO_KIND_COMPACT || kind == PROTO_KIND_ALARM || kind == PROTO_KIND_LEASE_GRANT ||
+        kind == PROTO_KIND_LEASE_GRANT_RESERVED)
+        return NEED_ANYONE;
+    return need == NEED_INTERNAL ? NEED_ANYONE : need;
+}
+
+int kv_auth_admit_entry(struct kv *kv, const struct proto_payload *payload)
+{
+    struct proto_carried carried;
+    struct auth_identity who;
+    enum need need;
+    int outcome = OUT_OK;
+    bool is_carried;
+
+    if (LIKELY(!kv->auth.enabled))
+        return OUT_OK;
+    is_carried = proto_carried_read(payload, &carried);
+    if (payload->origin_generation == 0 && !is_carried)
+        return OUT_OK; /* a daemon's own: raftd lets no gatewayd leave this out */
+    assert(payload->kind <= PROTO_KIND_MAX);
+    need = is_carried ? need_when_carried(payload->kind) : (enum need)entry_needs[payload->kind];
+    if (need == NEED_ANYONE)
+        return OUT_OK;
+    if (is_carried)
+        who = (struct auth_identity){.name = carried.user, .revision = carried.auth_revision};
+    else
+        outcome = who_is(kv, payload->identity, &who);
+    who.denies_empty_ranges = !is_carried || (payload->request_id & TXN_CHECK_EMPTY_RANGES) == 0;
+    if (is_carried && payload->kind == PROTO_KIND_TXN) /* lib/etcd/txn_checks.h */
+        return check_txn(kv, &who, payload->body, payload->request_id);
+    if (is_carried && payload->kind == PROTO_KIND_LEASE_REVOKE)
+        return check_lease(kv, &who, payload->body, AUTH_OP_WRITE, true);
+    if (outcome == OUT_OK)
+        outcome = check_kind(kv, &who, need);
+    if (outcome == OUT_OK && need == NEED_CONTENT)
+        outcome = check_entry_content(kv, &who, payload);
+    return outcome;
+}
+
+int kv_auth_admit_read(struct kv *kv, enum proto_read_kind kind, struct bytes stamp,
+                       struct bytes body)
+{
+    struct auth_identity who;
+    enum need need;
+    int outcome;
+
+    if (LIKELY(!kv->auth.enabled))
+        return OUT_OK;
+    assert(kind <= PROTO_READ_MAX);
+    need = (enum need)read_needs[kind];
+    if (need == NEED_ANYONE)
+        return OUT_OK;
+    outcome = who_is(kv, stamp, &who);
+    if (outcome == OUT_OK)
+        outcome = check_kind(kv, &who, need);
+    if (outcome == OUT_OK && need == NEED_CONTENT)
+        outcome = check_read_content(kv, &who, kind, body);
+    return outcome;
+}
+
+/* ---- vouching ---- */
+
+int kv_auth_make_stamp(struct kv *kv, const struct auth_identity *who, struct buf *stamp)
+{
+    if (!kv->auth.has_key)
+        return OUT_TIMEOUT_WAIT_APPLIED;
+    auth_stamp_encode(stamp, &kv->auth, who);
+    return OUT_OK;
+}
+
+void kv_auth_put_header(const struct kv *kv, const struct kv_header *header, struct buf *message)
+{
+    kv_put_header(message, header, kv->revision);
+}
+
+bool kv_auth_has_migrated_v2_data(const struct kv *kv)
+{
+    return v2_store_is_migrated(&kv->v2) && (v2_store_is_in_use(&kv->v2) || kv->v2.auth.used);
+}
+
+bool kv_auth_needs_key(const struct kv *kv)
+{
+    return !kv->auth.has_key && (kv->auth.user_count > 0 || kv->v2.auth.users.count > 0 ||
+                                 kv_auth_has_migrated_v2_data(kv));
+}
+
+/* ---- requests ---- */
+
+/* The fields any of the service's requests has; what is not there is empty. */
+struct request {
+    struct bytes first, second, third, fourth; /* length-delimited fields by number */
+    bool has_second;
+};
+
+static int decode(struct bytes body, struct request *ret)
+{
+    struct pb_reader r = pb_reader(body);
+    struct pb_field f;
+
+    *ret = (struct request){0};
+    while (pb_next(&r, &f)) {
+        if (f.type != PB_LENGTH)
+            continue;
+        switch (f.number) {
+        case 1:
+            ret->first = f.bytes;
+            break;
+        case 2:
+            ret->second = f.bytes;
+            ret->has_second = true;
+            break;
+        case 3:
+            ret->third = f.bytes;
+            break;
+        case 4:
+            ret->fourth = f.bytes;
+            break;
+        default:
+            break;
+        }
+    }
+    return r.bad ? OUT_MALFORMED : OUT_OK;
+}
+
+/* UserAddOptions{1: no_password} */
+static int decode_no_password(struct bytes options, bool *ret)
+{
+    struct pb_reader r = pb_reader(options);
+    struct pb_field f;
+
+    *ret = false;
+    while (pb_next(&r, &f))
+        if (f.number == PB_USER_ADD_OPTIONS__NO_PASSWORD && f.type == PB_VARINT)
+            *ret = f.value != 0;
+    return r.bad ? OUT_MALFORMED : OUT_OK;
+}
+
+/* authpb.Permission{1: permType, 2: key, 3: range_end} */
+static int decode_permission(struct bytes message, struct auth_permission_args *args)
+{
+    struct pb_reader r = pb_reader(message);
+    struct pb_field f;
+
+    while (pb_next(&r, &f)) {
+        if (f.number == PB_PERMISSION__PERM_TYPE && f.type == PB_VARINT)
+            args->type = (int32_t)f.value;
+        else if (f.number == PB_PERMISSION__KEY && f.type == PB_LENGTH)
+            args->key = f.bytes;
+        else if (f.number == PB_PERMISSION__RANGE_END && f.type == PB_LENGTH)
+            args->range_end = f.bytes;
+    }
+    return r.bad ? OUT_MALFORMED : OUT_OK;
+}
+
+/* ---- entries ---- */
+
+/* A client shows a digest only if it had the token, but only a daemon may end unnamed ones. */
+static void end_tokens(struct kv *kv, const struct proto_payload *payload, uint64_t index)
+{
+    struct wire_reader r = wire_reader(payload->body);
+    uint64_t last = wire_get_u64(&r);
+    struct bytes digests = wire_rest(&r);
+    bool is_logout = payload->origin_generation != 0;
+
+    if (r.bad || digests.len % AUTH_TOKEN_DIGEST_BYTES != 0 || last >= index ||
+        (is_logout && last != 0))
+        return;
+    if (last != 0)
+        auth_tokens_end_up_to(&kv->auth_tokens, index, last);
+    for (size_t at = 0; at < digests.len; at += AUTH_TOKEN_DIGEST_BYTES)
+        auth_tokens_end(&kv->auth_tokens, index, digests.data + at);
+    kv->auth_tokens.logout_count += is_logout;
+}
+
+/* The identity logged in with a password that was right at its revision; since then nothing may
+ * have changed. */
+static int apply_token(struct kv *kv, const struct proto_payload *payload, uint64_t index)
+{
+    struct auth_token_id id = {.index = index};
+    struct auth_identity who;
+    int outcome;
+
+    if (!kv->auth.enabled)
+        return OUT_AUTH_NOT_ENABLED;
+    if (payload->body.len != AUTH_TOKEN_DIGEST_BYTES) {
+        end_tokens(kv, payload, index);
+        return OUT_MALFORMED; /* See PROTO_KIND_AUTH_TOKEN. */
+    }
+    outcome = who_is(kv, payload->identity, &who);
+    if (outcome != OUT_OK)
+        return outcome;
+    if (who.revision != kv->auth.revision)
+        return OUT_AUTH_OLD_REVISION;
+    memcpy(id.digest, payload->body.data, sizeof(id.digest));
+    /* A login is never the first entry of its term. */
+    auth_tokens_log_in(&kv->auth_tokens, &id, kv->applied_term, who.name);
+    return OUT_OK;
+}
+
+static int apply_user(struct kv *kv, enum proto_kind kind, const struct request *m,
+                      bool *ret_changed)
+{
+    struct auth_user_args args = {.name = m->first};
+    int outcome;
+
+    *ret_changed = true;
+    switch (kind) {
+    case PROTO_KIND_USER_ADD:
+        outcome = decode_no_password(m->third, &args.no_password);
+        args.password = m->fourth;
+        return outcome != OUT_OK ? outcome : auth_store_user_add(&kv->auth, &args);
+    case PROTO_KIND_USER_DELETE:
+        outcome = auth_store_user_delete(&kv->auth, m->first);
+        break;
+    case PROTO_KIND_USER_CHANGE_PASSWORD:
+        args.password = m->third;
+        outcome = auth_store_user_set_password(&kv->auth, &args);
+        break;
+    case PROTO_KIND_USER_GRANT_ROLE:
+        return auth_store_user_grant(&kv->auth, m->first, m->second, ret_changed);
+    case PROTO_KIND_USER_REVOKE_ROLE:
+        return auth_store_user_revoke(&kv->auth, m->first, m->second);
+    default:
+        PANIC("kind %d is not about users", (int)kind);
+    }
+    if (outcome == OUT_OK) {
+        auth_tokens_end_user(&kv->auth_tokens, kv->applied_index + 1, m->first);
+        kv->auth_tokens.logout_count++;
+    }
+    return outcome;
+}
+
+static int apply_role(struct kv *kv, enum proto_kind kind, const struct request *m)
+{
+    struct auth_permission_args args = {.role = m->first, .given = m->has_second};
+    int outcome;
+
+    switch (kind) {
+    case PROTO_KIND_ROLE_ADD:
+        return auth_store_role_add(&kv->auth, m->first);
+    case PROTO_KIND_ROLE_DELETE:
+        return auth_store_role_delete(&kv->auth, m->first);
+    case PROTO_KIND_ROLE_GRANT_PERMISSION:
+        outcome = decode_permission(m->second, &args);
+        return outcome != OUT_OK ? outcome : auth_store_role_grant(&kv->auth, &args);
+    case PROTO_KIND_ROLE_REVOKE_PERMISSION:
+        args.key = m->second;
+        args.range_end = m->third;
+        return auth_store_role_revoke(&kv->auth, &args);
+    default:
+        PANIC("kind %d is not about roles", (int)kind);
+    }
+}
+
+static int apply_change(struct kv *kv, const struct proto_payload *payload, bool *ret_changed)
+{
+    struct request m;
+    int outcome;
+
+    *ret_changed = true;
+    switch (payload->kind) {
+    case PROTO_KIND_AUTH_KEY:
+        return auth_store_set_key(&kv->auth, payload->body);
+    case PROTO_KIND_AUTH_ENABLE:
+        return auth_store_enable(&kv->auth, ret_changed);
+    case PROTO_KIND_AUTH_DISABLE:
+        auth_tokens_end_up_to(&kv->auth_tokens, kv->applied_index + 1, kv->applied_index);
+        return auth_store_disable(&kv->auth, ret_changed);
+    default:
+        break;
+    }
+    outcome = decode(payload->body, &m);
+    if (outcome != OUT_OK)
+        return outcome;
+    if (payload->kind >= PROTO_KIND_ROLE_ADD)
+        return apply_role(kv, payload->kind, &m);
+    return apply_user(kv, payload->kind, &m, ret_changed);
+}
+
+/* What an entry changes follows from its kind and body and from the state before it. */
+int kv_auth_replay(struct kv *kv, struct bytes ops)
+{
+    struct wire_reader r = wire_reader(ops);
+
+    while (r.pos < r.end) {
+        struct proto_payload payload = {.kind = (enum proto_kind)wire_get_u16(&r)};
+        bool changed;
+
+        payload.body = wire_get_bytes(&r);
+        if (r.bad || apply_change(kv, &payload, &changed) != OUT_OK)
+            return -EBADMSG;
+    }
+    kv->auth_generation++;
+    return 0;
+}
+
+/* Rewrites a grant from etcd's log so that our rules give etcd's result, also in kv_auth_replay. */
+static void translate_grant(const struct kv *kv, struct proto_payload *payload, struct buf *body)
+{
+    struct auth_permission_args args = {0};
+    struct request m;
+    size_t at;
+
+    if (decode(payload->body, &m) != OUT_OK || !m.has_second ||
+        decode_permission(m.second, &args) != OUT_OK)
+        return;
+    args.role = m.first;
+    pb_put_bytes(body, PB_AUTH_ROLE_GRANT_PERMISSION_REQUEST__NAME, args.role);
+    at = kv_pb_begin(body, PB_AUTH_ROLE_GRANT_PERMISSION_REQUEST__PERM);
+    pb_put_i64(body, PB_PERMISSION__PERM_TYPE, auth_store_type_after_etcd_grant(&kv->auth, &args));
+    pb_put_bytes(body, PB_PERMISSION__KEY, args.key);
+    pb_put_bytes(body, PB_PERMISSION__RANGE_END, args.range_end);
+    kv_pb_end(body, at);
+    payload->body = buf_bytes(body);
+}
+
+int kv_auth_apply(struct kv *kv, const struct proto_payload *entry, uint64_t index,
+                  const struct kv_header *header, struct buf *message)
+{
+    CLEANUP(buf_fini) struct buf translated = BUF_INIT;
+    struct proto_payload payload = *entry;
+    struct proto_carried carried;
+    bool is_token = payload.kind == PROTO_KIND_AUTH_TOKEN, changed = false;
+    int outcome;
+
+    if (payload.kind == PROTO_KIND_ROLE_GRANT_PERMISSION && proto_carried_read(entry, &carried))
+        translate_grant(kv, &payload, &translated);
+    outcome = is_token ? apply_token(kv, &payload, index) : apply_change(kv, &payload, &changed);
+    if (outcome != OUT_OK)
+        return outcome;
+    if (changed) {
+        wire_put_u16(&kv->auth_ops, (uint16_t)payload.kind);
+        wire_put_bytes(&kv->auth_ops, payload.body);
+        kv->auth_generation++;
+    }
+    if (message != NULL) {
+        if (is_token)
+            wire_put_u64(message, index);
+        kv_put_header(message, header, kv->revision);
+    }
+    return OUT_OK;
+}
+
+/* ---- questions ---- */
+
+static void put_permission(struct buf *b, const struct auth_permission *p)
+{
+    size_t at = kv_pb_begin(b, PB_AUTH_ROLE_GET_RESPONSE__PERM);
+
+    pb_put_u64(b, PB_PERMISSION__PERM_TYPE, (uint64_t)(int64_t)p->type);
+    pb_put_bytes(b, PB_PERMISSION__KEY, buf_bytes(&p->key));
+    pb_put_bytes(b, PB_PERMISSION__RANGE_END, buf_bytes(&p->range_end));
+    kv_pb_end(b, at);
+}
+
+/* A user may ask about itself, and about roles it has. */
+static int check_own(struct kv *kv, enum proto_read_kind kind, struct bytes stamp,
+                     struct bytes name)
+{
+    struct auth_identity who;
+    const struct auth_user *user;
+    int outcome = OUT_OK;
+
+    if (!kv->auth.enabled)
+        return OUT_OK;
+    outcome = who_is(kv, stamp, &who);
+    if (outcome == OUT_OK)
+        outcome = auth_check(&kv->auth, &who, &(struct auth_op){.type = AUTH_OP_ROOT});
+    if (outcome != OUT_PERMISSION_DENIED)
+        return outcome;
+    user = auth_store_user(&kv->auth, who.name);
+    if (user == NULL)
+        return outcome;
+    if (kind == PROTO_READ_USER_GET ? bytes_eq(name, who.name) : auth_user_has_role(user, name))
+        return OUT_OK;
+    return outcome;
+}
+
+static int read_user(struct kv *kv, struct bytes name, struct buf *message)
+{
+    const struct auth_user *user = auth_store_user(&kv->auth, name);
+
+    if (user == NULL)
+        return OUT_USER_NOT_FOUND;
+    for (size_t i = 0; i < user->role_count; i++)
+        pb_put_message(message, PB_AUTH_USER_GET_RESPONSE__ROLES, buf_bytes(&user->roles[i]));
+    return OUT_OK;
+}
+
+static int read_role(struct kv *kv, struct bytes name, struct buf *message)
+{
+    const struct auth_role *role = auth_store_role(&kv->auth, name);
+
+    if (role == NULL)
+        return OUT_ROLE_NOT_FOUND;
+    for (size_t i = 0; i < role->permission_count; i++)
+        put_permission(message, &role->permissions[i]);
+    return OUT_OK;
+}
+
+int kv_auth_read(struct kv *kv, enum proto_read_kind kind, struct bytes stamp, struct bytes body,
+                 const struct kv_header *header, struct buf *message)
+{
+    struct request m;
+    int outcome = decode(body, &m);
+
+    if (outcome != OUT_OK)
+        return outcome;
+    if (kind == PROTO_READ_USER_GET || kind == PROTO_READ_ROLE_GET) {
+        outcome = check_own(kv, kind, stamp, m.first);
+        if (outcome != OUT_OK)
+            return outcome;
+    }
+    kv_put_header(message, header, kv->revision);
+    switch (kind) {
+    case PROTO_READ_AUTH_STATUS:
+        pb_put_bool(message, PB_AUTH_STATUS_RESPONSE__ENABLED, kv->auth.enabled);
+        pb_put_u64(message, PB_AUTH_STATUS_RESPONSE__AUTH_REVISION, kv->auth.revision);
+        return OUT_OK;
+    case PROTO_READ_USER_GET:
+        return read_user(kv, m.first, message);
+    case PROTO_READ_ROLE_GET:
+        return read_role(kv, m.first, message);
+    case PROTO_READ_USER_LIST:
+        for (size_t i = 0; i < kv->auth.user_count; i++)
+            pb_put_message(message, PB_AUTH_USER_LIST_RESPONSE__USERS,
+                           buf_bytes(&kv->auth.users[i].name));
+        return OUT_OK;
+    case PROTO_READ_ROLE_LIST:
+        for (size_t i = 0; i < kv->auth.role_count; i++)
+            pb_put_message(message, PB_AUTH_ROLE_LIST_RESPONSE__ROLES,
+                           buf_bytes(&kv->auth.roles[i].name));
+        return OUT_OK;
+    default:
+        return OUT_UNIMPLEMENTED;
+    }
+}
