@@ -11,7 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "ctl/ctl.h"
-#include "ctl/ctl_discovery.h"
+#include "ctl/requests/ctl_discovery.h"
 #include "lib/api/errors.h"
 #include "lib/client/ctl_secure.h"
 #include "lib/loop/loop.h"

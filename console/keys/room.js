@@ -1,5 +1,5 @@
 // The room that the quota leaves for many writes. One write that does not fit raises NOSPACE for every client, so the
-// writes leave a reserve, and the usage is read again before each page of them. The reserve is that of ctl/quota_budget.h.
+// writes leave a reserve, and the usage is read again before each page of them. The reserve is that of ctl/changes/quota_budget.h.
 import {ApiError} from '../lib/api.js';
 import {memberStatus, readStatus} from '../lib/status.js';
 import {size} from '../lib/units.js';
@@ -13,7 +13,7 @@ const RESERVE_SHARE = 0.02;
 const RESERVE_BYTES_MIN = 1024;
 const ETCD_PAGE_BYTES = 4096;
 const ETCD_PAGE_FILL_BYTES = 3670;
-/** Of the largest record, which etcd's commits add to its file. ctl/quota_budget.c gives the reason. */
+/** Of the largest record, which etcd's commits add to its file. ctl/changes/quota_budget.c gives the reason. */
 const COMMIT_COPIES = 6;
 const PLAN_COPIES = 32;
 /** quota-auto-compaction starts there. */
@@ -31,7 +31,7 @@ const POLL_MS = 200;
 /** @returns {Promise<void>} */
 const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
 
-/** As footprint_of in ctl/quota_budget.c. @param {number} bytes of one @returns {number} its share of the pages */
+/** As footprint_of in ctl/changes/quota_budget.c. @param {number} bytes of one @returns {number} its share of the pages */
 function inEtcdPages(bytes) {
   const count = Math.max(2, Math.floor(ETCD_PAGE_FILL_BYTES / bytes));
   return Math.ceil(count * bytes / ETCD_PAGE_BYTES) * ETCD_PAGE_BYTES / count * (bytes > ETCD_PAGE_BYTES ? 1.25 : 1);

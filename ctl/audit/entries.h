@@ -3,7 +3,7 @@
 #define CONCLAVE_CTL_AUDIT_ENTRIES_H
 
 #include "ctl/audit/coverage.h"
-#include "ctl/key_range.h"
+#include "ctl/requests/key_range.h"
 #include "lib/cli/moment.h"
 #include "lib/util/arena.h"
 #include "lib/util/containers/hmap.h"

@@ -8,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
-#include "ctl/ctl_discovery.h"
+#include "ctl/requests/ctl_discovery.h"
 #include "lib/client/ctl_secure.h"
 #include "ctl/v2/v2.h"
 #include "ctl/v2/v2_members.h"

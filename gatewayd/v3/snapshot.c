@@ -51,7 +51,7 @@ static void put_chunk(struct buf *b, struct bytes header, struct bytes blob,
 }
 
 /* Takes the file's revision from the first part. etcd sends no header, so only conclavectl gets one,
- * which needs the revision before a compaction removes it (ctl/backup_compare.c). */
+ * which needs the revision before a compaction removes it (ctl/backup/backup_compare.c). */
 static void take_header(const struct grpc_call *call, struct bytes *part, struct buf *header)
 {
     struct wire_reader r = wire_reader(*part);

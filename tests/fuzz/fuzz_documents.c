@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 #include "ctl/audit/entries.h"
-#include "ctl/export_file.h"
+#include "ctl/changes/export_file.h"
 #include "ctl/v2/v2.h"
 #include "lib/conf/yaml_splice.h"
 #include "lib/util/text/go_text.h"

@@ -134,7 +134,7 @@ def history_of_changes(cluster, client):
 
 
 def history_through_a_proxy(cluster, client):
-    """With old etcd behind it, only the probes of ctl/event_reader.c can end this."""
+    """With old etcd behind it, only the probes of ctl/requests/event_reader.c can end this."""
     member = cluster.members[0]
     proxy = types.SimpleNamespace(address=f"127.0.0.1:{free_port()}")
     revision = client.put("/x/a").header.revision

@@ -6,8 +6,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "ctl/backup_file.h"
-#include "ctl/file_sweep.h"
+#include "ctl/backup/backup_file.h"
+#include "ctl/backup/file_sweep.h"
 #include "lib/bbolt/bbolt_format.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"

@@ -6,7 +6,7 @@
 #include "ctl/cmd.h"
 #include "ctl/ctl.h"
 #include "lib/cli/ctl_text.h"
-#include "ctl/print.h"
+#include "ctl/print/print.h"
 #include "lib/util/buf.h"
 #include "lib/util/macros.h"
 

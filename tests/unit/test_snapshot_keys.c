@@ -1,7 +1,7 @@
 /* The keys of a snapshot agree with a model, however many passes over the file they take. */
 #include <criterion/criterion.h>
 #include <stdlib.h>
-#include "ctl/snapshot_keys.h"
+#include "ctl/backup/snapshot_keys.h"
 #include "lib/bbolt/bbolt_writer.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/etcd/fields.h"

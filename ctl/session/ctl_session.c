@@ -1,0 +1,331 @@
+/* See ctl_session.h. */
+#include "ctl/session/ctl_session.h"
+
+#include <errno.h>
+#include <inttypes.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include "ctl/session/ctl_keepalive.h"
+#include "lib/client/ctl_watch.h"
+#include "lib/api/errors.h"
+#include "lib/loop/loop.h"
+#include "lib/util/xmalloc.h"
+
+#define ABANDON_NS UINT64_C(1000000000)
+
+struct ctl_session {
+    struct ctl *c;
+    int64_t lease; /* 0: not granted yet */
+    uint64_t ttl_ns, requested_ns;
+    uint64_t deadline_ns; /* of the wait, by loop_clock_ns; 0: none */
+    bool may_queue;
+    struct ctl_keepalive *keepalive;
+    struct loop_signal *signals[2];
+    const char *warning;
+    bool lost, interrupted;
+};
+
+static void on_signal(void *user)
+{
+    struct ctl_session *s = user;
+
+    s->interrupted = true;
+}
+
+static void on_lost(void *user, const char *error)
+{
+    struct ctl_session *s = user;
+
+    if (error != NULL)
+        fprintf(stderr, "cannot renew the lease: %s\n", error);
+    if (s->warning != NULL)
+        fprintf(stderr, "%s\n", s->warning);
+    s->lost = true;
+}
+
+/* Returns `max_ns` without a deadline. Once it has passed, 1 ns, because 0 would mean no limit. */
+static uint64_t time_left_ns(const struct ctl_session *s, uint64_t max_ns)
+{
+    uint64_t now = loop_clock_ns();
+
+    if (s->deadline_ns == 0)
+        return max_ns;
+    return now >= s->deadline_ns ? 1 : MIN(s->deadline_ns - now, max_ns != 0 ? max_ns : UINT64_MAX);
+}
+
+static bool is_overdue(const struct ctl_session *s)
+{
+    return s->deadline_ns != 0 && loop_clock_ns() >= s->deadline_ns;
+}
+
+NORETURN static void time_out(struct ctl_session *s, const char *why)
+{
+    if (s->lease != 0)
+        ctl_session_abandon(s);
+    ctl_die(CTL_EXIT_LOCK_TIMEOUT, "the lock was not acquired in time: %s", why);
+}
+
+/* As ctl_ask, within the time limit of the wait. */
+static void *ask(struct ctl_session *s, const struct etcd_method *method, const void *request)
+{
+    ProtobufCMessage *answer = NULL;
+    struct grpc_error error = {0};
+
+    if (grpc_channel_unary(s->c->client, method, request, time_left_ns(s, s->c->command_ns),
+                           &answer, &error) == 0)
+        return answer;
+    if (s->deadline_ns != 0 &&
+        (s->lost || error.code == GRPC_DEADLINE_EXCEEDED || error.code == GRPC_UNAVAILABLE))
+        time_out(s, error.message); /* A later try may succeed. */
+    ctl_die(CTL_EXIT_ERROR, "%s", error.message);
+}
+
+struct ctl_session *ctl_session_new(struct ctl *c, int64_t ttl_s, int64_t wait_ns)
+{
+    static const struct ctl_keepalive_handler handler = {.on_lost = on_lost};
+    Etcdserverpb__LeaseGrantRequest request = ETCDSERVERPB__LEASE_GRANT_REQUEST__INIT;
+    Etcdserverpb__LeaseGrantResponse *granted;
+    struct ctl_session *s = xcalloc(1, sizeof(*s));
+
+    s->c = c;
+    request.ttl = ttl_s;
+    ctl_globals(c); /* The time to type a password does not count. */
+    s->may_queue = wait_ns != 0;
+    if (wait_ns != CTL_WAIT_FOREVER) {
+        s->deadline_ns = loop_clock_ns() + (s->may_queue ? (uint64_t)wait_ns : c->command_ns);
+        c->defers_login = true;
+    }
+    ctl_connect(c);
+    c->command_ns = 0; /* who waits for others as long as it takes waits for the cluster too */
+    s->requested_ns = ctl_lease_clock_ns();
+    granted = ask(s, &etcd_method_lease_grant, &request);
+    s->ttl_ns = (uint64_t)MAX(granted->ttl, (int64_t)1) * UINT64_C(1000000000);
+    c->command_ns = s->ttl_ns; /* then it is lost */
+    s->lease = granted->id;
+    s->signals[0] = loop_signal_new(c->loop, SIGINT, on_signal, s);
+    s->signals[1] = loop_signal_new(c->loop, SIGTERM, on_signal, s);
+    s->keepalive = ctl_keepalive_new(c->loop, c->client, s->lease, granted->ttl, &handler, s);
+    ctl_answer_free(granted);
+    return s;
+}
+
+bool ctl_session_free(struct ctl_session *s)
+{
+    Etcdserverpb__LeaseRevokeRequest request = ETCDSERVERPB__LEASE_REVOKE_REQUEST__INIT;
+    ProtobufCMessage *answer = NULL;
+    struct grpc_error error = {0};
+    bool held;
+
+    ctl_keepalive_free(s->keepalive);
+    request.id = s->lease;
+    if (ctl_try(s->c, &etcd_method_lease_revoke, &request, &answer, &error) == 0)
+        ctl_answer_free(answer);
+    else if (grpc_outcome_of_text(bytes_str(error.message)) == OUT_LEASE_NOT_FOUND)
+        s->lost = true; /* since the last renewal */
+    held = !s->lost;
+    grpc_error_fini(&error); /* it ends by itself then */
+    loop_signal_free(s->signals[0]);
+    loop_signal_free(s->signals[1]);
+    free(s);
+    return held;
+}
+
+void ctl_session_abandon(struct ctl_session *s)
+{
+    s->c->command_ns = ABANDON_NS;
+    ctl_session_free(s);
+}
+
+uint64_t ctl_session_ttl_ns(const struct ctl_session *s)
+{
+    return s->ttl_ns;
+}
+
+uint64_t ctl_session_valid_until_ns(const struct ctl_session *s)
+{
+    return MAX(s->requested_ns + s->ttl_ns, ctl_keepalive_valid_until_ns(s->keepalive));
+}
+
+void ctl_session_set_warning(struct ctl_session *s, const char *warning)
+{
+    s->warning = warning;
+}
+
+bool ctl_session_lost(const struct ctl_session *s)
+{
+    return s->lost;
+}
+
+bool ctl_session_interrupted(const struct ctl_session *s)
+{
+    return s->interrupted;
+}
+
+/* ---- the queue ---- */
+
+/* Creates the key unless it is there, and asks for the oldest one; true: it is ours. */
+static bool place_take(struct ctl_session *s, const char *prefix, const char *value,
+                       struct ctl_place *place)
+{
+    Etcdserverpb__TxnRequest txn = ETCDSERVERPB__TXN_REQUEST__INIT;
+    Etcdserverpb__Compare absent = ETCDSERVERPB__COMPARE__INIT;
+    Etcdserverpb__PutRequest put = ETCDSERVERPB__PUT_REQUEST__INIT;
+    Etcdserverpb__RangeRequest own = ETCDSERVERPB__RANGE_REQUEST__INIT,
+                               oldest = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    Etcdserverpb__RequestOp put_op = ETCDSERVERPB__REQUEST_OP__INIT,
+                            own_op = ETCDSERVERPB__REQUEST_OP__INIT,
+                            oldest_op = ETCDSERVERPB__REQUEST_OP__INIT;
+    Etcdserverpb__Compare *compares[] = {&absent};
+    Etcdserverpb__RequestOp *then[] = {&put_op, &oldest_op}, *otherwise[] = {&own_op, &oldest_op};
+    Etcdserverpb__TxnResponse *r;
+    const Etcdserverpb__RangeResponse *range;
+    bool first;
+
+    absent.key = put.key = own.key = ctl_data(place->key);
+    absent.target = ETCDSERVERPB__COMPARE__COMPARE_TARGET__CREATE;
+    absent.target_union_case = ETCDSERVERPB__COMPARE__TARGET_UNION_CREATE_REVISION;
+    put.value = ctl_data(value);
+    put.lease = s->lease;
+    oldest.key = ctl_data(prefix);
+    oldest.range_end = ctl_prefix_end(oldest.key);
+    oldest.sort_order = ETCDSERVERPB__RANGE_REQUEST__SORT_ORDER__ASCEND;
+    oldest.sort_target = ETCDSERVERPB__RANGE_REQUEST__SORT_TARGET__CREATE;
+    oldest.limit = 1;
+    put_op.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_PUT;
+    put_op.request_put = &put;
+    own_op.request_case = oldest_op.request_case = ETCDSERVERPB__REQUEST_OP__REQUEST_REQUEST_RANGE;
+    own_op.request_range = &own;
+    oldest_op.request_range = &oldest;
+    txn.compare = compares;
+    txn.n_compare = 1;
+    txn.success = then;
+    txn.failure = otherwise;
+    txn.n_success = txn.n_failure = 2;
+    r = ask(s, &etcd_method_txn, &txn);
+    free(oldest.range_end.data);
+    if (r->header == NULL || r->n_responses != 2 ||
+        r->responses[1]->response_case != ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_RANGE)
+        ctl_die(CTL_EXIT_ERROR, "the answer makes no sense");
+    place->create_revision = place->header_revision = r->header->revision;
+    if (!r->succeeded &&
+        r->responses[0]->response_case == ETCDSERVERPB__RESPONSE_OP__RESPONSE_RESPONSE_RANGE &&
+        r->responses[0]->response_range->n_kvs > 0)
+        place->create_revision = r->responses[0]->response_range->kvs[0]->create_revision;
+    range = r->responses[1]->response_range;
+    first = range->n_kvs == 0 || range->kvs[0]->create_revision == place->create_revision;
+    ctl_answer_free(r);
+    return first;
+}
+
+struct gone {
+    bool deleted, ended;
+};
+
+static void on_response(void *user, const Etcdserverpb__WatchResponse *r)
+{
+    struct gone *g = user;
+
+    for (size_t i = 0; i < r->n_events; i++)
+        if (r->events[i]->type == MVCCPB__EVENT__EVENT_TYPE__DELETE)
+            g->deleted = true;
+}
+
+static void on_ended(void *user, const char *message)
+{
+    struct gone *g = user;
+
+    g->ended = true;
+}
+
+/* A waiter whose lease has expired also finds no older key, while a younger one holds the lock. */
+static int confirm_place(struct ctl_session *s, const struct ctl_place *place)
+{
+    Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
+    Etcdserverpb__RangeResponse *r;
+    bool exists;
+
+    request.key = ctl_data(place->key);
+    r = ask(s, &etcd_method_range, &request);
+    exists = r->n_kvs > 0;
+    ctl_answer_free(r);
+    return exists ? 0 : -ESTALE;
+}
+
+/* Waits until no key below prefix is older than `place`. */
+static int wait_older(struct ctl_session *s, const char *prefix, const struct ctl_place *place,
+                      int64_t *ret_revision)
+{
+    for (;;) {
+        Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
+        Etcdserverpb__RangeResponse *r;
+        struct ctl_watch *watch;
+        struct gone gone = {0};
+
+        request.key = ctl_data(prefix);
+        request.range_end = ctl_prefix_end(request.key);
+        request.sort_order = ETCDSERVERPB__RANGE_REQUEST__SORT_ORDER__DESCEND;
+        request.sort_target = ETCDSERVERPB__RANGE_REQUEST__SORT_TARGET__CREATE;
+        request.limit = 1;
+        request.max_create_revision = place->create_revision - 1;
+        r = ask(s, &etcd_method_range, &request);
+        free(request.range_end.data);
+        *ret_revision = r->header != NULL ? r->header->revision : 0;
+        if (r->n_kvs == 0) {
+            ctl_answer_free(r);
+            return confirm_place(s, place);
+        }
+        watch = ctl_watch_new(s->c->loop, s->c->client,
+                              &(struct ctl_watch_args){.key = r->kvs[0]->key,
+                                                       .revision = *ret_revision + 1,
+                                                       .on_response = on_response,
+                                                       .on_ended = on_ended,
+                                                       .user = &gone});
+        while (!gone.deleted && !gone.ended && !s->interrupted && !s->lost) {
+            if (!s->may_queue || is_overdue(s))
+                time_out(s, "another client holds it");
+            loop_run_once(s->c->loop, loop_ms_from_ns(time_left_ns(s, UINT64_C(1000000000))));
+        }
+        ctl_watch_free(watch);
+        ctl_answer_free(r);
+        if (s->interrupted)
+            return -ECANCELED;
+        if (s->lost)
+            return -ESTALE;
+    }
+}
+
+int ctl_session_enter(struct ctl_session *s, const char *name, const char *value,
+                      struct ctl_place *ret)
+{
+    CLEANUP(freep) char *prefix = xasprintf("%s/", name);
+    int r = 0;
+
+    *ret = (struct ctl_place){.key = xasprintf("%s%" PRIx64, prefix, (uint64_t)s->lease)};
+    if (!place_take(s, prefix, value, ret))
+        r = wait_older(s, prefix, ret, &ret->header_revision);
+    if (r == -ESTALE && s->deadline_ns != 0)
+        time_out(s, "session expired");
+    if (r != 0)
+        ctl_session_leave(s, ret);
+    return r;
+}
+
+bool ctl_session_leave(struct ctl_session *s, struct ctl_place *place)
+{
+    Etcdserverpb__DeleteRangeRequest request = ETCDSERVERPB__DELETE_RANGE_REQUEST__INIT;
+    ProtobufCMessage *answer = NULL;
+    struct grpc_error error = {0};
+    bool was_gone = false;
+
+    request.key = ctl_data(place->key);
+    if (ctl_try(s->c, &etcd_method_delete, &request, &answer, &error) == 0) {
+        was_gone = ((Etcdserverpb__DeleteRangeResponse *)answer)->deleted == 0;
+        ctl_answer_free(answer);
+    }
+    grpc_error_fini(&error);
+    free(place->key);
+    place->key = NULL;
+    return !was_gone;
+}
