@@ -2,7 +2,7 @@
 #ifndef CONCLAVE_ADMIN_YAML_EDIT_H
 #define CONCLAVE_ADMIN_YAML_EDIT_H
 
-#include "lib/conf/yaml_splice.h"
+#include "admin/host/yaml_splice.h"
 #include "lib/util/buf.h"
 
 /* Where a new cluster's file differs from etcd's defaults. */

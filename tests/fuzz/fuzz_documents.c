@@ -5,7 +5,7 @@
 #include "ctl/audit/entries.h"
 #include "ctl/changes/export_file.h"
 #include "ctl/v2/v2.h"
-#include "lib/conf/yaml_splice.h"
+#include "admin/host/yaml_splice.h"
 #include "lib/util/text/go_text.h"
 #include "tests/fuzz/fuzz_exit.h"
 #include "tests/fuzz/fuzz_wrap.h"

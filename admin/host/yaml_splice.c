@@ -1,6 +1,6 @@
 /* libyaml locates the key, and the text is spliced there: its emitter would drop the comments.
  * Not every layout survives that, so the result is read again and compared with what was asked for. */
-#include "lib/conf/yaml_splice.h"
+#include "admin/host/yaml_splice.h"
 
 #include <errno.h>
 #include <stdlib.h>
