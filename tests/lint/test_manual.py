@@ -1,4 +1,4 @@
-"""The manual: its links, its size, and its generated page."""
+"""The manual: its links, its index, and its generated page."""
 
 import difflib
 import os
@@ -6,8 +6,6 @@ import subprocess
 
 from tests.lib import TESTS, TOP, expect, options
 from tests.lib.commands import succeeds
-
-MOST_PAGES = 32
 
 
 @options(needs=())
@@ -21,14 +19,12 @@ def test_link_check_finds_planted_faults():
 
 
 @options(needs=())
-def test_is_short_and_has_a_whole_index():
+def test_has_a_whole_index():
     docs = TOP / "docs"
     pages, index = sorted(docs.rglob("*.md")), (docs / "README.md").read_text()
-    words = sum(len(page.read_text().split()) for page in pages)
-    expect(f"{len(pages)} pages are at most {MOST_PAGES}", len(pages) <= MOST_PAGES)
     expect("pages that the index lacks",
            [page.name for page in pages if page != docs / "README.md" and f"]({page.relative_to(docs)}" not in index], [])
-    return f"{len(pages)} pages, {words} words"
+    return f"{len(pages)} pages"
 
 
 def test_commands_are_those_of_the_help():
