@@ -41,7 +41,7 @@
 #include "raftd/members/known_tables.h"
 #include "raftd/members/notices.h"
 #include "raftd/members/registrar.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd_ipc.h"
 #include "raftd/raftd_peer.h"
@@ -240,7 +240,7 @@ static void make_links(struct raftd *r)
 static void make_members(struct raftd *r)
 {
     r->tables = known_tables_new(r->self.loop, disk_member_dir(r->disk));
-    r->roster = roster_new(&(struct roster_args){
+    r->membership = membership_new(&(struct membership_args){
         .self = &r->self,
         .consensus = r->consensus,
         .tables = r->tables,
@@ -249,19 +249,19 @@ static void make_members(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .peers = r->peers,
-        .roster = r->roster,
+        .membership = r->membership,
         .wanted = &r->wanted,
     });
     r->contacts = contacts_new(&(struct contacts_args){
         .self = &r->self,
         .identity = disk_identity(r->disk),
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .first = &r->first,
     });
     r->revocations = (struct revocations){
         .self = &r->self,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .peers = r->peers,
     };
     r->forks = forks_new(&(struct forks_args){
@@ -269,7 +269,7 @@ static void make_members(struct raftd *r)
         .consensus = r->consensus,
         .disk = r->disk,
         .peers = r->peers,
-        .roster = r->roster,
+        .membership = r->membership,
     });
     r->logs = peer_logs_new(&(struct peer_logs_args){
         .forks = r->forks,
@@ -277,16 +277,16 @@ static void make_members(struct raftd *r)
         .consensus = r->consensus,
         .disk = r->disk,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
     });
     r->birth = birth_new(&(struct birth_args){
         .self = &r->self,
         .disk = r->disk,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .first = &r->first,
         .wanted = &r->wanted,
-        .roster = r->roster,
+        .membership = r->membership,
         .notices = r->notices,
         .logs = r->logs,
         .done = on_born,
@@ -310,7 +310,7 @@ static void make_states(struct raftd *r)
     r->states = states_new(&(struct states_args){
         .self = &r->self,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .tables = r->tables,
         .presume = presume_state,
         .user = r,
@@ -345,13 +345,13 @@ static void make_keyspace(struct raftd *r)
         .differences = r->differences,
         .self = &r->self,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
     });
     r->feed = feed_new(&(struct feed_args){
         .self = &r->self,
         .consensus = r->consensus,
         .stored = r->stored,
-        .roster = r->roster,
+        .membership = r->membership,
         .contacts = r->contacts,
         .hashes = r->hashes,
     });
@@ -374,7 +374,7 @@ static void make_keyspace(struct raftd *r)
         .feed = r->feed,
         .transfers = &r->transfers,
         .revocations = &r->revocations,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .differences = r->differences,
         .hashes = r->hashes,
         .forks = r->forks,
@@ -395,7 +395,7 @@ static void make_proposer(struct raftd *r)
         .stored = r->stored,
         .gateways = r->gateways,
         .states = r->states,
-        .roster = r->roster,
+        .membership = r->membership,
         .hashes = r->hashes,
         .feed = r->feed,
         .complete_status = complete_status,
@@ -407,7 +407,7 @@ static void make_proposer(struct raftd *r)
         .tables = r->tables,
         .consensus = r->consensus,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .logs = r->logs,
         .states = r->states,
         .role = r->role,
@@ -436,7 +436,7 @@ static void make_requests(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .gateways = r->gateways,
-        .roster = r->roster,
+        .membership = r->membership,
         .hashes = r->hashes,
         .proposer = r->proposer,
     });
@@ -444,14 +444,14 @@ static void make_requests(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .stored = r->stored,
-        .roster = r->roster,
+        .membership = r->membership,
         .hashes = r->hashes,
     });
     r->moves = moves_new(&(struct moves_args){
         .self = &r->self,
         .consensus = r->consensus,
         .gateways = r->gateways,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
     });
     r->questions = questions_new(&(struct questions_args){
         .self = &r->self,
@@ -461,7 +461,7 @@ static void make_requests(struct raftd *r)
     });
     r->reports = (struct reports){
         .self = &r->self,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .peers = r->peers,
         .gateways = r->gateways,
     };
@@ -490,7 +490,7 @@ static void make_replication(struct raftd *r)
         .guard = r->leader_guard,
         .self = &r->self,
         .feed = r->feed,
-        .roster = r->roster,
+        .membership = r->membership,
         .notices = r->notices,
         .consensus = r->consensus,
         .peers = r->peers,
@@ -500,7 +500,7 @@ static void make_replication(struct raftd *r)
         .self = &r->self,
         .disk = r->disk,
         .consensus = r->consensus,
-        .roster = r->roster,
+        .membership = r->membership,
         .feed = r->feed,
         .snap_receiver = r->snap_receiver,
         .messenger = r->messenger,
@@ -556,7 +556,7 @@ static void make_repair(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .stored = r->stored,
         .hashes = r->hashes,
         .differences = r->differences,
@@ -569,7 +569,7 @@ static void make_repair(struct raftd *r)
         .disk = r->disk,
         .consensus = r->consensus,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .stored = r->stored,
         .feed = r->feed,
         .hashes = r->hashes,
@@ -583,7 +583,7 @@ static void make_repair(struct raftd *r)
         .disk = r->disk,
         .consensus = r->consensus,
         .peers = r->peers,
-        .roster = r->roster,
+        .membership = r->membership,
         .contacts = r->contacts,
         .logs = r->logs,
         .forks = r->forks,
@@ -592,7 +592,7 @@ static void make_repair(struct raftd *r)
     });
     r->divergence = divergence_new(&(struct divergence_args){
         .self = &r->self,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .stored = r->stored,
         .consensus = r->consensus,
         .hashes = r->hashes,
@@ -611,7 +611,7 @@ static void make_upkeep(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .hashes = r->hashes,
         .proposer = r->proposer,
     });
@@ -619,7 +619,7 @@ static void make_upkeep(struct raftd *r)
         .self = &r->self,
         .member_dir = disk_member_dir(r->disk),
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .stored = r->stored,
         .feed = r->feed,
         .hashes = r->hashes,
@@ -631,7 +631,7 @@ static void make_upkeep(struct raftd *r)
         .self = &r->self,
         .hashes = r->hashes,
         .consensus = r->consensus,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .feed = r->feed,
         .proposer = r->proposer,
         .reads = r->reads,
@@ -663,19 +663,19 @@ static void make_upkeep(struct raftd *r)
         .self = &r->self,
         .consensus = r->consensus,
         .peers = r->peers,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .states = r->states,
     });
     r->scrub = scrub_new(&(struct scrub_args){
         .self = &r->self,
         .disk = r->disk,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .retention = r->retention,
         .is_healthy = is_healthy,
         .user = r,
     });
     r->healer = healer_new(&(struct healer_args){
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .replace_after_ms = r->self.conf->replace_after_ns / 1000000,
         .heartbeat_ms = r->self.conf->heartbeat_ms,
         .election_ms = r->self.conf->election_ms,
@@ -688,7 +688,7 @@ static void make_upkeep(struct raftd *r)
     });
     r->registrar = registrar_new(&(struct registrar_args){
         .self = &r->self,
-        .members = roster_members(r->roster),
+        .members = membership_members(r->membership),
         .wanted = &r->wanted,
         .healer = r->healer,
         .find_fork_risk = changes_find_fork_risk,
@@ -803,7 +803,7 @@ static void free_objects(struct raftd *r)
     revocations_fini(&r->revocations);
     contacts_free(r->contacts);
     notices_free(r->notices);
-    roster_free(r->roster);
+    membership_free(r->membership);
     known_tables_free(r->tables);
     consensus_free(r->consensus);
 }

@@ -40,7 +40,7 @@ struct raftd {
     /* members/, logs/, birth/ */
     struct boot_cluster first; /* initial-cluster; empty unless this process creates the log */
     struct known_tables *tables;
-    struct roster *roster;
+    struct membership *membership;
     struct notices *notices;
     struct contacts *contacts;
     struct revocations revocations;

@@ -32,7 +32,7 @@
 #include "raftd/logs/forks.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/contacts.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/raftd.h"
 #include "raftd/raftd_metrics.h"
@@ -72,13 +72,13 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
         logged.corruption = hello->corruption;
         hello = &logged;
     }
-    if (roster_load(r->roster, hello->conf_state, hello->applied_index) != 0)
+    if (membership_load(r->membership, hello->conf_state, hello->applied_index) != 0)
         return false;
     if (hello->corruption.len != 0)
         refetch_check_possible(r->refetch, hello);
     rejoin_check_log_end(r->rejoin, hello);
-    if (roster_is_removed(r->roster))
-        roster_end_removed(r->roster, roster_members(r->roster));
+    if (membership_is_removed(r->membership))
+        membership_end_removed(r->membership, membership_members(r->membership));
     peer_logs_on_members(r->logs);
     if (peer_logs_is_out(r->logs)) {
         contacts_sync(r->contacts); /* The other members are to log the refusal too. */
@@ -88,7 +88,7 @@ static bool start_core(struct raftd *r, const struct proto_hello *hello)
         force_new_cluster(&r->self, r->disk, hello);
         differences_settle_all(r->differences, UINT64_MAX);
     }
-    raftd_members_conf(roster_members(r->roster), &conf);
+    raftd_members_conf(membership_members(r->membership), &conf);
     raftd_state_open(r);
     consensus_start(r->consensus, hello, &conf);
     forks_start(r->forks);
@@ -198,7 +198,7 @@ static int on_role_ack(struct raftd *r, uint64_t seq)
 
 static int on_members(struct raftd *r, struct bytes body)
 {
-    if (roster_update(r->roster, body) != 0)
+    if (membership_update(r->membership, body) != 0)
         return -EBADMSG;
     publisher_run(r->publisher);
     /* Requests may have waited for this member's name. */

@@ -24,7 +24,7 @@
 #include "raftd/keyspace/transfers.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/healer.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
@@ -99,8 +99,8 @@ static size_t collect_peers(struct raftd *r, struct per_peer list[PEERS_MAX])
 {
     size_t n = 0;
 
-    for (size_t i = 0; i < roster_members(r->roster)->count && n < PEERS_MAX; i++) {
-        uint64_t id = roster_members(r->roster)->list[i].id;
+    for (size_t i = 0; i < membership_members(r->membership)->count && n < PEERS_MAX; i++) {
+        uint64_t id = membership_members(r->membership)->list[i].id;
 
         if (id != r->self.member_id && peers_get_stats(r->peers, id, &list[n].stats))
             list[n++].id = id;
@@ -126,8 +126,8 @@ static void put_known_peers(struct raftd *r, struct buf *b)
     char text[96];
 
     metrics_family(b, name, "gauge", "1 for each member that this one knows, itself included.");
-    for (size_t i = 0; i < roster_members(r->roster)->count; i++) {
-        const struct raftd_member *m = &roster_members(r->roster)->list[i];
+    for (size_t i = 0; i < membership_members(r->membership)->count; i++) {
+        const struct raftd_member *m = &membership_members(r->membership)->list[i];
 
         metrics_sample(b, name, local_remote(text, r->self.member_id, m->id), !m->removed);
     }
@@ -353,8 +353,8 @@ void raftd_append_stats(struct raftd *r, struct buf *b)
     appends_tell_flow(&appends->received, now_ns, &m.received);
     appends_tell_flow(&appends->sent, now_ns, &m.sent);
     proto_append_stats_encode(b, &m);
-    for (size_t i = 0; i < roster_members(r->roster)->count; i++) {
-        const struct raftd_member *member = &roster_members(r->roster)->list[i];
+    for (size_t i = 0; i < membership_members(r->membership)->count; i++) {
+        const struct raftd_member *member = &membership_members(r->membership)->list[i];
         struct proto_append_follower f;
 
         if (member->id == r->self.member_id || member->removed)

@@ -24,7 +24,7 @@
 #include "raftd/members/healer.h"
 #include "raftd/members/known_tables.h"
 #include "raftd/members/registrar.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/raftd.h"
@@ -105,8 +105,8 @@ static int on_state(struct raftd *r, uint64_t from, struct bytes body)
     int e = states_on_peer(r->states, from, body);
 
     consensus_arm(r->consensus);
-    if (states_of(r->states, from).applied_index >= roster_index(r->roster))
-        known_tables_note(r->tables, roster_members(r->roster), from);
+    if (states_of(r->states, from).applied_index >= membership_index(r->membership))
+        known_tables_note(r->tables, membership_members(r->membership), from);
     return e;
 }
 
@@ -284,7 +284,7 @@ static int on_revoked(void *user, uint64_t from, struct bytes keys)
 
 static struct identity_peer describe(const struct raftd *r, uint64_t id)
 {
-    const struct raftd_member *m = raftd_members_find(roster_members(r->roster), id);
+    const struct raftd_member *m = raftd_members_find(membership_members(r->membership), id);
 
     return (struct identity_peer){id, m != NULL && !m->removed, peer_logs_known_log(r->logs, id)};
 }
@@ -292,15 +292,15 @@ static struct identity_peer describe(const struct raftd *r, uint64_t id)
 static struct yield_view view_towards(const struct raftd *r, uint64_t id)
 {
     const struct identity *identity = disk_identity(r->disk);
-    const struct raftd_members *members = roster_members(r->roster);
+    const struct raftd_members *members = membership_members(r->membership);
 
     return (struct yield_view){
         .incarnation = identity_incarnation(identity),
         .is_settled = identity_has_incarnation(identity) && !identity_is_forcing(identity),
-        .has_table = roster_is_loaded(r->roster),
+        .has_table = membership_is_loaded(r->membership),
         .has_leader = takes_part(r) && raft_leader(consensus_raft(r->consensus)) != 0,
         .is_rescued_member = identity_is_rescued_member(identity),
-        .is_alone = roster_is_loaded(r->roster) &&
+        .is_alone = membership_is_loaded(r->membership) &&
                     raftd_members_count_others(members, r->self.member_id) == 0,
         .has_removed_other = raftd_members_is_removed(members, id),
     };
@@ -335,7 +335,7 @@ static bool accepts(void *user, uint64_t id, const struct peer_introduction *the
 static bool expects_call_for(void *user, uint64_t id)
 {
     const struct raftd *r = user;
-    const struct raftd_member *m = raftd_members_find(roster_members(r->roster), id);
+    const struct raftd_member *m = raftd_members_find(membership_members(r->membership), id);
 
     return r->self.conf->auto_membership &&
            (m == NULL || m->removed || url_list_eq(&m->peer_urls, &r->self.advertise_urls));
@@ -348,7 +348,7 @@ static void tell_members(void *user, struct buf *head, struct buf *body)
     uint64_t term, index, marks[8];
 
     raftd_log_end(r, &term, &index);
-    raftd_members_json(roster_members(r->roster), body);
+    raftd_members_json(membership_members(r->membership), body);
     peer_logs_get_marks(r->logs, marks, ARRAY_LEN(marks));
     buf_appendf(head, "X-Conclave-Marks: %" PRIx64, marks[0]);
     for (size_t i = 1; i < ARRAY_LEN(marks) && marks[i] != 0; i++)
@@ -364,7 +364,7 @@ static void tell_members(void *user, struct buf *head, struct buf *body)
 static char *on_spare(void *user, struct bytes peer_urls, struct bytes cluster_name)
 {
     struct raftd *r = user;
-    const struct admission rules = {.members = roster_members(r->roster),
+    const struct admission rules = {.members = membership_members(r->membership),
                                     .cluster_name = r->self.conf->cluster_name,
                                     .token = r->self.conf->initial_cluster_token,
                                     .hosts = r->self.conf->standby_hosts};

@@ -15,7 +15,7 @@
 #include "raftd/keyspace/snap_receiver.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/notices.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/raftd.h"
 #include "raftd/raftd_conf.h"
@@ -177,9 +177,9 @@ static void gather(struct raftd *r)
     f->receives_snapshot = snap_receiver_source(r->snap_receiver) != 0;
     f->awaits_comparison = comparison_is_awaited(r->comparison);
     f->keyspace_differs = hashes_forbid_reads(r->hashes);
-    f->is_named = roster_is_named(r->roster);
+    f->is_named = membership_is_named(r->membership);
     f->is_learner = status->is_learner;
-    f->is_removed = roster_is_removed(r->roster);
+    f->is_removed = membership_is_removed(r->membership);
     f->is_said_removed = notices_are_pending(r->notices);
     f->is_leaving = r->state.is_stopping || changes_has_handed_over(r->changes);
     f->applied_index = feed_applied_index(r->feed);

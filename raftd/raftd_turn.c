@@ -23,7 +23,7 @@
 #include "raftd/members/healer.h"
 #include "raftd/members/notices.h"
 #include "raftd/members/registrar.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/raftd.h"
 #include "raftd/repair/condition.h"
 #include "raftd/repair/divergence.h"
@@ -261,6 +261,6 @@ void raftd_tick(void *user)
     healer_tick(r->healer, raft, self_now_ms(&r->self));
     registrar_tick(r->registrar, raft);
     judge_removal_notice(r);
-    roster_tick(r->roster);
+    membership_tick(r->membership);
     consensus_arm(r->consensus);
 }

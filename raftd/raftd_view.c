@@ -11,7 +11,7 @@
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/healer.h"
 #include "raftd/members/replacement.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/spares.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
@@ -99,7 +99,7 @@ static void put_member(const struct raftd *r, const struct raftd_member *m, stru
 
 static void put_members(const struct raftd *r, struct buf *b)
 {
-    const struct raftd_members *members = roster_members(r->roster);
+    const struct raftd_members *members = membership_members(r->membership);
     size_t count = 0;
 
     buf_appendf(b, ",\"members\":[");
@@ -115,7 +115,7 @@ static void put_members(const struct raftd *r, struct buf *b)
 
 static void put_removed(const struct raftd *r, struct buf *b)
 {
-    const struct raftd_members *members = roster_members(r->roster);
+    const struct raftd_members *members = membership_members(r->membership);
     size_t count = 0;
 
     buf_appendf(b, ",\"removed\":{");

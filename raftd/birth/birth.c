@@ -27,7 +27,7 @@
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/notices.h"
 #include "raftd/members/replacement.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/self.h"
@@ -425,7 +425,7 @@ static void hear_new_cluster(struct birth *bi, uint64_t from, uint64_t cluster_i
     /* A replaced host needs no log to become a spare, so it may come back with a new disk. */
     if (cluster_id == self->cluster_id && own != NULL && own->removed &&
         self->conf->replace_after_ns != 0 && replacement_has_successor(members, own->id))
-        roster_end_removed(bi->args.roster, members);
+        membership_end_removed(bi->args.membership, members);
     if (cluster_id == self->cluster_id && own != NULL && own->client_urls[0] != '\0')
         own_log_end_member(self, members, "has already been bootstrapped and has lost its log");
     /* The others keep their notes on a removed member for a moment. */

@@ -20,7 +20,7 @@ struct peer_logs;
 struct peers;
 struct raftd_members;
 struct raftd_self;
-struct roster;
+struct membership;
 struct wal;
 struct wanted;
 
@@ -31,7 +31,7 @@ struct birth_args {
     const struct raftd_members *members;
     struct boot_cluster *first;
     struct wanted *wanted;
-    struct roster *roster;
+    struct membership *membership;
     struct notices *notices;
     struct peer_logs *logs;
     void (*done)(void *user); /* the ids are known and the log is open */

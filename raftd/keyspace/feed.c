@@ -20,7 +20,7 @@
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/members/contacts.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 
@@ -171,7 +171,7 @@ void feed_deliver(struct feed *f, struct raft_entry *const *entries, size_t coun
 
 static void load_members(struct feed *f, struct bytes list, uint64_t index)
 {
-    if (roster_load(f->args.roster, list, index) == 0)
+    if (membership_load(f->args.membership, list, index) == 0)
         contacts_sync(f->args.contacts);
 }
 
@@ -192,7 +192,7 @@ static int catch_up_core(struct feed *f, const struct proto_hello *hello)
         return -EBADMSG;
     }
     load_members(f, hello->conf_state, index);
-    raftd_members_conf(roster_members(f->args.roster), &conf);
+    raftd_members_conf(membership_members(f->args.membership), &conf);
     raft_jump(raft, index, hello->applied_term, &conf);
     return 0;
 }
@@ -212,11 +212,11 @@ int feed_resume(struct feed *f, const struct proto_hello *hello)
     consensus_refresh(f->args.consensus);
     if (index > consensus_status(f->args.consensus)->applied_index)
         e = catch_up_core(f, hello);
-    else if (index > roster_index(f->args.roster))
+    else if (index > membership_index(f->args.membership))
         load_members(f, hello->conf_state, index);
     if (e == 0)
         e = raft_deliver_resume(consensus_raft(f->args.consensus), index);
-    if (e == 0 && !roster_matches_core(f->args.roster))
+    if (e == 0 && !membership_matches_core(f->args.membership))
         e = -ESTALE;
     consensus_refresh(f->args.consensus);
     if (e == 0)
@@ -256,16 +256,16 @@ int feed_on_applied(struct feed *f, const struct proto_applied *a)
 
         if (p->index > a->applied_index)
             break;
-        roster_execute(f->args.roster, p->index, p->data);
+        membership_apply(f->args.membership, p->index, p->data);
         pending_free(p);
         conf_changed = true;
     }
-    roster_note_applied(f->args.roster, a->applied_index);
+    membership_note_applied(f->args.membership, a->applied_index);
     raft_applied(consensus_raft(f->args.consensus), a->applied_index);
     hashes_note_chain(f->args.hashes, a->applied_index, a->chain_hash);
     if (conf_changed) {
         contacts_sync(f->args.contacts);
-        roster_check_removed(f->args.roster);
+        membership_check_removed(f->args.membership);
     }
     consensus_arm(f->args.consensus);
     return conf_changed ? 1 : 0;

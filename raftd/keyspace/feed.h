@@ -1,6 +1,6 @@
 /*
  * Feeds committed entries to stored, and knows how far stored has executed them and made them
- * durable. A configuration entry changes the roster and the core when stored reports it executed,
+ * durable. A configuration entry changes the membership and the core when stored reports it executed,
  * not when it is delivered.
  */
 #ifndef CONCLAVE_RAFTD_KEYSPACE_FEED_H
@@ -21,7 +21,7 @@ struct proto_snap_meta;
 struct raft_entry;
 struct raft_msg;
 struct raftd_self;
-struct roster;
+struct membership;
 struct stored_link;
 
 /* Sees each entry as it is delivered. `payload` is all zero if the entry has none that can be
@@ -35,7 +35,7 @@ struct feed_args {
     const struct raftd_self *self;
     struct consensus *consensus;
     struct stored_link *stored;
-    struct roster *roster;
+    struct membership *membership;
     struct contacts *contacts;
     struct hashes *hashes;
 };

@@ -26,7 +26,7 @@
 #include "raftd/logs/fork_rules.h"
 #include "raftd/logs/vouches.h"
 #include "raftd/members/notices.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 
@@ -81,7 +81,7 @@ struct forks *forks_new(const struct forks_args *args)
     struct forks *f = xcalloc(1, sizeof(*f));
 
     f->args = *args;
-    f->vouches = vouches_new(args->self, args->peers, args->roster);
+    f->vouches = vouches_new(args->self, args->peers, args->membership);
     check_mark(f);
     return f;
 }
@@ -129,8 +129,8 @@ void forks_refresh(struct forks *f)
 
     fork_log_get_status(&log, &status);
     now = (struct position){.term = status.term,
-                            .table_from = roster_index(f->args.roster),
-                            .table_to = roster_applied(f->args.roster),
+                            .table_from = membership_index(f->args.membership),
+                            .table_to = membership_applied(f->args.membership),
                             .first = status.first_index,
                             .last = status.last_index,
                             .commit = status.commit_index};
@@ -153,7 +153,7 @@ static const struct fork_claim *own_claim(struct forks *f)
         return &f->own;
     f->claimed = f->seen;
     fork_claim_set_log(&fresh, &log, f->commit_seen_in, &f->own);
-    fork_claim_set_table(&fresh, roster_members(f->args.roster), f->seen.table_from,
+    fork_claim_set_table(&fresh, membership_members(f->args.membership), f->seen.table_from,
                          f->seen.table_to);
     fork_claim_fini(&f->own);
     f->own = fresh;
@@ -332,7 +332,7 @@ static char *advise_replacement(const struct forks *f)
     CLEANUP(raftd_members_fini) struct raftd_members members = {0};
     CLEANUP(buf_fini) struct buf list = BUF_INIT;
 
-    raftd_members_encode(roster_members(f->args.roster), &list);
+    raftd_members_encode(membership_members(f->args.membership), &list);
     (void)raftd_members_load(&members, buf_bytes(&list));
     for (struct raftd_member *m = members.list; m != members.list + members.count; m++)
         for (const struct other *o = f->others; o != f->others + f->count; o++)
@@ -413,7 +413,7 @@ static bool must_stop(struct forks *f)
     for (const struct other *o = f->others; o != f->others + f->count; o++)
         if (is_refused(o) && peers_process(f->args.peers, o->id) == o->process)
             rivals[count++] = (struct fork_rival){o->id, &o->claim};
-    raftd_members_conf(roster_members(f->args.roster), &conf);
+    raftd_members_conf(membership_members(f->args.membership), &conf);
     return fork_must_stop(f->args.self->member_id, &conf, own_claim(f), rivals, count);
 }
 
@@ -473,7 +473,7 @@ void forks_begin_repair(struct forks *f, uint64_t applied, uint64_t applied_term
     fork_claim_fini(&f->own);
     if (e == -ENOENT) {
         fork_claim_set_applied(&f->own, applied, applied_term);
-        fork_claim_set_table(&f->own, roster_members(f->args.roster), applied, applied);
+        fork_claim_set_table(&f->own, membership_members(f->args.membership), applied, applied);
         return;
     }
     if (e == 0)

@@ -15,14 +15,14 @@ struct forks;
 struct notices;
 struct raft_msg;
 struct raftd_self;
-struct roster;
+struct membership;
 
 struct forks_args {
     const struct raftd_self *self;
     const struct consensus *consensus;
     struct disk *disk;
     struct peers *peers;
-    const struct roster *roster;
+    const struct membership *membership;
 };
 
 /* Ends the process if an earlier one has stopped for a fork. */

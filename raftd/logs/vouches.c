@@ -6,7 +6,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 #include "raftd/core/raft.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 
@@ -30,19 +30,19 @@ struct other {
 struct vouches {
     const struct raftd_self *self;
     const struct peers *peers;
-    const struct roster *roster;
+    const struct membership *membership;
     struct other others[PEERS_MAX];
     size_t count;
 };
 
 struct vouches *vouches_new(const struct raftd_self *self, const struct peers *peers,
-                            const struct roster *roster)
+                            const struct membership *membership)
 {
     struct vouches *v = xcalloc(1, sizeof(*v));
 
     v->self = self;
     v->peers = peers;
-    v->roster = roster;
+    v->membership = membership;
     return v;
 }
 
@@ -118,7 +118,7 @@ static bool note_restart(struct vouches *v, uint64_t id, uint64_t commit)
     struct raft_conf conf;
     size_t running = 0;
 
-    raftd_members_conf(roster_members(v->roster), &conf);
+    raftd_members_conf(membership_members(v->membership), &conf);
     for (const raft_id *voter = conf.voters; voter != conf.voters + conf.voter_count; voter++)
         running += *voter == v->self->member_id ||
                    (*voter != id && has_kept_running(v, find_other(v, *voter)));

@@ -11,7 +11,7 @@
 #include "raftd/peer/peers.h"
 
 struct raftd_self;
-struct roster;
+struct membership;
 struct vouches;
 
 struct vouched_list {
@@ -19,7 +19,7 @@ struct vouched_list {
 };
 
 struct vouches *vouches_new(const struct raftd_self *self, const struct peers *peers,
-                            const struct roster *roster);
+                            const struct membership *membership);
 void vouches_free(struct vouches *v);
 
 void vouches_encode(const struct vouches *v, struct buf *b);

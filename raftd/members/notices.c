@@ -8,7 +8,7 @@
 #include "lib/util/xmalloc.h"
 #include "raftd/consensus/consensus.h"
 #include "raftd/core/raft.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/members/wanted.h"
 #include "raftd/peer/peers.h"
@@ -53,7 +53,7 @@ void notices_hear(struct notices *n, uint64_t from, struct bytes list)
     const struct raftd_self *self = n->args.self;
     struct sender *row = n->senders;
 
-    if (raftd_members_is_removed(roster_members(n->args.roster), from) ||
+    if (raftd_members_is_removed(membership_members(n->args.membership), from) ||
         raftd_members_load(&n->table, list) != 0)
         return;
     n->from = from;
@@ -118,13 +118,13 @@ static bool responds_as_listed(const struct notices *n, uint64_t id)
 /* Whether enough members have lately sent a notice. */
 static bool are_confirmed(const struct notices *n)
 {
-    const struct raftd_members *members = roster_members(n->args.roster);
+    const struct raftd_members *members = membership_members(n->args.membership);
     uint64_t leaving = find_leaving(n);
     bool is_listed = !wanted_omits_self(n->args.wanted, n->args.self);
     struct raft_conf conf;
     size_t voters = 0, listed = 0;
 
-    if (n->from == 0 || !roster_is_loaded(n->args.roster))
+    if (n->from == 0 || !membership_is_loaded(n->args.membership))
         return false;
     /* It has not come as far as its own addition, and the voters that it knows may be long gone. */
     if (raftd_members_find(members, n->args.self->member_id) == NULL)
@@ -177,7 +177,7 @@ bool notices_judge(struct notices *n)
 
     /* The notice of a fork may have arrived before the table that exposes it. */
     if (n->from != 0 &&
-        raftd_members_has_further_removal(roster_members(n->args.roster), &n->table))
+        raftd_members_has_further_removal(membership_members(n->args.membership), &n->table))
         drop(n);
     if (n->from == 0)
         return false;
@@ -200,5 +200,5 @@ bool notices_judge(struct notices *n)
 
 NORETURN void notices_end_member(struct notices *n)
 {
-    roster_end_removed(n->args.roster, &n->table);
+    membership_end_removed(n->args.membership, &n->table);
 }

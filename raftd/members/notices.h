@@ -20,14 +20,14 @@ struct consensus;
 struct notices;
 struct peers;
 struct raftd_self;
-struct roster;
+struct membership;
 struct wanted;
 
 struct notices_args {
     const struct raftd_self *self;
     const struct consensus *consensus;
     const struct peers *peers;
-    struct roster *roster;
+    struct membership *membership;
     const struct wanted *wanted;
 };
 

@@ -26,7 +26,7 @@
 #include "raftd/advice.h"
 #include "raftd/members/boot_cluster.h"
 #include "raftd/members/contacts.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/repair/condition.h"
@@ -92,7 +92,7 @@ NORETURN static void give_up(const struct rejoin *j, const char *finding, uint64
     CLEANUP(freep) char *restore = raftd_advice_restore(j->args.self);
     CLEANUP(freep) char *salvage = NULL;
 
-    if (roster_members(j->args.roster)->count == 0)
+    if (membership_members(j->args.membership)->count == 0)
         daemon_exit(j->args.self->daemon, DAEMON_EXIT_CORRUPT,
                     "%s. The keyspace cannot tell whether there are other members, and the WAL was "
                     "left as it is. If there are any, start them and then this one, which repairs "
@@ -118,7 +118,7 @@ void rejoin_check_log_end(struct rejoin *j, const struct proto_hello *hello)
     CLEANUP(freep) char *finding = NULL;
 
     if (hello->applied_index <= last || self->conf->unsafe_no_fsync || is_forcing(j) ||
-        !raftd_members_is_sole_voter(roster_members(j->args.roster), self->member_id))
+        !raftd_members_is_sole_voter(membership_members(j->args.membership), self->member_id))
         return;
     finding = xasprintf("the log is damaged: it ends at entry %" PRIu64
                         ", but the keyspace has applied %" PRIu64,
@@ -192,13 +192,13 @@ static bool had_other_members(const struct rejoin *j)
 void rejoin_on_hello(struct rejoin *j, const struct proto_hello *hello)
 {
     const struct raftd_self *self = j->args.self;
-    const struct raftd_members *members = roster_members(j->args.roster);
+    const struct raftd_members *members = membership_members(j->args.membership);
 
     assert_is_out(j);
-    if (roster_load(j->args.roster, hello->conf_state, hello->applied_index) != 0)
+    if (membership_load(j->args.membership, hello->conf_state, hello->applied_index) != 0)
         return;
-    if (roster_is_removed(j->args.roster))
-        roster_end_removed(j->args.roster, members);
+    if (membership_is_removed(j->args.membership))
+        membership_end_removed(j->args.membership, members);
     if (is_forcing(j) && hello->applied_index != 0)
         continue_from_keyspace(j, hello);
     if (is_forcing(j) || raftd_members_is_sole_voter(members, self->member_id))
@@ -237,7 +237,8 @@ static void ask(struct rejoin *j)
         wire_put_u64(b, j->args.self->process);
         peers_end(j->args.peers);
     }
-    if (raftd_members_is_one_of_two_voters(roster_members(j->args.roster), j->args.self->member_id))
+    if (raftd_members_is_one_of_two_voters(membership_members(j->args.membership),
+                                           j->args.self->member_id))
         remark = host_or_pod(
             ", but there is only one: restart that other member, not this one, with --force-new-cluster",
             ", but there is only one: run " POD_RESCUE " for that other member, not for this one");
@@ -292,7 +293,7 @@ static void check_same_history(const struct rejoin *j, uint64_t leader, uint64_t
         proof = xstrdup("the leader does not have the log that it had");
     else
         return;
-    replace = raftd_advice_replace(j->args.self, roster_members(j->args.roster));
+    replace = raftd_advice_replace(j->args.self, membership_members(j->args.membership));
     daemon_exit(j->args.self->daemon, DAEMON_EXIT_CORRUPT,
                 "%s. It is not repaired, because the other members have another history, as after "
                 "a restore: %s. The WAL and the keyspace were kept, and may hold writes that no "
@@ -330,10 +331,10 @@ int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
      * corrupt one is unknown, and the next start may not repeat the finding. */
     if (j->keyspace_finding != NULL)
         mark_keyspace(j, DATA_CORRUPT_MARK, j->keyspace_finding);
-    if (fork_is_possible(j->args.self->member_id, roster_members(j->args.roster), &members))
+    if (fork_is_possible(j->args.self->member_id, membership_members(j->args.membership), &members))
         mark_keyspace(j, DATA_KEEP_MARK, FORK_IS_POSSIBLE_TEXT);
     else if (j->keyspace_finding != NULL &&
-             raftd_members_has_further_removal(&members, roster_members(j->args.roster)))
+             raftd_members_has_further_removal(&members, membership_members(j->args.membership)))
         mark_keyspace(j, DATA_KEEP_MARK, "its voters are unknown. " FORK_ADVICE_TEXT);
     /* In this order, is_wal implies that the set-aside copy belongs to the open repair. */
     options = disk_set_log_aside(j->args.disk, j->args.history->is_wal);
@@ -362,12 +363,12 @@ int rejoin_on_request(struct rejoin *j, uint64_t from, const struct peer_frame *
     assert(peer_logs_refuses(j->args.logs, from)); /* It is no part of the fence's quorum. */
     consensus_arm(j->args.consensus);
     if (!rejoin_request(&j->fences, raft, from, process, &grant) ||
-        roster_index(j->args.roster) > grant.index)
+        membership_index(j->args.membership) > grant.index)
         return 0;
     b = peers_begin(j->args.peers, from, PEER_LANE_MAIN, PEER_REJOIN_GRANT);
     if (b == NULL)
         return 0;
-    raftd_members_encode(roster_members(j->args.roster), &members);
+    raftd_members_encode(membership_members(j->args.membership), &members);
     grant.members = buf_bytes(&members);
     rejoin_grant_encode(b, &grant);
     peers_end(j->args.peers);

@@ -20,14 +20,14 @@ struct proto_hello;
 struct raftd_self;
 struct rejoin;
 struct repair_history;
-struct roster;
+struct membership;
 
 struct rejoin_args {
     const struct raftd_self *self;
     struct disk *disk;
     struct consensus *consensus;
     struct peers *peers;
-    struct roster *roster;
+    struct membership *membership;
     struct contacts *contacts;
     struct peer_logs *logs;
     struct forks *forks;

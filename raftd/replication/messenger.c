@@ -11,7 +11,7 @@
 #include "raftd/logs/own_log.h"
 #include "raftd/logs/peer_logs.h"
 #include "raftd/members/notices.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/appends.h"
@@ -111,11 +111,11 @@ int messenger_on_frame(struct messenger *ms, const struct peer_header *h,
      * again. */
     if ((m.type == RAFT_MSG_APPEND || m.type == RAFT_MSG_HEARTBEAT) &&
         raft_leader(raft) != h->from &&
-        raftd_members_is_removed(roster_members(ms->args.roster), h->from)) {
+        raftd_members_is_removed(membership_members(ms->args.membership), h->from)) {
         raft_msg_fini(&m);
         return 0;
     }
-    own_log_check_leader(ms->args.self, roster_members(ms->args.roster), raft, &m);
+    own_log_check_leader(ms->args.self, membership_members(ms->args.membership), raft, &m);
     if (is_refused(ms, &m) || !leader_guard_admits(ms->args.guard, &m)) {
         raft_msg_fini(&m);
         return 0;

@@ -18,12 +18,12 @@ struct peer_logs;
 struct peers;
 struct raft_msg;
 struct raftd_self;
-struct roster;
+struct membership;
 
 struct messenger_args {
     const struct raftd_self *self;
     struct feed *feed;
-    struct roster *roster;
+    struct membership *membership;
     const struct notices *notices;
     struct consensus *consensus;
     struct peers *peers;

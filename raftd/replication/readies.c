@@ -20,7 +20,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/feed.h"
 #include "raftd/keyspace/snap_receiver.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/peer/peers.h"
 #include "raftd/replication/messenger.h"
@@ -98,7 +98,7 @@ static void on_wal_displaced(void *user, const char *path)
 
 void readies_note_voters(struct readies *q)
 {
-    const struct raftd_members *members = roster_members(q->args.roster);
+    const struct raftd_members *members = membership_members(q->args.membership);
 
     atomic_store(&q->has_other_voters,
                  members->count != 0 &&
@@ -159,7 +159,7 @@ const struct raft_ready *readies_take(struct readies *q)
 static void fill_snapshot(struct readies *q, const struct raft_snapshot *s, struct buf *conf,
                           struct wal_snapshot *ret)
 {
-    raftd_members_encode(roster_members(q->args.roster), conf);
+    raftd_members_encode(membership_members(q->args.membership), conf);
     *ret = (struct wal_snapshot){.index = s->index, .term = s->term, .conf = buf_bytes(conf)};
 }
 
@@ -253,10 +253,10 @@ bool readies_write_marker(struct readies *q, uint64_t index)
     assert(index > wal_info(disk_wal(q->args.disk))->snapshot.index);
     /* The marker gets the current member table, so no change may lie above its index. It must
      * also not overtake a ready that waits for its snapshot. Writes under way do not matter. */
-    if (roster_index(q->args.roster) > index || write_waits(q) ||
+    if (membership_index(q->args.membership) > index || write_waits(q) ||
         wal_entry_term(disk_wal(q->args.disk), index, &marker.term) != 0)
         return false;
-    raftd_members_encode(roster_members(q->args.roster), &conf);
+    raftd_members_encode(membership_members(q->args.membership), &conf);
     marker.conf = buf_bytes(&conf);
     q->wal_submitted =
         wal_thread_submit(q->wal_thread, &(struct wal_batch){.snapshot = &marker}, false);

@@ -15,7 +15,7 @@ struct messenger;
 struct raft_ready;
 struct raftd_self;
 struct readies;
-struct roster;
+struct membership;
 struct snap_receiver;
 struct wal_thread_stats;
 
@@ -23,7 +23,7 @@ struct readies_args {
     const struct raftd_self *self;
     struct disk *disk;
     struct consensus *consensus;
-    struct roster *roster;
+    struct membership *membership;
     struct feed *feed;
     struct snap_receiver *snap_receiver;
     struct messenger *messenger;

@@ -25,7 +25,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/gateways.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/peer/peers.h"
 #include "raftd/requests/proposer.h"
 #include "raftd/requests/records.h"
@@ -222,7 +222,7 @@ static int admit(struct proposals *p, const struct gateway_call *call, struct by
 /* A removed member says that it has not proposed the write, so that a proxy repeats it elsewhere. */
 static int hand_over(struct proposals *p, const struct record *rec, struct bytes payload)
 {
-    if (roster_is_removed(p->args.roster))
+    if (membership_is_removed(p->args.membership))
         return OUT_NO_LEADER;
     if (!rec->is_conf && proposer_admit(p->args.proposer, p->args.self->member_id, payload) != 0)
         return -EAGAIN;
@@ -237,7 +237,7 @@ static bool queue_is_full(const struct proposals *p, size_t more_bytes)
 
 static bool is_held(const struct proposals *p)
 {
-    return !roster_is_named(p->args.roster) || hashes_hold_requests(p->args.hashes);
+    return !membership_is_named(p->args.membership) || hashes_hold_requests(p->args.hashes);
 }
 
 /* A new proposal does not overtake those that are queued, except that writes pass a membership

@@ -22,14 +22,14 @@ struct proposer;
 struct proto_payload;
 struct raft_entry;
 struct raftd_self;
-struct roster;
+struct membership;
 struct timeline;
 
 struct proposals_args {
     const struct raftd_self *self;
     struct consensus *consensus;
     struct gateways *gateways;
-    struct roster *roster;
+    struct membership *membership;
     const struct hashes *hashes;
     struct proposer *proposer;
     struct timeline *timeline;

@@ -10,7 +10,7 @@
 #include "raftd/core/raft.h"
 #include "raftd/keyspace/hashes.h"
 #include "raftd/links/stored_link.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/requests/read_rounds.h"
 #include "raftd/self.h"
 
@@ -57,7 +57,7 @@ static struct read_context context(const struct reads *q)
     return (struct read_context){.raft = consensus_raft(q->args.consensus),
                                  .now_ms = self_now_ms(q->args.self),
                                  .timeout_ms = q->args.self->request_timeout_ms,
-                                 .held = !roster_is_named(q->args.roster) ||
+                                 .held = !membership_is_named(q->args.membership) ||
                                          hashes_hold_requests(q->args.hashes)};
 }
 

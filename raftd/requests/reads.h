@@ -12,14 +12,14 @@ struct hashes;
 struct raft_read_state;
 struct raftd_self;
 struct reads;
-struct roster;
+struct membership;
 struct stored_link;
 
 struct reads_args {
     const struct raftd_self *self;
     struct consensus *consensus;
     struct stored_link *stored;
-    struct roster *roster;
+    struct membership *membership;
     struct hashes *hashes;
 };
 

@@ -23,7 +23,7 @@
 #include "raftd/links/gateways.h"
 #include "raftd/links/stored_link.h"
 #include "raftd/logs/peer_logs.h"
-#include "raftd/members/roster.h"
+#include "raftd/members/membership.h"
 #include "raftd/members/table.h"
 #include "raftd/self.h"
 #include "raftd/state/states.h"
@@ -55,8 +55,8 @@ void role_free(struct role *ro)
 
 static bool has_others(const struct role *ro)
 {
-    return raftd_members_count_others(roster_members(ro->args.roster), ro->args.self->member_id) !=
-           0;
+    return raftd_members_count_others(membership_members(ro->args.membership),
+                                      ro->args.self->member_id) != 0;
 }
 
 void role_get_status(struct role *ro, struct proto_raft_status *ret)
@@ -84,7 +84,7 @@ void role_get_status(struct role *ro, struct proto_raft_status *ret)
     ret->commit_index = status->commit_index;
     ret->last_index = status->last_index;
     ret->is_learner = status->is_learner;
-    ret->is_removed = roster_is_removed(ro->args.roster);
+    ret->is_removed = membership_is_removed(ro->args.membership);
     ret->has_others = has_others(ro);
     ret->local_reads = ro->granted;
     ret->all_upgraded = states_all_upgraded(ro->args.states);
@@ -102,7 +102,7 @@ bool role_may_grant(const struct role *ro)
     return stored_link_is_up(ro->args.stored) && consensus_is_leader(ro->args.consensus) &&
            status->sole_voter && status->pending_conf_index <= status->conf_index &&
            raft_log_term(raft, status->commit_index, &term) == 0 && term == raft_get_term(raft) &&
-           !hashes_forbid_reads(ro->args.hashes) && roster_is_named(ro->args.roster);
+           !hashes_forbid_reads(ro->args.hashes) && membership_is_named(ro->args.membership);
 }
 
 static void send_role(struct role *ro, struct proto_raft_status *status)
@@ -130,7 +130,7 @@ bool role_push(struct role *ro, bool grant)
         told->state == (enum proto_raft_state)raft_get_state(raft) &&
         told->member_state == states_own(ro->args.states)->state &&
         told->is_learner == consensus_status(ro->args.consensus)->is_learner &&
-        told->is_removed == roster_is_removed(ro->args.roster) &&
+        told->is_removed == membership_is_removed(ro->args.membership) &&
         told->all_upgraded == states_all_upgraded(ro->args.states) &&
         told->reaches_earlier_release == states_reaches_earlier_release(ro->args.states) &&
         told->knows_of_earlier_release == states_knows_of_earlier_release(ro->args.states) &&

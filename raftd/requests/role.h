@@ -17,7 +17,7 @@ struct peer_logs;
 struct proto_raft_status;
 struct raftd_self;
 struct role;
-struct roster;
+struct membership;
 struct states;
 struct stored_link;
 
@@ -29,7 +29,7 @@ struct role_args {
     struct stored_link *stored;
     struct gateways *gateways;
     const struct states *states;
-    struct roster *roster;
+    struct membership *membership;
     struct hashes *hashes;
     struct feed *feed;
     /* Fills in the counts of requests, the repair, and the leader's process. */
