@@ -16,7 +16,7 @@
 #include "proxyd/forward/forward_http.h"
 #include "proxyd/proxyd.h"
 #include "proxyd/status.h"
-#include "proxyd/streams/contender.h"
+#include "proxyd/streams/lock_waiter.h"
 #include "proxyd/streams/local_call.h"
 #include "proxyd/streams/namespace_leases.h"
 #include "proxyd/streams/resumed_stream.h"

@@ -13,7 +13,7 @@
 #include "lib/server/request.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
-#include "proxyd/streams/contender.h"
+#include "proxyd/streams/lock_waiter.h"
 #include "proxyd/forward/attempts.h"
 #include "proxyd/upstream/members.h"
 #include "proxyd/status.h"
@@ -110,7 +110,7 @@ void proxyd_fini(void *state)
     struct proxyd *p = state;
 
     server_free(p->server);
-    contenders_abandon(p);
+    lock_waiters_abandon(p);
     watch_groups_free(p->watches);
     hmap_fini(&p->grants[0]);
     hmap_fini(&p->grants[1]);

@@ -58,7 +58,7 @@ struct proxyd {
     struct hmap grants[2];             /* recent lease IDs (namespace_leases.c) */
     struct list waiting;               /* requests that no member can take now (attempts.c) */
     struct loop_timer *again;
-    struct list leaving;            /* contenders whose keys are being withdrawn (contender.c) */
+    struct list leaving;            /* waiters whose keys are being withdrawn (lock_waiter.c) */
     struct list local_calls;        /* the open ones (local_call.c) */
     uint64_t revision_seen;         /* the highest in any answer, with serializable ordering */
     uint64_t json_allowed_until_ms; /* json_check.c */

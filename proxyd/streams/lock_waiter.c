@@ -1,13 +1,13 @@
 /*
- * See contender.h. Each step is one call to a member:
+ * See lock_waiter.h. Each step is one call to a member:
  *
  *   [GRANT] -> ENTER -> LOOK <-> (watches the key ahead)
  *                        +-> answered
  *   the client leaves before the answer -> WITHDRAW
  *
- * Every step needs the client's token, so a contender keeps that in use while it waits.
+ * Every step needs the client's token, so a waiter keeps that in use while it waits.
  */
-#include "proxyd/streams/contender.h"
+#include "proxyd/streams/lock_waiter.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -41,7 +41,7 @@ enum {
 
 enum step { GRANT, ENTER, LOOK, WITHDRAW };
 
-struct contender {
+struct lock_waiter {
     struct proxyd *p;
     struct local_call *client; /* NULL: it has left */
     struct list leaving;       /* in p->leaving, from then on */
@@ -63,7 +63,7 @@ struct contender {
     uint64_t renewal_tried;
 };
 
-static void contender_free(struct contender *c)
+static void lock_waiter_free(struct lock_waiter *c)
 {
     list_remove(&c->leaving);
     own_call_forget(c->call);
@@ -78,7 +78,7 @@ static void contender_free(struct contender *c)
     free(c);
 }
 
-static void begin_step(struct contender *c, enum step step)
+static void begin_step(struct lock_waiter *c, enum step step)
 {
     c->step = step;
     c->step_ms = loop_now_ms(c->p->loop);
@@ -99,7 +99,8 @@ static void put_op(struct buf *txn, uint32_t branch, uint32_t type, struct buf *
 }
 
 /* Asks for the first key of the queue in this order, among those that are older than the own one. */
-static void put_range_ahead(const struct contender *c, struct buf *range, enum kv_sort_order order)
+static void put_range_ahead(const struct lock_waiter *c, struct buf *range,
+                            enum kv_sort_order order)
 {
     CLEANUP(buf_fini) struct buf bound = BUF_INIT;
 
@@ -115,7 +116,7 @@ static void put_range_ahead(const struct contender *c, struct buf *range, enum k
         pb_put_i64(range, PB_RANGE_REQUEST__MAX_CREATE_REVISION, c->revision - 1);
 }
 
-static void put_own_key(const struct contender *c, struct buf *txn, uint32_t branch,
+static void put_own_key(const struct lock_waiter *c, struct buf *txn, uint32_t branch,
                         bool keeps_value)
 {
     CLEANUP(buf_fini) struct buf put = BUF_INIT;
@@ -127,9 +128,9 @@ static void put_own_key(const struct contender *c, struct buf *txn, uint32_t bra
     put_op(txn, branch, PB_REQUEST_OP__REQUEST_PUT, &put);
 }
 
-/* Each transaction succeeds only if the own key is as this contender knows it. A call that adopts a
+/* Each transaction succeeds only if the own key is as this waiter knows it. A call that adopts a
  * key puts it again, so that a late withdrawal by an earlier call, made anywhere, fails. */
-static void put_txn(const struct contender *c, struct buf *txn)
+static void put_txn(const struct lock_waiter *c, struct buf *txn)
 {
     CLEANUP(buf_fini) struct buf part = BUF_INIT;
     struct bytes key = buf_bytes(&c->key);
@@ -164,7 +165,7 @@ static void put_txn(const struct contender *c, struct buf *txn)
 
 /* ---- the key ahead: any news of it leads to another look ---- */
 
-static void look_again(struct contender *c, uint64_t pause_ms)
+static void look_again(struct lock_waiter *c, uint64_t pause_ms)
 {
     feed_watch_cancel(TAKE(c->ahead));
     begin_step(c, LOOK);
@@ -174,7 +175,7 @@ static void look_again(struct contender *c, uint64_t pause_ms)
 /* An event after `revision` may never come if the cluster was restored since that read. */
 static void on_watching(void *user, const struct watch_response *r)
 {
-    struct contender *c = user;
+    struct lock_waiter *c = user;
 
     if (r->header_revision < feed_watch_position(c->ahead)->start - 1)
         look_again(c, AGAIN_MS);
@@ -187,7 +188,7 @@ static void on_event(void *user, const struct watch_response *r)
 
 static void on_watch_canceled(void *user, const struct watch_response *r)
 {
-    struct contender *c = user;
+    struct lock_waiter *c = user;
 
     c->ahead = NULL;
     look_again(c, AGAIN_MS);
@@ -200,13 +201,13 @@ static void on_watch_failed(void *user, int code, struct bytes text)
 
 static void on_member_lost(void *user)
 {
-    struct contender *c = user;
+    struct lock_waiter *c = user;
 
     if (c->ahead != NULL)
         look_again(c, AGAIN_MS);
 }
 
-static void watch_ahead(struct contender *c, struct bytes kv, int64_t revision)
+static void watch_ahead(struct lock_waiter *c, struct bytes kv, int64_t revision)
 {
     static const struct feed_watch_ops ops = {.created = on_watching,
                                               .response = on_event,
@@ -230,7 +231,7 @@ static void watch_ahead(struct contender *c, struct bytes kv, int64_t revision)
 
 static void on_renewed(void *user, int code, struct bytes message)
 {
-    struct contender *c = user;
+    struct lock_waiter *c = user;
 
     c->renewal = NULL;
     /* A refusal is not final: a member of 0.2.0 may have forgotten a token that the others know. */
@@ -242,7 +243,7 @@ static void on_renewed(void *user, int code, struct bytes message)
 static void renew_token(void *user)
 {
     CLEANUP(buf_fini) struct buf range = BUF_INIT;
-    struct contender *c = user;
+    struct lock_waiter *c = user;
 
     pb_put_bytes(&range, PB_RANGE_REQUEST__KEY, buf_bytes(&c->key));
     pb_put_bool(&range, PB_RANGE_REQUEST__SERIALIZABLE, true);
@@ -261,7 +262,7 @@ static void renew_token(void *user)
 
 /* ---- answers ---- */
 
-static void win(struct contender *c, struct bytes header)
+static void win(struct lock_waiter *c, struct bytes header)
 {
     CLEANUP(buf_fini) struct buf leader = BUF_INIT;
     CLEANUP(buf_fini) struct buf answer = BUF_INIT;
@@ -283,7 +284,7 @@ static void win(struct contender *c, struct bytes header)
     local_call_send(c->client, buf_bytes(&answer));
 }
 
-static void enter(struct contender *c)
+static void enter(struct lock_waiter *c)
 {
     buf_append_bytes(&c->key, buf_bytes(&c->name));
     buf_appendf(&c->key, "/%s%" PRIx64, c->lease < 0 ? "-" : "",
@@ -293,12 +294,12 @@ static void enter(struct contender *c)
         loop_timer_start(c->renew_timer, RENEW_MS, 0);
 }
 
-static void withdraw(struct contender *c)
+static void withdraw(struct lock_waiter *c)
 {
     if (c->revision != 0 && c->step != WITHDRAW)
         begin_step(c, WITHDRAW);
     else
-        contender_free(c);
+        lock_waiter_free(c);
 }
 
 /* Returns the first key of the RangeResponse at this index of a TxnResponse, or no data. */
@@ -314,7 +315,7 @@ static struct bytes kv_of_range(struct bytes answer, size_t index)
     return BYTES_EMPTY;
 }
 
-static void take_txn(struct contender *c, struct bytes answer)
+static void take_txn(struct lock_waiter *c, struct bytes answer)
 {
     struct bytes header = peek_field(answer, PB_TXN_RESPONSE__HEADER);
     struct bytes kv = kv_of_range(answer, 0);
@@ -332,7 +333,7 @@ static void take_txn(struct contender *c, struct bytes answer)
     if (holds && (c->client == NULL || local_call_has_ended(c->client))) {
         c->revision = 0; /* An earlier call has won with this key, so it stays. */
         if (c->client == NULL)
-            contender_free(c);
+            lock_waiter_free(c);
     } else if (c->client == NULL) {
         withdraw(c);
     } else if (holds || (succeeded && kv.len == 0)) {
@@ -352,7 +353,7 @@ static void take_txn(struct contender *c, struct bytes answer)
 
 /* A member reports a failed step as UNKNOWN, but checks the token before the first. Clients act on
  * the codes that are kept here. */
-static void give_up(struct contender *c, int code, struct bytes text)
+static void give_up(struct lock_waiter *c, int code, struct bytes text)
 {
     bool is_kept =
         code == GRPC_UNAVAILABLE || code == GRPC_DEADLINE_EXCEEDED || code == GRPC_UNAUTHENTICATED;
@@ -367,7 +368,7 @@ static void give_up(struct contender *c, int code, struct bytes text)
         local_call_end(c->client, is_kept ? code : GRPC_UNKNOWN, text);
 }
 
-static void try_again(struct contender *c, struct bytes why)
+static void try_again(struct lock_waiter *c, struct bytes why)
 {
     bool is_wanted = c->client != NULL || c->step == WITHDRAW;
 
@@ -378,14 +379,14 @@ static void try_again(struct contender *c, struct bytes why)
 }
 
 /* A withdrawal names the revision of its key, so a second one finds nothing to delete. */
-static bool is_repeatable(const struct contender *c)
+static bool is_repeatable(const struct lock_waiter *c)
 {
     return c->step == LOOK || c->step == WITHDRAW;
 }
 
 static void on_answer(void *user, int code, struct bytes message)
 {
-    struct contender *c = user;
+    struct lock_waiter *c = user;
 
     c->call = NULL;
     if (code == GRPC_OK && c->step == GRANT) {
@@ -404,10 +405,10 @@ static void on_answer(void *user, int code, struct bytes message)
 }
 
 /* A client that cancels and asks again must not adopt the key that is about to be deleted. */
-static bool key_is_leaving(const struct contender *c)
+static bool key_is_leaving(const struct lock_waiter *c)
 {
     LIST_FOREACH(node, &c->p->leaving) {
-        const struct contender *other = LIST_ENTRY(node, struct contender, leaving);
+        const struct lock_waiter *other = LIST_ENTRY(node, struct lock_waiter, leaving);
 
         if (bytes_eq(buf_bytes(&other->key), buf_bytes(&c->key)))
             return true;
@@ -418,7 +419,7 @@ static bool key_is_leaving(const struct contender *c)
 static void send_step(void *user)
 {
     CLEANUP(buf_fini) struct buf request = BUF_INIT;
-    struct contender *c = user;
+    struct lock_waiter *c = user;
 
     if (c->step == ENTER && key_is_leaving(c)) {
         try_again(c, BYTES_LIT("httpproxy: an earlier call with this lease is being withdrawn"));
@@ -447,7 +448,7 @@ static void send_step(void *user)
 
 static void on_request(void *state, struct bytes request)
 {
-    struct contender *c = state;
+    struct lock_waiter *c = state;
     struct pb_reader r = pb_reader(request);
     struct pb_field f;
 
@@ -469,21 +470,21 @@ static void on_request(void *state, struct bytes request)
 
 static void *open_lock(struct proxyd *p, struct local_call *client)
 {
-    struct contender *c = xcalloc(1, sizeof(*c));
+    struct lock_waiter *c = xcalloc(1, sizeof(*c));
 
     c->p = p;
     c->client = client;
     c->caller = caller_copy(local_call_caller(client));
     c->caller.request = local_call_caller(client)->request;
-    c->timer = loop_timer_new(p->loop, "contender", send_step, c);
-    c->renew_timer = loop_timer_new(p->loop, "contender's token", renew_token, c);
+    c->timer = loop_timer_new(p->loop, "waiter", send_step, c);
+    c->renew_timer = loop_timer_new(p->loop, "waiter's token", renew_token, c);
     list_init(&c->leaving);
     return c;
 }
 
 static void *open_campaign(struct proxyd *p, struct local_call *client)
 {
-    struct contender *c = open_lock(p, client);
+    struct lock_waiter *c = open_lock(p, client);
 
     c->is_campaign = true;
     return c;
@@ -491,7 +492,7 @@ static void *open_campaign(struct proxyd *p, struct local_call *client)
 
 static void on_close(void *state)
 {
-    struct contender *c = state;
+    struct lock_waiter *c = state;
 
     c->client = NULL;
     c->caller.request = NULL;
@@ -503,10 +504,10 @@ static void on_close(void *state)
     withdraw(c);
 }
 
-void contenders_abandon(struct proxyd *p)
+void lock_waiters_abandon(struct proxyd *p)
 {
     while (p->leaving.next != NULL && !list_empty(&p->leaving))
-        contender_free(LIST_ENTRY(p->leaving.next, struct contender, leaving));
+        lock_waiter_free(LIST_ENTRY(p->leaving.next, struct lock_waiter, leaving));
 }
 
 const struct local_service lock_service = {

@@ -6,14 +6,14 @@
  * Sending the whole call to the next member would be unsafe: the first member deletes the key when it
  * notices that its call has ended, possibly after the second one has granted the lock.
  */
-#ifndef CONCLAVE_PROXYD_CONTENDER_H
-#define CONCLAVE_PROXYD_CONTENDER_H
+#ifndef CONCLAVE_PROXYD_LOCK_WAITER_H
+#define CONCLAVE_PROXYD_LOCK_WAITER_H
 
 #include "proxyd/streams/local_call.h"
 
 extern const struct local_service lock_service, campaign_service;
 
 /* At the daemon's end: keys that are still to be withdrawn stay until their leases end. */
-void contenders_abandon(struct proxyd *p);
+void lock_waiters_abandon(struct proxyd *p);
 
 #endif
