@@ -394,19 +394,19 @@ static bool outranks(const struct fork_claim *c, raft_id self, const struct fork
            !fork_claim_has_removed(c, self);
 }
 
-/* A fork can remove members too. So one rival is not enough: those that outrank this member must be a
+/* A fork can remove members too. So one forked peer is not enough: those that outrank this member must be a
  * majority of its own voters that they have not removed. */
 bool fork_must_stop(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
-                    const struct fork_rival *rivals, size_t count)
+                    const struct fork_peer *forked, size_t count)
 {
-    for (const struct fork_rival *r = rivals; r != rivals + count; r++) {
+    for (const struct fork_peer *r = forked; r != forked + count; r++) {
         size_t left = 0, against = 0;
 
         if (!outranks(r->claim, self, own))
             continue;
         for (uint32_t i = 0; i < conf->voter_count; i++)
             left += !fork_claim_has_removed(r->claim, conf->voters[i]);
-        for (const struct fork_rival *s = rivals; s != rivals + count; s++)
+        for (const struct fork_peer *s = forked; s != forked + count; s++)
             against += raft_conf_has_voter(conf, s->id) &&
                        !fork_claim_has_removed(r->claim, s->id) && outranks(s->claim, self, own);
         if (2 * against > left)

@@ -85,12 +85,12 @@ bool fork_is_possible(raft_id self, const struct raftd_members *own,
     "lacks (docs/repair.md). Otherwise delete it"
 
 /* A member whose log is proven to be of another history. */
-struct fork_rival {
+struct fork_peer {
     raft_id id;
     const struct fork_claim *claim;
 };
 /* Whether the member `self`, whose configuration is `conf`, has to stop serving. */
 bool fork_must_stop(raft_id self, const struct raft_conf *conf, const struct fork_claim *own,
-                    const struct fork_rival *rivals, size_t count);
+                    const struct fork_peer *forked, size_t count);
 
 #endif

@@ -372,12 +372,12 @@ NORETURN void forks_stop_for_rescue(const struct forks *f, uint64_t other)
     stop_with(f, text);
 }
 
-NORETURN static void stop(const struct forks *f, const struct other *rival)
+NORETURN static void stop(const struct forks *f, const struct other *peer)
 {
     CLEANUP(freep) char *mark = mark_path(f);
     CLEANUP(freep) char *advice = advise_replacement(f);
-    CLEANUP(freep) char *side = rival != NULL ? xasprintf("member %016" PRIx64, rival->id)
-                                              : xstrdup("members with removals that it lacks");
+    CLEANUP(freep) char *side = peer != NULL ? xasprintf("member %016" PRIx64, peer->id)
+                                             : xstrdup("members with removals that it lacks");
     CLEANUP(freep) char *text =
         in_pod()
             ? xasprintf(
@@ -406,15 +406,15 @@ void forks_check_accusers(const struct forks *f, const struct notices *notices)
 
 static bool must_stop(struct forks *f)
 {
-    struct fork_rival rivals[PEERS_MAX];
+    struct fork_peer forked[PEERS_MAX];
     struct raft_conf conf;
     size_t count = 0;
 
     for (const struct other *o = f->others; o != f->others + f->count; o++)
         if (is_refused(o) && peers_process(f->args.peers, o->id) == o->process)
-            rivals[count++] = (struct fork_rival){o->id, &o->claim};
+            forked[count++] = (struct fork_peer){o->id, &o->claim};
     raftd_members_conf(membership_members(f->args.membership), &conf);
-    return fork_must_stop(f->args.self->member_id, &conf, own_claim(f), rivals, count);
+    return fork_must_stop(f->args.self->member_id, &conf, own_claim(f), forked, count);
 }
 
 void forks_tick(struct forks *f)
