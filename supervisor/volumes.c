@@ -26,7 +26,7 @@ static bool is_unused_data(const char *dir, const char *data_dir)
 }
 
 /* Returns the unused data in `volume` that the settings could mean (free()), or NULL. */
-static char *find_rival(const struct settings *s, const char *volume)
+static char *find_unused_data(const struct settings *s, const char *volume)
 {
     const char *data_dir = settings_text(s, "data-dir");
     bool is_given = settings_is_given(s, "data-dir");
@@ -90,15 +90,15 @@ int volumes_check(const struct settings *s, char **ret_why)
     warn_of_purge(data_dir);
     warn_of_purge(settings_text(s, "wal-dir"));
     for (char *v = strtok_r(list, ":", &rest); v != NULL; v = strtok_r(NULL, ":", &rest)) {
-        CLEANUP(freep) char *rival = find_rival(s, v);
+        CLEANUP(freep) char *unused = find_unused_data(s, v);
         CLEANUP(freep) char *cwd = realpath(".", NULL);
         bool is_relative = data_dir[0] != '/' && cwd != NULL;
 
-        if (rival != NULL) {
+        if (unused != NULL) {
             *ret_why =
                 xasprintf("%s holds a member's data, but the data directory would be %s%s%s: "
                           "choose one of them with an absolute --data-dir",
-                          rival, is_relative ? cwd : "", is_relative ? "/" : "", data_dir);
+                          unused, is_relative ? cwd : "", is_relative ? "/" : "", data_dir);
             return -EEXIST;
         }
         warn_of_unused(v, data_dir);
