@@ -137,7 +137,7 @@ enum cause cause_of_member(const struct survey_member *m)
         return client == REACH_NONE     ? CAUSE_UNREACHABLE
                : client == REACH_CLOSED ? CAUSE_STOPPED
                                         : CAUSE_SILENT;
-    if (m->rival != NULL)
+    if (m->conflicts_with != NULL)
         return CAUSE_LOG_CONFLICT;
     if (m->state == STATE_NOT_STARTED || m->state == STATE_NO_LEADER)
         return m->state == STATE_NO_LEADER ? CAUSE_NO_LEADER : CAUSE_NOT_STARTED;

@@ -47,7 +47,7 @@ enum cause {
 
 #define RUNS_ETCD_TEXT "it still runs etcd"
 
-/* Takes the names of a member and of its rival. */
+/* Takes the names of a member and of the one whose log conflicts with its own. */
 #define LOG_CONFLICT_FORMAT "%s: its log or that of %s is lost, outdated or forked"
 
 /* Below this, a member's state is disk-full. */

@@ -30,7 +30,7 @@ static const char *advise_on_quorum(const struct checkup *d)
     if (cause > CAUSE_SILENT)
         return cause_advice(cause);
     FOR_EACH(m, d->survey->members, d->survey->member_count)
-        if (m->rival != NULL)
+        if (m->conflicts_with != NULL)
             return in_pod() ? POD_LOG_CONFLICT
                             : ADVICE_LOG_CONFLICT
                        " If only one member's log is lost or outdated, start the others, or see \"Recover from quorum loss\" in docs/operations.md.";
@@ -113,9 +113,10 @@ static void check_member(struct checkup *d, const struct survey_member *m)
     const char *absence = absence_of(d, m);
     enum cause cause = MAX(cause_of_member(m), CAUSE_UNWELL);
 
-    if (m->rival != NULL) /* It comes first, so that it is shown unless a cause weighs more. */
+    if (m->conflicts_with !=
+        NULL) /* It comes first, so that it is shown unless a cause weighs more. */
         checkup_add(d, GRADE_WARNING, MIN(cause, CAUSE_STOPPED), LOG_CONFLICT_FORMAT, m->name,
-                    m->rival)
+                    m->conflicts_with)
             ->advice = cause_advice(CAUSE_LOG_CONFLICT);
     if (absence != NULL)
         checkup_add(d, GRADE_WARNING, cause, "%s: %s", m->name, absence)->advice =

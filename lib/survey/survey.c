@@ -239,7 +239,7 @@ static bool ignores(const struct survey_member *m, const struct survey_member *o
 }
 
 /* A member under repair is ignored too, but that ends without the operator. */
-static const char *find_rival(const struct survey *s, const struct survey_member *m)
+static const char *find_log_conflict(const struct survey *s, const struct survey_member *m)
 {
     if (m->is_available || m->state == STATE_UNDER_REPAIR)
         return NULL;
@@ -332,7 +332,7 @@ void survey_conclude(struct survey *s, const struct view *given)
     FOR_EACH(listed, s->list.members, s->list.count)
         add_member(s, &subject, listed);
     FOR_EACH(m, s->members, s->member_count)
-        m->rival = find_rival(s, m);
+        m->conflicts_with = find_log_conflict(s, m);
     conclude_quorum(s, &subject);
     conclude_replicated(s, &subject);
     subject_list_conflicts(&subject);

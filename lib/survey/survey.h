@@ -35,7 +35,7 @@ struct survey_member {
     int64_t lag;         /* -1: unknown */
     int64_t last_backup; /* Unix time; -1: none */
     /* Of an unavailable member: one that ignores it for its log, or that it ignores. NULL: none. */
-    const char *rival;
+    const char *conflicts_with;
     /* From visit.h: */
     const char *rpc_error, *alarm; /* NULL: none */
     bool has_status;

@@ -31,8 +31,8 @@ static void judge_member(struct survey *s, const struct survey_member *m, const 
                      failed != NULL ? ": " : "", why);
     else if (failed != NULL && contact_is_unanswered(&failed->contact))
         problems_add(s, STATUS_DEGRADED, "%s: %s: %s", m->name, unreachable, why);
-    if (m->rival != NULL)
-        problems_add(s, STATUS_DEGRADED, LOG_CONFLICT_FORMAT, m->name, m->rival);
+    if (m->conflicts_with != NULL)
+        problems_add(s, STATUS_DEGRADED, LOG_CONFLICT_FORMAT, m->name, m->conflicts_with);
     if (cause_of_member(m) == CAUSE_DISK_FULL)
         problems_add(s, STATUS_DEGRADED, "%s: its disk is full", m->name);
 }
