@@ -27,12 +27,12 @@ struct search {
 
 static const struct {
     const char *name, *text;
-} doubts[] = {
-    [DOUBT_RESULT] = {"result", "the result is unknown"},
-    [DOUBT_CUT] = {"cut", "the log has only the start of the key"},
-    [DOUBT_OMITTED] = {"omitted", "the line does not list them"},
-    [DOUBT_EXISTENCE] = {"existence", "if the key existed"},
-    [DOUBT_LEASE] = {"lease", "if the key still had the lease"},
+} uncertainties[] = {
+    [UNCERTAIN_RESULT] = {"result", "the result is unknown"},
+    [UNCERTAIN_CUT] = {"cut", "the log has only the start of the key"},
+    [UNCERTAIN_OMITTED] = {"omitted", "the line does not list them"},
+    [UNCERTAIN_EXISTENCE] = {"existence", "if the key existed"},
+    [UNCERTAIN_LEASE] = {"lease", "if the key still had the lease"},
 };
 
 /* ---- output ---- */
@@ -74,7 +74,7 @@ static void print_keys(const struct ctl *ctl, const struct change *c)
 }
 
 static void print_simple(void *user, const struct entry *e, const struct change *c,
-                         enum doubt doubt)
+                         enum uncertainty uncertainty)
 {
     struct search *s = user;
     struct moment_text time = moment_format(e->time_us / 1000000 * 1000);
@@ -93,12 +93,13 @@ static void print_simple(void *user, const struct entry *e, const struct change 
                e->is_expiry ? "expired" : "was revoked");
     else if (c->lease != 0)
         printf(" with lease %" PRIx64, c->lease);
-    if (doubt != DOUBT_NONE)
-        printf(" (maybe: %s)", doubts[doubt].text);
+    if (uncertainty != UNCERTAIN_NONE)
+        printf(" (maybe: %s)", uncertainties[uncertainty].text);
     putchar('\n');
 }
 
-static void print_json(void *user, const struct entry *e, const struct change *c, enum doubt doubt)
+static void print_json(void *user, const struct entry *e, const struct change *c,
+                       enum uncertainty uncertainty)
 {
     struct search *s = user;
     struct buf *out = &s->text;
@@ -114,8 +115,8 @@ static void print_json(void *user, const struct entry *e, const struct change *c
         buf_appendf(out, ",\"key_bytes\":%zu", c->key.len);
     if (c->lease != 0)
         buf_appendf(out, ",\"lease\":\"%" PRIx64 "\"", c->lease);
-    if (doubt != DOUBT_NONE)
-        buf_appendf(out, ",\"doubt\":\"%s\"", doubts[doubt].name);
+    if (uncertainty != UNCERTAIN_NONE)
+        buf_appendf(out, ",\"doubt\":\"%s\"", uncertainties[uncertainty].name);
     buf_appendf(out, ",\"line\":%s}", e->json);
     fwrite(out->data, 1, out->len, stdout);
 }

@@ -1,6 +1,6 @@
 /*
  * See replay.h. What the entries say about a key holds only until the next gap in the revisions,
- * because the missing write may have changed it. A conclusion across a gap is reported with a doubt.
+ * because the missing write may have changed it. A conclusion across a gap is reported as uncertain.
  */
 #include "ctl/audit/replay.h"
 
@@ -80,13 +80,13 @@ static size_t seek(const struct replay *r, struct bytes name)
 }
 
 static void report(const struct replay *r, const struct entry *e, const struct change *c,
-                   enum doubt doubt)
+                   enum uncertainty uncertainty)
 {
     if (entries_place(r->all, e) == 0)
         r->visit(r->user, e, c,
-                 e->is_unknown                                  ? DOUBT_RESULT
-                 : c->is_hit == MAYBE && doubt != DOUBT_OMITTED ? DOUBT_CUT
-                                                                : doubt);
+                 e->is_unknown                                            ? UNCERTAIN_RESULT
+                 : c->is_hit == MAYBE && uncertainty != UNCERTAIN_OMITTED ? UNCERTAIN_CUT
+                                                                          : uncertainty);
 }
 
 static void put(struct replay *r, const struct entry *e, const struct change *c)
@@ -156,7 +156,8 @@ static void end_lease(struct replay *r, const struct entry *e, const struct chan
             continue;
         /* Earlier releases do not record that a put keeps the lease. */
         if (!has_left || !e->names_ended_keys) {
-            report(r, e, &c, has_left || key->lease_revision <= r->gap ? DOUBT_LEASE : DOUBT_NONE);
+            report(r, e, &c,
+                   has_left || key->lease_revision <= r->gap ? UNCERTAIN_LEASE : UNCERTAIN_NONE);
             is_settled = is_settled || r->all->range.end.len == 0;
         }
         if (e->is_unknown)
@@ -167,7 +168,7 @@ static void end_lease(struct replay *r, const struct entry *e, const struct chan
     }
     /* With the logs of an earlier release, a row for each revocation would bury the answer. */
     if (!is_settled && e->names_ended_keys)
-        report(r, e, omitted, DOUBT_OMITTED);
+        report(r, e, omitted, UNCERTAIN_OMITTED);
     else if (!is_settled && entries_place(r->all, e) == 0)
         r->unlisted_count++;
 }
@@ -182,16 +183,16 @@ static void take_change(struct replay *r, const struct entry *e, const struct ch
     }
     if (c->op == CHANGE_OMITTED || is_cut(c->key) || is_cut(c->end)) {
         report(r, e, c,
-               c->op == CHANGE_OMITTED ? DOUBT_OMITTED
-               : c->is_inside          ? DOUBT_NONE
-                                       : DOUBT_CUT);
+               c->op == CHANGE_OMITTED ? UNCERTAIN_OMITTED
+               : c->is_inside          ? UNCERTAIN_NONE
+                                       : UNCERTAIN_CUT);
         r->gap = MAX(r->gap, e->revision);
     } else if (c->op == CHANGE_PUT) {
-        report(r, e, c, DOUBT_NONE);
+        report(r, e, c, UNCERTAIN_NONE);
         if (!e->is_unknown)
             put(r, e, c);
     } else if ((found = delete_range(r, e, c)) != NO || e->is_unknown) {
-        report(r, e, c, found == YES ? DOUBT_NONE : DOUBT_EXISTENCE);
+        report(r, e, c, found == YES ? UNCERTAIN_NONE : UNCERTAIN_EXISTENCE);
     }
     if (c->is_whole && !c->keeps_lease && c->op != CHANGE_OMITTED && !e->is_unknown)
         r->known = e->revision;

@@ -8,17 +8,17 @@
 #include "ctl/audit/entries.h"
 
 /* Why a change may not have touched a wanted key. */
-enum doubt {
-    DOUBT_NONE,
-    DOUBT_RESULT,
-    DOUBT_CUT,
-    DOUBT_OMITTED,
-    DOUBT_EXISTENCE,
-    DOUBT_LEASE,
+enum uncertainty {
+    UNCERTAIN_NONE,
+    UNCERTAIN_RESULT,
+    UNCERTAIN_CUT,
+    UNCERTAIN_OMITTED,
+    UNCERTAIN_EXISTENCE,
+    UNCERTAIN_LEASE,
 };
 
 typedef void (*replay_visitor)(void *user, const struct entry *e, const struct change *c,
-                               enum doubt doubt);
+                               enum uncertainty uncertainty);
 
 /* Visits the changes within the limits of the sorted entries. `gaps` is from coverage_gaps.
  * Returns how many leases ended there that may have had further wanted keys. */
