@@ -78,7 +78,7 @@ static void try_next(struct dial *d)
            place_address(d->place, d->turn, d->next_address++, &address, &len))
         if (attempt(d, &address, len))
             return;
-    place_doubt(d->place);
+    place_mark_stale(d->place);
     d->over = true;
     loop_timer_start(d->timer, 0, 0); /* who started this does not expect the end yet */
 }

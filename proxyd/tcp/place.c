@@ -19,7 +19,7 @@ struct place {
     char *host;
     uint16_t port;
     bool is_numeric;
-    bool is_doubted;
+    bool is_stale;
     char **addresses;
     size_t address_count, turn;
     uint64_t known_ms;
@@ -64,7 +64,7 @@ static void on_lookup(void *user, char *const *addresses, const char *why)
 
     p->lookup = NULL;
     p->known_ms = loop_now_ms(p->loop);
-    p->is_doubted = false;
+    p->is_stale = false;
     if (addresses != NULL)
         take_addresses(p, addresses);
     while ((node = list_pop_front(&p->waiters)) != NULL) {
@@ -78,7 +78,7 @@ bool place_ready(struct place *p, struct place_waiter *waiter)
 {
     uint64_t now_ms = loop_now_ms(p->loop);
 
-    if (p->is_numeric || (!p->is_doubted && now_ms - p->known_ms < FRESH_MS))
+    if (p->is_numeric || (!p->is_stale && now_ms - p->known_ms < FRESH_MS))
         return true;
     if (p->lookup == NULL) {
         p->lookup = lookup_start(p->loop, p->host, on_lookup, p);
@@ -90,9 +90,9 @@ bool place_ready(struct place *p, struct place_waiter *waiter)
     return false;
 }
 
-void place_doubt(struct place *p)
+void place_mark_stale(struct place *p)
 {
-    p->is_doubted = true;
+    p->is_stale = true;
 }
 
 void place_forget(struct place_waiter *waiter)

@@ -28,7 +28,7 @@ bool place_ready(struct place *p, struct place_waiter *waiter);
 void place_forget(
     struct place_waiter *waiter); /* also of one that never waited, once initialised */
 /* Nobody answered there: the next one looks it up anew, however old the answer is. */
-void place_doubt(struct place *p);
+void place_mark_stale(struct place *p);
 /* A name may stand for all members, and one of them may be broken, so each connection begins with the
  * next address. */
 size_t place_next_turn(struct place *p);
