@@ -1,7 +1,7 @@
 /*
  * Checks the first entry after the database's index that has made a revision in a replay. etcd 3.4
  * stores its index with each revision, but not with leases and alarms, so those may be of later
- * entries. If this entry made a revision in etcd too, the database is older, and the rest is not in doubt.
+ * entries. If this entry made a revision in etcd too, the database is older, and the rest is not ambiguous.
  */
 #ifndef CONCLAVE_RESTORE_ETCD_FIRST_WRITE_H
 #define CONCLAVE_RESTORE_ETCD_FIRST_WRITE_H

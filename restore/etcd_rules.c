@@ -1,6 +1,6 @@
 /*
  * See etcd_rules.h. Apart from inverted ranges, stored is nowhere more lenient than etcd. So only an
- * entry that it has refused can be in doubt, and the state is then still the one before that entry.
+ * entry that it has refused can be ambiguous, and the state is then still the one before that entry.
  * The exceptions concern keys whose lease was missing (stored/kv/apply/kv_orphans.h), and
  * a database that is ahead of its index (etcd_first_write.h).
  */
@@ -73,7 +73,7 @@ bool etcd_keeps_empty_password(const struct etcd_rules *rules)
     return rules->is_3_5_or_later || rules->minor > FIRST_MINOR;
 }
 
-/* ---- doubts ---- */
+/* ---- ambiguous entries ---- */
 
 struct applied {
     const struct etcd_rules *rules;
@@ -212,7 +212,7 @@ static bool may_have_denied_inverted_range(const struct applied *a)
            txn_spans_permission(a, &txn);
 }
 
-static const char *doubt_about_kind(const struct applied *a, bool is_denied)
+static const char *ambiguity_of_kind(const struct applied *a, bool is_denied)
 {
     const struct proto_payload *p = &a->payload;
 
@@ -251,7 +251,7 @@ static const char *doubt_about_kind(const struct applied *a, bool is_denied)
     }
 }
 
-static const char *doubt_about(const struct applied *a)
+static const char *ambiguity_of(const struct applied *a)
 {
     bool is_denied = a->outcome == OUT_USER_EMPTY || a->outcome == OUT_PERMISSION_DENIED ||
                      a->outcome == OUT_AUTH_OLD_REVISION;
@@ -260,23 +260,23 @@ static const char *doubt_about(const struct applied *a)
         return "a request that etcd accepted and Conclave finds invalid";
     if (may_have_passed_an_alarm(a, is_denied))
         return "a request during an alarm, when etcd 3.4 and 3.5 may skip their checks";
-    return doubt_about_kind(a, is_denied);
+    return ambiguity_of_kind(a, is_denied);
 }
 
 int etcd_rules_check(const struct etcd_rules *rules, struct kv *kv, uint64_t index,
                      struct bytes payload, int outcome, char **ret_error)
 {
     struct applied a = {.rules = rules, .kv = kv, .outcome = outcome};
-    const char *doubt;
+    const char *ambiguity;
 
     if (proto_payload_decode(payload, &a.payload) != 0)
         return 0;
-    doubt = doubt_about(&a);
-    if (doubt == NULL)
+    ambiguity = ambiguity_of(&a);
+    if (ambiguity == NULL)
         return 0;
     *ret_error = xasprintf(
         "entry %" PRIu64 " is only in etcd's log, and its effect is not certain (%s): %s%s", index,
-        doubt,
+        ambiguity,
         rules->minor == 0
             ? "set migrate-from-version to etcd's release, such as 3.5.16, or if that is not enough, "
             : "",
