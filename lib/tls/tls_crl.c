@@ -276,7 +276,7 @@ static bool any_revokes(const struct tls_crls *crls, X509_STORE_CTX *store)
 }
 
 /* The unverified list that may hide a revocation by this CA, or NULL. */
-static const struct crl *doubt_about(struct tls_crls *crls, X509 *ca, bool has_issued_leaf)
+static const struct crl *suspect_list(struct tls_crls *crls, X509 *ca, bool has_issued_leaf)
 {
     const X509_NAME *name = X509_get_subject_name(ca);
     const struct crl *named = NULL;
@@ -297,18 +297,18 @@ int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why
     const STACK_OF(X509) *chain = X509_STORE_CTX_get0_chain(store);
     int lowest_ca = MIN(1, sk_X509_num(chain) - 1); /* A trusted leaf is its own. */
     CLEANUP(freep) char *name = NULL;
-    const struct crl *doubt = NULL;
+    const struct crl *suspect = NULL;
 
     if (any_revokes(crls, store)) {
         *ret_why = xstrdup("certificate is revoked");
         return X509_V_ERR_CERT_REVOKED;
     }
     for (int i = sk_X509_num(chain) - 1;
-         i >= lowest_ca && doubt == NULL && first_unverified(crls) != NULL; i--)
-        doubt = doubt_about(crls, sk_X509_value(chain, i), i == lowest_ca);
-    if (doubt == NULL)
+         i >= lowest_ca && suspect == NULL && first_unverified(crls) != NULL; i--)
+        suspect = suspect_list(crls, sk_X509_value(chain, i), i == lowest_ca);
+    if (suspect == NULL)
         return X509_V_OK;
-    name = issuer_text(doubt);
+    name = issuer_text(suspect);
     *ret_why = xasprintf("certificate may be revoked: no known CA has signed the revocation list "
                          "from \"%s\"; replace that list, or add its CA to the trusted CAs",
                          name);
