@@ -121,7 +121,7 @@ static bool is_named_like_machine(const struct host *host)
 }
 
 /* At the first boot, the address of a listed host may come after the start. */
-static char *find_doubt(const struct plan *plan, const struct host *unknown)
+static char *find_awaited(const struct plan *plan, const struct host *unknown)
 {
     bool is_routed = false;
 
@@ -159,7 +159,7 @@ int plan_find_self(struct settings *s, struct plan *plan, struct settings_error 
         return -EINVAL;
     if (plan->self != NULL)
         return 0;
-    s->awaited = find_doubt(plan, unknown.last);
+    s->awaited = find_awaited(plan, unknown.last);
     /* A dead member's name must not make the file invalid on a host that has only a proxy. */
     if (unknown.count < plan->hosts.count)
         return 0;
