@@ -114,7 +114,7 @@ void registry_pause(unsigned int *attempt, const char *why)
 /* ---- one's own entry ---- */
 
 /* Noted before it is made: whoever was interrupted afterwards knows it as its own. Another data
- * directory that finds it there belongs to a member that lost its disk, or to a twin. The first of
+ * directory that finds it there belongs to a member that lost its disk, or to a clone. The first of
  * these would vote against what it has forgotten. So nothing but a note makes an entry one's own
  * that was there from the start: of a second attempt, after an answer that was lost, a registry says
  * that it exists either way. */

@@ -147,20 +147,20 @@ def new_address(s, rng, victim):
 def clone(s, rng, victim):
     """The clone becomes the victim, and the original has to go on as the others do."""
     s.switch_off(victim)
-    s.restore(s.twin, s.save(victim, "clone"))
+    s.restore(s.clone, s.save(victim, "clone"))
     if has_new_id := rng.random() < 0.5:
-        (s.twin.root / "etc/machine-id").write_text(f"{rng.getrandbits(128):032x}\n")
+        (s.clone.root / "etc/machine-id").write_text(f"{rng.getrandbits(128):032x}\n")
     s.switch_on(victim)
     s.wait_until_whole()
-    s.switch_on(s.twin)
-    s.victim = s.twin
-    s.intent = f"conclave join --name n4 {'--proxy' if victim is s.app else f'--address {s.twin.address}'} TOKEN"
+    s.switch_on(s.clone)
+    s.victim = s.clone
+    s.intent = f"conclave join --name n4 {'--proxy' if victim is s.app else f'--address {s.clone.address}'} TOKEN"
     yield f"is a clone of {victim.name}" + " with a new machine ID" * has_new_id
     has_joined = "n4" in s.voters(victim if victim is not s.app else s.n1)
     if has_joined:
-        s.twin.sh("conclave leave --yes")
-    s.twin.sh("conclave reset --yes --this-is-a-copy", status=None)  # No message advises this.
-    s.switch_off(s.twin)
+        s.clone.sh("conclave leave --yes")
+    s.clone.sh("conclave reset --yes --this-is-a-copy", status=None)  # No message advises this.
+    s.switch_off(s.clone)
     s.bystanders()[0].sh("conclave remove n4 --yes", status=None)  # a learner, or a proxy host
 
 

@@ -28,7 +28,7 @@ SECEDES = re.compile(r"conclave (rescue|restore)")
 
 class Site(machines.Site):
     def __init__(self, groups):
-        super().__init__(groups, ["n1", "n2", "n3", "app", "twin"])
+        super().__init__(groups, ["n1", "n2", "n3", "app", "clone"])
         self.members, self.joined = self.hosts[:3], self.hosts[:4]
         self.first_addresses = {host: host.address for host in self.hosts}
         self.first_images = {}
@@ -78,7 +78,7 @@ class Site(machines.Site):
     def switch_on(self, host):
         """A unit that cannot start may hold up multi-user.target."""
         host.boot("basic.target")
-        if host is not self.twin:
+        if host is not self.clone:
             self.start_writer(host)
 
     def switch_off(self, host, is_orderly=True):
@@ -205,7 +205,7 @@ def choose_leader(s, leader):
 def recover(s, rng):
     """After lasting damage the victim's advice comes first, and then the runbook's "Replace a member"."""
     victim = s.victim
-    if not s.is_lasting or victim is s.twin or s.becomes_whole(5):
+    if not s.is_lasting or victim is s.clone or s.becomes_whole(5):
         return
     s.say("the cluster is not whole")
     s.changed.add(victim)
@@ -260,7 +260,7 @@ def run_seed(s, seed, names):
     try:
         for host, image in s.first_images.items():
             s.restore(host, image)
-        s.twin.wipe()
+        s.clone.wipe()
         for host in s.hosts:
             host.earlier_logs = ""
         at_once(s.joined, s.switch_on)

@@ -109,11 +109,11 @@ def wipe(e):
 
 def copy_of(e, host):
     image = e.save_image(host)
-    twin = e.new_host(has_wal_dir=bool(host.wal_dir))
-    twin.load_disks(image.path)
-    twin.settings = {k: v for k, v in host.settings.items() if k != FORCE}
-    e.strays.append(twin)
-    return twin
+    clone = e.new_host(has_wal_dir=bool(host.wal_dir))
+    clone.load_disks(image.path)
+    clone.settings = {k: v for k, v in host.settings.items() if k != FORCE}
+    e.strays.append(clone)
+    return clone
 
 
 @step(2)
@@ -121,13 +121,13 @@ def copy(e):
     host = e.rng.choice(e.members)
     shares_wal = bool(host.wal_dir) and coin(e, 0.3)
     e.say(f"start a copy of {host} beside it{', with the same wal-dir' * shares_wal}")
-    twin = copy_of(e, host)
+    clone = copy_of(e, host)
     if shares_wal:
-        twin.settings["wal-dir"] = host.wal_dir
-    twin.launch()
+        clone.settings["wal-dir"] = host.wal_dir
+    clone.launch()
     if shares_wal:
-        e.expect_exit(twin, "its wal-dir is in use")
-        del twin.settings["wal-dir"]
+        e.expect_exit(clone, "its wal-dir is in use")
+        del clone.settings["wal-dir"]
     e.keep_writing()
     return True
 
@@ -139,13 +139,13 @@ def force_copy(e):
     e.say(f"open a copy of {host}{', which is stopped,' * is_down} with {FORCE}")
     if is_down:
         host.halt()
-    twin, ledger = copy_of(e, host), e.ledger.copy()
+    clone, ledger = copy_of(e, host), e.ledger.copy()
     if host.is_forced:  # The copy remembers that the setting has acted.
-        twin.settings[FORCE] = "true"
-    e.force(twin)
-    e.expect_data(twin, ledger)
+        clone.settings[FORCE] = "true"
+    e.force(clone)
+    e.expect_data(clone, ledger)
     e.keep_writing(without=host if is_down else None)
-    e.expect_data(twin, ledger)
+    e.expect_data(clone, ledger)
     if is_down:
         host.launch()
     return True
