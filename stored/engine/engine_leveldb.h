@@ -1,6 +1,6 @@
 /*
  * The ordered store under the keyspace: LevelDB, behind a wall (leveldb_* appears in
- * engine_leveldb.c only). It executes the engine's side of three promises:
+ * engine_leveldb*.c only). It executes the engine's side of three promises:
  *
  * - Writes never wait. A batch is handed over and taken up by the writer thread, which writes what
  *   has gathered in order as one LevelDB batch (a batch is never split, so it is never half
