@@ -145,9 +145,9 @@ uint64_t kv_carried_hash(uint64_t index, uint64_t term);
 /* Hands the batch to the engine. Its sequence, 0 when the turn executed nothing. */
 uint64_t kv_end_turn(struct kv *kv);
 
-/* Whether the keys of a large range or lease are still being deleted (kv_ending.c). Entries and reads
- * go on meanwhile, but the engine and the observer lag behind. Beginning a checkpoint or a snapshot
- * finishes the work at once. */
+/* Whether the keys of a large range or lease are still being deleted (kv_bulk_delete.h). Entries and
+ * reads go on meanwhile, but the engine and the observer lag behind. Beginning a checkpoint or a
+ * snapshot finishes the work at once. */
 bool kv_is_ending(const struct kv *kv);
 /* The caller should apply no more entries until the steps are done. */
 bool kv_ending_is_full(const struct kv *kv);

@@ -34,6 +34,7 @@
 #include "stored/auth_store/auth_store.h"
 #include "stored/auth_store/auth_tokens.h"
 #include "lib/metrics/metrics.h"
+#include "stored/kv/apply/kv_bulk_delete.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/index/kv_cache.h"
 #include "stored/engine/engine_pace.h"
@@ -151,7 +152,7 @@ struct kv_tables_parts {
     struct kv_tree_place tree; /* when that is not here */
 };
 
-/* Large ranges and leases whose keys are being deleted (kv_ending.c). */
+/* Large ranges and leases whose keys are being deleted (apply/kv_bulk_delete.h). */
 struct kv_endings {
     size_t keys_at_once; /* that one entry deletes or compares without a pause */
     struct list queue;   /* oldest first */
@@ -475,26 +476,7 @@ void kv_orphans_add(struct kv *kv, const struct kv_entry *e); /* when a store is
 void kv_orphans_note_grant(struct kv *kv, int64_t lease);
 void kv_orphans_fini(struct kv *kv);
 
-/* ---- deleting in steps (kv_ending.c) ---- */
-/* Takes the keys, and gives them the writer's revision. */
-void kv_ending_begin_lease(struct kv *kv, struct kv_writer *w, int64_t lease,
-                           struct lease_keys *keys);
-/* The same for the `count` live keys from `first` on. */
-void kv_ending_begin_range(struct kv *kv, struct kv_writer *w, const struct kv_entry *first,
-                           const struct kv_bounds *bounds, uint64_t count);
-bool kv_ending_has_room(const struct kv *kv); /* for another range */
-/* Make the index true for a key. */
-void kv_ending_reach(struct kv *kv, struct bytes key);
-void kv_ending_reach_entry(struct kv *kv, struct kv_entry *e);
-/* Makes the lease's set of keys true. False: that is too much, and the entry has to wait. */
-bool kv_ending_reach_lease(struct kv *kv, const struct lease *l);
-void kv_ending_note_put(struct kv *kv, const struct kv_entry *e);
-/* What kv_count_live would return after all endings. */
-uint64_t kv_ending_count(struct kv *kv, struct kv_writer *w, struct kv_bounds b);
-/* Whether the index may show keys in these bounds that count as deleted. */
-bool kv_ending_touches(const struct kv *kv, const struct kv_bounds *b);
-/* Whether this is such a key, for a reader of the versions before `at`. */
-bool kv_ending_hides(const struct kv *kv, const struct kv_entry *e, struct kv_revision at);
+/* ---- reading the index during a bulk delete (apply/kv_bulk_delete.h) ---- */
 /* What every reader of the index uses in place of kv_entry_at_sub. */
 static inline bool kv_version_at(const struct kv *kv, const struct kv_entry *e,
                                  struct kv_revision at, struct kv_version *ret)
@@ -505,11 +487,6 @@ static inline bool kv_version_at(const struct kv *kv, const struct kv_entry *e,
     }
     return kv_entry_at_sub(e, at.main, at.sub, ret) && !kv_ending_hides(kv, e, at);
 }
-/* Completes all endings, because a batch stands for everything that was applied before it. */
-void kv_ending_before_batch(struct kv *kv);
-/* The engine has written this sequence. Returns the one up to which that holds for puts. */
-uint64_t kv_ending_puts_written(struct kv *kv, uint64_t sequence);
-void kv_ending_drop(struct kv *kv);
 
 /* ---- API 2 (kv_v2.c) ---- */
 int kv_v2_apply(struct kv *kv, const struct proto_payload *payload, const struct proto_entry *entry,
