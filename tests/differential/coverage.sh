@@ -18,7 +18,7 @@ if [ "${1:-}" = --add ]; then
 else
     rm -rf "$build"
     cp -a build/check-gcc "$build"
-    rm "$build"/stored/{kv,watch,lease,auth,auth_store}/*.o
+    rm "$build"/stored/{kv,watch,lease,auth,auth_store}/*.o "$build"/stored/kv/*/*.o
     gcc -c tests/differential/coverage_dump.c -o "$build/coverage_dump.o"
     make -s -C "$build" -j"$(nproc)" CFLAGS="-O0 -w -U_FORTIFY_SOURCE --coverage" LDFLAGS=coverage_dump.o stored/stored conclave-restore \
         >"$build.log" 2>&1 || { cat "$build.log" && false; }

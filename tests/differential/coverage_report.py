@@ -15,8 +15,9 @@ from tests.lib import TOP
 STORAGE = {"stored/kv, storage": r"stored/kv/", "stored/auth": r"stored/auth/"}  # These are measured, but not classified.
 # The first pattern that matches a file decides.
 GROUPS = {
-    "permission checks": r"stored/(kv/kv_auth|auth_store/auth_(check|ranges))\.c",
-    "stored/kv, requests": r"stored/kv/kv(|_range|_sort|_fetch|_txn|_path|_response|_ending|_events|_lease|_compact|_entry|_hash)\.c",
+    "permission checks": r"stored/(kv/apply/kv_auth\w*|auth_store/auth_(check|ranges))\.c",
+    "stored/kv, requests": r"stored/kv/(\w+/)?kv(|_apply|_write|_range|_sort|_fetch|_txn|_path|_response|_bulk_delete_\w+"
+                           r"|_events|_lease|_compact|_entry|_hash)\.c",
     "stored/watch": r"stored/watch/",
     "stored/lease": r"stored/lease/",
     **STORAGE,
