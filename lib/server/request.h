@@ -8,7 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/api/methods.h"
-#include "lib/fair/lane.h"
+#include "lib/flow/admission/lane.h"
 #include "lib/http/http_server.h"
 #include "lib/util/buf.h"
 

@@ -1,6 +1,6 @@
 /*
  * Fairness between clients: decides when the backend gets a request. Each kind, such as writes, gets,
- * scans and logins, has a lane (lib/fair/lane.h), because their latencies have nothing in common.
+ * scans and logins, has a lane (lib/flow/admission/lane.h), because their latencies have nothing in common.
  * Streams, maintenance, health checks and the admin socket do not wait.
  *
  * A request leaves its lane with the first byte of its response, so a slow reader holds no place.

@@ -1,5 +1,5 @@
 /*
- * lib/fair: seeded searches of the queue against an oracle, and of lanes in front of a simulated
+ * lib/flow/admission: seeded searches of the queue against an oracle, and of lanes in front of a simulated
  * cluster. FAIR_SEEDS sets the number of seeds, and FAIR_FIRST_SEED the first.
  */
 #include <criterion/criterion.h>
@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "lib/fair/lane.h"
+#include "lib/flow/admission/lane.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 

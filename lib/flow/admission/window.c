@@ -1,5 +1,5 @@
 /* See window.h. */
-#include "lib/fair/window.h"
+#include "lib/flow/admission/window.h"
 
 #include <assert.h>
 

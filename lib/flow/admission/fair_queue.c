@@ -2,7 +2,7 @@
  * See fair_queue.h. A parent's clock advances by the cost that it serves, divided by its number of
  * waiting children: it is what each would have got by now, if all were served at once.
  */
-#include "lib/fair/fair_queue.h"
+#include "lib/flow/admission/fair_queue.h"
 
 #include <assert.h>
 #include <stdlib.h>

@@ -8,8 +8,8 @@
  *   the latency is this window's own doing, so only a probe takes the window below its floor.
  * - The base rises only by the probes that all hosts make at the same moments of the wall clock.
  */
-#ifndef CONCLAVE_FAIR_WINDOW_H
-#define CONCLAVE_FAIR_WINDOW_H
+#ifndef CONCLAVE_FLOW_WINDOW_H
+#define CONCLAVE_FLOW_WINDOW_H
 
 #include <stdbool.h>
 #include <stdint.h>

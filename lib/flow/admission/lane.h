@@ -5,11 +5,11 @@
  *
  * It has no clock and no I/O, so the same calls give the same decisions.
  */
-#ifndef CONCLAVE_FAIR_LANE_H
-#define CONCLAVE_FAIR_LANE_H
+#ifndef CONCLAVE_FLOW_LANE_H
+#define CONCLAVE_FLOW_LANE_H
 
-#include "lib/fair/fair_queue.h"
-#include "lib/fair/window.h"
+#include "lib/flow/admission/fair_queue.h"
+#include "lib/flow/admission/window.h"
 
 /* Costs are in bytes. A request without any takes the cluster about as long as this many do. */
 enum { LANE_REQUEST_COST = 1024 };

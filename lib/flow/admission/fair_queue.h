@@ -6,8 +6,8 @@
  * a backlog overtakes all backlogs. Deficit round robin would make it wait for a whole round, which is
  * long if a thousand connections each have a large item.
  */
-#ifndef CONCLAVE_FAIR_FAIR_QUEUE_H
-#define CONCLAVE_FAIR_FAIR_QUEUE_H
+#ifndef CONCLAVE_FLOW_FAIR_QUEUE_H
+#define CONCLAVE_FLOW_FAIR_QUEUE_H
 
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,5 +1,5 @@
 /* See lane.h. */
-#include "lib/fair/lane.h"
+#include "lib/flow/admission/lane.h"
 
 #include <assert.h>
 
