@@ -61,7 +61,7 @@ void server_request_finish(struct server_request *r)
     if (r->is_finished)
         return;
     r->is_finished = true;
-    if (r->lane != NULL)
+    if (r->request_class != NULL)
         schedule_leave(r, 0);
     if (UNLIKELY(log_enabled(LOG_LEVEL_DEBUG)))
         log_finished(r);

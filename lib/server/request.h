@@ -8,7 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/api/methods.h"
-#include "lib/flow/admission/lane.h"
+#include "lib/flow/admission/request_class.h"
 #include "lib/http/http_server.h"
 #include "lib/util/buf.h"
 
@@ -72,7 +72,7 @@ struct server_request {
     bool is_forwarded;   /* to a member, which records it in its own audit log */
     bool has_started;    /* it has had its turn */
     bool is_finished;
-    struct lane *lane; /* schedule.h; NULL while it is in none */
+    struct request_class *request_class; /* schedule.h; NULL while it is in none */
     struct ticket ticket;
     uint64_t v2_number; /* for the audit log: the index of a v2 write, or the ID of a new member */
     struct bytes v2_change; /* likewise: what a PUT of a v2 user or role sets, grants or revokes */

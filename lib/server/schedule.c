@@ -19,54 +19,54 @@
 /* Local reads need no quorum, so they must not wait behind requests that do. A txn that writes
  * and scans holds its place for long, but mostly after its entry, when it delays no other write.
  * One that compares a range delays them all. */
-enum lane_kind {
-    LANE_WRITES,
-    LANE_SCANNING_WRITES,
-    LANE_COMPARING_WRITES,
-    LANE_GETS,
-    LANE_SCANS,
-    LANE_LOGINS,
-    LANE_V2_USERS,
-    LANE_LOCAL_GETS,
-    LANE_LOCAL_SCANS,
-    LANE_LOCAL_V2_USERS,
-    LANE_COUNT,
+enum class_kind {
+    CLASS_WRITES,
+    CLASS_SCANNING_WRITES,
+    CLASS_COMPARING_WRITES,
+    CLASS_GETS,
+    CLASS_SCANS,
+    CLASS_LOGINS,
+    CLASS_V2_USERS,
+    CLASS_LOCAL_GETS,
+    CLASS_LOCAL_SCANS,
+    CLASS_LOCAL_V2_USERS,
+    CLASS_COUNT,
 };
 
 enum {
     TICK_MS = 5,
-    /* Per lane. Otherwise a whole window would move as one batch, in turns as long as its latency. */
+    /* Per class. Otherwise a whole window would move as one batch, in turns as long as its latency. */
     STARTS_PER_TURN = 192,
-    TXN_STEP_COST = LANE_REQUEST_COST / 8,
-    UNBOUNDED_COST = 47 * LANE_REQUEST_COST,   /* A first window then holds as many as of scans. */
-    COMPARISON_COST = 384 * LANE_REQUEST_COST, /* A first window holds only one. */
+    TXN_STEP_COST = REQUEST_BASE_COST / 8,
+    UNBOUNDED_COST = 47 * REQUEST_BASE_COST,   /* A first window then holds as many as of scans. */
+    COMPARISON_COST = 384 * REQUEST_BASE_COST, /* A first window holds only one. */
     /* lib/http admits fewer bodies. It does not see what WebSockets collect, or uncompressed sizes. */
     WAITING_BYTES_MAX = 256 << 20,
 };
 #define SECOND UINT64_C(1000000000)
-#define REQUESTS(n) ((n)*LANE_REQUEST_COST)
+#define REQUESTS(n) ((n)*REQUEST_BASE_COST)
 
 /* A first window is about a target latency of work on a small host. After a rush of logins the oldest have given up. */
 static const struct {
     const char *label;
-    struct lane_rules rules;
-} kinds[LANE_COUNT] = {
-    [LANE_WRITES] = {"kind=\"write\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
-    [LANE_SCANNING_WRITES] = {"kind=\"scanning-write\"",
-                              {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
-    [LANE_COMPARING_WRITES] = {"kind=\"comparing-write\"",
-                               {.window = COMPARISON_COST, .is_strict = true}},
-    [LANE_GETS] = {"kind=\"get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
-    [LANE_SCANS] = {"kind=\"scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
-    [LANE_LOGINS] = {"kind=\"login\"",
-                     {.window = REQUESTS(4),
-                      .reserve = REQUESTS(1) / 2,
-                      .overtake_ns = SECOND / 2}},
-    [LANE_V2_USERS] = {"kind=\"v2-user\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
-    [LANE_LOCAL_GETS] = {"kind=\"local-get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
-    [LANE_LOCAL_SCANS] = {"kind=\"local-scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
-    [LANE_LOCAL_V2_USERS] = {"kind=\"local-v2-user\"",
-                             {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
+    struct request_class_rules rules;
+} kinds[CLASS_COUNT] = {
+    [CLASS_WRITES] = {"kind=\"write\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
+    [CLASS_SCANNING_WRITES] = {"kind=\"scanning-write\"",
+                               {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
+    [CLASS_COMPARING_WRITES] = {"kind=\"comparing-write\"",
+                                {.window = COMPARISON_COST, .is_strict = true}},
+    [CLASS_GETS] = {"kind=\"get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
+    [CLASS_SCANS] = {"kind=\"scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
+    [CLASS_LOGINS] = {"kind=\"login\"",
+                      {.window = REQUESTS(4),
+                       .reserve = REQUESTS(1) / 2,
+                       .overtake_ns = SECOND / 2}},
+    [CLASS_V2_USERS] = {"kind=\"v2-user\"", {.window = REQUESTS(1536), .reserve = REQUESTS(2)}},
+    [CLASS_LOCAL_GETS] = {"kind=\"local-get\"", {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
+    [CLASS_LOCAL_SCANS] = {"kind=\"local-scan\"", {.window = REQUESTS(32), .reserve = REQUESTS(2)}},
+    [CLASS_LOCAL_V2_USERS] = {"kind=\"local-v2-user\"",
+                              {.window = REQUESTS(256), .reserve = REQUESTS(2)}},
 };
 
 struct schedule {
@@ -77,8 +77,8 @@ struct schedule {
     uint64_t clock_due_ns;
     uint64_t close_ns;        /* at a stop, when the queues close; else 0 */
     struct server *fence_due; /* the server whose backend is to be asked for one */
-    struct lane lanes[LANE_COUNT];
-    uint64_t delayed[LANE_COUNT];
+    struct request_class classes[CLASS_COUNT];
+    uint64_t delayed[CLASS_COUNT];
 };
 
 static struct server_request *request_of(struct fair_item *item)
@@ -88,11 +88,11 @@ static struct server_request *request_of(struct fair_item *item)
 
 /* ---- what a request is ---- */
 
-static enum lane_kind kind_of_read(bool is_scan, bool is_local)
+static enum class_kind kind_of_read(bool is_scan, bool is_local)
 {
     if (is_local)
-        return is_scan ? LANE_LOCAL_SCANS : LANE_LOCAL_GETS;
-    return is_scan ? LANE_SCANS : LANE_GETS;
+        return is_scan ? CLASS_LOCAL_SCANS : CLASS_LOCAL_GETS;
+    return is_scan ? CLASS_SCANS : CLASS_GETS;
 }
 
 static bool is_serializable(struct bytes range)
@@ -112,16 +112,16 @@ static bool has_only_serializable_reads(struct bytes txn)
     return true;
 }
 
-static enum lane_kind kind_of_call(const struct server_call *call)
+static enum class_kind kind_of_call(const struct server_call *call)
 {
     const struct etcd_method *m = call->method;
 
     if ((m->flags & METHOD_DIRECT) != 0)
-        return LANE_COUNT;
+        return CLASS_COUNT;
     if ((m->flags & METHOD_SECRET) != 0)
-        return LANE_LOGINS;
+        return CLASS_LOGINS;
     if (call->is_compressed || !etcd_request_reads(m, call->message))
-        return LANE_WRITES;
+        return CLASS_WRITES;
     if (m == &etcd_method_range)
         return kind_of_read(pb_find_bytes(call->message, PB_RANGE_REQUEST__RANGE_END).len != 0,
                             is_serializable(call->message));
@@ -136,7 +136,7 @@ static enum lane_kind kind_of_call(const struct server_call *call)
 }
 
 struct demand {
-    enum lane_kind kind;
+    enum class_kind kind;
     uint64_t cost; /* besides that of its bytes */
 };
 
@@ -148,9 +148,9 @@ static bool add_key_demand(void *user, const struct request_key *key)
         d->cost = MAX(d->cost, (uint64_t)UNBOUNDED_COST);
     if (key->range_end.len != 0 && key->is_comparison) {
         d->cost = MIN(d->cost + COMPARISON_COST, UINT64_C(4) * COMPARISON_COST);
-        d->kind = LANE_COMPARING_WRITES;
-    } else if (key->range_end.len != 0 && key->use == REQUEST_KEY_READ && d->kind == LANE_WRITES) {
-        d->kind = LANE_SCANNING_WRITES;
+        d->kind = CLASS_COMPARING_WRITES;
+    } else if (key->range_end.len != 0 && key->use == REQUEST_KEY_READ && d->kind == CLASS_WRITES) {
+        d->kind = CLASS_SCANNING_WRITES;
     }
     return true;
 }
@@ -163,7 +163,7 @@ static struct demand demand_of(const struct server_call *call)
     struct pb_reader r = pb_reader(call->message);
     struct pb_field step;
 
-    if (d.kind == LANE_WRITES && !call->is_compressed)
+    if (d.kind == CLASS_WRITES && !call->is_compressed)
         request_keys_walk(call->method, call->message,
                           &(struct request_key_visitor){.visit = add_key_demand, .user = &d});
     while (call->method == &etcd_method_txn && pb_next(&r, &step))
@@ -171,20 +171,20 @@ static struct demand demand_of(const struct server_call *call)
     return d;
 }
 
-static enum lane_kind kind_of_http(const struct server_request *r)
+static enum class_kind kind_of_http(const struct server_request *r)
 {
     struct bytes path = http_req_path(r->http);
     bool reads = server_request_verb_reads(r), is_local;
 
     if (r->protocol != SERVER_V2 || strcmp(r->route, "/v2/keys") != 0)
-        return LANE_COUNT;
+        return CLASS_COUNT;
     if (reads && http_query_is_true(path, "wait"))
-        return LANE_COUNT;
+        return CLASS_COUNT;
     is_local = reads && !http_query_is_true(path, "quorum");
     /* A proxy cannot tell which of these wait for a password hash. */
     if (http_req_header(r->http, "authorization").len != 0)
-        return is_local ? LANE_LOCAL_V2_USERS : LANE_V2_USERS;
-    return reads ? kind_of_read(http_query_is_true(path, "recursive"), is_local) : LANE_WRITES;
+        return is_local ? CLASS_LOCAL_V2_USERS : CLASS_V2_USERS;
+    return reads ? kind_of_read(http_query_is_true(path, "recursive"), is_local) : CLASS_WRITES;
 }
 
 static uint64_t hash(struct bytes text, uint64_t seed)
@@ -219,24 +219,24 @@ static void identify(const struct server_request *r, uint64_t ret[FAIR_LEVELS])
 static void leave(struct server_request *r, enum ticket_end end, size_t len)
 {
     struct schedule *s = r->server->schedule;
-    struct lane *lane = TAKE(r->lane);
+    struct request_class *rc = TAKE(r->request_class);
 
     if (r->is_queued)
         r->queued_ns = loop_now_ns(s->loop) - r->ticket.since_ns;
     /* Its entry may still be in the log, and its client may be about to try again. */
-    if (lane->rules.is_strict && r->has_started && end != TICKET_SERVED && !lane->is_paused &&
+    if (rc->rules.is_strict && r->has_started && end != TICKET_SERVED && !rc->is_paused &&
         r->server->ops->begin_fence != NULL) {
-        lane->is_paused = true;
+        rc->is_paused = true;
         s->fence_due = r->server;
     }
-    lane_end(lane, &r->ticket, end, len, loop_now_ns(s->loop));
-    if (lane->queue.count > 0 || s->fence_due != NULL)
+    request_class_end(rc, &r->ticket, end, len, loop_now_ns(s->loop));
+    if (rc->queue.count > 0 || s->fence_due != NULL)
         loop_hook_arm(s->hook);
 }
 
 void server_end_fence(struct server *server)
 {
-    server->schedule->lanes[LANE_COMPARING_WRITES].is_paused = false;
+    server->schedule->classes[CLASS_COMPARING_WRITES].is_paused = false;
     loop_hook_arm(server->schedule->hook);
 }
 
@@ -259,13 +259,13 @@ void schedule_leave(struct server_request *r, size_t len)
 
 void schedule_let_go(struct server_request *r)
 {
-    if (r->lane != NULL)
+    if (r->request_class != NULL)
         leave(r, TICKET_UNOBSERVED, 0);
 }
 
 void server_request_step_aside(struct server_request *r)
 {
-    if (r->lane != NULL)
+    if (r->request_class != NULL)
         leave(r, TICKET_UNSERVED, 0);
 }
 
@@ -323,7 +323,7 @@ static void run(struct server_request *r)
 static bool would_be_late(const struct server_request *r, uint64_t now_ns)
 {
     const struct server_call *call = r->state;
-    const struct window *w = &r->lane->window;
+    const struct window *w = &r->request_class->window;
 
     return r->method != NULL && call->deadline_ns != 0 &&
            call->deadline_ns <=
@@ -339,19 +339,19 @@ static void start_waiting(void *user)
 
     if (server != NULL)
         server->ops->begin_fence(server->backend);
-    for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
+    for (struct request_class *rc = s->classes; rc < s->classes + CLASS_COUNT; rc++) {
         size_t left = STARTS_PER_TURN;
 
-        while (s->close_ns != 0 && now_ns >= s->close_ns && lane->queue.count > 0)
-            s->ops->send_elsewhere(request_of(fair_queue_first(&lane->queue.root)));
-        for (struct ticket *t; left > 0 && (t = lane_next(lane, now_ns, &waited_ns)) != NULL;
+        while (s->close_ns != 0 && now_ns >= s->close_ns && rc->queue.count > 0)
+            s->ops->send_elsewhere(request_of(fair_queue_first(&rc->queue.root)));
+        for (struct ticket *t; left > 0 && (t = request_class_next(rc, now_ns, &waited_ns)) != NULL;
              left--) {
             struct server_request *r = request_of(&t->item);
 
             r->queued_ns = waited_ns;
             r->is_queued = would_be_late(r, now_ns);
             if (r->is_queued) {
-                lane_end(TAKE(r->lane), t, TICKET_UNSERVED, 0, now_ns);
+                request_class_end(TAKE(r->request_class), t, TICKET_UNSERVED, 0, now_ns);
                 s->ops->arm_deadline(r->state);
             } else {
                 run(r);
@@ -359,7 +359,7 @@ static void start_waiting(void *user)
         }
         if (left == 0)
             loop_hook_arm(s->hook);
-        waiting += lane->queue.count;
+        waiting += rc->queue.count;
     }
     if (waiting == 0)
         loop_timer_stop(s->tick);
@@ -368,21 +368,21 @@ static void start_waiting(void *user)
 static void refuse_excess(struct schedule *s)
 {
     for (;;) {
-        struct fair_queue *longest = &s->lanes[0].queue;
+        struct fair_queue *longest = &s->classes[0].queue;
         struct server_request *r;
         uint64_t bytes = 0;
 
-        for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++) {
-            bytes += lane->queue.root.bytes;
-            if (lane->queue.root.bytes > longest->root.bytes)
-                longest = &lane->queue;
+        for (struct request_class *rc = s->classes; rc < s->classes + CLASS_COUNT; rc++) {
+            bytes += rc->queue.root.bytes;
+            if (rc->queue.root.bytes > longest->root.bytes)
+                longest = &rc->queue;
         }
         if (bytes <= WAITING_BYTES_MAX)
             return;
         r = request_of(fair_queue_last_of_longest(longest));
         limit_hit(LIMIT_WAITING_BYTES, WAITING_BYTES_MAX, http_req_peer(r->http));
         s->ops->refuse(r);
-        assert(r->lane == NULL);
+        assert(r->request_class == NULL);
     }
 }
 
@@ -390,17 +390,17 @@ static void follow_wall_clock(struct schedule *s, uint64_t now_ns)
 {
     uint64_t offset_ns = (uint64_t)clock_unix_ns() - loop_clock_ns();
 
-    for (size_t i = 0; i < LANE_COUNT; i++)
-        s->lanes[i].window.wall_offset_ns = offset_ns;
+    for (size_t i = 0; i < CLASS_COUNT; i++)
+        s->classes[i].window.wall_offset_ns = offset_ns;
     s->clock_due_ns = now_ns + SECOND;
 }
 
-/* All lanes share the processors, and reads wait for writes. */
+/* All classes share the processors, and reads wait for writes. */
 static void note_client(struct schedule *s, const uint64_t *ids)
 {
-    for (struct lane *lane = s->lanes; lane < s->lanes + LANE_COUNT; lane++)
-        if (lane->queue.count > 0)
-            lane_note_client(lane, ids, loop_now_ns(s->loop));
+    for (struct request_class *rc = s->classes; rc < s->classes + CLASS_COUNT; rc++)
+        if (rc->queue.count > 0)
+            request_class_note_client(rc, ids, loop_now_ns(s->loop));
 }
 
 void server_note_writer_elsewhere(struct server *server)
@@ -413,29 +413,29 @@ bool server_is_busy(const struct server *server)
     return loop_timer_active(server->schedule->tick);
 }
 
-static bool may_start(struct server_request *r, enum lane_kind kind, size_t bytes, uint64_t cost)
+static bool may_start(struct server_request *r, enum class_kind kind, size_t bytes, uint64_t cost)
 {
     struct schedule *s = r->server->schedule;
     uint64_t now_ns = loop_now_ns(s->loop), ids[FAIR_LEVELS];
     bool has_room;
 
     /* The console's check of a login is finished from the start, so nothing would end its ticket. */
-    if (kind == LANE_COUNT || server_request_is_admin(r) || r->is_finished)
+    if (kind == CLASS_COUNT || server_request_is_admin(r) || r->is_finished)
         return true;
     if (UNLIKELY(now_ns >= s->clock_due_ns))
         follow_wall_clock(s, now_ns);
     r->ticket.item.bytes = bytes + 1;
-    r->ticket.item.cost = LANE_REQUEST_COST + bytes + cost;
-    has_room = lane_try_start(&s->lanes[kind], &r->ticket, now_ns);
+    r->ticket.item.cost = REQUEST_BASE_COST + bytes + cost;
+    has_room = request_class_try_start(&s->classes[kind], &r->ticket, now_ns);
     if (UNLIKELY(!has_room) && r->method != NULL && r->server->ops->calls.admit != NULL &&
         !r->server->ops->calls.admit(r->server->backend, r->state))
         return false;
-    r->lane = &s->lanes[kind];
+    r->request_class = &s->classes[kind];
     if (LIKELY(has_room && !loop_timer_active(s->tick)))
         return true;
     identify(r, ids);
     note_client(s, ids);
-    if (has_room || lane_start_or_wait(r->lane, &r->ticket, ids, now_ns))
+    if (has_room || request_class_start_or_wait(r->request_class, &r->ticket, ids, now_ns))
         return true;
     r->is_queued = true;
     s->delayed[kind]++;
@@ -473,8 +473,8 @@ struct schedule *schedule_new(struct loop *loop, const struct schedule_ops *ops)
     s->ops = ops;
     s->hook = loop_hook_new(loop, "waiting requests", LOOP_PHASE_WORK, start_waiting, s);
     s->tick = loop_timer_new(loop, "waiting requests", start_waiting, s);
-    for (size_t i = 0; i < LANE_COUNT; i++)
-        lane_init(&s->lanes[i], &kinds[i].rules);
+    for (size_t i = 0; i < CLASS_COUNT; i++)
+        request_class_init(&s->classes[i], &kinds[i].rules);
     return s;
 }
 
@@ -485,8 +485,8 @@ void schedule_stop(struct schedule *s, uint64_t after_ms)
 
 void schedule_free(struct schedule *s)
 {
-    for (size_t i = 0; i < LANE_COUNT; i++)
-        lane_fini(&s->lanes[i]);
+    for (size_t i = 0; i < CLASS_COUNT; i++)
+        request_class_fini(&s->classes[i]);
     loop_hook_free(s->hook);
     loop_timer_free(s->tick);
     free(s);
@@ -500,13 +500,13 @@ void server_put_schedule_metrics(const struct server *server, struct buf *out)
     const struct schedule *s = server->schedule;
 
     metrics_family(out, waiting, "gauge", "Requests that wait for their turn.");
-    for (size_t i = 0; i < LANE_COUNT; i++)
-        metrics_sample(out, waiting, kinds[i].label, s->lanes[i].queue.count);
+    for (size_t i = 0; i < CLASS_COUNT; i++)
+        metrics_sample(out, waiting, kinds[i].label, s->classes[i].queue.count);
     metrics_family(out, delayed, "counter", "Requests that had to wait for their turn.");
-    for (size_t i = 0; i < LANE_COUNT; i++)
+    for (size_t i = 0; i < CLASS_COUNT; i++)
         metrics_sample(out, delayed, kinds[i].label, s->delayed[i]);
     metrics_family(out, window, "gauge",
                    "How much may be in flight; each request counts 1024 bytes more than it has.");
-    for (size_t i = 0; i < LANE_COUNT; i++)
-        metrics_sample(out, window, kinds[i].label, s->lanes[i].window.size);
+    for (size_t i = 0; i < CLASS_COUNT; i++)
+        metrics_sample(out, window, kinds[i].label, s->classes[i].window.size);
 }

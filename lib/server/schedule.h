@@ -1,9 +1,9 @@
 /*
  * Fairness between clients: decides when the backend gets a request. Each kind, such as writes, gets,
- * scans and logins, has a lane (lib/flow/admission/lane.h), because their latencies have nothing in common.
+ * scans and logins, has a class (lib/flow/admission/request_class.h), because their latencies have nothing in common.
  * Streams, maintenance, health checks and the admin socket do not wait.
  *
- * A request leaves its lane with the first byte of its response, so a slow reader holds no place.
+ * A request leaves its class with the first byte of its response, so a slow reader holds no place.
  */
 #ifndef CONCLAVE_SERVER_SCHEDULE_H
 #define CONCLAVE_SERVER_SCHEDULE_H

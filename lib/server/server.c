@@ -76,7 +76,7 @@ static void send_elsewhere(struct server_request *r)
         server_call_fail(r->state, OUT_STOPPED);
     else
         server_respond_text(r->http, 503, bytes_str(grpc_status_of_outcome(OUT_STOPPED).text));
-    assert(r->lane == NULL);
+    assert(r->request_class == NULL);
 }
 
 static const struct schedule_ops schedule_ops = {server_call_arm_deadline, refuse_waiting,

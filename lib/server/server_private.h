@@ -52,7 +52,7 @@ static inline bool server_console_port_is_wider(const struct server *s)
 
 static inline void server_request_count_sent(struct server_request *r, size_t len)
 {
-    if (r->lane != NULL)
+    if (r->request_class != NULL)
         schedule_leave(r, len);
     if (r->server->ops->on_sent != NULL)
         r->server->ops->on_sent(r->server->backend, r, len);

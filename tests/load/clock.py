@@ -112,7 +112,7 @@ class ClockedCluster(Cluster):
 
 @contextlib.contextmanager
 def short_hang(member):
-    """The disk hangs for less than the second after which lib/flow/admission/lane.c admits more requests, and no request times out."""
+    """The disk hangs for less than the second after which lib/flow/admission/request_class.c admits more requests, and no request times out."""
     with member.cluster.clock.within(0.2):
         member.disk.hang()
         yield

@@ -1,5 +1,5 @@
 /*
- * lib/flow/admission: seeded searches of the queue against an oracle, and of lanes in front of a simulated
+ * lib/flow/admission: seeded searches of the queue against an oracle, and of classes in front of a simulated
  * cluster. FAIR_SEEDS sets the number of seeds, and FAIR_FIRST_SEED the first.
  */
 #include <criterion/criterion.h>
@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "lib/flow/admission/lane.h"
+#include "lib/flow/admission/request_class.h"
 #include "lib/util/prng.h"
 #include "lib/util/xmalloc.h"
 
@@ -26,9 +26,9 @@
             cr_assert_fail("seed %" PRIu64 ": %s", seed, #condition);                              \
     } while (0)
 
-enum { COST = LANE_REQUEST_COST };
+enum { COST = REQUEST_BASE_COST };
 
-static const struct lane_rules rules = {.window = 1536 * COST, .reserve = 2 * COST};
+static const struct request_class_rules rules = {.window = 1536 * COST, .reserve = 2 * COST};
 
 static uint64_t setting(const char *name, uint64_t otherwise)
 {
@@ -48,40 +48,41 @@ static struct request *request_of(struct ticket *t)
     return t != NULL ? CONTAINER_OF(t, struct request, ticket) : NULL;
 }
 
-static bool submit(struct lane *l, struct request *r, uint64_t bytes, uint64_t now_ns)
+static bool submit(struct request_class *rc, struct request *r, uint64_t bytes, uint64_t now_ns)
 {
     uint64_t user = r->address << 8 | r->user;
     const uint64_t ids[] = {r->address, user, user << 16 | r->connection};
 
     r->ticket = (struct ticket){.item = {.cost = COST + bytes, .bytes = bytes + 1}};
-    lane_note_client(l, ids, now_ns);
-    return lane_try_start(l, &r->ticket, now_ns) || lane_start_or_wait(l, &r->ticket, ids, now_ns);
+    request_class_note_client(rc, ids, now_ns);
+    return request_class_try_start(rc, &r->ticket, now_ns) ||
+           request_class_start_or_wait(rc, &r->ticket, ids, now_ns);
 }
 
-static struct request *next(struct lane *l, uint64_t now_ns)
+static struct request *next(struct request_class *rc, uint64_t now_ns)
 {
     uint64_t waited_ns;
 
-    return request_of(lane_next(l, now_ns, &waited_ns));
+    return request_of(request_class_next(rc, now_ns, &waited_ns));
 }
 
-static void end_all(struct lane *l, struct request *all, size_t count, uint64_t now_ns)
+static void end_all(struct request_class *rc, struct request *all, size_t count, uint64_t now_ns)
 {
     for (struct request *r = all; r < all + count; r++)
         if (r->ticket.state != TICKET_NONE)
-            lane_end(l, &r->ticket, TICKET_UNSERVED, 0, now_ns);
-    lane_fini(l); /* asserts that no flow and no cost is left */
+            request_class_end(rc, &r->ticket, TICKET_UNSERVED, 0, now_ns);
+    request_class_fini(rc); /* asserts that no flow and no cost is left */
 }
 
 /* ---- any sequence of calls ---- */
 
 enum { SLOTS = 300, FAN = 3 };
 
-static void check_longest(const struct lane *l, const struct request *all, uint64_t seed)
+static void check_longest(const struct request_class *rc, const struct request *all, uint64_t seed)
 {
     uint64_t addresses[FAN] = {0}, users[FAN] = {0}, connections[FAN] = {0};
     const struct request *last =
-        CONTAINER_OF(fair_queue_last_of_longest(&l->queue), struct request, ticket.item);
+        CONTAINER_OF(fair_queue_last_of_longest(&rc->queue), struct request, ticket.item);
     size_t waiting = 0;
 
     for (const struct request *r = all; r < all + SLOTS; r++) {
@@ -97,7 +98,7 @@ static void check_longest(const struct lane *l, const struct request *all, uint6
                   r->number <= last->number,
               seed);
     }
-    CHECK(waiting == l->queue.count, seed);
+    CHECK(waiting == rc->queue.count, seed);
     for (size_t i = 0; i < FAN; i++)
         CHECK(addresses[i] <= addresses[last->address] && users[i] <= users[last->user] &&
                   connections[i] <= connections[last->connection],
@@ -111,38 +112,39 @@ Test(fair, connections_keep_their_order_and_nothing_is_lost)
         struct request all[SLOTS] = {0}, *r;
         uint64_t started[FAN][FAN][FAN] = {0}, now_ns = SECOND;
         struct prng p;
-        struct lane l;
+        struct request_class rc;
 
         prng_init(&p, seed);
-        lane_init(&l, &(struct lane_rules){PICK(&p, 1, 4, 32) * COST, COST, PICK(&p, 0, MS),
-                                           PICK(&p, false, true)});
-        for (int step = 0; step < 3000 || l.queue.count > 0; step++) {
+        request_class_init(&rc,
+                           &(struct request_class_rules){PICK(&p, 1, 4, 32) * COST, COST,
+                                                         PICK(&p, 0, MS), PICK(&p, false, true)});
+        for (int step = 0; step < 3000 || rc.queue.count > 0; step++) {
             CHECK(step < 4000, seed); /* Without any response, the queue still empties. */
-            now_ns += step >= 3000               ? (l.rules.is_strict ? 120 * SECOND : 100 * MS)
+            now_ns += step >= 3000               ? (rc.rules.is_strict ? 120 * SECOND : 100 * MS)
                       : prng_below(&p, 500) == 0 ? SECOND
                                                  : PICK(&p, 0, MS);
             r = &all[prng_below(&p, SLOTS)];
             if (step >= 3000) {
                 r = NULL;
             } else if (r->ticket.state != TICKET_NONE) {
-                lane_end(&l, &r->ticket, (enum ticket_end)prng_below(&p, 3), PICK(&p, 0, 1 << 20),
-                         now_ns);
+                request_class_end(&rc, &r->ticket, (enum ticket_end)prng_below(&p, 3),
+                                  PICK(&p, 0, 1 << 20), now_ns);
                 r = NULL;
             } else {
                 *r = (struct request){.address = prng_below(&p, FAN),
                                       .user = prng_below(&p, FAN),
                                       .connection = prng_below(&p, FAN),
                                       .number = (uint64_t)step + 1};
-                r = submit(&l, r, PICK(&p, 0, 0, 300, 6000, 1 << 20), now_ns) ? r : NULL;
+                r = submit(&rc, r, PICK(&p, 0, 0, 300, 6000, 1 << 20), now_ns) ? r : NULL;
             }
-            for (; r != NULL || (r = next(&l, now_ns)) != NULL; r = NULL) {
+            for (; r != NULL || (r = next(&rc, now_ns)) != NULL; r = NULL) {
                 CHECK(r->number > started[r->address][r->user][r->connection], seed);
                 started[r->address][r->user][r->connection] = r->number;
             }
-            if (l.queue.count > 0 && step % 16 == 0)
-                check_longest(&l, all, seed);
+            if (rc.queue.count > 0 && step % 16 == 0)
+                check_longest(&rc, all, seed);
         }
-        end_all(&l, all, SLOTS, now_ns);
+        end_all(&rc, all, SLOTS, now_ns);
     }
 }
 
@@ -157,11 +159,11 @@ Test(fair, backlogs_share_the_cost_equally_at_each_level)
         uint64_t bytes[FAN][FAN][FAN] = {0};
         double share[FAN][FAN][FAN] = {0};
         struct prng p;
-        struct lane l;
+        struct request_class rc;
 
         prng_init(&p, seed);
-        lane_init(&l, &(struct lane_rules){.window = 1});
-        l.queue.root.clock = UINT64_MAX - (TOTAL / 8 * UINT64_C(65536)); /* It wraps on the way. */
+        request_class_init(&rc, &(struct request_class_rules){.window = 1});
+        rc.queue.root.clock = UINT64_MAX - (TOTAL / 8 * UINT64_C(65536)); /* It wraps on the way. */
         for (uint64_t a = 0; a < FAN; a++)
             for (uint64_t u = 0, users = 1 + prng_below(&p, FAN); u < users; u++)
                 for (uint64_t c = 0, count = 1 + prng_below(&p, FAN); c < count; c++) {
@@ -169,126 +171,127 @@ Test(fair, backlogs_share_the_cost_equally_at_each_level)
                     bytes[a][u][c] = PICK(&p, 0, 6000, 200000);
                     for (size_t i = 0; i < BACKLOG; i++, r++) {
                         *r = (struct request){.address = a, .user = u, .connection = c};
-                        submit(&l, r, bytes[a][u][c], SECOND);
+                        submit(&rc, r, bytes[a][u][c], SECOND);
                     }
                 }
         r = all;
-        for (uint64_t served = 0; served < TOTAL; r = next(&l, SECOND)) {
+        for (uint64_t served = 0; served < TOTAL; r = next(&rc, SECOND)) {
             served += r->ticket.item.cost;
             share[r->address][r->user][r->connection] -= (double)r->ticket.item.cost;
-            lane_end(&l, &r->ticket, TICKET_UNSERVED, 0, SECOND);
-            CHECK(!submit(&l, r, bytes[r->address][r->user][r->connection], SECOND), seed);
+            request_class_end(&rc, &r->ticket, TICKET_UNSERVED, 0, SECOND);
+            CHECK(!submit(&rc, r, bytes[r->address][r->user][r->connection], SECOND), seed);
         }
         for (size_t i = 0; i < FAN * FAN * FAN; i++)
             CHECK(abs((int)share[i / FAN / FAN][i / FAN % FAN][i % FAN]) < 600000, seed);
-        end_all(&l, all, ARRAY_LEN(all), SECOND);
+        end_all(&rc, all, ARRAY_LEN(all), SECOND);
     }
 }
 
 /* ---- single rules ---- */
 
 /* Each request of the flood has its own connection. */
-static void flood(struct lane *l, struct request *all, size_t count, uint64_t bytes)
+static void flood(struct request_class *rc, struct request *all, size_t count, uint64_t bytes)
 {
     for (size_t i = 0; i < count; i++) {
         all[i].connection = i;
-        submit(l, &all[i], bytes, SECOND);
+        submit(rc, &all[i], bytes, SECOND);
     }
 }
 
 Test(fair, a_cheaper_request_overtakes_a_thousand_connections_of_its_own_user)
 {
     static struct request all[1001] = {[1000].connection = 1000};
-    struct lane l;
+    struct request_class rc;
 
-    lane_init(&l, &rules);
-    flood(&l, all, 1000, 1 << 20);
-    cr_assert_not(submit(&l, &all[1000], 100000, SECOND), "it is too large for the reserve");
-    lane_end(&l, &all[0].ticket, TICKET_SERVED, 0, SECOND + 20 * MS);
-    cr_assert_eq(next(&l, SECOND + 20 * MS), &all[1000]);
-    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
+    request_class_init(&rc, &rules);
+    flood(&rc, all, 1000, 1 << 20);
+    cr_assert_not(submit(&rc, &all[1000], 100000, SECOND), "it is too large for the reserve");
+    request_class_end(&rc, &all[0].ticket, TICKET_SERVED, 0, SECOND + 20 * MS);
+    cr_assert_eq(next(&rc, SECOND + 20 * MS), &all[1000]);
+    end_all(&rc, all, ARRAY_LEN(all), 2 * SECOND);
 }
 
 Test(fair, a_flood_leaves_some_of_the_reserve_to_other_users_and_addresses)
 {
     static struct request all[2002] = {[2000].user = 1, [2001].address = 1};
-    struct lane l;
+    struct request_class rc;
 
-    lane_init(&l, &rules);
-    flood(&l, all, 2000, 0);
-    cr_assert(submit(&l, &all[2000], 0, SECOND) && submit(&l, &all[2001], 0, SECOND));
-    end_all(&l, all, ARRAY_LEN(all), SECOND);
+    request_class_init(&rc, &rules);
+    flood(&rc, all, 2000, 0);
+    cr_assert(submit(&rc, &all[2000], 0, SECOND) && submit(&rc, &all[2001], 0, SECOND));
+    end_all(&rc, all, ARRAY_LEN(all), SECOND);
 }
 
 Test(fair, one_connection_leaves_the_reserve_to_others_of_its_user)
 {
     for (int is_narrowed = 0; is_narrowed < 2; is_narrowed++) {
         static struct request all[2001];
-        struct lane l;
+        struct request_class rc;
 
         all[2000].connection = 1;
-        lane_init(&l, &(struct lane_rules){.window = is_narrowed ? rules.window : 32 * COST,
-                                           .reserve = rules.reserve});
+        request_class_init(
+            &rc, &(struct request_class_rules){.window = is_narrowed ? rules.window : 32 * COST,
+                                               .reserve = rules.reserve});
         for (size_t i = 0; i < 2000; i++)
-            submit(&l, &all[i], is_narrowed ? 0 : 47 * COST, SECOND);
-        l.window.size = l.window.floor = 32 * COST;
-        cr_assert(submit(&l, &all[2000], 0, SECOND), "%s",
+            submit(&rc, &all[i], is_narrowed ? 0 : 47 * COST, SECOND);
+        rc.window.size = rc.window.floor = 32 * COST;
+        cr_assert(submit(&rc, &all[2000], 0, SECOND), "%s",
                   is_narrowed ? "after the window has narrowed" : "next to expensive requests");
-        end_all(&l, all, ARRAY_LEN(all), SECOND);
+        end_all(&rc, all, ARRAY_LEN(all), SECOND);
     }
 }
 
 Test(fair, a_new_login_overtakes_an_old_backlog)
 {
     static struct request all[101] = {[100].connection = 100};
-    struct lane l;
+    struct request_class rc;
 
-    lane_init(&l, &(struct lane_rules){.window = 1, .overtake_ns = 500 * MS});
-    flood(&l, all, 100, 0);
-    cr_assert_not(submit(&l, &all[100], 0, SECOND + 500 * MS));
-    lane_end(&l, &all[0].ticket, TICKET_SERVED, 0, SECOND + 600 * MS);
-    cr_assert_eq(next(&l, SECOND + 600 * MS), &all[100]);
-    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
+    request_class_init(&rc, &(struct request_class_rules){.window = 1, .overtake_ns = 500 * MS});
+    flood(&rc, all, 100, 0);
+    cr_assert_not(submit(&rc, &all[100], 0, SECOND + 500 * MS));
+    request_class_end(&rc, &all[0].ticket, TICKET_SERVED, 0, SECOND + 600 * MS);
+    cr_assert_eq(next(&rc, SECOND + 600 * MS), &all[100]);
+    end_all(&rc, all, ARRAY_LEN(all), 2 * SECOND);
 }
 
 Test(fair, only_a_light_client_next_to_a_flood_lowers_the_target)
 {
     static struct request all[5001] = {[5000].connection = 1};
-    struct lane l;
+    struct request_class rc;
     uint64_t target_ns;
 
-    lane_init(&l, &rules);
-    target_ns = window_target_ns(&l.window);
-    lane_note_client(&l, NULL, SECOND);
+    request_class_init(&rc, &rules);
+    target_ns = window_target_ns(&rc.window);
+    request_class_note_client(&rc, NULL, SECOND);
     for (size_t i = 0; i < 5000; i++)
-        submit(&l, &all[i], 0, SECOND);
-    cr_assert_eq(window_target_ns(&l.window), target_ns, "that was the flooder");
-    submit(&l, &all[5000], 0, SECOND + MS);
-    cr_assert_eq(window_target_ns(&l.window), target_ns / 4);
-    next(&l, 3 * SECOND);
-    cr_assert_eq(window_target_ns(&l.window), target_ns, "the light client has left");
-    lane_note_client(&l, NULL, 3 * SECOND);
-    cr_assert_eq(window_target_ns(&l.window), target_ns / 4, "one is at another member");
-    end_all(&l, all, ARRAY_LEN(all), 3 * SECOND);
+        submit(&rc, &all[i], 0, SECOND);
+    cr_assert_eq(window_target_ns(&rc.window), target_ns, "that was the flooder");
+    submit(&rc, &all[5000], 0, SECOND + MS);
+    cr_assert_eq(window_target_ns(&rc.window), target_ns / 4);
+    next(&rc, 3 * SECOND);
+    cr_assert_eq(window_target_ns(&rc.window), target_ns, "the light client has left");
+    request_class_note_client(&rc, NULL, 3 * SECOND);
+    cr_assert_eq(window_target_ns(&rc.window), target_ns / 4, "one is at another member");
+    end_all(&rc, all, ARRAY_LEN(all), 3 * SECOND);
 }
 
 Test(fair, large_requests_go_one_at_a_time_next_to_a_light_client)
 {
     struct request all[50] = {0};
-    struct lane l;
+    struct request_class rc;
 
-    lane_init(&l, &rules);
+    request_class_init(&rc, &rules);
     for (size_t i = 0; i < ARRAY_LEN(all); i++)
-        submit(&l, &all[i], 1 << 20, SECOND);
-    cr_assert_eq(l.window.count, 2);
-    lane_note_client(&l, NULL, SECOND);
+        submit(&rc, &all[i], 1 << 20, SECOND);
+    cr_assert_eq(rc.window.count, 2);
+    request_class_note_client(&rc, NULL, SECOND);
     for (size_t i = 0; i < 10; i++) {
-        lane_end(&l, &all[i].ticket, TICKET_SERVED, 0, SECOND + (i + 1) * MS);
-        while (next(&l, SECOND + (i + 1) * MS) != NULL)
+        request_class_end(&rc, &all[i].ticket, TICKET_SERVED, 0, SECOND + (i + 1) * MS);
+        while (next(&rc, SECOND + (i + 1) * MS) != NULL)
             continue;
-        cr_assert_eq(l.window.count, 1);
+        cr_assert_eq(rc.window.count, 1);
     }
-    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
+    end_all(&rc, all, ARRAY_LEN(all), 2 * SECOND);
 }
 
 /* Otherwise it would hold nothing back when the disk becomes slow. */
@@ -315,60 +318,62 @@ Test(fair, a_window_does_not_grow_while_requests_wait_for_the_processor)
 Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)
 {
     struct request all[5] = {0};
-    struct lane l;
+    struct request_class rc;
 
-    lane_init(&l, &(struct lane_rules){.window = COST});
-    flood(&l, all, ARRAY_LEN(all), 0);
-    lane_end(&l, &all[0].ticket, TICKET_UNOBSERVED, 0, SECOND);
-    cr_assert_null(next(&l, SECOND + MS), "the cluster still works on the canceled one");
-    cr_assert_not_null(next(&l, SECOND + WINDOW_SLACK_NS));
-    cr_assert_null(next(&l, 2 * SECOND));
-    cr_assert_not_null(next(&l, 3 * SECOND), "the previous one is overdue");
-    cr_assert_null(next(&l, 3 * SECOND));
-    while (next(&l, 4 * SECOND) != NULL)
+    request_class_init(&rc, &(struct request_class_rules){.window = COST});
+    flood(&rc, all, ARRAY_LEN(all), 0);
+    request_class_end(&rc, &all[0].ticket, TICKET_UNOBSERVED, 0, SECOND);
+    cr_assert_null(next(&rc, SECOND + MS), "the cluster still works on the canceled one");
+    cr_assert_not_null(next(&rc, SECOND + WINDOW_SLACK_NS));
+    cr_assert_null(next(&rc, 2 * SECOND));
+    cr_assert_not_null(next(&rc, 3 * SECOND), "the previous one is overdue");
+    cr_assert_null(next(&rc, 3 * SECOND));
+    while (next(&rc, 4 * SECOND) != NULL)
         continue;
-    cr_assert_eq(l.queue.count, 0, "in an outage all are let through");
-    end_all(&l, all, ARRAY_LEN(all), 4 * SECOND);
+    cr_assert_eq(rc.queue.count, 0, "in an outage all are let through");
+    end_all(&rc, all, ARRAY_LEN(all), 4 * SECOND);
 }
 
-Test(fair, slow_requests_of_a_strict_lane_go_one_at_a_time)
+Test(fair, slow_requests_of_a_strict_class_go_one_at_a_time)
 {
     struct request all[10] = {0}, *r = all;
-    struct lane l;
+    struct request_class rc;
     uint64_t now_ns = SECOND;
 
-    lane_init(&l, &(struct lane_rules){.window = COST, .is_strict = true});
-    flood(&l, all, ARRAY_LEN(all), 0);
+    request_class_init(&rc, &(struct request_class_rules){.window = COST, .is_strict = true});
+    flood(&rc, all, ARRAY_LEN(all), 0);
     for (int round = 0; round < 5; round++) {
         for (int i = 0; i < 40; i++)
-            cr_assert_null(next(&l, now_ns += 100 * MS));
-        lane_end(&l, &r->ticket, TICKET_SERVED, 0, now_ns);
-        cr_assert_not_null(r = next(&l, now_ns));
+            cr_assert_null(next(&rc, now_ns += 100 * MS));
+        request_class_end(&rc, &r->ticket, TICKET_SERVED, 0, now_ns);
+        cr_assert_not_null(r = next(&rc, now_ns));
     }
-    cr_assert_not_null(next(&l, now_ns += 60 * SECOND), "one that is stuck does not count forever");
-    cr_assert_null(next(&l, now_ns));
-    end_all(&l, all, ARRAY_LEN(all), now_ns);
+    cr_assert_not_null(next(&rc, now_ns += 60 * SECOND),
+                       "one that is stuck does not count forever");
+    cr_assert_null(next(&rc, now_ns));
+    end_all(&rc, all, ARRAY_LEN(all), now_ns);
 }
 
 Test(fair, a_client_that_gives_up_early_does_not_get_window_after_window)
 {
     static struct request all[100];
-    struct lane l;
+    struct request_class rc;
     struct request *r;
     uint64_t now_ns = SECOND;
 
-    lane_init(&l, &(struct lane_rules){.window = 10 * COST});
-    flood(&l, all, ARRAY_LEN(all), 0);
+    request_class_init(&rc, &(struct request_class_rules){.window = 10 * COST});
+    flood(&rc, all, ARRAY_LEN(all), 0);
     for (size_t i = 0; i < 10; i++)
-        lane_end(&l, &all[i].ticket, TICKET_ABANDONED, 0, now_ns + MS);
+        request_class_end(&rc, &all[i].ticket, TICKET_ABANDONED, 0, now_ns + MS);
     for (int round = 0; round < 3; round++) {
         now_ns += 100 * MS;
-        cr_assert_not_null(r = next(&l, now_ns));
-        cr_assert_null(next(&l, now_ns), "one at a time");
-        lane_end(&l, &r->ticket, round < 2 ? TICKET_ABANDONED : TICKET_SERVED, 0, now_ns + MS);
+        cr_assert_not_null(r = next(&rc, now_ns));
+        cr_assert_null(next(&rc, now_ns), "one at a time");
+        request_class_end(&rc, &r->ticket, round < 2 ? TICKET_ABANDONED : TICKET_SERVED, 0,
+                          now_ns + MS);
     }
-    cr_assert(next(&l, now_ns + MS) != NULL && next(&l, now_ns + MS) != NULL);
-    end_all(&l, all, ARRAY_LEN(all), 2 * SECOND);
+    cr_assert(next(&rc, now_ns + MS) != NULL && next(&rc, now_ns + MS) != NULL);
+    end_all(&rc, all, ARRAY_LEN(all), 2 * SECOND);
 }
 
 /* ---- a simulated cluster: group commit, then a delay, then one processor ---- */
@@ -387,7 +392,7 @@ struct world {
 
 struct run {
     const struct world *world;
-    struct lane lanes[MEMBERS];
+    struct request_class classes[MEMBERS];
     struct list unsynced, syncing, synced;
     uint64_t now_ns, synced_at_ns, busy_until_ns;
     bool is_scheduled;
@@ -401,8 +406,8 @@ static void send_request(struct run *s, struct request *r)
     r->sent_ns = s->now_ns;
     for (size_t m = 0; m < MEMBERS && r->address == LIGHT_ADDRESS; m++)
         if (m != r->member)
-            lane_note_client(&s->lanes[m], NULL, s->now_ns);
-    if (!s->is_scheduled || submit(&s->lanes[r->member], r, bytes, s->now_ns))
+            request_class_note_client(&s->classes[m], NULL, s->now_ns);
+    if (!s->is_scheduled || submit(&s->classes[r->member], r, bytes, s->now_ns))
         list_push_back(&s->unsynced, &r->stage);
 }
 
@@ -444,8 +449,8 @@ static struct run simulate(const struct world *w, bool is_scheduled, uint64_t fr
     list_init(&s.syncing);
     list_init(&s.synced);
     for (size_t m = 0; m < MEMBERS; m++) {
-        lane_init(&s.lanes[m], &rules);
-        s.lanes[m].window.wall_offset_ns = w->wall_ns + m * 300 * US;
+        request_class_init(&s.classes[m], &rules);
+        s.classes[m].window.wall_offset_ns = w->wall_ns + m * 300 * US;
     }
     *light = (struct request){.address = LIGHT_ADDRESS, .member = w->light_member, .work_ns = US};
     for (size_t i = 0; i < w->in_flight; i++) {
@@ -463,7 +468,7 @@ static struct run simulate(const struct world *w, bool is_scheduled, uint64_t fr
             s.busy_until_ns = MAX(s.busy_until_ns, r->due_ns) + r->work_ns;
             list_remove(&r->stage);
             if (is_scheduled)
-                lane_end(&s.lanes[r->member], &r->ticket, TICKET_SERVED, 30, s.now_ns);
+                request_class_end(&s.classes[r->member], &r->ticket, TICKET_SERVED, 30, s.now_ns);
             if (r != light) {
                 s.served += elapsed_ns >= from_ns;
                 send_request(&s, r);
@@ -474,14 +479,14 @@ static struct run simulate(const struct world *w, bool is_scheduled, uint64_t fr
             light_at_ns = s.now_ns + 20 * MS;
         }
         for (size_t m = 0; m < MEMBERS; m++)
-            while ((r = next(&s.lanes[m], s.now_ns)) != NULL)
+            while ((r = next(&s.classes[m], s.now_ns)) != NULL)
                 list_push_back(&s.unsynced, &r->stage);
     }
     for (r = all; r <= light; r++)
         if (r->ticket.state != TICKET_NONE)
-            lane_end(&s.lanes[r->member], &r->ticket, TICKET_UNSERVED, 0, s.now_ns);
+            request_class_end(&s.classes[r->member], &r->ticket, TICKET_UNSERVED, 0, s.now_ns);
     for (size_t m = 0; m < MEMBERS; m++)
-        lane_fini(&s.lanes[m]);
+        request_class_fini(&s.classes[m]);
     return s;
 }
 

@@ -5,22 +5,22 @@
  *
  * It has no clock and no I/O, so the same calls give the same decisions.
  */
-#ifndef CONCLAVE_FLOW_LANE_H
-#define CONCLAVE_FLOW_LANE_H
+#ifndef CONCLAVE_FLOW_REQUEST_CLASS_H
+#define CONCLAVE_FLOW_REQUEST_CLASS_H
 
 #include "lib/flow/admission/fair_queue.h"
 #include "lib/flow/admission/window.h"
 
 /* Costs are in bytes. A request without any takes the cluster about as long as this many do. */
-enum { LANE_REQUEST_COST = 1024 };
+enum { REQUEST_BASE_COST = 1024 };
 
-struct lane_rules {
+struct request_class_rules {
     uint64_t window;  /* at first */
     uint64_t reserve; /* of a connection, at least; below a request's cost, fewer connections fit */
     /* A new connection goes first among those of its user, once the next has waited so long.
      * 0: never. */
     uint64_t overtake_ns;
-    /* Its requests may hold up the whole cluster. So a lack of responses does not open the lane, and
+    /* Its requests may hold up the whole cluster. So a lack of responses does not open the class, and
      * slow ones go one at a time. */
     bool is_strict;
 };
@@ -33,7 +33,7 @@ enum ticket_state {
     TICKET_OVERDUE, /* in flight for so long that it no longer counts */
 };
 
-/* A request's place in a lane. Its owner zeroes it, and sets item.cost and item.bytes. */
+/* A request's place in a class. Its owner zeroes it, and sets item.cost and item.bytes. */
 struct ticket {
     struct fair_item item;
     uint64_t since_ns; /* of its state */
@@ -49,8 +49,8 @@ enum ticket_end {
     TICKET_ABANDONED,  /* the same, and that work is probably still ahead of later requests */
 };
 
-struct lane {
-    struct lane_rules rules;
+struct request_class {
+    struct request_class_rules rules;
     struct window window;
     struct fair_queue queue;
     struct list in_flight;                  /* oldest first */
@@ -59,23 +59,25 @@ struct lane {
     bool is_paused;                         /* by its owner: nothing enters the window */
 };
 
-void lane_init(struct lane *l, const struct lane_rules *rules);
-void lane_fini(struct lane *l); /* all tickets have ended */
+void request_class_init(struct request_class *rc, const struct request_class_rules *rules);
+void request_class_fini(struct request_class *rc); /* all tickets have ended */
 
 /* Returns true if the request may start, because nothing waits and there is room. */
-bool lane_try_start(struct lane *l, struct ticket *t, uint64_t now_ns);
-/* After lane_try_start has failed. Returns true if the request may start in the reserve; otherwise it
+bool request_class_try_start(struct request_class *rc, struct ticket *t, uint64_t now_ns);
+/* After request_class_try_start has failed. Returns true if the request may start in the reserve; otherwise it
  * waits. `ids` are those of fair_queue_ref. */
-bool lane_start_or_wait(struct lane *l, struct ticket *t, const uint64_t ids[FAIR_LEVELS],
-                        uint64_t now_ns);
-/* Returns a waiting request that may start now, or NULL. Call it after lane_end, and every few
+bool request_class_start_or_wait(struct request_class *rc, struct ticket *t,
+                                 const uint64_t ids[FAIR_LEVELS], uint64_t now_ns);
+/* Returns a waiting request that may start now, or NULL. Call it after request_class_end, and every few
  * milliseconds while any wait. */
-struct ticket *lane_next(struct lane *l, uint64_t now_ns, uint64_t *ret_waited_ns);
+struct ticket *request_class_next(struct request_class *rc, uint64_t now_ns,
+                                  uint64_t *ret_waited_ns);
 /* A client has sent a request of any kind; `ids` is NULL if it did so to another member. Unless it
  * is the flooder, a flood gets a shorter target for a while. */
-void lane_note_client(struct lane *l, const uint64_t ids[FAIR_LEVELS], uint64_t now_ns);
+void request_class_note_client(struct request_class *rc, const uint64_t ids[FAIR_LEVELS],
+                               uint64_t now_ns);
 /* For a ticket in any state but TICKET_NONE. The response is charged to its flow's next turn. */
-void lane_end(struct lane *l, struct ticket *t, enum ticket_end end, uint64_t response_bytes,
-              uint64_t now_ns);
+void request_class_end(struct request_class *rc, struct ticket *t, enum ticket_end end,
+                       uint64_t response_bytes, uint64_t now_ns);
 
 #endif
