@@ -1,13 +1,8 @@
 /*
  * Everything in here runs on one loop: signals, control channels, timers. The supervisor knows no
  * protocol of the member; what it decides is only who runs.
- *
- * Stopping is a small state machine of its own: leadership is handed over while everything still
- * works (bounded, since a cluster in trouble may have nobody to take it), then gatewayds finish
- * what they have in flight, then stored, whose answers they needed, then raftd. Each step has a
- * deadline, after which the child is killed, which costs time at the next start and nothing else.
  */
-#include "supervisor/supervisor.h"
+#include "supervisor/supervisor_internal.h"
 
 #include <assert.h>
 #include <errno.h>
@@ -17,12 +12,9 @@
 #include <string.h>
 #include <systemd/sd-daemon.h>
 #include <termios.h>
-#include <time.h>
 #include <unistd.h>
-#include "lib/audit/target.h"
 #include "lib/daemon/daemon.h"
 #include "lib/log/log.h"
-#include "lib/log/log_relay.h"
 #include "lib/loop/loop.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/prng.h"
@@ -38,43 +30,11 @@
 #include "supervisor/standby.h"
 
 enum {
-    CHILD_COUNT_MAX = 19, /* raftd, stored, proxyd, 16 gatewayds */
     WATCH_MS = 1000,
     CERTIFICATES_MS = 24 * 3600 * 1000,
 };
 /* a second signal within this time is the first one, sent twice */
 #define IMPATIENCE_NS UINT64_C(2000000000)
-
-enum phase {
-    PHASE_RUNNING,
-    PHASE_HANDING_OVER,
-    PHASE_STOPPING, /* those of `step` */
-    PHASE_DONE,
-};
-
-struct supervisor {
-    struct supervisor_args args;
-    struct loop *loop;
-    struct child *children[CHILD_COUNT_MAX];
-    struct child *leader; /* the one that can give leadership away; NULL: a proxy */
-    size_t child_count;
-    struct loop_signal *on_chld, *on_term, *on_int, *on_hup;
-    struct loop_timer *watch_timer, *phase_timer, *watchdog_timer, *certificate_timer;
-    struct log_rotation *log_rotation, *audit_rotation; /* NULL: none */
-    struct prng prng;
-    uint64_t id;                    /* random */
-    enum host_role role, next_role; /* they differ while daemons of the old role end */
-    char *next_cluster;             /* the members, as of the change of role */
-    struct loop_timer *role_timer;
-    enum phase phase;
-    unsigned int step;
-    bool told_manager, told_ready; /* READY=1; the line in the log */
-    bool refuses_clients;
-    uint64_t signal_at_ns; /* of the first that asked for the end */
-    struct supervisor_end end;
-    struct config_watch config_watch;
-    struct permit_closer permit_closer;
-};
 
 static bool is_gateway(const char *kind)
 {
@@ -165,175 +125,6 @@ static void on_watchdog(void *user)
     notify_manager("WATCHDOG=1");
 }
 
-/* ---- stopping ---- */
-
-static void advance(struct supervisor *sv);
-
-static unsigned int step_of(const struct child *c)
-{
-    return daemon_kind_find(child_kind(c))->step;
-}
-
-static void stop_step(struct supervisor *sv)
-{
-    for (size_t i = 0; i < sv->child_count; i++)
-        if (step_of(sv->children[i]) == sv->step)
-            child_stop(sv->children[i]);
-}
-
-/* Some of this step or a later one still run; *ret_now: some of this one. */
-static bool are_left(const struct supervisor *sv, bool *ret_now)
-{
-    bool left = false;
-
-    *ret_now = false;
-    for (size_t i = 0; i < sv->child_count; i++) {
-        const struct child *c = sv->children[i];
-
-        if (step_of(c) < sv->step || child_state(c) == CHILD_DOWN)
-            continue;
-        left = true;
-        *ret_now = *ret_now || step_of(c) == sv->step;
-    }
-    return left;
-}
-
-static void enter_phase(struct supervisor *sv, enum phase phase)
-{
-    sv->phase = phase;
-    switch (phase) {
-    case PHASE_RUNNING:
-        break;
-    case PHASE_HANDING_OVER:
-        loop_timer_start(sv->phase_timer,
-                         1000 + 2 * settings_u64(sv->args.settings, "election-timeout"), 0);
-        child_hand_over(sv->leader);
-        break;
-    case PHASE_STOPPING:
-        loop_timer_stop(sv->phase_timer);
-        stop_step(sv);
-        break;
-    case PHASE_DONE:
-        loop_stop(sv->loop);
-        break;
-    }
-}
-
-/* Goes on as far as the children allow. */
-static void advance(struct supervisor *sv)
-{
-    bool now;
-
-    if (sv->phase != PHASE_STOPPING)
-        return;
-    while (are_left(sv, &now)) {
-        if (now)
-            return;
-        sv->step++;
-        stop_step(sv);
-    }
-    enter_phase(sv, PHASE_DONE);
-}
-
-static void stop_now(struct supervisor *sv)
-{
-    if (sv->phase <= PHASE_HANDING_OVER) {
-        enter_phase(sv, PHASE_STOPPING);
-        advance(sv);
-    }
-}
-
-static void on_phase_timeout(void *user)
-{
-    struct supervisor *sv = user;
-
-    if (sv->phase == PHASE_HANDING_OVER) {
-        log_warn("leadership was not handed over in time; stopping anyway");
-        stop_now(sv);
-    }
-}
-
-static const char *signal_name(int signum) /* as etcd has them */
-{
-    return signum == SIGTERM ? "terminated" : signum == SIGHUP ? "hangup" : "interrupt";
-}
-
-static void on_stop_signal(struct supervisor *sv, int signum)
-{
-    if (sv->end.starts_again) {
-        sv->end.starts_again = false;
-        sv->end.signal = signum;
-        sv->signal_at_ns = loop_clock_ns();
-    }
-    if (sv->phase != PHASE_RUNNING) {
-        if (loop_clock_ns() - sv->signal_at_ns < IMPATIENCE_NS)
-            return; /* timeout(1) and shells signal the process and then its group */
-        log_warn("received signal %d again, killing the remaining daemons", signum);
-        for (size_t i = 0; i < sv->child_count; i++) {
-            child_stop(sv->children[i]);
-            child_kill(sv->children[i]);
-        }
-        stop_now(sv);
-        return;
-    }
-    sv->signal_at_ns = loop_clock_ns();
-    log_info("received %s signal, shutting down...", signal_name(signum));
-    sv->end.signal = signum;
-    notify_manager("STOPPING=1");
-    if (sv->leader != NULL && child_state(sv->leader) == CHILD_READY)
-        enter_phase(sv, PHASE_HANDING_OVER);
-    else
-        stop_now(sv);
-}
-
-static void on_sigterm(void *user)
-{
-    on_stop_signal(user, SIGTERM);
-}
-
-static void on_sigint(void *user)
-{
-    on_stop_signal(user, SIGINT);
-}
-
-/* The start began on an empty mount point, where a promoted standby runs as a proxy. A restart finds a log, so it cannot bootstrap. */
-static bool has_disk_arrived(const struct supervisor *sv)
-{
-    return (sv->role == ROLE_PROXY || (!sv->told_ready && !sv->args.datadir->is_born)) &&
-           datadir_has_log(sv->args.datadir);
-}
-
-/* An orderly stop would write to whatever is at the paths now, so the daemons are killed. */
-static void end_displaced(struct supervisor *sv)
-{
-    if (sv->phase == PHASE_RUNNING)
-        sv->end.exit_status = has_disk_arrived(sv) ? EXIT_FAILURE : DAEMON_EXIT_DISPLACED;
-    for (size_t i = 0; i < sv->child_count; i++)
-        child_kill(sv->children[i]);
-    stop_now(sv);
-    for (size_t i = 0; i < sv->child_count; i++)
-        child_stop(sv->children[i]);
-}
-
-/* raftd and stored check their own files, but a restarted daemon would create new ones. */
-static void check_directories(struct supervisor *sv)
-{
-    const char *path;
-
-    if (sv->phase != PHASE_RUNNING || sv->args.datadir->path == NULL || sv->role != sv->next_role)
-        return;
-    path = datadir_displaced(sv->args.datadir);
-    /* A proxy may have moved its former WAL aside. */
-    if (path == NULL ||
-        (sv->role == ROLE_PROXY && (path != sv->args.datadir->path || !has_disk_arrived(sv))))
-        return;
-    if (sv->role == ROLE_PROXY)
-        log_error("%s was replaced, and now holds a member's data; start this host again", path);
-    else
-        log_error("%s " DAEMON_DISPLACED_TEXT, path);
-    end_displaced(sv);
-}
-
 /* ---- children ---- */
 
 /* Without a working gatewayd, connections would wait in the backlog, and neither a dialer nor a load
@@ -385,7 +176,7 @@ static void on_change(void *user, struct child *c)
 {
     struct supervisor *sv = user;
 
-    check_directories(sv);
+    supervisor_check_directories(sv);
     follow_gateways(sv);
     if (!sv->told_ready && sv->phase == PHASE_RUNNING && all_are_ready(sv))
         announce_ready(sv);
@@ -395,13 +186,13 @@ static void on_change(void *user, struct child *c)
     if (sv->role != sv->next_role)
         loop_timer_start(sv->role_timer, 0, 0);
     if (sv->phase == PHASE_HANDING_OVER && c == sv->leader && child_state(c) != CHILD_READY)
-        stop_now(sv); /* nobody is left who could hand over */
+        supervisor_stop_now(sv); /* nobody is left who could hand over */
     if (sv->phase != PHASE_RUNNING && child_state(c) == CHILD_BACKOFF)
         child_stop(c); /* whoever ends by itself now need not come back */
-    advance(sv);
+    supervisor_advance(sv);
 }
 
-static void send_conf(struct supervisor *sv, struct child *c)
+void supervisor_send_conf(struct supervisor *sv, struct child *c)
 {
     CLEANUP(buf_fini) struct buf conf = BUF_INIT;
 
@@ -412,7 +203,7 @@ static void send_conf(struct supervisor *sv, struct child *c)
 
 static void on_settled(void *user, struct child *c)
 {
-    send_conf(user, c);
+    supervisor_send_conf(user, c);
 }
 
 static void on_handed_over(void *user, struct child *c)
@@ -420,7 +211,7 @@ static void on_handed_over(void *user, struct child *c)
     struct supervisor *sv = user;
 
     if (sv->phase == PHASE_HANDING_OVER && c == sv->leader)
-        stop_now(sv);
+        supervisor_stop_now(sv);
 }
 
 static void change_role(struct supervisor *sv, enum host_role role, const char *cluster)
@@ -442,7 +233,7 @@ static bool is_superseded(const struct supervisor *sv, const char *call)
 static void stop_to_start_again(struct supervisor *sv)
 {
     sv->end.starts_again = true;
-    stop_now(sv);
+    supervisor_stop_now(sv);
 }
 
 static void on_role(void *user, struct child *c, const char *role, const char *cluster)
@@ -485,7 +276,7 @@ static void on_fatal(void *user, struct child *c, const char *text)
     if (sv->phase != PHASE_RUNNING || !belongs_to(c, sv->next_role))
         return;
     sv->end.exit_status = 1;
-    stop_now(sv);
+    supervisor_stop_now(sv);
 }
 
 /* A member that has served would start again, serve, and rewrite the corrupt files. The unit's
@@ -514,13 +305,13 @@ static void on_removed(void *user, struct child *c, const char *text)
     if (sv->phase != PHASE_RUNNING)
         return;
     sv->end.exit_status = 0;
-    stop_now(sv);
+    supervisor_stop_now(sv);
 }
 
 static void on_displaced(void *user, struct child *c, const char *text)
 {
     log_error("%s: %s", child_name(c), text);
-    end_displaced(user);
+    supervisor_end_displaced(user);
 }
 
 static const struct child_ops child_ops = {
@@ -543,8 +334,6 @@ static void on_sigchld(void *user)
         child_reap(sv->children[i]);
 }
 
-static void reload(struct supervisor *sv);
-
 static void on_watch(void *user)
 {
     struct supervisor *sv = user;
@@ -552,120 +341,16 @@ static void on_watch(void *user)
 
     if (s->file != NULL && settings_bool(s, "watch-config") &&
         config_watch_poll(&sv->config_watch, s->file))
-        reload(sv);
+        supervisor_reload(sv);
     if (sv->told_ready && sv->phase == PHASE_RUNNING)
         permit_closer_poll(&sv->permit_closer, s, sv->args.libexec_dir);
     log_tell_trouble();
     notify_again();
     rundir_keep(sv->args.rundir);
-    check_directories(sv);
+    supervisor_check_directories(sv);
     for (size_t i = 0; i < sv->child_count; i++)
         child_watch(sv->children[i]);
     follow_gateways(sv);
-}
-
-/* ---- log files ---- */
-
-static void on_log_renamed(void *user)
-{
-    struct supervisor *sv = user;
-
-    for (size_t i = 0; i < sv->child_count; i++)
-        child_reopen_log(sv->children[i]);
-}
-
-/* Somebody else may have renamed them, as logrotate does. */
-static void reopen_log(struct supervisor *sv)
-{
-    log_reopen();
-    on_log_renamed(sv);
-}
-
-static void start_log_rotation(struct supervisor *sv)
-{
-    struct log_rotation_args args = {.loop = sv->loop, .on_renamed = on_log_renamed, .user = sv};
-    CLEANUP(freep) char *path = NULL;
-    CLEANUP(freep) char *why = NULL;
-
-    if (!settings_bool(sv->args.settings, "enable-log-rotation") ||
-        log_rotation_read(sv->args.settings, &args.conf, &path, &why) < 0)
-        return;
-    args.path = path;
-    if (args.path != NULL)
-        sv->log_rotation = log_rotation_new(&args);
-    args.path = audit_target_file(settings_text(sv->args.settings, "audit-log"));
-    if (args.path != NULL)
-        sv->audit_rotation = log_rotation_new(&args);
-}
-
-/* ---- reload ---- */
-
-static void tell_reloading(void)
-{
-    struct timespec now;
-
-    clock_gettime(CLOCK_MONOTONIC, &now);
-    notify_manager("RELOADING=1\nMONOTONIC_USEC=%" PRIu64,
-                   (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_nsec / 1000);
-}
-
-static void take_log_level(struct supervisor *sv)
-{
-    CLEANUP(freep) char *text = settings_log_level(sv->args.settings, "supervisor");
-    enum log_level level;
-
-    if (log_level_parse(text, &level))
-        log_set_level(level);
-}
-
-/* Whether one of the standard streams is a terminal that was closed: nobody sees this member any
- * more, and whoever closed it takes it for ended. */
-static bool terminal_is_gone(void)
-{
-    struct termios ignored;
-
-    for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
-        if (tcgetattr(log_relay_target(fd), &ignored) < 0 && errno == EIO)
-            return true;
-    }
-    return false;
-}
-
-static void reload(struct supervisor *sv)
-{
-    struct settings newer = {0};
-    struct settings_error error = {0};
-    enum settings_action action;
-    CLEANUP(freep) char *ignored = NULL;
-
-    if (sv->phase != PHASE_RUNNING)
-        return;
-    tell_reloading();
-    if (settings_load(&newer, sv->args.argc, sv->args.argv, sv->args.env, &action, &error) < 0) {
-        log_error("reload refused, keeping the old settings: %s", error.text);
-    } else {
-        settings_reload(sv->args.settings, &newer, &ignored);
-        take_log_level(sv);
-        if (ignored != NULL)
-            log_warn("reload: these changed but need a restart: %s", ignored);
-        for (size_t i = 0; i < sv->child_count; i++)
-            send_conf(sv, sv->children[i]);
-        log_info("settings reloaded");
-    }
-    settings_error_fini(&error);
-    settings_fini(&newer);
-    if (sv->told_manager)
-        notify_manager("READY=1");
-}
-
-static void on_sighup(void *user)
-{
-    if (terminal_is_gone()) {
-        on_stop_signal(user, SIGHUP);
-        return;
-    }
-    reopen_log(user);
-    reload(user);
 }
 
 /* ---- life ---- */
@@ -780,7 +465,7 @@ static void on_role_timer(void *user)
         sv->role = sv->next_role;
     } else if (sv->role == ROLE_MEMBER) {
         sv->end.exit_status = 1;
-        stop_now(sv);
+        supervisor_stop_now(sv);
         return;
     } else {
         sv->role = sv->next_role = ROLE_PROXY;
@@ -806,13 +491,13 @@ struct supervisor *supervisor_new(const struct supervisor_args *args)
     sv->role = sv->next_role = args->role;
     sv->role_timer = loop_timer_new(sv->loop, "role", on_role_timer, sv);
     sv->on_chld = loop_signal_new(sv->loop, SIGCHLD, on_sigchld, sv);
-    sv->on_term = loop_signal_new(sv->loop, SIGTERM, on_sigterm, sv);
-    sv->on_int = loop_signal_new(sv->loop, SIGINT, on_sigint, sv);
-    sv->on_hup = loop_signal_new(sv->loop, SIGHUP, on_sighup, sv);
+    sv->on_term = loop_signal_new(sv->loop, SIGTERM, supervisor_on_sigterm, sv);
+    sv->on_int = loop_signal_new(sv->loop, SIGINT, supervisor_on_sigint, sv);
+    sv->on_hup = loop_signal_new(sv->loop, SIGHUP, supervisor_on_sighup, sv);
     sv->watch_timer = loop_timer_new(sv->loop, "watch", on_watch, sv);
-    sv->phase_timer = loop_timer_new(sv->loop, "phase", on_phase_timeout, sv);
+    sv->phase_timer = loop_timer_new(sv->loop, "phase", supervisor_on_phase_timeout, sv);
     sv->certificate_timer = loop_timer_new(sv->loop, "certificates", on_certificates, sv);
-    start_log_rotation(sv);
+    supervisor_start_log_rotation(sv);
     loop_timer_start_chore(sv->watch_timer, WATCH_MS);
     loop_timer_start(sv->certificate_timer, 0, CERTIFICATES_MS);
     if (sd_watchdog_enabled(0, &watchdog_us) > 0) {
