@@ -557,7 +557,8 @@ int kv_txn_resume(struct kv *kv, struct kv_writer *w, struct kv_answer *answer);
 int kv_txn_execute(struct kv *kv, struct kv_writer *w, const struct kv_txn_request *m,
                    struct kv_reply *reply);
 
-/* ---- auth (kv_auth.c) ---- */
+/* ---- auth (kv_auth.c, kv_auth_requests.c) ---- */
+int kv_auth_who_is(struct kv *kv, struct bytes stamp, struct auth_identity *ret_who);
 int kv_auth_replay(struct kv *kv, struct bytes ops); /* -EBADMSG */
 /* Entries of the Auth service; message NULL: nobody waits. */
 int kv_auth_apply(struct kv *kv, const struct proto_payload *entry, uint64_t index,
