@@ -50,4 +50,23 @@ bool members_have_own_urls(const struct members *m);
 /* Once a second: tells the log and the service manager whether members serve, and why not. */
 void members_report(struct members *m);
 
+enum {
+    CONNECT_TICKS = 2, /* the first choice of a cluster waits no longer for a silent endpoint */
+};
+
+/* members_cluster.c */
+bool members_is_managed(const struct members *m);
+bool members_has_leader(const struct endpoint *e);
+void members_begin_epoch(struct members *m, uint64_t revision);
+void members_pin_cluster(struct members *m, uint64_t cluster_id, const char *why);
+bool members_is_led(const struct members *m);
+bool members_is_outage(const struct members *m);
+bool members_must_stay(const struct members *m);
+const struct endpoint *members_own_member(const struct members *m);
+void members_follow_host(struct members *m, uint64_t cluster_id, struct incarnation incarnation,
+                         bool is_own);
+void members_learn_marks(struct members *m);
+void members_update_pin(struct members *m);
+void members_log_foreign(const struct members *m, struct endpoint *e);
+
 #endif
