@@ -1,5 +1,5 @@
 /*
- * For the client's files: http_client.c (connection, calls, deadlines) and one file per protocol
+ * For the client's files: http_client.c (connection), http_client_call.c and one file per protocol
  * behind struct http_client_proto. As on the server's side, a connection ends only at the top of
  * its own stack; before that it is marked.
  */
@@ -140,5 +140,13 @@ struct http_header *http_call_add_field(struct http_call *call);
 void http_call_on_headers(struct http_call *call, int status);
 void http_call_on_data(struct http_call *call, const uint8_t *data, size_t len);
 void http_call_on_trailers(struct http_call *call);
+
+/* http_client_call.c */
+void http_call_free(struct http_call *call);
+void http_client_timer_want(struct http_client *client, uint64_t at_ms);
+void http_client_watch_silence(struct http_client *client);
+void http_client_heard(struct http_client *client);
+uint64_t http_client_check_silence(struct http_client *client, uint64_t now_ms);
+void http_call_cancel_with(struct http_call *call, int error);
 
 #endif
