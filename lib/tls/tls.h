@@ -127,9 +127,9 @@ void tls_keys_subtract(struct bytes keys, struct bytes sorted, struct buf *ret);
 
 enum tls_verdict {
     TLS_ACCEPTED,
-    TLS_UNKNOWN_CA,  /* the other side may trust other CAs */
-    TLS_UNCONFIRMED, /* refused, but the other side's clock, files or URL may differ */
-    TLS_REFUSED,     /* for a defect of the certificates themselves */
+    TLS_UNKNOWN_CA, /* the other side may trust other CAs */
+    TLS_DOUBTFUL,   /* refused, but the other side's clock, files or URL may differ */
+    TLS_REFUSED,    /* for a defect of the certificates themselves */
 };
 
 /* What the other side would say if it had the same CAs, revocation list and allowed names. All
@@ -137,7 +137,7 @@ enum tls_verdict {
 enum tls_verdict tls_context_verify_own(const struct tls_context *ctx, char **ret_why);
 enum tls_verdict tls_context_verify_own_name(const struct tls_context *ctx, const char *name,
                                              char **ret_why);
-/* Whether chains can end at the certificates of ca_file: at all of them, some (TLS_UNCONFIRMED) or none. */
+/* Whether chains can end at the certificates of ca_file: at all of them, some (TLS_DOUBTFUL) or none. */
 enum tls_verdict tls_context_verify_cas(const struct tls_context *ctx, char **ret_why);
 
 /* client: `server_name` is what the certificate must be valid for, a name or a literal address;

@@ -131,7 +131,7 @@ static enum tls_verdict verdict_of(int code)
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID:
     case X509_V_ERR_CERT_REVOKED:
-        return TLS_UNCONFIRMED;
+        return TLS_DOUBTFUL;
     default:
         return TLS_REFUSED;
     }
@@ -160,7 +160,7 @@ enum tls_verdict tls_context_verify_own(const struct tls_context *ctx, char **re
             ? xasprintf("certificate has none of the allowed common names (%s)", ctx->allowed_cn)
             : xasprintf("certificate is valid for none of the allowed host names (%s)",
                         ctx->allowed_hostname);
-    return TLS_UNCONFIRMED;
+    return TLS_DOUBTFUL;
 }
 
 enum tls_verdict tls_context_verify_own_name(const struct tls_context *ctx, const char *name,
@@ -171,7 +171,7 @@ enum tls_verdict tls_context_verify_own_name(const struct tls_context *ctx, cons
     if (tls_cert_is_for(own, name))
         return TLS_ACCEPTED;
     *ret_why = tls_cert_mismatch(own, name);
-    return tls_cert_has_names(own) ? TLS_UNCONFIRMED : TLS_REFUSED;
+    return tls_cert_has_names(own) ? TLS_DOUBTFUL : TLS_REFUSED;
 }
 
 enum tls_verdict tls_context_verify_cas(const struct tls_context *ctx, char **ret_why)
@@ -194,5 +194,5 @@ enum tls_verdict tls_context_verify_cas(const struct tls_context *ctx, char **re
     if (first == NULL)
         return TLS_ACCEPTED;
     *ret_why = TAKE(first);
-    return has_usable ? TLS_UNCONFIRMED : TLS_REFUSED;
+    return has_usable ? TLS_DOUBTFUL : TLS_REFUSED;
 }
