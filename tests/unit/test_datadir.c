@@ -1,4 +1,4 @@
-/* The table of a data directory's entries: that ARCHITECTURE.md has it, and what each operation moves. */
+/* The table of a data directory's entries: that docs/reference/files.md has it, and what each operation moves. */
 #include <criterion/criterion.h>
 #include <dirent.h>
 #include <stdio.h>
@@ -50,13 +50,13 @@ static char *row_of(const struct datadir_entry *e)
     return (char *)b.data;
 }
 
-Test(datadir, the_architecture_page_has_the_table)
+Test(datadir, the_manual_has_the_table)
 {
     CLEANUP(buf_fini) struct buf page = BUF_INIT;
     size_t count = 0;
     char *table;
 
-    cr_assert_eq(small_file_read(SRCDIR "/ARCHITECTURE.md", &page), 0);
+    cr_assert_eq(small_file_read(SRCDIR "/docs/reference/files.md", &page), 0);
     buf_append_u8(&page, '\0');
     table = strstr((char *)page.data, "\n| path | directory | writer |");
     cr_assert_not_null(table);
@@ -64,7 +64,7 @@ Test(datadir, the_architecture_page_has_the_table)
     for (size_t i = 0; i < datadir_entry_count; i++) {
         CLEANUP(freep) char *row = row_of(&datadir_entries[i]);
 
-        cr_expect_not_null(strstr(table, row), "ARCHITECTURE.md lacks%s", row);
+        cr_expect_not_null(strstr(table, row), "docs/reference/files.md lacks%s", row);
     }
     for (const char *row = table; (row = strstr(row + 1, "\n| `")) != NULL;)
         count++;
