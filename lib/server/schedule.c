@@ -327,7 +327,7 @@ static bool would_be_late(const struct server_request *r, uint64_t now_ns)
 
     return r->method != NULL && call->deadline_ns != 0 &&
            call->deadline_ns <=
-               now_ns + MIN(2 * MIN(w->latency_ns, window_target_ns(w)), r->queued_ns / 8);
+               now_ns + MIN(2 * MIN(w->latency.mean_ns, window_target_ns(w)), r->queued_ns / 8);
 }
 
 static void start_waiting(void *user)
@@ -508,5 +508,5 @@ void server_put_schedule_metrics(const struct server *server, struct buf *out)
     metrics_family(out, window, "gauge",
                    "How much may be in flight; each request counts 1024 bytes more than it has.");
     for (size_t i = 0; i < CLASS_COUNT; i++)
-        metrics_sample(out, window, kinds[i].label, s->classes[i].window.size);
+        metrics_sample(out, window, kinds[i].label, s->classes[i].window.size.current);
 }

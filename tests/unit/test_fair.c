@@ -234,7 +234,7 @@ Test(fair, one_connection_leaves_the_reserve_to_others_of_its_user)
                                                .reserve = rules.reserve});
         for (size_t i = 0; i < 2000; i++)
             submit(&rc, &all[i], is_narrowed ? 0 : 47 * COST, SECOND);
-        rc.window.size = rc.window.floor = 32 * COST;
+        rc.window.size.current = rc.window.size.floor = 32 * COST;
         cr_assert(submit(&rc, &all[2000], 0, SECOND), "%s",
                   is_narrowed ? "after the window has narrowed" : "next to expensive requests");
         end_all(&rc, all, ARRAY_LEN(all), SECOND);
@@ -312,7 +312,7 @@ Test(fair, a_window_does_not_grow_while_requests_wait_for_the_processor)
         for (size_t i = 0; i < AT_ONCE; i++)
             window_leave(&w, &r[i], now_ns);
     }
-    cr_expect_leq(w.size, 8 * AT_ONCE * COST);
+    cr_expect_leq(w.size.current, 8 * AT_ONCE * COST);
 }
 
 Test(fair, canceled_and_stuck_requests_hold_the_window_for_a_time_only)

@@ -56,7 +56,7 @@ static bool has_room(struct request_class *rc, uint64_t now_ns)
 {
     struct window *w = &rc->window;
 
-    if (rc->is_paused || (rc->rules.is_strict && w->count > 0 && w->latency_ns >= OVERDUE_NS))
+    if (rc->is_paused || (rc->rules.is_strict && w->count > 0 && w->latency.mean_ns >= OVERDUE_NS))
         return false;
     return window_has_room(w, now_ns) &&
            (w->used + rc->abandoned < window_limit(w) ||
@@ -147,7 +147,7 @@ static void release_overdue(struct request_class *rc, uint64_t now_ns)
     while (!list_empty(&rc->in_flight)) {
         struct ticket *t = LIST_ENTRY(rc->in_flight.next, struct ticket, item.link);
 
-        if (now_ns - t->since_ns < overdue_ns + 4 * rc->window.latency_ns)
+        if (now_ns - t->since_ns < overdue_ns + 4 * rc->window.latency.mean_ns)
             return;
         leave(rc, t, 0, false, now_ns);
         t->state = TICKET_OVERDUE;
@@ -157,7 +157,7 @@ static void release_overdue(struct request_class *rc, uint64_t now_ns)
 static bool is_stalled(const struct request_class *rc, uint64_t now_ns)
 {
     return !rc->rules.is_strict &&
-           now_ns - rc->progress_ns >= STALLED_NS + 4 * rc->window.latency_ns;
+           now_ns - rc->progress_ns >= STALLED_NS + 4 * rc->window.latency.mean_ns;
 }
 
 struct ticket *request_class_next(struct request_class *rc, uint64_t now_ns,
@@ -170,7 +170,8 @@ struct ticket *request_class_next(struct request_class *rc, uint64_t now_ns,
     release_overdue(rc, now_ns);
     if (!has_room(rc, now_ns) && !is_stalled(rc, now_ns))
         return NULL;
-    t = ticket_of(fair_queue_pop(&rc->queue, MIN(rc->window.size / 4, (uint64_t)QUANTUM_MAX)));
+    t = ticket_of(
+        fair_queue_pop(&rc->queue, MIN(rc->window.size.current / 4, (uint64_t)QUANTUM_MAX)));
     *ret_waited_ns = now_ns - t->since_ns;
     start(rc, t, TICKET_IN_WINDOW, now_ns);
     return t;

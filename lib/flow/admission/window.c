@@ -6,188 +6,189 @@
 #include "lib/util/macros.h"
 
 enum {
-    GROWTH_MAX = 4,   /* per round trip */
-    FEW_REQUESTS = 8, /* are no load; also the samples of a probe */
-    /* The first size stays the floor up to this latency. On a host that is short of processors, a
+    FEW_REQUESTS = 8, /* are no load */
+    /* The full floor holds up to this multiple of the target. On a host that is short of CPUs, a
      * smaller window costs batching and gains little. */
     FLOOR_TARGETS = 2,
-    SHARED_PARTS = 4,
+    SHARED_PARTS = 4,     /* WINDOW_SHARED has one of so many parts of the slack and the floor. */
+    WORK_BASE_SLACKS = 3, /* A longer base is mostly the disk's or the link's delay, not work. */
+    /* Hosts choose the period of common probes by their latency, on which they agree. But a window
+     * that a slower disk has squeezed must not wait long for the probe that raises its base. */
     SQUEEZED_NS_MAX = 130000000,
-    TARGETS_PER_PERIOD = 64, /* at least, because a probe costs about one */
-    FORGET_NS = 1000000000,
-    SAMPLE_NS = 128000000, /* of the throughput */
-    FADE_SAMPLES = 64,     /* The best one halves in six seconds. */
+    TARGETS_PER_PERIOD = 64,  /* at least, because a common probe costs about one target */
+    LATENCIES_PER_PERIOD = 8, /* likewise for the probes of a window that stays late */
+    SHARED_NS = 1000000000,
+    FORGET_NS = 1000000000, /* without load, plus FORGET_LATENCIES */
+    FORGET_LATENCIES = 4,
 };
-#define PERIOD_NS_MIN (UINT64_C(1) << 31) /* between common probes */
+#define COMMON_PERIOD_NS_MIN (UINT64_C(1) << 31)
+#define LATE_PERIOD_NS_MIN (COMMON_PERIOD_NS_MIN / 2)
 
 void window_init(struct window *w, uint64_t initial)
 {
-    *w = (struct window){.initial = initial, .size = initial, .floor = initial};
+    *w = (struct window){.initial = initial};
+    window_size_reset(&w->size, initial, 0);
 }
 
-/* With group commit a write waits for the previous fsync and for its own, before any work counts. */
 uint64_t window_target_ns(const struct window *w)
 {
-    uint64_t slack_ns = (uint64_t)WINDOW_SLACK_NS / (w->shared_until_ns != 0 ? SHARED_PARTS : 1);
-
-    return MAX(w->base_ns + slack_ns, 2 * w->base_ns + MIN(w->base_ns, slack_ns));
-}
-
-static uint64_t full_floor(const struct window *w)
-{
-    return w->shared_until_ns != 0 ? w->initial / SHARED_PARTS + 1 : w->initial;
+    return window_latency_target_ns(
+        &w->latency, w->mode == WINDOW_SHARED ? WINDOW_SLACK_NS / SHARED_PARTS : WINDOW_SLACK_NS);
 }
 
 uint64_t window_limit(const struct window *w)
 {
-    return w->probe.number != 0 ? w->probe.limit : w->size;
+    return window_probe_runs(&w->probe) ? w->probe.limit : w->size.current;
+}
+
+static bool is_at_floor(const struct window *w)
+{
+    return w->size.current == w->size.floor;
+}
+
+static bool has_full_floor(const struct window *w)
+{
+    return w->size.floor == w->size.full_floor;
+}
+
+static void set_mode(struct window *w, enum window_mode mode)
+{
+    w->mode = mode;
+    window_size_set_full_floor(&w->size,
+                               mode == WINDOW_SHARED ? w->initial / SHARED_PARTS + 1 : w->initial);
 }
 
 static void remember(struct window *w, uint64_t now_ns)
 {
-    w->forget_at_ns = now_ns + FORGET_NS + 4 * w->latency_ns;
+    w->forget_at_ns = now_ns + FORGET_NS + FORGET_LATENCIES * w->latency.mean_ns;
 }
 
 /* The next load may be of another kind, and the disk or the leader may have changed. */
 static void forget(struct window *w, uint64_t now_ns)
 {
-    w->size = w->floor = full_floor(w);
-    w->base_ns = w->probed_ns = w->late_since_ns = 0;
-    w->is_blameless = false;
-    w->probe.number = 0;
-    w->used_max = w->served = w->best_served = 0;
-    w->served_since_ns = now_ns;
+    window_size_reset(&w->size, w->size.full_floor, now_ns);
+    window_latency_reset(&w->latency);
+    w->probe.mode = PROBE_IDLE;
+    w->is_late = w->is_size_cleared = false;
     remember(w, now_ns);
 }
 
-/* ---- probes ---- */
+/* ---- the result of a probe ---- */
 
-static void start_probe(struct window *w, uint64_t used, uint64_t now_ns)
+/* If each host took the queues of the other hosts for its base, the targets would raise each other
+ * without end. So only a common probe raises the base, and fully only if no size meets the target. */
+static enum base_rise rise_after(const struct window *w, enum probe_mode mode,
+                                 enum latency_cause cause)
 {
-    w->probe_count = w->probe_count % UINT32_MAX + 1;
-    w->probe = (struct window_probe){
-        .number = w->probe_count,
-        .began_ns = now_ns,
-        .limit = used / 8 + 1,
-        .least_ns = UINT64_MAX,
-        .used_before = used,
-        .latency_before_ns = w->latency_ns,
-    };
+    if (mode != PROBE_COMMON)
+        return BASE_RISE_NONE;
+    if (cause != CAUSE_OWN_REQUESTS && (is_at_floor(w) || w->count < FEW_REQUESTS))
+        return BASE_RISE_FULLY;
+    return BASE_RISE_PARTLY;
 }
 
-/* A sample may have waited for another client's fsync, so a higher one counts only in part. But if
- * the target is out of reach at any size, what two probes in a row have seen is taken. */
-static void update_base(struct window *w)
+static void fit_size_to_target(struct window *w)
 {
-    const struct window_probe *p = &w->probe;
+    uint64_t target_ns = window_target_ns(w);
+    uint64_t fitting = w->probe.used_before * target_ns / (w->probe.latency_before_ns + 1) + 1;
 
-    if (p->least_ns < w->base_ns)
-        w->base_ns = p->least_ns;
-    else if (p->is_common && w->is_blameless && (w->size == w->floor || w->count < FEW_REQUESTS))
-        w->base_ns = MAX(w->base_ns, MIN(p->least_ns, w->probed_ns));
-    else if (p->is_common)
-        w->base_ns += MIN(p->least_ns - w->base_ns, w->base_ns) / 8;
-    w->probed_ns = p->least_ns;
+    /* A pause of the host also lengthens the latency, but does not make the requests heavier. */
+    if (w->mode == WINDOW_EXCLUSIVE)
+        fitting = MAX(fitting, window_size_for_throughput(&w->size, target_ns));
+    if (fitting >= w->size.full_floor / FLOOR_TARGETS)
+        window_size_restore_floor(&w->size);
+    else if (w->probe.latency_before_ns > target_ns)
+        window_size_cut(&w->size, fitting);
 }
 
-static void restore_floor(struct window *w)
+/* Many requests took no longer than a few, so they are light. If the floor is low, a stall has misled
+ * an earlier probe. */
+static void undo_cut(struct window *w)
 {
-    w->floor = full_floor(w);
-    w->size = MAX(w->size, w->floor);
+    if (w->mode == WINDOW_SHARED && !is_at_floor(w))
+        return;
+    if (w->size.current < w->size.full_floor)
+        w->is_size_cleared = false; /* The larger size has not been probed. */
+    window_size_restore_floor(&w->size);
 }
 
 static void end_probe(struct window *w, uint64_t now_ns)
 {
-    struct window_probe *p = &w->probe;
-    uint64_t fitting; /* the size at which the latency would be the target */
+    enum probe_mode mode = w->probe.mode;
+    enum latency_cause cause = window_probe_end(&w->probe);
 
-    p->number = 0;
     /* The next requests find empty queues, which says nothing about the size. */
-    w->grows_from_ns = now_ns + w->base_ns / 2 + 1;
-    w->late_since_ns = 0;
-    w->is_blameless = p->timed == 0 || 3 * p->sum_ns >= p->timed * p->latency_before_ns;
-    if (p->timed > 0)
-        update_base(w);
-    fitting = p->used_before * window_target_ns(w) / (p->latency_before_ns + 1) + 1;
-    /* A pause of the host also lengthens the latency, but does not make the requests heavier. */
-    if (w->shared_until_ns == 0)
-        fitting = MAX(fitting, w->best_served * window_target_ns(w) / SAMPLE_NS);
-    if (w->is_blameless) {
-        /* Many requests took no longer than a few, so they are light: a stall has misled a probe. */
-        if (p->is_common && p->timed == FEW_REQUESTS &&
-            (w->shared_until_ns == 0 || w->size == w->floor) &&
-            4 * p->sum_ns >= 3 * p->timed * p->latency_before_ns) {
-            w->is_blameless = w->size >= full_floor(w); /* The larger size has not been probed. */
-            restore_floor(w);
-        }
-    } else if (fitting >= full_floor(w) / FLOOR_TARGETS) {
-        restore_floor(w);
-    } else if (p->latency_before_ns > window_target_ns(w)) {
-        w->size = MIN(w->size, fitting);
-        w->floor = MIN(w->floor, w->size / 4 + 1);
+    w->grows_from_ns = now_ns + w->latency.base_ns / 2 + 1;
+    w->is_late = false;
+    w->is_size_cleared = cause != CAUSE_OWN_REQUESTS;
+    if (w->probe.timed > 0)
+        window_latency_note_probe(&w->latency, w->probe.least_ns, rise_after(w, mode, cause));
+    switch (cause) {
+    case CAUSE_OWN_REQUESTS:
+        fit_size_to_target(w);
+        break;
+    case CAUSE_DISK_OR_LINK:
+        undo_cut(w);
+        break;
+    case CAUSE_OTHER_LOAD:
+        break;
     }
 }
 
-static void continue_probe(struct window *w, const struct window_result *r, uint64_t now_ns)
-{
-    struct window_probe *p = &w->probe;
+/* ---- when to probe ---- */
 
-    if (p->started == 0)
-        p->latency_before_ns = MAX(p->latency_before_ns, w->latency_ns);
-    if (r->probe != p->number)
-        return;
-    if (r->latency_ns != 0) {
-        p->timed++;
-        p->sum_ns += r->latency_ns;
-        p->least_ns = MIN(p->least_ns, r->latency_ns);
-    }
-    if (--p->pending == 0)
-        end_probe(w, now_ns);
+static void note_lateness(struct window *w, uint64_t now_ns)
+{
+    bool was_late = w->is_late;
+
+    w->is_late = w->latency.mean_ns > (has_full_floor(w) ? FLOOR_TARGETS : 1) * window_target_ns(w);
+    if (w->is_late && !was_late)
+        w->late_since_ns = now_ns;
 }
 
-/* Starts a probe if the wall clock has passed a multiple of the period since the request entered.
- * Periods are powers of two, so hosts with different ones still agree on many moments. */
-static bool probe_in_step(struct window *w, uint64_t period_ns, uint64_t period_ns_min,
-                          uint64_t used, uint64_t entered_ns, uint64_t now_ns)
+static uint64_t doubled_until(uint64_t period_ns, uint64_t least_ns)
 {
-    uint64_t moment_ns;
-
-    while (period_ns < period_ns_min)
+    while (period_ns < least_ns)
         period_ns *= 2;
-    moment_ns = now_ns - MIN((now_ns + w->wall_offset_ns) & (period_ns - 1), now_ns);
-    if (entered_ns > moment_ns || moment_ns <= w->probe.began_ns)
-        return false;
-    start_probe(w, used, now_ns);
-    /* A host with little in flight would otherwise time the queues of the others. */
-    w->probe.opens_ns = moment_ns + w->latency_ns * 7 / 8;
-    return true;
+    return period_ns;
+}
+
+static uint64_t common_period_ns(const struct window *w)
+{
+    uint64_t cost_ns = MAX(window_target_ns(w), MIN(w->latency.mean_ns, (uint64_t)SQUEEZED_NS_MAX));
+
+    return doubled_until(COMMON_PERIOD_NS_MIN, TARGETS_PER_PERIOD * cost_ns);
+}
+
+static uint64_t late_period_ns(const struct window *w)
+{
+    return doubled_until(LATE_PERIOD_NS_MIN, LATENCIES_PER_PERIOD * w->latency.mean_ns);
 }
 
 static void consider_probe(struct window *w, const struct window_result *r, uint64_t now_ns)
 {
     uint64_t entered_ns = now_ns - r->latency_ns;
-    uint64_t used = MAX(w->used + r->cost, r->others_wait ? w->size : 0);
-    /* Hosts share the latency, but a window that a slower disk has squeezed must not wait long. */
-    uint64_t cost_ns = MAX(window_target_ns(w), MIN(w->latency_ns, (uint64_t)SQUEEZED_NS_MAX));
+    struct window_probe_args args = {
+        .mode = PROBE_COMMON,
+        .used = MAX(w->used + r->cost, r->others_wait ? w->size.current : 0),
+        .latency_ns = w->latency.mean_ns,
+        .now_ns = now_ns,
+    };
 
-    if (w->latency_ns <= (w->floor == full_floor(w) ? FLOOR_TARGETS : 1) * window_target_ns(w))
-        w->late_since_ns = 0;
-    else if (w->late_since_ns == 0)
-        w->late_since_ns = now_ns;
-    if (!r->others_wait && (w->count <= FEW_REQUESTS || w->latency_ns <= WINDOW_SLACK_NS))
+    if (!r->others_wait && (w->count <= FEW_REQUESTS || w->latency.mean_ns <= WINDOW_SLACK_NS))
         return;
-    if (probe_in_step(w, PERIOD_NS_MIN, TARGETS_PER_PERIOD * cost_ns, used, entered_ns, now_ns)) {
-        w->probe.is_common = true;
+    if (window_probe_start_in_step(&w->probe, &args, common_period_ns(w), w->wall_offset_ns,
+                                   entered_ns))
         return;
-    }
-    /* One stall delays only what is in flight. */
-    if (w->size > w->floor || w->late_since_ns == 0 || entered_ns < w->late_since_ns)
+    /* One stall delays only the requests that were in flight when it began. */
+    if (!is_at_floor(w) || !w->is_late || entered_ns < w->late_since_ns)
         return;
-    if (!w->is_blameless)
-        start_probe(w, used, now_ns);
-    else if (w->floor ==
-             full_floor(w)) /* A flood at all members shows only if all probe at once. */
-        probe_in_step(w, PERIOD_NS_MIN / 2, 8 * w->latency_ns, used, entered_ns, now_ns);
+    args.mode = PROBE_LOCAL;
+    if (!w->is_size_cleared)
+        window_probe_start(&w->probe, &args);
+    else if (has_full_floor(w)) /* A flood at all members shows only if all probe at once. */
+        window_probe_start_in_step(&w->probe, &args, late_period_ns(w), w->wall_offset_ns,
+                                   entered_ns);
 }
 
 /* ---- requests ---- */
@@ -195,31 +196,26 @@ static void consider_probe(struct window *w, const struct window_result *r, uint
 void window_note_light_client(struct window *w, uint64_t now_ns)
 {
     /* A base that no probe has checked may include the flood's own queue. */
-    if (w->shared_until_ns == 0 && w->probed_ns == 0 && w->probe.number == 0 &&
-        w->base_ns > WINDOW_SLACK_NS)
-        start_probe(w, w->used, now_ns);
-    w->shared_until_ns = now_ns + FORGET_NS;
-    w->floor = MIN(w->floor, full_floor(w));
+    if (w->mode == WINDOW_EXCLUSIVE && w->latency.state == BASE_OBSERVED &&
+        w->latency.base_ns > WINDOW_SLACK_NS && !window_probe_runs(&w->probe))
+        window_probe_start(&w->probe, &(struct window_probe_args){PROBE_LOCAL, w->used,
+                                                                  w->latency.mean_ns, now_ns});
+    w->shared_until_ns = now_ns + SHARED_NS;
+    set_mode(w, WINDOW_SHARED);
 }
 
 bool window_has_room(struct window *w, uint64_t now_ns)
 {
-    if (w->shared_until_ns != 0 && now_ns >= w->shared_until_ns) {
-        bool was_full = w->floor == full_floor(w);
-
-        w->shared_until_ns = 0;
-        if (was_full)
-            restore_floor(w);
-    }
+    if (w->mode == WINDOW_SHARED && now_ns >= w->shared_until_ns)
+        set_mode(w, WINDOW_EXCLUSIVE);
     if (now_ns >= w->forget_at_ns)
         forget(w, now_ns);
-    if (w->probe.number != 0 &&
-        now_ns - w->probe.began_ns > 4 * w->probe.latency_before_ns + WINDOW_SLACK_NS)
-        end_probe(w, now_ns); /* A few slow requests must not keep the window narrow. */
+    if (window_probe_runs(&w->probe) && window_probe_is_overdue(&w->probe, WINDOW_SLACK_NS, now_ns))
+        end_probe(w, now_ns);
     if (now_ns >= w->lingers_until_ns)
         w->lingering = 0;
     if (w->used + w->lingering < window_limit(w) &&
-        (w->probe.number == 0 || now_ns >= w->probe.opens_ns))
+        (!window_probe_runs(&w->probe) || now_ns >= w->probe.opens_ns))
         return true;
     remember(w, now_ns);
     return false;
@@ -227,64 +223,44 @@ bool window_has_room(struct window *w, uint64_t now_ns)
 
 uint32_t window_enter(struct window *w, uint64_t cost)
 {
-    struct window_probe *p = &w->probe;
-
     assert(cost != 0);
     w->used += cost;
-    w->used_max = MAX(w->used_max, w->used);
+    w->size.used_max = MAX(w->size.used_max, w->used);
     w->count++;
-    if (p->number == 0 || p->timed > 0 || p->started == FEW_REQUESTS)
-        return 0;
-    p->started++;
-    p->pending++;
-    return p->number;
+    return window_probe_runs(&w->probe) ? window_probe_enter(&w->probe) : 0;
 }
 
 /* ---- responses ---- */
 
-static void note_latency(struct window *w, uint64_t latency_ns)
-{
-    w->latency_ns = w->base_ns == 0 ? latency_ns : (7 * w->latency_ns + latency_ns) / 8;
-    if (w->base_ns == 0 || (w->probed_ns == 0 && latency_ns < w->base_ns))
-        w->base_ns = latency_ns;
-    else if (w->latency_ns < w->base_ns / 2)
-        w->base_ns = w->latency_ns;
-}
-
-static void note_served(struct window *w, uint64_t cost, uint64_t now_ns)
-{
-    uint64_t elapsed_ns = now_ns - w->served_since_ns;
-
-    w->served += cost;
-    if (elapsed_ns < SAMPLE_NS)
-        return;
-    w->best_served -= w->best_served / FADE_SAMPLES;
-    w->best_served = MAX(w->best_served, w->served * SAMPLE_NS / elapsed_ns);
-    w->served = 0;
-    w->served_since_ns = now_ns;
-}
-
-/* Its own time is mostly work, for which a light client would wait again with each one in flight.
- * A longer base is mostly the disk's or the link's delay. */
+/* The time of a large request is mostly work, and a light client would wait for each one in flight. */
 static bool must_go_alone(const struct window *w, uint64_t cost)
 {
-    return w->shared_until_ns != 0 && cost > full_floor(w) && w->base_ns < 3 * WINDOW_SLACK_NS;
+    return w->mode == WINDOW_SHARED && cost > w->size.full_floor &&
+           w->latency.base_ns < WORK_BASE_SLACKS * WINDOW_SLACK_NS;
 }
 
-/* Over one round trip this multiplies the size by the ratio of the target to the latency. */
 static void resize(struct window *w, const struct window_result *r, uint64_t now_ns)
 {
-    uint64_t earned = MIN(r->cost * window_target_ns(w) / r->latency_ns, GROWTH_MAX * r->cost);
+    struct window_response response = {
+        .cost = r->cost,
+        .latency_ns = r->latency_ns,
+        .target_ns = window_target_ns(w),
+        .may_grow = r->others_wait && now_ns - r->latency_ns >= w->grows_from_ns,
+    };
 
-    if (must_go_alone(w, r->cost)) {
-        w->size = w->floor;
-    } else if (earned < r->cost) {
-        w->size -= MIN(r->cost - earned, w->size - w->floor);
-    } else if (r->others_wait && now_ns - r->latency_ns >= w->grows_from_ns &&
-               w->size / GROWTH_MAX < w->used_max) { /* They may wait for the processor instead. */
-        w->size += earned - r->cost;
-        w->floor = w->size >= full_floor(w) ? full_floor(w) : MAX(w->floor, w->size / 4);
+    if (must_go_alone(w, r->cost))
+        w->size.current = w->size.floor;
+    else
+        window_size_adjust(&w->size, &response);
+}
+
+static void linger(struct window *w, uint64_t cost, uint64_t now_ns)
+{
+    if (now_ns >= w->lingers_until_ns) {
+        w->lingering = 0;
+        w->lingers_until_ns = now_ns + window_target_ns(w);
     }
+    w->lingering += cost;
 }
 
 void window_leave(struct window *w, const struct window_result *r, uint64_t now_ns)
@@ -292,25 +268,23 @@ void window_leave(struct window *w, const struct window_result *r, uint64_t now_
     assert(r->cost <= w->used);
     w->used -= r->cost;
     w->count -= r->cost != 0;
-    if (r->lingers && now_ns >= w->lingers_until_ns) {
-        w->lingering = 0;
-        w->lingers_until_ns = now_ns + window_target_ns(w);
-    }
     if (r->lingers)
-        w->lingering += r->cost;
+        linger(w, r->cost, now_ns);
     if (w->count > FEW_REQUESTS)
         remember(w, now_ns);
     if (r->latency_ns != 0) {
-        note_latency(w, r->latency_ns);
-        note_served(w, r->cost, now_ns);
+        window_latency_note(&w->latency, r->latency_ns);
+        window_size_note_served(&w->size, r->cost, now_ns);
     }
-    if (w->probe.number != 0) {
-        continue_probe(w, r, now_ns);
-    } else if (!r->others_wait && MAX(r->latency_ns, w->latency_ns) <= WINDOW_SLACK_NS) {
-        w->late_since_ns = 0; /* the usual case */
+    if (window_probe_runs(&w->probe)) {
+        if (window_probe_leave(&w->probe, r->probe, r->latency_ns, w->latency.mean_ns))
+            end_probe(w, now_ns);
+    } else if (!r->others_wait && MAX(r->latency_ns, w->latency.mean_ns) <= WINDOW_SLACK_NS) {
+        w->is_late = false; /* the usual case */
     } else if (r->latency_ns != 0) {
         resize(w, r, now_ns);
+        note_lateness(w, now_ns);
         consider_probe(w, r, now_ns);
     }
-    assert(0 < w->floor && w->floor <= w->size);
+    assert(0 < w->size.floor && w->size.floor <= w->size.current);
 }

@@ -1,47 +1,43 @@
 /*
- * How much may be in flight: enough to keep the cluster busy, and so little that the queues behind
- * this process stay short. README.md gives the reasons for the rules.
+ * Decides how much may be in flight: enough to keep the cluster busy, and so little that the queues
+ * behind this process stay short. README.md gives the reasons for the rules.
  *
- * - The base is the latency without such queues, and the target is a little more.
- * - A response below the target widens a window for which requests wait. One above narrows it.
- * - A probe cuts what is in flight to an eighth, and times a few requests. Only a probe shows whether
- *   the latency is this window's own doing, so only a probe takes the window below its floor.
- * - The base rises only by the probes that all hosts make at the same moments of the wall clock.
+ * A window has three parts. window_latency.h estimates the latency that requests should have,
+ * window_size.h adjusts the size to it, and window_probe.h finds the cause of a high latency. This
+ * file counts what is in flight, decides when to probe, and acts on the cause that a probe finds.
  */
 #ifndef CONCLAVE_FLOW_WINDOW_H
 #define CONCLAVE_FLOW_WINDOW_H
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "lib/flow/admission/window_latency.h"
+#include "lib/flow/admission/window_probe.h"
+#include "lib/flow/admission/window_size.h"
 
 enum { WINDOW_SLACK_NS = 20000000 };
 
-struct window_probe {
-    uint32_t number; /* 0: none is in progress */
-    bool is_common;  /* all busy hosts make it */
-    unsigned int started, pending, timed;
-    uint64_t began_ns, opens_ns, limit, sum_ns, least_ns;
-    uint64_t used_before, latency_before_ns;
+enum window_mode {
+    WINDOW_EXCLUSIVE, /* No light client has been seen next to a flood lately. */
+    WINDOW_SHARED,    /* One has, so the slack and the floor are a quarter. */
 };
 
 struct window {
     uint64_t wall_offset_ns; /* the wall clock minus the caller's; the caller keeps it current */
-    uint64_t count;          /* of requests in flight */
-    uint64_t size, used;     /* in the unit of costs */
-    uint64_t latency_ns;     /* the recent mean */
+    uint64_t count, used;    /* the number and the cost of the requests in flight */
+    struct window_size size;
+    struct window_latency latency;
 
     /* The rest is private. */
-    uint64_t initial, floor;
-    uint64_t used_max; /* of this load */
-    uint64_t lingering, lingers_until_ns;
-    uint64_t base_ns, probed_ns; /* 0: not known; the latter is the result of the last probe */
-    uint64_t late_since_ns, grows_from_ns, forget_at_ns;
-    uint64_t served, served_since_ns;
-    uint64_t best_served;     /* in SAMPLE_NS; it fades */
-    uint64_t shared_until_ns; /* 0: no light client has been seen lately */
-    bool is_blameless;        /* the last probe did not lower the latency */
-    uint32_t probe_count;
     struct window_probe probe;
+    uint64_t initial;
+    enum window_mode mode;
+    uint64_t shared_until_ns;
+    bool is_late; /* The mean latency has been too high since late_since_ns. */
+    uint64_t late_since_ns;
+    bool is_size_cleared; /* The last probe found that this size does not cause the latency. */
+    uint64_t grows_from_ns, forget_at_ns;
+    uint64_t lingering, lingers_until_ns; /* see window_result.lingers */
 };
 
 /* What became of a request. */
