@@ -32,6 +32,13 @@ static bool is_word(const char *text, const char *allowed, size_t size)
     return strspn(text, ALPHANUMERIC) > 0 && len < size && strspn(text, allowed) == len;
 }
 
+enum trust_role trust_role_of(const char *name)
+{
+    enum trust_role role;
+
+    return trust_role_parse(name, &role) ? role : TRUST_UNKNOWN_ROLE;
+}
+
 bool trust_is_name(const char *name)
 {
     return is_word(name, ALPHANUMERIC "._-@", TRUST_NAME_BYTES);

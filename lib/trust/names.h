@@ -4,12 +4,14 @@
 
 #include <stdbool.h>
 
-enum trust_role { TRUST_MEMBER, TRUST_STANDBY, TRUST_PROXY, TRUST_CLIENT };
+enum trust_role { TRUST_MEMBER, TRUST_STANDBY, TRUST_PROXY, TRUST_CLIENT, TRUST_UNKNOWN_ROLE };
 
 enum { TRUST_NAME_BYTES = 65, TRUST_ADDRESS_BYTES = 254, TRUST_PORT = 2382 };
 
 const char *trust_role_name(enum trust_role role);
 bool trust_role_parse(const char *name, enum trust_role *ret);
+/* TRUST_UNKNOWN_ROLE, which has no name, for any other text. */
+enum trust_role trust_role_of(const char *name);
 
 /* Whether hosts of this role listen, and so need an address. */
 static inline bool trust_role_serves(enum trust_role role)

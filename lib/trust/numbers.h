@@ -7,11 +7,14 @@
 
 #define BOUNDED_MAX (INT64_C(1) << 40) /* as seconds, 35,000 years */
 
+static inline int64_t bounded(int64_t number)
+{
+    return number > BOUNDED_MAX ? BOUNDED_MAX : number < -BOUNDED_MAX ? -BOUNDED_MAX : number;
+}
+
 static inline int64_t bounded_value(const json_t *value)
 {
-    int64_t number = json_integer_value(value);
-
-    return number > BOUNDED_MAX ? BOUNDED_MAX : number < -BOUNDED_MAX ? -BOUNDED_MAX : number;
+    return bounded(json_integer_value(value));
 }
 
 static inline int64_t bounded_field(const json_t *object, const char *name)

@@ -18,12 +18,12 @@ json_t *registry_table(const json_t *registry, const char *table)
 
 json_t *registry_get(const json_t *registry, const char *table, const char *id)
 {
-    return json_object_get(registry_table(registry, table), id);
+    return id != NULL ? json_object_get(registry_table(registry, table), id) : NULL;
 }
 
 json_t *registry_setting(const json_t *registry, const char *name)
 {
-    return json_object_get(registry_get(registry, "settings", name), "value");
+    return json_object_get(registry_get(registry, TABLE_SETTINGS, name), "value");
 }
 
 static json_t *make_table(json_t *registry, const char *table)
@@ -65,7 +65,17 @@ void registry_put(json_t *registry, const char *table, const char *id, json_t *r
 
 void registry_set(json_t *registry, const char *name, json_t *value, int64_t now)
 {
-    registry_put(registry, "settings", name, json_pack("{so}", "value", value), now);
+    registry_put(registry, TABLE_SETTINGS, name, json_pack("{so}", "value", value), now);
+}
+
+json_t *registry_copy_table(const json_t *registry, const char *table)
+{
+    return json_pack("{so*}", table, json_deep_copy(registry_table(registry, table)));
+}
+
+json_t *registry_copy_record(const json_t *registry, const char *table, const char *id)
+{
+    return json_pack("{s{so*}}", table, id, json_deep_copy(registry_get(registry, table, id)));
 }
 
 static char *canonical(const json_t *value)
@@ -114,17 +124,15 @@ void registry_merge(json_t *registry, json_t *other)
 
 const char *registry_signer(const json_t *registry)
 {
-    const char *id, *best = NULL;
+    const char *best = NULL;
     int64_t highest = 0;
-    json_t *authority;
 
-    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
+    FOR_EACH_CA(authority, registry) {
         /* After concurrent rotations, hosts may trust only the one that was finished. */
-        int64_t rank =
-            2 * bounded_field(authority, "generation") + field_flag(authority, "settled");
+        int64_t rank = 2 * bounded(authority.generation) + authority.is_settled;
 
-        if (best == NULL || rank > highest || (rank == highest && strcmp(id, best) > 0)) {
-            best = id;
+        if (best == NULL || rank > highest || (rank == highest && strcmp(authority.id, best) > 0)) {
+            best = authority.id;
             highest = rank;
         }
     }
@@ -133,29 +141,26 @@ const char *registry_signer(const json_t *registry)
 
 bool registry_trusts(const json_t *registry, const char *authority)
 {
-    const json_t *record = registry_get(registry, "authorities", authority);
-
-    return record != NULL && !field_flag(record, "retired");
+    return registry_ca(registry, authority).is_trusted;
 }
 
-static bool is_obsolete(const json_t *registry, const char *table, const char *id,
-                        const json_t *record, int64_t now)
+static bool is_obsolete(const json_t *registry, const char *table, const char *id, int64_t now)
 {
     const char *signer = registry_signer(registry);
 
-    if (strcmp(table, "keys") == 0)
+    if (strcmp(table, TABLE_CA_KEYS) == 0)
         return signer != NULL && strcmp(id, signer) != 0 && !registry_trusts(registry, id);
-    if (strcmp(table, "links") == 0)
-        return !registry_trusts(registry, field_text(record, "from")) ||
-               !registry_trusts(registry, field_text(record, "to"));
-    if (strcmp(table, "tokens") == 0)
-        return bounded_field(record, "expires") + TOKEN_KEEP_S < now;
-    return registry_get(registry, "tokens", field_text(record, "token")) == NULL;
+    if (strcmp(table, TABLE_LINKS) == 0)
+        return !registry_trusts(registry, registry_link(registry, id).from) ||
+               !registry_trusts(registry, registry_link(registry, id).to);
+    if (strcmp(table, TABLE_TOKENS) == 0)
+        return bounded(registry_token(registry, id).expires) + TOKEN_KEEP_S < now;
+    return !registry_token(registry, registry_claim(registry, id).token).exists;
 }
 
 void registry_prune(json_t *registry, int64_t now)
 {
-    static const char *const pruned[] = {"keys", "links", "tokens", "claims"};
+    static const char *const pruned[] = {TABLE_CA_KEYS, TABLE_LINKS, TABLE_TOKENS, TABLE_CLAIMS};
     const char *id;
     json_t *record;
     void *next;
@@ -164,18 +169,17 @@ void registry_prune(json_t *registry, int64_t now)
         json_t *table = registry_table(registry, pruned[i]);
 
         json_object_foreach_safe(table, next, id, record) {
-            if (is_obsolete(registry, pruned[i], id, record, now))
+            if (is_obsolete(registry, pruned[i], id, now))
                 json_object_del(table, id);
         }
         /* No merge makes an empty table, so copies would differ by it. */
         if (json_object_size(table) == 0)
             json_object_del(registry, pruned[i]);
     }
-    json_object_foreach(registry_table(registry, "hosts"), id, record) {
-        if (field_flag(registry_get(registry, "hosts", field_text(record, "owner")), "removed") ||
-            field_flag(registry_get(registry, "hosts", field_text(record, "predecessor")),
-                       "revoked"))
-            registry_mark(record, "removed");
+    FOR_EACH_HOST(host, registry) {
+        if (registry_host(registry, host.owner).is_removed ||
+            registry_host(registry, host.predecessor).is_revoked)
+            host_mark_removed(host);
     }
 }
 
@@ -210,27 +214,26 @@ bool registry_is_proxy_key(const json_t *host)
 
 json_t *registry_keys_of(const json_t *registry, const char *id)
 {
-    json_t *keys = json_pack("[s]", id), *host;
-    const char *other;
+    json_t *keys = json_pack("[s]", id);
 
-    json_object_foreach(registry_table(registry, "hosts"), other, host) {
-        if (field_is(host, "owner", id))
-            json_array_append_new(keys, json_string(other));
+    FOR_EACH_HOST(host, registry) {
+        if (strcmp(host.owner, id) == 0)
+            json_array_append_new(keys, json_string(host.id));
     }
     return keys;
 }
 
 bool registry_takes_proxy_key(const json_t *registry, const char *owner, const char *public_key)
 {
-    const json_t *host = registry_get(registry, "hosts", owner);
+    struct host_record host = registry_host(registry, owner);
     json_auto_t *keys = NULL;
     char id[PKI_ID_BYTES];
 
-    if (*public_key == '\0' || !registry_is_live(host) || field_is(host, "address", ""))
+    if (*public_key == '\0' || !host.is_live || *host.address == '\0')
         return false;
     keys = registry_keys_of(registry, owner);
     return json_array_size(keys) == 1 && pki_key_id(public_key, id) && pki_is_strong(public_key) &&
-           registry_get(registry, "hosts", id) == NULL;
+           !registry_host(registry, id).exists;
 }
 
 /* To release 0.2.0 the record is a client that is leaving and has no valid name: it gives the key
@@ -238,30 +241,32 @@ bool registry_takes_proxy_key(const json_t *registry, const char *owner, const c
 bool registry_add_proxy_key(json_t *registry, const char *owner, const char *public_key,
                             int64_t now)
 {
+    CLEANUP(freep) char *name = NULL;
     char id[PKI_ID_BYTES];
 
     if (!registry_takes_proxy_key(registry, owner, public_key))
         return false;
     pki_key_id(public_key, id);
-    registry_put(registry, "hosts", id,
-                 json_pack("{so ss ss ss ss sI sI}", "name",
-                           json_sprintf("%s/proxy",
-                                        field_text(registry_get(registry, "hosts", owner), "name")),
-                           "role", "client", "address", "", "public_key", public_key, "owner",
-                           owner, "created", (json_int_t)now, "leaves", (json_int_t)INT64_MAX),
-                 now);
+    name = xasprintf("%s/proxy", registry_host(registry, owner).name);
+    registry_add_host(registry,
+                      &(struct new_host){.id = id,
+                                         .name = name,
+                                         .role = TRUST_CLIENT,
+                                         .address = "",
+                                         .public_key = public_key,
+                                         .owner = owner,
+                                         .leaves = INT64_MAX},
+                      now);
     return true;
 }
 
 json_t *registry_unsettled_proxy_keys(const json_t *registry)
 {
-    json_t *keys = json_array(), *host;
-    const char *id;
+    json_t *keys = json_array();
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (registry_is_proxy_key(host) && !field_flag(host, "settled") &&
-            !field_flag(host, "removed"))
-            json_array_append_new(keys, json_string(id));
+    FOR_EACH_HOST(host, registry) {
+        if (host.is_proxy_key && !host.is_settled && !host.is_removed)
+            json_array_append_new(keys, json_string(host.id));
     }
     return keys;
 }
@@ -272,16 +277,13 @@ void registry_settle_proxy_keys(json_t *registry, const json_t *keys)
     size_t i;
 
     json_array_foreach(keys, i, key)
-        registry_mark(registry_get(registry, "hosts", json_string_value(key)), "settled");
+        host_mark_settled(registry_host(registry, json_string_value(key)));
 }
 
 bool registry_is_absent(const json_t *registry, const char *id)
 {
-    const char *name;
-    json_t *absence;
-
-    json_object_foreach(registry_table(registry, "absences"), name, absence) {
-        if (field_is(absence, "host", id) && !field_flag(absence, "settled"))
+    FOR_EACH_ABSENCE(absence, registry) {
+        if (strcmp(absence.host, id) == 0 && !absence.is_settled)
             return true;
     }
     return false;
@@ -289,12 +291,11 @@ bool registry_is_absent(const json_t *registry, const char *id)
 
 json_t *registry_revoked_keys(const json_t *registry)
 {
-    json_t *keys = json_array(), *host;
-    const char *id;
+    json_t *keys = json_array();
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (field_flag(host, "removed"))
-            json_array_append_new(keys, json_string(id));
+    FOR_EACH_HOST(host, registry) {
+        if (host.is_removed)
+            json_array_append_new(keys, json_string(host.id));
     }
     return keys;
 }
@@ -309,22 +310,19 @@ size_t registry_count_revoked(const json_t *registry)
 json_t *registry_declare_lost(json_t *registry, const char *spared, const json_t *expelled,
                               int64_t now)
 {
-    json_t *names = json_array(), *host;
-    const char *id;
+    json_t *names = json_array();
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        bool is_member = !field_flag(host, "dismissed") &&
-                         (field_flag(host, "keeper") || field_is(host, "role", "member"));
+    FOR_EACH_HOST(host, registry) {
+        bool is_member = !host.is_dismissed && (host.was_appointed || host.role == TRUST_MEMBER);
         /* It may have become a member without this copy's knowledge, or have kept the CA key. */
-        bool is_expelled =
-            !field_is(host, "address", "") && list_has_text(expelled, field_text(host, "name"));
+        bool is_expelled = *host.address != '\0' && list_has_text(expelled, host.name);
 
-        if (field_flag(host, "removed") || strcmp(id, spared) == 0 || !(is_member || is_expelled))
+        if (host.is_removed || strcmp(host.id, spared) == 0 || !(is_member || is_expelled))
             continue;
-        json_array_append_new(names, json_string(field_text(host, "name")));
-        registry_mark(host, "removed");
-        if (field_flag(host, "keeper") || !is_member)
-            registry_put(registry, "lost", id, json_object(), now);
+        json_array_append_new(names, json_string(host.name));
+        host_mark_removed(host);
+        if (host.was_appointed || !is_member)
+            registry_add_event(registry, TABLE_LOST, host.id, now);
     }
     return names;
 }

@@ -2,33 +2,9 @@
  * The registry: the hosts, tokens and authorities of a cluster, with the CA key. Every member has a
  * copy, and copies converge by registry_merge in any order. trustd decides which copies are merged.
  *
- * It is a JSON object of tables, and a table is an object of records:
- *   hosts        key ID: name, role, address, public_key, created; keeper, removed, leaves;
- *                dismissed, dismissals; owner, for the key of a member's or standby's local proxy;
- *                predecessor, for a new proxy's key; revoked, if the host is gone, not only this key;
- *                former_key, which a member or standby had as an application host
- *   reports      key ID: the authority and expiry of the certificate in use, and when it was seen
- *   earlier      key ID: the report of a client before its key was certified by a newer authority
- *   certificates KEY ID:AUTHORITY: key, authority, anchor, issued and expires of a client's
- *                longest-lived certificate from that authority
- *   tokens       ID: role, hash or limited_hash, uses, created, expires, authority, by; revoked
- *   claims       random ID: token, key and by, for one use of a limited token; settled, revoked
- *   replacers    key ID of a joining host that has begun to remove another: token
- *   absences     random ID: host, a keeper that has missed a removal, and former_keepers; settled
- *   seats        key ID of a keeper or a joining host: member, its ID in Raft, and learner;
- *                keeps_key_until; rejoins, if it may be added again; revoke_at
- *   authorities  key ID: generation, certificate, parent, cross, excludes, lost, departures;
- *                retired, settled
- *   keys         key ID: the private key, for trusted authorities only
- *   links        FROM:TO: from, to, and cross, the certificate of one authority that another has signed
- *   lost         key ID of a member that a rescue or restore has declared lost
- *   removals     key ID of a keeper that was removed; the version says when
- *   splits       key ID of a member that has declared the others lost although they had a quorum;
- *                if it is not in `hosts`, the generation of the CA whose key it has proved to have
- *   origins      ID of a cluster from whose off-host backups this registry was restored
- *   settings     name: value
- * A *keeper* is a host that has been given the registry, and has not been dismissed since for being
- * no member. Client certificates are in `hosts` too.
+ * It is a JSON object of tables, and a table is an object of records. records.h describes each kind of
+ * record, and has the typed views through which they are read and changed. A *CA host* is a host that has
+ * been given the registry, and has not been dismissed since for being no member.
  *
  * Nothing here blocks or reads a clock.
  */
@@ -38,8 +14,9 @@
 #include "lib/trust/error.h"
 #include "lib/util/text/json_fields.h"
 #include "lib/trust/pki.h"
+#include "lib/trust/records.h"
 
-/* All borrowed, and NULL if missing. */
+/* The untyped level, on which records.h is built. All borrowed, and NULL if missing. */
 json_t *registry_table(const json_t *registry, const char *table);
 json_t *registry_get(const json_t *registry, const char *table, const char *id);
 json_t *registry_setting(const json_t *registry, const char *name);
@@ -49,6 +26,10 @@ void registry_put(json_t *registry, const char *table, const char *id, json_t *r
 void registry_set(json_t *registry, const char *name, json_t *value, int64_t now);
 /* Sets one of the flags that no merge clears: keeper, removed, revoked, retired, settled. */
 void registry_mark(json_t *record, const char *flag);
+
+/* A new registry that has only a copy of one table, or of one record of it. */
+json_t *registry_copy_table(const json_t *registry, const char *table);
+json_t *registry_copy_record(const json_t *registry, const char *table, const char *id);
 
 /* Of two records the one with the higher version stays, with the flags of both. */
 void registry_merge(json_t *registry, json_t *other);
