@@ -1,12 +1,9 @@
 /*
  * What a keeper does when another says that it is no member, and how both sides notice a split.
  *
- * After a rescue or restore, one host revokes all other members, and may be wrong about their loss. So
- * a keeper gives way only if it has no quorum to lose: those that still accept it are no majority, and
- * Raft does not confirm its membership. If the silent ones could make or complete a quorum, the member
- * must have run without one for DOUBT_MS. Otherwise it stays and reports the split. Once Raft has
- * contradicted such a host, the registry's table `splits` has it, and it is never believed, not even
- * during a later outage.
+ * split_decision.c decides whether this host gives up the CA key. If it keeps the key, it reports the
+ * split. Once Raft has contradicted a host that declared the others lost, the registry's table `splits`
+ * has that host, and it is never believed again, not even during a later outage.
  *
  * Without a quorum, the word may be that of a host whose removal this one has missed. So the files are
  * only set aside, and are taken back once a keeper accepts this host and has removed the informant.
@@ -22,9 +19,10 @@
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange_internal.h"
+#include "trustd/split_decision.h"
 
 enum { ASK_MS = 2000 };
-enum { WATCH_MS = SPLIT_NOTICE_MS / 3, WATCH_SPLIT_MS = 1000, DOUBT_MS = 30000 };
+enum { WATCH_MS = SPLIT_NOTICE_MS / 3, WATCH_SPLIT_MS = 1000 };
 
 static const json_t *host_of(const struct trustd *t, const char *id)
 {
@@ -123,54 +121,74 @@ static bool is_contradicted(const struct exchange *x, const struct trustd *t, co
     return registry_get(t->registry, "splits", id) != NULL;
 }
 
-/* One failed read may be an election, or a member that is starting. */
-static bool has_long_lacked_quorum(struct trustd *t, bool lacks_it)
+/* Starts or stops the timer, and returns its time. */
+static uint64_t time_lack_of_quorum(const struct exchange *x, struct trustd *t, bool is_confirmed)
 {
-    if (!lacks_it || !t->has_member)
-        t->doubted_ms = 0;
-    else if (t->doubted_ms == 0)
-        t->doubted_ms = clock_monotonic_ms();
-    return t->doubted_ms != 0 && clock_monotonic_ms() >= t->doubted_ms + DOUBT_MS;
+    bool is_disputed = false;
+
+    for (size_t i = 0; i < x->count; i++)
+        is_disputed |= has_taken_over(t, &x->visits[i]) || has_new_dismissal(t, &x->visits[i]);
+    if (!is_disputed || is_confirmed || !t->has_member)
+        t->no_quorum_since_ms = 0;
+    else if (t->no_quorum_since_ms == 0)
+        t->no_quorum_since_ms = clock_monotonic_ms();
+    return t->no_quorum_since_ms != 0 ? clock_monotonic_ms() - t->no_quorum_since_ms : 0;
+}
+
+/* A host that has missed a removal may have its refusal from the removed hosts. */
+static bool refuses_credibly(const struct exchange *x, const struct trustd *t,
+                             const struct visit *v)
+{
+    return refuses(t, v) && !registry_is_absent(t->registry, v->id) &&
+           !exchange_is_disowned(x, t, v) && !is_contradicted(x, t, v->id);
+}
+
+/* Adds what the exchange shows to `facts`. Returns the informant, or NULL. A host that reports an
+ * ordinary removal is preferred to one that took over. */
+static const struct visit *collect_facts(const struct exchange *x, const struct trustd *t,
+                                         struct split_facts *facts)
+{
+    const struct visit *informant = NULL;
+
+    for (size_t i = 0; i < x->count; i++) {
+        const struct visit *v = &x->visits[i];
+
+        if (!refuses_credibly(x, t, v))
+            continue;
+        if (informant == NULL || !has_taken_over(t, v))
+            informant = v;
+        facts->refusing += cluster_counts(t, v->id);
+    }
+    facts->has_informant = informant != NULL;
+    facts->informant_took_over = informant != NULL && has_taken_over(t, informant);
+    facts->is_voter = cluster_counts(t, t->self.key_id);
+    facts->accepting = exchange_count_heard(x, t);
+    facts->voters = cluster_count_voters(t);
+    return informant;
 }
 
 void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
                          bool is_confirmed)
 {
-    const struct visit *informant = NULL;
-    bool is_doubted = false, has_quorum, is_certain;
-    size_t heard, voters, refusals = 0;
+    struct split_facts facts = {.is_taking_over = takes_over,
+                                .is_confirmed = is_confirmed,
+                                .no_quorum_ms = time_lack_of_quorum(x, t, is_confirmed)};
+    const struct visit *informant = collect_facts(x, t, &facts);
+    bool has_quorum = facts.is_confirmed && facts.is_voter;
 
-    for (size_t i = 0; i < x->count; i++)
-        is_doubted |= has_taken_over(t, &x->visits[i]) || has_new_dismissal(t, &x->visits[i]);
-    has_quorum = is_confirmed && cluster_counts(t, t->self.key_id);
+    if (split_gives_up_key(split_decide(&facts))) {
+        assert(!has_quorum);
+        give_way(t, informant);
+    }
     for (size_t i = 0; i < x->count; i++) {
         const struct visit *v = &x->visits[i];
 
         if (v->error.code == TRUST_OK)
             json_object_del(t->rivals, v->id);
-        /* One that has missed a removal may have this from the removed hosts. */
-        if (refuses(t, v) && !registry_is_absent(t->registry, v->id) &&
-            !exchange_is_disowned(x, t, v) && !is_contradicted(x, t, v->id)) {
-            if (informant == NULL || !has_taken_over(t, v))
-                informant = v;
-            refusals += cluster_counts(t, v->id);
-        }
+        /* An only member may be in the middle of a rescue of its own. */
+        if (has_taken_over(t, v) && !exchange_is_disowned(x, t, v))
+            note_rival(t, v, has_quorum && facts.voters > 1);
     }
-    heard = exchange_count_heard(x, t);
-    voters = cluster_count_voters(t);
-    is_certain =
-        has_long_lacked_quorum(t, is_doubted && !is_confirmed) || 2 * refusals >= voters ||
-        (informant != NULL && !has_taken_over(t, informant) && 2 * (heard + refusals) >= voters);
-    if (informant != NULL && (takes_over || (is_confirmed && !has_quorum) ||
-                              (!has_quorum && is_certain &&
-                               (2 * heard <= voters || !cluster_counts(t, t->self.key_id))))) {
-        assert(!has_quorum); /* During a takeover, the caller counts no confirmation by Raft. */
-        give_way(t, informant);
-    }
-    for (size_t i = 0; i < x->count; i++)
-        if (has_taken_over(t, &x->visits[i]) && !exchange_is_disowned(x, t, &x->visits[i]))
-            /* An only member may be in the middle of a rescue of its own. */
-            note_rival(t, &x->visits[i], has_quorum && voters > 1);
 }
 
 void split_take_notice(struct trustd *t, struct request *r)

@@ -59,8 +59,8 @@ struct trustd {
     json_t *notices;   /* when (ms) such a keeper last called to say so */
     json_t *survivors; /* members that were declared lost here, and go on */
     uint64_t watched_ms;
-    uint64_t doubted_ms; /* since when its member has run beside a rival without a quorum; 0: not */
-    bool is_watching;    /* a member that was declared lost has responded */
+    uint64_t no_quorum_since_ms; /* see no_quorum_ms in split_decision.h; 0: the timer is stopped */
+    bool is_watching;            /* a member that was declared lost has responded */
 
     struct {
         char digest[PKI_ID_BYTES]; /* "": the request has succeeded */
