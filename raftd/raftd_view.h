@@ -1,4 +1,4 @@
-/* This member's own view of the cluster, for /conclave/view (gatewayd/status/README.md). It needs no quorum. */
+/* This member's own view of the cluster, for /conclave/view (docs/reference/status-api.md). It needs no quorum. */
 #ifndef CONCLAVE_RAFTD_VIEW_H
 #define CONCLAVE_RAFTD_VIEW_H
 

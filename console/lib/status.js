@@ -1,4 +1,4 @@
-// The cluster's status as /conclave/status reports it (gatewayd/status/README.md), and the cells that show a member.
+// The cluster's status as /conclave/status reports it (docs/reference/status-api.md), and the cells that show a member.
 import {ApiError, call, get} from './api.js';
 import {showName} from './bytes.js';
 import {badge, h, meter} from './dom.js';

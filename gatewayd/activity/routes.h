@@ -1,4 +1,4 @@
-/* GET /conclave/activity and /conclave/space (gatewayd/status/README.md). The caller's role has been checked. */
+/* GET /conclave/activity and /conclave/space (docs/reference/status-api.md). The caller's role has been checked. */
 #ifndef CONCLAVE_GATEWAYD_ACTIVITY_ROUTES_H
 #define CONCLAVE_GATEWAYD_ACTIVITY_ROUTES_H
 

@@ -1,5 +1,5 @@
 /*
- * The object of /conclave/status (gatewayd/status/README.md), concluded from what each member has sent over the
+ * The object of /conclave/status (docs/reference/status-api.md), concluded from what each member has sent over the
  * peer connections: its view, and the lines of its /metrics that the survey and the checkup read.
  */
 #ifndef CONCLAVE_SURVEY_BRIEFS_H

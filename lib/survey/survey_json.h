@@ -1,4 +1,4 @@
-/* A survey as the JSON object that gatewayd/status/README.md describes. No program reads it back. */
+/* A survey as the JSON object that docs/reference/status-api.md describes. No program reads it back. */
 #ifndef CONCLAVE_SURVEY_SURVEY_JSON_H
 #define CONCLAVE_SURVEY_SURVEY_JSON_H
 

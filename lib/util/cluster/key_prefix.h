@@ -1,4 +1,4 @@
-/* Groups keys by prefix for statistics, and writes such names as text. gatewayd/status/README.md has the rule. */
+/* Groups keys by prefix for statistics, and writes such names as text. docs/reference/status-api.md has the rule. */
 #ifndef CONCLAVE_UTIL_KEY_PREFIX_H
 #define CONCLAVE_UTIL_KEY_PREFIX_H
 
