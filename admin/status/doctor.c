@@ -230,54 +230,101 @@ static void check_own_disk(struct checkup *d)
                 cause_advice(CAUSE_DISK_FULL);
 }
 
-static const struct check checks_of_failed_host[] = {{"this-host", .run = check_this_host}, {0}};
+static const struct check checks_of_failed_host[] = {
+    /* Fails if this host cannot take part in the cluster, for example because it was removed or its
+     * configuration is unusable. The doctor then does not check the cluster, because it would blame
+     * the members for this host's problem. */
+    {"this-host", .run = check_this_host},
+    {0},
+};
 
 /* These come first, because they can be the cause of the other failures. */
 static const struct check checks_of_causes[] = {
+    /* Fails if writes are paused because the cluster is [going back to
+     * etcd](../migration.md#going-back), or if the other members have gone back without this host.
+     */
     {"way-back", .run = check_way_back,
      .advice = "Settle this first: it can be the cause of the other failures."},
+    /* Fails if this host's member has stopped because its [Raft log has
+     * forked](../repair.md#a-forked-log). */
     {"data", .run = check_fork,
      .advice = "Decide which side has the right data before you change anything (docs/repair.md)."},
+    /* Warns if this host has followed a [rescue](../managed-clusters.md#after-a-split), but the
+     * former members still have a quorum and have removed the rescued member. It fails if the host
+     * cannot tell which side is right, and therefore [serves
+     * neither](../proxies.md#a-proxy-serves-one-cluster). */
     {"former-side", .run = check_former_members, .advice = TRUST_CONFLICT_ADVICE},
+    /* Fails if the disk of this host's `data-dir` or `wal-dir` is full. This finds a member that
+     * cannot start for lack of space, and therefore has no metrics. */
     {"disk-space", .run = check_own_disk},
+    /* Warns if a clone of a host is running. It also warns if the address of a host differs from
+     * the address in its certificate, in its configuration file or in the member list. */
     {"addresses", .run = check_addresses,
      .advice = "docs/managed-clusters.md explains clones and address changes."},
     {0},
 };
 
-#define ADVICE_CONFIG "Correct /etc/conclave/conclave.yml; it counts from the next start."
+#define ADVICE_CONFIG                                                                              \
+    "Correct /etc/conclave/conclave.yml; the change takes effect at the next start."
 #define POD_CONFIG                                                                                  \
     "The leader changes the members to match the Helm value replicas. If this lasts, see " POD_LOGS \
     ", also of the leader."
 
 static const struct check checks_of_host[] = {
+    /* Warns if this host is a member and cannot connect to the peer port of another member. The
+     * metrics do not show a blocked peer port, because its member still takes part over the
+     * connections that it opens itself. */
     {"members", .run_each = check_peer_port},
+    /* Warns if other hosts can use this host's proxy with neither a certificate nor a login. */
     {"open", .run = check_open_proxy, .advice = ADVICE_OPEN},
+    /* Warns if `force-new-cluster` is still set, or if the sandbox of the systemd unit makes the
+     * data directory or the WAL directory read-only. */
     {"config", .run = check_file, .advice = ADVICE_CONFIG,
      .pod_advice = "Correct the Helm values."},
+    /* Warns if the configuration file disagrees with the cluster about the members, or if this host
+     * would bootstrap a second cluster after losing its data. A file from `conclave setup` must
+     * list exactly the members. The list in a file with `cluster.role` may be outdated. */
     {"config", .run = check_file_with_cluster, .advice = ADVICE_CONFIG, .pod_advice = POD_CONFIG},
+    /* Warns if this host's member is down and its data directory is missing or empty. This happens
+     * when the data disk is not mounted. */
     {"data", .run = check_data,
      .advice =
          "If its disk is not mounted, mount it. Only if the data is lost, replace this member (docs/operations.md); with managed certificates, see --replace in conclave join --help."},
+    /* Warns if a setting in the member's configuration file has changed and takes effect only after
+     * a restart. The check needs the packaged `conclave.service`. It covers neither environment
+     * variables nor the local proxy. */
     {"restart", .run = check_restart,
      .advice =
-         "Restart the member when the cluster can spare it (docs/packages.md), or undo the change."},
+         "Restart the member while all other members are up (docs/packages.md), or undo the change."},
+    /* Warns if `conclave adopt` or `conclave secure` was started on this host and has not finished.
+     */
     {"unfinished", .run = check_unfinished,
      .advice =
-         "If that names a command of Conclave, repeat it: it continues, or says what is left to do."},
+         "If the warning names a command of Conclave, run that command again. It resumes, or says what is left to do."},
+    /* Warns if this host's proxy does not respond, or has no member that it can use. */
     {"proxy", .run = check_proxy,
      .advice =
          "See `systemctl status conclave-proxy`. If that names another cluster or incarnation, and this host is to serve that one, stop the proxy, delete /var/lib/conclave_proxy/proxy/cluster, and start it again (docs/proxies.md)."},
+    /* Warns if this host's managed certificate cannot be renewed: `conclave-trust` does not run,
+     * its disk is full, or its requests to the cluster's CA fail. */
     {"renewal", .run = check_renewal,
      .advice =
-         "See `systemctl status conclave-trust` here and on the members. An application host or standby that stays with a rescue that was given up has to join again (docs/managed-clusters.md)."},
+         "See `systemctl status conclave-trust` here and on the members. If an application host or standby has followed a rescue that you later abandoned, join that host again (docs/managed-clusters.md)."},
+    /* Warns if a member runs, but its trust port (2382) does not respond. Joins, renewals and
+     * revocations need that port. */
     {"trust-port", check_trust_port,
      .advice =
          "Open that port in the firewall, in both directions, and see `systemctl status conclave-trust` there."},
+    /* Warns if the [removal of a member is incomplete](../managed-clusters.md#incomplete-removals).
+     * The warning names the hosts and clients that still trust the removed member. It does so even
+     * after `conclave ca rotate --finish` has cut them off from the cluster. */
     {"removal", .run = check_removal},
+    /* Warns if a rotation of the CA has begun and has not finished. */
     {"ca-rotation", .run = check_rotation,
      .advice =
-         "Start the hosts that it waits for, and issue those clients' certificates again on a member (docs/managed-clusters.md). A host that runs may have followed the other side of a split, and has to join again."},
+         "Start the hosts that the rotation waits for, and issue new certificates for the named clients on a member (docs/managed-clusters.md). A named host that is already running may have followed the other side of a split, and has to join again."},
+    /* Warns if a standby that has joined is not in contact with the members, or if a former member
+     * still has the CA key. */
     {"hosts", .run = check_hosts,
      .advice =
          "Start a standby that is off. For a host that should have no part in the cluster, run `conclave remove NAME` on a member."},

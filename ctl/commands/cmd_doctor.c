@@ -31,8 +31,9 @@ static void check_own_certificate(struct checkup *d)
 }
 
 static const struct check checks_of_client[] = {
+    /* Fails if the client certificate that you pass with `--cert` has expired. */
     {"certificates", .run = check_own_certificate,
-     .advice = "Renew the certificate or its authority; no restart is needed."},
+     .advice = "Renew the certificate or its CA; no restart is needed."},
     {0},
 };
 

@@ -1,7 +1,7 @@
 /*
  * The names of all limits that a client can reach. Whoever refuses or ends something because of a
- * limit calls limit_hit, which counts the event and logs it. A new limit is a constant here, a row
- * in limits.c and a row in docs/limits.md.
+ * limit calls limit_hit, which counts the event and logs it. A new limit is a constant here and
+ * a row in limits.c.
  *
  * The counters belong to the process, as the log does. Loop thread only.
  */

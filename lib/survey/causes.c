@@ -3,43 +3,65 @@
 
 const char *cause_advice(enum cause cause)
 {
+    /* The comment above a row names its cause in docs/reference/doctor-checks.md. */
     static const char *const advice[] = {
         [CAUSE_NONE] = "",
+        /* The member is unavailable for a reason that is not listed here. */
         [CAUSE_UNWELL] = "See `systemctl status conclave` there.",
+        /* The member responds, but has no leader. */
         [CAUSE_NO_LEADER] =
             "It needs the peer ports of a majority. See `systemctl status conclave` there, and check the firewall.",
+        /* The Raft log of a member is lost, outdated or forked. */
         [CAUSE_LOG_CONFLICT] = (ADVICE_LOG_CONFLICT),
+        /* The member was added, but has never started. */
         [CAUSE_NOT_STARTED] = "Start it, or remove it (docs/membership.md).",
+        /* The member runs without data, and waits to join. */
         [CAUSE_EMPTY] =
             "The leader adds it again once the others have a quorum. Its log says what it waits for, and how to continue without a majority.",
+        /* The member's host cannot be reached. */
         [CAUSE_UNREACHABLE] =
             "Check that its host is on, and the network and the firewall on both sides.",
+        /* The member's host refuses the connection. */
         [CAUSE_STOPPED] =
             "Its host is up, but the member does not listen. See `systemctl status conclave` there, and check that its disk is not full.",
+        /* The member accepts the connection, but does not respond. */
         [CAUSE_SILENT] =
             "It hangs, or the link is slow. See `systemctl status conclave` there, or allow this command more time.",
+        /* The member still runs etcd. */
         [CAUSE_RUNS_ETCD] = "Run `conclave adopt` on each member that still runs etcd.",
+        /* The member's host name does not resolve. */
         [CAUSE_UNRESOLVED] = "The name does not resolve on this host. Check DNS and /etc/hosts.",
+        /* The member's client port is blocked. */
         [CAUSE_CLIENT_PORT] =
             "The member runs, but its client port is blocked. Open it in the firewall.",
+        /* A peer port is blocked. */
         [CAUSE_PEER_PORT] =
             "The member runs, but a peer port is blocked. Open it in the firewall, in both directions.",
+        /* The server at the member's URL uses another protocol. */
         [CAUSE_PROTOCOL] =
             "A server is there, but ends the connection. Check the scheme of the URL, and the member's log.",
+        /* A certificate is refused. */
         [CAUSE_CERTIFICATE] =
             "The member runs, but a certificate is refused. Compare the clocks of both hosts, then check the certificates.",
+        /* The member and this host trust different CAs. */
         [CAUSE_OTHER_CA] =
             "The member runs, but one side does not know the other's CA. Check the CA file; otherwise that host is in another cluster.",
+        /* A host has missed a rotation of the CA. */
         [CAUSE_MISSED_ROTATION] =
             "That member or this host has missed a rotation of the CA. Open the trust port, 2382, between them in both directions, and see `systemctl status conclave-trust` on both.",
+        /* This host was removed from the cluster. */
         [CAUSE_REMOVED] =
             "The member runs, and says that this host's key is revoked. Run `conclave status` there.",
+        /* The member's disk is full. */
         [CAUSE_DISK_FULL] =
             "Its disk is full. Free some space there, but delete nothing in the data directory.",
+        /* A certificate has expired. */
         [CAUSE_EXPIRED] =
             "A certificate has expired by this host's clock. If the clock is right, renew it first; otherwise correct the clock.",
+        /* A clock is wrong. */
         [CAUSE_CLOCK] =
             "A clock is wrong, so certificates are refused. Compare the hosts' clocks, and run `timedatectl set-ntp true` on the wrong one.",
+        /* The cluster is split. */
         [CAUSE_SPLIT] = "The cluster is split; resolve that first.",
     };
     static const char *const in_pods[ARRAY_LEN(advice)] = {

@@ -22,7 +22,8 @@ struct checkup;
 struct host_survey;
 struct visit;
 
-/* Rows with the same name make one line of the report. A check without a finding has no line. */
+/* Rows with the same name make one line of the report. A check without a finding has no line. The
+ * comment above a row is its text in docs/reference/doctor-checks.md, which `make docs` generates. */
 struct check {
     const char *name;
     void (*run_each)(struct checkup *d, const struct survey_member *m); /* Either may be NULL. */

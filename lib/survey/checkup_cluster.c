@@ -299,35 +299,62 @@ static void check_trial(struct checkup *d)
 }
 
 const struct check checks_of_cluster[] = {
+    /* Fails if no endpoint serves a linearizable read. The error "corrupt cluster" means that the
+     * [keyspaces of the members differ](../repair.md#divergence). */
     {"quorum", .run = check_quorum},
+    /* Fails if members belong to different [clusters or incarnations](../repair.md#identity), if
+     * they have different member lists and different leaders, or if a [rescue or
+     * restore](../managed-clusters.md#after-a-split) has separated them. It only warns if a member
+     * without a leader has a different member list. */
     {"split", .run = check_split,
      .advice =
          "Each side with a quorum accepts writes. Decide which has the right data, stop the members of the other, and replace them (docs/repair.md). " ADVICE_KEEP_DATA,
      .pod_advice =
          "Each side with a quorum accepts writes. Decide which has the right data, and for each member of the other run " POD_REPLACE
          ". " POD_KEEP_DATA},
+    /* Warns if a member does not respond, has no leader, or cannot reach the peer port of another
+     * member. It also warns if members ignore each other because the Raft log of one is lost,
+     * outdated or [forked](../repair.md#a-forked-log). A member that has exited may have the reason
+     * only in its journal, so read the journal before you replace that member. */
     {"members", check_member, .run = count_members},
+    /* Warns if a voter is unavailable, or if the cluster could not survive the failure of one more
+     * voter. A single member that listens for peers only on the loopback interface is exempt. */
     {"redundancy", .run = check_redundancy,
      .advice =
          "Bring the missing members back, or replace them (docs/operations.md). Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " ADVICE_KEEP_DATA,
      .pod_advice =
          "Bring the missing members back, or replace one with " POD_REPLACE
          ". Under a CORRUPT alarm, replace none yet: a missing one may have the right data. " POD_KEEP_DATA},
+    /* Warns if a member is a learner, because a learner does not vote. The warning is normal while
+     * a host is joining. */
     {"learners", check_learner, count_learners,
      .advice =
          "If conclave join was interrupted on that host, repeat it. Otherwise, unless it is joining right now, promote it or remove it (docs/membership.md). " ADVICE_KEEP_DATA,
      .pod_advice = "The leader promotes it once it has caught up. " POD_SEE},
+    /* Warns if the cluster refuses the doctor's login, its request for the member list, or its
+     * request for `/metrics`. The other checks are then incomplete. */
     {"access", .run = check_access,
-     .advice = "Give --user and the TLS flags; /metrics must be at the client URL."},
+     .advice =
+         "Pass --user and the TLS flags. The members must serve /metrics at their client URLs."},
+    /* Warns if other hosts can use a member's peer port without a certificate, or its client port
+     * with neither a certificate nor a login. */
     {"open", check_open, .advice = ADVICE_OPEN},
+    /* Warns if the newest backup that `conclave-backup.service` has made is older than
+     * `--max-backup-age` (36 hours). The backups of this host and of the members that respond
+     * count. `conclave doctor` also warns if there is no backup at all. */
     {"backup", .run = check_backup,
      .advice =
          "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`.",
      .pod_advice = "Set the Helm values backup.enabled and backup.location (docs/kubernetes.md)."},
+    /* Warns if the [off-host backups have a problem](../doctor.md#off-host-backups). It also warns
+     * for one day after a gap in the archive, or after a lost or corrupt object was found. */
     {"offsite", .run = check_offsite,
      .advice = "The journal of conclave-archive on the members has the cause (docs/backup.md).",
      .pod_advice = "See " POD_ARCHIVE_LOGS " for the cause."},
+    /* Shows the range of revisions and times that the last rehearsal of the off-host backups found
+     * restorable. It never warns. */
     {"restorable", .run = check_restorable},
+    /* Shows the last successful trial restore of the off-host backups. It never warns. */
     {"trial", .run = check_trial},
     {0},
 };

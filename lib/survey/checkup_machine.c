@@ -89,9 +89,15 @@ static void check_files(struct checkup *d)
 }
 
 const struct check checks_of_machine[] = {
+    /* Writes and fsyncs a temporary file for up to a second. It warns if the 99th percentile is
+     * above `--max-sync` (10 ms), or if the directory is on a tmpfs. It fails if it cannot write
+     * there. */
     {"local-sync", .run = check_sync, .advice = "Choose a writable directory on an SSD (--dir)."},
+    /* Warns if the disk has less than 2.25 GiB free, which is the default quota plus 256 MiB. It
+     * fails if less than 256 MiB is free. */
     {"local-space", .run = check_space,
      .advice = "Choose a larger disk, or lower quota-backend-bytes."},
+    /* Warns if the hard limit on open files is below 8192. */
     {"local-files", .run = check_files,
      .advice = "Raise `ulimit -Hn`, or use the systemd unit, which sets its own.",
      .pod_advice = "Raise the container runtime's limit."},

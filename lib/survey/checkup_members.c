@@ -243,39 +243,68 @@ static void count_settings(struct checkup *d)
 #define OF_METRICS .needs_metrics = true, .advice
 
 const struct check checks_of_members[] = {
+    /* Fails if the alarm NOSPACE or [CORRUPT](../repair.md#divergence) is active. */
     {"alarms", check_alarms,
      OF_METRICS =
-         "NOSPACE: delete keys that you can spare, and run `conclavectl compaction --physical REVISION` with the current one. CORRUPT: the member that it names may be the right one, so replace none yet. Start any missing members, and a majority repairs those that differ; without one, see \"Divergence\" in docs/repair.md. Then run `conclavectl alarm disarm`. Give both the flags of this command."},
+         "NOSPACE: delete keys that you do not need, and run `conclavectl compaction --physical REVISION` with the current revision. CORRUPT: the member that the alarm names may have the right data, so replace none yet. Start any missing members, and a majority repairs the members that differ; if no majority agrees, see \"Divergence\" in docs/repair.md. Then run `conclavectl alarm disarm`. Run both commands with the connection flags of this command."},
+    /* Warns if anonymous clients can [use v2 keys](../security.md#the-v2-api) although v3
+     * authentication is enabled. */
     {"v2-access", check_v2_access,
      OF_METRICS = "Enable v2 auth and revoke the role guest, or set enable-v2: false."},
+    /* Fails while a member is being [repaired](../repair.md). It warns for 7 days after a repair.
+     */
     {"repairs", check_repairs,
      OF_METRICS = "That member found corruption. Check its log and its disk."},
+    /* Warns if the 99th percentile of a member's WAL fsync time is above `--max-sync` (10 ms). */
     {"disk-sync", check_sync,
      OF_METRICS =
-         "Writes wait for this. Give the WAL an SSD of its own: stop the member, move its *.wal files there, and set wal-dir.",
-     .pod_advice = "Writes wait for this. Use a storage class with faster disks."},
+         "Every write waits for an fsync. Give the WAL an SSD of its own: stop the member, move its *.wal files there, and set wal-dir.",
+     .pod_advice = "Every write waits for an fsync. Use a storage class with faster disks."},
+    /* Warns if the 90th percentile of the round-trip time between two members is above the
+     * heartbeat interval. */
     {"round-trip", check_round_trips,
-     OF_METRICS = "Raise heartbeat-interval to this, and election-timeout to ten times it."},
+     OF_METRICS =
+         "Raise heartbeat-interval to the round-trip time, and election-timeout to ten times that."},
+    /* Warns if the clock of a member differs from the clock of this host by more than 1 s. */
     {"clock", check_clock, OF_METRICS = "Run `timedatectl set-ntp true` on both hosts.",
      .pod_advice = "Synchronize the clocks of both nodes."},
+    /* Warns if a member's limit on open files is below 8192, or if the member uses more than 80% of
+     * the limit. It fails above 95%. */
     {"open-files", check_files,
      OF_METRICS = "Raise LimitNOFILE, or find the client that leaks connections.",
      .pod_advice =
          "Raise the container runtime's limit, or find the client that leaks connections."},
+    /* Warns if a member's keyspace takes more than 80% of the quota. It fails above 95%. */
     {"quota", check_quota,
      OF_METRICS = "Delete keys, compact, set quota-auto-compaction, or raise quota-backend-bytes."},
+    /* Warns if a member's disk has less free space than [its files may still grow
+     * by](../storage.md#disk-space). It fails if less than 256 MiB is free. */
     {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes.",
      .pod_advice =
          "Enlarge the claim with `kubectl edit pvc CLAIM`, or lower quota-backend-bytes."},
+    /* Warns if a member keeps a [copy of a former keyspace](../repair.md#kept-keyspaces) or [Raft
+     * entries that were replaced](../repair.md#kept-entries). Conclave never deletes these files,
+     * because they may contain writes that the cluster lacks. */
     {"kept-data", check_kept,
      OF_METRICS =
          "That member missed a change of the voters, or fell behind during an upgrade, a dispute or a loss of the quorum. If removed members have run with old data, disks were rolled back, or the members have differed, a copy may have writes that the cluster lacks (docs/repair.md). Otherwise delete member/db.kept-* and member/entries.kept-* in its data directory; it can keep running.",
      .pod_advice =
          "That member has kept a copy of its earlier data. If volumes were rolled back or the members have differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise, while all members are healthy, replace that one with " POD_REPLACE
          "."},
+    /* Warns if a certificate or its CA expires within 30 days, and fails once it has expired.
+     * Managed certificates are renewed automatically, so only `conclave doctor` warns about them,
+     * once no more than a quarter of their lifetime is left. Certificates of `peer-auto-tls` are
+     * ignored, because no peer verifies them. */
     {"certificates", check_member_certificates, check_other_certificates,
-     OF_METRICS = "Renew the certificate or its authority; no restart is needed."},
+     OF_METRICS = "Renew the certificate or its CA; no restart is needed."},
+    /* Warns if the members run different releases. */
     {"versions", .run = check_versions, OF_METRICS = "Finish the upgrade, one member at a time."},
+    /* Warns if the members differ in a setting that should be the same on all of them. These are
+     * `auto-compaction-mode`, `auto-compaction-retention`, `quota-backend-bytes`,
+     * `quota-auto-compaction`, `max-request-bytes`, `max-txn-ops`, `heartbeat-interval`,
+     * `election-timeout`, `replace-after`, `enable-v2`, `enable-grpc-gateway`, `console`,
+     * `auth-open-cluster-info` and the kind of `auth-token`. The values are compared as text, so
+     * `1h` differs from `60m`. */
     {"settings", check_settings, count_settings,
      OF_METRICS =
          "Give all members the same value, and restart them one at a time. Otherwise the behavior depends on which member leads or is asked."},
