@@ -76,7 +76,7 @@ const struct ctl_flag ctl_global_flags[] = {
     {.name = "keepalive-timeout",
      .type = CTL_FLAG_DURATION,
      .initial = "6s",
-     .usage = "timeout for the response to such a ping"},
+     .usage = "timeout for the response to a keep-alive ping"},
     STRING("key", "private key file of --cert"),
     {.name = "max-recv-bytes", .type = CTL_FLAG_INT, .initial = "0", .hidden = true},
     {.name = "max-request-bytes", .type = CTL_FLAG_INT, .initial = "0", .hidden = true},

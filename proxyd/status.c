@@ -99,7 +99,7 @@ static void put_counts(struct buf *b, const struct method_figures *by_method)
     metrics_family(b, requests, "counter", "Requests of clients, by method.");
     for (size_t i = 0; i < ARRAY_LEN(http_methods); i++)
         put_count(b, requests, i, "", by_method[i].requests);
-    metrics_family(b, handled, "counter", "Requests that were answered, by method and status.");
+    metrics_family(b, handled, "counter", "Requests that got a response, by method and status.");
     for (size_t i = 0; i < ARRAY_LEN(http_methods); i++) {
         for (size_t status = 0; status < ARRAY_LEN(by_method->handled); status++) {
             if (by_method[i].handled[status] == 0)
@@ -109,7 +109,7 @@ static void put_counts(struct buf *b, const struct method_figures *by_method)
         }
     }
     metrics_family(b, dropped, "counter",
-                   "Requests that no member answered, by method and reason.");
+                   "Requests to which no member responded, by method and reason.");
     for (size_t k = 0; k < ARRAY_LEN(drop_reasons); k++) {
         snprintf(label, sizeof(label), "proxying_error=\"%s\",", drop_reasons[k]);
         for (size_t i = 0; i < ARRAY_LEN(http_methods); i++)
@@ -124,7 +124,7 @@ static void put_metrics(const struct proxyd *p, struct buf *b)
 
     put_counts(b, p->metrics->by_method);
     metrics_family(b, "etcd_proxy_handling_duration_seconds", "histogram",
-                   "Time from a request to the end of its answer.");
+                   "Time from a request to the end of its response.");
     for (size_t i = 0; i < ARRAY_LEN(http_methods); i++) {
         if (p->metrics->by_method[i].requests == 0)
             continue;
@@ -134,12 +134,12 @@ static void put_metrics(const struct proxyd *p, struct buf *b)
     }
     metrics_u64(b, "conclave_proxyd_connections", "gauge", "Connections of clients.",
                 c->connections);
-    metrics_u64(b, "conclave_proxyd_endpoints", "gauge", "Client URLs of members that are known.",
-                members_endpoint_count(p->members));
+    metrics_u64(b, "conclave_proxyd_endpoints", "gauge",
+                "Client URLs of members that the proxy knows.", members_endpoint_count(p->members));
     members_metrics(p->members, b);
     if (server_certificate_expiry(p->server) != 0)
         metrics_u64(b, "conclave_proxyd_certificate_expiry_seconds", "gauge",
-                    "Unix time at which the certificate for clients, or its authority, expires.",
+                    "Unix time at which the certificate presented to clients, or its CA, expires.",
                     server_certificate_expiry(p->server));
     if (*p->conf->server.trust_dir != '\0')
         metrics_u64(b, "conclave_certificate_managed", "gauge",

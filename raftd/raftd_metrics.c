@@ -72,18 +72,17 @@ static void put_wal(struct raftd *r, struct buf *b)
                             "The latency distributions of writes to the WAL, syncs included.",
                             &syncs);
     metrics_whole_histogram(b, "etcd_snap_fsync_duration_seconds",
-                            "The latency distributions of syncing snapshot markers.", &markers);
+                            "Time to sync a snapshot record in the WAL.", &markers);
     metrics_whole_histogram(b, "etcd_debugging_snap_save_total_duration_seconds",
-                            "The total latency distributions of saving snapshot markers.",
-                            &markers);
+                            "Total time to save a snapshot record in the WAL.", &markers);
     metrics_whole_histogram(b, "etcd_debugging_snap_save_marshalling_duration_seconds",
-                            "Always empty: a marker has a few hundred bytes.", &none);
+                            "Always empty: a snapshot record has only a few hundred bytes.", &none);
     metrics_u64(b, "etcd_disk_wal_write_bytes_total", "gauge",
                 "Total number of bytes written in WAL.", wal.bytes_written);
     metrics_u64(b, "conclave_raftd_wal_queued_bytes", "gauge",
-                "Bytes that wait to be written to the log.", wal.queued_bytes);
+                "Bytes that wait to be written to the WAL.", wal.queued_bytes);
     metrics_u64(b, "conclave_raftd_wal_segments_cut_total", "counter",
-                "Segments begun since the start.", wal.segments_cut);
+                "WAL segment files begun since raftd started.", wal.segments_cut);
     metrics_u64(b, "conclave_raftd_disk_resignations_total", "counter",
                 "Times this leader resigned because its disk was stuck.",
                 leadership_disk_resignations(r->leadership));
@@ -147,13 +146,13 @@ static void put_peers(struct raftd *r, struct buf *b)
         metrics_sample(b, "etcd_network_active_peers",
                        local_remote(text, r->self.member_id, list[i].id), list[i].stats.up);
     metrics_family(b, "conclave_raftd_peer_responsive", "gauge",
-                   "1 if that member is connected and was heard from lately.");
+                   "1 if the remote member is connected and has sent a message recently.");
     for (size_t i = 0; i < n; i++)
         metrics_sample(b, "conclave_raftd_peer_responsive", label(text, "Remote", list[i].id),
                        raftd_view_hears(r, list[i].id));
     metrics_family(
         b, "conclave_raftd_peer_ignored", "gauge",
-        "1 if that member is ignored, because its log or this member's is lost, outdated or forked.");
+        "1 if the remote member is ignored, because its Raft log or this member's is lost, outdated or forked.");
     for (size_t i = 0; i < n; i++)
         metrics_sample(b, "conclave_raftd_peer_ignored", label(text, "Remote", list[i].id),
                        peer_logs_refuses(r->logs, list[i].id));
@@ -169,7 +168,7 @@ static void put_peers(struct raftd *r, struct buf *b)
         metrics_sample(b, "etcd_network_peer_received_bytes_total", label(text, "From", list[i].id),
                        list[i].stats.bytes_received);
     metrics_family(b, "etcd_network_peer_received_failures_total", "counter",
-                   "Connections from that member that were closed because of what it sent.");
+                   "Connections from a peer that were closed because it sent invalid data.");
     for (size_t i = 0; i < n; i++)
         metrics_sample(b, "etcd_network_peer_received_failures_total",
                        label(text, "From", list[i].id), list[i].stats.refusals);
@@ -199,7 +198,7 @@ static void put_refusals(struct raftd *r, struct buf *b)
         peers_get_totals(r->peers, &t);
     metrics_family(
         b, name, "counter",
-        "Connections with members, or strangers, that were refused or failed, by reason.");
+        "Peer connections that were refused or have failed, by reason. Connections of non-members count too.");
     metrics_sample(b, name, "Reason=\"cluster\"", t.refused_cluster);
     metrics_sample(b, name, "Reason=\"malformed\"", t.malformed);
     metrics_sample(b, name, "Reason=\"receiver\"", t.refused_receiver);
@@ -232,7 +231,8 @@ static void put_host(struct raftd *r, struct buf *b)
     uint64_t expiry = r->peers != NULL ? peers_certificate_expiry(r->peers) : 0;
     struct statvfs fs;
 
-    metrics_family(b, name, "gauge", "Free space on the file systems of the data and of the log.");
+    metrics_family(b, name, "gauge",
+                   "Free space on the file systems of the data directory and of the WAL.");
     if (statvfs(conf->data_dir, &fs) == 0)
         metrics_sample(b, name, "dir=\"data\"", (uint64_t)fs.f_bavail * fs.f_frsize);
     if (statvfs(*conf->wal_dir != '\0' ? conf->wal_dir : conf->data_dir, &fs) == 0)
@@ -244,7 +244,7 @@ static void put_host(struct raftd *r, struct buf *b)
                 accepts_anonymous_peers(r));
     if (expiry != 0)
         metrics_u64(b, "conclave_raftd_certificate_expiry_seconds", "gauge",
-                    "Unix time at which the certificate for peers, or its authority, expires.",
+                    "Unix time at which the certificate presented to peers, or its CA, expires.",
                     expiry);
 }
 
@@ -303,25 +303,29 @@ void raftd_metrics(struct raftd *r, struct buf *b)
     metrics_u64(b, "conclave_raftd_hash_mismatches_total", "counter",
                 "Times a member's keyspace hash differed from the leader's.",
                 hashes_mismatch_count(r->hashes));
-    metrics_u64(b, "conclave_raftd_keyspace_unconfirmed", "gauge",
-                "Whether this member has received a keyspace that no comparison has confirmed yet.",
-                hashes_is_copy(r->hashes, r->self.member_id));
-    metrics_u64(b, "conclave_raftd_members_without_log", "gauge",
-                "Members that came back without the log they are known by, and do not count.",
-                peer_logs_refused_count(r->logs));
-    metrics_u64(b, "conclave_raftd_members_replaced_total", "counter",
-                "Lost members whose successor this member promoted as the leader.",
-                healer_replaced_count(r->healer));
-    metrics_u64(b, "conclave_raftd_spares", "gauge", "Spares that stand by to replace a member.",
-                healer_spare_count(r->healer));
+    metrics_u64(
+        b, "conclave_raftd_keyspace_unconfirmed", "gauge",
+        "1 if this member has received a copy of the keyspace that no hash comparison has confirmed yet.",
+        hashes_is_copy(r->hashes, r->self.member_id));
+    metrics_u64(
+        b, "conclave_raftd_members_without_log", "gauge",
+        "Members that have returned without their former Raft log, and therefore do not count toward a quorum.",
+        peer_logs_refused_count(r->logs));
+    metrics_u64(
+        b, "conclave_raftd_members_replaced_total", "counter",
+        "Lost members that this member, as the leader, has replaced by promoting a standby.",
+        healer_replaced_count(r->healer));
+    metrics_u64(b, "conclave_raftd_spares", "gauge",
+                "Standbys that are ready to replace a lost member.", healer_spare_count(r->healer));
     metrics_u64(b, "conclave_raftd_nonsense_total", "counter",
-                "Messages of other daemons or members that made no sense.",
+                "Malformed or unexpected messages from other daemons or members.",
                 r->nonsense + feed_malformed_count(r->feed));
-    metrics_u64(b, "conclave_raftd_kept_entry_files", "gauge",
-                "Files member/entries.kept-*, which only the operator deletes.",
-                member_count_kept(disk_member_dir(r->disk), DATA_ENTRIES_KEPT));
+    metrics_u64(
+        b, "conclave_raftd_kept_entry_files", "gauge",
+        "Number of files member/entries.kept-*. They hold replaced Raft entries until the operator deletes them.",
+        member_count_kept(disk_member_dir(r->disk), DATA_ENTRIES_KEPT));
     metrics_u64(b, "conclave_raftd_snapshots_received_total", "counter",
-                "Snapshots taken over from a leader.",
+                "Snapshots received from a leader and installed.",
                 snap_receiver_received_count(r->snap_receiver));
     metrics_u64(b, "conclave_raftd_snapshots_sent_total", "counter", "Snapshots sent to followers.",
                 snap_sender_sent_count(r->snap_sender));
@@ -330,7 +334,7 @@ void raftd_metrics(struct raftd *r, struct buf *b)
                 "disk).",
                 leadership_late_count(r->leadership));
     metrics_u64(b, "conclave_raftd_stored_stalled", "gauge",
-                "Whether this member's stored is missing or makes no progress.",
+                "1 if this member's daemon stored is not running or makes no progress.",
                 stall_is_fault(r->stall));
     metrics_u64(b, "conclave_raftd_stall_handovers_total", "counter",
                 "Leadership transfers begun because stored was missing or made no progress.",

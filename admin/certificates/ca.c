@@ -187,7 +187,7 @@ static const struct ctl_flag rotate_flags[] = {
     {.name = "ignore-absent",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "finish although an unreachable member would go on accepting the old CA"},
+     .usage = "finish although an unreachable member would continue to accept the old CA"},
     ADMIN_FLAG_YES,
     ADMIN_FLAG_TIMEOUT("20s"),
     {0},

@@ -17,7 +17,7 @@
 #define MANAGED_FLAG_IGNORE_ABSENT                                                                 \
     {                                                                                              \
         .name = "ignore-absent", .type = CTL_FLAG_BOOL, .initial = "false",                        \
-        .usage = "remove a member although absent hosts would go on trusting it"                   \
+        .usage = "remove a member although unreachable hosts would continue to trust it"           \
     }
 /* The flags that managed_plan reads. */
 #define MANAGED_FLAGS                                                                              \

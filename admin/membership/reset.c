@@ -101,7 +101,8 @@ static const struct ctl_flag flags[] = {
     {.name = "this-is-a-copy",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "the original is another machine, although it is off or is an application host"},
+     .usage =
+         "confirm that this machine is the clone, if the original is off or is an application host"},
     ADMIN_FLAG_TIMEOUT("30s"),
     ADMIN_FLAG_YES,
     {0},

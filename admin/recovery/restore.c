@@ -240,12 +240,16 @@ static int run(const struct ctl_args *args)
 }
 
 static const struct ctl_flag flags[] = {
-    MANAGED_FLAG_TEXT("to", "the moment of a location to restore (default: the newest)"),
-    MANAGED_FLAG_TEXT("timeline", "which of a location's histories; each restore begins another"),
+    MANAGED_FLAG_TEXT(
+        "to", "the revision or time to restore from a backup location (default: the newest)"),
+    MANAGED_FLAG_TEXT(
+        "timeline",
+        "the timeline to restore, if the location has several; each restore begins a new timeline"),
     {.name = "guess-leases",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "restore a moment whose leases the location lacks"},
+     .usage =
+         "restore even if the location has no record of the leases at that revision or time, and estimate them"},
     {.name = "identity",
      .type = CTL_FLAG_LINES,
      .initial = "",
@@ -254,7 +258,8 @@ static const struct ctl_flag flags[] = {
     {.name = "new-ca",
      .type = CTL_FLAG_BOOL,
      .initial = "false",
-     .usage = "make a new CA although the location has one, for a separate copy"},
+     .usage =
+         "create a new CA instead of restoring the backed-up CA, to make a separate copy of the cluster"},
     {.name = "bump-revision",
      .type = CTL_FLAG_INT,
      .initial = "0",

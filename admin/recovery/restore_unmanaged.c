@@ -30,7 +30,7 @@ static const char usage[] =
     "run this with the same file on every host, and start them again. FILE may be compressed, or\n"
     "be - for standard input, or a location of conclave backup.\n\n"
     "  --to=MOMENT         the revision or time of a location to restore; the same on every host\n"
-    "  --timeline=N        which of the location's histories; each restore begins another\n"
+    "  --timeline=N        the timeline to restore, if the location has several\n"
     "  --guess-leases      restore a moment whose leases the location lacks; the same on every host\n"
     "  --identity=PATH     the private key of an encrypted backup; may be repeated\n"
     "  --credentials-file=PATH  the AWS_* variables, if they are not in the environment\n"

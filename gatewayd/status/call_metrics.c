@@ -156,7 +156,8 @@ static void put_promote_failures(const struct call_metrics *m, struct buf *b)
     static const char name[] = "etcd_server_learner_promote_failures";
     char labels[LABELS_BYTES];
 
-    metrics_family(b, name, "counter", "Failed promotions that this member was asked for.");
+    metrics_family(b, name, "counter",
+                   "Requests to this member to promote a learner that have failed, by reason.");
     for (int outcome = 0; outcome < OUT_COUNT; outcome++) {
         if (m->promote_failures[outcome] == 0)
             continue;

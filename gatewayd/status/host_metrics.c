@@ -22,7 +22,9 @@ static void put_cluster(const struct proto_raft_status *raft, struct buf *b)
 
     if (raft->election_timeout_ms == 0) /* raftd has sent no status yet */
         return;
-    metrics_family(b, name, "gauge", "The cluster and the incarnation that this member is in.");
+    metrics_family(
+        b, name, "gauge",
+        "Always 1. The labels are the cluster's ID and its incarnation, which changes with a restore or a forced start.");
     buf_appendf(b, "%s{cluster_id=\"%" PRIx64 "\",incarnation=\"%" PRIx64 "\"} 1\n", name,
                 raft->cluster_id, raft->incarnation);
 }
@@ -42,7 +44,7 @@ static void put_access(const struct gatewayd *gw, struct buf *b)
                 backend_auth_state(gw->backend)->v2_migrated);
     metrics_u64(
         b, "conclave_gateway_json_off_by_default", "gauge",
-        "1 if the JSON gateway and the console are off by default, as in the migrated etcd.",
+        "1 if the JSON gateway and the console are off by default, because the etcd that was migrated served no JSON.",
         gw->is_json_off_by_default);
 }
 
@@ -53,7 +55,7 @@ static void put_certificate(const struct gatewayd *gw, struct buf *b)
     if (expiry == 0)
         return;
     metrics_u64(b, "conclave_gateway_certificate_expiry_seconds", "gauge",
-                "Unix time at which the certificate for clients, or its authority, expires.",
+                "Unix time at which the certificate presented to clients, or its CA, expires.",
                 expiry);
     metrics_u64(b, "conclave_certificate_managed", "gauge",
                 "1 if this host's certificate is renewed automatically.",

@@ -178,7 +178,7 @@ static void put_conclave(struct buf *b, const struct scrape *s)
     enum member_state state = backend_status(s->base.gw->backend)->member_state;
 
     metrics_u64(b, "conclave_gateway_backend_calls", "gauge",
-                "Requests to raftd and stored that are under way.",
+                "Requests to raftd and stored that are in flight.",
                 backend_call_count(s->base.gw->backend));
     metrics_u64(b, "conclave_gateway_connections", "gauge", "Open client connections.",
                 http->connections);
@@ -188,7 +188,7 @@ static void put_conclave(struct buf *b, const struct scrape *s)
                                                                                 : MEMBER_STALLED);
     if (!s->have_store)
         return;
-    metrics_u64(b, "conclave_stored_cache_bytes", "gauge", "Values held in memory.",
+    metrics_u64(b, "conclave_stored_cache_bytes", "gauge", "Bytes of values in the value cache.",
                 s->store.cache_bytes);
     metrics_u64(b, "conclave_stored_durable_index", "gauge",
                 "Raft index up to which the keyspace is synced.", s->store.durable_index);
@@ -248,7 +248,7 @@ static void put_unused_parts(struct buf *b)
 
     for (size_t i = 0; i < ARRAY_LEN(families); i++) {
         metrics_family(b, families[i].name, families[i].type,
-                       "Always 0: this member has no such part.");
+                       "Always 0: this metric describes etcd's grpc-proxy.");
         metrics_sample(b, families[i].name, "", 0);
     }
 }
@@ -272,7 +272,7 @@ static void put_features(struct buf *b, const struct gatewayd *gw)
 {
     static const char name[] = "etcd_server_feature_enabled";
 
-    metrics_family(b, name, "gauge", "1 if that feature gate is on.");
+    metrics_family(b, name, "gauge", "1 if the named feature gate is on.");
     metrics_sample(b, name, "name=\"StopGRPCServiceOnDefrag\",stage=\"ALPHA\"",
                    gw->stop_on_defragment);
 }

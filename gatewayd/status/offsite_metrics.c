@@ -47,25 +47,33 @@ static void put_uploads(const struct offsite_status *s, int64_t now_ms, struct b
 
 static void put_rehearsal(const struct offsite_status *s, struct buf *b)
 {
-    put_number(b, "conclave_offsite_timeline", "The number of this cluster's timeline.",
+    put_number(b, "conclave_offsite_timeline",
+               "The number of the timeline to which this cluster writes its off-host backups.",
                strtoll(s->timeline, NULL, 10));
     put_time(b, "conclave_offsite_rehearsal_timestamp_seconds",
              "Unix time of the last rehearsal of a restore, or 0.", s->rehearsed_ms);
     put_number(b, "conclave_offsite_restorable_first_revision",
-               "The first revision of the rehearsed range, or 0.", s->restorable_first_revision);
+               "The first revision that the last rehearsal found restorable, or 0.",
+               s->restorable_first_revision);
     put_number(b, "conclave_offsite_restorable_last_revision",
-               "The last revision of the rehearsed range, or 0.", s->restorable_last_revision);
+               "The last revision that the last rehearsal found restorable, or 0.",
+               s->restorable_last_revision);
     put_time(b, "conclave_offsite_restorable_first_timestamp_seconds",
-             "Unix time at which the rehearsed range begins, or 0.", s->restorable_first_ms);
+             "The earliest Unix time that the last rehearsal found restorable, or 0.",
+             s->restorable_first_ms);
     put_time(b, "conclave_offsite_restorable_last_timestamp_seconds",
-             "Unix time at which the rehearsed range ends, or 0.", s->restorable_last_ms);
-    put_number(b, "conclave_offsite_broken", "1 if the newest state cannot be restored.",
-               s->is_broken);
-    put_number(b, "conclave_offsite_rival_timeline",
-               "The number of another timeline that is being written in the location, or 0.",
-               *s->rival != '\0' ? MAX(strtoll(s->rival, NULL, 10), 1) : 0);
-    put_time(b, "conclave_offsite_damage_timestamp_seconds",
-             "Unix time at which a lost or corrupt object was last found, or 0.", s->damage_ms);
+             "The latest Unix time that the last rehearsal found restorable, or 0.",
+             s->restorable_last_ms);
+    put_number(b, "conclave_offsite_broken",
+               "1 if the newest state cannot be restored from the off-host backups.", s->is_broken);
+    put_number(
+        b, "conclave_offsite_rival_timeline",
+        "The number of a timeline that another cluster is writing to the same backup location, or 0.",
+        *s->rival != '\0' ? MAX(strtoll(s->rival, NULL, 10), 1) : 0);
+    put_time(
+        b, "conclave_offsite_damage_timestamp_seconds",
+        "Unix time at which a lost or corrupt object was last found in the off-host backups, or 0.",
+        s->damage_ms);
     put_time(b, "conclave_offsite_trial_timestamp_seconds",
              "Unix time of the last successful trial restore, or 0.", s->trial_ms);
     put_number(b, "conclave_offsite_trial_revision",
@@ -80,9 +88,10 @@ void offsite_metrics(const char *path, uint64_t cluster_id, int64_t now_ms, stru
         return;
     put_uploads(&s, now_ms, b);
     if (*s.location != '\0')
-        put_number(b, "conclave_offsite_location_checksum",
-                   "A checksum of the location's name, for comparing the members.",
-                   crc32c(0, s.location, strlen(s.location)));
+        put_number(
+            b, "conclave_offsite_location_checksum",
+            "A checksum of the name of the off-host backup location. It should be the same on all members.",
+            crc32c(0, s.location, strlen(s.location)));
     if (*s.timeline != '\0') /* The service of 0.3.0 names none, and does not rehearse. */
         put_rehearsal(&s, b);
 }

@@ -7,7 +7,9 @@
 
 static inline void setting_info_family(struct buf *b, const char *family)
 {
-    metrics_family(b, family, "gauge", "A setting that should be the same on all members.");
+    metrics_family(
+        b, family, "gauge",
+        "Always 1. The labels are the name and value of a setting that should be the same on all members.");
 }
 
 /* The value is formatted as the flag takes it. */

@@ -54,7 +54,9 @@ void uncertified_put_metrics(const struct uncertified *u, uint64_t now_ns, struc
 
     metrics_u64(out, "conclave_securing", "gauge",
                 "1 while clients without a managed certificate are still accepted.", 1);
-    metrics_family(out, name, "gauge", "Time since the last request of each such client.");
+    metrics_family(
+        out, name, "gauge",
+        "Time since the last request of each client that has no managed certificate, while the cluster is being secured.");
     for (size_t i = 0; i < UNCERTIFIED_MAX && *u->list[i].address != '\0'; i++) {
         CLEANUP(freep) char *labels = xasprintf("address=\"%s\"", u->list[i].address);
 

@@ -191,7 +191,7 @@ void members_metrics(const struct members *m, struct buf *out)
                 c.connections);
     if (expiry != 0)
         metrics_u64(out, "conclave_proxyd_member_certificate_expiry_seconds", "gauge",
-                    "Unix time at which the certificate for members, or its authority, expires.",
+                    "Unix time at which the certificate presented to members, or its CA, expires.",
                     expiry);
     metrics_u64(out, "conclave_proxyd_restores_total", "counter",
                 "Restores of the cluster that the proxy has followed.", m->pin.epoch);

@@ -49,28 +49,6 @@ void transfers_end(struct transfers *t, uint64_t peer_id, enum transfer_directio
 
 /* ---- metrics ---- */
 
-static const struct {
-    const char *label, *counts[TRANSFER_COUNTS], *durations;
-} names[] = {
-    [TRANSFER_SEND] = {"To",
-                       {"etcd_network_snapshot_send_inflights_total",
-                        "etcd_network_snapshot_send_success",
-                        "etcd_network_snapshot_send_failures"},
-                       "etcd_network_snapshot_send_total_duration_seconds"},
-    [TRANSFER_RECEIVE] = {"From",
-                          {"etcd_network_snapshot_receive_inflights_total",
-                           "etcd_network_snapshot_receive_success",
-                           "etcd_network_snapshot_receive_failures"},
-                          "etcd_network_snapshot_receive_total_duration_seconds"},
-};
-static const struct {
-    const char *type, *help;
-} count_families[TRANSFER_COUNTS] = {
-    [TRANSFERS_INFLIGHT] = {"gauge", "Keyspaces on their way."},
-    [TRANSFERS_SUCCEEDED] = {"counter", "Total number of keyspaces that arrived."},
-    [TRANSFERS_FAILED] = {"counter", "Total number of keyspaces that did not arrive."},
-};
-
 static const struct transfer_figures *at(const struct transfers *t, size_t i,
                                          enum transfer_direction d)
 {
@@ -86,39 +64,71 @@ static bool happened(const struct transfer_figures *f)
 
 static void label_of(char label[40], const struct transfers *t, size_t i, enum transfer_direction d)
 {
-    snprintf(label, 40, "%s=\"%" PRIx64 "\"", names[d].label, t->list[i].peer_id);
+    snprintf(label, 40, "%s=\"%" PRIx64 "\"", d == TRANSFER_SEND ? "To" : "From",
+             t->list[i].peer_id);
 }
 
-static void put_direction(const struct transfers *t, struct buf *b, enum transfer_direction d)
+static bool any_happened(const struct transfers *t, enum transfer_direction d)
 {
-    bool any = false;
+    for (size_t i = 0; i < t->count; i++)
+        if (happened(at(t, i, d)))
+            return true;
+    return false;
+}
+
+static void put_count(const struct transfers *t, struct buf *b, enum transfer_direction d,
+                      int count, const char *name, const char *type, const char *help)
+{
     char label[40];
 
-    for (size_t i = 0; i < t->count; i++)
-        any = any || happened(at(t, i, d));
-    if (!any)
-        return;
-    for (int c = 0; c < TRANSFER_COUNTS; c++) {
-        metrics_family(b, names[d].counts[c], count_families[c].type, count_families[c].help);
-        for (size_t i = 0; i < t->count; i++) {
-            if (!happened(at(t, i, d)))
-                continue;
-            label_of(label, t, i, d);
-            metrics_sample(b, names[d].counts[c], label, at(t, i, d)->counts[c]);
-        }
-    }
-    metrics_family(b, names[d].durations, "histogram",
-                   "Total latency distributions of keyspaces that arrived.");
+    metrics_family(b, name, type, help);
     for (size_t i = 0; i < t->count; i++) {
         if (!happened(at(t, i, d)))
             continue;
         label_of(label, t, i, d);
-        metrics_histogram_samples(b, names[d].durations, label, &at(t, i, d)->durations);
+        metrics_sample(b, name, label, at(t, i, d)->counts[count]);
+    }
+}
+
+static void put_durations(const struct transfers *t, struct buf *b, enum transfer_direction d,
+                          const char *name, const char *help)
+{
+    char label[40];
+
+    metrics_family(b, name, "histogram", help);
+    for (size_t i = 0; i < t->count; i++) {
+        if (!happened(at(t, i, d)))
+            continue;
+        label_of(label, t, i, d);
+        metrics_histogram_samples(b, name, label, &at(t, i, d)->durations);
     }
 }
 
 void transfers_metrics(const struct transfers *t, struct buf *b)
 {
-    put_direction(t, b, TRANSFER_RECEIVE);
-    put_direction(t, b, TRANSFER_SEND);
+    if (any_happened(t, TRANSFER_RECEIVE)) {
+        put_count(t, b, TRANSFER_RECEIVE, TRANSFERS_INFLIGHT,
+                  "etcd_network_snapshot_receive_inflights_total", "gauge",
+                  "Snapshots that are being received from another member.");
+        put_count(t, b, TRANSFER_RECEIVE, TRANSFERS_SUCCEEDED,
+                  "etcd_network_snapshot_receive_success", "counter",
+                  "Snapshots that were received from another member completely.");
+        put_count(t, b, TRANSFER_RECEIVE, TRANSFERS_FAILED,
+                  "etcd_network_snapshot_receive_failures", "counter",
+                  "Snapshots that could not be received from another member.");
+        put_durations(t, b, TRANSFER_RECEIVE,
+                      "etcd_network_snapshot_receive_total_duration_seconds",
+                      "Time to receive a complete snapshot.");
+    }
+    if (any_happened(t, TRANSFER_SEND)) {
+        put_count(t, b, TRANSFER_SEND, TRANSFERS_INFLIGHT,
+                  "etcd_network_snapshot_send_inflights_total", "gauge",
+                  "Snapshots that are being sent to another member.");
+        put_count(t, b, TRANSFER_SEND, TRANSFERS_SUCCEEDED, "etcd_network_snapshot_send_success",
+                  "counter", "Snapshots that were sent to another member completely.");
+        put_count(t, b, TRANSFER_SEND, TRANSFERS_FAILED, "etcd_network_snapshot_send_failures",
+                  "counter", "Snapshots that could not be sent to another member.");
+        put_durations(t, b, TRANSFER_SEND, "etcd_network_snapshot_send_total_duration_seconds",
+                      "Time to send a complete snapshot.");
+    }
 }

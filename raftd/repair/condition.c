@@ -211,8 +211,9 @@ void condition_tick(struct condition *c)
 
 void condition_metrics(const struct condition *c, struct buf *b)
 {
-    metrics_u64(b, "conclave_repair_in_progress", "gauge",
-                "Whether this member is being repaired or waits for a repair, and serves nothing.",
-                c->text[0] != '\0');
+    metrics_u64(
+        b, "conclave_repair_in_progress", "gauge",
+        "1 if this member is being repaired or waits for a repair. It serves no requests meanwhile.",
+        c->text[0] != '\0');
     repair_history_metrics(c->args.history, b);
 }

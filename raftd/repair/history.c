@@ -200,7 +200,8 @@ void repair_history_metrics(const struct repair_history *h, struct buf *b)
     metrics_u64(b, "conclave_repair_last_timestamp_seconds", "gauge",
                 "Unix time at which a repair last replaced the WAL or was completed, or 0.",
                 h->last_s);
-    metrics_u64(b, "conclave_repair_streak", "gauge",
-                "Repairs up to the last one that each followed the one before within an hour.",
-                h->streak);
+    metrics_u64(
+        b, "conclave_repair_streak", "gauge",
+        "Number of repairs in the latest series. A repair continues a series if it follows the previous repair within an hour.",
+        h->streak);
 }

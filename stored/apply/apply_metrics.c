@@ -68,7 +68,7 @@ void stored_apply_metrics(const struct stored_apply *apply, struct buf *b)
     static const char name[] = "etcd_server_apply_duration_seconds";
     char labels[96];
 
-    metrics_family(b, name, "histogram", "The latency distributions of executing an entry.");
+    metrics_family(b, name, "histogram", "Time to apply a Raft entry, by operation.");
     for (size_t kind = 0; kind < ARRAY_LEN(op_names); kind++) {
         for (int success = 0; success < 2; success++) {
             const struct metrics_histogram *h = &apply->applied[kind][success];

@@ -283,12 +283,13 @@ void stored_auth_gateway_down(struct stored_auth *auth, const struct stored_gate
 void stored_auth_metrics(const struct stored_auth *auth, struct buf *b)
 {
     metrics_u64(b, "conclave_stored_auth_queue_length", "gauge",
-                "Passwords and JWTs that wait for a worker.",
+                "Passwords and JWTs that wait for a worker thread to verify them.",
                 auth->passwords.waiting_count + auth->tokens.waiting_count);
     metrics_u64(b, "conclave_stored_auth_queue_started_total", "counter",
-                "Passwords and JWTs that were given to a worker.", auth->started_total);
+                "Passwords and JWTs that a worker thread has begun to verify.",
+                auth->started_total);
     metrics_u64(b, "conclave_stored_auth_queue_dropped_total", "counter",
-                "Waiting passwords and JWTs that were dropped because their caller had left.",
+                "Waiting passwords and JWTs that were dropped because their client had given up.",
                 auth->dropped_total);
 }
 

@@ -152,7 +152,8 @@ void stored_leases_metrics(const struct stored_leases *leases, struct buf *b,
     metrics_whole_histogram(b, "etcd_debugging_lease_ttl_total",
                             "Bucketed histogram of lease TTLs, in seconds.", kv->lease_ttls);
     metrics_u64(b, "conclave_stored_leases", "gauge", "Leases that exist.", kv->lease_count);
-    metrics_u64(b, "conclave_stored_lease_grants", "gauge",
-                "The replicated count that numbers leases and v2 TTLs; equal on all members.",
-                table_of(leases)->granted);
+    metrics_u64(
+        b, "conclave_stored_lease_grants", "gauge",
+        "The replicated counter from which leases and v2 TTLs get their sequence numbers. It is equal on all members.",
+        table_of(leases)->granted);
 }

@@ -61,15 +61,17 @@ static void put_engine(struct stored_status *status, struct buf *b)
                             "The latency distributions of writes to the backend.", &engine.writes);
     metrics_u64(b, "conclave_stored_disk_bytes", "gauge",
                 "Size of the keyspace's files, which the quota does not count.", engine.disk_bytes);
-    metrics_u64(b, "conclave_stored_kept_keyspaces", "gauge",
-                "Former keyspaces in member/db.kept-*, which only the operator deletes.",
-                member_count_kept(stored_state_dir(status->args.state)->path, DATA_DB_KEPT));
+    metrics_u64(
+        b, "conclave_stored_kept_keyspaces", "gauge",
+        "Number of former keyspaces in member/db.kept-*. They stay until the operator deletes them.",
+        member_count_kept(stored_state_dir(status->args.state)->path, DATA_DB_KEPT));
     metrics_u64(b, "conclave_stored_engine_level0_files", "gauge",
-                "LevelDB files that wait to be sorted in.", engine.level0_files);
-    metrics_u64(b, "conclave_stored_engine_memory_bytes", "gauge", "Memory LevelDB says it uses.",
-                engine.memory_bytes);
+                "LevelDB files at level 0, which wait for LevelDB's own compaction.",
+                engine.level0_files);
+    metrics_u64(b, "conclave_stored_engine_memory_bytes", "gauge",
+                "Memory that LevelDB reports as in use.", engine.memory_bytes);
     metrics_u64(b, "conclave_stored_engine_queued_bytes", "gauge",
-                "Bytes handed to the engine and not yet written.", engine.queued_bytes);
+                "Bytes that wait to be written to LevelDB.", engine.queued_bytes);
 }
 
 static void put_settings(const struct stored_conf *c, struct buf *b)
@@ -117,17 +119,19 @@ void stored_status_metrics(struct stored_status *status, uint64_t open_reads, st
     metrics_u64(b, "etcd_debugging_mvcc_total_put_size_in_bytes", "gauge",
                 "The total size of put kv pairs seen by this member.", kv.put_bytes);
     metrics_u64(b, "etcd_mvcc_db_open_read_transactions", "gauge",
-                "The number of reads that are answered in parts.",
+                "Open reads whose response is being sent in parts.",
                 open_reads + stored_transfer_is_sending(status->args.transfer));
     metrics_u64(b, "conclave_offsite_expected", "gauge",
                 "1 if the cluster has had off-host backups, and nobody has switched them off.",
                 kv_offsite_is_expected(kv_of(status)));
-    metrics_u64(b, "conclave_stored_history_bytes", "gauge",
-                "The part of the bytes in use that a compaction can free.",
-                usage.used - usage.live);
+    metrics_u64(
+        b, "conclave_stored_history_bytes", "gauge",
+        "Bytes of older versions of keys. They count toward the quota, and a compaction can free them.",
+        usage.used - usage.live);
     metrics_u64(b, "conclave_stored_cache_hits_total", "counter",
                 "Values found in the value cache.", kv.cache_hits);
-    metrics_u64(b, "conclave_stored_cache_misses_total", "counter", "Values read from the engine.",
+    metrics_u64(b, "conclave_stored_cache_misses_total", "counter",
+                "Values that were not in the value cache, and were read from LevelDB.",
                 kv.cache_misses);
     metrics_u64(b, "conclave_stored_compacting", "gauge",
                 "1 while history is being removed in the background.", kv.kv_compacting);

@@ -183,7 +183,7 @@ static void put_counts(const struct stored_v2 *service, struct buf *b, const cha
 void stored_v2_metrics(const struct stored_v2 *service, struct buf *b)
 {
     metrics_u64(b, "etcd_debugging_store_expires_total", "counter",
-                "Total number of expired keys of API 2.",
+                "Total number of expired v2 keys.",
                 kv_v2(kv_of(service))->stats.by_action[V2_EXPIRE].succeeded);
     put_counts(service, b, "etcd_debugging_store_reads_total",
                "Total number of v2 reads served by this member.", true, false);
@@ -194,9 +194,9 @@ void stored_v2_metrics(const struct stored_v2 *service, struct buf *b)
     put_counts(service, b, "etcd_debugging_store_writes_failed_total",
                "Number of failed v2 writes seen by this member.", false, true);
     metrics_u64(b, "etcd_debugging_store_watch_requests_total", "counter",
-                "Total number of requests of API 2 that waited.", service->waits_total);
+                "Total number of v2 watch requests.", service->waits_total);
     metrics_u64(b, "etcd_debugging_store_watchers", "gauge",
-                "Requests of API 2 that wait for an event.", count_waits(service));
+                "v2 watch requests that wait for an event.", count_waits(service));
 }
 
 /* ---- waits ---- */

@@ -139,11 +139,16 @@ static void put_gauge(const struct stored_transfer *transfer, struct buf *b, con
 
 void progress_metrics(const struct stored_transfer *transfer, struct buf *b)
 {
-    put_gauge(transfer, b, "conclave_stored_transfer_done_bytes",
-              "Bytes that the oldest running transfer of this kind has passed on.",
-              bytes_of_progress);
-    put_gauge(transfer, b, "conclave_stored_transfer_size_bytes",
-              "Size of that transfer; 0 if there is none, or if its size is unknown.", total_of);
-    put_gauge(transfer, b, "conclave_stored_transfer_remaining_seconds",
-              "Estimated time until that transfer ends; 0 if that is unknown.", remaining_s);
+    put_gauge(
+        transfer, b, "conclave_stored_transfer_done_bytes",
+        "Bytes done of the oldest running transfer of each kind: snapshot (to a client), send (to a member) or receive.",
+        bytes_of_progress);
+    put_gauge(
+        transfer, b, "conclave_stored_transfer_size_bytes",
+        "Size of the oldest running transfer of each kind; 0 if there is none, or if its size is unknown.",
+        total_of);
+    put_gauge(
+        transfer, b, "conclave_stored_transfer_remaining_seconds",
+        "Estimated time until the oldest running transfer of each kind completes; 0 if it is unknown.",
+        remaining_s);
 }

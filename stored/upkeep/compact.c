@@ -176,14 +176,14 @@ void stored_compact_metrics(const struct stored_compact *compact, struct buf *b,
                 "The unix time of the last compaction's end. Resets to 0 on start.",
                 (uint64_t)compact->removal_ended);
     metrics_whole_histogram(b, "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-                            "Bucketed histogram of the time that a slice of a compaction takes.",
-                            &compact->removal_slices);
+                            "Time that one batch of a compaction takes.", &compact->removal_slices);
     metrics_whole_histogram(b, "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
                             "Bucketed histogram of compactions' total duration.",
                             &compact->removals);
-    metrics_whole_histogram(b, "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
-                            "The same slices: each covers the index and the backend.",
-                            &compact->removal_slices);
+    metrics_whole_histogram(
+        b, "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
+        "The same as etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds, because each batch also compacts the index.",
+        &compact->removal_slices);
 }
 
 struct stored_compact *stored_compact_new(const struct stored_compact_args *args)

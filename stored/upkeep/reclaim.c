@@ -312,15 +312,18 @@ void stored_reclaim_metrics(const struct stored_reclaim *reclaim, struct buf *b)
                 "Bytes of compacted history and old log records that are still on disk.",
                 stats.garbage_bytes);
     metrics_u64(b, "conclave_stored_reclaimed_bytes_total", "counter",
-                "Bytes of garbage erased from the disk.", stats.reclaimed_bytes);
+                "Bytes of compacted history and old log records that were erased from the disk.",
+                stats.reclaimed_bytes);
     metrics_u64(b, "conclave_stored_reclaim_rounds_total", "counter",
-                "Rounds of erasing garbage begun.", reclaim->round_count);
+                "Rounds begun to erase compacted history and old log records from the disk.",
+                reclaim->round_count);
     metrics_u64(b, "conclave_stored_reclaim_throttling", "gauge",
-                "1 while writes are slowed down so that reclaiming keeps up.",
+                "1 while writes are slowed down so that the reclaiming of disk space keeps up.",
                 reclaim->pauses.engine > 0);
-    metrics_seconds(b, "conclave_stored_reclaim_throttled_seconds_total", "counter",
-                    "Time for which writes were slowed down in that way.",
-                    (double)reclaim->throttled_total_ms / 1000);
+    metrics_seconds(
+        b, "conclave_stored_reclaim_throttled_seconds_total", "counter",
+        "Time for which writes were slowed down so that the reclaiming of disk space keeps up.",
+        (double)reclaim->throttled_total_ms / 1000);
 }
 
 struct stored_reclaim *stored_reclaim_new(const struct stored_reclaim_args *args)

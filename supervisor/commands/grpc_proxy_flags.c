@@ -56,7 +56,7 @@ static const struct ctl_flag start_flags[] = {
          "memory for responses that clients have not read yet"),
     FLAG("resolver-prefix", STRING, "",
          "key prefix under which this proxy registers itself; the same for all proxies"),
-    FLAG("resolver-ttl", INT, "0", "TTL of that registration in seconds"),
+    FLAG("resolver-ttl", INT, "0", "TTL in seconds of the registration under --resolver-prefix"),
     FLAG("self-signed-cert-validity", UINT, "1", "lifetime of the --auto-tls certificate in years"),
     FLAG("tls-max-version", STRING, "", "maximum TLS version: TLS1.2 or TLS1.3"),
     FLAG("tls-min-version", STRING, "", "minimum TLS version: TLS1.2 or TLS1.3"),
