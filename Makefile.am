@@ -35,6 +35,7 @@ include proxyd/tcp/subdir.am
 include conf/subdir.am
 include systemd/subdir.am
 include bench/subdir.am
+include docgen/subdir.am
 include tests/subdir.am
 
 # libraries every daemon links, in link order

@@ -1,8 +1,9 @@
-"""The manual: its links, its index, and its generated page."""
+"""The manual: its links, its index, and its generated pages."""
 
 import difflib
 import os
 import subprocess
+import sys
 
 from tests.lib import TESTS, TOP, expect, options
 from tests.lib.commands import succeeds
@@ -27,7 +28,16 @@ def test_has_a_whole_index():
     return f"{len(pages)} pages"
 
 
+def expect_current(page, *arguments):
+    made = subprocess.check_output([sys.executable, "-B", "-m", "docgen", *arguments], cwd=TOP, text=True)
+    changes = difflib.unified_diff((TOP / "docs" / page).read_text().splitlines(), made.splitlines(), n=0, lineterm="")
+    expect(f"{page} is stale. What `make -C build/check-gcc docs` would change", list(changes), [])
+
+
 def test_commands_are_those_of_the_help():
-    made = subprocess.check_output(["python3", "-B", TOP / "lib/cli/reference.py", os.environ["CONCLAVE_PREFIX"]], text=True)
-    changes = difflib.unified_diff((TOP / "docs/commands.md").read_text().splitlines(), made.splitlines(), n=0, lineterm="")
-    expect("what `make -C build/check-gcc commands-docs` would change", list(changes), [])
+    expect_current("commands.md", "commands", os.path.abspath(os.environ["CONCLAVE_PREFIX"]))
+
+
+@options(needs=(), cases=["metrics", "limits", "doctor-checks"])
+def test_table_is_that_of_the_code(name):
+    expect_current(f"reference/{name}.md", name)

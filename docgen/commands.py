@@ -1,28 +1,16 @@
-#!/usr/bin/python3
-"""Prints docs/commands.md from the help of the installed programs: `make commands-docs`.
-
-usage: lib/cli/reference.py PREFIX
+"""Makes docs/commands.md from the help of the installed programs.
 
 It runs nothing but --help, and finds the commands in the help itself. The programs imitate the
 help pages of several tools, so there is a pattern for each form of a flag. A flag or a list of
 commands that matches none is an error, because skipping it would leave a gap that nobody sees.
 """
 
-import collections
 import dataclasses
 import re
 import subprocess
-import sys
-import textwrap
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
-WIDTH = 125
-SHARED_MIN = 3  # A flag that so many commands of conclave have is described once.
-# To stay short, the page describes the flags of these commands of conclavectl and only names those of the others, most
-# of which etcd documents. It also only names the flags of "gateway start" and "grpc-proxy start".
-DESCRIBED = {"audit", "discovery new", "export", "history", "import", "lock", "register", "revert", "snapshot backup",
-             "snapshot restore", "top"}
-INACTIVE = {"no effect; accepted for etcd compatibility": "Ignored", "not supported; setting it is an error": "Refused"}
+from docgen.markdown import escape, wrap
 
 # "-w, --write-out VALUE  text", "--to=MOMENT  text" and "--listen-addr string  text"
 CONCLAVE_FLAG = re.compile(r" +(?:-(?P<letter>\w), )?--(?P<name>[\w-]+)"
@@ -37,23 +25,30 @@ DEFAULT = re.compile(r"(.*) \(default:? (\S+)\)")
 PAGE = """\
 # Commands
 
-This page lists all commands. `make commands-docs` generates it from their `--help`, which says more and also describes the
-flags that are only named here. A flag is shown with its default, or with a placeholder in capitals.
+This page lists every command of `conclave` and `conclavectl`, with all of its flags. `make docs` generates it from the
+programs' `--help`, which also has a longer description of many commands.
+
+A flag is shown with its default value, as in `--timeout=2m`. A flag without a default is shown with a placeholder in capitals,
+as in `--name=VALUE`. A flag that is shown without a value is a switch, which is off unless its description says otherwise.
+
+- [conclave](#conclave) sets up and administers the host on which it runs.
+- [conclavectl](#conclavectl) is the client. It has the commands of `etcdctl`, and some more.
+- [conclavectl for the v2 API](#conclavectl-for-the-v2-api) has the commands of `etcdctl` for the older API.
 
 ## conclave
 
-Without a command, `conclave` runs a member or a proxy with its [settings](configuration.md). The second form of `restore`
-applies without managed certificates, or with `--config-file`. The [chart's pods](kubernetes.md) have only `status`, `doctor`,
-`backup`, `rescue` and `reset-password`. Several commands share these flags:
+Without a command, `conclave` runs a member or a proxy. Its flags are then the [settings](configuration.md).
 
-{shared}
+`conclave restore` has two forms. The second form applies on a host without managed certificates, or if you pass
+`--config-file`. In the [pods of the Helm chart](kubernetes.md), only `status`, `doctor`, `backup`, `rescue` and
+`reset-password` are available.
 
 {conclave}
 
 ## conclavectl
 
-The [manual page](../ctl/conclavectl.1), `man conclavectl`, adds environment variables and exit statuses. These flags apply
-to all commands:
+The manual page, `man conclavectl`, describes the environment variables and the exit statuses. These flags apply to every
+command:
 
 {v3_flags}
 
@@ -61,7 +56,8 @@ to all commands:
 
 ## conclavectl for the v2 API
 
-`ETCDCTL_API=2` selects these commands. Their global flags precede the command.
+Set the environment variable `ETCDCTL_API=2` to use these commands. The following flags apply to every command, and you must
+put them before the name of the command:
 
 {v2_flags}
 
@@ -81,9 +77,6 @@ class Flag:
 
     def spelling(self) -> str:
         return f"{self.name}={self.value}" if self.value else self.name
-
-    def meaning(self) -> tuple[str, str]:
-        return self.name, self.text
 
 
 @dataclasses.dataclass(frozen=True)
@@ -180,7 +173,8 @@ def v2_flag(line: str) -> Flag:
     (name, *placeholder), *others = (spelling.split() for spelling in found["names"].split(", "))
     default = DEFAULT.fullmatch(found["text"])
     value = default[2].strip('"') if default else "VALUE" if placeholder else ""
-    return Flag(name, value, found["text"], next((other[0][1] for other in others if len(other[0]) == 2), ""))
+    text = default[1] if default else found["text"]
+    return Flag(name, value, text, next((other[0][1] for other in others if len(other[0]) == 2), ""))
 
 
 def ctl_flags(page: str, title: str, api: str) -> list[Flag]:
@@ -204,11 +198,6 @@ def ctl_commands(prefix: str, words: list[str], api: str, common: list[Flag]) ->
     yield command_of(words, found[2], found[1], ctl_flags(page, "OPTIONS", api) + inherited)
 
 
-def wrap(text: str, first: str = "") -> str:
-    return textwrap.fill(text, WIDTH, initial_indent=first, subsequent_indent=" " * len(first), break_on_hyphens=False,
-                         break_long_words=False)
-
-
 def describe(flags: Sequence[Flag]) -> str:
     """An indented block with one flag a line."""
     lefts = [(f"-{flag.letter}, " if flag.letter else "") + flag.spelling() for flag in flags]
@@ -216,58 +205,26 @@ def describe(flags: Sequence[Flag]) -> str:
     return "\n".join(wrap(flag.text, f"    {left:{width}}  ") for left, flag in zip(lefts, flags))
 
 
-def name_all(flags: Sequence[Flag], label: str) -> str:
-    """One sentence for the flags that work, and one for each kind that does not."""
-    groups: dict[str, list[str]] = {label: []}
-    for flag in flags:
-        spelling = flag.name if flag.text in INACTIVE else flag.spelling()
-        groups.setdefault(INACTIVE.get(flag.text, label), []).append(
-            f"`{spelling}`" + (f" (`-{flag.letter}`)" if flag.letter else ""))
-    return " ".join(f"{title}: {', '.join(names)}." for title, names in groups.items() if names)
-
-
-def entry(command: Command, is_described: bool, shared: Collection[tuple[str, str]] = ()) -> str:
-    summary = command.summary.replace("<", "\\<")  # Markdown would hide <key> as an HTML tag.
-    head = f"**`{command.usage}`**: {summary} "
-    if not is_described:
-        return wrap(head + name_all(command.flags, "Flags"))
-    own = [flag for flag in command.flags if flag.meaning() not in shared]
-    others = [dataclasses.replace(flag, letter="") for flag in command.flags if flag.meaning() in shared]
-    return wrap(head + name_all(others, "Shared")) + ("\n\n" + describe(own) if own else "")
+def entries(commands: Sequence[Command], program: str, suffix: str = "") -> str:
+    """`program` precedes each usage that does not name the program itself."""
+    parts = []
+    for command in commands:
+        parts += [f"### {program or 'conclave'} {command.name}{suffix}", wrap(escape(command.summary)),
+                  "    " + f"{program} {command.usage}".strip()]
+        if command.flags:
+            parts += ["Flags:", describe(command.flags)]
+    return "\n\n".join(parts)
 
 
 def make_page(prefix: str) -> str:
     conclave = [command for name in conclave_names(prefix) for command in conclave_commands(prefix, ["conclave", name])]
-    flags = [flag for command in conclave for flag in command.flags if flag.text not in INACTIVE]
-    counts = collections.Counter(flag.meaning() for flag in flags)
-    shared = {flag.meaning(): dataclasses.replace(flag, value="") for flag in flags
-              if counts[flag.meaning()] >= SHARED_MIN}
     v3_flags = ctl_flags(read_help(prefix, ["conclavectl"]), "OPTIONS", "3")
     v2_flags = ctl_flags(read_help(prefix, ["conclavectl"], "2"), "GLOBAL OPTIONS", "2")
-    if not (shared and v3_flags and v2_flags):
-        raise HelpError("found no shared or global flags")
-    v3 = list(ctl_commands(prefix, ["conclavectl"], "3", v3_flags))
-    v2 = list(ctl_commands(prefix, ["conclavectl"], "2", v2_flags))
-    if missing := DESCRIBED - {command.name for command in v3}:
-        raise HelpError(f"conclavectl --help does not list {', '.join(sorted(missing))}")
+    if not (v3_flags and v2_flags):
+        raise HelpError("found no global flags")
     return PAGE.format(
-        shared=describe(list(shared.values())),
-        conclave="\n\n".join(entry(command, not command.name.endswith(" start"), shared) for command in conclave),
+        conclave=entries(conclave, ""),
         v3_flags=describe(v3_flags),
-        v3="\n\n".join(entry(command, command.name in DESCRIBED) for command in v3),
-        v2_flags=wrap(name_all(v2_flags, "Flags")),
-        v2="\n\n".join(entry(command, False) for command in v2))
-
-
-def main() -> int:
-    if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
-        sys.exit(__doc__)
-    try:
-        print(make_page(sys.argv[1]))
-    except (HelpError, OSError, subprocess.TimeoutExpired) as error:
-        sys.exit(f"reference.py: {error}")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        v3=entries(list(ctl_commands(prefix, ["conclavectl"], "3", v3_flags)), "conclavectl"),
+        v2_flags=describe(v2_flags),
+        v2=entries(list(ctl_commands(prefix, ["conclavectl"], "2", v2_flags)), "conclavectl", " (v2)"))
