@@ -1,4 +1,4 @@
-"""`./run` and the trial of README.md, with the page's own commands. hosts/guide and hosts/adoption have the others."""
+"""`./run` and the trial of examples/README.md, with the page's own commands. hosts/guide and hosts/adoption have the others."""
 
 import os
 import re
@@ -56,7 +56,7 @@ class Shell:
 
 
 def trial_works(top):
-    page, shell = (TOP / "README.md").read_text(), Shell(top)
+    page, shell = (TOP / "examples/README.md").read_text(), Shell(top)
     commands = "".join(re.findall(r"^```sh\n(.*?)^```", page, re.M | re.S)).replace("\\\n", "").splitlines()
 
     def wait_service(wanted):
