@@ -4,7 +4,14 @@
     bench/kubernetes.py --server conclave=PREFIX/bin/conclave --server "etcd=$(bench/fetch_etcd35.sh)"
 
 Every server gets the same number of requests and the same compactions, so bytes written can be
-compared. Sizes are in MB. bench/README.md explains the columns.
+compared. As in Kubernetes, each compaction goes up to the revision at which the previous one was
+requested. `put` rows send puts, and `update` rows send Kubernetes' transaction. Sizes are in MB.
+
+CPU        of all members per request, including the erasing of history after the load
+peak       the largest size of the first member's keyspace files without the WAL, and of its dbSizeInUse
+final      the same after a last compaction, once nothing has been written for --quiet seconds
+device     bytes written to the block device until then, by all processes of the machine
+processes  bytes written by the members in the same time
 """
 
 import argparse

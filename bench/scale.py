@@ -6,7 +6,17 @@
     bench/scale.py --conclave PREFIX cluster    # three members of 4 GB; the leader is killed and a member repaired
     bench/scale.py --conclave PREFIX join       # a new member of 16 GB, beside 5,000 updates a second
 
-Run it from the build directory. The exit status is 1 if a target is missed. bench/README.md has the details.
+Run it from the build directory. The scenarios need 58, 9, 44 and 42 GB of disk space, and
+docs/benchmarks.md describes them. The exit status is 1 if a target is missed. A scenario that is
+scaled down with --keys, --rate or --seconds counts as a missed target.
+
+It prints a line every ten seconds. Two controls stand next to each latency: how late a 5 ms timer
+wakes up, and how long a write of 4 KB with fdatasync takes on the same disk. A pause of the timer is
+the machine's, while a pause of the disk may also come from the member's own files. Disk and memory
+count as flat if the peak of the last third is at most 10 % above that of the middle third.
+
+`fast` ends once its p99 can no longer be met, and then repeats at 80 % of the rate that it reached,
+up to six times, until all targets hold. --to-the-end keeps the rate instead.
 """
 
 import argparse
