@@ -1,6 +1,6 @@
 /*
  * The rules by which two members find out that their logs cannot be of one Raft history, and which of
- * them stops (README.md, "A fork"). They use no clock, file or connection, so the simulator checks
+ * them stops (forks.md, "A fork"). They use no clock, file or connection, so the simulator checks
  * that they hold for every legal history.
  */
 #ifndef CONCLAVE_RAFTD_LOGS_FORK_RULES_H

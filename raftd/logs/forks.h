@@ -1,6 +1,6 @@
 /*
  * Keeps members apart whose logs have forked, and stops this one if it seems to be on the side that
- * has missed a removal (README.md, "A fork").
+ * has missed a removal (forks.md, "A fork").
  */
 #ifndef CONCLAVE_RAFTD_LOGS_FORKS_H
 #define CONCLAVE_RAFTD_LOGS_FORKS_H

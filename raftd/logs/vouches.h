@@ -1,5 +1,5 @@
 /*
- * Tracks the members whose writes this process knows to be part of its own history (README.md,
+ * Tracks the members whose writes this process knows to be part of its own history (forks.md,
  * "A rollback of a majority"). forks.c exchanges the lists with its claims.
  */
 #ifndef CONCLAVE_RAFTD_LOGS_VOUCHES_H

@@ -1,6 +1,6 @@
 /*
  * Takes a follower's precautions against a leader that may be of another history, where nothing proves
- * a fork (logs/README.md, "A rollback of a majority").
+ * a fork (logs/forks.md, "A rollback of a majority").
  */
 #ifndef CONCLAVE_RAFTD_REPLICATION_LEADER_GUARD_H
 #define CONCLAVE_RAFTD_REPLICATION_LEADER_GUARD_H
