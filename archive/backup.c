@@ -7,10 +7,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/prctl.h>
-#include "archive/base.h"
-#include "archive/capture.h"
-#include "archive/retention.h"
-#include "archive/site.h"
+#include "archive/format/base.h"
+#include "archive/site/capture.h"
+#include "archive/upload/retention.h"
+#include "archive/site/site.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 

@@ -6,10 +6,10 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include "archive/heritage.h"
-#include "archive/lineage.h"
-#include "archive/records.h"
-#include "archive/replay.h"
+#include "archive/reader/heritage.h"
+#include "archive/reader/lineage.h"
+#include "archive/rebuild/records.h"
+#include "archive/reader/replay.h"
 #include "lib/offsite/change_stream.h"
 #include "lib/stream/plain_file.h"
 #include "lib/util/clock.h"

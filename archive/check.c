@@ -1,7 +1,7 @@
 /* check: tries all that the service will do with the settings, and marks the location. */
 #include <inttypes.h>
 #include <stdlib.h>
-#include "archive/site.h"
+#include "archive/site/site.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 

@@ -2,9 +2,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include "archive/reader.h"
+#include "archive/reader/reader.h"
 #include "archive/rehearsal/scrub.h"
-#include "archive/times.h"
+#include "archive/format/times.h"
 #include "lib/cli/ctl_text.h"
 #include "lib/cli/moment.h"
 #include "lib/stream/pack.h"

@@ -9,9 +9,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include "archive/plan.h"
+#include "archive/reader/plan.h"
 #include "archive/rehearsal/rehearse.h"
-#include "archive/site.h"
+#include "archive/site/site.h"
 #include "lib/offsite/status.h"
 #include "lib/util/xmalloc.h"
 

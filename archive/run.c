@@ -10,10 +10,10 @@
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
-#include "archive/continuity.h"
+#include "archive/upload/continuity.h"
 #include "archive/rehearsal/turns.h"
-#include "archive/schedule.h"
-#include "archive/uploader.h"
+#include "archive/upload/schedule.h"
+#include "archive/upload/uploader.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
 #include "lib/offsite/status.h"

@@ -1,9 +1,9 @@
 /* Follows the segments and lease logs from each backup, to find losses and the restorable range. */
 #include <inttypes.h>
 #include <stdio.h>
-#include "archive/plan.h"
+#include "archive/reader/plan.h"
 #include "archive/rehearsal/rehearse_internal.h"
-#include "archive/times.h"
+#include "archive/format/times.h"
 #include "lib/stream/pack.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"

@@ -2,8 +2,8 @@
 #ifndef CONCLAVE_ARCHIVE_REHEARSAL_REHEARSE_INTERNAL_H
 #define CONCLAVE_ARCHIVE_REHEARSAL_REHEARSE_INTERNAL_H
 
-#include "archive/reader.h"
-#include "archive/rehearsal/findings.h"
+#include "archive/reader/reader.h"
+#include "archive/format/findings.h"
 
 struct rehearsal {
     const struct arguments *args;

@@ -1,7 +1,7 @@
 /* Finds another cluster that uploads to the same location. */
 #include <stdio.h>
 #include "archive/rehearsal/rehearse_internal.h"
-#include "archive/times.h"
+#include "archive/format/times.h"
 
 /* Other clocks may be wrong, so only the first rehearsal compares their times with its own. */
 void rehearsal_find_rival(struct rehearsal *x)

@@ -8,10 +8,10 @@
 #include <errno.h>
 #include <stdlib.h>
 #include <unistd.h>
-#include "archive/join.h"
-#include "archive/lease_log.h"
-#include "archive/replay.h"
-#include "archive/segment.h"
+#include "archive/reader/join.h"
+#include "archive/format/lease_log.h"
+#include "archive/reader/replay.h"
+#include "archive/format/segment.h"
 #include "lib/stream/pack.h"
 #include "lib/util/xmalloc.h"
 

@@ -2,8 +2,8 @@
 #ifndef CONCLAVE_ARCHIVE_REHEARSAL_SCRUB_H
 #define CONCLAVE_ARCHIVE_REHEARSAL_SCRUB_H
 
-#include "archive/reader.h"
-#include "archive/rehearsal/findings.h"
+#include "archive/reader/reader.h"
+#include "archive/format/findings.h"
 
 /* Fills `number`, `damaged` and the `read_` fields of `f`, and its `damage` for a new fault. The timeline must
  * have a backup, and `dir` takes temporary files. Raises *ret_unjoined to the number of each backup

@@ -1,7 +1,7 @@
 /* note-trial: records a trial restore in the location, where the members see it. --to is its revision, or
  * 0 if it has failed. */
 #include <stdlib.h>
-#include "archive/reader.h"
+#include "archive/reader/reader.h"
 #include "lib/util/clock.h"
 
 /* NULL too if several have the name, and for a single backup, which says nothing about its timeline. */

@@ -5,7 +5,7 @@
 #ifndef CONCLAVE_ARCHIVE_REHEARSAL_TURNS_H
 #define CONCLAVE_ARCHIVE_REHEARSAL_TURNS_H
 
-#include "archive/schedule.h"
+#include "archive/upload/schedule.h"
 #include "lib/offsite/status.h"
 
 /* Begin with zeros. */

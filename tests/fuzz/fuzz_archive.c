@@ -4,9 +4,9 @@
  */
 #include <assert.h>
 
-#include "archive/lease_log.h"
-#include "archive/segment.h"
-#include "archive/ttls.h"
+#include "archive/format/lease_log.h"
+#include "archive/format/segment.h"
+#include "archive/reader/ttls.h"
 #include "lib/etcd/fields.h"
 #include "lib/stream/compression.h"
 #include "lib/util/hash/crc32c.h"

@@ -4,8 +4,8 @@
  */
 #include <assert.h>
 
-#include "archive/head.h"
-#include "archive/layout.h"
+#include "archive/format/head.h"
+#include "archive/format/layout.h"
 #include "archive/store/xml.h"
 #include "tests/fuzz/fuzz_leases.h"
 #include "tests/fuzz/fuzz_network.h"

@@ -9,7 +9,7 @@
 #include <assert.h>
 #include <stdlib.h>
 
-#include "archive/base.h"
+#include "archive/format/base.h"
 #include "lib/bbolt/bbolt_format.h"
 #include "lib/bbolt/etcd_release.h"
 #include "lib/bbolt/snapshot_file.h"

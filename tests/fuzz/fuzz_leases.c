@@ -1,11 +1,11 @@
 /* See fuzz_leases.h. An input is the moment, and then each log's name, digest and changes. This file
- * frames them, and stands in for the downloads of archive/reader.c and archive/replay.c. */
+ * frames them, and stands in for the downloads of archive/reader/reader.c and archive/reader/replay.c. */
 #include "tests/fuzz/fuzz_leases.h"
 
 #include <assert.h>
 
-#include "archive/lease_log.h"
-#include "archive/lease_replay.h"
+#include "archive/format/lease_log.h"
+#include "archive/rebuild/lease_replay.h"
 
 enum { LOGS_MAX = 4, LEASE = 9, TTL = 100 };
 
