@@ -108,7 +108,7 @@ static int follow_members(struct service *v, struct io_error *e)
         return 0;
     if (uploader_check_timeline(&v->uploader, &v->site, e) != 0)
         return -1;
-    return v->uploader.is_displaced ? 0 : site_enroll(&v->site, &v->site.timeline.id, e);
+    return uploader_is_displaced(&v->uploader) ? 0 : site_enroll(&v->site, &v->site.timeline.id, e);
 }
 
 /* The others may have begun a timeline while the member was down, and without an archive no head
@@ -118,7 +118,7 @@ static int follow_restart(struct service *v, struct io_error *e)
     const struct observation *o = &v->site.member.seen;
 
     if (v->site.settings.archive || !o->is_current || o->generation == v->generation ||
-        v->uploader.is_displaced)
+        uploader_is_displaced(&v->uploader))
         return 0;
     if (uploader_check_timeline(&v->uploader, &v->site, e) != 0)
         return -1;
@@ -160,7 +160,7 @@ static int observe(struct service *v, struct io_error *e)
                           "beginning another",
                           s->timeline.id.text);
             v->spent = s->timeline.id.number;
-        } else if (site_is_on_timeline(s) && !v->uploader.is_displaced) {
+        } else if (site_is_on_timeline(s) && !uploader_is_displaced(&v->uploader)) {
             return 0;
         }
         detach(v);
@@ -188,9 +188,9 @@ static int step(struct service *v, struct io_error *e)
         r = feed_resume(u->feed, e);
     if (follow_members(v, e) != 0 || follow_restart(v, e) != 0)
         return -1;
-    if (s->settings.archive && !u->is_displaced && uploader_step(u, s, false, e) != 0)
+    if (s->settings.archive && !uploader_is_displaced(u) && uploader_step(u, s, false, e) != 0)
         r = -1;
-    if (u->is_displaced || feed_of(v).is_diverged || s->continuity.is_broken)
+    if (uploader_is_displaced(u) || feed_of(v).is_diverged || s->continuity.is_broken)
         return r;
     if (schedule_step(&v->schedule, s, feed_of(v).is_checked, &is_requested, r == 0 ? e : &later) !=
         0)

@@ -1,4 +1,4 @@
-/* All waits are multiples of the period, and are measured on this host's monotonic clock. */
+/* Collects the facts for the decisions of uploader_role.h, and performs their actions. */
 #include "archive/upload/uploader.h"
 
 #include <inttypes.h>
@@ -9,12 +9,8 @@
 #include "lib/util/xmalloc.h"
 
 enum {
-    QUIET_PERIODS = 4,   /* between two requests about an idle cluster */
-    SILENT_PERIODS = 10, /* after which the uploader of an idle cluster is replaced */
-    BACKLOG_PERIODS = 4, /* for which a member that catches up is given to confirm its quorum */
     WANTED_PERIODS = 16, /* for which the head asks the other members for their leases */
     STUCK_PERIODS = 2,   /* of failures, after which backups do not wait for the archive */
-    SLOW_FACTOR = 8,     /* so much longer may an uploader lag that makes progress */
 };
 
 /* Requests to the store, during which the watch is served. */
@@ -115,6 +111,67 @@ void uploader_fini(struct uploader *u)
     *u = (struct uploader){0};
 }
 
+/* ---- the role ---- */
+
+static void set_displaced(struct uploader *u, bool is_displaced)
+{
+    if (is_displaced)
+        u->state.role = UPLOADER_DISPLACED;
+    else
+        u->state.role = u->feed != NULL ? UPLOADER_UPLOADING : UPLOADER_STANDBY;
+}
+
+static void stop_uploading(struct uploader *u)
+{
+    feed_free(TAKE(u->feed));
+    if (u->state.role == UPLOADER_UPLOADING)
+        u->state.role = UPLOADER_STANDBY;
+}
+
+static struct uploader_facts facts_of(const struct uploader *u, const struct site *s, bool is_final)
+{
+    const struct observation *o = &s->member.seen;
+    const struct head *head = &s->timeline.head;
+    struct uploader_facts facts = {
+        .period_ms = s->args->period_ms,
+        .is_final = is_final,
+        .member = {o->revision, o->lease_index},
+        .rank = o->rank,
+        .has_quorum = o->is_current,
+        .head = {head->revision, head->leases.index},
+        .head_names_member = head->uploader == o->member_id,
+        .head_has_time = head->until_ms != 0,
+    };
+
+    if (u->feed != NULL) {
+        struct feed_state f = feed_state(u->feed);
+        struct lease_feed_state l = lease_feed_state(feed_leases(u->feed));
+
+        facts.has_feed = true;
+        facts.has_sealed_segment = feed_sealed(u->feed) != NULL;
+        facts.has_revisions = f.has_revisions;
+        facts.is_segment_full = f.is_full;
+        facts.has_lost_revisions = f.lost != 0;
+        facts.is_feed_checked = f.is_checked;
+        facts.has_lease_changes = l.changes.len > 0;
+        facts.is_lease_log_full = l.is_full;
+        facts.are_leases_read = l.is_up_to_date;
+    }
+    return facts;
+}
+
+static struct uploader_decision track_and_decide(struct uploader *u, const struct site *s,
+                                                 bool is_final)
+{
+    struct uploader_facts facts = facts_of(u, s, is_final);
+    uint64_t now = clock_monotonic_ms();
+
+    u->state = uploader_track(u->state, &facts, now);
+    return uploader_decide(&u->state, &facts, now);
+}
+
+/* ---- the head ---- */
+
 /* A head goes back if a put arrives late, or if the location is replaced by an older copy. Only
  * that loses segments too, which have to be uploaded again. */
 static int check_published(struct uploader *u, struct site *s, struct io_error *e)
@@ -127,7 +184,7 @@ static int check_published(struct uploader *u, struct site *s, struct io_error *
     if (!x.is_found) {
         log_to_stderr(LOG_LEVEL_WARN, "the location's archive has gone back from revision %" PRId64,
                       u->published.last);
-        u->is_displaced = true;
+        set_displaced(u, true);
     }
     return 0;
 }
@@ -142,48 +199,71 @@ static bool is_own_head(const struct site *s, const struct head *found)
             processes_have_all(&known->provenance.processes, &found->provenance.processes));
 }
 
-/* Reads the head, and gives up the role if that names another member and is as far as this one.
- * So every finished upload counts, however often a slow store makes members take over. A head that
- * this process has not written may have its ID too: a clone's. Taking over again compares them. */
-static int look(struct uploader *u, struct site *s, struct io_error *e)
+/* Displaces an uploader if the location has lost what it has published. */
+static int check_rollback(struct uploader *u, struct site *s, const struct head *found,
+                          struct io_error *e)
+{
+    if (found->revision < u->published.last)
+        return check_published(u, s, e);
+    /* Lease logs may be lost in the same way, and uploading them twice does no harm. */
+    if (found->revision == u->published.last && found->uploader == s->member.seen.member_id &&
+        found->leases.index < u->published_leases)
+        set_displaced(u, true);
+    return 0;
+}
+
+static void resign(struct uploader *u, const struct observation *o, uint64_t successor)
+{
+    log_to_stderr(LOG_LEVEL_INFO, "member %" PRIx64 " uploads the archive now", successor);
+    stop_uploading(u);
+    u->state.is_unpublished = false;
+    u->state.awaited.revision = MAX(u->state.awaited.revision, o->revision);
+    u->state.awaited.lease_index = MAX(u->state.awaited.lease_index, o->lease_index);
+}
+
+/* A standby takes the head as it finds it, and notes when it has changed. */
+static void adopt_head(struct uploader_state *state, struct head *known, const struct head *found)
+{
+    if (found->uploader != known->uploader) {
+        state->awaited_ms = state->read_ms;
+        state->takeovers++;
+    }
+    if (state->changed_ms == 0 || found->revision != known->revision ||
+        found->leases.index != known->leases.index || found->until_ms != known->until_ms ||
+        found->uploader != known->uploader)
+        state->changed_ms = state->read_ms;
+    *known = *found;
+}
+
+/* Reads the head, and changes the role if the head calls for that. A head that this process has not
+ * written may still have its member's ID, if a clone wrote it. The next takeover compares the two. */
+static int read_head(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct errand x = {.site = s, .error = e};
     struct head *known = &s->timeline.head;
 
     if (perform(get_head, &x) != 0) {
-        if (e->code != IO_NOT_FOUND && e->code != IO_CORRUPT)
+        if (!layout_is_absent(e))
             return -1;
-        u->is_displaced = known->revision != 0 && !u->is_unpublished;
+        set_displaced(u, known->revision != 0 && !u->state.is_unpublished);
         x.head = *known;
     }
-    if (u->feed != NULL && x.head.revision < u->published.last && check_published(u, s, e) != 0)
+    if (u->feed != NULL && check_rollback(u, s, &x.head, e) != 0)
         return -1;
-    /* Lease logs may be lost in the same way, and uploading them twice does no harm. */
-    if (u->feed != NULL && x.head.revision == u->published.last &&
-        x.head.uploader == s->member.seen.member_id && x.head.leases.index < u->published_leases)
-        u->is_displaced = true;
-    u->looked_ms = clock_monotonic_ms();
-    if (u->feed != NULL && (x.head.revision < known->revision || is_own_head(s, &x.head))) {
-        u->is_unpublished = u->is_unpublished || x.head.revision < known->revision;
-        return 0;
-    }
+    u->state.read_ms = clock_monotonic_ms();
     if (u->feed != NULL) {
-        log_to_stderr(LOG_LEVEL_INFO, "member %" PRIx64 " uploads the archive now",
-                      x.head.uploader);
-        feed_free(TAKE(u->feed));
-        u->is_unpublished = false;
-        u->lagging_revision = MAX(u->lagging_revision, s->member.seen.revision);
-        u->lagging_leases = MAX(u->lagging_leases, s->member.seen.lease_index);
+        switch (uploader_judge_head(known->revision, x.head.revision, is_own_head(s, &x.head))) {
+        case HEAD_IS_OWN:
+            return 0;
+        case HEAD_IS_BEHIND:
+            u->state.is_unpublished = true;
+            return 0;
+        case HEAD_IS_TAKEN:
+            resign(u, &s->member.seen, x.head.uploader);
+            break;
+        }
     }
-    if (x.head.uploader != known->uploader) {
-        u->lagging_ms = u->looked_ms;
-        u->takeovers++;
-    }
-    if (u->changed_ms == 0 || x.head.revision != known->revision ||
-        x.head.leases.index != known->leases.index || x.head.until_ms != known->until_ms ||
-        x.head.uploader != known->uploader)
-        u->changed_ms = u->looked_ms;
-    *known = x.head;
+    adopt_head(&u->state, known, &x.head);
     return 0;
 }
 
@@ -207,51 +287,18 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
     if (s->timeline.head.leases_wanted.index == u->wanted_index &&
         clock_monotonic_ms() - u->wanted_ms > WANTED_PERIODS * s->args->period_ms)
         s->timeline.head.leases_wanted = (struct lease_cursor){0};
-    u->is_unpublished = true;
+    u->state.is_unpublished = true;
     s->member.recorded = MAX(s->member.recorded, s->timeline.head.revision);
     if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
-    u->is_unpublished = false;
+    u->state.is_unpublished = false;
     u->published = u->uploaded;
     u->published_leases = s->timeline.head.leases.index;
-    u->published_ms = clock_monotonic_ms();
+    u->state.published_ms = clock_monotonic_ms();
     return 0;
 }
 
 /* ---- standing by ---- */
-
-/* An uploader of release 0.3.0 records no leases. */
-static bool lacks(const struct head *head, int64_t revision, uint64_t lease_index)
-{
-    return head->revision < revision ||
-           (head->leases.index != 0 && head->leases.index < lease_index);
-}
-
-static bool is_overdue(struct uploader *u, const struct site *s)
-{
-    const struct observation *o = &s->member.seen;
-    const struct head *head = &s->timeline.head;
-    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
-    uint64_t allowed = (period + (2 + o->rank) * period / 4) << MIN(u->takeovers, 3U);
-
-    if (!lacks(head, u->lagging_revision, u->lagging_leases)) {
-        u->lagging_leases = o->lease_index;
-        u->lagging_revision = o->revision;
-        u->lagging_ms = now;
-        u->takeovers = 0;
-    }
-    if (u->changed_ms == 0)
-        return false;
-    if (head->revision == 0)
-        return o->is_current && now - u->changed_ms >= o->rank * period / 2;
-    if (head->uploader == o->member_id)
-        return true;
-    if (lacks(head, u->lagging_revision, u->lagging_leases) &&
-        (now - MAX(u->lagging_ms, u->changed_ms) >= allowed ||
-         now - u->lagging_ms >= SLOW_FACTOR * allowed))
-        return true;
-    return o->is_current && now - u->changed_ms >= (SILENT_PERIODS + o->rank) * period;
-}
 
 /* The first segment follows the newest backup, or one that is yet to come. */
 static int64_t first_base(const struct site *s)
@@ -306,7 +353,7 @@ int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error 
 
     if (site_find_timeline(s, 0, &newest, &is_new, e) != STATUS_OK)
         return -1;
-    u->is_displaced = is_new || newest.number != s->timeline.id.number;
+    set_displaced(u, is_new || newest.number != s->timeline.id.number);
     return 0;
 }
 
@@ -333,9 +380,10 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     bool is_doubtful;
 
     s->heads.is_listed = false; /* A head that seems to stand still may have moved. */
-    if (uploader_check_timeline(u, s, e) != 0 || (!u->is_displaced && look(u, s, e) != 0))
+    if (uploader_check_timeline(u, s, e) != 0 ||
+        (!uploader_is_displaced(u) && read_head(u, s, e) != 0))
         return -1;
-    if (u->is_displaced || !is_overdue(u, s))
+    if (track_and_decide(u, s, false).action != UPLOADER_TAKE_OVER)
         return 0;
     if (continuity_ensure_head(s, &is_doubtful, e) != 0)
         return -1;
@@ -354,34 +402,42 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
     u->uploaded = (struct segment_object){.last = head->revision}; /* No object has that name. */
     if (publish(u, s, e) != 0) {
         *head = found;
-        u->is_unpublished = false;
+        u->state.is_unpublished = false;
         return -1;
     }
     u->feed = feed_new(&s->member, s->args->state, head);
+    u->state.role = UPLOADER_UPLOADING;
     u->snapshot_index = s->member.seen.predecessors.after;
-    u->sealed_ms = 0;
-    u->cut_off_ms = s->member.seen.is_current ? 0 : clock_monotonic_ms();
+    u->state.sealed_ms = 0;
+    u->state.cut_off_ms = s->member.seen.is_current ? 0 : clock_monotonic_ms();
     log_to_stderr(LOG_LEVEL_INFO, "uploading the archive of timeline %s after revision %" PRId64,
                   s->timeline.id.text, head->revision);
     return 0;
 }
 
+/* Whether a working uploader has passed the step of the clock, and has therefore recorded it. */
+static bool is_setback_recorded(const struct uploader *u, const struct site *s)
+{
+    const struct head *head = &s->timeline.head;
+    struct uploader_facts facts = facts_of(u, s, false);
+
+    return !facts.head_names_member && head->until_ms > s->member.setback.to_ms &&
+           head->until_ms <= s->member.seen.confirmed_ms &&
+           uploader_takeover_reason(&u->state, &facts, clock_monotonic_ms()) == TAKEOVER_NONE;
+}
+
 static int stand_by(struct uploader *u, struct site *s, struct io_error *e)
 {
-    uint64_t period = s->args->period_ms, waited = clock_monotonic_ms() - u->looked_ms;
-    bool lags = lacks(&s->timeline.head, s->member.seen.revision, s->member.seen.lease_index);
+    enum uploader_action action;
 
-    if (!is_overdue(u, s) && u->looked_ms != 0 &&
-        waited < (lags ? period / 2 : QUIET_PERIODS * period))
+    if (track_and_decide(u, s, false).action == UPLOADER_WAIT)
         return 0;
-    if (look(u, s, e) != 0)
+    if (read_head(u, s, e) != 0)
         return -1;
-    /* The uploader has gone on past the step, so it has recorded it. */
-    if (s->timeline.head.uploader != s->member.seen.member_id &&
-        s->timeline.head.until_ms > s->member.setback.to_ms &&
-        s->timeline.head.until_ms <= s->member.seen.confirmed_ms && !is_overdue(u, s))
+    action = track_and_decide(u, s, false).action;
+    if (is_setback_recorded(u, s))
         s->member.setback = (struct setback){0};
-    return !u->is_displaced && is_overdue(u, s) ? take_over(u, s, e) : 0;
+    return action == UPLOADER_TAKE_OVER ? take_over(u, s, e) : 0;
 }
 
 /* ---- lease logs ---- */
@@ -411,7 +467,7 @@ static int upload_leases(struct uploader *u, struct site *s, struct io_error *e)
         if (store_leases(s, &l, false, e) != 0)
             return -1;
         lease_feed_release(feed_leases(u->feed), &l);
-        u->is_unpublished = true;
+        u->state.is_unpublished = true;
     }
     if (flaw == LEASE_LOG_BROKEN && head->leases.index != 0)
         log_to_stderr(LOG_LEVEL_WARN,
@@ -513,10 +569,10 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     int r;
 
     if (feed_sealed(u->feed) == NULL) {
-        u->sealed_ms = began_ms;
+        u->state.sealed_ms = began_ms;
         if (feed_seal(u->feed, &s->timeline.id, s->wal, e) != 0) {
             upload_leases(u, s, e);
-            feed_free(TAKE(u->feed));
+            stop_uploading(u);
             return -1;
         }
     }
@@ -530,14 +586,14 @@ static int upload_segment(struct uploader *u, struct site *s, struct io_error *e
     head->made_ms = sealed->made_ms;
     head->provenance = provenance_of_feed(u);
     u->uploaded = sealed->object;
-    u->is_unpublished = true;
+    u->state.is_unpublished = true;
     feed_release(u->feed);
     /* After a slow upload another member may be further. */
-    r = clock_monotonic_ms() - began_ms > s->args->period_ms / 4 ? look(u, s, e) : 0;
-    if (r == 0 && u->feed != NULL && !u->is_displaced)
+    r = clock_monotonic_ms() - began_ms > s->args->period_ms / 4 ? read_head(u, s, e) : 0;
+    if (r == 0 && u->state.role == UPLOADER_UPLOADING)
         r = record_setback(s, e) == 0 ? publish(u, s, e) : -1;
     if (is_last)
-        feed_free(TAKE(u->feed));
+        stop_uploading(u);
     return r;
 }
 
@@ -554,60 +610,51 @@ static int record_gap(struct uploader *u, struct site *s, int64_t lost, struct i
     return publish(u, s, e);
 }
 
+/* `tail` is the feed's fingerprint of the head's revision, or 0. */
+static int confirm_idle(struct uploader *u, struct site *s, uint32_t tail, struct io_error *e)
+{
+    struct head *head = &s->timeline.head;
+
+    head->until_ms = s->member.seen.confirmed_ms;
+    if (head->tail == 0 && tail != 0) {
+        head->tail = tail;
+        head->made_ms = member_time_of(&s->member, head->revision);
+    }
+    if (!provenance_is_known(&head->provenance))
+        head->provenance = provenance_of_feed(u);
+    return publish(u, s, e);
+}
+
 static int upload(struct uploader *u, struct site *s, bool is_final, struct io_error *e)
 {
-    const struct observation *o = &s->member.seen;
-    struct head *head = &s->timeline.head;
-    struct feed_state f = feed_state(u->feed);
-    struct lease_feed_state l = lease_feed_state(feed_leases(u->feed));
-    uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
-    /* The longer the cluster has been idle, the less often the head says so. */
-    uint64_t quiet_ms = MIN(MAX(u->published_ms - u->sealed_ms, period), QUIET_PERIODS * period);
-    bool has_segment =
-        feed_sealed(u->feed) != NULL || (f.has_revisions && (f.is_full || f.lost != 0 || is_final ||
-                                                             now - u->sealed_ms >= period * 7 / 8));
-    bool has_leases =
-        l.changes.len > 0 && (l.is_full || is_final || now - u->published_ms >= period * 7 / 8);
-    bool is_idle =
-        o->is_current && o->revision == head->revision && f.is_checked && l.is_up_to_date &&
-        (is_final || has_leases || head->until_ms == 0 || now - u->published_ms >= quiet_ms);
-    /* The feed has compared these revisions itself, and the member may be gone by now. */
-    bool is_proven = (has_segment || has_leases) && is_final;
+    struct feed_state f =
+        feed_state(u->feed); /* as of the decision; the feed runs during requests */
+    struct uploader_decision next;
 
-    u->is_unpublished = u->is_unpublished || has_newer_users(s) ||
-                        !processes_have_all(&head->provenance.processes, &u->source);
-    /* What arrives without a quorum is a backlog, whose times only the leader knows. */
-    if (o->is_current || !f.has_revisions)
-        u->cut_off_ms = o->is_current ? 0 : now;
-    else if (!is_final && u->cut_off_ms != 0 && now - u->cut_off_ms < BACKLOG_PERIODS * period)
+    if (has_newer_users(s) ||
+        !processes_have_all(&s->timeline.head.provenance.processes, &u->source))
+        u->state.is_unpublished = true;
+    next = track_and_decide(u, s, is_final);
+    if (next.action == UPLOADER_WAIT)
         return 0;
-    if (!has_segment && !has_leases && !is_idle && f.lost == 0 && !u->is_unpublished &&
-        now - u->looked_ms < (QUIET_PERIODS + 1) * period)
-        return 0;
-    if (look(u, s, e) != 0)
+    if (read_head(u, s, e) != 0)
         return -1;
-    if (u->feed == NULL || u->is_displaced)
+    if (u->state.role != UPLOADER_UPLOADING)
         return 0;
-    if (!is_proven && continuity_ensure(s, e) != 0)
+    if (!next.skips_comparison && continuity_ensure(s, e) != 0)
         return -1;
     u->has_compared = true;
     if (record_setback(s, e) != 0)
         return -1;
-    if (has_segment)
+    if (next.action == UPLOADER_UPLOAD_SEGMENT)
         return upload_segment(u, s, e);
     if (upload_leases(u, s, e) != 0)
         return -1;
-    if (f.lost != 0)
+    if (next.action == UPLOADER_RECORD_GAP)
         return record_gap(u, s, f.lost, e);
-    if (is_idle)
-        head->until_ms = o->confirmed_ms;
-    if (is_idle && head->tail == 0 && f.tail != 0) {
-        head->tail = f.tail;
-        head->made_ms = member_time_of(&s->member, head->revision);
-    }
-    if (is_idle && !provenance_is_known(&head->provenance))
-        head->provenance = provenance_of_feed(u);
-    return is_idle || u->is_unpublished ? publish(u, s, e) : 0;
+    if (next.action == UPLOADER_CONFIRM_IDLE)
+        return confirm_idle(u, s, f.tail, e);
+    return u->state.is_unpublished ? publish(u, s, e) : 0;
 }
 
 /* The feed compares only fingerprints, so it must not continue on a disk that may be a copy. What it
@@ -621,8 +668,8 @@ int uploader_follow(struct uploader *u, struct site *s, struct io_error *e)
 
     if (o->predecessors.after >
         u->snapshot_index) { /* The watch may have gone on in another history. */
-        feed_free(TAKE(u->feed));
-        u->is_unpublished = false;
+        stop_uploading(u);
+        u->state.is_unpublished = false;
         return 0;
     }
     if (fed.index == 0) /* The first revisions arrive before the first leases. */
@@ -636,8 +683,8 @@ int uploader_follow(struct uploader *u, struct site *s, struct io_error *e)
         return io_fail(e, IO_TRANSIENT, "the member has no quorum");
     for (int segments = 2; segments > 0 && u->feed != NULL; segments--)
         upload(u, s, true, &ignored);
-    feed_free(TAKE(u->feed));
-    u->is_unpublished = false;
+    stop_uploading(u);
+    u->state.is_unpublished = false;
     return io_fail(e, IO_TRANSIENT, "the member has restarted, perhaps with an earlier disk");
 }
 
@@ -647,7 +694,7 @@ static int take_part(struct uploader *u, struct site *s, struct io_error *e)
     int r;
 
     u->has_compared = false;
-    r = u->feed != NULL ? upload(u, s, false, e) : stand_by(u, s, e);
+    r = u->state.role == UPLOADER_UPLOADING ? upload(u, s, false, e) : stand_by(u, s, e);
     if (r == 0 || !u->has_compared)
         u->stuck_ms = 0;
     else if (u->stuck_ms == 0)

@@ -1,5 +1,6 @@
 /*
- * Decides which member uploads segments, and does so on that member.
+ * Uploads segments, lease logs and the head on one member, and stands by on the others.
+ * uploader_role.h has the rules that choose that member.
  *
  * The uploader is whoever the head names. Any other member takes over when the head has lagged its
  * own revision or leases, or has been silent, for longer than its rank allows. Nothing depends on there being
@@ -12,34 +13,33 @@
 #define CONCLAVE_ARCHIVE_UPLOAD_UPLOADER_H
 
 #include "archive/upload/feed.h"
+#include "archive/upload/uploader_role.h"
 #include "archive/site/site.h"
 
 /* Zeroed for each timeline. Times are of the monotonic clock, and 0 is "never". */
 struct uploader {
+    struct uploader_state state;
     struct feed *feed;       /* NULL on a member that stands by */
     struct processes source; /* those that have had the feed's revisions */
     uint64_t snapshot_index; /* of the last one that the member had received when the feed began */
-    uint64_t looked_ms, changed_ms, sealed_ms, published_ms;
-    uint64_t cut_off_ms; /* when the member last had neither a quorum nor revisions to upload */
-    uint64_t lagging_ms; /* since when the head has lacked this revision or change of leases: */
-    int64_t lagging_revision;
-    uint64_t lagging_leases;
     uint64_t wanted_index, wanted_ms; /* the head's last request that this member has dealt with */
-    unsigned int takeovers; /* meanwhile; the store may be slow for all, so each doubles the wait */
     struct segment_object uploaded, published; /* the last one from here; and the last in a head */
     uint64_t published_leases;                 /* the index of the lease logs in that head */
-    uint64_t stuck_ms;   /* since when each step has failed after comparing the histories */
-    bool has_compared;   /* in this step, with a head that was just read */
-    bool is_unpublished; /* the timeline's head is newer here than in the store */
-    bool is_displaced;   /* the timeline is gone or set back, or there is a later one */
+    uint64_t stuck_ms; /* since when each step has failed after comparing the histories */
+    bool has_compared; /* in this step, with a head that was just read */
 };
+
+static inline bool uploader_is_displaced(const struct uploader *u)
+{
+    return u->state.role == UPLOADER_DISPLACED;
+}
 
 /* After each observation, before the feed resumes. Returns 0, or -1 unless the member has shown that
  * it has the feed's history. */
 int uploader_follow(struct uploader *u, struct site *s, struct io_error *e);
 /* Keeps the timeline's head current. `is_final` uploads what there is at once. Returns 0 or -1. */
 int uploader_step(struct uploader *u, struct site *s, bool is_final, struct io_error *e);
-/* Sets is_displaced from the list of timelines. Returns 0 or -1. */
+/* Finds out from the list of timelines whether the member is displaced. Returns 0 or -1. */
 int uploader_check_timeline(struct uploader *u, struct site *s, struct io_error *e);
 void uploader_fini(struct uploader *u);
 
