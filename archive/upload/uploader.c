@@ -14,7 +14,7 @@ enum {
 };
 
 /* Requests to the store, during which the watch is served. */
-struct errand {
+struct store_request {
     struct site *site;
     struct head head;
     struct name name;
@@ -28,7 +28,7 @@ struct errand {
 
 static void get_head(void *arg)
 {
-    struct errand *x = arg;
+    struct store_request *x = arg;
 
     x->result =
         head_poll(&x->site->heads, x->site->store, &x->site->timeline.id, &x->head, x->error);
@@ -36,7 +36,7 @@ static void get_head(void *arg)
 
 static void put_head(void *arg)
 {
-    struct errand *x = arg;
+    struct store_request *x = arg;
 
     x->result =
         head_put(&x->site->heads, x->site->store, &x->site->timeline.id, &x->head, x->error);
@@ -44,19 +44,19 @@ static void put_head(void *arg)
 
 static void put_object(void *arg)
 {
-    struct errand *x = arg;
+    struct store_request *x = arg;
 
     x->result = site_archive(x->site, x->name.text, x->content, x->flaws, x->receipt, x->error);
 }
 
 static void find_object(void *arg)
 {
-    struct errand *x = arg;
+    struct store_request *x = arg;
 
     x->result = store_lists_any(x->site->store, x->name.text, &x->is_found, x->error);
 }
 
-static int perform(void (*run)(void *arg), struct errand *x)
+static int perform(void (*run)(void *arg), struct store_request *x)
 {
     member_await(&x->site->member, run, x);
     return x->result;
@@ -65,12 +65,12 @@ static int perform(void (*run)(void *arg), struct errand *x)
 static int store_object(struct site *s, struct name name, struct bytes content, struct flaws flaws,
                         const char *receipt, struct io_error *e)
 {
-    return perform(put_object, &(struct errand){.site = s,
-                                                .name = name,
-                                                .content = content,
-                                                .flaws = flaws,
-                                                .receipt = receipt,
-                                                .error = e});
+    return perform(put_object, &(struct store_request){.site = s,
+                                                       .name = name,
+                                                       .content = content,
+                                                       .flaws = flaws,
+                                                       .receipt = receipt,
+                                                       .error = e});
 }
 
 static uint64_t leader_of(const struct observation *o)
@@ -176,7 +176,7 @@ static struct uploader_decision track_and_decide(struct uploader *u, const struc
  * that loses segments too, which have to be uploaded again. */
 static int check_published(struct uploader *u, struct site *s, struct io_error *e)
 {
-    struct errand x = {
+    struct store_request x = {
         .site = s, .name = name_of_segment(&s->timeline.id, &u->published, ""), .error = e};
 
     if (perform(find_object, &x) != 0)
@@ -239,7 +239,7 @@ static void adopt_head(struct uploader_state *state, struct head *known, const s
  * written may still have its member's ID, if a clone wrote it. The next takeover compares the two. */
 static int read_head(struct uploader *u, struct site *s, struct io_error *e)
 {
-    struct errand x = {.site = s, .error = e};
+    struct store_request x = {.site = s, .error = e};
     struct head *known = &s->timeline.head;
 
     if (perform(get_head, &x) != 0) {
@@ -289,7 +289,8 @@ static int publish(struct uploader *u, struct site *s, struct io_error *e)
         s->timeline.head.leases_wanted = (struct lease_cursor){0};
     u->state.is_unpublished = true;
     s->member.recorded = MAX(s->member.recorded, s->timeline.head.revision);
-    if (perform(put_head, &(struct errand){.site = s, .head = s->timeline.head, .error = e}) != 0)
+    if (perform(put_head,
+                &(struct store_request){.site = s, .head = s->timeline.head, .error = e}) != 0)
         return -1;
     u->state.is_unpublished = false;
     u->published = u->uploaded;
