@@ -233,7 +233,7 @@ static enum status choose_timeline(struct changes *x, const struct arguments *a,
     if (x->timeline == NULL)
         return REFUSE(e, STATUS_NOT_RESTORABLE, "%s has no backup%s", a->location,
                       name != NULL ? " in that timeline" : "");
-    return lineage_refuse_rivals(&x->reader, &x->to, name, x->timeline, e);
+    return lineage_refuse_competitors(&x->reader, &x->to, name, x->timeline, e);
 }
 
 /* The change that the user looks for may be in another one. */

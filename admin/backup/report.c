@@ -76,10 +76,10 @@ static void put_findings(struct buf *b, const struct offsite_status *s)
                         ? ", and does not affect the rehearsed range"
                         : "",
                     s->damage);
-    if (*s->rival != '\0')
+    if (*s->competitor != '\0')
         buf_appendf(b,
                     "\nShared:       another cluster uploads to this location too, as timeline %s",
-                    s->rival);
+                    s->competitor);
 }
 
 static void put_status(struct buf *b, const struct offsite_status *s)

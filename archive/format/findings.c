@@ -7,18 +7,23 @@
 #include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
-#define FIELD(field)                                                                               \
+#define NAMED_FIELD(key, field)                                                                    \
     {                                                                                              \
-        .name = #field, .offset = offsetof(struct findings, field)                                 \
+        .name = key, .offset = offsetof(struct findings, field)                                    \
     }
+#define FIELD(field) NAMED_FIELD(#field, field)
 
 static const struct {
     const char *name;
     size_t offset;
-} numbers[] = {FIELD(number),        FIELD(time_ms),     FIELD(newest_backup),  FIELD(first_backup),
-               FIELD(last_revision), FIELD(last_ms),     FIELD(undated_ms),     FIELD(is_broken),
-               FIELD(mends),         FIELD(read_backup), FIELD(read_revision),  FIELD(read_index),
-               FIELD(damage_ms),     FIELD(rival_ms),    FIELD(failed_trial_ms)};
+} numbers[] = {FIELD(number),         FIELD(time_ms),
+               FIELD(newest_backup),  FIELD(first_backup),
+               FIELD(last_revision),  FIELD(last_ms),
+               FIELD(undated_ms),     FIELD(is_broken),
+               FIELD(mends),          FIELD(read_backup),
+               FIELD(read_revision),  FIELD(read_index),
+               FIELD(damage_ms),      NAMED_FIELD("rival_ms", competitor_ms),
+               FIELD(failed_trial_ms)};
 
 /* One altered digit would widen a claim. */
 static json_int_t checksum_of(const json_t *object)
@@ -46,7 +51,7 @@ int findings_get(struct store *store, const struct timeline *t, struct findings 
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++)
         *(int64_t *)(void *)((char *)ret + numbers[i].offset) = field_number(o, numbers[i].name);
     snprintf(ret->damage, sizeof(ret->damage), "%s", field_text(o, "damage"));
-    snprintf(ret->rival, sizeof(ret->rival), "%s", field_text(o, "rival"));
+    snprintf(ret->competitor, sizeof(ret->competitor), "%s", field_text(o, "rival"));
     snprintf(ret->bad_authority.text, sizeof(ret->bad_authority.text), "%s",
              field_text(o, "bad_authority"));
     ret->damaged = json_incref(json_object_get(o, "damaged"));
@@ -69,9 +74,9 @@ int findings_load(struct store *store, const struct timeline *t, struct findings
 int findings_put(struct store *store, const struct timeline *t, const struct findings *f,
                  struct io_error *e)
 {
-    json_t *o = json_pack("{so? ss ss sO sO}", "damage", json_string(f->damage), "rival", f->rival,
-                          "bad_authority", f->bad_authority.text, "damaged", f->damaged, "activity",
-                          f->activity);
+    json_t *o = json_pack("{so? ss ss sO sO}", "damage", json_string(f->damage), "rival",
+                          f->competitor, "bad_authority", f->bad_authority.text, "damaged",
+                          f->damaged, "activity", f->activity);
 
     for (size_t i = 0; i < ARRAY_LEN(numbers); i++)
         json_object_set_new(

@@ -7,7 +7,7 @@
 
 enum { REHEARSAL_PERIODS = 32 }; /* between two of them */
 enum {
-    RIVAL_PERIODS = 4 * REHEARSAL_PERIODS
+    COMPETITOR_PERIODS = 4 * REHEARSAL_PERIODS
 }; /* Every live cluster uploads something in this time. */
 
 /* Zeroed if there has been none. Backups are given by their numbers. */
@@ -20,8 +20,8 @@ struct findings {
     int64_t mends;       /* A backup is needed, for this many times in a row. */
     int64_t read_backup; /* All objects from this backup on have been read, */
     int64_t read_revision, read_index; /* up to this segment and lease log. */
-    int64_t damage_ms, rival_ms;       /* when these were last found: */
-    char damage[OFFSITE_ERROR_BYTES], rival[sizeof(((struct timeline_id *)0)->text)];
+    int64_t damage_ms, competitor_ms;  /* when these were last found: */
+    char damage[OFFSITE_ERROR_BYTES], competitor[sizeof(((struct timeline_id *)0)->text)];
     int64_t failed_trial_ms;   /* The newest state has been read again since that trial restore. */
     struct name bad_authority; /* the newest copy of the CA, if it has to be stored again */
     /* For each corrupt object, whether it stops a restore despite a spare. Null is for one that has no

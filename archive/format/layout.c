@@ -48,9 +48,9 @@ struct name name_of_origin(const struct timeline_id *id, const struct timeline_i
     return NAME(TIMELINES "%s/origin-%s", id->text, origin->text);
 }
 
-struct name name_of_rival(const struct timeline_id *id, const struct timeline_id *rival)
+struct name name_of_competitor(const struct timeline_id *id, const struct timeline_id *competitor)
 {
-    return NAME(TIMELINES "%s/rival-%s", id->text, rival->text);
+    return NAME(TIMELINES "%s/rival-%s", id->text, competitor->text);
 }
 
 struct name name_of_pruned(const struct timeline_id *id)
@@ -267,8 +267,8 @@ static void take_marker(struct timeline *t, const struct store_object *o)
         t->is_pruned = true;
     else if (has_other && strcmp(name_of_origin(&t->id, &other).text, o->name) == 0)
         t->origin = other;
-    else if (has_other && strcmp(name_of_rival(&t->id, &other).text, o->name) == 0)
-        APPEND(t->rivals, t->rival_count) = other;
+    else if (has_other && strcmp(name_of_competitor(&t->id, &other).text, o->name) == 0)
+        APPEND(t->competitors, t->competitor_count) = other;
 }
 
 static bool visit_catalog(void *user, const struct store_object *o)
@@ -424,17 +424,17 @@ void timeline_fini(struct timeline *t)
     free(t->segments);
     free(t->authorities);
     free(t->wals);
-    free(t->rivals);
+    free(t->competitors);
     free(t->fences);
     free(t->receipts);
     free(t->notes);
     *t = (struct timeline){0};
 }
 
-bool timeline_has_seen(const struct timeline *t, const struct timeline *rival)
+bool timeline_has_seen(const struct timeline *t, const struct timeline *competitor)
 {
-    for (size_t i = 0; i < t->rival_count; i++)
-        if (strcmp(t->rivals[i].text, rival->id.text) == 0)
+    for (size_t i = 0; i < t->competitor_count; i++)
+        if (strcmp(t->competitors[i].text, competitor->id.text) == 0)
             return true;
     return false;
 }

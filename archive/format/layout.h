@@ -142,13 +142,13 @@ struct timeline {
     size_t receipt_count, note_count;
     uint64_t *wals; /* of the members that have had this history */
     size_t wal_count;
-    uint64_t ca;                /* offsite_authority_id of its cluster; 0: unknown, or none */
-    struct timeline_id origin;  /* the first timeline of its cluster; zero: it has no such marker */
-    struct timeline_id *rivals; /* that it has seen uploading while it was live */
-    size_t rival_count;
+    uint64_t ca;               /* offsite_authority_id of its cluster; 0: unknown, or none */
+    struct timeline_id origin; /* the first timeline of its cluster; zero: it has no such marker */
+    struct timeline_id *competitors; /* that it has seen uploading while it was live */
+    size_t competitor_count;
     int64_t witnessed_ms; /* when its witness's revision was made; 0 until somebody reads it */
     bool is_pruned;
-    bool has_pruned_rival; /* which a reader's catalog omits */
+    bool has_pruned_competitor; /* which a reader's catalog omits */
     bool has_claim;
     struct fence *fences;
     size_t fence_count;
@@ -173,7 +173,7 @@ bool timeline_id_parse(const char *text, struct timeline_id *ret);
 
 struct name name_of_ca(const struct timeline_id *id, uint64_t ca);
 struct name name_of_origin(const struct timeline_id *id, const struct timeline_id *origin);
-struct name name_of_rival(const struct timeline_id *id, const struct timeline_id *rival);
+struct name name_of_competitor(const struct timeline_id *id, const struct timeline_id *competitor);
 struct name name_of_pruned(const struct timeline_id *id);
 struct name name_of_wal(const struct timeline_id *id, uint64_t wal);
 struct name name_of_head(const struct timeline_id *id);
@@ -221,7 +221,7 @@ int timeline_load_leases(struct store *store, struct timeline *t, int64_t index_
                          struct io_error *e);
 int timeline_load_receipts(struct store *store, struct timeline *t, struct io_error *e);
 void timeline_fini(struct timeline *t);
-bool timeline_has_seen(const struct timeline *t, const struct timeline *rival);
+bool timeline_has_seen(const struct timeline *t, const struct timeline *competitor);
 bool timeline_has_wal(const struct timeline *t, uint64_t wal);
 /* The newest backup that has its data, or NULL. */
 const struct backup *timeline_newest_backup(const struct timeline *t);

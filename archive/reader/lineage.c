@@ -75,8 +75,8 @@ struct comparison {
 };
 
 /* Why the operator may mean the other one's cluster, or NULL. */
-static const char *why_rival(const struct comparison *x, const struct timeline *chosen,
-                             const struct timeline *other, const struct moment *to)
+static const char *why_competitor(const struct comparison *x, const struct timeline *chosen,
+                                  const struct timeline *other, const struct moment *to)
 {
     const struct catalog *c = &x->reader->catalog;
     const struct timeline *earlier = MIN(chosen, other), *later = MAX(chosen, other);
@@ -97,21 +97,22 @@ static const char *why_rival(const struct comparison *x, const struct timeline *
     return cas_differ(chosen, other) && earlier->authority_count > 0 ? "have unrelated CAs" : NULL;
 }
 
-/* The chosen one may continue a rival, so its predecessors' rivals are its own. */
-static const char *why_rival_of_line(const struct comparison *x, const struct timeline *chosen,
-                                     const struct timeline *other, const struct moment *to)
+/* The chosen one may continue a competitor, so its predecessors' competitors are its own. */
+static const char *why_competitor_of_line(const struct comparison *x, const struct timeline *chosen,
+                                          const struct timeline *other, const struct moment *to)
 {
-    const char *why = other != chosen ? why_rival(x, chosen, other, to) : NULL;
+    const char *why = other != chosen ? why_competitor(x, chosen, other, to) : NULL;
 
     for (const struct timeline *t = x->reader->catalog.timelines;
          t < chosen && other < chosen && why == NULL; t++)
         if (t != other && lineage_counts(x->reader, t, x->name))
-            why = why_rival(x, t, other, &(struct moment){0});
+            why = why_competitor(x, t, other, &(struct moment){0});
     return why;
 }
 
-enum status lineage_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
-                                  const struct timeline *chosen, struct io_error *e)
+enum status lineage_refuse_competitors(const struct reader *r, const struct moment *to,
+                                       const char *name, const struct timeline *chosen,
+                                       struct io_error *e)
 {
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
     CLEANUP(freep) struct span *lifetimes = xcalloc(r->catalog.count, sizeof(*lifetimes));
@@ -126,7 +127,7 @@ enum status lineage_refuse_rivals(const struct reader *r, const struct moment *t
 
         if (!lineage_counts(r, t, name))
             continue;
-        why = why_rival_of_line(&x, chosen, t, to);
+        why = why_competitor_of_line(&x, chosen, t, to);
         if (t >= chosen || why != NULL)
             lineage_put_choice(&choices, t);
         reason = why != NULL ? why : reason;
@@ -165,16 +166,16 @@ static bool is_left_behind(const struct timeline *earlier, const struct timeline
 }
 
 /* Whether the one that was removed may have been the original. The latest timeline is trusted if
- * its rival began later, or if the operator has chosen against that rival by pruning it. */
-static bool has_removed_rival(const struct catalog *c, const struct timeline *t)
+ * its competitor began later, or if the operator has chosen against that competitor by pruning it. */
+static bool has_removed_competitor(const struct catalog *c, const struct timeline *t)
 {
     bool is_latest = t == c->timelines + c->count - 1;
 
-    if (t->has_pruned_rival)
+    if (t->has_pruned_competitor)
         return !is_latest;
-    for (size_t i = 0; i < t->rival_count; i++)
-        if (catalog_find(c, t->rivals[i].text) == NULL &&
-            (!is_latest || t->rivals[i].number <= t->id.number))
+    for (size_t i = 0; i < t->competitor_count; i++)
+        if (catalog_find(c, t->competitors[i].text) == NULL &&
+            (!is_latest || t->competitors[i].number <= t->id.number))
             return true;
     return false;
 }
@@ -191,7 +192,7 @@ static bool has_outlasted(const struct timeline *t, const struct timeline *earli
     if (t->backups[0].number > 1)
         life.first_ms = MIN(life.first_ms, lifetime_of(earlier).last_ms);
     return life.last_ms != INT64_MAX &&
-           life.last_ms - life.first_ms >= RIVAL_PERIODS * (int64_t)period_ms;
+           life.last_ms - life.first_ms >= COMPETITOR_PERIODS * (int64_t)period_ms;
 }
 
 /* Until the original uploads again, a drill that resumes the backups looks like its successor. */
@@ -219,7 +220,7 @@ void lineage_warn(const struct reader *r, const struct moment *to, const char *n
     CLEANUP(buf_fini) struct buf choices = BUF_INIT;
     CLEANUP(buf_fini) struct buf originals = BUF_INIT;
 
-    if (name == NULL && has_removed_rival(&r->catalog, chosen))
+    if (name == NULL && has_removed_competitor(&r->catalog, chosen))
         fprintf(stderr,
                 "Warning: timeline %s was written at the same time as one that has been removed. "
                 "Check that it is the original, and not a copy for a test.\n",

@@ -15,8 +15,9 @@ bool lineage_counts(const struct reader *r, const struct timeline *t, const char
 void lineage_put_choice(struct buf *choices, const struct timeline *t);
 
 /* Fails if another timeline that counts may be of another cluster. Call heritage_identify first. */
-enum status lineage_refuse_rivals(const struct reader *r, const struct moment *to, const char *name,
-                                  const struct timeline *chosen, struct io_error *e);
+enum status lineage_refuse_competitors(const struct reader *r, const struct moment *to,
+                                       const char *name, const struct timeline *chosen,
+                                       struct io_error *e);
 
 /* Says on stderr if the operator may want another timeline than the chosen one. */
 void lineage_warn(const struct reader *r, const struct moment *to, const char *name,

@@ -61,7 +61,7 @@ static enum status choose_timeline(const struct reader *r, const struct moment *
                       (int)choices.len, (const char *)choices.data);
     if (matches == 0)
         *ret = nearest;
-    return lineage_refuse_rivals(r, to, name, *ret, e);
+    return lineage_refuse_competitors(r, to, name, *ret, e);
 }
 
 /* A segment that was closed without a quorum repeats the time of what precedes it. */
@@ -188,7 +188,7 @@ static bool may_have(const struct timeline *t, const struct timeline *chosen,
     int64_t last_ms = count > 0 ? t->segments[count - 1].until_ms : t->head.until_ms;
     bool is_later = t > chosen;
 
-    /* Timelines that share a time are rivals anyway. */
+    /* Timelines that share a time are competitors anyway. */
     if (timeline_newest_backup(t) != NULL)
         return s.first <= to->revision && (to->revision <= s.last || timeline_end_is_unknown(t));
     /* One that has lost its objects looks like one that has uploaded none. */

@@ -68,7 +68,7 @@ static void drop_pruned(struct catalog *c)
     for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++)
         for (const struct timeline *o = c->timelines; o < c->timelines + c->count; o++)
             if (is_emptied(o) && (timeline_has_seen(t, o) || timeline_has_seen(o, t)))
-                t->has_pruned_rival = true;
+                t->has_pruned_competitor = true;
     for (struct timeline *t = c->timelines; t < c->timelines + c->count; t++) {
         if (is_emptied(t))
             timeline_fini(t);

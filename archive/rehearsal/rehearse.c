@@ -73,7 +73,7 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
     if (f->read_index > 1 && timeline_load_indexes(x->reader.store, t, e) != 0)
         return -1;
     rehearsal_judge_chains(x);
-    rehearsal_find_rival(x);
+    rehearsal_find_competitor(x);
     if (f->damage_ms != x->previous.damage_ms && check_retention(x, e) != 0)
         return -1;
     if (x->is_private ||

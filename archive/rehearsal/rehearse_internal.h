@@ -18,7 +18,7 @@ struct rehearsal {
 
 /* Both add to `found`. The first also drops the objects from `own` that it cannot rely on. */
 void rehearsal_judge_chains(struct rehearsal *x);
-void rehearsal_find_rival(struct rehearsal *x);
+void rehearsal_find_competitor(struct rehearsal *x);
 /* Records for all later restores that the timeline is live, and who else was. Returns 0 or -1. */
 int rehearsal_update_markers(const struct rehearsal *x, struct io_error *e);
 

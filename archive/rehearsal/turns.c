@@ -89,7 +89,7 @@ void turns_describe(const struct turns *t, const struct site *s, struct offsite_
 
     snprintf(status->timeline, sizeof(status->timeline), "%s", s->timeline.id.text);
     snprintf(status->damage, sizeof(status->damage), "%s", f->damage);
-    snprintf(status->rival, sizeof(status->rival), "%s", f->rival);
+    snprintf(status->competitor, sizeof(status->competitor), "%s", f->competitor);
     status->rehearsed_ms = f->time_ms;
     status->damage_ms = f->damage_ms;
     status->is_broken = f->is_broken;

@@ -77,7 +77,7 @@ static int read_findings(struct schedule *c, struct site *s, struct io_error *e)
 {
     struct note newest = timeline_newest_note(&s->timeline, NOTE_REHEARSAL);
     struct findings *f = &s->findings;
-    int64_t damage_ms = f->damage_ms, rival_ms = f->rival_ms;
+    int64_t damage_ms = f->damage_ms, competitor_ms = f->competitor_ms;
 
     if (newest.number == c->rehearsal.number && newest.time_ms == c->rehearsal.time_ms)
         return 0;
@@ -89,9 +89,10 @@ static int read_findings(struct schedule *c, struct site *s, struct io_error *e)
     if (f->damage_ms > damage_ms && f->damage_ms == f->time_ms)
         log_to_stderr(LOG_LEVEL_WARN, "a rehearsal has found damage in the location: %s",
                       f->damage);
-    if (f->rival_ms != 0 && rival_ms == 0)
+    if (f->competitor_ms != 0 && competitor_ms == 0)
         log_to_stderr(LOG_LEVEL_WARN,
-                      "another cluster uploads to the same location, as timeline %s", f->rival);
+                      "another cluster uploads to the same location, as timeline %s",
+                      f->competitor);
     return 0;
 }
 

@@ -69,7 +69,7 @@ static void put_rehearsal(const struct offsite_status *s, struct buf *b)
     put_number(
         b, "conclave_offsite_rival_timeline",
         "The number of a timeline that another cluster is writing to the same backup location, or 0.",
-        *s->rival != '\0' ? MAX(strtoll(s->rival, NULL, 10), 1) : 0);
+        *s->competitor != '\0' ? MAX(strtoll(s->competitor, NULL, 10), 1) : 0);
     put_time(
         b, "conclave_offsite_damage_timestamp_seconds",
         "Unix time at which a lost or corrupt object was last found in the off-host backups, or 0.",

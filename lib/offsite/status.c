@@ -10,11 +10,12 @@
 #include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
-#define FIELD(field)                                                                               \
+#define NAMED_FIELD(key, field)                                                                    \
     {                                                                                              \
-        .name = #field, .offset = offsetof(struct offsite_status, field),                          \
+        .name = key, .offset = offsetof(struct offsite_status, field),                             \
         .size = sizeof(((struct offsite_status *)0)->field)                                        \
     }
+#define FIELD(field) NAMED_FIELD(#field, field)
 
 struct field {
     const char *name;
@@ -43,8 +44,8 @@ static const struct field numbers[] = {
 };
 static const struct field flags[] = {FIELD(archive), FIELD(is_uploader), FIELD(has_authority),
                                      FIELD(is_broken)};
-static const struct field texts[] = {FIELD(location), FIELD(timeline), FIELD(damage), FIELD(rival),
-                                     FIELD(error)};
+static const struct field texts[] = {FIELD(location), FIELD(timeline), FIELD(damage),
+                                     NAMED_FIELD("rival", competitor), FIELD(error)};
 
 /* A message may quote a server, or be cut in the middle of a character. */
 static json_t *text_to_json(const char *text)

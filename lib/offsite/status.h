@@ -41,9 +41,9 @@ struct offsite_status {
     int64_t restorable_last_ms, restorable_last_revision;
     bool is_broken;    /* The newest state cannot be restored, and no backup has mended that yet. */
     int64_t damage_ms; /* when a lost or corrupt object was last found, */
-    char damage[OFFSITE_ERROR_BYTES];   /* and which */
-    char rival[OFFSITE_TIMELINE_BYTES]; /* another timeline that is being written; "": none */
-    int64_t trial_ms, trial_revision;   /* the last complete trial restore that succeeded */
+    char damage[OFFSITE_ERROR_BYTES];        /* and which */
+    char competitor[OFFSITE_TIMELINE_BYTES]; /* another timeline that is being written; "": none */
+    int64_t trial_ms, trial_revision;        /* the last complete trial restore that succeeded */
 
     int64_t failing_since_ms;        /* 0: the last attempt succeeded */
     char error[OFFSITE_ERROR_BYTES]; /* why it failed */

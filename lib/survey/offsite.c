@@ -36,7 +36,7 @@ static struct survey_rehearsal rehearsal_of(const struct facts *f)
         .last_revision = MAX(fact_count(f, M_OFFSITE_LAST_REVISION), 0),
         .first_ms = time_ms_of(f, M_OFFSITE_FIRST_TIME),
         .last_ms = time_ms_of(f, M_OFFSITE_LAST_TIME),
-        .rival = MAX(fact_count(f, M_OFFSITE_RIVAL), 0),
+        .competitor = MAX(fact_count(f, M_OFFSITE_RIVAL), 0),
         .is_broken = fact_is(f, M_OFFSITE_BROKEN),
     };
 }
@@ -73,7 +73,7 @@ static void merge_rehearsal(struct survey_rehearsal *r, struct survey_rehearsal 
     r->last_revision = MIN(r->last_revision, other.last_revision);
     r->first_ms = MAX(r->first_ms, other.first_ms);
     r->last_ms = MIN(r->last_ms, other.last_ms);
-    r->rival = MAX(r->rival, other.rival);
+    r->competitor = MAX(r->competitor, other.competitor);
     r->is_broken |= other.is_broken;
     if (r->time_ms == 0 || r->first_revision > r->last_revision)
         r->first_revision = r->last_revision = 0;
@@ -181,14 +181,14 @@ static const char *rehearsal_problem(struct survey *s)
     return NULL;
 }
 
-static const char *rival_problem(struct survey *s)
+static const char *competitor_problem(struct survey *s)
 {
-    if (s->offsite.rehearsal.rival == 0)
+    if (s->offsite.rehearsal.competitor == 0)
         return NULL;
     return pool_printf(&s->pool,
                        "another cluster writes timeline %" PRId64
                        " in the location of the off-host backups",
-                       s->offsite.rehearsal.rival);
+                       s->offsite.rehearsal.competitor);
 }
 
 /* A learner gets the settings when it is promoted. */
@@ -243,7 +243,7 @@ void offsite_conclude(struct survey *s)
     o->is_unread = o->backup_time == 0 && o->rehearsal.timeline == 0 && o->failing_host != NULL;
     if (o->is_on) {
         add_problem(
-            s, rival_problem(s),
+            s, competitor_problem(s),
             "Former members or a restored copy may be running. Stop that cluster, or give it a location of its own; conclave backup lists the timelines.");
         add_problem(s, upload_problem(s), NULL);
         add_problem(s, rehearsal_problem(s), NULL);

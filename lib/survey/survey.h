@@ -59,7 +59,7 @@ struct certificate {
 /* The result of a rehearsed restore. Times are Unix milliseconds, and 0 is "none" throughout. */
 struct survey_rehearsal {
     int64_t timeline; /* 0: no member's service rehearses */
-    int64_t time_ms, first_revision, last_revision, first_ms, last_ms, rival;
+    int64_t time_ms, first_revision, last_revision, first_ms, last_ms, competitor;
     bool is_broken;
 };
 

@@ -154,7 +154,7 @@ static void put_rehearsal(json_t *o, const struct survey_offsite *offsite)
     put_count(o, "timeline", r->timeline);
     put_count(o, "rehearsal_time", r->time_ms / 1000);
     json_object_set_new(o, "broken", json_boolean(r->is_broken));
-    put_count(o, "rival_timeline", r->rival);
+    put_count(o, "rival_timeline", r->competitor);
     put_count(o, "damage_time", offsite->damage_time);
     put_count(o, "trial_time", offsite->trial_time);
     put_count(o, "trial_revision", offsite->trial_revision);
