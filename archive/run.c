@@ -11,7 +11,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "archive/upload/continuity.h"
-#include "archive/rehearsal/turns.h"
+#include "archive/rehearsal/rehearsal_schedule.h"
 #include "archive/upload/schedule.h"
 #include "archive/upload/uploader.h"
 #include "lib/log/log.h"
@@ -35,7 +35,7 @@ struct service {
     struct site site;
     struct uploader uploader;
     struct schedule schedule;
-    struct turns turns;
+    struct rehearsal_schedule rehearsals;
     unsigned int spent;         /* the timelines up to this number have another history */
     uint64_t generation;        /* of the member, when its newest timeline was last looked up */
     struct stat settings_stat;  /* zero if there is no file */
@@ -67,7 +67,7 @@ static void detach(struct service *v)
 {
     uploader_fini(&v->uploader);
     schedule_fini(&v->schedule);
-    child_fini(&v->turns.child);
+    child_fini(&v->rehearsals.child);
     timeline_fini(&v->site.timeline);
     findings_fini(&v->site.findings);
     v->site.continuity.is_broken = false;
@@ -197,7 +197,8 @@ static int step(struct service *v, struct io_error *e)
         r = -1;
     if (r == 0 && !s->member.seen.is_current)
         r = io_fail(e, IO_TRANSIENT, "the member has no quorum");
-    if (turns_step(&v->turns, &v->schedule, s, u->feed != NULL, r == 0 ? e : &later) != 0)
+    if (rehearsal_schedule_step(&v->rehearsals, &v->schedule, s, u->feed != NULL,
+                                r == 0 ? e : &later) != 0)
         r = -1;
     if (!s->settings.archive && continuity_step(s, r == 0 ? e : &later) != 0)
         return -1;
@@ -284,7 +285,7 @@ static void report(struct service *v, const struct io_error *failure)
 
     memset(&status, 0, sizeof(status)); /* It is compared as bytes. */
     describe(v, &status);
-    turns_describe(&v->turns, &v->site, &status);
+    rehearsal_schedule_describe(&v->rehearsals, &v->site, &status);
     if (failure != NULL) {
         snprintf(status.error, sizeof(status.error), "%.*s", (int)sizeof(status.error) - 1,
                  failure->text);

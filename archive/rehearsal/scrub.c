@@ -1,7 +1,7 @@
 /*
  * The objects are in three groups, and each group is read once in a pass of some rehearsals. The hash
  * of a name says in which of them, so nothing has to be remembered. The length of a pass is a power of
- * two, so an object keeps its turn while its group grows or shrinks.
+ * two, so an object keeps its place in the rotation while its group grows or shrinks.
  */
 #include "archive/rehearsal/scrub.h"
 
@@ -250,7 +250,7 @@ static int check_all(const struct scrub *s, const struct findings *previous, str
         if (r != 0 && e->code != IO_CORRUPT && e->code != IO_NOT_FOUND) {
             if (item->timeline == s->own)
                 return -1;
-            r = 0; /* It has to wait for its next turn, or it could stop all rehearsals. */
+            r = 0; /* It has to wait for the next round, or it could stop all rehearsals. */
             is_due = false;
         }
         if (r == 0 && (!was_bad || (is_due && (!was_altered || can_verify(item)))))

@@ -2,14 +2,14 @@
  * Decides when this member rehearses: when its service starts, after its own uploads of a backup or
  * the CA, and when no member has done so for a while. The uploader waits least.
  */
-#ifndef CONCLAVE_ARCHIVE_REHEARSAL_TURNS_H
-#define CONCLAVE_ARCHIVE_REHEARSAL_TURNS_H
+#ifndef CONCLAVE_ARCHIVE_REHEARSAL_REHEARSAL_SCHEDULE_H
+#define CONCLAVE_ARCHIVE_REHEARSAL_REHEARSAL_SCHEDULE_H
 
 #include "archive/upload/schedule.h"
 #include "lib/offsite/status.h"
 
 /* Begin with zeros. */
-struct turns {
+struct rehearsal_schedule {
     struct child child;
     int64_t refuted_ms;      /* the time of findings that it has refuted, but could not replace */
     uint64_t uploads;        /* the schedule's count when the last one began, */
@@ -18,9 +18,10 @@ struct turns {
 };
 
 /* Returns 0, or -1 while this member's last rehearsal has failed. */
-int turns_step(struct turns *t, struct schedule *c, struct site *s, bool is_uploader,
-               struct io_error *e);
+int rehearsal_schedule_step(struct rehearsal_schedule *t, struct schedule *c, struct site *s,
+                            bool is_uploader, struct io_error *e);
 /* Adds the findings to a status that has the rest. */
-void turns_describe(const struct turns *t, const struct site *s, struct offsite_status *status);
+void rehearsal_schedule_describe(const struct rehearsal_schedule *t, const struct site *s,
+                                 struct offsite_status *status);
 
 #endif

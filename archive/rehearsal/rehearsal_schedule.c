@@ -1,5 +1,5 @@
-/* See turns.h. */
-#include "archive/rehearsal/turns.h"
+/* See rehearsal_schedule.h. */
+#include "archive/rehearsal/rehearsal_schedule.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -8,8 +8,8 @@
 
 enum { CATCH_UP_PERIODS = 4 };
 
-static bool is_due(const struct turns *t, const struct schedule *c, const struct site *s,
-                   bool is_uploader)
+static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
+                   const struct site *s, bool is_uploader)
 {
     const struct backup *b = timeline_newest_backup(&s->timeline);
     uint64_t period = s->args->period_ms, now = clock_monotonic_ms();
@@ -30,7 +30,7 @@ static bool is_due(const struct turns *t, const struct schedule *c, const struct
            now - last_ms >= (2 + place) * REHEARSAL_PERIODS * period / 2;
 }
 
-static int start(struct turns *t, const struct site *s, struct io_error *e)
+static int start(struct rehearsal_schedule *t, const struct site *s, struct io_error *e)
 {
     CLEANUP(freep) char *timeline =
         xasprintf("%s/%" PRId64 "/%d", s->timeline.id.text, t->time_ms, s->settings.archive);
@@ -42,8 +42,8 @@ static int start(struct turns *t, const struct site *s, struct io_error *e)
                        e);
 }
 
-int turns_step(struct turns *t, struct schedule *c, struct site *s, bool is_uploader,
-               struct io_error *e)
+int rehearsal_schedule_step(struct rehearsal_schedule *t, struct schedule *c, struct site *s,
+                            bool is_uploader, struct io_error *e)
 {
     if (child_reap(&t->child, s->args)) {
         if (t->child.status == STATUS_NOT_RESTORABLE)
@@ -80,7 +80,8 @@ static const struct backup *find_first(const struct timeline *t, const struct fi
     return first;
 }
 
-void turns_describe(const struct turns *t, const struct site *s, struct offsite_status *status)
+void rehearsal_schedule_describe(const struct rehearsal_schedule *t, const struct site *s,
+                                 struct offsite_status *status)
 {
     const struct findings *f = &s->findings;
     const struct backup *first = find_first(&s->timeline, f);
