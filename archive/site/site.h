@@ -14,16 +14,17 @@
 
 /* What continuity.c remembers. */
 struct continuity {
-    uint64_t generation;           /* of the member, when it was found to continue */
-    uint64_t leader;               /* the leader's process, when the time last agreed */
-    int64_t term;                  /* and its term */
-    int64_t mistimed;              /* the revision whose time differed at the last comparison */
-    struct name backup;            /* this one, which was the newest */
-    bool is_broken;                /* The member has another history than the timeline. */
-    int64_t witnessed;             /* the revision of its own last witness of that backup */
-    struct processes named;        /* A record has named these, or needs none. */
-    uint64_t due_ms;               /* of continuity_step */
-    uint64_t doubt_ms, doubted_ms; /* for how long no record has vouched for it, and when last */
+    uint64_t generation;    /* of the member, when it was found to continue */
+    uint64_t leader;        /* the leader's process, when the time last agreed */
+    int64_t term;           /* and its term */
+    int64_t mistimed;       /* the revision whose time differed at the last comparison */
+    struct name backup;     /* this one, which was the newest */
+    bool is_broken;         /* The member has another history than the timeline. */
+    int64_t witnessed;      /* the revision of its own last witness of that backup */
+    struct processes named; /* A record has named these, or needs none. */
+    uint64_t due_ms;        /* of continuity_step */
+    uint64_t suspect_ms,
+        suspected_ms; /* for how long no record has vouched for it, and when last */
     /* The users or v2 keys of this generation were found to differ from those of this backup. */
     uint64_t unlike_generation;
     struct name unlike_backup;

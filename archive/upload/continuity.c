@@ -15,11 +15,11 @@
 
 enum {
     COMPARE_MS = 30000,
-    SAME_TIME_MS = 5000, /* twice as much as two members' times of a revision can differ */
-    LATER_MS = 250,      /* the usual error of the time before which a revision was not made */
-    LAG_MS = 1250,       /* and the further one of a follower that has heard of it late */
-    UNKNOWN_PERIODS = 4, /* between two looks for a witness */
-    DOUBT_PERIODS = 24,  /* in which another member takes over, even from an idle uploader */
+    SAME_TIME_MS = 5000,  /* twice as much as two members' times of a revision can differ */
+    LATER_MS = 250,       /* the usual error of the time before which a revision was not made */
+    LAG_MS = 1250,        /* and the further one of a follower that has heard of it late */
+    UNKNOWN_PERIODS = 4,  /* between two looks for a witness */
+    SUSPECT_PERIODS = 24, /* in which another member takes over, even from an idle uploader */
 };
 
 /* ALIKE: the revision has the same keys, but its provenance or its time speaks against the member. */
@@ -65,10 +65,10 @@ bool continuity_is_foreign(const struct site *s, const struct provenance *p)
            !observation_descends_from(&s->member.seen, p);
 }
 
-static bool is_in_doubt(const struct site *s)
+static bool is_suspect(const struct site *s)
 {
-    return s->continuity.doubted_ms != 0 && clock_monotonic_ms() - s->continuity.doubted_ms <=
-                                                DOUBT_PERIODS * s->args->period_ms + COMPARE_MS;
+    return s->continuity.suspected_ms != 0 && clock_monotonic_ms() - s->continuity.suspected_ms <=
+                                                  SUSPECT_PERIODS * s->args->period_ms + COMPARE_MS;
 }
 
 static bool is_made_at(const struct revision_times *own, int64_t made_ms)
@@ -357,13 +357,13 @@ static void accept_member(struct site *s)
 {
     note_leader(s);
     s->continuity.generation = s->member.seen.generation;
-    s->continuity.doubted_ms = 0;
+    s->continuity.suspected_ms = 0;
     continuity_note_backup(s, timeline_newest_backup(&s->timeline));
 }
 
 /* A member that was away or has lagged looks like a copy, once that leader has stopped. Another one
  * then recognizes the history, and names the present leader. */
-static bool has_doubted_enough(struct site *s)
+static bool is_suspect_for_long(struct site *s)
 {
     const struct observation *o = &s->member.seen;
     struct continuity *c = &s->continuity;
@@ -372,17 +372,17 @@ static bool has_doubted_enough(struct site *s)
     if (!o->is_current)
         return false;
     /* An outage counts for little, because the others cannot act in it either. */
-    c->doubt_ms = is_in_doubt(s) ? c->doubt_ms + MIN(now - c->doubted_ms, 2 * period) : 0;
-    c->doubted_ms = now;
-    return o->wals.count == 1 || c->doubt_ms >= DOUBT_PERIODS * period;
+    c->suspect_ms = is_suspect(s) ? c->suspect_ms + MIN(now - c->suspected_ms, 2 * period) : 0;
+    c->suspected_ms = now;
+    return o->wals.count == 1 || c->suspect_ms >= SUSPECT_PERIODS * period;
 }
 
 static enum verdict conclude(struct site *s, enum verdict verdict)
 {
     if (verdict == ALIKE)
-        verdict = has_doubted_enough(s) ? DIFFERENT : NO_RESPONSE;
+        verdict = is_suspect_for_long(s) ? DIFFERENT : NO_RESPONSE;
     if (verdict == DIFFERENT)
-        s->continuity.doubted_ms = 0;
+        s->continuity.suspected_ms = 0;
     s->continuity.is_broken = verdict == DIFFERENT;
     if (verdict == SAME)
         accept_member(s);
@@ -472,7 +472,7 @@ static int check_remembered(struct site *s, const struct head *record, struct io
 }
 
 /* A process that was accepted earlier may have received another history since. */
-int continuity_ensure_head(struct site *s, bool *ret_is_doubtful, struct io_error *e)
+int continuity_ensure_head(struct site *s, bool *ret_is_suspect, struct io_error *e)
 {
     enum verdict verdict = compare_time(s, &s->timeline.head);
 
@@ -480,8 +480,8 @@ int continuity_ensure_head(struct site *s, bool *ret_is_doubtful, struct io_erro
         return -1;
     if (verdict == NO_RESPONSE)
         return fail_unproven(s, s->timeline.head.revision, e);
-    *ret_is_doubtful = verdict != SAME;
-    if (*ret_is_doubtful)
+    *ret_is_suspect = verdict != SAME;
+    if (*ret_is_suspect)
         s->continuity.generation = 0;
     return continuity_ensure(s, e);
 }
@@ -606,7 +606,7 @@ int continuity_step(struct site *s, struct io_error *e)
     verdict = judge(s, &last, e);
     if (verdict == UNKNOWN) /* Another member may renew the witness before a backup is due here. */
         c->due_ms = clock_monotonic_ms() + UNKNOWN_PERIODS * s->args->period_ms;
-    if (verdict == NO_RESPONSE && is_in_doubt(s))
+    if (verdict == NO_RESPONSE && is_suspect(s))
         c->due_ms = clock_monotonic_ms() + s->args->period_ms;
     if (verdict == SAME)
         return o->revision > c->witnessed ? renew_witness(s, e) : name_processes(s, e);

@@ -19,8 +19,8 @@
  * Runs the loop. */
 int continuity_ensure(struct site *s, struct io_error *e);
 /* The same before continuing a head that another process may have written. A member that has shown a
- * later backup passes, even if the head's provenance or time speaks against it: *ret_is_doubtful. */
-int continuity_ensure_head(struct site *s, bool *ret_is_doubtful, struct io_error *e);
+ * later backup passes, even if the head's provenance or time speaks against it: *ret_is_suspect. */
+int continuity_ensure_head(struct site *s, bool *ret_is_suspect, struct io_error *e);
 /* The same before a backup. If the archive is stuck, the head may lag the segments, so it lists them. */
 int continuity_ensure_backup(struct site *s, struct io_error *e);
 /* For a write that is not worth a fence: 1 if the member may write, 0 if not or unknown, or -1. */

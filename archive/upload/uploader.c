@@ -378,7 +378,7 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
 {
     struct head *head = &s->timeline.head;
     struct head found;
-    bool is_doubtful;
+    bool is_suspect;
 
     s->heads.is_listed = false; /* A head that seems to stand still may have moved. */
     if (uploader_check_timeline(u, s, e) != 0 ||
@@ -386,14 +386,14 @@ static int take_over(struct uploader *u, struct site *s, struct io_error *e)
         return -1;
     if (track_and_decide(u, s, false).action != UPLOADER_TAKE_OVER)
         return 0;
-    if (continuity_ensure_head(s, &is_doubtful, e) != 0)
+    if (continuity_ensure_head(s, &is_suspect, e) != 0)
         return -1;
     u->has_compared = true;
     found = *head;
     u->source = observation_whole_predecessors(&s->member.seen);
     note_source(u, &s->member.seen);
     /* The member has then shown only that backup, and the head may be a clone's. */
-    if (head->revision == 0 || (is_doubtful && has_backup_after_head(s))) {
+    if (head->revision == 0 || (is_suspect && has_backup_after_head(s))) {
         if (head->revision != 0)
             note_gap(s, first_base(s), "may not continue those before them");
         begin_chain(s, first_base(s));
