@@ -73,7 +73,7 @@ struct feed {
     bool is_over;           /* the watch is to be closed */
     bool is_created;        /* the member has accepted it */
     bool is_confirmed;      /* since then, the member was seen to be of the same cluster */
-    bool has_doubt;         /* it has sent something before that */
+    bool has_unconfirmed;   /* it has sent something before that */
     bool skips_check;       /* open->last is compacted, but the next revision is not */
     int64_t reading;        /* the revision of which only a part has arrived, or 0 */
     int64_t now_ms;         /* when the latest response arrived */
@@ -288,7 +288,7 @@ static void end_revision(struct feed *f)
         note_arrival(f);
         s->last = f->reading;
         s->whole_bytes = scratch_size(&s->file);
-        f->has_doubt = f->has_doubt || !f->is_confirmed;
+        f->has_unconfirmed = f->has_unconfirmed || !f->is_confirmed;
         f->skips_check = false;
     }
     f->tail = tail;
@@ -359,7 +359,7 @@ static void on_response(void *user, struct bytes message)
     }
     if (!f->is_over && !r.bad && has_events && !is_fragment)
         end_revision(f);
-    f->has_doubt = f->has_doubt || (compacted != 0 && !f->is_confirmed);
+    f->has_unconfirmed = f->has_unconfirmed || (compacted != 0 && !f->is_confirmed);
     if (compacted > f->open->last + 1)
         f->state.lost = compacted - 1;
     f->state.compact_revision = MAX(f->state.compact_revision, compacted);
@@ -473,7 +473,7 @@ int feed_resume(struct feed *f, struct io_error *e)
     follow_member(f);
     note_observation(f);
     f->is_confirmed = f->is_created;
-    f->has_doubt = false;
+    f->has_unconfirmed = false;
     if (f->error.code != IO_OK) {
         *e = f->error;
         f->error.code = IO_OK;
@@ -496,13 +496,13 @@ struct feed_state feed_state(const struct feed *f)
 {
     struct feed_state state = f->state;
 
-    state.has_revisions = f->open->last >= f->open->first && !f->has_doubt;
+    state.has_revisions = f->open->last >= f->open->first && !f->has_unconfirmed;
     state.is_watching = f->watch != NULL;
     state.last = f->open->last;
     state.tail = f->tail;
     state.bytes = f->open->whole_bytes;
     state.is_full = f->open->whole_bytes >= SEGMENT_BYTES;
-    if (f->has_doubt)
+    if (f->has_unconfirmed)
         state.lost = 0;
     return state;
 }
