@@ -144,12 +144,12 @@ static enum status check_join(struct fetch *f, struct io_error *e)
 {
     const struct timeline *t = f->plan.timeline;
     const struct backup *b = f->plan.backup;
-    const struct receipt *doubt = NULL;
+    const struct receipt *unproven = NULL;
 
     if (f->replay.revision > b->revision &&
-        join_find_doubt(f->reader.store, t, b, &f->manifest.provenance, &doubt, e) != 0)
+        join_find_unproven(f->reader.store, t, b, &f->manifest.provenance, &unproven, e) != 0)
         return STATUS_FAILED;
-    if (doubt == NULL)
+    if (unproven == NULL)
         return STATUS_OK;
     return REFUSE(
         e, STATUS_NOT_RESTORABLE,
@@ -157,7 +157,7 @@ static enum status check_join(struct fetch *f, struct io_error *e)
         " for that backup alone, or an earlier backup as the location with --to %" PRId64
         ". If no clone has run, "
         "delete %s/receipts/%016" PRIx64 "-*",
-        b->name, b->revision, f->replay.revision, t->id.text, doubt->key);
+        b->name, b->revision, f->replay.revision, t->id.text, unproven->key);
 }
 
 static enum status find_leases(struct fetch *f, struct io_error *e)

@@ -18,8 +18,8 @@ static bool vouches(const struct backup *b, const struct provenance *p, const js
     return provenance_vouches(p, &ancestors);
 }
 
-int join_find_doubt(struct store *store, const struct timeline *t, const struct backup *b,
-                    const struct provenance *p, const struct receipt **ret, struct io_error *e)
+int join_find_unproven(struct store *store, const struct timeline *t, const struct backup *b,
+                       const struct provenance *p, const struct receipt **ret, struct io_error *e)
 {
     *ret = NULL;
     for (size_t i = 0; i < t->segment_count && provenance_is_known(p); i++) {

@@ -9,7 +9,7 @@
 
 /* Sets *ret to the receipt of a segment with the next revision for which the backup's provenance does
  * not vouch, or to NULL. Returns 0, or -1 if the store fails. */
-int join_find_doubt(struct store *store, const struct timeline *t, const struct backup *b,
-                    const struct provenance *p, const struct receipt **ret, struct io_error *e);
+int join_find_unproven(struct store *store, const struct timeline *t, const struct backup *b,
+                       const struct provenance *p, const struct receipt **ret, struct io_error *e);
 
 #endif

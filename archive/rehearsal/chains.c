@@ -76,45 +76,45 @@ static bool has_newest(struct rehearsal *x)
     return false;
 }
 
-static void doubt_overlap(const struct timeline *t, const char *name, const char *other,
-                          json_t *doubted)
+static void mark_unproven_overlap(const struct timeline *t, const char *name, const char *other,
+                                  json_t *unproven)
 {
     const struct receipt *a = timeline_find_receipt(t, name), *b = timeline_find_receipt(t, other);
 
     if (a == NULL || b == NULL || a->flaws.leader == 0 || b->flaws.leader == 0 ||
         (a->flaws.leader == b->flaws.leader && a->flaws.break_end == b->flaws.break_end))
         return;
-    json_object_set_new(doubted, name, json_true());
-    json_object_set_new(doubted, other, json_true());
+    json_object_set_new(unproven, name, json_true());
+    json_object_set_new(unproven, other, json_true());
 }
 
 /* The objects that may disagree with one that they overlap or replace. Overlapping segments in the clear
  * were compared. */
-static json_t *find_doubted(const struct timeline *t)
+static json_t *find_unproven(const struct timeline *t)
 {
     const struct segment_object *s = t->segments;
     const struct lease_object *l = t->leases;
-    json_t *doubted = json_object();
+    json_t *unproven = json_object();
 
     for (size_t i = 0; i < t->segment_count; i++) {
         if (timeline_is_contested(t, &s[i]))
-            json_object_set_new(doubted, s[i].name, json_true());
+            json_object_set_new(unproven, s[i].name, json_true());
         for (size_t k = i + 1; k < t->segment_count && s[k].first <= s[i].last; k++)
             if (name_is_encrypted(s[i].name) || name_is_encrypted(s[k].name))
-                doubt_overlap(t, s[i].name, s[k].name, doubted);
+                mark_unproven_overlap(t, s[i].name, s[k].name, unproven);
     }
     for (size_t i = 0; i < t->lease_count; i++)
         for (size_t k = i + 1; k < t->lease_count && l[k].after < l[i].last; k++)
-            doubt_overlap(t, l[i].name, l[k].name, doubted);
-    return doubted;
+            mark_unproven_overlap(t, l[i].name, l[k].name, unproven);
+    return unproven;
 }
 
 /* Without a receipt, nothing tells whether an encrypted object is intact, or a lease log has a break. */
 static void keep_proven(struct timeline *t)
 {
-    json_auto_t *doubted = find_doubted(t);
+    json_auto_t *unproven = find_unproven(t);
 
-    findings_apply(&(struct findings){.damaged = doubted}, t);
+    findings_apply(&(struct findings){.damaged = unproven}, t);
     DROP_OBJECTS(t->segments, t->segment_count, s, timeline_find_receipt(t, s->name) == NULL);
     DROP_OBJECTS(t->leases, t->lease_count, l, timeline_find_receipt(t, l->name) == NULL);
     leases_skip_breaks(t);

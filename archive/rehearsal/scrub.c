@@ -100,7 +100,7 @@ static int check_backup(const struct scrub *s, const struct item *item, bool is_
                         struct io_error *e)
 {
     const struct backup *b = item->object;
-    const struct receipt *doubt = NULL;
+    const struct receipt *unproven = NULL;
     struct store_digest found;
     struct manifest m;
 
@@ -113,9 +113,9 @@ static int check_backup(const struct scrub *s, const struct item *item, bool is_
         (is_due && memcmp(found.sha256, m.packed.sha256, SHA256_BYTES) != 0))
         return io_fail(e, IO_CORRUPT, "it is not what was uploaded");
     if (item->timeline == s->own &&
-        join_find_doubt(s->reader->store, s->own, b, &m.provenance, &doubt, e) != 0)
+        join_find_unproven(s->reader->store, s->own, b, &m.provenance, &unproven, e) != 0)
         return -1;
-    if (doubt != NULL)
+    if (unproven != NULL)
         *s->unjoined = MAX(*s->unjoined, b->number);
     return 0;
 }

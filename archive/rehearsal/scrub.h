@@ -7,7 +7,7 @@
 
 /* Fills `number`, `damaged` and the `read_` fields of `f`, and its `damage` for a new fault. The timeline must
  * have a backup, and `dir` takes temporary files. Raises *ret_unjoined to the number of each backup
- * whose join with the segments is doubtful. Returns 0, or -1 if the store fails. */
+ * whose join with the segments is unproven. Returns 0, or -1 if the store fails. */
 int scrub(struct reader *r, const struct timeline *t, const char *dir,
           const struct findings *previous, struct findings *f, int64_t *ret_unjoined,
           struct io_error *e);
