@@ -40,8 +40,8 @@ struct item {
 struct scrub {
     struct reader *reader;
     const struct timeline *own;
-    bool is_first;   /* There are no earlier findings. */
-    bool is_doubted; /* A trial restore has failed since them. */
+    bool is_first;         /* There are no earlier findings. */
+    bool has_failed_trial; /* A trial restore has failed since them. */
     const char *dir;
     struct item *items; /* the oldest of each kind first */
     size_t count;
@@ -173,7 +173,8 @@ static void add(struct scrub *s, struct item item, bool is_needed, bool is_new)
     item.group = !is_own || !is_needed      ? GROUP_EARLIER
                  : item.kind < KIND_SEGMENT ? GROUP_BASE
                                             : GROUP_CHAIN;
-    item.is_new = is_own && (s->is_first ? is_needed : is_new || (s->is_doubted && is_needed));
+    item.is_new =
+        is_own && (s->is_first ? is_needed : is_new || (s->has_failed_trial && is_needed));
     APPEND(s->items, s->count) = item;
 }
 
@@ -285,7 +286,7 @@ int scrub(struct reader *r, const struct timeline *t, const char *dir,
     if (access(dir, W_OK) != 0) /* Otherwise the objects would get the blame. */
         return io_fail_errno(e, errno, dir);
     f->failed_trial_ms = timeline_failed_trial_ms(t);
-    s.is_doubted = f->failed_trial_ms != 0 && f->failed_trial_ms != previous->failed_trial_ms;
+    s.has_failed_trial = f->failed_trial_ms != 0 && f->failed_trial_ms != previous->failed_trial_ms;
     for (size_t i = 0; i < r->catalog.count; i++)
         if (&r->catalog.timelines[i] != t && r->catalog.timelines[i].backup_count > 0)
             gather(&s, &r->catalog.timelines[i], previous);
