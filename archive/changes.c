@@ -133,7 +133,7 @@ static bool continues_previous(const struct changes *x, const struct segment_obj
             return false;
         proven = MIN(proven, l->first);
     }
-    return (proven == before->first || !timeline_is_contested(x->timeline, before)) &&
+    return (proven == before->first || !timeline_is_ambiguous(x->timeline, before)) &&
            segment_crc(x->previous_events, o->first, before->last) ==
                segment_crc(s->events, o->first, before->last);
 }

@@ -495,7 +495,7 @@ const struct receipt *timeline_find_receipt(const struct timeline *t, const char
     return low < t->receipt_count && t->receipts[low].key == key ? &t->receipts[low] : NULL;
 }
 
-bool timeline_is_contested(const struct timeline *t, const struct segment_object *o)
+bool timeline_is_ambiguous(const struct timeline *t, const struct segment_object *o)
 {
     const struct receipt *first = o->first <= o->last ? timeline_find_receipt(t, o->name) : NULL;
 

@@ -232,7 +232,7 @@ int64_t timeline_failed_trial_ms(const struct timeline *t);
 /* The first one for an object, or NULL. */
 const struct receipt *timeline_find_receipt(const struct timeline *t, const char *name);
 /* Whether it was uploaded under several leaders, so that a clone's may have replaced the original's. */
-bool timeline_is_contested(const struct timeline *t, const struct segment_object *o);
+bool timeline_is_ambiguous(const struct timeline *t, const struct segment_object *o);
 uint64_t receipt_key(const char *name);
 uint64_t receipt_checksum(const struct store_digest *d);
 

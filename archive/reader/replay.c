@@ -29,8 +29,8 @@ struct progress {
     size_t overlap;      /* the offset of an event at or before the first one of the next segment */
     struct start *starts; /* of the events that each segment has added */
     size_t start_count;
-    const struct segment_object *contested; /* the last one that has added revisions, or NULL */
-    int64_t contested_first;                /* the first of those */
+    const struct segment_object *ambiguous; /* the last one that has added revisions, or NULL */
+    int64_t ambiguous_first;                /* the first of those */
 };
 
 /* Stops before the first new revision that is later than the time. */
@@ -106,14 +106,14 @@ static enum status check_links(struct progress *p, const struct segment_object *
                 object->name, l->first - 1);
         proven = MIN(proven, l->first);
     }
-    if (p->contested != NULL && MIN(object->last, p->goal) > p->replay->revision &&
-        proven > p->contested_first)
+    if (p->ambiguous != NULL && MIN(object->last, p->goal) > p->replay->revision &&
+        proven > p->ambiguous_first)
         return REFUSE(e, STATUS_NOT_RESTORABLE,
                       "%s is not proven to continue the segment before it, which a clone may have "
                       "replaced. Restorable with --to: revisions up to %" PRId64
                       ". If no clone has run, delete %s/receipts/%016" PRIx64 "-*",
-                      object->name, p->contested_first - 1, p->plan->timeline->id.text,
-                      receipt_key(p->contested->name));
+                      object->name, p->ambiguous_first - 1, p->plan->timeline->id.text,
+                      receipt_key(p->ambiguous->name));
     return STATUS_OK;
 }
 
@@ -146,8 +146,8 @@ static enum status take_segment(struct progress *p, const struct segment_object 
         r->revision = c.revision;
     }
     if (r->revision > after) {
-        p->contested = timeline_is_contested(p->plan->timeline, object) ? object : NULL;
-        p->contested_first = after + 1;
+        p->ambiguous = timeline_is_ambiguous(p->plan->timeline, object) ? object : NULL;
+        p->ambiguous_first = after + 1;
         r->lease_index = s->lease_index;
         r->lease_until_ms = s->lease_index != 0 ? object->until_ms : 0;
     }

@@ -97,7 +97,7 @@ static json_t *find_unproven(const struct timeline *t)
     json_t *unproven = json_object();
 
     for (size_t i = 0; i < t->segment_count; i++) {
-        if (timeline_is_contested(t, &s[i]))
+        if (timeline_is_ambiguous(t, &s[i]))
             json_object_set_new(unproven, s[i].name, json_true());
         for (size_t k = i + 1; k < t->segment_count && s[k].first <= s[i].last; k++)
             if (name_is_encrypted(s[i].name) || name_is_encrypted(s[k].name))
