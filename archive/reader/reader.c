@@ -193,7 +193,7 @@ enum status reader_download(struct reader *r, const char *name, struct scratch *
     return e->code == IO_CORRUPT || e->code == IO_NOT_FOUND ? STATUS_NOT_RESTORABLE : STATUS_FAILED;
 }
 
-struct lane {
+struct downloader {
     struct reader reader; /* a shallow copy with another store */
     reader_task *task;
     void *list;
@@ -203,9 +203,9 @@ struct lane {
     bool has_thread;
 };
 
-static void *run_lane(void *arg)
+static void *run_downloader(void *arg)
 {
-    struct lane *l = arg;
+    struct downloader *l = arg;
 
     while (l->next < l->count && l->task(&l->reader, l->list, l->next, &l->error) == 0)
         l->next += READER_DOWNLOADS_MAX;
@@ -215,21 +215,22 @@ static void *run_lane(void *arg)
 int reader_run_all(const struct reader *r, reader_task *task, void *list, size_t count,
                    struct io_error *e)
 {
-    struct lane lanes[READER_DOWNLOADS_MAX];
-    size_t used = MIN(count, ARRAY_LEN(lanes));
+    struct downloader downloaders[READER_DOWNLOADS_MAX];
+    size_t used = MIN(count, ARRAY_LEN(downloaders));
     int result = 0;
 
     for (size_t i = 0; i < used; i++) {
-        lanes[i] =
-            (struct lane){.reader = *r, .task = task, .list = list, .next = i, .count = count};
-        lanes[i].reader.store = r->others[i];
-        lanes[i].has_thread = pthread_create(&lanes[i].thread, NULL, run_lane, &lanes[i]) == 0;
+        downloaders[i] = (struct downloader){
+            .reader = *r, .task = task, .list = list, .next = i, .count = count};
+        downloaders[i].reader.store = r->others[i];
+        downloaders[i].has_thread =
+            pthread_create(&downloaders[i].thread, NULL, run_downloader, &downloaders[i]) == 0;
     }
-    for (struct lane *l = lanes; l < lanes + used; l++) {
+    for (struct downloader *l = downloaders; l < downloaders + used; l++) {
         if (l->has_thread)
             pthread_join(l->thread, NULL);
         else
-            run_lane(l);
+            run_downloader(l);
         if (l->next < count)
             result = io_fail(e, l->error.code, "%s", l->error.text);
     }
