@@ -24,7 +24,7 @@ struct findings {
     char damage[OFFSITE_ERROR_BYTES], competitor[sizeof(((struct timeline_id *)0)->text)];
     int64_t failed_trial_ms;   /* The newest state has been read again since that trial restore. */
     struct name bad_authority; /* the newest copy of the CA, if it has to be stored again */
-    /* For each corrupt object, whether it stops a restore despite a spare. Null is for one that has no
+    /* For each corrupt object, whether it stops a restore despite an overlapping one. Null is for one that has no
      * receipt and could not be read. */
     json_t *damaged;
     json_t *activity; /* for each other timeline, the time of its last upload */

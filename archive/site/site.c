@@ -114,7 +114,7 @@ static int put_origin(struct site *s, const struct timeline_id *id,
     return layout_ensure_json(s->store, name_of_origin(id, origin).text, json_object(), e);
 }
 
-/* It follows the WALs, or else another member could take the timeline for a stranger's. */
+/* It follows the WALs, or else another member could take the timeline for another cluster's. */
 static int record_origin(struct site *s, const struct timeline_id *id, struct io_error *e)
 {
     CLEANUP(catalog_fini) struct catalog c = {0};

@@ -64,7 +64,7 @@ struct feed {
     struct spool *open, *closed;
     struct lease_feed *leases;
     struct sealed sealed;
-    struct buf spare;      /* the memory of a full segment, which is cheaper than new pages */
+    struct buf recycled;   /* the memory of a full segment, which is cheaper than new pages */
     uint32_t tail;         /* of open->last; 0: unknown */
     int64_t until_ms;      /* of what precedes the open segment */
     int64_t made_after_ms; /* Every revision that is yet to arrive was made later. */
@@ -93,8 +93,8 @@ static struct spool *spool_new(struct feed *f, int64_t after)
     s->file = (struct scratch){.dir = f->dir,
                                .free_min = DISK_SPACE_LOW_BYTES,
                                .memory_max = MEMORY_BYTES,
-                               .pending = f->spare};
-    f->spare = BUF_INIT;
+                               .pending = f->recycled};
+    f->recycled = BUF_INIT;
     list_init(&s->due);
     list_init(&s->deferred);
     segment_begin(&s->file.pending);
@@ -433,7 +433,7 @@ void feed_free(struct feed *f)
     lease_feed_free(f->leases);
     spool_free(f->open);
     spool_free(f->closed);
-    buf_fini(&f->spare);
+    buf_fini(&f->recycled);
     free(f);
 }
 
@@ -664,11 +664,11 @@ const struct sealed *feed_sealed(const struct feed *f)
 
 void feed_release(struct feed *f)
 {
-    assert(f->spare.cap == 0);
+    assert(f->recycled.cap == 0);
     if (f->closed->whole_bytes >= SEGMENT_BYTES) {
-        f->spare = f->closed->file.pending;
+        f->recycled = f->closed->file.pending;
         f->closed->file.pending = BUF_INIT;
-        buf_clear(&f->spare);
+        buf_clear(&f->recycled);
     }
     spool_free(TAKE(f->closed));
 }
