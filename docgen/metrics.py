@@ -162,7 +162,9 @@ def resolve(value: str | int, arguments: list[str], parameters: list[str], befor
     """Translates a value of a writer into the terms of its caller, which has these parameters."""
     if isinstance(value, str):
         return [value]
-    return [parameters.index(arguments[value])] if arguments[value] in parameters else constants(arguments[value], before)
+    if arguments[value] in parameters:
+        return [parameters.index(arguments[value])]
+    return constants(arguments[value], before)
 
 
 def calls_of(writer: Writer) -> Iterator[Writer | Family]:
