@@ -2,10 +2,13 @@
 """Fails on a reference to a file or a heading that does not exist.
 
 usage: tests/lint/docs.py
+       tests/lint/docs.py --installed DIRECTORY  (the manual as a package has installed it)
        tests/lint/docs.py --self-test  (each rule has to find a fault planted for it)
 
 It checks the relative links of Markdown files, and each page of the manual that any file names by
 its path from the top, with or without an anchor. Error messages and alert rules do that.
+The packages install docs/ without the pages for developers, so the other pages there may link only
+to each other.
 """
 
 import collections
@@ -13,6 +16,7 @@ import os
 import pathlib
 import posixpath
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -25,6 +29,12 @@ HEADING = re.compile(r"^#{1,6} +(.*?) *$", re.M)
 LINK = re.compile(r"\]\(([^)\s]+)(?: +\"[^\"]*\")?\)|^\[[^\]]+\]: +(\S+)", re.M)
 HAS_SCHEME = re.compile(r"[a-z][a-z0-9+.-]*:", re.I)
 NAMED_PAGE = re.compile(r"(?<![\w/.-])(docs/[\w/-]+\.md)(?:#([\w-]+))?")
+# debian/rules leaves these out of the package.
+FOR_DEVELOPERS = {f"docs/{name}.md" for name in ("decisions", "development", "releasing")}
+
+
+def is_installed(name):
+    return name.split("/")[0] == "docs" and name not in FOR_DEVELOPERS
 
 
 def source_files(top):
@@ -60,9 +70,9 @@ def anchors_of(text):
 
 
 def references(name, text):
-    """(line, path from the top, anchor) of each reference in a file."""
+    """(line, path from the top, anchor, whether it is a link) of each reference in a file."""
     for match in NAMED_PAGE.finditer(text):
-        yield text.count("\n", 0, match.start()) + 1, match[1], match[2] or ""
+        yield text.count("\n", 0, match.start()) + 1, match[1], match[2] or "", False
     if not name.endswith(".md"):
         return
     prose = blank_out(CODE_SPAN, blank_out(FENCED, text))
@@ -72,24 +82,33 @@ def references(name, text):
             continue
         path, _, anchor = urllib.parse.unquote(link).partition("#")
         target = posixpath.normpath(posixpath.join(posixpath.dirname(name), path)) if path else name
-        yield prose.count("\n", 0, match.start()) + 1, target, anchor
+        yield prose.count("\n", 0, match.start()) + 1, target, anchor, True
 
 
-def check(top):
-    """Returns the number of references, and a line for each that is broken."""
+def check(top, may_lack=()):
+    """Returns the number of references, and a line for each that is broken. A file may name the pages in `may_lack`."""
     files = source_files(top)
     folders = {str(parent) for name in files for parent in pathlib.PurePosixPath(name).parents}
     texts = {name: (top / name).read_text(errors="replace") for name in files}
     anchors = {name: anchors_of(text) for name, text in texts.items() if name.endswith(".md")}
     count, faults = 0, []
     for name in sorted(files):
-        for line, target, anchor in sorted(set(references(name, texts[name]))):
+        found = set(references(name, texts[name]))
+        for line, target, anchor in sorted({reference[:3] for reference in found}):
             count += 1
-            if target not in files and target not in folders:
+            if (line, target, anchor, True) in found and is_installed(name) and not is_installed(target):
+                faults.append(f"{name}:{line}: {target} is not installed with the manual; name it in backticks instead")
+            elif target not in files and target not in folders and target not in may_lack:
                 faults.append(f"{name}:{line}: {target} does not exist")
             elif anchor and target in anchors and anchor not in anchors[target]:
                 faults.append(f"{name}:{line}: {target} has no heading #{anchor}")
     return count, faults
+
+
+def check_installed(directory):
+    with tempfile.TemporaryDirectory() as scratch:
+        shutil.copytree(directory, pathlib.Path(scratch, "docs"))
+        return check(pathlib.Path(scratch), may_lack=FOR_DEVELOPERS)
 
 
 def self_test():
@@ -98,11 +117,15 @@ def self_test():
         f"{manual}/a.md": "# A\n## The `x` flag's use\n## Twice\n## Twice\n```sh\n# comment\n[no](link.md)\n```\n",
         "README.md": f"[ok]({manual}/a.md#the-x-flags-use) [ok]({manual}/a.md#twice-1) [ok]({manual}) `[no](link.md)`\n"
                      f"[ok](https://example.org/{manual}/b.md)\n![bad](gone.png)\n[bad](#gone)\n[bad]: ../README.md\n",
+        f"{manual}/c.md": "[ok](a.md)\n[bad](../README.md)\n[bad](development.md)\n",
+        f"{manual}/development.md": "[ok](../README.md)\n",
         "lib/x.c": f'"{manual}/a.md#twice"\n"{manual}/a.md#comment"\n/* {manual}/b.md */\n',
     }
     expected = ["README.md:3: gone.png does not exist", "README.md:4: README.md has no heading #gone",
-                "README.md:5: ../README.md does not exist", f"lib/x.c:2: {manual}/a.md has no heading #comment",
-                f"lib/x.c:3: {manual}/b.md does not exist"]
+                "README.md:5: ../README.md does not exist",
+                *(f"{manual}/c.md:{line}: {target} is not installed with the manual; name it in backticks instead"
+                  for line, target in ((2, "README.md"), (3, f"{manual}/development.md"))),
+                f"lib/x.c:2: {manual}/a.md has no heading #comment", f"lib/x.c:3: {manual}/b.md does not exist"]
     with tempfile.TemporaryDirectory() as scratch:
         for name, text in tree.items():
             path = pathlib.Path(scratch, name)
@@ -117,9 +140,12 @@ def self_test():
 def main():
     if sys.argv[1:] == ["--self-test"]:
         return self_test()
-    if sys.argv[1:]:
+    if len(sys.argv) == 3 and sys.argv[1] == "--installed":
+        count, faults = check_installed(sys.argv[2])
+    elif sys.argv[1:]:
         sys.exit(__doc__)
-    count, faults = check(TOP)
+    else:
+        count, faults = check(TOP)
     print(*faults, f"{count} references, {len(faults)} broken", sep="\n")
     return int(bool(faults))
 

@@ -7,6 +7,7 @@ import sys
 
 from tests.lib import TESTS, TOP, expect, options
 from tests.lib.commands import succeeds
+from tests.lint.docs import is_installed
 
 
 @options(needs=())
@@ -21,10 +22,9 @@ def test_link_check_finds_planted_faults():
 
 @options(needs=())
 def test_has_a_whole_index():
-    docs = TOP / "docs"
-    pages, index = sorted(docs.rglob("*.md")), (docs / "README.md").read_text()
-    expect("pages that the index lacks",
-           [page.name for page in pages if page != docs / "README.md" and f"]({page.relative_to(docs)}" not in index], [])
+    pages = [page.relative_to(TOP / "docs") for page in sorted(TOP.glob("docs/**/*.md")) if is_installed(str(page.relative_to(TOP)))]
+    index = (TOP / "docs/README.md").read_text()
+    expect("pages that the index lacks", [str(page) for page in pages if str(page) != "README.md" and f"]({page}" not in index], [])
     return f"{len(pages)} pages"
 
 
