@@ -51,6 +51,12 @@ install_packages() {
     fi
 }
 
+# commit_of RELEASE : prints its commit in docs/reference/releases.md. Any other word is taken for a git revision.
+commit_of() {
+    awk -F ' *[|] *' -v name="$1" '$2 == name { gsub("`", "", $3); commit = $3 } END { print commit ? commit : name }' \
+        "$top/docs/reference/releases.md"
+}
+
 # compiler NAME : with ccache where there is one. Paths in the objects are then relative to $top, so that
 # a clone in another directory finds them in the cache.
 export CCACHE_BASEDIR=$top CCACHE_DEPEND=1 # The second spares a miss its run of the preprocessor.

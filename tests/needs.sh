@@ -77,13 +77,14 @@ need_libfuzzer() { # TARGET...
     make_in build/check-libfuzzer "$@"
 }
 
-need_released() { # COMMIT...
-    local commit
-    for commit in "$@"; do
+need_released() { # VERSION...
+    local version commit
+    for version in "$@"; do
+        commit=$(commit_of "$version")
         git cat-file -e "$commit^{commit}" 2>/dev/null || decline "this copy of the sources lacks the commit $commit"
     done
-    for commit in "$@"; do
-        tests/compat/build_earlier.sh "$commit" "build/released/$commit"
+    for version in "$@"; do
+        tests/compat/build_earlier.sh "$(commit_of "$version")" "build/released/$version"
     done
 }
 

@@ -16,7 +16,7 @@ from tests.lib import Client, Cluster, RpcError, Target, error_of, expect, expec
 from tests.lib.cluster import Member
 from tests.lib.wire.protobuf import fields_of, msg
 
-RELEASE = "6f6fbf4"
+RELEASE = "0.3.0"
 WITH_RELEASE = {"needs": ["install", f"released:{RELEASE}"], "not_on_etcd": "it is about releases of Conclave"}
 DENIED = "etcdserver: permission denied"
 RESERVED = 0xcd3e800000000000 - 2**64

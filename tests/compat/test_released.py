@@ -1,6 +1,6 @@
 """This build opens the data directories of released builds, and serves in one cluster with them during an upgrade.
 
-released/COMMIT.tar.xz has two directories of one member, `killed` (SIGKILL) and `clean` (stopped),
+released/VERSION.tar.xz has two directories of one member, `killed` (SIGKILL) and `clean` (stopped),
 and in killed.json and killed.lease what both hold: 303 keys with histories, one compaction, a lease
 with a key, users and roles with auth enabled. Releases with the v2 API add its tree, in killed.v2.
 
@@ -31,10 +31,10 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 
 COMPACTED, REVISION = 150, 308
 # HashKV as etcd computes it, of revision 308. The lease's ID differs between the archives.
-HASHES = {"c14bcbf": 1440614467, "6b6ebc0": 2633389416, "a17ae81": 3704086295, "6f6fbf4": 3667911945}
-WITHOUT_V2 = {"c14bcbf"}
-BEFORE_0_2 = {"c14bcbf", "6b6ebc0"}  # They know no incarnations and send no reports.
-MIXED = {"needs": lambda commit: ["install", f"released:{commit}"], "not_on_etcd": "it is about releases of Conclave"}
+HASHES = {"0.1.0-early": 1440614467, "0.1.0": 2633389416, "0.2.0": 3704086295, "0.3.0": 3667911945}
+WITHOUT_V2 = {"0.1.0-early"}
+BEFORE_0_2 = {"0.1.0-early", "0.1.0"}  # They know no incarnations and send no reports.
+MIXED = {"needs": lambda release: ["install", f"released:{release}"], "not_on_etcd": "it is about releases of Conclave"}
 
 
 class User:
@@ -80,7 +80,7 @@ def number(b64):
     return base64.b64decode(b64 or "")
 
 
-def check_contents(member, commit, wanted, lease):
+def check_contents(member, release, wanted, lease):
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0")
     with User(member, "root", "rootpw") as root:
         kv = root.client.kv
@@ -91,7 +91,7 @@ def check_contents(member, commit, wanted, lease):
                [(number(k["key"]), number(k.get("value")), k["create_revision"],
                  k["mod_revision"], k["version"], k.get("lease", 0)) for k in wanted["kvs"]])
         r = root.call(root.client.maintenance.HashKV, pb.HashKVRequest(revision=REVISION))
-        expect("HashKV", (r.hash, r.compact_revision), (HASHES[commit], COMPACTED))
+        expect("HashKV", (r.hash, r.compact_revision), (HASHES[release], COMPACTED))
 
         # history: dir/kN was put as revision N + 1, then k1 twice, and k2 deleted
         for revision in range(COMPACTED, 302, 25):
@@ -116,7 +116,7 @@ def check_contents(member, commit, wanted, lease):
                .kvs[0].value, b"third")
         expect("what joe may not", joe.refused(joe.client.kv.Put, pb.PutRequest(key=b"nope")),
                "etcdserver: permission denied")
-    if commit not in WITHOUT_V2:
+    if release not in WITHOUT_V2:
         with open(os.path.join(member.dir, "killed.v2"), "rb") as f:
             expect("v2 tree", v2_tree(member), f.read())
 
@@ -132,14 +132,14 @@ def v2_expiration(member, key):
         return json.load(response)["node"]["expiration"]
 
 
-@options(cases={f"{commit}-{name}": (commit, name) for commit in HASHES for name in ("killed", "clean")},
+@options(cases={f"{release}-{name}": (release, name) for release in HASHES for name in ("killed", "clean")},
          not_on_etcd=MIXED["not_on_etcd"])
 def test_opens_directory(case, target):
     """With everything, twice: what the new build makes of it has to open too; then it is written to."""
-    commit, name = case
+    release, name = case
     with harness.Cluster(target, 1) as cluster:
         member = cluster.members[0]
-        with tarfile.open(os.path.join(HERE, f"released/{commit}.tar.xz")) as tar:
+        with tarfile.open(os.path.join(HERE, f"released/{release}.tar.xz")) as tar:
             tar.extractall(member.dir)
         with open(os.path.join(member.dir, "killed.json"), encoding="utf-8") as f:
             wanted = json.load(f)
@@ -149,7 +149,7 @@ def test_opens_directory(case, target):
         for _ in range(2):
             member.launch()
             until("it serves", lambda: serves(member), harness.START_S)
-            check_contents(member, commit, wanted, lease)
+            check_contents(member, release, wanted, lease)
             member.stop()
         member.launch()
         until("it serves", lambda: serves(member), harness.START_S)
@@ -287,13 +287,13 @@ def v2_put(member, key="k"):
 
 
 @options(cases=list(HASHES), timeout_s=600, **MIXED)
-def test_upgrade_from(commit, target):
+def test_upgrade_from(release, target):
     """Old and new members serve one cluster, whoever leads, and agree about all of it."""
     flags = ["--experimental-corrupt-check-time", "1s", "--snapshot-count", "50",
              "--experimental-snapshot-catchup-entries", "10"]
-    prefix = released_build(commit)
+    prefix = released_build(release)
     with harness.Cluster(target, 3, flags) as cluster:
-        mixed = Mixed(cluster, prefix, commit not in WITHOUT_V2)
+        mixed = Mixed(cluster, prefix, release not in WITHOUT_V2)
         cluster.start()
         one, two, three = cluster.members
         mixed.check()
@@ -361,10 +361,10 @@ class Session(threading.Thread):
 
 
 @options(cases=sorted(HASHES.keys() - BEFORE_0_2), **MIXED)
-def test_leases_survive_upgrade_from(commit, target):
+def test_leases_survive_upgrade_from(release, target):
     """One client holds a lock and another wants it, while each mix of releases is led by each member."""
     with harness.Cluster(target, 3) as cluster:
-        mixed = Mixed(cluster, released_build(commit), True)
+        mixed = Mixed(cluster, released_build(release), True)
         cluster.start()
         first = cluster.members[0]
         holder, rival = Session(cluster.members), Session(cluster.members)
@@ -398,9 +398,9 @@ def test_leases_survive_upgrade_from(commit, target):
 
 
 @options(cases=sorted(BEFORE_0_2), **MIXED)
-def test_forced_start_with(commit, target):
+def test_forced_start_with(release, target):
     """A forced copy leaves old members alone, and an old member that joins a forced one stays after its upgrade."""
-    prefix = released_build(commit)
+    prefix = released_build(release)
     with harness.Cluster(target, 3) as cluster:
         mixed = Mixed(cluster, prefix, False)
         cluster.start()
@@ -435,9 +435,9 @@ def test_forced_start_with(commit, target):
 
 
 @options(cases=sorted(BEFORE_0_2), **MIXED)
-def test_reports_with(commit, target):
+def test_reports_with(release, target):
     """An old member is listed with what the others know of it, and gets no frame that it would refuse."""
-    prefix = released_build(commit)
+    prefix = released_build(release)
     with harness.Cluster(target, 3) as cluster:
         mixed = Mixed(cluster, prefix, False)
         old, *new = cluster.members

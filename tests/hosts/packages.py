@@ -87,10 +87,10 @@ def renumber(source, target):
 
 
 def build_revision(revision):
-    """A revision without debian/ gets today's, less the files that it does not have. Its unit is its own. The packages
-    are kept for the next run."""
+    """Takes a git revision, or the version of a release. A revision without debian/ gets today's, less the files that it
+    does not have. Its unit is its own. The packages are kept for the next run."""
     with locked(WORK / "revision.lock"):
-        _build_revision(revision)
+        _build_revision(shell('top=$PWD; . tests/build.sh; commit_of "$1"', revision))
 
 
 def _build_revision(revision):

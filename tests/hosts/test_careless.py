@@ -19,7 +19,7 @@ from tests.hosts.scenario import on_hosts
 from tests.hosts.workspace import SCRATCH, WORK, fresh, run, shell
 from tests.lib import Failure, crashes, expect, hold
 
-# A wrong clock and clones, with which the advice of release a17ae81 expels working members.
+# A wrong clock and clones, with which the advice of release 0.2.0 expels working members.
 SEEDS = [90, 20]
 STEPS_PER_SEED = 2
 # These give up the host's place in the cluster, and with it the writes that only this host acknowledges afterwards.

@@ -11,7 +11,7 @@ from tests.hosts.runbook import Runbook
 from tests.hosts.scenario import live, scenario
 from tests.lib import Skip, expect, expect_in
 
-REVISION = "a17ae81"
+REVISION = "0.2.0"
 
 
 class Site(machines.Site):

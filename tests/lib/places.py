@@ -14,11 +14,11 @@ LOGS = BUILD / "check"
 HELM = BUILD / "helm/bin/helm"  # with the need "helm"
 
 
-def released_build(commit):
-    """The prefix of an earlier release."""
-    if commit not in os.environ.get("CONCLAVE_RELEASED", "").split():
-        raise Failure(f'the test lacks the need "released:{commit}"')
-    return str(BUILD / "released" / commit)
+def released_build(version):
+    """The prefix of an earlier release, by its version in docs/reference/releases.md."""
+    if version not in os.environ.get("CONCLAVE_RELEASED", "").split():
+        raise Failure(f'the test lacks the need "released:{version}"')
+    return str(BUILD / "released" / version)
 
 
 def objects_of_usual_build():

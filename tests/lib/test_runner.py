@@ -233,9 +233,9 @@ def test_builds_once_and_only_what_is_needed():
         p.write("tests/a/test_b.py", """
             @options(cases=["x", "y"], needs=lambda case: [f"gcc:{case}"])
             def test_unit(case): pass
-            @options(needs=["released:a17ae81"])
+            @options(needs=["released:0.2.0"])
             def test_upgrade(): pass
-            @options(needs=["released:c14bcbf"])
+            @options(needs=["released:0.1.0-early"])
             def test_older(): pass
             """)
         expect("no need changes a rank", {"a/b/upgrade", "a/b/older"} <= set(p.names()))

@@ -46,7 +46,7 @@ def age_of_the_run_s():
     return time.clock_gettime(time.CLOCK_BOOTTIME) - processes.stat(os.getppid())["started"] / os.sysconf("SC_CLK_TCK")
 
 
-# On release 6b6ebc0 the usual seeds find the forced copy, the replayed wal-dir and the forgotten force-new-cluster.
+# On release 0.1.0 the usual seeds find the forced copy, the replayed wal-dir and the forgotten force-new-cluster.
 @options(seeds=[6, 7, 18], long_seeds=range(1, 21), timeout_s=600)
 def test_careless(target, seed, steps=6, only=(), seconds=float("inf")):
     """`only` names the steps to take. No seed begins later than `seconds` after ./check."""

@@ -112,7 +112,7 @@ def member_id(node):
 
 class Run:
     def __init__(self, seed, cluster, is_plain, is_live):
-        """is_plain: only what release 6b6ebc0 can migrate."""
+        """is_plain: only what release 0.1.0 can migrate."""
         self.is_live = is_live
         self.follow_rng = random.Random(-seed)
         self.placements = ["default", "wal-dir"] if is_plain or is_live else PLACEMENTS
@@ -378,11 +378,11 @@ def test_live(target, seed, etcd=""):
         check_migration(run, target)
 
 
-@options(seeds=[1], long_seeds=range(2, 5), needs=["install", "released:6b6ebc0"])
+@options(seeds=[1], long_seeds=range(2, 5), needs=["install", "released:0.1.0"])
 def test_upgrade(target, seed, etcd="", upgrade_from="", live=False):
     """An earlier release migrates and runs until its members disagree. They must converge once all are upgraded."""
     with stopped_etcd(seed, etcd, is_plain=True, is_live=live) as run:
-        run.migrate(Target("conclave", os.path.abspath(upgrade_from or released_build("6b6ebc0"))))
+        run.migrate(Target("conclave", os.path.abspath(upgrade_from or released_build("0.1.0"))))
         remark = run.upgrade(target)
         run.keep_running()
         run.check_identical()

@@ -17,7 +17,7 @@ QUICK = ["--heartbeat-interval=30", "--election-timeout=300"]
 CHECK = "--experimental-corrupt-check-time=1s"
 RANGE = '{"key": "aw==", "serializable": true}'
 OFF, ON = [404, 404], [200, 200]
-WITH_0_3_0 = ["install", "released:6f6fbf4"]
+WITH_0_3_0 = ["install", "released:0.3.0"]
 
 
 def etcd():
@@ -196,7 +196,7 @@ def test_json_stays_on_after_flags():
 def test_json_stays_on_after_a_migration_by_0_3_0():
     with etcd() as cluster:
         member, _ = start_etcd_with_file(cluster)
-        restart(member, target=Target("conclave", released_build("6f6fbf4")))
+        restart(member, target=Target("conclave", released_build("0.3.0")))
         restart(member)
         expect("JSON", routes(member), ON)
 
@@ -204,7 +204,7 @@ def test_json_stays_on_after_a_migration_by_0_3_0():
 @options(needs=WITH_0_3_0, not_on_etcd="it only opens its own")
 def test_release_0_3_0_reads_the_mark():
     """The mark has one form before the first v2 write, and another after it."""
-    earlier = Target("conclave", released_build("6f6fbf4"))
+    earlier = Target("conclave", released_build("0.3.0"))
     with etcd() as cluster:
         first, expected = start_etcd_with_file(cluster)
         restart(first)

@@ -100,9 +100,9 @@ def test_unused_v2_api_stays_off_after_a_restore():
         expect_no_v2(restored.start().members[0])
 
 
-@options(needs=["install", "released:6f6fbf4"], not_on_etcd="it only opens its own")
+@options(needs=["install", "released:0.3.0"], not_on_etcd="it only opens its own")
 def test_upgrade_closes_what_an_earlier_migration_opened():
-    earlier = Target("conclave", released_build("6f6fbf4"))
+    earlier = Target("conclave", released_build("0.3.0"))
     with etcd() as cluster:
         store_old_v2_key(cluster)
         member = cluster.members[0]
@@ -114,7 +114,7 @@ def test_upgrade_closes_what_an_earlier_migration_opened():
             expect_no_v2(cluster.start().members[0])
 
 
-@options(needs=["install", "released:6f6fbf4"], cases=["expired", "written", "replaced"], not_on_etcd="it only opens its own")
+@options(needs=["install", "released:0.3.0"], cases=["expired", "written", "replaced"], not_on_etcd="it only opens its own")
 def test_upgrade_after_v2_keys_have_changed(case):
     """Only a store in which clients have replaced all of etcd's keys stays open."""
     with etcd() as cluster:
@@ -122,7 +122,7 @@ def test_upgrade_after_v2_keys_have_changed(case):
         member = cluster.members[0]
         if case == "expired":
             NOBODY.must(member, "PUT", "keys/old?ttl=8", "swordfish")
-        switch(cluster, Target("conclave", released_build("6f6fbf4")))
+        switch(cluster, Target("conclave", released_build("0.3.0")))
         cluster.start()
         if case == "expired":
             until("the key expires", lambda: member.http("/v2/keys/old?quorum=true")[0] == 404)
@@ -140,13 +140,13 @@ def test_upgrade_after_v2_keys_have_changed(case):
                 expect_in(f"\n{line}\n", member.http("/metrics")[1])
 
 
-@options(needs=["install", "released:6f6fbf4"], not_on_etcd="it only opens its own")
+@options(needs=["install", "released:0.3.0"], not_on_etcd="it only opens its own")
 def test_v2_api_that_stays_open_is_reported():
     """After 1,000 changes under 0.3.0, nothing tells etcd's keys from those of the clients."""
     with etcd() as cluster:
         store_old_v2_key(cluster)
         member = cluster.members[0]
-        switch(cluster, Target("conclave", released_build("6f6fbf4")))
+        switch(cluster, Target("conclave", released_build("0.3.0")))
         cluster.start()
         until("a write succeeds", lambda: member.http("/v2/keys/queue?value=1", "")[0] == 201)
         for _ in range(1000):

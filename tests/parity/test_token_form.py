@@ -4,7 +4,7 @@ from tests.lib import Cluster, Target, expect, options, released_build, until
 from tests.lib.wire.protobuf import msg
 from tests.parity.tokens import SCALE, expect_valid, flags, log_in, log_out, paced, show, verdict
 
-WITH_RELEASES = ["install", "released:a17ae81"]
+WITH_RELEASES = ["install", "released:0.2.0"]
 
 
 def restart_without(cluster, absent):
@@ -19,7 +19,7 @@ def restart_without(cluster, absent):
 
 def start_mixed(cluster):
     """The last member runs 0.2.0, and is returned."""
-    cluster.members[-1].target = Target("conclave", released_build("a17ae81"))
+    cluster.members[-1].target = Target("conclave", released_build("0.2.0"))
     cluster.start().enable_auth()
     return cluster.members[-1]
 

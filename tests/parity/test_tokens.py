@@ -232,10 +232,10 @@ def check_uses_count(cluster, member, scale):
     expect_valid("the token in use", verdict(member, busy))
 
 
-@paced(needs=["install", "released:a17ae81"])
+@paced(needs=["install", "released:0.2.0"])
 def test_with_an_earlier_release(scale=SCALE):
     """Its chain hash must survive the entries that end tokens, and as the leader it collects no uses."""
-    earlier = Target("conclave", released_build("a17ae81"))
+    earlier = Target("conclave", released_build("0.2.0"))
     with Cluster(3, flags(TTL_S, scale)) as cluster:
         old, new, other = cluster.members
         old.target = earlier

@@ -273,11 +273,11 @@ def test_what_etcd_cannot_restore_prevents_the_freeze():
             freeze(cluster)
 
 
-@options(needs=["install", "released:a17ae81"])
+@options(needs=["install", "released:0.2.0"])
 def test_earlier_release_is_an_obstacle():
     with Cluster(3) as cluster:
         old, new = cluster.members[:2]
-        old.target = Target("conclave", released_build("a17ae81"))
+        old.target = Target("conclave", released_build("0.2.0"))
         cluster.start()
         expect("the old member's response", vote(old), {})
         until("the new member has reached the old one", lambda: vote(new)[OBSTACLE] != [UNSEEN])

@@ -727,10 +727,10 @@ def test_restarts_after_v2_changes_leave_no_fence(case):
         expect("backups and fences", (len(replace_backup(site, archiver)), site.files("*/backups/fence-*")), (1, []))
 
 
-@options(needs=["install", "released:6f6fbf4"])
+@options(needs=["install", "released:0.3.0"])
 def test_the_upgrade_of_an_idle_cluster_leaves_no_fence():
     with Cluster(1, ["--election-timeout=500", "--enable-v2"]) as cluster:
-        (member,), earlier = cluster.members, released_build("6f6fbf4")
+        (member,), earlier = cluster.members, released_build("0.3.0")
         member.target = Target("conclave", earlier)
         with Site(cluster.start(), keep=1) as site:
             site.check(member)

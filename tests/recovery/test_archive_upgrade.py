@@ -13,14 +13,14 @@ from tests.lib import Cluster, Target, expect, options, released_build, until
 from tests.recovery.archiving import ARCHIVE, CLOCK_ERROR_MS, SAVED_MAX, Site, altered, at, back_up, fetched_leases, grant, granted_ttl, leases_at, now_ms, put, read, records, replace_json, restart, revoke, settle, time_after
 from tests.recovery.reverting import Ctl, delete, insist
 
-NEEDS = ["install", "released:6f6fbf4"]
+NEEDS = ["install", "released:0.3.0"]
 SEGMENT_MIB = 12
 
 
 @contextlib.contextmanager
 def running_earlier(missing_leases=()):
     with Cluster(1, ["--election-timeout=500"]) as cluster:
-        (member,), earlier = cluster.members, released_build("6f6fbf4")
+        (member,), earlier = cluster.members, released_build("0.3.0")
         member.target = Target("conclave", earlier)
         if missing_leases:
             snapshots.file_with_orphans(f"{cluster.dir}/file", missing_leases)
@@ -220,7 +220,7 @@ def test_an_upgrade_while_the_archive_is_off():
 @options(needs=NEEDS)
 def test_an_upgrade_and_a_downgrade():
     with Cluster(1, ["--election-timeout=500"]) as cluster:
-        (member,), earlier = cluster.members, released_build("6f6fbf4")
+        (member,), earlier = cluster.members, released_build("0.3.0")
         member.target = Target("conclave", earlier)
         with Site(cluster.start()) as site, cluster.client() as client:
             site.check(member)

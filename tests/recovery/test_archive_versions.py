@@ -97,12 +97,12 @@ def test_every_key_is_at_the_limit():
         expect("a lost head is replaced", site.fetch()["revision"], last)
 
 
-@options(needs=["install", "released:6f6fbf4"])
+@options(needs=["install", "released:0.3.0"])
 def test_beside_an_earlier_release():
     with Bucket(versioned=True, page_size=1000) as bucket, Cluster(2) as cluster, Site(cluster.start(), bucket) as site, cluster.client() as client:
         site.check(cluster.members[0])
         new, old = map(site.archiver, cluster.members)
-        old.program = f"{released_build('6f6fbf4')}/libexec/conclave/conclave-archive"
+        old.program = f"{released_build('0.3.0')}/libexec/conclave/conclave-archive"
         hurry(new)
         until("head.json is retired", lambda: put(client, "key") and is_retired(bucket, "head"), 60)
         new.stop()

@@ -114,14 +114,14 @@ def test_mark_outlives_the_member_with_the_settings() -> None:
             await_mark(cluster, value)
 
 
-@options(needs=["install", "released:6f6fbf4"])
+@options(needs=["install", "released:0.3.0"])
 def test_upgraded_member_learns_the_mark() -> None:
     with Cluster(3) as cluster:
         new, _, old = cluster.members
         cluster.start()
         for number, value in ((ON, 1), (OFF, 0)):
             old.stop()
-            old.target = Target("conclave", released_build("6f6fbf4"))
+            old.target = Target("conclave", released_build("0.3.0"))
             old.start()
             cluster.move_leader(new)
             vote(new, DEACTIVATE, OBSTACLE, number)
@@ -135,7 +135,7 @@ def test_upgraded_member_learns_the_mark() -> None:
             member.expect_not_logged("differ")
 
 
-@options(needs=["install", "released:a17ae81"])
+@options(needs=["install", "released:0.2.0"])
 def test_mark_is_disarmed_after_a_downgrade() -> None:
     with Cluster(2) as cluster:
         cluster.start()
@@ -143,9 +143,9 @@ def test_mark_is_disarmed_after_a_downgrade() -> None:
         cluster.settle()
         for member in cluster.members:
             member.stop()
-            member.target = Target("conclave", released_build("a17ae81"))
+            member.target = Target("conclave", released_build("0.2.0"))
             member.start()
-            subprocess.run([f"{released_build('a17ae81')}/bin/conclavectl", "--endpoints", member.address, "--command-timeout=30s",
+            subprocess.run([f"{released_build('0.2.0')}/bin/conclavectl", "--endpoints", member.address, "--command-timeout=30s",
                             "alarm", "disarm"], check=True)
             until(f"{member} is healthy", lambda m=member: m.http("/health")[0] == 200)
 

@@ -113,7 +113,7 @@ def test_losses_do_not_hide_a_clone(seed):
                     expect("the chosen one", site.fetch(None, "--timeline", whole)["timeline"], whole)
 
 
-@options(seeds=[1], long_seeds=[2, 3, 4], needs=["install", "released:6f6fbf4"])
+@options(seeds=[1], long_seeds=[2, 3, 4], needs=["install", "released:0.3.0"])
 def test_losses_do_not_make_a_stranger_the_predecessor(seed):
     rng = random.Random(seed)
     with running() as (site, first, _), running() as (elsewhere, third, client), Cluster(1) as cluster, \
@@ -134,7 +134,7 @@ def test_losses_do_not_make_a_stranger_the_predecessor(seed):
             objects = filter(os.path.isfile, site.files(f"{pruned}/*") + site.files(f"{pruned}/*/*"))
             with altered(dict.fromkeys(objects) | {f"{site.location}/timelines/{pruned}/pruned": b"{}"}):
                 expect(f"a fetch without {pruned}", site.run_fetch(None, [], None, None).returncode == 0, is_clear)
-        listed = subprocess.run([f"{released_build('6f6fbf4')}/libexec/conclave/conclave-archive", "list", site.location, "--json"],
+        listed = subprocess.run([f"{released_build('0.3.0')}/libexec/conclave/conclave-archive", "list", site.location, "--json"],
                                 capture_output=True, check=True, timeout=60).stdout
         expect("what 0.3.0 lists", {t["id"] for t in json.loads(listed)["timelines"]}, {predecessor, stranger, successor})
 

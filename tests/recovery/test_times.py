@@ -219,9 +219,9 @@ def test_long_record_reaches_every_member():
         until("they come back from there", lambda: knows(other), pause_s=0.1)
 
 
-@options(needs=["install", "released:a17ae81"])
+@options(needs=["install", "released:0.2.0"])
 def test_beside_an_earlier_release():
-    earlier = Target("conclave", released_build("a17ae81"))
+    earlier = Target("conclave", released_build("0.2.0"))
     with Cluster(3) as cluster:
         old, new, other = cluster.members
         old.target = earlier

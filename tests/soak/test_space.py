@@ -17,7 +17,7 @@ from tests.lib import Failure, harness, options, released_build, until
 from tests.soak import usage
 from tests.soak.usage import MB, RECLAIM_S, allowed_mb
 
-BLOATING_RELEASE = "6b6ebc0"
+BLOATING_RELEASE = "0.1.0"
 
 
 class Store:

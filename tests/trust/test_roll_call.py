@@ -147,9 +147,9 @@ def test_request_that_another_roll_call_has_seen_does_not_count():
         expect_refusal(n3)
 
 
-@options(needs=[*NEEDS, "released:a17ae81"])
+@options(needs=[*NEEDS, "released:0.2.0"])
 def test_host_that_asks_a_member_of_an_earlier_release_is_not_absent():
-    with Estate(prefix=Path(released_build("a17ae81")).resolve()) as e:
+    with Estate(prefix=Path(released_build("0.2.0")).resolve()) as e:
         n1, _, n3 = e.three()
         app = e.join("app", "proxy")
         n1.stop()

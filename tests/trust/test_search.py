@@ -321,7 +321,7 @@ class Search:
 @needs_driver
 @options(seeds=[1, 2], long_seeds=range(3, 11), in_long={"steps": 30}, timeout_s=600)
 def test_search(seed, steps=10, earlier=""):
-    """`--with earlier=build/released/a17ae81` searches in that release, which has to fail."""
+    """`--with earlier=build/released/0.2.0` searches in that release, which has to fail."""
     with Estate(prefix=Path(earlier).resolve() if earlier else Estate.CURRENT) as estate:
         search = Search(estate, seed)
         search.trying.start()

@@ -103,9 +103,9 @@ def test_former_cluster_that_has_shrunk_is_reported() -> None:
         until("m1 knows of n2", lambda: split_at(m1) == {("n2", False)})
 
 
-@options(needs=[*NEEDS, "released:6f6fbf4"])
+@options(needs=[*NEEDS, "released:0.3.0"])
 def test_former_members_of_an_earlier_release_are_counted() -> None:
-    with Estate(prefix=Path(released_build("6f6fbf4")).resolve(), driver=DRIVER) as e:
+    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
         n1, _, n3 = e.three()
         n1.stop()
         m1 = restore(e, n1)

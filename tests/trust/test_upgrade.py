@@ -15,10 +15,10 @@ def upgrade(host):
     host.start()
 
 
-@options(needs=[*NEEDS, "released:a17ae81"])
+@options(needs=[*NEEDS, "released:0.2.0"])
 def test_upgrade(earlier=""):
     """`earlier` is another prefix that tests/compat/build_earlier.sh has built."""
-    with Estate(prefix=Path(earlier or released_build("a17ae81")).resolve()) as e:
+    with Estate(prefix=Path(earlier or released_build("0.2.0")).resolve()) as e:
         members = n1, n2, n3 = e.three()
         spare, app, gone = e.join("spare", "standby"), e.join("app", "proxy"), e.join("gone", "standby")
         clients, token, revoked_token = [e.client("kube"), e.client("thief")], e.token("proxy"), e.token("proxy")
@@ -75,9 +75,9 @@ def test_upgrade(earlier=""):
         expect("the hosts' keys", {host: host.key_id() for host in keys}, keys)
 
 
-@options(needs=[*NEEDS, "released:6f6fbf4"], timeout_s=900)
+@options(needs=[*NEEDS, "released:0.3.0"], timeout_s=900)
 def test_removals_during_an_upgrade():
-    with Estate(prefix=Path(released_build("6f6fbf4")).resolve(), driver=DRIVER) as e:
+    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
         n1, n2, n3, n4, n5 = *e.three(), e.join("n4"), e.join("n5")
         kube, before = e.client("kube"), e.token("proxy")
         until("the clock has passed the token's second", lambda: all(t["created"] < int(time.time()) for t in n1.ask("token-list")["tokens"]))

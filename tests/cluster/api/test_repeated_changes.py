@@ -17,11 +17,11 @@ def test_observe_skips_a_candidate_that_its_revision_deletes() -> None:
         leaders.cancel()
 
 
-@options(needs=["install", "released:6f6fbf4"])
+@options(needs=["install", "released:0.3.0"])
 def test_a_compaction_there_gives_the_hash_of_the_earlier_release() -> None:
     with Cluster(2) as cluster:
         old, new = cluster.members
-        old.target = Target("conclave", released_build("6f6fbf4"))
+        old.target = Target("conclave", released_build("0.3.0"))
         cluster.start()
         put, delete = put_op(b"k", b"v"), delete_op(b"a", b"\0")
         with old.client() as at_old, new.client() as at_new:

@@ -34,8 +34,8 @@ def test_remove_leader_at_a_follower(target):
     return "from four members to one"
 
 
-@options(not_on_etcd="it needs the released builds", needs=("install", "released:c14bcbf", "released:6b6ebc0"))
+@options(not_on_etcd="it needs the released builds", needs=("install", "released:0.1.0-early", "released:0.1.0"))
 def test_remove_leader_at_a_released_follower(target):
-    for release in "c14bcbf", "6b6ebc0":
+    for release in "0.1.0-early", "0.1.0":
         remove_leaders(target, 3, Target("conclave", released_build(release)))
-    return "c14bcbf and 6b6ebc0"
+    return "0.1.0-early and 0.1.0"

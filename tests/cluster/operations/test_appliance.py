@@ -46,7 +46,7 @@ esac
 
 
 def test_restart_in_turn_reads_the_slot():
-    """The field decides where there is one, and the status of release 6b6ebc0 is still understood."""
+    """The field decides where there is one, and the status of release 0.1.0 is still understood."""
     script = str(TOP / "systemd/restart-in-turn")
     cases = {
         "raftd ready: other words; stored ready; restart-slot=1/1": True,

@@ -418,10 +418,10 @@ def test_status_missed_change(target):
     return "it is not called a second cluster"
 
 
-@options(needs=("install", "released:6b6ebc0"))
+@options(needs=("install", "released:0.1.0"))
 def test_status_during_an_upgrade(target):
     """Members of the last release have no view, no admin socket and fewer metrics."""
-    old = Target("conclave", released_build("6b6ebc0"))
+    old = Target("conclave", released_build("0.1.0"))
     with site(target, 3) as cluster:
         n1, n2, n3 = cluster.members
         for host in (n1, n2):

@@ -73,11 +73,11 @@ def test_configured_url_after_all_members_were_replaced() -> None:
             until(f"{proxy} finds {successor}", lambda p=proxy: has(p, "replaced"), pause_s=0.2)
 
 
-@options(not_on_etcd=NOT_ETCD, needs=["install", "released:6f6fbf4"])
+@options(not_on_etcd=NOT_ETCD, needs=["install", "released:0.3.0"])
 def test_marks_come_with_an_upgrade() -> None:
     with Cluster(2) as cluster:
         for member in cluster.members:
-            member.target = Target("conclave", released_build("6f6fbf4"))
+            member.target = Target("conclave", released_build("0.3.0"))
         upgraded, old = cluster.start().members
         proxy = cluster.add_proxy(QUICK)
         write(proxy, "old")

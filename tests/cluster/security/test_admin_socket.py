@@ -75,10 +75,10 @@ def test_admin_socket_refuses(target):
     return "other users and proxies"
 
 
-@options(needs=("install", "released:6b6ebc0"))
+@options(needs=("install", "released:0.1.0"))
 def test_admin_socket_in_every_role(target):
     """The first member is of release 0.1.0, and applies what root proposes."""
-    with Cluster(Target("conclave", released_build("6b6ebc0")), 1, ["--bcrypt-cost=4"]).start() as cluster:
+    with Cluster(Target("conclave", released_build("0.1.0")), 1, ["--bcrypt-cost=4"]).start() as cluster:
         first, cluster.target = cluster.members[0], target
         learner = give_socket(add_member(cluster, first, "n2", "--learner"))
         learner.launch()

@@ -169,11 +169,11 @@ def test_the_leader_checks_a_keep_alive():
         expect("the keep-alive", outcome_of(renewal), DENIED)
 
 
-@options(needs=["install", "released:6f6fbf4"])
+@options(needs=["install", "released:0.3.0"])
 def test_keep_alives_reach_a_leader_of_the_earlier_release():
     with Cluster(2, FLAGS) as cluster:
         old, new = cluster.members
-        old.target = Target("conclave", released_build("6f6fbf4"))
+        old.target = Target("conclave", released_build("0.3.0"))
         cluster.start()
         for leader, follower in (old, new), (new, old):
             cluster.move_leader(leader)
