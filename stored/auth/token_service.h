@@ -1,7 +1,7 @@
 /*
  * Gives a simple token one validity in the whole cluster. Members report uses to the leader's
  * stored and learn the uses at the others from it; the leader ends idle tokens by an entry.
- * README.md in this folder has the design.
+ * tokens.md in this folder has the design.
  */
 #ifndef CONCLAVE_STORED_AUTH_TOKEN_SERVICE_H
 #define CONCLAVE_STORED_AUTH_TOKEN_SERVICE_H

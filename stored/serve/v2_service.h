@@ -1,4 +1,4 @@
-/* Serves the reads and waits of API 2. README.md in this folder has the design. */
+/* Serves the reads and waits of API 2. stored/v2/README.md has the design. */
 #ifndef CONCLAVE_STORED_V2_V2_SERVICE_H
 #define CONCLAVE_STORED_V2_V2_SERVICE_H
 
