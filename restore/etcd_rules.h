@@ -1,6 +1,6 @@
 /*
  * How the etcd that wrote a log applies its entries, where releases differ from each other or from
- * stored. restore/README.md lists the differences.
+ * stored. etcd-conversion.md lists the differences.
  */
 #ifndef CONCLAVE_RESTORE_ETCD_RULES_H
 #define CONCLAVE_RESTORE_ETCD_RULES_H
