@@ -28,8 +28,9 @@ PAGE = """\
 This page lists every command of `conclave` and `conclavectl`, with all of its flags. `make docs` generates it from the
 programs' `--help`, which also has a longer description of many commands.
 
-A flag is shown with its default value, as in `--timeout=2m`. A flag without a default is shown with a placeholder in capitals,
-as in `--name=VALUE`. A flag that is shown without a value is a switch, which is off unless its description says otherwise.
+A flag is shown with its default value, as in `--timeout=2m`. A flag without a default is shown with a placeholder in
+capitals, as in `--name=VALUE`. A flag that is shown without a value is a switch, which is off unless its description says
+otherwise.
 
 - [conclave](#conclave) sets up and administers the host on which it runs.
 - [conclavectl](#conclavectl) is the client. It has the commands of `etcdctl`, and some more.

@@ -12,9 +12,9 @@ This page lists every check of `conclave doctor` and `conclavectl doctor`, with 
 check warns or fails. `make docs` generates it from the doctor's own tables. [Status, doctor and top](../doctor.md) explains
 how to run the doctor.
 
-The advice below is the usual one for each check, and the doctor prints more specific advice when it knows the cause. If a check
-is listed without advice, its advice always depends on the cause. A path such as `docs/repair.md` in the advice means a page
-of this manual, which the packages install in `/usr/share/doc/conclave`.
+The advice below is the usual one for each check, and the doctor prints more specific advice when it knows the cause. If a
+check is listed without advice, its advice always depends on the cause. A path such as `docs/repair.md` in the advice means a
+page of this manual, which the packages install in `/usr/share/doc/conclave`.
 
 ## Checks of the cluster
 
@@ -50,8 +50,8 @@ Only `conclavectl doctor` runs this check.
 
 ## Checks of this machine
 
-Both doctors run these checks if you pass `--local` or `--dir`. They need no cluster, and tell you whether the machine and the
-disk of that directory are suitable for a member.
+Both doctors run these checks if you pass `--local` or `--dir`. They need no cluster, and tell you whether the machine and
+the disk of that directory are suitable for a member.
 
 {checks_of_machine}
 

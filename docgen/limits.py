@@ -16,9 +16,9 @@ logs a warning, at most once per second for each limit. The warning names the li
 Each limit applies to one process. Where a table names a [setting](../configuration.md), the default follows in parentheses.
 The other values are fixed. In the last column, N stands for a number.
 
-The full text of the error `too many requests` is `etcdserver: too many requests`. As in etcd, its gRPC code is `Unknown`, which
-etcd's Go client reports as `ResourceExhausted`. A write that gets this error or `REFUSED_STREAM` has not been applied, so the
-client can safely send it again.
+The full text of the error `too many requests` is `etcdserver: too many requests`. As in etcd, its gRPC code is `Unknown`,
+which etcd's Go client reports as `ResourceExhausted`. A write that gets this error or `REFUSED_STREAM` has not been applied,
+so the client can safely send it again.
 
 ## Connections, requests and responses
 

@@ -61,8 +61,9 @@ are the `HELP` lines that the programs serve. [Monitoring](../monitoring/README.
 A member serves its metrics at `/metrics`, on its client URLs and on `listen-metrics-urls`. A proxy serves its own metrics at
 `/proxy/metrics`. The other programs, such as `conclave-trustd` and `conclave-archive`, serve none.
 
-Names that begin with `conclave_` exist only in Conclave. The other names are etcd's, so dashboards and alerts that were written
-for etcd find them. Where etcd measures something that Conclave does not have, the metric exists and is always 0 or empty.
+Names that begin with `conclave_` exist only in Conclave. The other names are etcd's, so dashboards and alerts that were
+written for etcd find them. Where etcd measures something that Conclave does not have, the metric exists and is always 0 or
+empty.
 
 Some metrics appear only in certain states:
 
@@ -74,8 +75,8 @@ Some metrics appear only in certain states:
 - Metrics about peers, snapshot transfers and errors may have no sample until there is such a peer or event.
 - `grpc_server_handling_seconds` needs the setting `metrics: extensive`.
 
-A histogram has the series `NAME_bucket`, `NAME_sum` and `NAME_count`, and its buckets have the additional label `le`. The labels
-`Local`, `Remote`, `From`, `To` and `server_id` hold member IDs in hexadecimal.
+A histogram has the series `NAME_bucket`, `NAME_sum` and `NAME_count`, and its buckets have the additional label `le`. The
+labels `Local`, `Remote`, `From`, `To` and `server_id` hold member IDs in hexadecimal.
 
 ## Members: clients and overall state
 
