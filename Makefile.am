@@ -12,7 +12,7 @@ check_PROGRAMS =
 TESTS =
 BUILT_SOURCES = install_dirs.h
 CLEANFILES = install_dirs.h
-EXTRA_DIST = README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md run packages.txt tests/build.sh docs
+EXTRA_DIST = README.md ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md SECURITY.md run packages.txt tests/build.sh
 
 # In a header and not among the flags, so that ccache knows an object of another prefix again.
 install_dirs.h: Makefile
@@ -43,10 +43,10 @@ DAEMON_LIBS = liblimits.a libdaemon.a $(SANDBOX_LIBS) libipc.a libloop.a libmetr
 	$(NNG_LIBS) $(UV_LIBS) $(SYSTEMD_LIBS) $(PROTOBUF_C_LIBS) $(CRYPTO_LIBS) $(XXHASH_LIBS) -lpthread -lm
 
 # The archive of a checkout has every tracked file, so it builds, packages and tests as a clone does.
-# The script check is not in EXTRA_DIST, where make would take it for the target and run the tests.
+# The script check and the folder docs are not in EXTRA_DIST, where make would take them for the targets and run those.
 EXTRA_DIST += LICENSE
 dist-hook:
-	cp -p $(srcdir)/check $(distdir)/
+	cp -pR $(srcdir)/check $(srcdir)/docs $(distdir)/
 	if test -e $(srcdir)/.git; then \
 		git -C $(srcdir) ls-files -z | tar -C $(srcdir) --null -T - -cf - | tar -C $(distdir) -xf -; \
 	fi

@@ -1,4 +1,4 @@
-"""./release in a small repository with stand-ins for the tools: what it refuses, and what a failure leaves behind."""
+"""What ./release refuses, and what a failure leaves behind. It runs in a small repository with stand-ins for the tools."""
 
 import contextlib
 import os
@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests.lib import TOP, expect, expect_in, options
 from tests.lib.commands import succeeds
+from tests.lib.places import GCC_BUILD
 
 FILES = {
     ".gitignore": "/build\n",
@@ -124,3 +125,12 @@ def test_failures_leave_nothing():
         output = p.refuses("cannot build the source archive", "--tested")
         expect_in("autoreconf is broken\nrelease: cannot build", output)
         expect("--tested runs the tests", "the tests run" in output, False)
+
+
+@options(needs=["gcc"])
+def test_source_archive_names_only_files_that_exist():
+    """A file that was moved without its line in a subdir.am breaks `make dist`, and no other target."""
+    rule = "list-dist: ; @echo $(DIST_SOURCES) $(EXTRA_DIST)"
+    names = succeeds("make", "-s", "-C", GCC_BUILD, "-f", "Makefile", "-f", "-", "list-dist", input=rule).split()
+    expect("README.md is among them", "README.md" in names)
+    expect("files that do not exist", [name for name in names if not (TOP / name).exists()], [])
