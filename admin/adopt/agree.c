@@ -12,7 +12,6 @@
 #include "admin/host/system.h"
 #include "lib/etcd/adopt_note.h"
 #include "lib/util/clock.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum {
@@ -28,21 +27,28 @@ enum {
     UNDECIDED = AGREED_NOT_YET + 1,
 };
 
+/* When a member last ran etcd without being ready. */
+struct sighting {
+    char *peer_url;
+    uint64_t seen_ms; /* 0: it has been ready, or has run Conclave, since then. */
+};
+
 struct round {
     struct adoption *a;
     struct follower *follower;
     struct members_probe probe;
-    json_t *states;  /* {peer URL: enum member_state}, from the last probe */
-    json_t *seen_ms; /* {peer URL: when it last ran etcd without being ready} */
+    struct adopt_members probed; /* the result of the last probe */
+    struct sighting *sightings;
+    size_t sighting_count;
     uint64_t probed_ms, ready_sent_ms, switch_sent_ms;
     char *note_error;
 };
 
 /* What the members are doing. */
 struct tally {
-    json_t *pending;
-    json_t *unsure;   /* the others that are not known to have left etcd */
-    bool is_complete; /* All have been probed. */
+    struct adopt_members pending;
+    struct adopt_members unsure; /* the others that are not known to have left etcd */
+    bool is_complete;            /* All have been probed. */
     size_t voters, etcd_voters, foreign_voters, other_etcds;
     size_t leaving_voters; /* this one, and those that have left etcd */
     bool is_own_note_seen;
@@ -51,39 +57,39 @@ struct tally {
 static void round_fini(struct round *r)
 {
     members_probe_cancel(&r->probe);
-    json_decref(r->states);
-    json_decref(r->seen_ms);
+    adopt_members_fini(&r->probed);
+    for (size_t i = 0; i < r->sighting_count; i++)
+        free(r->sightings[i].peer_url);
+    free(r->sightings);
     free(r->note_error);
 }
 
 static void tally_fini(struct tally *t)
 {
-    json_decref(t->pending);
-    json_decref(t->unsure);
+    adopt_members_fini(&t->pending);
+    adopt_members_fini(&t->unsure);
 }
 
-static bool is_own(const struct round *r, const json_t *member)
+static bool is_own(const struct round *r, const struct follower_member *member)
 {
-    return strcmp(field_text(member, "id"), field_text(r->follower->status, "member")) == 0;
+    return member->id == r->follower->status.member_id;
 }
 
 static const char *own_peer_url(const struct round *r)
 {
-    const json_t *member;
-    size_t i;
+    for (size_t i = 0; i < r->follower->status.member_count; i++) {
+        const struct follower_member *member = &r->follower->status.members[i];
 
-    json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
         if (is_own(r, member))
-            return field_text(member, "peer_url");
+            return member->peer_url;
     }
     return r->a->peer_url;
 }
 
 static void send_note(struct round *r, uint64_t note)
 {
-    const json_t *status = r->follower->status;
-    struct db_id id = {.cluster_id = strtoull(field_text(status, "cluster"), NULL, 16),
-                       .member_id = strtoull(field_text(status, "member"), NULL, 16)};
+    const struct follower_status *status = &r->follower->status;
+    struct db_id id = {.cluster_id = status->cluster_id, .member_id = status->member_id};
 
     free(r->note_error);
     r->note_error = adopt_note_send(r->a, note, own_peer_url(r), id);
@@ -91,38 +97,41 @@ static void send_note(struct round *r, uint64_t note)
 
 static void probe(struct round *r)
 {
-    json_t *states = members_probe_take(&r->probe), *member;
-    size_t i;
-
-    if (states != NULL) {
-        json_decref(r->states);
-        r->states = states;
+    if (members_probe_take(&r->probe, &r->probed))
         r->probed_ms = clock_monotonic_ms();
-    }
     if (r->probe.pid != 0 || clock_monotonic_ms() - r->probed_ms < PROBE_EVERY_MS)
         return;
-    r->a->cluster_id = strtoull(field_text(r->follower->status, "cluster"), NULL, 16);
-    json_object_clear(r->a->members);
-    json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
-        json_object_set(r->a->members, field_text(member, "peer_url"),
-                        json_object_get(member, "name"));
+    r->a->cluster_id = r->follower->status.cluster_id;
+    adopt_members_fini(&r->a->members);
+    for (size_t i = 0; i < r->follower->status.member_count; i++) {
+        const struct follower_member *member = &r->follower->status.members[i];
+
+        adopt_members_put(&r->a->members, member->name, member->peer_url);
     }
     members_probe_start(&r->probe, r->a);
 }
 
-static bool runs_etcd(struct round *r, const json_t *member, enum member_state state)
+static struct sighting *sighting_of(struct round *r, const char *peer_url)
 {
-    const char *url = field_text(member, "peer_url");
-    bool runs = (state & (MEMBER_RUNS_ETCD | MEMBER_RUNS_UNKNOWN)) != 0;
-    const json_t *seen;
+    for (size_t i = 0; i < r->sighting_count; i++)
+        if (strcmp(r->sightings[i].peer_url, peer_url) == 0)
+            return &r->sightings[i];
+    r->sightings = xreallocarray(r->sightings, r->sighting_count + 1, sizeof(*r->sightings));
+    r->sightings[r->sighting_count] = (struct sighting){.peer_url = xstrdup(peer_url)};
+    return &r->sightings[r->sighting_count++];
+}
 
-    if (field_flag(member, "ready") || state == MEMBER_RUNS_CONCLAVE)
-        json_object_del(r->seen_ms, url);
+static bool runs_etcd(struct round *r, const struct follower_member *member,
+                      enum member_state state)
+{
+    struct sighting *s = sighting_of(r, member->peer_url);
+    bool runs = (state & (MEMBER_RUNS_ETCD | MEMBER_RUNS_UNKNOWN)) != 0;
+
+    if (member->is_ready || state == MEMBER_RUNS_CONCLAVE)
+        s->seen_ms = 0;
     else if (runs)
-        json_object_set_new(r->seen_ms, url, json_integer((json_int_t)clock_monotonic_ms()));
-    seen = json_object_get(r->seen_ms, url);
-    return runs ||
-           (seen != NULL && clock_monotonic_ms() - (uint64_t)json_integer_value(seen) < ABSENCE_MS);
+        s->seen_ms = clock_monotonic_ms();
+    return runs || (s->seen_ms != 0 && clock_monotonic_ms() - s->seen_ms < ABSENCE_MS);
 }
 
 static bool has_etcd_quorum(const struct tally *t)
@@ -132,52 +141,46 @@ static bool has_etcd_quorum(const struct tally *t)
 
 static struct tally count(struct round *r)
 {
-    struct tally t = {.pending = json_array(), .unsure = json_array(), .is_complete = true};
-    const json_t *member;
-    size_t i;
+    struct tally t = {.is_complete = true};
 
-    json_array_foreach(json_object_get(r->follower->status, "members"), i, member) {
-        const char *url = field_text(member, "peer_url");
-        enum member_state state =
-            (enum member_state)json_integer_value(json_object_get(r->states, url));
+    for (size_t i = 0; i < r->follower->status.member_count; i++) {
+        const struct follower_member *member = &r->follower->status.members[i];
+        const struct adopt_member *probed = adopt_members_find(&r->probed, member->peer_url);
+        enum member_state state = probed != NULL ? probed->state : MEMBER_NOT_ASKED;
         bool runs = is_own(r, member) || runs_etcd(r, member, state);
         /* An unreachable member may serve beyond a cut link, and a stopped one return as etcd. */
         bool leaves = is_own(r, member) || state == MEMBER_RUNS_CONCLAVE;
 
-        t.voters += field_flag(member, "voter");
-        t.etcd_voters += runs && field_flag(member, "voter");
-        t.leaving_voters += leaves && field_flag(member, "voter");
+        t.voters += member->is_voter;
+        t.etcd_voters += runs && member->is_voter;
+        t.leaving_voters += leaves && member->is_voter;
         if (is_own(r, member)) {
-            t.is_own_note_seen = field_flag(member, "ready");
+            t.is_own_note_seen = member->is_ready;
             continue;
         }
-        t.is_complete = t.is_complete && state != 0;
+        t.is_complete = t.is_complete && state != MEMBER_NOT_ASKED;
         t.other_etcds += runs;
-        t.foreign_voters += state == MEMBER_FOREIGN && field_flag(member, "voter");
-        if (runs && !field_flag(member, "ready"))
-            json_array_append_new(t.pending,
-                                  adopt_member_json(field_text(member, "name"), url, state));
+        t.foreign_voters += state == MEMBER_FOREIGN && member->is_voter;
+        if (runs && !member->is_ready)
+            adopt_members_add(&t.pending, member->name, member->peer_url, state);
         if (!leaves)
-            json_array_append_new(t.unsure,
-                                  adopt_member_json(field_text(member, "name"), url, state));
+            adopt_members_add(&t.unsure, member->name, member->peer_url, state);
     }
-    if (!has_etcd_quorum(&t)) {
-        json_decref(t.pending);
-        t.pending = json_incref(t.unsure);
-    }
+    if (!has_etcd_quorum(&t))
+        adopt_members_move(&t.pending, &t.unsure);
     return t;
 }
 
 static void tell_waiting(const struct round *r, const struct tally *t)
 {
-    CLEANUP(freep) char *names = adopt_members_describe(t->pending);
+    CLEANUP(freep) char *names = adopt_members_describe(&t->pending);
 
     if (!has_etcd_quorum(t))
         admin_waiting(
             "Waiting for a majority: %s. `conclave adopt --skip-wait` switches without it.", names);
     else if (r->note_error != NULL)
         admin_waiting("Cannot tell the other hosts that this one is ready: %s.", r->note_error);
-    else if (json_array_size(t->pending) > 0)
+    else if (t->pending.count > 0)
         admin_waiting("Waiting for %s.", names);
 }
 
@@ -191,7 +194,7 @@ static bool is_due(uint64_t *last_ms)
 
 static int refuse_to_wait(const struct tally *t)
 {
-    CLEANUP(freep) char *names = adopt_members_describe(t->pending);
+    CLEANUP(freep) char *names = adopt_members_describe(&t->pending);
 
     return admin_fail("this etcd cannot rejoin %s: stop it, and replace its member with etcdctl",
                       names);
@@ -209,14 +212,14 @@ static int decide(struct round *r, const struct tally *t)
         return UNDECIDED;
     if (is_due(&r->ready_sent_ms))
         send_note(r, ADOPT_NOTE_READY);
-    if (json_array_size(t->pending) == 0 && t->is_own_note_seen && is_due(&r->switch_sent_ms))
+    if (t->pending.count == 0 && t->is_own_note_seen && is_due(&r->switch_sent_ms))
         send_note(r, ADOPT_NOTE_SWITCH);
     return UNDECIDED;
 }
 
 static int advance(struct round *r)
 {
-    if (!field_flag(r->follower->status, "busy") && r->follower->status != NULL)
+    if (!r->follower->status.is_busy && r->follower->status.has_responded)
         admin_sleep_ms(POLL_MS);
     return follower_advance(r->follower, r->a);
 }
@@ -225,7 +228,7 @@ static int advance(struct round *r)
  * An etcd that is stopping also responds without the lock, until it has closed its database. */
 static int check_etcd_uses_wal(struct round *r)
 {
-    for (uint64_t began_ms = clock_monotonic_ms(); !field_flag(r->follower->status, "locked");) {
+    for (uint64_t began_ms = clock_monotonic_ms(); !r->follower->status.is_wal_locked;) {
         CLEANUP(freep) char *version = adopt_members_version(r->a, own_peer_url(r));
         bool is_late = clock_monotonic_ms() - began_ms > ABSENCE_MS;
 
@@ -233,7 +236,7 @@ static int check_etcd_uses_wal(struct round *r)
             break;
         if (advance(r) < 0)
             return -1;
-        if (is_late && !field_flag(r->follower->status, "locked"))
+        if (is_late && !r->follower->status.is_wal_locked)
             return admin_fail("etcd no longer writes the WAL that was in %s; was its data moved?",
                               r->a->old_wal_dir);
     }
@@ -254,13 +257,14 @@ static int withdraw(struct round *r)
     send_note(r, ADOPT_NOTE_WITHDRAW);
     if (keep_current(r, SPREAD_MS) < 0)
         return -1;
-    r->a->is_agreed = field_flag(r->follower->status, "switch");
+    r->a->is_agreed = r->follower->status.has_switch;
     return r->a->is_agreed ? AGREED : AGREED_NOT_YET;
 }
 
-int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending)
+int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait,
+                struct adopt_members *ret_pending)
 {
-    CLEANUP(round_fini) struct round r = {.a = a, .follower = f, .seen_ms = json_object()};
+    CLEANUP(round_fini) struct round r = {.a = a, .follower = f};
     uint64_t began_ms = 0;
     bool has_standby = false;
     int result = UNDECIDED;
@@ -270,8 +274,8 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
 
         if (advance(&r) < 0 || check_etcd_uses_wal(&r) < 0)
             return -1;
-        a->is_agreed = field_flag(f->status, "switch");
-        if (!has_standby && (a->is_agreed || field_flag(f->status, "ready"))) {
+        a->is_agreed = f->status.has_switch;
+        if (!has_standby && (a->is_agreed || f->status.is_ready)) {
             if (standby_start() < 0)
                 return -1;
             has_standby = true;
@@ -279,7 +283,7 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
         if (a->is_agreed)
             return keep_current(&r, SPREAD_MS) < 0 ? -1 : AGREED;
         probe(&r);
-        if (!field_flag(f->status, "ready"))
+        if (!f->status.is_ready)
             continue;
         /* The follower writes so little that it may notice a full disk only at the switch. */
         if (wait != ADOPT_WAIT_NOT && adopt_data_check_room(a) < 0)
@@ -292,10 +296,9 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, js
         began_ms = began_ms != 0 ? began_ms : clock_monotonic_ms();
         tell_waiting(&r, &t);
         if (wait == ADOPT_WAIT_IN_UNIT &&
-            clock_monotonic_ms() - began_ms >
-                (json_array_size(t.pending) > 0 ? 1U : 2U) * PATIENCE_MS) {
+            clock_monotonic_ms() - began_ms > (t.pending.count > 0 ? 1U : 2U) * PATIENCE_MS) {
             result = withdraw(&r);
-            *ret_pending = json_incref(t.pending);
+            adopt_members_move(ret_pending, &t.pending);
         }
     }
     return result;

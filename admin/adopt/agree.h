@@ -11,17 +11,17 @@
 #ifndef CONCLAVE_ADMIN_ADOPT_AGREE_H
 #define CONCLAVE_ADMIN_ADOPT_AGREE_H
 
-#include <jansson.h>
 #include "admin/adopt/steps.h"
 
 struct follower;
 
 enum agreement {
     AGREED,         /* etcd will have no quorum, or `wait` says not to care. */
-    AGREED_NOT_YET, /* Only with ADOPT_WAIT_IN_UNIT. *ret_pending is as from adopt_members_in. */
+    AGREED_NOT_YET, /* Only with ADOPT_WAIT_IN_UNIT. *ret_pending has the members that it waits for. */
 };
 
 /* Returns an enum agreement, or -1. Keeps a->members current. */
-int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait, json_t **ret_pending);
+int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait,
+                struct adopt_members *ret_pending);
 
 #endif

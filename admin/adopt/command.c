@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "admin/adopt/return_cancel.h"
 #include "admin/cli/admin.h"
 #include "admin/adopt/data.h"
 #include "admin/adopt/kill.h"
@@ -40,13 +41,10 @@ static char *describe_steps(const struct adoption *a)
 {
     struct buf b = BUF_INIT;
     bool is_serving = a->is_live && a->step == ADOPT_COPY;
-    const char *key;
-    json_t *value;
 
     if (a->step == ADOPT_COPY) {
-        json_object_foreach(a->copies, key, value) {
-            buf_appendf(&b, "- Copy %s to %s.\n", key, json_string_value(value));
-        }
+        for (size_t i = 0; i < a->copy_count; i++)
+            buf_appendf(&b, "- Copy %s to %s.\n", a->copies[i].original, a->copies[i].copy);
         if (!a->is_live)
             buf_appendf(&b, "- Stop %s, and keep it from starting again.\n", a->unit);
         buf_appendf(&b, "- Copy the data in %s to %s%s. The original stays as it is.\n",
@@ -57,12 +55,12 @@ static char *describe_steps(const struct adoption *a)
         if (*a->wal_dir != '\0')
             buf_appendf(&b, "- Keep the WAL in %s.\n", a->wal_dir);
     }
-    if (a->step <= ADOPT_AWAIT_ETCD && !a->is_converted && json_object_size(a->members) != 1) {
+    if (a->step <= ADOPT_AWAIT_ETCD && !a->is_converted && a->members.count != 1) {
         buf_appendf(&b, "- Wait until %s on every member's host.\n",
                     is_serving ? "that is done" : "etcd has stopped");
-        json_object_foreach(a->members, key, value) {
-            buf_appendf(&b, "    %s (%s)\n", json_string_value(value), key);
-        }
+        for (size_t i = 0; i < a->members.count; i++)
+            buf_appendf(&b, "    %s (%s)\n", a->members.items[i].name,
+                        a->members.items[i].peer_url);
     }
     if (is_serving)
         buf_appendf(&b, "- Stop %s, keep it from starting again, and carry its last writes over.\n",
@@ -78,10 +76,11 @@ static int show_plan(const struct adoption *a)
     CLEANUP(freep) char *steps = describe_steps(a);
     bool has_drop_in = *a->drop_in != '\0';
 
-    return admin_result(json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:O, s:O}", "state", "planned",
+    return admin_result(json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:o?, s:o}", "state", "planned",
                                   "unit", a->unit, "data_dir", a->data_dir, "etcd_data_dir",
                                   a->old_data_dir, "config", a->config, "drop_in", a->drop_in,
-                                  "copies", a->copies, "members", a->members),
+                                  "copies", adoption_encode_copies(a), "members",
+                                  adopt_members_encode_names(&a->members)),
                         "%s\n%s%s%sThe steps would be:\n%s\nNothing was changed.", a->config,
                         has_drop_in ? "# A drop-in for " UNIT_MEMBER ":\n" : "", a->drop_in,
                         has_drop_in ? "\n" : "", steps);
@@ -139,7 +138,7 @@ static int take_over_unless_keeping(struct adoption *a)
 {
     if (take_over(a) < 0)
         return -1;
-    return a->keeping != NULL ? refuse_while_keeping() : 0;
+    return a->way_back.has_begun ? refuse_while_keeping() : 0;
 }
 
 static int check_same_request(const struct ctl_args *args, const struct adoption *a)
@@ -162,14 +161,15 @@ static int check_same_request(const struct ctl_args *args, const struct adoption
 /* Conclave's data is still in place. Its log fits the others' only while no etcd has written. */
 static int cancel_undo(struct adoption *a)
 {
-    json_auto_t *returned = adopt_members_in(a, MEMBER_RUNS_ETCD | MEMBER_FOREIGN);
-    CLEANUP(freep) char *names = adopt_members_describe(returned);
+    CLEANUP(adopt_members_fini) struct adopt_members returned =
+        adopt_members_in(a, MEMBER_RUNS_ETCD | MEMBER_FOREIGN);
+    CLEANUP(freep) char *names = adopt_members_describe(&returned);
 
     if (!adopt_data_was_used(a)) {
         a->is_live = false; /* The hosts' agreement to switch is void. */
         return adoption_save(a, ADOPT_INSTALL);
     }
-    if (json_array_size(returned) > 0)
+    if (returned.count > 0)
         return admin_fail("other members have gone back, namely %s: finish it with "
                           "`conclave adopt --undo`",
                           names);
@@ -263,10 +263,10 @@ static int check_can_keep(const struct adoption *a, const struct return_request 
         return admin_fail("there is no etcd to go back to: %s already ran Conclave", a->unit);
     if (a->step == ADOPT_AWAIT_CONCLAVE && *request->from != '\0')
         return 0;
-    if (a->keeping == NULL && a->step == ADOPT_AWAIT_CONCLAVE)
+    if (!a->way_back.has_begun && a->step == ADOPT_AWAIT_CONCLAVE)
         return admin_fail(
             "this host is going back without the writes: `conclave adopt` starts Conclave again; then repeat this command");
-    if (a->keeping == NULL && a->step != ADOPT_DONE)
+    if (!a->way_back.has_begun && a->step != ADOPT_DONE)
         return admin_fail("--keep-writes needs a running Conclave, and %s", adoption_unfinished());
     return 0;
 }
@@ -279,14 +279,14 @@ static int keep_writes(const struct ctl_args *args, struct adoption *a)
 
     if (check_can_keep(a, &request) < 0)
         return -1;
-    if (a->keeping != NULL && request.is_dry)
+    if (a->way_back.has_begun && request.is_dry)
         return admin_result(json_pack("{s:s, s:s, s:b}", "state", "planned", "unit", a->unit,
                                       "loses_writes", false),
                             "This would continue the way back to %s.\nNothing was changed.",
                             a->unit);
-    if (a->keeping == NULL)
+    if (!a->way_back.has_begun)
         adopt_warn_of_bound_units(UNIT_MEMBER);
-    if (a->keeping == NULL && !request.is_dry &&
+    if (!a->way_back.has_begun && !request.is_dry &&
         admin_confirm(ctl_args_bool(args, "yes"),
                       "This returns to %s with all writes, as a cluster with new IDs. Once every "
                       "member's host is ready, writes pause until etcd runs. etcd's old files and "
@@ -303,7 +303,7 @@ static int run_keeping(const struct ctl_args *args, struct adoption *a)
         return keep_writes(args, a);
     if (ctl_args_bool(args, "undo") || ctl_args_bool(args, "dry-run"))
         return refuse_while_keeping();
-    if (take_over(a) < 0 || (a->keeping != NULL && return_cancel(a) < 0))
+    if (take_over(a) < 0 || (a->way_back.has_begun && return_cancel(a) < 0))
         return -1;
     return adopt_continue(a, wait_of(args));
 }
@@ -379,17 +379,17 @@ static int run(const struct ctl_args *args)
         !(a.step == ADOPT_COPY && ctl_args_bool(args, "undo")))
         return admin_fail("%s was written since the adoption began: move it aside first",
                           admin_path(ADMIN_CONFIG));
-    if (is_unit && a.keeping != NULL)
+    if (is_unit && a.way_back.has_begun)
         return return_continue(&a, &(struct return_request){.wait = ADOPT_WAIT_HERE, .from = ""});
     if (is_unit)
         return adopt_continue(&a, ADOPT_WAIT_HERE);
     /* A host that follows the others from a plain --undo has no configuration any more. */
-    is_following = a.keeping != NULL && ctl_args_given(args, "from") && !admin_config_exists();
+    is_following = a.way_back.has_begun && ctl_args_given(args, "from") && !admin_config_exists();
     if (check_same_request(args, &a) < 0 ||
-        (a.step == ADOPT_DONE && !adoption_return_is_decided(&a) && !is_following &&
+        (a.step == ADOPT_DONE && !return_is_decided(adoption_return_state(&a)) && !is_following &&
          check_still_adopted(&a) < 0))
         return -1;
-    if (a.keeping != NULL || ctl_args_bool(args, "keep-writes"))
+    if (a.way_back.has_begun || ctl_args_bool(args, "keep-writes"))
         return run_keeping(args, &a);
     return ctl_args_bool(args, "undo") ? undo(args, &a) : repeat(args, &a);
 }

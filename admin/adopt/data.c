@@ -17,6 +17,7 @@
 #include "admin/cli/output.h"
 #include "admin/host/config.h"
 #include "admin/host/system.h"
+#include "admin/json/decode.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
@@ -221,6 +222,19 @@ static int copy_entry(const struct adoption *a, const char *staging, const char 
     return access(from, F_OK) == 0 ? copy_dir(from, to, DATA_WAL) : 0;
 }
 
+/* One line of the output of `conclave-restore --json`. Each text may be NULL. */
+struct convert_report {
+    const char *warning, *error;
+};
+
+static struct convert_report parse_report(struct arena *pool, const char *line)
+{
+    json_auto_t *json = json_loads(line, 0, NULL);
+
+    return (struct convert_report){.warning = decode_optional_text(pool, json, "warning"),
+                                   .error = decode_optional_text(pool, json, "error")};
+}
+
 static int convert(const struct adoption *a, const char *staging, const char *wal_dir)
 {
     const char *argv[] = {admin_helper("conclave-restore"),
@@ -240,14 +254,14 @@ static int convert(const struct adoption *a, const char *staging, const char *wa
 
     /* Its summary names the temporary copy, but its warnings are about the data. */
     for (char *rest = (char *)err.data; rest != NULL;) {
-        json_auto_t *report = json_loads(strsep(&rest, "\n"), 0, NULL);
-        const char *text;
+        CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+        struct convert_report report = parse_report(&pool, strsep(&rest, "\n"));
 
-        if (json_unpack(report, "{ss}", "warning", &text) == 0)
-            admin_warn("%s", text);
-        if (json_unpack(report, "{ss}", "error", &text) == 0) {
+        if (report.warning != NULL)
+            admin_warn("%s", report.warning);
+        if (report.error != NULL) {
             free(why);
-            why = xstrdup(text);
+            why = xstrdup(report.error);
         }
     }
     return status != 0 ? admin_fail("cannot convert the copy of %s: %s", a->old_data_dir, why) : 0;

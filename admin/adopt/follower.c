@@ -14,6 +14,7 @@
 #include "admin/adopt/record.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/json/decode.h"
 #include "lib/util/xmalloc.h"
 
 enum { RESTARTS_MAX = 2 };
@@ -45,34 +46,74 @@ static int start(struct follower *f, const struct adoption *a)
     return admin_fail_path(program, errno);
 }
 
+static struct follower_member decode_member(struct arena *pool, const json_t *json)
+{
+    return (struct follower_member){.id = decode_hex(json, "id"),
+                                    .name = decode_text(pool, json, "name"),
+                                    .peer_url = decode_text(pool, json, "peer_url"),
+                                    .is_voter = field_flag(json, "voter"),
+                                    .is_ready = field_flag(json, "ready")};
+}
+
+/* One line of the process's output. It has a progress text, a warning or a status. */
+struct follower_line {
+    const char *progress, *warning; /* or NULL */
+    struct follower_status status;
+};
+
+static struct follower_line parse_line(struct arena *pool, const char *text)
+{
+    json_auto_t *json = json_loads(text, 0, NULL);
+    struct follower_line line = {
+        .progress = decode_optional_text(pool, json, "progress"),
+        .warning = decode_optional_text(pool, json, "warning"),
+        .status = {.has_responded = json != NULL,
+                   .error = decode_optional_text(pool, json, "error"),
+                   .is_ready = field_flag(json, "ready"),
+                   .is_busy = field_flag(json, "busy"),
+                   .is_wal_locked = field_flag(json, "locked"),
+                   .has_switch = field_flag(json, "switch"),
+                   .cluster_id = decode_hex(json, "cluster"),
+                   .member_id = decode_hex(json, "member")},
+    };
+
+    DECODE_ARRAY(pool, json_object_get(json, "members"), line.status.members,
+                 line.status.member_count, decode_member);
+    return line;
+}
+
+static void forget_status(struct follower *f)
+{
+    f->status = (struct follower_status){0};
+    arena_fini(&f->pool);
+}
+
 /* Leaves no status if the process has ended. Progress means that the copy is being made again. */
 static void ask(struct follower *f, struct adoption *a, char request)
 {
-    CLEANUP(freep) char *line = NULL;
+    CLEANUP(freep) char *text = NULL;
     size_t size = 0;
 
-    json_decref(TAKE(f->status));
+    forget_status(f);
     if (send(fileno(f->stream), &request, 1, MSG_NOSIGNAL) != 1)
         return;
-    while (f->status == NULL && getline(&line, &size, f->stream) > 0) {
-        json_auto_t *response = json_loads(line, 0, NULL);
-        const char *text;
+    while (!f->status.has_responded && getline(&text, &size, f->stream) > 0) {
+        struct follower_line line = parse_line(&f->pool, text);
 
-        if (json_unpack(response, "{s:s}", "progress", &text) == 0) {
+        if (line.progress != NULL) {
             adopt_withdraw(a);
-            admin_waiting("%s", text);
-        } else if (json_unpack(response, "{s:s}", "warning", &text) == 0) {
-            admin_warn("%s", text);
+            admin_waiting("%s", line.progress);
+        } else if (line.warning != NULL) {
+            admin_warn("%s", line.warning);
         } else {
-            f->status = json_incref(response);
+            f->status = line.status;
         }
     }
 }
 
 static const char *error_of(const struct follower *f)
 {
-    return f->status != NULL ? json_string_value(json_object_get(f->status, "error"))
-                             : "conclave-restore has ended unexpectedly";
+    return f->status.has_responded ? f->status.error : "conclave-restore has ended unexpectedly";
 }
 
 int follower_advance(struct follower *f, struct adoption *a)
@@ -81,7 +122,7 @@ int follower_advance(struct follower *f, struct adoption *a)
         if (f->stream == NULL && start(f, a) < 0)
             return -1;
         ask(f, a, 'a');
-        if (f->status != NULL || f->restarts == RESTARTS_MAX)
+        if (f->status.has_responded || f->restarts == RESTARTS_MAX)
             break;
         adopt_withdraw(a);
         follower_stop(f);
@@ -105,5 +146,5 @@ void follower_stop(struct follower *f)
         continue;
     f->pid = 0;
     memory_hold_free(TAKE(f->etcd_memory));
-    json_decref(TAKE(f->status));
+    forget_status(f);
 }

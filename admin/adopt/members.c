@@ -15,9 +15,9 @@
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_data.h"
 #include "admin/host/system.h"
+#include "admin/json/etcd_messages.h"
 #include "lib/bbolt/snapshot_file.h"
 #include "lib/client/request.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/cluster/advice.h"
 #include "lib/util/buf.h"
 #include "lib/datadir/member_files.h"
@@ -28,11 +28,10 @@ enum { TIMEOUT_MS = 3000, NOTE_TIMEOUT_MS = 1000 };
 /* Before the files are copied, the originals have to serve. */
 static const char *existing_file(const struct adoption *a, const char *path)
 {
-    const char *original;
-    json_t *copy;
+    for (size_t i = 0; i < a->copy_count; i++) {
+        const char *original = a->copies[i].original, *copy = a->copies[i].copy;
 
-    json_object_foreach(a->copies, original, copy) {
-        if (strcmp(json_string_value(copy), path) == 0 && access(path, F_OK) < 0)
+        if (strcmp(copy, path) == 0 && access(path, F_OK) < 0)
             return original;
     }
     return access(path, F_OK) == 0 ? path : "";
@@ -77,41 +76,33 @@ static enum member_state request(const struct adoption *a, const char *peer_url,
     return r->peer.is_conclave ? MEMBER_RUNS_CONCLAVE : MEMBER_RUNS_ETCD;
 }
 
-/* Member IDs exceed the library's integers. */
-static json_t *parse(struct bytes text)
+static void add(struct adoption *a, struct etcd_member member)
 {
-    return json_loadb((const char *)text.data, text.len, JSON_DECODE_INT_AS_REAL, NULL);
+    if (member.peer_urls.count > 0)
+        adopt_members_put(&a->members, *member.name != '\0' ? member.name : "unnamed",
+                          member.peer_urls.items[0]);
 }
 
-static void add(struct adoption *a, const json_t *member)
-{
-    const char *url = json_string_value(json_array_get(json_object_get(member, "peerURLs"), 0));
-    const char *name = field_text(member, "name");
-
-    if (url != NULL)
-        json_object_set_new(a->members, url, json_string(*name != '\0' ? name : "unnamed"));
-}
-
-static json_t *list_at(const struct adoption *a, const char *peer_url, unsigned int states)
+static bool list_at(const struct adoption *a, const char *peer_url, unsigned int states,
+                    struct arena *pool, struct etcd_members *ret)
 {
     CLEANUP(reply_fini) struct reply r = {0};
 
-    return (request(a, peer_url, &r) & states) != 0 ? parse(bytes_str(r.text)) : NULL;
+    return (request(a, peer_url, &r) & states) != 0 &&
+           etcd_peer_members_parse(pool, bytes_str(r.text), ret);
 }
 
 bool adopt_members_ask(struct adoption *a)
 {
-    json_auto_t *list = list_at(a, a->peer_url, MEMBER_RUNS_ETCD | MEMBER_RUNS_CONCLAVE);
-    const char *url;
-    json_t *name;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members list = {0};
+    bool has_list = list_at(a, a->peer_url, MEMBER_RUNS_ETCD | MEMBER_RUNS_CONCLAVE, &pool, &list);
 
-    json_object_foreach(a->members, url, name) {
-        if (list == NULL)
-            list = list_at(a, url, MEMBER_RUNS_CONCLAVE);
-    }
-    for (size_t i = 0; i < json_array_size(list); i++)
-        add(a, json_array_get(list, i));
-    return json_array_size(list) > 0;
+    for (size_t i = 0; i < a->members.count && !has_list; i++)
+        has_list = list_at(a, a->members.items[i].peer_url, MEMBER_RUNS_CONCLAVE, &pool, &list);
+    for (size_t i = 0; i < list.count; i++)
+        add(a, list.items[i]);
+    return list.count > 0;
 }
 
 void adopt_members_read(struct adoption *a)
@@ -119,6 +110,7 @@ void adopt_members_read(struct adoption *a)
     CLEANUP(freep) char *path = xasprintf("%s/" DATA_ETCD_DB, a->old_data_dir);
     CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
     CLEANUP(freep) char *why = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     struct bbolt_bucket root, members;
     struct bbolt_cursor cursor;
     struct bbolt_item item;
@@ -129,95 +121,42 @@ void adopt_members_read(struct adoption *a)
     if (bbolt_bucket_find(&root, BYTES_LIT("members"), &members) != 0)
         return;
     bbolt_cursor_init(&cursor, &members);
-    while (bbolt_cursor_next(&cursor, &item) == 1) {
-        json_auto_t *member = parse(item.value);
-
-        add(a, member);
-    }
+    while (bbolt_cursor_next(&cursor, &item) == 1)
+        add(a, etcd_member_parse(&pool, item.value));
 }
 
-static const char *state_name(enum member_state state)
+struct adopt_members adopt_members_in(const struct adoption *a, unsigned int states)
 {
-    switch (state) {
-    case MEMBER_RUNS_ETCD:
-        return "runs etcd";
-    case MEMBER_RUNS_CONCLAVE:
-        return "runs Conclave";
-    case MEMBER_RUNS_UNKNOWN:
-        return "listens but does not respond";
-    case MEMBER_STOPPED:
-        return "stopped";
-    case MEMBER_FOREIGN:
-        return "in another cluster";
-    case MEMBER_UNREACHABLE:
-        break;
-    }
-    return "unreachable";
-}
+    struct adopt_members found = {0};
 
-json_t *adopt_member_json(const char *name, const char *peer_url, enum member_state state)
-{
-    return json_pack("{s:s, s:s, s:s}", "name", name, "peer_url", peer_url, "state",
-                     state_name(state));
-}
-
-enum member_state adopt_member_state(const json_t *member)
-{
-    enum member_state state = MEMBER_RUNS_ETCD;
-
-    while (state < MEMBER_FOREIGN && !field_is(member, "state", state_name(state)))
-        state <<= 1;
-    return state;
-}
-
-json_t *adopt_members_in(const struct adoption *a, unsigned int states)
-{
-    json_t *found = json_array(), *name;
-    const char *url;
-
-    json_object_foreach(a->members, url, name) {
+    for (size_t i = 0; i < a->members.count; i++) {
+        const struct adopt_member *m = &a->members.items[i];
         CLEANUP(reply_fini) struct reply r = {0};
-        enum member_state state = request(a, url, &r);
+        enum member_state state = request(a, m->peer_url, &r);
 
         if ((state & states) != 0)
-            json_array_append_new(found, adopt_member_json(json_string_value(name), url, state));
+            adopt_members_add(&found, m->name, m->peer_url, state);
     }
     return found;
 }
 
 bool adopt_members_have_formed(const struct adoption *a, uint64_t cluster_id)
 {
-    const char *url;
-    json_t *name;
-
-    json_object_foreach(a->members, url, name) {
+    for (size_t i = 0; i < a->members.count; i++) {
+        const struct adopt_member *m = &a->members.items[i];
         CLEANUP(reply_fini) struct reply r = {0};
 
-        if (request(a, url, &r) == MEMBER_FOREIGN && r.peer.cluster_id == cluster_id)
+        if (request(a, m->peer_url, &r) == MEMBER_FOREIGN && r.peer.cluster_id == cluster_id)
             return true;
     }
     return false;
 }
 
-char *adopt_members_describe(const json_t *members)
-{
-    struct buf text = BUF_INIT;
-
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        buf_appendf(&text, "%s%s (%s, %s)", i > 0 ? ", " : "", field_text(m, "name"),
-                    field_text(m, "peer_url"), field_text(m, "state"));
-    }
-    buf_append_u8(&text, '\0');
-    return (char *)text.data;
-}
-
-char *adopt_members_advise(const json_t *foreign)
+char *adopt_members_advise(const struct adopt_members *foreign)
 {
     CLEANUP(freep) char *names = adopt_members_describe(foreign);
 
-    if (json_array_size(foreign) == 0)
+    if (foreign->count == 0)
         return NULL;
     return xasprintf(
         "this member has no leader, and cannot get a vote from %s. If the others have gone back to etcd without this host, stop " UNIT_MEMBER
@@ -228,23 +167,26 @@ char *adopt_members_advise(const json_t *foreign)
 
 /* ---- while etcd serves ---- */
 
+/* Writes one byte for each member, which is its state. */
 NORETURN static void run_probe(const struct adoption *a, int fd)
 {
-    json_t *states = json_object(), *name;
-    const char *url;
-
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     admin_unlock_host();
-    json_object_foreach(a->members, url, name) {
+    for (size_t i = 0; i < a->members.count; i++) {
         CLEANUP(reply_fini) struct reply r = {0};
+        uint8_t state = (uint8_t)request(a, a->members.items[i].peer_url, &r);
 
-        json_object_set_new(states, url, json_integer(request(a, url, &r)));
+        if (write(fd, &state, 1) != 1)
+            _exit(1);
     }
-    _exit(json_dumpfd(states, fd, 0) != 0);
+    _exit(0);
 }
 
 void members_probe_start(struct members_probe *p, const struct adoption *a)
 {
+    adopt_members_fini(&p->asked);
+    for (size_t i = 0; i < a->members.count; i++)
+        adopt_members_put(&p->asked, a->members.items[i].name, a->members.items[i].peer_url);
     p->fd = memfd_create("states", MFD_CLOEXEC);
     p->pid = p->fd >= 0 ? fork() : -1;
     if (p->pid == 0)
@@ -255,20 +197,26 @@ void members_probe_start(struct members_probe *p, const struct adoption *a)
     }
 }
 
-json_t *members_probe_take(struct members_probe *p)
+bool members_probe_take(struct members_probe *p, struct adopt_members *ret)
 {
-    json_t *states;
+    size_t count = 0;
+    uint8_t state;
 
     if (p->pid == 0 || waitpid(p->pid, NULL, WNOHANG) == 0)
-        return NULL;
+        return false;
     p->pid = 0;
-    states = lseek(p->fd, 0, SEEK_SET) == 0 ? json_loadfd(p->fd, 0, NULL) : NULL;
+    while (count < p->asked.count && pread(p->fd, &state, 1, (off_t)count) == 1)
+        p->asked.items[count++].state = state;
     closep(&p->fd);
-    return states;
+    if (count < p->asked.count)
+        return false;
+    adopt_members_move(ret, &p->asked);
+    return true;
 }
 
 void members_probe_cancel(struct members_probe *p)
 {
+    adopt_members_fini(&p->asked);
     if (p->pid == 0)
         return;
     kill(p->pid, SIGKILL);
@@ -281,9 +229,9 @@ char *adopt_members_version(const struct adoption *a, const char *peer_url)
 {
     const struct request_args args = peer_request(a, peer_url, "/version");
     CLEANUP(reply_fini) struct reply r = {0};
-    json_auto_t *response = request_send(&args, &r) ? parse(bytes_str(r.text)) : NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
 
-    return xstrdup(field_text(response, "etcdserver"));
+    return xstrdup(request_send(&args, &r) ? etcd_version_parse(&pool, bytes_str(r.text)) : "");
 }
 
 char *adopt_members_send(const struct adoption *a, const char *peer_url, uint64_t cluster_id,

@@ -30,7 +30,6 @@
 #include "lib/util/fs/same_file.h"
 #include "lib/util/text/text.h"
 #include "lib/util/net/url.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 #define LOG_DIR "/var/log/conclave"
@@ -253,19 +252,23 @@ static int check_unit(const char *name)
  * that does not show an etcd may have missed the rollback, and return with that Conclave's log. */
 static int check_not_undone_alone(const struct adoption *a)
 {
-    json_auto_t *running = NULL;
+    CLEANUP(adopt_members_fini) struct adopt_members members = {0};
+    CLEANUP(adopt_members_fini) struct adopt_members running = {0};
     CLEANUP(freep) char *names = NULL;
 
     if (access(admin_path(ADOPT_UNDONE), F_OK) < 0)
         return 0;
-    running = adopt_members_in(a, MEMBER_RUNS_CONCLAVE | MEMBER_RUNS_UNKNOWN | MEMBER_STOPPED |
+    members = adopt_members_in(a, MEMBER_RUNS_CONCLAVE | MEMBER_RUNS_UNKNOWN | MEMBER_STOPPED |
                                       MEMBER_UNREACHABLE);
-    for (size_t i = json_array_size(running); i-- > 0;)
-        if (field_is(json_array_get(running, i), "peer_url", a->peer_url))
-            json_array_remove(running, i);
-    if (json_array_size(running) == 0)
+    for (size_t i = 0; i < members.count; i++) {
+        const struct adopt_member *m = &members.items[i];
+
+        if (strcmp(m->peer_url, a->peer_url) != 0)
+            adopt_members_add(&running, m->name, m->peer_url, m->state);
+    }
+    if (running.count == 0)
         return 0;
-    names = adopt_members_describe(running);
+    names = adopt_members_describe(&running);
     return admin_fail("this host went back to etcd, and its old log could make the cluster of %s "
                       "lose writes. Replace this member (docs/migration.md, \"Going back\"), or "
                       "go back there too with `conclave adopt --undo`. Only if all members did go "
@@ -348,7 +351,7 @@ static const char *reason_to_copy(struct planner *p, const char *path, const str
 static char *carry_file(struct planner *p, const char *name, const char *given)
 {
     CLEANUP(freep) char *path = absolute(p, given);
-    const char *known = json_string_value(json_object_get(p->adoption->copies, path)), *why;
+    const char *known = adoption_find_copy(p->adoption, path), *why;
     struct stat st;
     char *copy;
 
@@ -362,7 +365,7 @@ static char *carry_file(struct planner *p, const char *name, const char *given)
     if (why == NULL)
         return TAKE(path);
     copy = xasprintf("%s/%s", admin_path(ADOPT_FILES_DIR), name);
-    json_object_set_new(p->adoption->copies, path, json_string(copy));
+    adoption_add_copy(p->adoption, path, copy);
     admin_warn("Conclave gets a copy of %s, because %s; renewals must then go to %s", path, why,
                copy);
     return copy;
@@ -489,7 +492,7 @@ static char *peer_file(const struct planner *p, const char *kind)
     CLEANUP(freep) char *common = xasprintf("peer-%s-file", kind);
     const char *given = setting(p, *setting(p, for_dialing) != '\0' ? for_dialing : common);
     CLEANUP(freep) char *path = absolute(p, given);
-    const char *copy = json_string_value(json_object_get(p->adoption->copies, path));
+    const char *copy = adoption_find_copy(p->adoption, path);
 
     return xstrdup(*given == '\0' ? "" : copy != NULL ? copy : path);
 }
@@ -711,8 +714,6 @@ int adopt_plan(const struct adopt_request *request, struct adoption *ret)
         .wal_dir = xstrdup(request->wal_dir),
         .election_ms = xstrdup(setting(&p, "election-timeout")),
         .peer_url = xstrndup(peer_urls, strcspn(peer_urls, ",")),
-        .copies = json_object(),
-        .members = json_object(),
     };
     ret->old_wal_dir = wal_dir_of(&p, ret->old_data_dir);
     if (check_member(&p) < 0 || adopt_data_check(ret, *request->data_dir != '\0') < 0 ||

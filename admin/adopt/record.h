@@ -11,6 +11,8 @@
 #include <jansson.h>
 #include <stdbool.h>
 #include <stdint.h>
+#include "admin/adopt/member_list.h"
+#include "admin/adopt/return_state.h"
 
 #define ADOPT_RECORD "/etc/conclave/adoption.json"
 /* Exists from when the way back discards a log that Conclave has used until Conclave starts again. */
@@ -41,6 +43,29 @@ enum adopt_step {
     ADOPT_RETURN,
 };
 
+/* The progress of a way back that keeps the writes (return.h). It is the file's field "keeping". */
+struct return_record {
+    bool has_begun; /* If it is false, all other fields are zero. */
+    char *tool;     /* etcd's program that restores a snapshot. */
+    uint64_t quota; /* etcd's quota in bytes, or 0 for none. */
+    uint64_t rehearsal_ms;
+    uint64_t export_timeout_ms; /* How long writes stay paused for another host's export. */
+    uint64_t late_rounds;       /* How many pauses have ended because another host was slow. */
+    bool may_skip;              /* --skip-wait */
+    bool is_canceling;
+    /* The export's freeze_receipt, and the ID of the cluster that etcd will form from it. Both are 0
+     * unless etcd's new files are complete. */
+    uint64_t receipt, cluster_id;
+    char
+        *aside; /* The subdirectory for etcd's old files. It is NULL until the return is decided. */
+    bool is_set_aside;
+};
+
+/* A file of etcd, such as a key, that Conclave cannot read in its place. */
+struct adopt_copy {
+    char *original, *copy;
+};
+
 /* No text is NULL in a complete record. Paths are absolute. */
 struct adoption {
     enum adopt_step step;
@@ -54,9 +79,12 @@ struct adoption {
     char *election_ms;
     char etcd_version[32];                 /* "": unknown */
     char *peer_url, *peer_cert, *peer_key; /* For requests to peer ports; the files may be "". */
-    json_t *copies;                        /* {original: copy} */
-    json_t *members;                       /* {first peer URL: name} */
-    json_t *keeping;     /* The progress of a way back that keeps the writes (return.h), or NULL. */
+    struct adopt_copy *copies;
+    size_t copy_count;
+    struct adopt_members members; /* Only their names and peer URLs are set. */
+    struct return_record way_back;
+    /* The state of way_back at the last load or save, from which the next save has to be a move. */
+    enum return_state saved_return;
     uint64_t cluster_id; /* Not saved. 0: it is that of the installed data. */
     /* Not saved either: the member for which this process has sent READY, or 0; whether etcd's
      * leader has passed that on; whether it is taken back; and whether the hosts have agreed to
@@ -66,13 +94,21 @@ struct adoption {
 };
 
 void adoption_fini(struct adoption *a);
+void return_record_fini(struct return_record *r);
+
+void adoption_add_copy(struct adoption *a, const char *original, const char *copy);
+/* Returns NULL if the file is not copied. */
+const char *adoption_find_copy(const struct adoption *a, const char *original);
+/* The copies as {original: copy}. Returns NULL if a path is not valid UTF-8. */
+json_t *adoption_encode_copies(const struct adoption *a);
+
 /* Returns 1, or 0 if this host has no record. */
 int adoption_load(struct adoption *ret);
 /* The same for a reader that may lack access. Reports nothing. */
 bool adoption_peek(struct adoption *ret);
+/* Asserts that the step and the state of the way back are allowed moves. */
 int adoption_save(struct adoption *a, enum adopt_step step);
-/* Whether this host has begun to replace Conclave, on the way back with the writes. */
-bool adoption_return_is_decided(const struct adoption *a);
+enum return_state adoption_return_state(const struct adoption *a);
 /* A sentence that names the command to repeat, or NULL if no adoption is under way. */
 const char *adoption_next_command(const struct adoption *a);
 /* The same for this host's record. Reports nothing. */

@@ -8,7 +8,8 @@
  * is final, a host has only added files of its own, and any failure cancels the return for all. From
  * then on, each ready host has all that it needs on its disk, and finishes without the others.
  *
- * The progress is a->keeping, while a->step stays ADOPT_DONE.
+ * The progress is a->way_back, while a->step stays ADOPT_DONE. return_state.h names its states, and
+ * return_next.h decides on each action. README.md in this folder has the tables.
  */
 #ifndef CONCLAVE_ADMIN_ADOPT_RETURN_H
 #define CONCLAVE_ADMIN_ADOPT_RETURN_H
@@ -26,14 +27,5 @@ struct return_request {
 
 /* Begins or continues, and prints the result. The caller holds the host's lock. */
 int return_continue(struct adoption *a, const struct return_request *request);
-/* Cancels it for all hosts, unless the state is final. */
-int return_cancel(struct adoption *a);
-/* The same on a host that takes no part in it, if writes are paused or the others count on it. */
-int return_thaw(struct adoption *a);
-/* For status and doctor: why the way back keeps this host's member from serving, and what to do
- * (free()), or NULL. Reports nothing. */
-char *return_describe_outage(const char *socket);
-/* adoption_next_command, with the hosts that the way back waits for (free()), or NULL. */
-char *return_describe_next(const struct adoption *a, const char *socket);
 
 #endif

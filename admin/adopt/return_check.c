@@ -11,7 +11,6 @@
 #include "admin/host/config.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/fs/same_file.h"
 #include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
@@ -71,10 +70,8 @@ static int64_t quota_at_adoption(const struct adoption *a)
 /* Behind a script, nothing has checked that the originals are still valid. */
 static int check_renewals(const struct adoption *a, bool has_script)
 {
-    const char *original;
-    json_t *copy;
-
-    json_object_foreach(a->copies, original, copy) {
+    for (size_t i = 0; i < a->copy_count; i++) {
+        const char *original = a->copies[i].original, *copy = a->copies[i].copy;
         CLEANUP(buf_fini) struct buf old = BUF_INIT;
         CLEANUP(buf_fini) struct buf new = BUF_INIT;
 
@@ -82,17 +79,15 @@ static int check_renewals(const struct adoption *a, bool has_script)
         if (has_script && access(original, F_OK) < 0 &&
             !path_is_within(original, admin_path("/run")))
             return admin_fail("etcd would use %s, which is gone: copy Conclave's %s there first",
-                              original, json_string_value(copy));
-        if (small_file_read(original, &old) < 0 ||
-            small_file_read(json_string_value(copy), &new) < 0 ||
+                              original, copy);
+        if (small_file_read(original, &old) < 0 || small_file_read(copy, &new) < 0 ||
             bytes_eq(buf_bytes(&old), buf_bytes(&new)))
             continue;
         if (has_script)
             return admin_fail("etcd would use %s, which differs from Conclave's %s: copy the "
                               "current one over the other first",
-                              original, json_string_value(copy));
-        admin_warn("etcd will use %s, which differs from Conclave's %s", original,
-                   json_string_value(copy));
+                              original, copy);
+        admin_warn("etcd will use %s, which differs from Conclave's %s", original, copy);
     }
     return 0;
 }
@@ -128,7 +123,7 @@ static char *find_tool(const char *server, int minor)
     return NULL;
 }
 
-json_t *return_check_etcd(const struct adoption *a)
+int return_check_etcd(const struct adoption *a, struct return_record *ret)
 {
     CLEANUP(freep) char *program = NULL;
     CLEANUP(freep) char *tool = NULL;
@@ -137,7 +132,7 @@ json_t *return_check_etcd(const struct adoption *a)
     int minor;
 
     if (return_check_unit(a) < 0)
-        return NULL;
+        return -1;
     program = etcd_unit_server(a->unit);
     if (program == NULL)
         admin_warn("%s runs a script, or D-Bus is down, so etcd is taken to have its settings as "
@@ -145,45 +140,43 @@ json_t *return_check_etcd(const struct adoption *a)
                    a->unit);
     server = program != NULL ? program : "etcd";
     minor = minor_version(server, "--version");
-    if (minor < 0) {
-        admin_fail("cannot go back: `%s --version` fails; install etcd again first", server);
-        return NULL;
-    }
+    if (minor < 0)
+        return admin_fail("cannot go back: `%s --version` fails; install etcd again first", server);
     /* A renewed file comes first, since it explains why a key no longer matches its certificate. */
     if (check_renewals(a, program == NULL) < 0 || (program != NULL && read_settings(a, &quota) < 0))
-        return NULL;
+        return -1;
     tool = find_tool(server, minor);
-    if (tool == NULL) {
-        admin_fail("there is no %s of etcd 3.%d next to %s or in PATH, to restore the data with: "
-                   "install etcd's own first (in Debian: etcd-client)",
-                   minor < 6 ? "etcdutl or etcdctl" : "etcdutl", minor, server);
-        return NULL;
-    }
-    return json_pack("{s:s, s:I}", "tool", tool, "quota",
-                     (json_int_t)(quota == 0 ? ETCD_DEFAULT_QUOTA : MAX(quota, INT64_C(0))));
+    if (tool == NULL)
+        return admin_fail(
+            "there is no %s of etcd 3.%d next to %s or in PATH, to restore the data with: "
+            "install etcd's own first (in Debian: etcd-client)",
+            minor < 6 ? "etcdutl or etcdctl" : "etcdutl", minor, server);
+    *ret = (struct return_record){
+        .has_begun = true,
+        .tool = TAKE(tool),
+        .quota = (uint64_t)(quota == 0 ? ETCD_DEFAULT_QUOTA : MAX(quota, INT64_C(0)))};
+    return 0;
 }
 
 /* ---- the cluster ---- */
 
-int return_check_members(struct adoption *a, const json_t *members)
+int return_check_members(struct adoption *a, struct etcd_members members)
 {
-    json_auto_t *current = json_object();
+    CLEANUP(adopt_members_fini) struct adopt_members current = {0};
 
     adopt_members_read(a);
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *member = json_array_get(members, i);
-        const char *url = json_string_value(json_array_get(json_object_get(member, "peerURLs"), 0));
-        const char *name =
-            *field_text(member, "name") != '\0' ? field_text(member, "name") : "unnamed";
+    for (size_t i = 0; i < members.count; i++) {
+        const struct etcd_member *m = &members.items[i];
+        const char *url = m->peer_urls.count > 0 ? m->peer_urls.items[0] : "";
+        const char *name = *m->name != '\0' ? m->name : "unnamed";
 
-        if (json_object_get(a->members, url) == NULL)
+        if (adopt_members_find(&a->members, url) == NULL)
             return admin_fail("the member %s (%s) has joined or changed its peer URL since the "
                               "adoption, so it has no etcd to return to: remove it first",
                               name, url);
-        json_object_set_new(current, url, json_string(name));
+        adopt_members_put(&current, name, url);
     }
-    json_decref(a->members);
-    a->members = TAKE(current);
+    adopt_members_move(&a->members, &current);
     return 0;
 }
 

@@ -2,21 +2,22 @@
 #ifndef CONCLAVE_ADMIN_ADOPT_RETURN_CHECK_H
 #define CONCLAVE_ADMIN_ADOPT_RETURN_CHECK_H
 
-#include <jansson.h>
+#include "admin/json/etcd_messages.h"
 #include "lib/proto/freeze.h"
 
 struct adoption;
+struct return_record;
 
-/* Checks etcd's unit, settings and programs. Returns what a restore needs to know of them, as the
- * fields "tool" and "quota" (0: none), or NULL after a failure. */
-json_t *return_check_etcd(const struct adoption *a);
+/* Checks etcd's unit, settings and programs. If they pass, *ret becomes a new record with
+ * the restore tool and the quota. */
+int return_check_etcd(const struct adoption *a, struct return_record *ret);
 /* The part of that which is cheap enough to repeat while the keyspace is frozen. */
 int return_check_unit(const struct adoption *a);
 /* The part that the way back without the writes needs too. */
 int return_check_installed(const struct adoption *a);
 
-/* `members` is the array of a MemberListResponse. It replaces a->members, if all have an etcd. */
-int return_check_members(struct adoption *a, const json_t *members);
+/* The current members replace a->members, if each of them has an etcd to return to. */
+int return_check_members(struct adoption *a, struct etcd_members members);
 /* Fails with the explanation. */
 int return_refuse(enum freeze_obstacle obstacle);
 

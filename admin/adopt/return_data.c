@@ -13,8 +13,8 @@
 #include "admin/adopt/return_digest.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/json/etcd_messages.h"
 #include "lib/bbolt/snapshot_file.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/cluster/advice.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/cluster/member_id.h"
@@ -113,7 +113,7 @@ static int find_bucket(const struct snapshot_file *file, const char *name, struc
 static int check_fit(const struct adoption *a, const struct snapshot_file *file)
 {
     CLEANUP(freep) char *member = path_in(a->old_data_dir, DATA_MEMBER);
-    uint64_t quota = (uint64_t)field_number(a->keeping, "quota");
+    uint64_t quota = a->way_back.quota;
 
     if (quota > 0 && file->image.len > quota / 100 * QUOTA_PERCENT_MAX)
         return admin_fail("etcd's database would have %zu bytes, over %d%% of its quota of %" PRIu64
@@ -145,22 +145,20 @@ static void cluster_fini(struct cluster *c)
 
 static int add_member(struct cluster *c, const struct bbolt_item *item)
 {
-    json_auto_t *member =
-        json_loadb((const char *)item->value.data, item->value.len, JSON_DECODE_INT_AS_REAL, NULL);
-    const json_t *list = json_object_get(member, "peerURLs");
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct texts list = etcd_member_parse(&pool, item->value).peer_urls;
     CLEANUP(freep) char *name = xstrndup((const char *)item->key.data, item->key.len);
     CLEANUP(buf_fini) struct buf joined = BUF_INIT;
-    const char *urls[MEMBER_URLS_MAX];
+    const char **urls = list.items;
     size_t count = 0;
     uint64_t id;
 
-    while (count < ARRAY_LEN(urls) &&
-           (urls[count] = json_string_value(json_array_get(list, count))) != NULL) {
+    while (count < MIN(list.count, (size_t)MEMBER_URLS_MAX) && *urls[count] != '\0') {
         buf_appendf(&c->initial, "%s%s=%s", c->initial.len > 0 ? "," : "", name, urls[count]);
         buf_appendf(&joined, "%s%s", count > 0 ? "," : "", urls[count]);
         count++;
     }
-    if (count == 0 || count != json_array_size(list))
+    if (count == 0 || count != list.count)
         return admin_fail("cannot read the peer URLs of the member %s in the snapshot", name);
     id = member_id_derive(urls, count, c->token, NULL);
     buf_append(&c->ids, &id, sizeof(id));
@@ -232,7 +230,7 @@ static int restore(const struct adoption *a, const char *path, const struct clus
     CLEANUP(freep) char *staging = path_in(member, STAGING);
     CLEANUP(freep) char *staged = staged_member(a);
     CLEANUP(freep) char *wal = staged_wal(a);
-    const char *argv[] = {field_text(a->keeping, "tool"),
+    const char *argv[] = {a->way_back.tool,
                           "snapshot",
                           "restore",
                           "--name",

@@ -22,7 +22,7 @@ int return_data_check(const struct adoption *a, uint64_t keyspace_bytes);
 /* Checks that no directory of the way back is about to be full. */
 int return_data_check_room(const struct adoption *a);
 /* Restores the file `from`, or for "" a new snapshot. It refuses what this etcd cannot hold, by the
- * fields of return_check_etcd in a->keeping. The result is durable. */
+ * quota in a->way_back. The result is durable. */
 int return_data_build(const struct adoption *a, const char *socket, const char *from,
                       struct return_data *ret);
 int return_data_check_restored(const struct adoption *a);

@@ -1,24 +1,17 @@
 #include "admin/adopt/return_vote.h"
 
-#include <inttypes.h>
-#include <stdlib.h>
 #include "lib/trust/call.h"
-#include "lib/util/text/json_fields.h"
 
 enum { READ_TIMEOUT_MS = 2000, WRITE_TIMEOUT_MS = 10000 };
 
 void vote_fini(struct vote *v)
 {
-    json_decref(v->rows);
-    v->rows = NULL;
+    arena_fini(&v->pool);
+    v->rows = (struct etcd_alarms){0};
 }
 
-uint64_t vote_field(const json_t *object, const char *name)
-{
-    return strtoull(field_text(object, name), NULL, 10);
-}
-
-json_t *vote_call(struct vote *v, const char *path)
+/* The response to a request without fields, or NULL. */
+static json_t *call(struct vote *v, const char *path)
 {
     json_auto_t *request = json_object();
     json_t *response = NULL;
@@ -27,19 +20,32 @@ json_t *vote_call(struct vote *v, const char *path)
     return response;
 }
 
-bool vote_send(struct vote *v, enum vote_action action, enum freeze_row row, uint64_t number)
+struct etcd_members vote_list_members(struct vote *v, struct arena *pool)
 {
-    json_auto_t *request = json_pack("{s:i, s:i, s:o}", "action", action, "alarm", row, "memberID",
-                                     json_sprintf("%" PRIu64, number));
+    json_auto_t *response = call(v, "/v3/cluster/member/list");
+
+    return etcd_member_list_decode(pool, response);
+}
+
+bool vote_get_status(struct vote *v, struct etcd_status *ret)
+{
+    json_auto_t *response = call(v, "/v3/maintenance/status");
+
+    *ret = etcd_status_decode(response);
+    return response != NULL;
+}
+
+bool vote_send(struct vote *v, enum etcd_alarm_action action, enum freeze_row row, uint64_t number)
+{
+    json_auto_t *request = etcd_alarm_request_encode(action, (struct etcd_alarm){row, number});
     json_auto_t *response = NULL;
 
     if (trust_call_member(v->socket, "/v3/maintenance/alarm", request,
-                          action == VOTE_GET ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS, &response,
+                          action == ALARM_GET ? READ_TIMEOUT_MS : WRITE_TIMEOUT_MS, &response,
                           &v->error) < 0)
         return false;
-    json_decref(v->rows);
-    v->rows = json_incref(json_object_get(response, "alarms"));
-    v->member_id = vote_field(json_object_get(response, "header"), "member_id");
+    arena_reset(&v->pool);
+    v->rows = etcd_alarms_decode(&v->pool, response);
     if (!vote_has_any(v, FREEZE_STATE))
         trust_fail(&v->error, TRUST_FAILED, "it runs an earlier release, so restart it first");
     return vote_has_any(v, FREEZE_STATE);
@@ -47,16 +53,16 @@ bool vote_send(struct vote *v, enum vote_action action, enum freeze_row row, uin
 
 bool vote_read(struct vote *v)
 {
-    return vote_send(v, VOTE_GET, FREEZE_STATE, 0);
+    return vote_send(v, ALARM_GET, FREEZE_STATE, 0);
 }
 
-static const json_t *find(const struct vote *v, enum freeze_row type, const uint64_t *number)
+static const struct etcd_alarm *find(const struct vote *v, enum freeze_row type,
+                                     const uint64_t *number)
 {
-    for (size_t i = 0; i < json_array_size(v->rows); i++) {
-        const json_t *row = json_array_get(v->rows, i);
+    for (size_t i = 0; i < v->rows.count; i++) {
+        const struct etcd_alarm *row = &v->rows.items[i];
 
-        if (field_number(row, "alarm") == type &&
-            (number == NULL || vote_field(row, "memberID") == *number))
+        if (row->type == type && (number == NULL || row->number == *number))
             return row;
     }
     return NULL;
@@ -72,16 +78,23 @@ bool vote_has(const struct vote *v, enum freeze_row row, uint64_t number)
     return find(v, row, &number) != NULL;
 }
 
+bool vote_has_own(const struct vote *v, enum freeze_row row)
+{
+    return vote_has(v, row, v->rows.member_id);
+}
+
 size_t vote_count(const struct vote *v, enum freeze_row row)
 {
     size_t count = 0;
 
-    for (size_t i = 0; i < json_array_size(v->rows); i++)
-        count += field_number(json_array_get(v->rows, i), "alarm") == row;
+    for (size_t i = 0; i < v->rows.count; i++)
+        count += v->rows.items[i].type == row;
     return count;
 }
 
 uint64_t vote_number(const struct vote *v, enum freeze_row row)
 {
-    return vote_field(find(v, row, NULL), "memberID");
+    const struct etcd_alarm *found = find(v, row, NULL);
+
+    return found != NULL ? found->number : 0;
 }

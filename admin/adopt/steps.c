@@ -20,9 +20,9 @@
 #include "admin/host/config.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/json/etcd_messages.h"
 #include "lib/trust/call.h"
 #include "lib/util/clock.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -39,21 +39,23 @@ enum {
     DEFERRED = 1,
 };
 
-json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending)
+json_t *adopt_result(const struct adoption *a, const char *state,
+                     const struct adopt_members *pending)
 {
     return json_pack("{s:s, s:s, s:s, s:s, s:o}", "state", state, "unit", a->unit, "data_dir",
                      a->data_dir, "etcd_data_dir", a->old_data_dir, "waiting_for",
-                     pending != NULL ? json_incref(pending) : json_array());
+                     pending != NULL ? adopt_members_encode_states(pending) : json_array());
 }
 
 /* ---- the other members ---- */
 
 static void warn_of_unreachable(const struct adoption *a)
 {
-    json_auto_t *absent = adopt_members_in(a, MEMBER_UNREACHABLE);
-    CLEANUP(freep) char *names = adopt_members_describe(absent);
+    CLEANUP(adopt_members_fini) struct adopt_members absent =
+        adopt_members_in(a, MEMBER_UNREACHABLE);
+    CLEANUP(freep) char *names = adopt_members_describe(&absent);
 
-    if (json_array_size(absent) > 0)
+    if (absent.count > 0)
         admin_warn("continuing without %s; give the same command there as soon as the host is back",
                    names);
 }
@@ -65,10 +67,10 @@ static int await_others(const struct adoption *a, enum adopt_wait wait)
     unsigned int states = MEMBER_RUNS_UNKNOWN | (is_undo ? MEMBER_RUNS_CONCLAVE : MEMBER_RUNS_ETCD);
 
     for (; wait != ADOPT_WAIT_NOT; admin_sleep_ms(POLL_MS)) {
-        json_auto_t *pending = adopt_members_in(a, states);
-        CLEANUP(freep) char *names = adopt_members_describe(pending);
+        CLEANUP(adopt_members_fini) struct adopt_members pending = adopt_members_in(a, states);
+        CLEANUP(freep) char *names = adopt_members_describe(&pending);
 
-        if (json_array_size(pending) == 0)
+        if (pending.count == 0)
             break;
         if (wait == ADOPT_WAIT_HERE) {
             admin_waiting("Waiting for %s.", names);
@@ -77,7 +79,7 @@ static int await_others(const struct adoption *a, enum adopt_wait wait)
         if (standby_start() < 0)
             return -1;
         admin_result(
-            adopt_result(a, "waiting", pending),
+            adopt_result(a, "waiting", &pending),
             "This host is ready, and waits for %s.\n"
             "Run `conclave adopt%s` there. " UNIT_ADOPT " then starts %s here.\n%s"
             "The cluster is unavailable while half of its members or more are waiting.",
@@ -98,16 +100,15 @@ bool adopt_has_leader(const char *socket)
     json_auto_t *status = NULL;
     struct trust_error e = {0};
 
-    /* JSON leaves out a leader of 0. */
     return trust_call_member(socket, "/v3/maintenance/status", request, STATUS_TIMEOUT_MS, &status,
                              &e) == 0 &&
-           json_object_get(status, "leader") != NULL;
+           etcd_status_decode(status).has_leader;
 }
 
 int adopt_check_not_left_behind(const struct adoption *a)
 {
-    json_auto_t *foreign = adopt_members_in(a, MEMBER_FOREIGN);
-    CLEANUP(freep) char *advice = adopt_members_advise(foreign);
+    CLEANUP(adopt_members_fini) struct adopt_members foreign = adopt_members_in(a, MEMBER_FOREIGN);
+    CLEANUP(freep) char *advice = adopt_members_advise(&foreign);
 
     return advice != NULL ? admin_fail("%s", advice) : 0;
 }
@@ -118,16 +119,17 @@ static int report_adopted(const struct adoption *a, bool is_new)
 
     for (;; admin_sleep_ms(POLL_MS)) {
         bool is_serving = adopt_has_leader(admin_path(ADMIN_SOCKET));
-        json_auto_t *pending = adopt_members_in(a, ~(unsigned int)MEMBER_RUNS_CONCLAVE);
-        CLEANUP(freep) char *names = adopt_members_describe(pending);
+        CLEANUP(adopt_members_fini) struct adopt_members pending =
+            adopt_members_in(a, ~(unsigned int)MEMBER_RUNS_CONCLAVE);
+        CLEANUP(freep) char *names = adopt_members_describe(&pending);
         CLEANUP(freep) char *state = admin_unit_property(UNIT_MEMBER, "ActiveState");
         uint64_t waited_ms = clock_monotonic_ms() - began_ms;
-        bool has_pending = json_array_size(pending) > 0;
+        bool has_pending = pending.count > 0;
 
         if (is_serving && is_new && admin_systemctl("start", "--no-block", UNIT_BACKUP) < 0)
             return -1;
         if (is_serving)
-            return admin_result(adopt_result(a, "adopted", pending),
+            return admin_result(adopt_result(a, "adopted", &pending),
                                 "Conclave serves in place of %s. The old data in %s is no longer "
                                 "used.%s%s%s",
                                 a->unit, a->old_data_dir,
@@ -140,7 +142,7 @@ static int report_adopted(const struct adoption *a, bool is_new)
         if (waited_ms > MAJORITY_TIMEOUT_MS && has_pending)
             return adopt_check_not_left_behind(a) < 0
                        ? -1
-                       : admin_result(adopt_result(a, "waiting", pending),
+                       : admin_result(adopt_result(a, "waiting", &pending),
                                       "Conclave runs here, and needs a majority. It waits for %s.\n"
                                       "Run `conclave adopt` there.",
                                       names);
@@ -152,17 +154,15 @@ static int report_adopted(const struct adoption *a, bool is_new)
 
 static int copy_files(const struct adoption *a)
 {
-    const char *original;
-    json_t *copy;
-
-    json_object_foreach(a->copies, original, copy) {
+    for (size_t i = 0; i < a->copy_count; i++) {
+        const char *original = a->copies[i].original, *copy = a->copies[i].copy;
         CLEANUP(buf_fini) struct buf text = BUF_INIT;
         FILE *f = fopen(original, "re");
         int error = f == NULL ? errno : 0;
         size_t n;
 
         /* A credential of the unit disappears when that stops. */
-        if (error == ENOENT && access(json_string_value(copy), F_OK) == 0)
+        if (error == ENOENT && access(copy, F_OK) == 0)
             continue;
         while (f != NULL && (n = fread(buf_reserve(&text, BUFSIZ), 1, BUFSIZ, f)) > 0)
             text.len += n;
@@ -172,7 +172,7 @@ static int copy_files(const struct adoption *a)
             fclose(f);
         if (error != 0)
             return admin_fail_path(original, error);
-        if (admin_write_file(json_string_value(copy), buf_bytes(&text), 0640) < 0)
+        if (admin_write_file(copy, buf_bytes(&text), 0640) < 0)
             return -1;
     }
     return 0;
@@ -247,7 +247,7 @@ static int write_quick_drop_in(void)
     return admin_write_file(admin_path(QUICK_DROP_IN), bytes_str(text), 0644);
 }
 
-static int defer_switch(const struct adoption *a, json_t *pending)
+static int defer_switch(const struct adoption *a, const struct adopt_members *pending)
 {
     CLEANUP(freep) char *names = adopt_members_describe(pending);
 
@@ -265,7 +265,7 @@ static int defer_switch(const struct adoption *a, json_t *pending)
 static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_wait wait)
 {
     bool is_decided = etcd_unit_is_blocked(a->unit);
-    json_auto_t *pending = NULL;
+    CLEANUP(adopt_members_fini) struct adopt_members pending = {0};
     CLEANUP(freep) char *why = NULL;
     int agreement;
 
@@ -278,7 +278,7 @@ static int follow_and_switch(struct adoption *a, struct follower *f, enum adopt_
     agreement = adopt_agree(a, f, is_decided ? ADOPT_WAIT_NOT : wait, &pending);
     if (agreement == AGREED_NOT_YET) {
         follower_stop(f);
-        return defer_switch(a, pending);
+        return defer_switch(a, &pending);
     }
     if (agreement < 0 || copy_files(a) < 0) /* They may have been renewed. */
         return -1;
@@ -347,7 +347,7 @@ static int copy_data(struct adoption *a, struct follower *f, enum adopt_wait wai
         return r;
     if (r < 0)
         return give_up(a, f);
-    if (json_object_size(a->members) == 0)
+    if (a->members.count == 0)
         adopt_members_read(a);
     return adoption_save(a, ADOPT_INSTALL);
 }
@@ -461,7 +461,7 @@ int adopt_finish_undo(const struct adoption *a)
     if (adopt_data_set_aside(a) < 0 || set_files_aside() < 0 || hand_back(a, true) < 0)
         return -1;
     return admin_result(adopt_result(a, "undone", NULL), "%s is starting again %s in %s.", a->unit,
-                        a->keeping != NULL ? "with all writes" : "on its data", a->old_data_dir);
+                        a->way_back.has_begun ? "with all writes" : "on its data", a->old_data_dir);
 }
 
 static int go_back(struct adoption *a, enum adopt_wait wait)
@@ -504,7 +504,7 @@ int adopt_continue(struct adoption *a, enum adopt_wait wait)
         return 0;
     (void)standby_stop();
     if (r < 0 && a->is_agreed && a->step > ADOPT_COPY && a->step < ADOPT_DONE &&
-        json_object_size(a->members) > 1)
+        a->members.count > 1)
         admin_fail("%s. Remove the cause, and run `conclave adopt` again",
                    adopt_describe_switch(a));
     return r;

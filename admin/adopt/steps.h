@@ -15,6 +15,7 @@
 #include <jansson.h>
 #include <stdbool.h>
 
+struct adopt_members;
 struct adoption;
 
 enum adopt_wait {
@@ -35,7 +36,8 @@ bool adopt_is_stranded(const struct adoption *a);
 int adopt_undo(struct adoption *a, enum adopt_wait wait);
 
 /* For return.h: the JSON result; the member's status; keeping it stopped; and the step ADOPT_RETURN. */
-json_t *adopt_result(const struct adoption *a, const char *state, json_t *pending);
+json_t *adopt_result(const struct adoption *a, const char *state,
+                     const struct adopt_members *pending);
 bool adopt_has_leader(const char *socket);
 int adopt_kill_conclave(void);
 int adopt_finish_undo(const struct adoption *a);

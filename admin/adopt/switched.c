@@ -1,5 +1,6 @@
 #include "admin/adopt/switched.h"
 
+#include <string.h>
 #include "admin/adopt/members.h"
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_data.h"
@@ -7,7 +8,6 @@
 #include "admin/host/system.h"
 #include "lib/datadir/names.h"
 #include "lib/util/clock.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
 
@@ -24,21 +24,18 @@ enum {
 /* Returns the union of their states. */
 static unsigned int probe_others(const struct adoption *a)
 {
-    json_auto_t *members = adopt_members_in(a, ~0U);
+    CLEANUP(adopt_members_fini) struct adopt_members members = adopt_members_in(a, ~0U);
     unsigned int states = 0;
-    const json_t *member;
-    size_t i;
 
-    json_array_foreach(members, i, member) {
-        if (!field_is(member, "peer_url", a->peer_url))
-            states |= adopt_member_state(member);
-    }
+    for (size_t i = 0; i < members.count; i++)
+        if (strcmp(members.items[i].peer_url, a->peer_url) != 0)
+            states |= members.items[i].state;
     return states;
 }
 
 bool adopt_have_others_switched(const struct adoption *a, bool may_count_on_us)
 {
-    if (a->is_converted || json_object_size(a->members) < 2)
+    if (a->is_converted || a->members.count < 2)
         return false;
     if (a->is_agreed)
         return true;
@@ -76,20 +73,20 @@ static unsigned int await_etcd(const struct adoption *a)
 int adopt_check_others_discard(const struct adoption *a, bool has_waited)
 {
     bool lacks_etcd = has_waited && (await_etcd(a) & MEMBER_RUNS_ETCD) == 0;
-    json_auto_t *outside = adopt_members_in(a, MEMBER_FOREIGN | MEMBER_UNREACHABLE);
-    json_auto_t *foreign = json_array();
+    CLEANUP(adopt_members_fini) struct adopt_members outside =
+        adopt_members_in(a, MEMBER_FOREIGN | MEMBER_UNREACHABLE);
+    CLEANUP(adopt_members_fini) struct adopt_members foreign = {0};
     CLEANUP(freep) char *names = NULL;
-    json_t *member;
-    size_t i;
 
-    json_array_foreach(outside, i, member) {
-        if (adopt_member_state(member) == MEMBER_FOREIGN)
-            json_array_append(foreign, member);
+    for (size_t i = 0; i < outside.count; i++) {
+        const struct adopt_member *m = &outside.items[i];
+
+        if (m->state == MEMBER_FOREIGN)
+            adopt_members_add(&foreign, m->name, m->peer_url, m->state);
     }
-    if (json_array_size(foreign) == 0 ||
-        (!lacks_etcd && 2 * json_array_size(outside) <= json_object_size(a->members)))
+    if (foreign.count == 0 || (!lacks_etcd && 2 * outside.count <= a->members.count))
         return 0;
-    names = adopt_members_describe(foreign);
+    names = adopt_members_describe(&foreign);
     return admin_fail(
         "%s was not started, because its old data cannot join %s. If the others have kept the writes, copy the newest " DATA_SET_ASIDE
         "*/" DATA_RETURN_SNAPSHOT

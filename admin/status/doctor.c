@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/statvfs.h>
-#include "admin/adopt/return.h"
+#include "admin/adopt/return_describe.h"
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/removal.h"

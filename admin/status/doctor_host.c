@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "admin/adopt/record.h"
-#include "admin/adopt/return.h"
+#include "admin/adopt/return_describe.h"
 #include "admin/host/system.h"
 #include "lib/conf/settings_table.h"
 #include "lib/util/text/text.h"

@@ -5,7 +5,7 @@
 #include <strings.h>
 #include <unistd.h>
 #include "admin/adopt/record.h"
-#include "admin/adopt/return.h"
+#include "admin/adopt/return_describe.h"
 #include "admin/cluster/standing.h"
 #include "admin/status/status_listed.h"
 #include "lib/datadir/layout.h"
@@ -151,7 +151,7 @@ void status_judge(struct host_survey *s)
     outage = return_describe_outage(admin_socket(&s->settings));
     if (outage != NULL)
         problems_add_text(cluster, STATUS_FAILED, outage);
-    else if (adoption_peek(&adoption) && adoption.keeping != NULL)
+    else if (adoption_peek(&adoption) && adoption.way_back.has_begun)
         problems_add_text(
             cluster, STATUS_DEGRADED,
             pool_take(&cluster->pool, return_describe_next(&adoption, admin_socket(&s->settings))));

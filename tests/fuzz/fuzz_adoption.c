@@ -118,15 +118,13 @@ static void read_unit(struct bytes input)
 static void read_record(struct bytes input)
 {
     CLEANUP(adoption_fini) struct adoption a = {0};
-    const char *original;
-    json_t *copy;
 
     fuzz_file(ADOPT_RECORD, input);
     if (adoption_load(&a) != 1)
         return;
     adoption_next_command(&a);
-    json_object_foreach(a.copies, original, copy)
-        assert(json_is_string(copy));
+    for (size_t i = 0; i < a.copy_count; i++)
+        assert(adoption_find_copy(&a, a.copies[i].original) == a.copies[i].copy);
     if (a.step != ADOPT_COPY && a.step != ADOPT_DONE) /* Only these steps are saved again. */
         return;
     if (adoption_save(&a, a.step) == 0 && adoption_load(&a) != 1)
@@ -222,9 +220,10 @@ static void check_seeds(void)
 
 static void seed(struct fuzz_corpus *c)
 {
-    json_auto_t *map = json_pack("{ss}", "/a", "/b");
     CLEANUP(buf_fini) struct buf record = BUF_INIT;
     char text[] = "/x";
+    struct adopt_copy copy = {text, text};
+    struct adopt_member member = {.name = text, .peer_url = text};
     struct adoption a = {.step = ADOPT_START,
                          .unit = text,
                          .old_data_dir = text,
@@ -237,8 +236,9 @@ static void seed(struct fuzz_corpus *c)
                          .peer_url = text,
                          .peer_cert = text,
                          .peer_key = text,
-                         .copies = map,
-                         .members = map};
+                         .copies = &copy,
+                         .copy_count = 1,
+                         .members = {&member, 1}};
 
     setenv("CONCLAVE_ROOT", fuzz_dir(), 1);
     if (adoption_save(&a, ADOPT_DONE) != 0 ||

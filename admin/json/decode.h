@@ -1,0 +1,41 @@
+/*
+ * Helpers for the decoders that turn a JSON message or file into a struct.
+ *
+ * Each format has one decoder, and only that decoder names the format's keys. The rest of a command
+ * reads the struct, so a misspelled field does not compile. Decoded texts and arrays are copies in
+ * an arena, and outlive the JSON. A value that is missing or has another type becomes "", 0, false
+ * or an empty list, because other releases may leave a field out.
+ */
+#ifndef CONCLAVE_ADMIN_JSON_DECODE_H
+#define CONCLAVE_ADMIN_JSON_DECODE_H
+
+#include <jansson.h>
+#include <stdbool.h>
+#include <stdint.h>
+#include "lib/survey/pool.h"
+#include "lib/util/text/json_fields.h"
+
+const char *decode_text(struct arena *pool, const json_t *object, const char *key);
+/* The same, but NULL if the object has no such text. */
+const char *decode_optional_text(struct arena *pool, const json_t *object, const char *key);
+struct texts decode_texts(struct arena *pool, const json_t *object, const char *key);
+/* 64-bit numbers are written as texts, because many JSON readers would round them. */
+uint64_t decode_decimal(const json_t *object, const char *key);
+uint64_t decode_hex(const json_t *object, const char *key);
+
+/* Sets `items` and `count` from a JSON array. `decode_item(pool, json)` returns one element. */
+#define DECODE_ARRAY(pool, array, items, count, decode_item)                                       \
+    do {                                                                                           \
+        const json_t *array_ = (array);                                                            \
+                                                                                                   \
+        (count) = json_array_size(array_);                                                         \
+        (items) = arena_zalloc(pool, ((count) + 1) * sizeof(*(items)));                            \
+        for (size_t i_ = 0; i_ < (count); i_++)                                                    \
+            (items)[i_] = decode_item(pool, json_array_get(array_, i_));                           \
+    } while (0)
+
+/* The texts with commas between them, for a message; free(). */
+char *texts_describe(const struct texts *list);
+json_t *texts_encode(const struct texts *list);
+
+#endif

@@ -1,0 +1,80 @@
+#include "admin/json/etcd_messages.h"
+
+#include <inttypes.h>
+
+/* Outside the v3 API, member IDs are numbers that exceed the library's integers. */
+static json_t *parse(struct bytes text)
+{
+    return json_loadb((const char *)text.data, text.len, JSON_DECODE_INT_AS_REAL, NULL);
+}
+
+static struct etcd_member decode_member(struct arena *pool, const json_t *json)
+{
+    return (struct etcd_member){.id = decode_decimal(json, "ID"),
+                                .name = decode_text(pool, json, "name"),
+                                .peer_urls = decode_texts(pool, json, "peerURLs")};
+}
+
+static struct etcd_members decode_members(struct arena *pool, const json_t *array)
+{
+    struct etcd_members members;
+
+    DECODE_ARRAY(pool, array, members.items, members.count, decode_member);
+    return members;
+}
+
+struct etcd_member etcd_member_parse(struct arena *pool, struct bytes text)
+{
+    json_auto_t *json = parse(text);
+
+    return decode_member(pool, json);
+}
+
+bool etcd_peer_members_parse(struct arena *pool, struct bytes text, struct etcd_members *ret)
+{
+    json_auto_t *json = parse(text);
+
+    *ret = decode_members(pool, json);
+    return json != NULL;
+}
+
+const char *etcd_version_parse(struct arena *pool, struct bytes text)
+{
+    json_auto_t *json = parse(text);
+
+    return decode_text(pool, json, "etcdserver");
+}
+
+struct etcd_members etcd_member_list_decode(struct arena *pool, const json_t *response)
+{
+    return decode_members(pool, json_object_get(response, "members"));
+}
+
+struct etcd_status etcd_status_decode(const json_t *response)
+{
+    /* JSON leaves out a leader of 0. */
+    return (struct etcd_status){.has_leader = json_object_get(response, "leader") != NULL,
+                                .db_bytes_in_use = decode_decimal(response, "dbSizeInUse")};
+}
+
+json_t *etcd_alarm_request_encode(enum etcd_alarm_action action, struct etcd_alarm alarm)
+{
+    return json_pack("{s:i, s:I, s:o}", "action", action, "alarm", (json_int_t)alarm.type,
+                     "memberID", json_sprintf("%" PRIu64, alarm.number));
+}
+
+static struct etcd_alarm decode_alarm(struct arena *pool, const json_t *json)
+{
+    return (struct etcd_alarm){.type = field_number(json, "alarm"),
+                               .number = decode_decimal(json, "memberID")};
+}
+
+struct etcd_alarms etcd_alarms_decode(struct arena *pool, const json_t *response)
+{
+    struct etcd_alarms alarms = {
+        .member_id = decode_decimal(json_object_get(response, "header"), "member_id")};
+
+    DECODE_ARRAY(pool, json_object_get(response, "alarms"), alarms.items, alarms.count,
+                 decode_alarm);
+    return alarms;
+}
