@@ -499,14 +499,15 @@ void server_put_schedule_metrics(const struct server *server, struct buf *out)
                       window[] = "conclave_request_window_bytes";
     const struct schedule *s = server->schedule;
 
-    metrics_family(out, waiting, "gauge", "Requests that wait for their turn.");
+    metrics_family(out, waiting, "gauge", "Requests that wait in the fair queue.");
     for (size_t i = 0; i < CLASS_COUNT; i++)
         metrics_sample(out, waiting, kinds[i].label, s->classes[i].queue.count);
-    metrics_family(out, delayed, "counter", "Requests that had to wait for their turn.");
+    metrics_family(out, delayed, "counter", "Requests that had to wait in the fair queue.");
     for (size_t i = 0; i < CLASS_COUNT; i++)
         metrics_sample(out, delayed, kinds[i].label, s->delayed[i]);
-    metrics_family(out, window, "gauge",
-                   "How much may be in flight; each request counts 1024 bytes more than it has.");
+    metrics_family(
+        out, window, "gauge",
+        "Total cost of the requests that may be in flight. A request costs at least its size plus 1024 bytes.");
     for (size_t i = 0; i < CLASS_COUNT; i++)
         metrics_sample(out, window, kinds[i].label, s->classes[i].window.size.current);
 }
