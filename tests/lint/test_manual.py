@@ -1,13 +1,23 @@
-"""The manual: its links, its index, and its generated pages."""
+"""The manual: its links, its index, its words and its generated pages."""
 
 import difflib
 import os
+import re
 import subprocess
 import sys
 
 from tests.lib import TESTS, TOP, expect, options
 from tests.lib.commands import succeeds
-from tests.lint.docs import is_installed
+from tests.lint.docs import CODE_SPAN, FENCED, blank_out, is_installed
+
+# Words that have a meaning of their own in the code, and that a user would not understand.
+PRIVATE_WORDS = re.compile(r"(?<![\w-])((its|their|each|every|per) turn|takes? turns|(lane|stamp|keeper|contest|contender|spare|roster|"
+                           r"barrier|stranger|rival|errand|twin)s?|upkeep|birth|born|gentle|wall(?! clock)|API [23])(?![\w-])", re.I)
+
+
+def installed_pages():
+    names = [str(page.relative_to(TOP)) for page in sorted(TOP.glob("docs/**/*.md"))]
+    return [name.removeprefix("docs/") for name in names if is_installed(name)]
 
 
 @options(needs=())
@@ -22,9 +32,9 @@ def test_link_check_finds_planted_faults():
 
 @options(needs=())
 def test_has_a_whole_index():
-    pages = [page.relative_to(TOP / "docs") for page in sorted(TOP.glob("docs/**/*.md")) if is_installed(str(page.relative_to(TOP)))]
+    pages = installed_pages()
     index = (TOP / "docs/README.md").read_text()
-    expect("pages that the index lacks", [str(page) for page in pages if str(page) != "README.md" and f"]({page}" not in index], [])
+    expect("pages that the index lacks", [page for page in pages if page != "README.md" and f"]({page}" not in index], [])
     return f"{len(pages)} pages"
 
 
@@ -41,3 +51,18 @@ def test_commands_are_those_of_the_help():
 @options(needs=(), cases=["metrics", "limits", "doctor-checks"])
 def test_table_is_that_of_the_code(name):
     expect_current(f"reference/{name}.md", name)
+
+
+def private_words(text):
+    """Literal names are exempt: code, the targets of links, and words with a hyphen such as cluster-spares. So is a word in
+    bold, which the glossary defines."""
+    prose = blank_out(re.compile(r"\]\([^)]*\)|\*\*\w+\*\*"), blank_out(CODE_SPAN, blank_out(FENCED, text)))
+    return [(prose.count("\n", 0, found.start()) + 1, found[0]) for found in PRIVATE_WORDS.finditer(prose)]
+
+
+@options(needs=())
+def test_uses_no_private_words():
+    planted = "The Keeper turns it off.\n`lane`, cluster-spares, a [wall clock](a.md#birth)\nEach waits for its turn."
+    expect("the planted words", private_words(planted), [(1, "Keeper"), (3, "its turn")])
+    expect("words of the code, for which the manual uses the standard terms in ARCHITECTURE.md",
+           [f"docs/{page}:{line}: {word}" for page in installed_pages() for line, word in private_words((TOP / "docs" / page).read_text())], [])
