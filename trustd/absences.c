@@ -16,16 +16,10 @@
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
-/* The number of former keepers for which a majority has all absences. */
-#define RECORDED_SETTING "absences_recorded"
-
 bool absences_outdate(const json_t *registry, const char *id, const json_t *copy)
 {
-    const char *name;
-    json_t *absence;
-
-    json_object_foreach(registry_table(registry, "absences"), name, absence) {
-        if (field_is(absence, "host", id) && registry_get(copy, "absences", name) == NULL)
+    FOR_EACH_ABSENCE(absence, registry) {
+        if (strcmp(absence.host, id) == 0 && !registry_absence(copy, absence.id).exists)
             return true;
     }
     return false;
@@ -33,53 +27,50 @@ bool absences_outdate(const json_t *registry, const char *id, const json_t *copy
 
 bool absences_are_due(const struct trustd *t)
 {
-    return json_integer_value(registry_setting(t->registry, RECORDED_SETTING)) <
+    return registry_settings(t->registry).absences_recorded <
            registry_count_former_keepers(t->registry);
 }
 
-static bool is_recorded(json_t *absences, const char *id, int64_t former_keepers)
+static bool is_recorded(const json_t *registry, const char *id, int64_t former_keepers)
 {
-    const char *name;
-    json_t *absence;
-
-    json_object_foreach(absences, name, absence) {
-        if (field_is(absence, "host", id) && !field_flag(absence, "settled") &&
-            field_number(absence, "former_keepers") >= former_keepers)
+    FOR_EACH_ABSENCE(absence, registry) {
+        if (strcmp(absence.host, id) == 0 && !absence.is_settled &&
+            absence.former_ca_hosts >= former_keepers)
             return true;
     }
     return false;
 }
 
-bool absences_record(struct trustd *t, const json_t *present, json_t *pushed,
+bool absences_record(struct trustd *t, const json_t *present, const json_t *pushed,
                      int64_t former_keepers)
 {
     bool needs_push = false;
-    const char *id;
-    json_t *host;
 
-    if (json_integer_value(registry_setting(t->registry, RECORDED_SETTING)) >= former_keepers)
+    if (registry_settings(t->registry).absences_recorded >= former_keepers)
         return false;
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, t->registry) {
         char name[TRUST_TOKEN_SECRET_DIGITS + 1];
 
-        if (!registry_is_keeper(host) || json_object_get(present, id) != NULL ||
-            strcmp(id, t->self.key_id) == 0)
+        if (!host.is_ca_host || json_object_get(present, host.id) != NULL ||
+            strcmp(host.id, t->self.key_id) == 0)
             continue;
-        if (is_recorded(registry_table(t->registry, "absences"), id, former_keepers)) {
+        if (is_recorded(t->registry, host.id, former_keepers)) {
             /* Another thread or keeper may have recorded it while the push was in flight. */
-            needs_push |= !is_recorded(pushed, id, former_keepers);
+            needs_push |= !is_recorded(pushed, host.id, former_keepers);
             continue;
         }
         pki_random_hex(name, sizeof(name));
-        registry_put(t->registry, "absences", name,
-                     json_pack("{ss sI}", "host", id, "former_keepers", (json_int_t)former_keepers),
-                     time(NULL));
+        registry_add_absence(t->registry,
+                             &(struct absence_record){
+                                 .id = name, .host = host.id, .former_ca_hosts = former_keepers},
+                             time(NULL));
         log_warn("%s has missed the removal of a member, and has to replace its registry",
-                 field_text(host, "name"));
+                 host.name);
         needs_push = true;
     }
     if (!needs_push)
-        registry_set(t->registry, RECORDED_SETTING, json_integer(former_keepers), time(NULL));
+        registry_set(t->registry, SETTING_ABSENCES_RECORDED, json_integer(former_keepers),
+                     time(NULL));
     t->is_unsaved = true;
     return needs_push;
 }
@@ -87,33 +78,29 @@ bool absences_record(struct trustd *t, const json_t *present, json_t *pushed,
 /* The member may have been gone since its last report, so it may not know those that have joined since. */
 static int64_t count_voters_known_to(const struct trustd *t, const char *absent)
 {
-    int64_t seen = field_number(registry_get(t->registry, "reports", absent), "seen"), count = 0;
-    const char *id;
-    json_t *host;
+    int64_t seen = registry_last_report(t->registry, absent).seen, count = 0;
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host)
-        count += cluster_counts(t, id) &&
-                 (strcmp(id, absent) == 0 || field_number(host, "created") <= seen);
+    FOR_EACH_HOST(host, t->registry)
+        count +=
+            cluster_counts(t, host.id) && (strcmp(host.id, absent) == 0 || host.created <= seen);
     return count;
 }
 
 int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e)
 {
     int64_t former_keepers = registry_count_former_keepers(t->registry), absent = 0;
-    const char *key;
-    json_t *record;
 
     /* An absent member counts towards such a quorum already. */
     if (!cluster_votes(t, id) || registry_is_absent(t->registry, id))
         return 0;
-    json_object_foreach(registry_table(t->registry, "hosts"), key, record)
-        absent += cluster_counts(t, key) && registry_is_absent(t->registry, key);
-    json_object_foreach(registry_table(t->registry, "absences"), key, record) {
-        const char *host = field_text(record, "host");
-        const char *name = field_text(registry_get(t->registry, "hosts", host), "name");
-        int64_t missed = former_keepers - bounded_field(record, "former_keepers") + 1;
+    FOR_EACH_HOST(record, t->registry)
+        absent += cluster_counts(t, record.id) && registry_is_absent(t->registry, record.id);
+    FOR_EACH_ABSENCE(record, t->registry) {
+        const char *host = record.host;
+        const char *name = registry_host(t->registry, host).name;
+        int64_t missed = former_keepers - bounded(record.former_ca_hosts) + 1;
 
-        if (field_flag(record, "settled") || !cluster_counts(t, host) ||
+        if (record.is_settled || !cluster_counts(t, host) ||
             2 * (missed + 1 + absent) <= count_voters_known_to(t, host) + missed)
             continue;
         /* One that responds is about to catch up, so the caller tries again. */
@@ -128,12 +115,9 @@ int absences_check_removal(const struct trustd *t, const char *id, struct trust_
 
 static void settle(struct trustd *t, const char *id, const json_t *copy)
 {
-    const char *name;
-    json_t *absence;
-
-    json_object_foreach(registry_table(t->registry, "absences"), name, absence) {
-        if (field_is(absence, "host", id) && registry_get(copy, "absences", name) != NULL)
-            registry_mark(absence, "settled");
+    FOR_EACH_ABSENCE(absence, t->registry) {
+        if (strcmp(absence.host, id) == 0 && registry_absence(copy, absence.id).exists)
+            absence_mark_settled(absence);
     }
 }
 
@@ -141,17 +125,14 @@ static void settle(struct trustd *t, const char *id, const json_t *copy)
  * members and standbys are dropped, because removed hosts may have made them. */
 static void keep_revocations(json_t *registry, const json_t *old)
 {
-    const char *id;
-    json_t *record;
-
-    json_object_foreach(registry_table(registry, "tokens"), id, record) {
-        if (field_flag(registry_get(old, "tokens", id), "revoked"))
-            registry_mark(record, "revoked");
+    FOR_EACH_TOKEN(record, registry) {
+        if (registry_token(old, record.id).is_revoked)
+            token_mark_revoked(record);
     }
-    json_object_foreach(registry_table(registry, "hosts"), id, record) {
-        if (field_flag(registry_get(old, "hosts", id), "removed") &&
-            field_is(record, "address", "") && !registry_is_proxy_key(record))
-            registry_mark(record, "removed");
+    FOR_EACH_HOST(record, registry) {
+        if (registry_host(old, record.id).is_removed && *record.address == '\0' &&
+            !record.is_proxy_key)
+            host_mark_removed(record);
     }
 }
 
@@ -166,8 +147,8 @@ static void start_over(struct trustd *t, json_t *copy)
     keep_revocations(t->registry, old);
     settle(t, own, copy);
     /* It has been renumbered in its absence. */
-    if (field_flag(registry_get(old, "hosts", own), "moving") &&
-        !field_is(registry_get(copy, "hosts", own), "address", t->self.address))
+    if (registry_host(old, own).is_moving &&
+        strcmp(registry_host(copy, own).address, t->self.address) != 0)
         registry_renumber(t->registry, own, t->self.address);
     t->replacements++;
     t->replaces_revoked = true;

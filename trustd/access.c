@@ -14,47 +14,46 @@ static _Thread_local struct request *serving;
 
 /* ---- authorization ---- */
 
-static int refuse_removed(struct trustd *t, struct request *r, const json_t *host)
+static int refuse_removed(struct trustd *t, struct request *r, struct host_record host)
 {
     if ((r->operation->flags & ENDS_IN_REFUSAL) && !trustd_has_spread(t))
         return trust_fail(&r->error, TRUST_BUSY,
                           "the removal of %s has not reached a majority of the members yet",
-                          field_text(host, "name"));
-    json_object_set_new(r->out, "revoked", registry_revoked_keys(t->registry));
-    return trust_fail(&r->error, TRUST_REMOVED, "%s was removed from the cluster",
-                      field_text(host, "name"));
+                          host.name);
+    respond_revoked_keys(r->out, registry_revoked_keys(t->registry));
+    return trust_fail(&r->error, TRUST_REMOVED, "%s was removed from the cluster", host.name);
 }
 
 static int check_caller(struct trustd *t, struct request *r)
 {
-    const json_t *host = registry_get(t->registry, "hosts", r->caller);
+    struct host_record host = registry_host(t->registry, r->caller);
     enum access access = r->operation->access;
 
-    if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))
+    if (!registry_host(t->registry, t->self.key_id).is_ca_host)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "%s is no longer a member", t->self.name);
     if (access == ANYBODY || r->removes_caller)
         return 0;
-    if (field_flag(host, "removed"))
+    if (host.is_removed)
         return refuse_removed(t, r, host);
     /* Not TRUST_REMOVED, at which the caller would delete its keys. */
-    if (json_object_get(t->relayed, r->caller) != NULL)
+    if (peers_get(&t->peers, r->caller)->is_revoked_in_raft)
         return trust_fail(
             &r->error, TRUST_BUSY,
             "the member %s knows the caller's key as revoked, and its registry has yet to hear that from a majority",
             t->self.name);
-    if (registry_is_proxy_key(host))
+    if (host.is_proxy_key)
         return trust_fail(&r->error, TRUST_DENIED, "the key of a local proxy is only for the API");
     if (access == NOT_REVOKED)
         return 0;
-    if (host == NULL || field_is(host, "role", "client"))
+    if (!host.exists || host.role == TRUST_CLIENT)
         return trust_fail(&r->error, TRUST_DENIED, "%s knows no host with the caller's key",
                           t->self.name);
-    if (access == KEEPER && field_flag(host, "dismissed"))
-        json_object_update_new(r->out, json_pack("{sb sI}", "dismissed", true, "dismissals",
-                                                 (json_int_t)field_number(host, "dismissals")));
-    if (access == KEEPER && !registry_is_keeper(host))
+    r->is_dismissed = access == KEEPER && host.is_dismissed;
+    if (r->is_dismissed)
+        respond_dismissed(r->out, host.dismissals);
+    if (access == KEEPER && !host.is_ca_host)
         return trust_fail(&r->error, TRUST_DENIED, "only a member may do this, and %s is none",
-                          field_text(host, "name"));
+                          host.name);
     return 0;
 }
 
@@ -136,9 +135,9 @@ void access_end(struct trustd *t, int result)
 
 void access_describe_caller(const struct trustd *t, const struct request *r, char *ret, size_t size)
 {
-    const json_t *host = registry_get(t->registry, "hosts", r->caller);
+    struct host_record host = registry_host(t->registry, r->caller);
 
     trustd_assert_locked();
-    snprintf(ret, size, "%s (key %.16s) at %s", host != NULL ? field_text(host, "name") : "a host",
-             r->caller, r->peer);
+    snprintf(ret, size, "%s (key %.16s) at %s", host.exists ? host.name : "a host", r->caller,
+             r->peer);
 }

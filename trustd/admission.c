@@ -7,104 +7,94 @@
 
 int op_ca(struct trustd *t, struct request *r)
 {
-    const json_t *authority =
-        registry_get(t->registry, "authorities", field_text(r->in, "authority"));
+    struct ca_record ca = registry_ca(t->registry, r->in.ca.authority);
+    struct ca_response response = {.certificate = ca.certificate, .domain = t->self.domain};
 
-    if (authority == NULL)
+    if (!ca.exists)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "this cluster has no such CA");
-    json_object_update_new(r->out,
-                           json_pack("{ss ss}", "certificate", field_text(authority, "certificate"),
-                                     "domain", t->self.domain));
-    json_object_set(r->out, "takes_former_key", json_true());
-    if (json_object_get(r->in, "id") != NULL)
-        tokens_vouch(t, r);
+    if (r->in.ca.token != NULL)
+        tokens_vouch(t, r, &response);
+    respond_ca(r->out, &response);
     return 0;
 }
 
 /* Such a request repeats an earlier one, so it needs no valid token. */
 static bool is_enrolled_as_asked(const struct trustd *t, const struct request *r)
 {
-    const json_t *host = registry_get(t->registry, "hosts", r->caller);
+    struct host_record host = registry_host(t->registry, r->caller);
 
-    return registry_is_live(host) && field_is(host, "name", field_text(r->in, "name")) &&
-           field_is(host, "role", field_text(r->in, "role")) &&
-           field_is(host, "address", field_text(r->in, "address"));
+    return host.is_live && strcmp(host.name, r->in.join.name) == 0 &&
+           host.role == r->in.join.role && strcmp(host.address, r->in.join.address) == 0;
 }
 
 /* A proxy host's key is readable by its proxy, so the host brings a new one for a higher role. The token
  * of that role is reason enough to believe it. Returns whether `id` is the key that it gives up. */
 static bool is_former_key(const struct trustd *t, const struct request *r, const char *id)
 {
-    const json_t *host = registry_get(t->registry, "hosts", id);
+    struct host_record host = registry_host(t->registry, id);
 
-    return field_is(r->in, "former_key", id) && !field_is(r->in, "role", "proxy") &&
-           strcmp(id, r->caller) != 0 && registry_is_live(host) &&
-           field_is(host, "role", "proxy") && field_is(host, "name", field_text(r->in, "name"));
+    return strcmp(r->in.join.former_key, id) == 0 && r->in.join.role != TRUST_PROXY &&
+           strcmp(id, r->caller) != 0 && host.is_live && host.role == TRUST_PROXY &&
+           strcmp(host.name, r->in.join.name) == 0;
 }
 
 /* Runs on the loop, so that a caller without a token cannot occupy the workers. */
 int op_join_check(struct trustd *t, struct request *r)
 {
-    const char *address = field_text(r->in, "address"), *replace = field_text(r->in, "replace");
-    const char *former = field_text(r->in, "former_key");
-    const json_t *own = registry_get(t->registry, "hosts", r->caller);
-    enum trust_role role;
+    const struct join_request *in = &r->in.join;
+    struct host_record own = registry_host(t->registry, r->caller);
 
     if (copies_refuse_shared(t, r) < 0 ||
-        (is_former_key(t, r, former) && copies_refuse_shared_key(t, former, &r->error) < 0))
+        (is_former_key(t, r, in->former_key) &&
+         copies_refuse_shared_key(t, in->former_key, &r->error) < 0))
         return -1;
     r->needs_turn = true;
-    if (!trust_role_parse(field_text(r->in, "role"), &role) || role == TRUST_CLIENT ||
-        !trust_is_name(field_text(r->in, "name")) ||
-        (*replace != '\0' && !trust_is_name(replace)) ||
-        (trust_role_serves(role) ? !trust_is_address(address) : *address != '\0'))
+    if (!in->is_valid)
         return trust_fail(&r->error, TRUST_INVALID,
                           "a host needs a role and a name, and unless it is a proxy, an address");
     if (!pki_is_strong(r->public_key))
         return trust_fail(&r->error, TRUST_INVALID, "the key is too weak for TLS");
-    if (is_enrolled_as_asked(t, r) && *replace == '\0')
+    if (is_enrolled_as_asked(t, r) && *in->replace == '\0')
         return 0;
     if (tokens_check(t, r) < 0)
         return -1;
     /* Certificates of the old role stay valid for this key, so its rights can only grow. Release 0.3.0
      * and earlier ones send no `former_key`, and would go on with the key of their proxy. */
-    if (own != NULL && (field_is(own, "role", "client") || !registry_is_live(own) ||
-                        (!field_is(own, "role", "proxy") && role == TRUST_PROXY) ||
-                        (field_is(own, "role", "proxy") && role != TRUST_PROXY &&
-                         json_object_get(r->in, "former_key") == NULL) ||
-                        (field_flag(own, "keeper") && !is_enrolled_as_asked(t, r))))
+    if (own.exists &&
+        (own.role == TRUST_CLIENT || !own.is_live ||
+         (own.role != TRUST_PROXY && in->role == TRUST_PROXY) ||
+         (own.role == TRUST_PROXY && in->role != TRUST_PROXY && !in->sends_former_key) ||
+         (own.was_appointed && !is_enrolled_as_asked(t, r))))
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "this host is the %s %s%s%s; it has to leave before it joins as another",
-                          field_text(own, "role"), field_text(own, "name"),
-                          *field_text(own, "address") != '\0' ? " at " : "",
-                          field_text(own, "address"));
+                          own.role_name, own.name, *own.address != '\0' ? " at " : "", own.address);
     return 0;
 }
 
 /* Where the host has just shown that it runs, or NULL. The members were asked for this request. */
-static const char *find_running(const struct trustd *t, const char *id, const json_t *host)
+static const char *find_running(const struct trustd *t, const char *id, struct host_record host)
 {
     if (!cluster_counts(t, id))
         return copies_last_address(t, id);
-    return unreached_includes(t, field_text(host, "name")) ? NULL : field_text(host, "address");
+    return unreached_includes(t, host.name) ? NULL : host.address;
 }
 
 /* A member that a standby has replaced is a standby. */
-static bool may_replace(const struct request *r, const json_t *host)
+static bool may_replace(const struct request *r, struct host_record host)
 {
-    return field_is(r->in, "role", "member") || field_is(host, "role", "proxy") ||
-           field_is(r->in, "role", registry_present_role(host));
+    return r->in.join.role == TRUST_MEMBER || host.role == TRUST_PROXY ||
+           r->in.join.role == host.present_role;
 }
 
 /* A clone that was reset still has its original's name. Silence at this member proves no loss. */
 static int fail_taken(const struct trustd *t, struct request *r, const char *id,
                       const char *conflict, const char *flag)
 {
-    const json_t *host = registry_get(t->registry, "hosts", id);
-    const char *name = field_text(host, "name"), *where = find_running(t, id, host);
+    struct host_record host = registry_host(t->registry, id);
+    const char *name = host.name, *where = find_running(t, id, host);
 
     /* Only a CA host has proved its key. Any other at the caller's address is the caller. */
-    if (where != NULL && (registry_is_keeper(host) || !field_is(r->in, "address", where)))
+    if (where != NULL && (host.is_ca_host || strcmp(r->in.join.address, where) != 0))
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "%s, and %s is running at %s; choose another %s%s", conflict, name, where,
                           flag,
@@ -126,56 +116,55 @@ static int fail_taken(const struct trustd *t, struct request *r, const char *id,
 /* Compares the request with the other hosts, as they will be after a replacement. */
 static int check_others(const struct trustd *t, struct request *r)
 {
-    const char *name = field_text(r->in, "name"), *address = field_text(r->in, "address");
-    const char *replace = field_text(r->in, "replace"), *id;
-    const json_t *member = cluster_find(t, "name", name);
+    const char *name = r->in.join.name, *address = r->in.join.address;
+    const char *replace = r->in.join.replace;
+    const struct raft_member *member = cluster_find_name(t, name);
     /* A host that repeats its join may no longer know the key that it has given up. */
-    const json_t *own = registry_get(t->registry, "hosts", r->caller);
-    json_t *host;
+    struct host_record own = registry_host(t->registry, r->caller);
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        const char *other = field_text(host, "name"), *role = registry_present_role(host);
+    FOR_EACH_HOST(host, t->registry) {
+        const char *other = host.name, *role = host.present_role_name;
         CLEANUP(freep) char *conflict = NULL;
 
-        if (!registry_is_live(host) || field_is(host, "role", "client") ||
-            strcmp(id, r->caller) == 0 || is_former_key(t, r, id) ||
-            field_is(own, "former_key", id))
+        if (!host.is_live || host.role == TRUST_CLIENT || strcmp(host.id, r->caller) == 0 ||
+            is_former_key(t, r, host.id) || strcmp(own.former_key, host.id) == 0)
             continue;
         if (strcmp(other, replace) == 0) {
             if (may_replace(r, host))
                 continue;
             return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",
-                              field_text(r->in, "role"), other);
+                              r->in.join.role_name, other);
         }
         if (strcasecmp(other, name) == 0) {
             conflict = xasprintf("the cluster has a %s named %s", role, other);
-            return fail_taken(t, r, id, conflict, "--name");
+            return fail_taken(t, r, host.id, conflict, "--name");
         }
-        if (*address != '\0' && strcasecmp(field_text(host, "address"), address) == 0) {
+        if (*address != '\0' && strcasecmp(host.address, address) == 0) {
             conflict = xasprintf("the %s %s has the address %s", role, other, address);
-            return fail_taken(t, r, id, conflict, "--address");
+            return fail_taken(t, r, host.id, conflict, "--address");
         }
     }
-    if (member != NULL && strcmp(name, replace) != 0 &&
-        strcasecmp(field_text(member, "address"), address) != 0)
+    if (member != NULL && strcmp(name, replace) != 0 && strcasecmp(member->address, address) != 0)
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "the member at %s has the name %s; choose another --name",
-                          field_text(member, "address"), name);
+                          member->address, name);
     return 0;
 }
 
 static int replace_other(struct trustd *t, struct request *r)
 {
-    const char *replace = field_text(r->in, "replace");
+    const char *replace = r->in.join.replace;
+    /* A host that replaces another may use the same token. */
+    const struct remove_request removal = {.name = replace, .kept_token = r->in.join.token};
 
     if (*replace == '\0')
         return 0;
     /* A member need not have a record, so check_others has not seen it. */
-    if (!field_is(r->in, "role", "member") && cluster_find(t, "name", replace) != NULL)
+    if (r->in.join.role != TRUST_MEMBER && cluster_find_name(t, replace) != NULL)
         return trust_fail(&r->error, TRUST_DENIED, "the token of a %s cannot replace %s",
-                          field_text(r->in, "role"), replace);
+                          r->in.join.role_name, replace);
     tokens_note_replacer(t, r);
-    return removal_by_name(t, replace, false, r->caller, r) < 0 ? -1 : removal_conclude(t, r);
+    return removal_by_name(t, &removal, r->caller, r) < 0 ? -1 : removal_conclude(t, r);
 }
 
 /* Takes back the record of a host that has not been told of its admission. Returns -1. */
@@ -185,7 +174,7 @@ static int withdraw(struct trustd *t, struct request *r, const char *claim, enum
 
     r->removes_caller = true;
     token_uses_end(t, claim, false);
-    registry_mark(registry_get(t->registry, "hosts", r->caller), "removed");
+    host_mark_removed(registry_host(t->registry, r->caller));
     if (sync_after(t, r) < 0)
         log_warn("%s", r->error.text);
     return trust_fail(&r->error, code, "%s", reason.text);
@@ -193,29 +182,29 @@ static int withdraw(struct trustd *t, struct request *r, const char *claim, enum
 
 static bool has_used_admission(const struct trustd *t, const struct request *r)
 {
-    return field_is(r->in, "role", "member") && !seats_may_join(t, r->caller);
+    return r->in.join.role == TRUST_MEMBER && !seats_may_join(t, r->caller);
 }
 
 static int admit(struct trustd *t, struct request *r, const char *claim)
 {
-    const char *role = field_text(r->in, "role"), *name = field_text(r->in, "name");
-    const char *former = field_text(r->in, "former_key");
-    int64_t now = time(NULL);
+    const struct join_request *in = &r->in.join;
 
-    if (strcmp(role, "member") != 0 &&
-        json_object_size(registry_table(t->registry, "hosts")) >= TRUSTD_RECORDS_MAX)
+    if (in->role != TRUST_MEMBER && registry_count(t->registry, TABLE_HOSTS) >= TRUSTD_RECORDS_MAX)
         return trust_fail(&r->error, TRUST_INVALID, "the cluster has had %d hosts and clients",
                           TRUSTD_RECORDS_MAX);
     if (!is_enrolled_as_asked(t, r)) {
-        registry_put(t->registry, "hosts", r->caller,
-                     json_pack("{ss* ss ss ss ss ss sI}", "former_key",
-                               is_former_key(t, r, former) ? former : NULL, "name", name, "role",
-                               role, "address", field_text(r->in, "address"), "public_key",
-                               r->public_key, "token", field_text(r->in, "id"), "created",
-                               (json_int_t)now),
-                     now);
-        log_info("admitted %s as a %s, from %s with the token %s", name, role, r->peer,
-                 field_text(r->in, "id"));
+        const struct new_host host = {
+            .id = r->caller,
+            .name = in->name,
+            .role = in->role,
+            .address = in->address,
+            .public_key = r->public_key,
+            .token = in->token,
+            .former_key = is_former_key(t, r, in->former_key) ? in->former_key : NULL};
+
+        registry_add_host(t->registry, &host, time(NULL));
+        log_info("admitted %s as a %s, from %s with the token %s", in->name, in->role_name, r->peer,
+                 in->token);
     }
     if (has_used_admission(t, r))
         seats_vacate(t, r->caller, true);
@@ -227,19 +216,18 @@ static int admit(struct trustd *t, struct request *r, const char *claim)
 /* Members may still listen on their former URLs, and a learner that cannot start blocks the end. */
 static int check_secured(const struct trustd *t, struct request *r)
 {
-    if (!field_flag(r->in, "needs_secured") ||
-        json_is_true(registry_setting(t->registry, "secured")))
+    if (!r->in.join.needs_secured || registry_settings(t->registry).is_secured)
         return 0;
     return trust_fail(
         &r->error, TRUST_CONFLICT,
         "the cluster is being secured, and takes no new %s yet. Run `conclave secure --finish` on a member first",
-        field_text(r->in, "role"));
+        r->in.join.role_name);
 }
 
 int op_join(struct trustd *t, struct request *r)
 {
-    bool is_new = registry_get(t->registry, "hosts", r->caller) == NULL;
-    bool replaces = *field_text(r->in, "replace") != '\0';
+    bool is_new = !registry_host(t->registry, r->caller).exists;
+    bool replaces = *r->in.join.replace != '\0';
     char claim[PKI_ID_BYTES] = "";
 
     if (is_enrolled_as_asked(t, r) && !replaces && !has_used_admission(t, r))
@@ -249,7 +237,7 @@ int op_join(struct trustd *t, struct request *r)
         tokens_check(t, r) < 0 || check_secured(t, r) < 0 || check_others(t, r) < 0)
         return -1;
     /* A refused request must not be noted as a replacer, whose token outlasts a removal. */
-    if (replaces && removal_check(t, field_text(r->in, "replace"), r->caller, r) < 0)
+    if (replaces && removal_check(t, r->in.join.replace, r->caller, r) < 0)
         return -1;
     /* The token may be revoked during each of these waits. */
     if (token_uses_claim(t, r, claim) < 0 || tokens_check(t, r) < 0 || replace_other(t, r) < 0 ||
@@ -280,48 +268,46 @@ static int spread_seat(struct trustd *t, struct request *r)
     return sync.has_witnesses ? 0 : sync_fail(t, &sync, r);
 }
 
-/* A copy of the caller's record, which has the role member, and has not used up its admission. */
-static json_t *read_candidate(struct trustd *t, struct request *r)
+/* Fails unless the caller has the role member, and has not used up its admission. `host` is a copy of its
+ * record. Waits. */
+static int check_candidate(struct trustd *t, struct host_record host, struct request *r)
 {
-    json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", r->caller));
-
-    if (!field_is(host, "role", "member") || !registry_is_live(host)) {
-        trust_fail(&r->error, TRUST_DENIED, "%s has not joined with a member's token",
-                   field_text(host, "name"));
-        return NULL;
-    }
+    if (host.role != TRUST_MEMBER || !host.is_live)
+        return trust_fail(&r->error, TRUST_DENIED, "%s has not joined with a member's token",
+                          host.name);
     if (cluster_read_confirmed(t, &r->error) < 0)
-        return NULL;
-    if (!seats_may_join(t, r->caller)) {
-        trust_fail(&r->error, TRUST_DENIED,
-                   "%s is no longer a member, and has to join again with a new token",
-                   field_text(host, "name"));
-        return NULL;
-    }
-    return TAKE(host);
+        return -1;
+    if (!seats_may_join(t, r->caller))
+        return trust_fail(&r->error, TRUST_DENIED,
+                          "%s is no longer a member, and has to join again with a new token",
+                          host.name);
+    return 0;
 }
 
 int op_add(struct trustd *t, struct request *r)
 {
-    const json_t *replace = json_object_get(r->in, "replace");
-    const json_t *own = registry_get(t->registry, "hosts", r->caller);
-    json_auto_t *host = NULL;
+    struct host_record own = registry_host(t->registry, r->caller);
+    const struct raft_member *member = cluster_member_of(t, own);
+    CLEANUP(host_record_fini) struct host_record host = {0};
 
-    if ((json_is_true(replace) || json_is_string(replace)) && field_is(own, "role", "member") &&
-        field_flag(cluster_member_of(t, own), "started") && seats_keep_key(t, r, true) < 0)
+    if (r->in.add.replace && own.role == TRUST_MEMBER && member != NULL && member->has_started &&
+        seats_keep_key(t, r, true) < 0)
         return -1;
-    if ((host = read_candidate(t, r)) == NULL || cluster_add(t, host, r) < 0)
+    host = host_record_copy(registry_host(t->registry, r->caller));
+    if (check_candidate(t, host, r) < 0 || cluster_add(t, host, r) < 0)
         return -1;
-    if (field_flag(r->out, "learner"))
-        seats_take(t, r->caller, r->out);
+    member = cluster_find_address(t, host.address);
+    if (member != NULL && member->is_learner)
+        seats_take(t, r->caller, member);
     return spread_seat(t, r);
 }
 
 int op_promote(struct trustd *t, struct request *r)
 {
-    json_auto_t *host = read_candidate(t, r);
+    CLEANUP(host_record_fini) struct host_record host =
+        host_record_copy(registry_host(t->registry, r->caller));
 
-    if (host == NULL || cluster_promote(t, host, r) < 0)
+    if (check_candidate(t, host, r) < 0 || cluster_promote(t, host, r) < 0)
         return -1;
     seats_appoint_keepers(t);
     seats_note(t);

@@ -13,7 +13,7 @@
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/trust/renumber.h"
-#include "lib/util/net/url.h"
+#include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -35,68 +35,29 @@ static int ask_member(struct trustd *t, const char *path, json_t *request, long 
     return r;
 }
 
-/* The API writes 64-bit IDs as decimal strings, and people know them in hexadecimal. */
-static json_t *hexadecimal(const char *decimal)
-{
-    return json_sprintf("%llx", strtoull(decimal, NULL, 10));
-}
-
-static json_t *id_request(const json_t *member)
-{
-    return json_pack("{so}", "ID",
-                     json_sprintf("%llu", strtoull(field_text(member, "id"), NULL, 16)));
-}
-
-static json_t *describe_member(const json_t *member)
-{
-    const char *url = json_string_value(json_array_get(json_object_get(member, "peerURLs"), 0));
-    CLEANUP(url_fini) struct url parsed = {0};
-    CLEANUP(freep) char *why = NULL;
-    bool has_url = url != NULL && url_parse(bytes_str(url), &parsed, &why) == 0;
-
-    return json_pack("{so ss ss ss sb sb}", "id", hexadecimal(field_text(member, "ID")), "name",
-                     field_text(member, "name"), "address", has_url ? parsed.host : "", "peer_url",
-                     url != NULL ? url : "", "learner", field_flag(member, "isLearner"), "started",
-                     *field_text(member, "name") != '\0');
-}
-
-static void remember(struct trustd *t, const json_t *response)
-{
-    json_t *members = json_array(), *member;
-    size_t i;
-
-    json_array_foreach(json_object_get(response, "members"), i, member)
-        json_array_append_new(members, describe_member(member));
-    json_decref(t->cluster);
-    t->cluster =
-        json_pack("{so so}", "cluster_id",
-                  hexadecimal(field_text(json_object_get(response, "header"), "cluster_id")),
-                  "members", members);
-}
-
-static const json_t *voter_at(const struct trustd *t, const json_t *host);
+static const struct raft_member *voter_at(const struct trustd *t, struct host_record host);
 
 /* Only the keepers from before the request, because the list may be older than a later one's promotion. */
-static void note_outside(struct trustd *t, json_t *keepers)
+static void note_unlisted(struct trustd *t, const json_t *keepers)
 {
-    const char *id;
-    json_t *host;
-
-    json_object_clear(t->outside);
-    json_object_foreach(keepers, id, host) {
+    FOR_EACH_PEER(peer, &t->peers)
+        peer->is_unlisted = false;
+    FOR_EACH_HOST(host, keepers) {
         if (voter_at(t, host) == NULL)
-            json_object_set(t->outside, id, json_true());
+            peers_edit(&t->peers, host.id)->is_unlisted = true;
     }
 }
 
+/* A new registry that has only their records. */
 static json_t *copy_keepers(const struct trustd *t)
 {
-    json_t *keepers = json_object(), *host;
-    const char *id;
+    json_t *keepers = json_object();
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_keeper(host))
-            json_object_set_new(keepers, id, json_deep_copy(host));
+    FOR_EACH_HOST(host, t->registry) {
+        json_auto_t *copy =
+            host.is_ca_host ? registry_copy_record(t->registry, TABLE_HOSTS, host.id) : NULL;
+
+        registry_merge(keepers, copy);
     }
     return keepers;
 }
@@ -108,7 +69,7 @@ static int read_relayed(struct trustd *t, struct trust_error *e)
 {
     CLEANUP(freep) char *socket = xstrdup(t->admin_socket);
     CLEANUP(freep) char *pattern = xasprintf("%s/" DATA_RUN_PREFIX "*", dirname(socket));
-    json_auto_t *relayed = json_object();
+    CLEANUP(buf_fini) struct buf relayed = BUF_INIT;
     CLEANUP(globfree) glob_t dirs = {0};
 
     if (glob(pattern, GLOB_ONLYDIR, NULL, &dirs) != 0 && !t->lacks_run_dir)
@@ -121,11 +82,14 @@ static int read_relayed(struct trustd *t, struct trust_error *e)
 
         if (text == NULL && why.code != TRUST_NOT_FOUND)
             return trust_fail(e, why.code, "%s", why.text);
-        for (char *rest = text, *id; (id = strsep(&rest, "\n")) != NULL;)
-            json_object_set(relayed, id, json_true());
+        buf_appendf(&relayed, "%s\n", text != NULL ? text : "");
     }
-    json_decref(t->relayed);
-    t->relayed = TAKE(relayed);
+    buf_append_u8(&relayed, '\0');
+    FOR_EACH_PEER(peer, &t->peers)
+        peer->is_revoked_in_raft = false;
+    for (char *rest = (char *)relayed.data, *id; (id = strsep(&rest, "\n")) != NULL;)
+        if (*id != '\0')
+            peers_edit(&t->peers, id)->is_revoked_in_raft = true;
     return access_recheck(t, e);
 }
 
@@ -138,18 +102,18 @@ static int ask_for_list(struct trustd *t, const char *path, json_t *request, boo
 
     if (ask_member(t, path, request, timeout_ms, &response, e) < 0)
         return -1;
-    remember(t, response);
+    member_list_fini(&t->cluster);
+    member_list_decode(response, &t->cluster);
     if (is_confirmed)
-        note_outside(t, keepers);
+        note_unlisted(t, keepers);
     return read_relayed(t, e);
 }
 
 static int read_list_within(struct trustd *t, bool linearizable, long timeout_ms,
                             struct trust_error *e)
 {
-    return ask_for_list(t, "/v3/cluster/member/list",
-                        json_pack("{sb}", "linearizable", linearizable), linearizable, timeout_ms,
-                        e);
+    return ask_for_list(t, "/v3/cluster/member/list", member_api_list(linearizable), linearizable,
+                        timeout_ms, e);
 }
 
 static int read_list(struct trustd *t, bool linearizable, struct trust_error *e)
@@ -165,22 +129,24 @@ int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e)
     return access_recheck(t, e);
 }
 
-int cluster_view(struct trustd *t, json_t **ret, struct trust_error *e)
+int cluster_view(struct trustd *t, struct member_view *ret, struct trust_error *e)
 {
-    return ask_member(t, "/conclave/view", NULL, LIST_MS, ret, e);
+    json_t *response = NULL;
+    int r = ask_member(t, "/conclave/view", NULL, LIST_MS, &response, e);
+
+    member_view_decode(response, ret);
+    return r;
 }
 
 int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e)
 {
-    json_auto_t *view = NULL;
+    CLEANUP(member_view_fini) struct member_view view = {0};
     struct trust_error ignored;
-    json_t *member;
-    size_t i;
 
     *ret = false;
     (void)cluster_view(t, &view, &ignored);
-    json_array_foreach(json_object_get(view, "members"), i, member)
-        *ret |= field_is(member, "name", name) && field_flag(member, "connected");
+    for (size_t i = 0; i < view.count; i++)
+        *ret |= strcmp(view.members[i].name, name) == 0 && view.members[i].is_connected;
     return access_recheck(t, e);
 }
 
@@ -210,114 +176,120 @@ int cluster_read_confirmed(struct trustd *t, struct trust_error *e)
     return read_list(t, true, e);
 }
 
-const json_t *cluster_find(const struct trustd *t, const char *field, const char *value)
+static bool matches(const char *listed, const char *wanted)
 {
-    json_t *member;
-    size_t i;
+    return *wanted != '\0' && strcasecmp(listed, wanted) == 0;
+}
 
-    json_array_foreach(json_object_get(t->cluster, "members"), i, member) {
-        if (*value != '\0' && strcasecmp(field_text(member, field), value) == 0)
-            return member;
-    }
+const struct raft_member *cluster_find_id(const struct trustd *t, const char *id)
+{
+    for (size_t i = 0; i < t->cluster.count; i++)
+        if (matches(t->cluster.members[i].id, id))
+            return &t->cluster.members[i];
     return NULL;
 }
 
-static bool names_a_host(const struct trustd *t, const json_t *member)
+const struct raft_member *cluster_find_name(const struct trustd *t, const char *name)
 {
-    const char *id;
-    json_t *host;
+    for (size_t i = 0; i < t->cluster.count; i++)
+        if (matches(t->cluster.members[i].name, name))
+            return &t->cluster.members[i];
+    return NULL;
+}
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_live(host) && !field_is(host, "address", "") &&
-            field_is(host, "name", field_text(member, "name")))
+const struct raft_member *cluster_find_address(const struct trustd *t, const char *address)
+{
+    for (size_t i = 0; i < t->cluster.count; i++)
+        if (matches(t->cluster.members[i].address, address))
+            return &t->cluster.members[i];
+    return NULL;
+}
+
+static bool names_a_host(const struct trustd *t, const struct raft_member *member)
+{
+    FOR_EACH_HOST(host, t->registry) {
+        if (host.is_live && *host.address != '\0' && strcmp(host.name, member->name) == 0)
             return true;
     }
     return false;
 }
 
 /* The name comes first, because addresses change. A member has none until it has started. */
-static const json_t *find_member(const struct trustd *t, const char *name, const char *address)
+static const struct raft_member *find_member(const struct trustd *t, const char *name,
+                                             const char *address)
 {
-    const json_t *named = cluster_find(t, "name", name);
-    const json_t *placed = cluster_find(t, "address", address);
+    const struct raft_member *named = cluster_find_name(t, name);
+    const struct raft_member *placed = cluster_find_address(t, address);
 
     return named != NULL ? named : placed != NULL && !names_a_host(t, placed) ? placed : NULL;
 }
 
-const json_t *cluster_member_of(const struct trustd *t, const json_t *host)
+const struct raft_member *cluster_member_of(const struct trustd *t, struct host_record host)
 {
-    return field_is(host, "address", "")
-               ? NULL
-               : find_member(t, field_text(host, "name"), field_text(host, "address"));
+    return *host.address == '\0' ? NULL : find_member(t, host.name, host.address);
 }
 
-static const json_t *voter_at(const struct trustd *t, const json_t *host)
+static const struct raft_member *voter_at(const struct trustd *t, struct host_record host)
 {
-    const json_t *member = cluster_member_of(t, host);
+    const struct raft_member *member = cluster_member_of(t, host);
 
-    return field_flag(member, "learner") ? NULL : member;
+    return member != NULL && !member->is_learner ? member : NULL;
 }
 
 /* A list that is merely this member's own may lack new voters, and a majority of the rest is none. */
 bool cluster_counts(const struct trustd *t, const char *id)
 {
-    const json_t *host = registry_get(t->registry, "hosts", id);
+    struct host_record host = registry_host(t->registry, id);
 
     trustd_assert_locked();
-    return registry_is_keeper(host) &&
-           (json_object_get(t->outside, id) == NULL || voter_at(t, host) != NULL);
+    return host.is_ca_host && (!peers_get(&t->peers, id)->is_unlisted || voter_at(t, host) != NULL);
 }
 
 bool cluster_votes(const struct trustd *t, const char *id)
 {
-    const json_t *host = registry_get(t->registry, "hosts", id);
+    struct host_record host = registry_host(t->registry, id);
 
     trustd_assert_locked();
-    return registry_is_keeper(host) && voter_at(t, host) != NULL &&
-           json_object_get(t->relayed, id) == NULL;
+    return host.is_ca_host && voter_at(t, host) != NULL &&
+           !peers_get(&t->peers, id)->is_revoked_in_raft;
 }
 
 /* Raft may know voters that this copy of the registry does not. While the cluster is being secured,
  * they have no trustd yet. */
 size_t cluster_count_voters(const struct trustd *t)
 {
-    size_t keepers = 0, voters = 0, i;
-    const char *id;
-    json_t *item;
+    size_t keepers = 0, voters = 0;
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, item)
-        keepers += cluster_counts(t, id);
-    if (!t->has_member || !json_is_true(registry_setting(t->registry, "secured")))
+    FOR_EACH_HOST(host, t->registry)
+        keepers += host.is_ca_host && cluster_counts(t, host.id);
+    if (!t->has_member || !registry_settings(t->registry).is_secured)
         return keepers;
-    json_array_foreach(json_object_get(t->cluster, "members"), i, item)
-        voters += !field_flag(item, "learner");
+    for (size_t i = 0; i < t->cluster.count; i++)
+        voters += !t->cluster.members[i].is_learner;
     return MAX(keepers, voters);
 }
 
 json_t *cluster_addresses(const struct trustd *t)
 {
-    json_t *addresses = json_object(), *host;
-    const char *id;
+    json_t *addresses = json_object();
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (cluster_counts(t, id))
-            json_object_set_new(addresses, field_text(host, "name"),
-                                json_string(field_text(host, "address")));
+    FOR_EACH_HOST(host, t->registry) {
+        if (host.is_ca_host && cluster_counts(t, host.id))
+            json_object_set_new(addresses, host.name, json_string(host.address));
     }
     return addresses;
 }
 
 json_t *cluster_places(const struct trustd *t)
 {
-    json_t *places = cluster_addresses(t), *host;
-    const char *id;
+    json_t *places = cluster_addresses(t);
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, t->registry) {
         CLEANUP(freep) char *place =
-            cluster_counts(t, id) ? trust_place_of(t->dir, id, host) : NULL;
+            cluster_counts(t, host.id) ? trust_place_of(t->dir, host.id, host) : NULL;
 
         if (place != NULL)
-            json_object_set_new(places, field_text(host, "name"), json_string(place));
+            json_object_set_new(places, host.name, json_string(place));
     }
     return places;
 }
@@ -327,21 +299,20 @@ static int change(struct trustd *t, const char *path, json_t *request, struct tr
     return ask_for_list(t, path, request, true, CHANGE_MS, e);
 }
 
-int cluster_move(struct trustd *t, const json_t *member, const char *address, struct trust_error *e)
+int cluster_move(struct trustd *t, const struct raft_member *member, const char *address,
+                 struct trust_error *e)
 {
-    const char *port = strrchr(field_text(member, "peer_url"), ':');
+    const char *port = strrchr(member->peer_url, ':');
     CLEANUP(freep) char *url = trust_url(
         address, port != NULL ? (unsigned int)strtoul(port + 1, NULL, 10) : t->self.peer_port);
-    json_t *request = id_request(member);
 
-    json_object_set_new(request, "peerURLs", json_pack("[s]", url));
-    return change(t, "/v3/cluster/member/update", request, e);
+    return change(t, "/v3/cluster/member/update", member_api_update(member, url), e);
 }
 
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct request *r)
 {
-    bool ignores_absent = json_is_false(json_object_get(r->in, "check_absent"));
+    bool ignores_absent = r->options.ignores_absent;
     const char *path = ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
                                       : "/v3/cluster/member/remove";
     const char *override = ignores_absent
@@ -349,7 +320,7 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
                                : ". If two absent members block each other's removal, conclave "
                                  "remove with --ignore-absent accepts the risk of a second cluster";
     struct trust_error *e = &r->error;
-    const json_t *member;
+    const struct raft_member *member;
 
     if (read_list(t, true, e) < 0)
         return -1;
@@ -357,7 +328,7 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
     *ret_was_member |= member != NULL;
     if (member == NULL)
         return 0;
-    if (change(t, path, id_request(member), e) < 0)
+    if (change(t, path, member_api_select(member), e) < 0)
         return trust_fail(e, e->code == TRUST_NOT_FOUND ? TRUST_BUSY : e->code,
                           "the cluster cannot remove %s now: %s%s%s", name, e->text,
                           e->code == TRUST_BUSY
@@ -373,32 +344,31 @@ int op_members(struct trustd *t, struct request *r)
     bool is_confirmed = false;
 
     if (cluster_read(t, &r->error) < 0 ||
-        (field_flag(r->in, "confirm") && cluster_confirm(t, &is_confirmed, &r->error) < 0))
+        (r->in.members.confirm && cluster_confirm(t, &is_confirmed, &r->error) < 0))
         return -1;
-    json_object_update_new(r->out, json_deep_copy(t->cluster));
-    json_object_set_new(r->out, "confirmed", json_boolean(is_confirmed));
+    respond_members(r->out, &t->cluster, is_confirmed);
     return 0;
 }
 
 static int explain_refusal(struct trustd *t, struct trust_error *e)
 {
-    json_auto_t *view = NULL;
+    CLEANUP(member_view_fini) struct member_view view = {0};
     struct trust_error ignored;
-    json_t *member;
-    size_t i;
 
-    json_array_foreach(json_object_get(t->cluster, "members"), i, member) {
-        if (e->code == TRUST_BUSY && field_flag(member, "learner"))
+    for (size_t i = 0; i < t->cluster.count; i++) {
+        const struct raft_member *member = &t->cluster.members[i];
+
+        if (e->code == TRUST_BUSY && member->is_learner)
             return trust_fail(e, e->code,
                               "the learner at %s has to be promoted or removed first (%s)",
-                              field_text(member, "address"), e->text);
+                              member->address, e->text);
     }
     if (strstr(e->text, "unhealthy cluster") == NULL || cluster_view(t, &view, &ignored) < 0)
         return -1;
-    json_array_foreach(json_object_get(view, "members"), i, member) {
-        const char *name = field_text(member, "name");
+    for (size_t i = 0; i < view.count; i++) {
+        const char *name = view.members[i].name;
 
-        if (!field_flag(member, "connected") && *name != '\0')
+        if (!view.members[i].is_connected && *name != '\0')
             return trust_fail(e, e->code,
                               "the member %s is down (%s). Bring it back, or if it is gone for "
                               "good, join with --replace %s",
@@ -407,15 +377,14 @@ static int explain_refusal(struct trustd *t, struct trust_error *e)
     return -1;
 }
 
-int cluster_add(struct trustd *t, const json_t *host, struct request *r)
+int cluster_add(struct trustd *t, struct host_record host, struct request *r)
 {
-    const char *name = field_text(host, "name"), *address = field_text(host, "address");
+    const char *name = host.name, *address = host.address;
     CLEANUP(freep) char *url = trust_url(address, t->self.peer_port);
-    const json_t *member = cluster_find(t, "address", address);
-    const json_t *replace = json_object_get(r->in, "replace");
+    const struct raft_member *member = cluster_find_address(t, address);
     bool existed = member != NULL, was_member = false;
 
-    if (field_flag(member, "started") && (json_is_true(replace) || json_is_string(replace))) {
+    if (existed && member->has_started && r->in.add.replace) {
         if (strcmp(r->caller, t->self.key_id) == 0)
             return trust_fail(&r->error, TRUST_UNREACHABLE, "another member has to replace %s",
                               name);
@@ -423,32 +392,28 @@ int cluster_add(struct trustd *t, const json_t *host, struct request *r)
             return -1;
         existed = false;
     }
-    if (!existed && cluster_find(t, "name", name) != NULL)
+    if (!existed && cluster_find_name(t, name) != NULL)
         return trust_fail(&r->error, TRUST_CONFLICT, "the member at %s has the name %s already",
-                          field_text(cluster_find(t, "name", name), "address"), name);
+                          cluster_find_name(t, name)->address, name);
     if (!existed) {
-        if (change(t, "/v3/cluster/member/add",
-                   json_pack("{s[s] sb}", "peerURLs", url, "isLearner", true), &r->error) < 0)
+        if (change(t, "/v3/cluster/member/add", member_api_add_learner(url), &r->error) < 0)
             return explain_refusal(t, &r->error);
         log_info("added %s at %s as a learner", name, address);
     }
-    json_object_update_new(r->out, json_deep_copy(cluster_find(t, "address", address)));
-    json_object_set_new(r->out, "existed", json_boolean(existed));
+    respond_add(r->out, cluster_find_address(t, address), existed);
     return 0;
 }
 
-int cluster_promote(struct trustd *t, const json_t *host, struct request *r)
+int cluster_promote(struct trustd *t, struct host_record host, struct request *r)
 {
-    const json_t *member = cluster_find(t, "address", field_text(host, "address"));
+    const struct raft_member *member = cluster_find_address(t, host.address);
 
     if (member == NULL)
-        return trust_fail(&r->error, TRUST_NOT_FOUND, "%s is not in the member list",
-                          field_text(host, "name"));
-    if (!field_flag(member, "started"))
-        return trust_fail(&r->error, TRUST_BUSY, "%s has not started yet",
-                          field_text(host, "name"));
-    if (field_flag(member, "learner") &&
-        change(t, "/v3/cluster/member/promote", id_request(member), &r->error) < 0)
+        return trust_fail(&r->error, TRUST_NOT_FOUND, "%s is not in the member list", host.name);
+    if (!member->has_started)
+        return trust_fail(&r->error, TRUST_BUSY, "%s has not started yet", host.name);
+    if (member->is_learner &&
+        change(t, "/v3/cluster/member/promote", member_api_select(member), &r->error) < 0)
         return -1;
     return 0;
 }

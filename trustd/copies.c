@@ -3,6 +3,7 @@
  * this member hears. A copy announces itself to every member, so sightings need no registry.
  */
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <systemd/sd-daemon.h>
 #include <unistd.h>
@@ -105,54 +106,76 @@ void copies_check_round(struct trustd *t, bool has_reached_cluster)
 
 /* ---- other hosts ---- */
 
-static json_t *sightings_of(struct trustd *t, const char *id)
+static struct sightings *edit_sightings(struct trustd *t, const char *id)
 {
-    if (t->sightings == NULL)
-        t->sightings = json_object();
-    if (json_object_get(t->sightings, id) == NULL)
-        json_object_set_new(t->sightings, id, json_object());
-    return json_object_get(t->sightings, id);
+    struct peer_observation *peer = peers_edit(&t->peers, id);
+
+    if (peer->sightings == NULL)
+        peer->sightings = xcalloc(1, sizeof(*peer->sightings));
+    return peer->sightings;
+}
+
+static const struct sightings *sightings_of(const struct trustd *t, const char *id)
+{
+    static const struct sightings none;
+    const struct sightings *seen = peers_get(&t->peers, id)->sightings;
+
+    return seen != NULL ? seen : &none;
 }
 
 /* "[::1]:40000" and "10.0.0.1:40000" without brackets and port. */
-static json_t *address_of(const struct request *r)
+static void address_of(const struct request *r, char ret[PEER_IP_BYTES])
 {
     const char *start = r->peer + (*r->peer == '['), *end = strrchr(start, ':');
     size_t len = end != NULL ? (size_t)(end - start) : strlen(start);
 
-    return json_stringn(start, MIN(len, strcspn(start, "]")));
+    snprintf(ret, PEER_IP_BYTES, "%.*s", (int)MIN(len, strcspn(start, "]")), start);
 }
 
-static const json_t *recent(const struct trustd *t, const char *id, const char *kind)
+static bool is_recent(uint64_t at_ms)
 {
-    const json_t *sighting = json_object_get(json_object_get(t->sightings, id), kind);
-
-    return sighting != NULL &&
-                   (json_int_t)clock_monotonic_ms() < field_number(sighting, "at_ms") + REMEMBER_MS
-               ? sighting
-               : NULL;
+    return at_ms != 0 && clock_monotonic_ms() < at_ms + REMEMBER_MS;
 }
 
-/* Takes `where`. */
-static void note(struct trustd *t, const struct request *r, const char *kind, json_t *where)
+/* NULL unless the sighting is recent. */
+static const char *recently_at(const struct sighting *sighting)
 {
-    if (recent(t, r->caller, kind) == NULL)
+    return is_recent(sighting->at_ms) ? sighting->where : NULL;
+}
+
+static void note(const struct trustd *t, const struct request *r, struct sighting *sighting,
+                 const char *kind, const char *where)
+{
+    if (!is_recent(sighting->at_ms))
         log_warn("the key of %s is used by a %s host at %s",
-                 field_text(registry_get(t->registry, "hosts", r->caller), "name"),
-                 strcmp(kind, "displaced") == 0 ? kind : "second", json_string_value(where));
-    json_object_set_new(
-        sightings_of(t, r->caller), kind,
-        json_pack("{so sI}", "where", where, "at_ms", (json_int_t)clock_monotonic_ms()));
+                 registry_host(t->registry, r->caller).name, kind, where);
+    snprintf(sighting->where, sizeof(sighting->where), "%s", where);
+    sighting->at_ms = clock_monotonic_ms();
 }
 
 void copies_note_standing(struct trustd *t, const struct request *r)
 {
-    const char *standing = field_text(r->in, "standing");
+    struct peer_observation *peer = peers_edit(&t->peers, r->caller);
+    char address[PEER_IP_BYTES];
 
-    if (strcmp(standing, "settled") == 0)
-        json_object_del(t->sightings, r->caller);
-    else if (strcmp(standing, "copy") == 0 || strcmp(standing, "displaced") == 0)
-        note(t, r, standing, address_of(r));
+    address_of(r, address);
+    switch (r->in.announce.placement) {
+    case ANNOUNCES_NOTHING:
+        break;
+    case ANNOUNCES_SETTLED:
+        free(TAKE(peer->sightings));
+        break;
+    case ANNOUNCES_COPY:
+        note(t, r, &edit_sightings(t, r->caller)->copy, "second", address);
+        break;
+    case ANNOUNCES_DISPLACED:
+        note(t, r, &edit_sightings(t, r->caller)->displaced, "displaced", address);
+    }
+}
+
+static bool was_recently_used(const struct machine_use *use, const char *mark)
+{
+    return is_recent(use->at_ms) && strcmp(use->mark, mark) == 0;
 }
 
 /* Neither of two machines may know that it is a copy: it was made before there was a record, or has
@@ -160,72 +183,68 @@ void copies_note_standing(struct trustd *t, const struct request *r)
  * address does. So only two returns in a row count, each to a mark that was in use recently. */
 void copies_note_refresh(struct trustd *t, const struct request *r)
 {
-    const char *mark = field_text(r->in, "machine");
-    json_auto_t *address = address_of(r);
-    const json_t *last;
-    bool has_returned;
-    json_t *seen;
+    const char *mark = r->in.refresh.machine;
+    struct machine_use use = {.at_ms = clock_monotonic_ms()};
+    struct sightings *seen;
+    bool last_returned;
 
-    if (strlen(mark) != PKI_ID_BYTES - 1)
+    if (mark == NULL)
         return;
-    seen = sightings_of(t, r->caller);
-    last = recent(t, r->caller, "last");
-    has_returned = field_flag(last, "has_returned");
-    if (!field_is(last, "mark", mark)) {
-        has_returned = field_is(recent(t, r->caller, "before"), "mark", mark);
-        if (has_returned && field_flag(last, "has_returned"))
-            note(
-                t, r, "shared",
-                json_sprintf("%s and %s", field_text(last, "address"), json_string_value(address)));
-        json_object_set(seen, "before", json_object_get(seen, "last"));
+    seen = edit_sightings(t, r->caller);
+    last_returned = is_recent(seen->last.at_ms) && seen->last.has_returned;
+    snprintf(use.mark, sizeof(use.mark), "%s", mark);
+    address_of(r, use.address);
+    use.has_returned = last_returned;
+    if (!was_recently_used(&seen->last, mark)) {
+        use.has_returned = was_recently_used(&seen->before, mark);
+        if (use.has_returned && last_returned) {
+            CLEANUP(freep) char *both = xasprintf("%s and %s", seen->last.address, use.address);
+
+            note(t, r, &seen->shared, "second", both);
+        }
+        seen->before = seen->last;
     }
-    json_object_set_new(seen, "last",
-                        json_pack("{ss sO sb sI}", "mark", mark, "address", address, "has_returned",
-                                  has_returned, "at_ms", (json_int_t)clock_monotonic_ms()));
+    seen->last = use;
 }
 
 const char *copies_last_address(const struct trustd *t, const char *id)
 {
-    const json_t *last = recent(t, id, "last");
+    const struct machine_use *last = &sightings_of(t, id)->last;
 
-    return last != NULL ? field_text(last, "address") : NULL;
+    return is_recent(last->at_ms) ? last->address : NULL;
 }
 
 int copies_refuse_shared_key(const struct trustd *t, const char *id, struct trust_error *e)
 {
-    const json_t *shared = recent(t, id, "shared");
+    const char *shared = recently_at(&sightings_of(t, id)->shared);
 
     if (shared == NULL)
         return 0;
     return trust_fail(
         e, TRUST_CONFLICT,
         "the machines at %s both use the key of %s; reset the copy first: see --this-is-a-copy in conclave reset --help",
-        field_text(shared, "where"), field_text(registry_get(t->registry, "hosts", id), "name"));
+        shared, registry_host(t->registry, id).name);
 }
 
 int copies_refuse_shared(const struct trustd *t, struct request *r)
 {
-    const json_t *host = registry_get(t->registry, "hosts", r->caller);
+    struct host_record host = registry_host(t->registry, r->caller);
 
     /* The machine that a host has moved away from may not have heard of that. A proxy's key has no
      * address, though its host names the former one until it has installed the key's other files. */
-    if (json_object_get(r->in, "at") != NULL && !field_is(host, "address", "") &&
-        !field_is(r->in, "at", field_text(host, "address")))
+    if (r->options.at != NULL && *host.address != '\0' && strcmp(r->options.at, host.address) != 0)
         return trust_fail(&r->error, TRUST_CONFLICT,
                           "the cluster has %s at %s, not at %s; start conclave-trust.service here, "
                           "and see conclave status",
-                          field_text(host, "name"), field_text(host, "address"),
-                          field_text(r->in, "at"));
+                          host.name, host.address, r->options.at);
     return copies_refuse_shared_key(t, r->caller, &r->error);
 }
 
-void copies_describe(const struct trustd *t, const char *id, json_t *host)
+void copies_describe(const struct trustd *t, struct host_summary *summary)
 {
-    static const char *const fields[][2] = {
-        {"copy", "copy_at"}, {"displaced", "displaced_at"}, {"shared", "shared_at"}};
+    const struct sightings *seen = sightings_of(t, summary->host.id);
 
-    for (size_t i = 0; i < ARRAY_LEN(fields); i++)
-        if (recent(t, id, fields[i][0]) != NULL)
-            json_object_set_new(host, fields[i][1],
-                                json_string(field_text(recent(t, id, fields[i][0]), "where")));
+    summary->copy_at = recently_at(&seen->copy);
+    summary->displaced_at = recently_at(&seen->displaced);
+    summary->shared_at = recently_at(&seen->shared);
 }

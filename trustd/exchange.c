@@ -21,26 +21,26 @@ enum { PULL_MS = 2000, PUSH_MS = 6000, CLOCK_TOLERANCE_S = 60, PASSES_MAX = 3 };
 void exchange_fini(struct exchange *x)
 {
     for (size_t i = 0; i < x->count; i++) {
-        json_decref(x->visits[i].request);
-        json_decref(x->visits[i].response);
+        json_decref(x->visits[i].request.body);
+        peer_response_fini(&x->visits[i].response);
     }
     free(x->visits);
     *x = (struct exchange){0};
 }
 
 struct visit *exchange_add(struct exchange *x, const struct trustd *t, const char *id,
-                           json_t *request)
+                           struct peer_request request)
 {
-    const json_t *host = registry_get(t->registry, "hosts", id);
+    struct host_record host = registry_host(t->registry, id);
     CLEANUP(freep) char *address = trust_place_of(t->dir, id, host);
     struct visit *v;
 
     trustd_assert_locked();
     x->visits = xrealloc(x->visits, (x->count + 1) * sizeof(*v));
     v = &x->visits[x->count++];
-    *v = (struct visit){.trustd = t, .operation = "sync", .request = request};
+    *v = (struct visit){.trustd = t, .request = request};
     snprintf(v->id, sizeof(v->id), "%s", id);
-    snprintf(v->name, sizeof(v->name), "%s", field_text(host, "name"));
+    snprintf(v->name, sizeof(v->name), "%s", host.name);
     snprintf(v->address, sizeof(v->address), "%s", address);
     return v;
 }
@@ -52,10 +52,11 @@ static void *visit_run(void *arg)
                                     .port = v->trustd->self.trust_port,
                                     .own_key = v->trustd->key,
                                     .key_id = v->id};
+    json_t *response = NULL;
 
-    trust_call(&peer, v->operation, v->request,
-               json_object_get(v->request, "registry") != NULL ? PUSH_MS : PULL_MS, &v->response,
-               &v->error);
+    trust_call(&peer, v->request.operation, v->request.body, v->request.is_push ? PUSH_MS : PULL_MS,
+               &response, &v->error);
+    v->response = peer_response_decode(response);
     return NULL;
 }
 
@@ -76,9 +77,9 @@ int exchange_run(struct exchange *x, struct trustd *t, struct trust_error *e)
     return trustd_resume(t, e);
 }
 
-static const json_t *host_of(const struct trustd *t, const char *id)
+static struct host_record host_of(const struct trustd *t, const char *id)
 {
-    return registry_get(t->registry, "hosts", id);
+    return registry_host(t->registry, id);
 }
 
 static struct visit *end_of(const struct exchange *x)
@@ -94,39 +95,43 @@ struct visit *exchange_find(const struct exchange *x, const char *id)
     return NULL;
 }
 
+static struct peer_request request_copy(void)
+{
+    return peer_request_sync(&(struct sync_request){0});
+}
+
 /* A host that is not known as a keeper is never sent the registry. */
 static void plan_introduced(struct exchange *x, const struct trustd *t, bool push,
                             const json_t *silent)
 {
-    json_t *introduction;
-    const char *id;
+    FOR_EACH_PEER(peer, &t->peers) {
+        const struct introduction *introduction = peer->introduction;
+        struct visit *v;
 
-    json_object_foreach(t->introductions, id, introduction) {
-        struct visit *v = exchange_find(x, id);
-
-        if (v == NULL && !push && json_object_get(silent, id) == NULL) {
-            v = exchange_add(x, t, id, json_object());
+        if (introduction == NULL)
+            continue;
+        v = exchange_find(x, peer->id);
+        if (v == NULL && !push && json_object_get(silent, peer->id) == NULL) {
+            v = exchange_add(x, t, peer->id, request_copy());
             v->is_introduced = true;
-            snprintf(v->name, sizeof(v->name), "%s", field_text(introduction, "name"));
+            snprintf(v->name, sizeof(v->name), "%s", introduction->name);
         }
         if (v != NULL)
-            snprintf(v->address, sizeof(v->address), "%s", field_text(introduction, "address"));
+            snprintf(v->address, sizeof(v->address), "%s", introduction->address);
     }
 }
 
 static void plan(struct exchange *x, const struct trustd *t, bool push, const json_t *silent)
 {
     char digest[PKI_ID_BYTES];
-    const char *id;
-    json_t *host;
 
     registry_digest(t->registry, digest);
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_keeper(host) && strcmp(id, t->self.key_id) != 0 &&
-            json_object_get(silent, id) == NULL)
-            exchange_add(x, t, id,
-                         json_pack("{ss so*}", "digest", digest, "registry",
-                                   push ? json_deep_copy(t->registry) : NULL));
+    FOR_EACH_HOST(host, t->registry) {
+        if (host.is_ca_host && strcmp(host.id, t->self.key_id) != 0 &&
+            json_object_get(silent, host.id) == NULL)
+            exchange_add(x, t, host.id,
+                         peer_request_sync(&(struct sync_request){
+                             .digest = digest, .registry = push ? t->registry : NULL}));
     }
     plan_introduced(x, t, push, silent);
 }
@@ -134,7 +139,7 @@ static void plan(struct exchange *x, const struct trustd *t, bool push, const js
 /* NULL if it equals the copy that this host had when it asked. */
 static json_t *copy_of(const struct visit *v)
 {
-    return v->error.code == TRUST_OK ? json_object_get(v->response, "registry") : NULL;
+    return v->error.code == TRUST_OK ? v->response.registry : NULL;
 }
 
 static bool is_outdated_by(const json_t *registry, const struct visit *v)
@@ -151,7 +156,7 @@ static bool is_said_removed(const struct exchange *x, const struct trustd *t, co
 {
     for (size_t i = 0; i < x->count; i++) {
         if (!is_outdated_by(t->registry, &x->visits[i]) &&
-            field_flag(registry_get(copy_of(&x->visits[i]), "hosts", v->id), "removed"))
+            registry_host(copy_of(&x->visits[i]), v->id).is_removed)
             return true;
     }
     return false;
@@ -159,7 +164,7 @@ static bool is_said_removed(const struct exchange *x, const struct trustd *t, co
 
 bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
-    return is_said_removed(x, t, v) || !registry_is_keeper(host_of(t, v->id));
+    return is_said_removed(x, t, v) || !host_of(t, v->id).is_ca_host;
 }
 
 size_t exchange_count_heard(const struct exchange *x, const struct trustd *t)
@@ -206,14 +211,14 @@ static void merge_voters(struct exchange *x, struct trustd *t)
 /* An unfinished move is pushed instead, which tells a copy from its original. */
 static bool misses_this_host(const struct trustd *t, const struct visit *v)
 {
-    const json_t *theirs = registry_get(copy_of(v), "hosts", t->self.key_id);
-    const json_t *own = host_of(t, t->self.key_id);
+    struct host_record theirs = registry_host(copy_of(v), t->self.key_id);
+    struct host_record own = host_of(t, t->self.key_id);
 
-    if (field_flag(own, "moving") || !field_is(own, "address", t->self.address))
+    if (own.is_moving || strcmp(own.address, t->self.address) != 0)
         return false;
     return v->error.code == TRUST_DENIED ||
-           (theirs != NULL && !field_is(theirs, "address", t->self.address) &&
-            field_number(theirs, "version") < field_number(own, "version"));
+           (theirs.exists && strcmp(theirs.address, t->self.address) != 0 &&
+            theirs.version < own.version);
 }
 
 /* Waits. */
@@ -226,28 +231,24 @@ static int introduce(const struct exchange *x, struct trustd *t, struct trust_er
 
         if (!misses_this_host(t, v))
             continue;
-        call = exchange_add(&calls, t, v->id, introductions_make(t));
-        call->operation = "introduce";
+        call = exchange_add(&calls, t, v->id, introductions_make(t, peer_request_introduce));
         memcpy(call->address, v->address, sizeof(call->address));
     }
     return calls.count > 0 ? exchange_run(&calls, t, e) : 0;
 }
 
-/* The record of an unknown key has the lowest version, so that the real one replaces it. */
 void exchange_take_revocation(struct trustd *t, const char *id)
 {
-    const json_t *host = host_of(t, id);
+    struct host_record host = host_of(t, id);
 
-    if (strlen(id) != PKI_ID_BYTES - 1 || field_flag(host, "removed") ||
-        strcmp(id, t->self.key_id) == 0 || field_is(host, "owner", t->self.key_id))
+    if (strlen(id) != PKI_ID_BYTES - 1 || host.is_removed || strcmp(id, t->self.key_id) == 0 ||
+        strcmp(host.owner, t->self.key_id) == 0)
         return;
-    if (host == NULL)
-        registry_put(t->registry, "hosts", id,
-                     json_pack("{ss ss ss}", "name", "(unknown)", "role", "client", "address", ""),
-                     0);
-    registry_mark(registry_get(t->registry, "hosts", id), "removed");
+    if (!host.exists)
+        registry_add_unknown_key(t->registry, id);
+    host_mark_removed(registry_host(t->registry, id));
     host = host_of(t, id);
-    log_info("revoked the key of the %s %s", field_text(host, "role"), field_text(host, "name"));
+    log_info("revoked the key of the %s %s", host.role_name, host.name);
     t->is_unsaved = true;
 }
 
@@ -270,14 +271,13 @@ static bool is_former_keeper(const struct exchange *x, const struct trustd *t,
                              const struct visit *v)
 {
     for (const struct visit *other = x->visits; other != end_of(x); other++) {
-        const json_t *copy = copy_of(other), *host = registry_get(copy, "hosts", v->id);
+        const json_t *copy = copy_of(other);
+        struct host_record host = registry_host(copy, v->id);
 
         if (copy == NULL || other == v || is_outdated_by(t->registry, other))
             continue;
-        if (v->is_introduced
-                ? !introductions_convince(t, v->id, copy)
-                : !registry_is_keeper(host) &&
-                      field_number(host, "version") > field_number(host_of(t, v->id), "version"))
+        if (v->is_introduced ? !introductions_convince(t, v->id, copy)
+                             : !host.is_ca_host && host.version > host_of(t, v->id).version)
             return true;
     }
     return is_said_removed(x, t, v);
@@ -288,8 +288,7 @@ static bool may_lend(const struct exchange *x, const struct trustd *t, const str
     const json_t *copy = copy_of(v);
 
     return registry_is_usable(copy, t->self.key_id) &&
-           (field_flag(registry_get(copy, "authorities", registry_signer(t->registry)),
-                       "retired") ||
+           (registry_ca(copy, registry_signer(t->registry)).is_retired ||
             absences_outdate(copy, t->self.key_id, t->registry)) &&
            (v->is_introduced ? introductions_convince(t, v->id, t->registry)
                              : exchange_was_heard(t, v)) &&
@@ -298,8 +297,7 @@ static bool may_lend(const struct exchange *x, const struct trustd *t, const str
 
 static int64_t generation_at(const struct visit *v)
 {
-    return field_number(registry_get(copy_of(v), "authorities", registry_signer(copy_of(v))),
-                        "generation");
+    return registry_ca(copy_of(v), registry_signer(copy_of(v))).generation;
 }
 
 /* Raft confirms nobody while the others refuse this member's certificate. So it makes its own files with
@@ -315,33 +313,33 @@ static void borrow_authorities(const struct exchange *x, struct trustd *t, bool 
         if (may_lend(x, t, v) && (lender == NULL || generation_at(v) > generation_at(lender)))
             lender = v;
     if (lender != NULL) {
-        const json_t *copy = copy_of(lender);
-        json_auto_t *tables =
-            json_pack("{sO sO sO*}", "authorities", registry_table(copy, "authorities"), "keys",
-                      registry_table(copy, "keys"), "links", registry_table(copy, "links"));
+        static const char *const tables[] = {TABLE_CAS, TABLE_CA_KEYS, TABLE_LINKS};
 
         if (t->borrowed == NULL)
             log_warn(
                 "this member has missed a rotation of the CA; using the CAs of %s until it has a quorum",
                 lender->name);
         borrowed = json_object();
-        registry_merge(borrowed, tables);
+        for (size_t i = 0; i < ARRAY_LEN(tables); i++) {
+            json_auto_t *table = registry_copy_table(copy_of(lender), tables[i]);
+
+            registry_merge(borrowed, table);
+        }
     }
     t->is_unsaved |= borrowed != t->borrowed && !json_equal(borrowed, t->borrowed);
     json_decref(t->borrowed);
     t->borrowed = TAKE(borrowed);
 }
 
-/* This host's record in the visited one's copy, if it is later and has another address. */
-static json_t *moved_record(const struct trustd *t, const struct visit *v)
+/* This host's address in the visited one's copy, if that record is later and has another one. Or NULL. */
+static const char *moved_address(const struct trustd *t, const struct visit *v)
 {
-    json_t *record = registry_get(copy_of(v), "hosts", t->self.key_id);
-    const json_t *own = host_of(t, t->self.key_id);
+    struct host_record record = registry_host(copy_of(v), t->self.key_id);
+    struct host_record own = host_of(t, t->self.key_id);
 
-    return field_number(record, "version") > field_number(own, "version") &&
-                   trust_is_address(field_text(record, "address")) &&
-                   !field_is(own, "address", field_text(record, "address"))
-               ? record
+    return record.version > own.version && trust_is_address(record.address) &&
+                   strcmp(own.address, record.address) != 0
+               ? record.address
                : NULL;
 }
 
@@ -353,23 +351,23 @@ static int follow_own_move(const struct exchange *x, struct trustd *t, struct tr
     CLEANUP(exchange_fini) struct exchange twins = {0};
 
     for (struct visit *v = x->visits; v != end_of(x); v++) {
-        const json_t *record = moved_record(t, v);
+        const char *address = moved_address(t, v);
 
-        if (record == NULL || exchange_is_disowned(x, t, v))
+        if (address == NULL || exchange_is_disowned(x, t, v))
             continue;
-        snprintf(exchange_add(&twins, t, t->self.key_id, json_object())->address,
-                 sizeof(v->address), "%s", field_text(record, "address"));
+        snprintf(exchange_add(&twins, t, t->self.key_id, request_copy())->address,
+                 sizeof(v->address), "%s", address);
     }
     if (twins.count > 0 && exchange_run(&twins, t, e) < 0)
         return -1;
     for (struct visit *v = twins.visits; v != end_of(&twins); v++) {
-        json_t *record = moved_record(t, v);
+        const char *address = moved_address(t, v);
         json_auto_t *news = NULL;
 
-        if (!field_is(record, "address", v->address))
+        if (address == NULL || strcmp(address, v->address) != 0)
             continue;
         log_warn("%s has moved to another machine, at %s", t->self.name, v->address);
-        news = json_pack("{s{sO}}", "hosts", t->self.key_id, record);
+        news = registry_copy_record(copy_of(v), TABLE_HOSTS, t->self.key_id);
         registry_merge(t->registry, news);
         t->is_unsaved = true;
     }
@@ -390,8 +388,6 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
 {
     size_t voters = cluster_count_voters(t), heard = cluster_counts(t, t->self.key_id);
     bool has_new_voter = false, misses_caller = false;
-    const char *id;
-    json_t *host;
 
     *ret = (struct sync_result){.is_confirmed = is_confirmed,
                                 .clocks_agree = true,
@@ -399,27 +395,27 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
                                 .all_note_seats = true,
                                 .is_first = heard > 0,
                                 .lacks_responses = 2 * exchange_count_heard(x, t) <= voters};
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, t->registry) {
         size_t used = strlen(ret->unreached);
         const struct visit *v;
 
-        if (!cluster_counts(t, id) || strcmp(id, t->self.key_id) == 0)
+        if (!cluster_counts(t, host.id) || strcmp(host.id, t->self.key_id) == 0)
             continue;
-        v = exchange_find(x, id);
-        has_new_voter |= v == NULL && json_object_get(silent, id) == NULL;
-        ret->all_use_links &= v != NULL && v->is_believed && field_flag(v->response, "links");
+        v = exchange_find(x, host.id);
+        has_new_voter |= v == NULL && json_object_get(silent, host.id) == NULL;
+        ret->all_use_links &= v != NULL && v->is_believed && v->response.uses_links;
         if (v != NULL && v->is_believed) {
-            int64_t lead_s = time(NULL) - MAX(field_number(v->response, "now"), (int64_t)0);
+            int64_t lead_s = time(NULL) - MAX(v->response.now, (int64_t)0);
 
             heard++;
-            ret->all_note_seats &= field_flag(v->response, "seats");
-            ret->is_first &= strcmp(t->self.key_id, id) < 0;
+            ret->all_note_seats &= v->response.notes_memberships;
+            ret->is_first &= strcmp(t->self.key_id, host.id) < 0;
             ret->clocks_agree &= llabs(lead_s) < CLOCK_TOLERANCE_S;
             ret->clock_lead_s = MAX(ret->clock_lead_s, lead_s);
         } else if (v == NULL || v->error.code != TRUST_OK) {
-            misses_caller |= args->request != NULL && strcmp(id, args->request->caller) == 0;
+            misses_caller |= args->request != NULL && strcmp(host.id, args->request->caller) == 0;
             snprintf(ret->unreached + used, sizeof(ret->unreached) - used, "%s%s",
-                     used > 0 ? ", " : "", field_text(host, "name"));
+                     used > 0 ? ", " : "", host.name);
         }
     }
     assert(heard <= voters);
@@ -441,7 +437,7 @@ static void remember(struct trustd *t, const struct sync_result *result)
     snprintf(t->unreached, sizeof(t->unreached), "%s", result->unreached);
 }
 
-static bool record_absences(const struct exchange *x, struct trustd *t, json_t *pushed,
+static bool record_absences(const struct exchange *x, struct trustd *t, const json_t *pushed,
                             int64_t former_keepers)
 {
     json_auto_t *present = json_object();
@@ -458,7 +454,7 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
                 struct sync_result *ret, struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
-    json_auto_t *absences = json_deep_copy(registry_table(t->registry, "absences"));
+    json_auto_t *absences = registry_copy_table(t->registry, TABLE_ABSENCES);
     int64_t former_keepers = registry_count_former_keepers(t->registry);
     unsigned int replacements = t->replacements;
     bool is_confirmed, has_new_voter;
@@ -521,26 +517,26 @@ int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct
 static int refuse_copy(struct trustd *t, struct request *r)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
-    const json_t *pushed = registry_get(json_object_get(r->in, "registry"), "hosts", r->caller);
+    struct host_record pushed = registry_host(r->in.sync.registry, r->caller);
     const struct visit *v;
 
-    if (!field_flag(pushed, "moving"))
+    if (!pushed.is_moving)
         return 0;
-    v = exchange_add(&x, t, r->caller, json_object());
-    if (field_is(pushed, "address", v->address))
+    v = exchange_add(&x, t, r->caller, request_copy());
+    if (strcmp(pushed.address, v->address) == 0)
         return 0;
     if (exchange_run(&x, t, &r->error) < 0)
         return -1;
-    if (!field_is(registry_get(copy_of(v), "hosts", v->id), "address", v->address))
+    if (strcmp(registry_host(copy_of(v), v->id).address, v->address) != 0)
         return 0;
     return trust_fail(&r->error, TRUST_CONFLICT,
                       "%s is running at %s, so the machine at %s is a copy", v->name, v->address,
-                      field_text(pushed, "address"));
+                      pushed.address);
 }
 
 int exchange_take_push(struct trustd *t, struct request *r)
 {
-    json_t *copy = json_object_get(r->in, "registry");
+    json_t *copy = r->in.sync.registry;
     bool is_confirmed;
 
     if (refuse_copy(t, r) < 0 || cluster_confirm(t, &is_confirmed, &r->error) < 0)

@@ -7,11 +7,12 @@
 struct visit {
     const struct trustd *trustd;
     pthread_t thread;
-    const char *operation;
+
     bool is_started, is_believed;
     bool is_introduced; /* The registry did not have it as a keeper when the visit was planned. */
     char id[PKI_ID_BYTES], name[TRUST_NAME_BYTES], address[TRUST_ADDRESS_BYTES];
-    json_t *request, *response;
+    struct peer_request request;
+    struct peer_response response;
     struct trust_error error;
 };
 
@@ -21,9 +22,9 @@ struct exchange {
 };
 
 void exchange_fini(struct exchange *x);
-/* Plans a `sync` with the host that has this key. Takes `request`. Valid until the next one is added. */
+/* Plans a call to the host that has this key. Takes `request`. Valid until the next one is added. */
 struct visit *exchange_add(struct exchange *x, const struct trustd *t, const char *id,
-                           json_t *request);
+                           struct peer_request request);
 struct visit *exchange_find(const struct exchange *x, const char *id); /* NULL: none */
 MUST_CHECK int exchange_run(struct exchange *x, struct trustd *t,
                             struct trust_error *e); /* Waits. */

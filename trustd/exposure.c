@@ -11,50 +11,53 @@
 
 struct exposure {
     const json_t *registry;
-    json_t *authorities; /* an object whose keys are the exposed CAs that are still in use */
+    int64_t former_keepers; /* counted once, since every host is compared with it */
+    json_t *authorities;    /* an object whose keys are the exposed CAs that are still in use */
 };
 
 static int64_t count_excluded(const json_t *registry, const char *authority)
 {
-    return bounded_field(registry_get(registry, "authorities", authority), "excludes");
+    return bounded(registry_ca(registry, authority).excludes);
 }
 
 static bool note_authority(struct exposure *x, const char *id)
 {
-    if (!registry_is_exposed(x->registry, id))
+    if (registry_ca(x->registry, id).excludes >= x->former_keepers)
         return false;
     json_object_set_new(x->authorities, id, json_true());
     return true;
 }
 
-static void add_name(json_t *names, const json_t *host)
+static void add_name(json_t *names, struct host_record host)
 {
-    if (!list_has_text(names, field_text(host, "name")))
-        json_array_append_new(names, json_string(field_text(host, "name")));
+    if (!list_has_text(names, host.name))
+        json_array_append_new(names, json_string(host.name));
 }
 
 /* A certificate of a dropped CA opens nothing, but its holder has that CA until it is given another. */
 static json_t *list_clients(struct exposure *x)
 {
-    json_auto_t *certificates = chain_client_certificates(x->registry), *newest = json_object();
-    json_t *names = json_array(), *one;
-    size_t i;
+    CLEANUP(certificate_list_fini) struct certificate_list certificates =
+        chain_client_certificates(x->registry);
+    json_auto_t *newest = json_object();
+    json_t *names = json_array();
 
-    json_array_foreach(certificates, i, one) {
-        const json_t *client = registry_get(x->registry, "hosts", field_text(one, "key"));
-        int64_t excluded = count_excluded(x->registry, field_text(one, "anchor"));
+    for (size_t i = 0; i < certificates.count; i++) {
+        struct certificate_record one = certificates.items[i];
+        struct host_record client = registry_host(x->registry, one.key);
+        int64_t excluded = count_excluded(x->registry, one.anchor);
 
-        if (excluded > field_number(newest, field_text(client, "name")))
-            json_object_set_new(newest, field_text(client, "name"), json_integer(excluded));
+        if (excluded > field_number(newest, client.name))
+            json_object_set_new(newest, client.name, json_integer(excluded));
     }
-    json_array_foreach(certificates, i, one) {
-        const json_t *client = registry_get(x->registry, "hosts", field_text(one, "key"));
-        const char *anchor = field_text(one, "anchor");
+    for (size_t i = 0; i < certificates.count; i++) {
+        struct certificate_record one = certificates.items[i];
+        struct host_record client = registry_host(x->registry, one.key);
+        const char *anchor = one.anchor;
 
-        if (field_number(one, "expires") >= time(NULL) &&
+        if (one.expires >= time(NULL) &&
             (registry_trusts(x->registry, anchor) ||
-             count_excluded(x->registry, anchor) ==
-                 field_number(newest, field_text(client, "name"))) &&
+             count_excluded(x->registry, anchor) == field_number(newest, client.name)) &&
             note_authority(x, anchor))
             add_name(names, client);
     }
@@ -63,13 +66,12 @@ static json_t *list_clients(struct exposure *x)
 
 static int64_t departed_at(const json_t *registry, const char *id)
 {
-    const json_t *host = registry_get(registry, "hosts", id);
+    struct host_record host = registry_host(registry, id);
 
-    if (field_flag(host, "dismissed"))
-        return field_number(host, "version");
-    return MAX(field_number(host, "version"),
-               MAX(field_number(registry_get(registry, "removals", id), "version"),
-                   field_number(registry_get(registry, "lost", id), "version")));
+    if (host.is_dismissed)
+        return host.version;
+    return MAX(host.version,
+               MAX(registry_removal(registry, id).version, registry_lost(registry, id).version));
 }
 
 /* Adds those that have gone since this CA was made. A CA of 0.3.0 records only how many had gone before
@@ -88,7 +90,7 @@ static void add_former_keepers(json_t *names, const json_t *registry, const char
             if (last == NULL || departed_at(registry, id) > departed_at(registry, last))
                 last = id;
         }
-        add_name(names, registry_get(registry, "hosts", last));
+        add_name(names, registry_host(registry, last));
         json_object_del(left, last);
     }
 }
@@ -96,27 +98,30 @@ static void add_former_keepers(json_t *names, const json_t *registry, const char
 json_t *exposure_describe(const struct trustd *t)
 {
     json_auto_t *authorities = json_object(), *members = json_array();
-    struct exposure x = {t->registry, authorities};
+    struct exposure x = {t->registry, registry_count_former_keepers(t->registry), authorities};
     json_auto_t *hosts = json_array(), *unrevoked = json_array(), *clients = list_clients(&x);
     bool is_ca_trusted = false;
     const char *id;
-    json_t *record;
+    json_t *unused;
 
-    json_object_foreach(registry_table(t->registry, "authorities"), id, record)
-        is_ca_trusted |= registry_trusts(t->registry, id) && note_authority(&x, id);
-    json_object_foreach(registry_table(t->registry, "hosts"), id, record) {
-        if (!registry_is_live(record) || field_is(record, "role", "client"))
+    FOR_EACH_CA(ca, t->registry)
+        is_ca_trusted |= ca.is_trusted && note_authority(&x, ca.id);
+    FOR_EACH_HOST(host, t->registry) {
+        if (!host.is_live || host.role == TRUST_CLIENT)
             continue;
-        if (field_number(registry_get(t->registry, "seats", id), "revoke_at") != 0)
-            add_name(unrevoked, record);
-        else if (note_authority(&x,
-                                field_text(registry_get(t->registry, "reports", id), "authority")))
-            add_name(hosts, record);
+        if (registry_membership(t->registry, host.id).revoke_at != 0)
+            add_name(unrevoked, host);
+        else if (note_authority(&x, registry_last_report(t->registry, host.id).authority))
+            add_name(hosts, host);
     }
     if (json_object_size(authorities) == 0 && json_array_size(unrevoked) == 0)
         return json_null();
-    json_object_foreach(authorities, id, record)
+    json_object_foreach(authorities, id, unused)
         add_former_keepers(members, t->registry, id);
-    return json_pack("{sO sO sO sO sb}", "members", members, "unrevoked", unrevoked, "hosts", hosts,
-                     "clients", clients, "ca_trusted", is_ca_trusted);
+    return describe_incomplete_removal(
+        &(struct incomplete_removal){.members = TAKE(members),
+                                     .unrevoked = TAKE(unrevoked),
+                                     .hosts = TAKE(hosts),
+                                     .clients = TAKE(clients),
+                                     .is_ca_trusted = is_ca_trusted});
 }

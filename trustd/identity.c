@@ -4,19 +4,19 @@
 #include "lib/log/log.h"
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
+#include "trustd/own_files.h"
 #include "trustd/trustd.h"
 
 static bool has_same_identity(const struct trustd *t)
 {
     struct trust_error e;
     CLEANUP(closep) int lock = trust_dir_lock(t->dir, &e);
-    json_auto_t *host = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
+    CLEANUP(host_file_fini) struct host_file host = host_file_read(t->dir);
     CLEANUP(freep) char *key = trust_file_read(t->dir, TRUST_KEY_FILE, NULL);
 
     return lock >= 0 && key != NULL && strcmp(key, t->key) == 0 &&
-           field_is(host, "name", t->self.name) && field_is(host, "address", t->self.address) &&
-           field_is(host, "role", trust_role_name(t->self.role)) &&
-           field_flag(host, "removed") == t->self.is_removed &&
+           strcmp(host.name, t->self.name) == 0 && strcmp(host.address, t->self.address) == 0 &&
+           host.role == t->self.role && host.is_removed == t->self.is_removed &&
            trust_file_exists(t->dir, TRUST_REGISTRY_FILE) == t->self.has_authority;
 }
 

@@ -44,17 +44,21 @@ static json_t *read_registry(struct trustd *t)
 {
     struct trust_error e = {0};
     json_auto_t *registry = trust_file_read_json(t->dir, TRUST_REGISTRY_FILE, NULL);
+    CLEANUP(peer_response_fini) struct peer_response response = {0};
+    json_t *json = NULL;
+    int r;
 
     if (registry_is_usable(registry, t->self.key_id))
         return TAKE(registry);
     log_error("%s/" TRUST_REGISTRY_FILE " is unusable; asking the other members for their copy",
               t->dir);
-    if (trust_request_as(t->dir, t->key, "refresh", &registry, &e) < 0 ||
-        !registry_is_usable(json_object_get(registry, "registry"), t->self.key_id)) {
+    r = trust_request_as(t->dir, t->key, "refresh", &json, &e);
+    response = peer_response_decode(json);
+    if (r < 0 || !registry_is_usable(response.registry, t->self.key_id)) {
         log_error("no member has sent its copy%s%s", e.code != TRUST_OK ? ": " : "", e.text);
         return NULL;
     }
-    return json_deep_copy(json_object_get(registry, "registry"));
+    return json_deep_copy(response.registry);
 }
 
 /* Under the lock, so that a command that changes the identity has written all of it. */
@@ -101,17 +105,7 @@ int main(int argc, char **argv)
     json_object_seed(0);
     if (log_open("trustd", LOG_LEVEL_INFO, LOG_FORMAT_TEXT, "default") < 0)
         return EXIT_FAILURE;
-    t.strays = json_object();
-    t.refreshes = json_object();
-    t.roll_calls = json_object();
     t.started_ms = clock_monotonic_ms();
-    t.outside = json_object();
-    t.relayed = json_object();
-    t.introductions = json_object();
-    t.successors = json_object();
-    t.rivals = json_object();
-    t.notices = json_object();
-    t.survivors = json_object();
     r = read_identity(&t);
     if (r == 0)
         sd_notify(0, "READY=1");

@@ -16,31 +16,38 @@
 enum { REPETITION_MS = 10000 };
 
 static const struct operation operations[] = {
-    {"ca", ANYBODY, NEEDS_NOTHING, op_ca, NULL, 0},
-    {"join", NOT_REVOKED, NEEDS_WITNESSES, op_join_check, op_join, 0},
-    {"refresh", ENROLLED_HOST, NEEDS_ATTEMPT, op_refresh, op_refresh_in_turn, 0},
-    {"overview", ENROLLED_HOST, NEEDS_NOTHING, op_overview, NULL, 0},
-    {"members", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_members, ONLY_READS},
-    {"add", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_add, 0},
-    {"promote", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_promote, 0},
-    {"leave", ENROLLED_HOST, NEEDS_WITNESSES, NULL, op_leave, ENDS_IN_REFUSAL},
-    {"become-proxy", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_become_proxy, 0},
-    {"announce", ENROLLED_HOST, NEEDS_NOTHING, op_announce, NULL, 0},
-    {"locate", ENROLLED_HOST, NEEDS_NOTHING, NULL, op_locate, SKIPS_QUEUE},
-    {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, NULL, op_renumber, 0},
-    {"sync", KEEPER, NEEDS_NOTHING, op_sync, op_sync_push, SKIPS_QUEUE},
-    {"introduce", NOT_REVOKED, NEEDS_NOTHING, op_introduce, NULL, 0},
-    {"declare-lost", NOT_REVOKED, NEEDS_NOTHING, op_declare_lost, NULL, 0},
-    {"remove", KEEPER, NEEDS_WITNESSES, NULL, op_remove, 0},
-    {"take-over", KEEPER, NEEDS_NOTHING, NULL, op_take_over, 0},
-    {"token-create", KEEPER, NEEDS_MAJORITY, NULL, op_token_create, 0},
-    {"token-list", KEEPER, NEEDS_WITNESSES, NULL, op_token_list, ONLY_READS},
-    {"token-revoke", KEEPER, NEEDS_MAJORITY, NULL, op_token_revoke, 0},
-    {"issue", KEEPER, NEEDS_MAJORITY, NULL, op_issue, 0},
-    {"rotate", KEEPER, NEEDS_MAJORITY, NULL, op_rotate, 0},
-    {"lifetime", KEEPER, NEEDS_MAJORITY, NULL, op_lifetime, 0},
-    {"offsite", KEEPER, NEEDS_MAJORITY, NULL, op_offsite, 0},
-    {"finish-securing", KEEPER, NEEDS_MAJORITY, NULL, op_finish_securing, 0},
+    {"ca", ANYBODY, NEEDS_NOTHING, requests_decode_ca, op_ca, NULL, 0},
+    {"join", NOT_REVOKED, NEEDS_WITNESSES, requests_decode_join, op_join_check, op_join, 0},
+    {"refresh", ENROLLED_HOST, NEEDS_ATTEMPT, requests_decode_refresh, op_refresh,
+     op_refresh_in_turn, 0},
+    {"overview", ENROLLED_HOST, NEEDS_NOTHING, NULL, op_overview, NULL, 0},
+    {"members", ENROLLED_HOST, NEEDS_WITNESSES, requests_decode_members, NULL, op_members,
+     ONLY_READS},
+    {"add", ENROLLED_HOST, NEEDS_WITNESSES, requests_decode_add, NULL, op_add, 0},
+    {"promote", ENROLLED_HOST, NEEDS_WITNESSES, NULL, NULL, op_promote, 0},
+    {"leave", ENROLLED_HOST, NEEDS_WITNESSES, requests_decode_leave, NULL, op_leave,
+     ENDS_IN_REFUSAL},
+    {"become-proxy", ENROLLED_HOST, NEEDS_MAJORITY, requests_decode_become_proxy, NULL,
+     op_become_proxy, 0},
+    {"announce", ENROLLED_HOST, NEEDS_NOTHING, requests_decode_announce, op_announce, NULL, 0},
+    {"locate", ENROLLED_HOST, NEEDS_NOTHING, NULL, NULL, op_locate, SKIPS_QUEUE},
+    {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, requests_decode_renumber, NULL, op_renumber, 0},
+    {"sync", KEEPER, NEEDS_NOTHING, requests_decode_sync, op_sync, op_sync_push, SKIPS_QUEUE},
+    {"introduce", NOT_REVOKED, NEEDS_NOTHING, requests_decode_introduction, op_introduce, NULL, 0},
+    {"declare-lost", NOT_REVOKED, NEEDS_NOTHING, requests_decode_introduction, op_declare_lost,
+     NULL, 0},
+    {"remove", KEEPER, NEEDS_WITNESSES, requests_decode_remove, NULL, op_remove, 0},
+    {"take-over", KEEPER, NEEDS_NOTHING, requests_decode_take_over, NULL, op_take_over, 0},
+    {"token-create", KEEPER, NEEDS_MAJORITY, requests_decode_token_create, NULL, op_token_create,
+     0},
+    {"token-list", KEEPER, NEEDS_WITNESSES, NULL, NULL, op_token_list, ONLY_READS},
+    {"token-revoke", KEEPER, NEEDS_MAJORITY, requests_decode_token_revoke, NULL, op_token_revoke,
+     0},
+    {"issue", KEEPER, NEEDS_MAJORITY, requests_decode_issue, NULL, op_issue, 0},
+    {"rotate", KEEPER, NEEDS_MAJORITY, requests_decode_rotate, NULL, op_rotate, 0},
+    {"lifetime", KEEPER, NEEDS_MAJORITY, requests_decode_lifetime, NULL, op_lifetime, 0},
+    {"offsite", KEEPER, NEEDS_MAJORITY, requests_decode_offsite, NULL, op_offsite, 0},
+    {"finish-securing", KEEPER, NEEDS_MAJORITY, NULL, NULL, op_finish_securing, 0},
 };
 
 const struct operation *operations_find(struct bytes name)
@@ -58,7 +65,7 @@ static void log_caller(struct trustd *t, const struct request *r)
     const char *port = strrchr(r->peer, ':');
     json_auto_t *whole =
         json_pack("[s s s% O]", r->operation->name, r->caller, r->peer,
-                  port != NULL ? (size_t)(port - r->peer) : strlen(r->peer), r->in);
+                  port != NULL ? (size_t)(port - r->peer) : strlen(r->peer), r->body);
     uint64_t now_ms = loop_clock_ns() / 1000000;
     char caller[REQUEST_CALLER_BYTES], digest[PKI_ID_BYTES];
 
@@ -114,13 +121,23 @@ static int run_at_once(struct trustd *t, struct request *r)
     return r->needs_turn ? 0 : r->operation->at_once(t, r);
 }
 
+static void decode(struct request *r)
+{
+    requests_decode_options(r->body, &r->options);
+    if (r->operation->decode != NULL)
+        r->operation->decode(r->body, &r->in);
+}
+
 void operations_run(struct trustd *t, struct request *r, bool is_turn)
 {
-    int result = access_begin(t, r, is_turn);
+    int result;
 
+    if (!is_turn)
+        decode(r);
+    result = access_begin(t, r, is_turn);
     if (result == 0)
         result = is_turn ? run_in_turn(t, r) : run_at_once(t, r);
-    else if (field_flag(r->out, "dismissed") && field_flag(r->in, "took_over"))
+    else if (r->is_dismissed && r->options.took_over)
         split_take_notice(t, r);
     assert(!r->needs_turn || r->operation->in_turn != NULL);
     access_end(t, result);

@@ -16,34 +16,32 @@ enum { EXIT_MS = 8000, EXIT_POLL_MS = 250 };
 
 static void revoke_key(struct trustd *t, const char *id)
 {
-    json_t *host = registry_get(t->registry, "hosts", id);
+    struct host_record host = registry_host(t->registry, id);
 
-    if (field_flag(host, "removed"))
+    if (host.is_removed)
         return;
-    if (field_flag(host, "keeper"))
-        registry_put(t->registry, "removals", id, json_object(), time(NULL));
-    registry_mark(host, "removed");
-    log_info("revoked the key of the %s %s", field_text(host, "role"), field_text(host, "name"));
+    if (host.was_appointed)
+        registry_add_event(t->registry, TABLE_REMOVALS, id, time(NULL));
+    host_mark_removed(host);
+    log_info("revoked the key of the %s %s", host.role_name, host.name);
 }
 
-static bool is_named(const json_t *host, const char *name, bool is_client)
+static bool is_named(struct host_record host, const char *name, bool is_client)
 {
-    return field_is(host, "name", name) && field_is(host, "role", "client") == is_client;
+    return strcmp(host.name, name) == 0 && (host.role == TRUST_CLIENT) == is_client;
 }
 
 /* Unlike the end of a handover, this extends to the successors that only some member knows of, also to
  * those of the host's earlier keys. It does not extend to `spared`. */
 static void revoke_host(struct trustd *t, const char *revoked, const char *spared)
 {
-    json_t *host = registry_get(t->registry, "hosts", revoked), *key;
-    const char *id;
+    struct host_record host = registry_host(t->registry, revoked);
 
     revoke_key(t, revoked);
-    json_object_foreach(registry_table(t->registry, "hosts"), id, key) {
-        if (is_named(key, field_text(host, "name"), field_is(host, "role", "client")) &&
-            !registry_is_live(key) &&
-            !field_is(registry_get(t->registry, "hosts", spared), "predecessor", id))
-            registry_mark(key, "revoked");
+    FOR_EACH_HOST(key, t->registry) {
+        if (is_named(key, host.name, host.role == TRUST_CLIENT) && !key.is_live &&
+            strcmp(registry_host(t->registry, spared).predecessor, key.id) != 0)
+            host_mark_revoked(key);
     }
 }
 
@@ -94,8 +92,8 @@ static int check_departure(struct trustd *t, const char *id, struct request *r)
 {
     if (strcmp(id, t->self.key_id) == 0)
         return refuse_own(t, &r->error);
-    if (field_flag(r->in, "check_absent") && (absences_check_removal(t, id, &r->error) < 0 ||
-                                              roll_call_check_removal(t, id, &r->error) < 0))
+    if (r->options.checks_absent && (absences_check_removal(t, id, &r->error) < 0 ||
+                                     roll_call_check_removal(t, id, &r->error) < 0))
         return -1;
     return 0;
 }
@@ -103,68 +101,67 @@ static int check_departure(struct trustd *t, const char *id, struct request *r)
 int removal_check(struct trustd *t, const char *name, const char *spared, struct request *r)
 {
     char keeper[PKI_ID_BYTES] = "";
-    const char *id;
-    json_t *host;
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (is_named(host, name, false) && registry_is_keeper(host) && strcmp(id, spared) != 0)
-            snprintf(keeper, sizeof(keeper), "%s", id);
+    FOR_EACH_HOST(host, t->registry) {
+        if (is_named(host, name, false) && host.is_ca_host && strcmp(host.id, spared) != 0)
+            snprintf(keeper, sizeof(keeper), "%s", host.id);
     }
     return *keeper != '\0' ? check_departure(t, keeper, r) : 0;
 }
 
 static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
 {
-    json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", id));
+    CLEANUP(host_record_fini) struct host_record host =
+        host_record_copy(registry_host(t->registry, id));
     bool was_member = false;
 
     if (check_departure(t, id, r) < 0)
         return -1;
-    if (*field_text(host, "address") != '\0' && registry_is_live(host) &&
-        cluster_remove(t, field_text(host, "name"), field_text(host, "address"), &was_member, r) <
-            0)
+    if (*host.address != '\0' && host.is_live &&
+        cluster_remove(t, host.name, host.address, &was_member, r) < 0)
         return -1;
-    if (was_member && await_exit(t, field_text(host, "address"), &r->error) < 0)
+    if (was_member && await_exit(t, host.address, &r->error) < 0)
         return -1;
-    json_object_set_new(r->out, "member", json_boolean(was_member || field_flag(r->out, "member")));
+    respond_was_member(r->out, was_member);
     return 0;
 }
 
-int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
+int removal_by_name(struct trustd *t, const struct remove_request *what, const char *spared,
                     struct request *r)
 {
+    const char *name = what->name;
+    bool is_client = what->is_client;
     json_auto_t *keys = json_array();
     bool is_known = false, is_live = false, was_member = false;
-    json_t *host, *key;
-    const char *id;
+    json_t *key;
     size_t i;
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, t->registry) {
         if (!is_named(host, name, is_client))
             continue;
         is_known = true;
-        is_live |= registry_is_live(host);
-        if (!field_flag(host, "removed") && strcmp(id, spared) != 0)
-            json_array_append_new(keys, json_string(id));
+        is_live |= host.is_live;
+        if (!host.is_removed && strcmp(host.id, spared) != 0)
+            json_array_append_new(keys, json_string(host.id));
     }
     /* A member that was added by hand has no record. */
-    if (!is_client && !is_live && cluster_find(t, "name", name) != NULL &&
+    if (!is_client && !is_live && cluster_find_name(t, name) != NULL &&
         cluster_remove(t, name, "", &was_member, r) < 0)
         return -1;
     if (!is_known && !was_member)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "the cluster has no %s named %s",
                           is_client ? "client certificate" : "host", name);
-    json_object_set_new(r->out, "member", json_boolean(was_member || field_flag(r->out, "member")));
+    respond_was_member(r->out, was_member);
     json_array_foreach(keys, i, key) {
+        const char *token;
+
         r->removes_caller |= strcmp(json_string_value(key), r->caller) == 0;
         if (remove_from_raft(t, json_string_value(key), r) < 0)
             return -1;
-        host = registry_get(t->registry, "hosts", json_string_value(key));
         revoke_host(t, json_string_value(key), spared);
-        /* A host that replaces another may use the same token. */
-        if (!field_is(r->in, "id", field_text(host, "token")) &&
-            tokens_revoke(t, field_text(host, "token")))
-            json_object_set_new(r->out, "revoked_token", json_string(field_text(host, "token")));
+        token = registry_host(t->registry, json_string_value(key)).token;
+        if (strcmp(token, what->kept_token) != 0 && tokens_revoke(t, token))
+            respond_revoked_token(r->out, token);
     }
     return 0;
 }
@@ -190,23 +187,19 @@ static int conclude(struct trustd *t, struct request *r, bool was_keeper)
 {
     if (removal_conclude(t, r) < 0)
         return -1;
-    json_object_set_new(r->out, "rotating",
-                        json_boolean(was_keeper && registry_is_rotating(t->registry)));
+    respond_rotating(r->out, was_keeper && registry_is_rotating(t->registry));
     return 0;
 }
 
-static bool had_authority(const json_t *host)
+static bool had_authority(struct host_record host)
 {
-    return field_flag(host, "keeper") && !field_flag(host, "dismissed");
+    return host.was_appointed && !host.is_dismissed;
 }
 
 static bool has_unrevoked(const struct trustd *t, const char *name, bool is_client)
 {
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (is_named(host, name, is_client) && !field_flag(host, "removed"))
+    FOR_EACH_HOST(host, t->registry) {
+        if (is_named(host, name, is_client) && !host.is_removed)
             return true;
     }
     return false;
@@ -215,13 +208,10 @@ static bool has_unrevoked(const struct trustd *t, const char *name, bool is_clie
 static bool is_named_keeper(const struct trustd *t, const char *name)
 {
     bool is_live = has_unrevoked(t, name, false);
-    const char *id;
-    json_t *host;
 
     /* A repetition finds only revoked keys, and an earlier host may have had the same name. */
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (is_named(host, name, false) && had_authority(host) &&
-            (!is_live || !field_flag(host, "removed")))
+    FOR_EACH_HOST(host, t->registry) {
+        if (is_named(host, name, false) && had_authority(host) && (!is_live || !host.is_removed))
             return true;
     }
     return false;
@@ -229,32 +219,31 @@ static bool is_named_keeper(const struct trustd *t, const char *name)
 
 int op_remove(struct trustd *t, struct request *r)
 {
-    const char *name = field_text(r->in, "name");
-    bool is_client = field_flag(r->in, "client"),
-         is_keeper = !is_client && is_named_keeper(t, name);
+    const struct remove_request *in = &r->in.remove;
+    bool is_keeper = !in->is_client && is_named_keeper(t, in->name);
 
-    if (removal_by_name(t, name, is_client, "", r) < 0 || conclude(t, r, is_keeper) < 0)
+    if (removal_by_name(t, in, "", r) < 0 || conclude(t, r, is_keeper) < 0)
         return -1;
     /* Only a majority is sure to know every key with that name. */
-    if (!r->has_majority && has_unrevoked(t, name, is_client) &&
-        (removal_by_name(t, name, is_client, "", r) < 0 || conclude(t, r, is_keeper) < 0))
+    if (!r->has_majority && has_unrevoked(t, in->name, in->is_client) &&
+        (removal_by_name(t, in, "", r) < 0 || conclude(t, r, is_keeper) < 0))
         return -1;
     return 0;
 }
 
 int op_leave(struct trustd *t, struct request *r)
 {
-    bool is_keeper = had_authority(registry_get(t->registry, "hosts", r->caller));
+    bool is_keeper = had_authority(registry_host(t->registry, r->caller));
 
     /* A refused request must not leave the note below, which would delay a later revocation. */
     if (copies_refuse_shared(t, r) < 0 ||
-        (field_flag(r->in, "keep_proxy") && check_departure(t, r->caller, r) < 0))
+        (r->in.leave.keep_proxy && check_departure(t, r->caller, r) < 0))
         return -1;
     /* Without the note, another member could take a learner for removed, and revoke its token. */
-    if (((field_flag(r->in, "keep_proxy") || !is_keeper) && seats_keep_key(t, r, false) < 0) ||
+    if (((r->in.leave.keep_proxy || !is_keeper) && seats_keep_key(t, r, false) < 0) ||
         remove_from_raft(t, r->caller, r) < 0)
         return -1;
-    if (field_flag(r->in, "keep_proxy"))
+    if (r->in.leave.keep_proxy)
         return 0;
     r->removes_caller = true;
     revoke_host(t, r->caller, "");
@@ -264,10 +253,9 @@ int op_leave(struct trustd *t, struct request *r)
 /* The old key stays valid for a moment, because revoking it closes the proxy's connections. */
 int op_become_proxy(struct trustd *t, struct request *r)
 {
-    const char *public_key = field_text(r->in, "public_key");
+    const char *public_key = r->in.become_proxy.public_key;
     char id[PKI_ID_BYTES];
-    const json_t *next;
-    json_t *old;
+    struct host_record old, next;
     int64_t now;
 
     if (copies_refuse_shared(t, r) < 0)
@@ -277,48 +265,45 @@ int op_become_proxy(struct trustd *t, struct request *r)
     if (seats_keep_key(t, r, false) < 0 || remove_from_raft(t, r->caller, r) < 0)
         return -1;
     now = time(NULL);
-    old = registry_get(t->registry, "hosts", r->caller);
-    next = registry_get(t->registry, "hosts", id);
-    if (next != NULL ? !registry_is_live(next) || !field_is(next, "predecessor", r->caller)
-                     : !registry_is_live(old) || field_is(old, "role", "proxy"))
-        return trust_fail(&r->error, TRUST_DENIED, "%s cannot exchange its key",
-                          field_text(old, "name"));
-    if (next == NULL) {
-        json_t *leaving = json_deep_copy(old);
-
-        log_info("%s becomes a proxy", field_text(old, "name"));
-        registry_put(t->registry, "hosts", id,
-                     json_pack("{ss ss ss ss ss sI}", "name", field_text(old, "name"), "role",
-                               "proxy", "address", "", "public_key", public_key, "predecessor",
-                               r->caller, "created", (json_int_t)now),
-                     now);
-        json_object_set_new(leaving, "leaves", json_integer(now + TRUST_HANDOVER_S));
-        registry_put(t->registry, "hosts", r->caller, leaving, now);
+    old = registry_host(t->registry, r->caller);
+    next = registry_host(t->registry, id);
+    if (next.exists ? !next.is_live || strcmp(next.predecessor, r->caller) != 0
+                    : !old.is_live || old.role == TRUST_PROXY)
+        return trust_fail(&r->error, TRUST_DENIED, "%s cannot exchange its key", old.name);
+    if (!next.exists) {
+        log_info("%s becomes a proxy", old.name);
+        registry_add_host(t->registry,
+                          &(struct new_host){.id = id,
+                                             .name = old.name,
+                                             .role = TRUST_PROXY,
+                                             .address = "",
+                                             .public_key = public_key,
+                                             .predecessor = r->caller},
+                          now);
+        host_set_leaves(old, now + TRUST_HANDOVER_S, now);
     }
     return sync_after(t, r) < 0 ? -1 : certificates_respond(t, r, id);
 }
 
 void removal_finish_handovers(struct trustd *t)
 {
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        json_t *predecessor = registry_get(t->registry, "hosts", field_text(host, "predecessor"));
+    FOR_EACH_HOST(host, t->registry) {
+        struct host_record predecessor = registry_host(t->registry, host.predecessor);
 
         /* A concurrent change of the predecessor's record may have overwritten `leaves`. */
-        if (predecessor != NULL && bounded_field(host, "created") + TRUST_HANDOVER_S <= time(NULL))
-            revoke_key(t, field_text(host, "predecessor"));
-        if (field_number(host, "leaves") != 0 && field_number(host, "leaves") <= time(NULL))
-            revoke_key(t, id);
+        if (predecessor.exists && bounded(host.created) + TRUST_HANDOVER_S <= time(NULL))
+            revoke_key(t, host.predecessor);
+        if (host.leaves != 0 && host.leaves <= time(NULL))
+            revoke_key(t, host.id);
     }
 }
 
 /* A removed host may have offered itself as a standby before its revocation. Waits. */
 static int await_absence(struct trustd *t, const char *id, struct trust_error *e)
 {
-    json_auto_t *host = json_deep_copy(registry_get(t->registry, "hosts", id));
-    const char *name = field_text(host, "name"), *address = field_text(host, "address");
+    CLEANUP(host_record_fini) struct host_record host =
+        host_record_copy(registry_host(t->registry, id));
+    const char *name = host.name, *address = host.address;
     struct request removal = {0};
     bool was_member = false;
 
@@ -334,9 +319,9 @@ static int await_absence(struct trustd *t, const char *id, struct trust_error *e
 
 static void dismiss(struct trustd *t, const char *id, bool ends_tokens)
 {
-    json_t *host = registry_get(t->registry, "hosts", id);
+    struct host_record host = registry_host(t->registry, id);
 
-    if (registry_is_keeper(host))
+    if (host.is_ca_host)
         seats_dismiss(host);
     if (ends_tokens)
         tokens_end_for(t, id);
@@ -344,12 +329,12 @@ static void dismiss(struct trustd *t, const char *id, bool ends_tokens)
 
 /* Waits. */
 static int follow_departure(struct trustd *t, const char *id, const char *member,
-                            const json_t *view, const struct sync_result *sync,
+                            const struct member_view *view, const struct sync_result *sync,
                             struct trust_error *e)
 {
     bool is_final = seats_departure(t, id, member, view, sync) == DEPARTURE_FINAL;
     enum departure departure;
-    json_t *host;
+    struct host_record host;
 
     if (is_final && strcmp(id, t->self.key_id) == 0)
         return refuse_own(t, e);
@@ -357,7 +342,7 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
         seats_end_postponement(t, id);
     if (is_final && await_absence(t, id, e) < 0)
         return -1;
-    host = registry_get(t->registry, "hosts", id);
+    host = registry_host(t->registry, id);
     departure = seats_departure(t, id, member, view, sync);
     switch (departure) {
     case DEPARTURE_NONE:
@@ -376,13 +361,13 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
         seats_vacate(t, id, departure == DEPARTURE_REJOINS);
         break;
     case DEPARTURE_LEAVES:
-        dismiss(t, id, field_flag(host, "keeper"));
+        dismiss(t, id, host.was_appointed);
         seats_postpone(t, id);
         break;
     case DEPARTURE_UNKNOWN:
         log_warn("cannot tell whether %s is leaving with its proxy, so its key is revoked only in "
                  "two minutes",
-                 field_text(host, "name"));
+                 host.name);
         dismiss(t, id, true);
         seats_postpone(t, id);
     }
@@ -395,7 +380,8 @@ int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const 
                         struct trust_error *e)
 {
     json_auto_t *lost = seats_find_lost(t);
-    json_auto_t *view = NULL, *still_lost = NULL;
+    json_auto_t *still_lost = NULL;
+    CLEANUP(member_view_fini) struct member_view view = {0};
     struct trust_error why;
     bool is_confirmed;
     const char *id;
@@ -414,7 +400,7 @@ int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const 
         return trust_fail(e, TRUST_BUSY, "cannot ask why a member has gone: %s", why.text);
     json_object_foreach(lost, id, member) {
         if (json_equal(member, json_object_get(still_lost, id)) &&
-            follow_departure(t, id, json_string_value(member), view, sync, &why) < 0 &&
+            follow_departure(t, id, json_string_value(member), &view, sync, &why) < 0 &&
             strcmp(id, caller) == 0)
             return trust_fail(e, TRUST_BUSY, "the caller's member was removed, and %s", why.text);
     }
@@ -448,13 +434,12 @@ int op_take_over(struct trustd *t, struct request *r)
         exchange_with_keepers(t, &(struct sync_args){.takes_over = true}, &result, &r->error) < 0 ||
         cluster_read(t, &r->error) < 0)
         return -1;
-    if (json_array_size(json_object_get(t->cluster, "members")) != 1 ||
-        cluster_member_of(t, registry_get(t->registry, "hosts", t->self.key_id)) == NULL)
+    if (t->cluster.count != 1 ||
+        cluster_member_of(t, registry_host(t->registry, t->self.key_id)) == NULL)
         return trust_fail(&r->error, TRUST_CONFLICT, "%s is not the only member", t->self.name);
-    removed = registry_declare_lost(t->registry, t->self.key_id, json_object_get(r->in, "expel"),
-                                    time(NULL));
+    removed = registry_declare_lost(t->registry, t->self.key_id, r->in.take_over.expel, time(NULL));
     for (size_t i = 0; i < json_array_size(removed); i++)
         log_info("revoked the key of the member %s", json_string_value(json_array_get(removed, i)));
-    json_object_set(r->out, "removed", removed);
+    respond_take_over(r->out, TAKE(removed));
     return conclude(t, r, true);
 }

@@ -25,32 +25,25 @@ static int64_t now_ms(void)
     return (int64_t)clock_monotonic_ms();
 }
 
-static bool is_called(const json_t *host)
+static bool is_called(struct host_record host)
 {
-    const char *role = registry_present_role(host);
-
-    return registry_is_live(host) && !registry_is_proxy_key(host) &&
-           (strcmp(role, "proxy") == 0 || strcmp(role, "standby") == 0);
+    return host.is_live && !host.is_proxy_key &&
+           (host.present_role == TRUST_PROXY || host.present_role == TRUST_STANDBY);
 }
 
 int roll_call_note_refresh(struct trustd *t, struct request *r)
 {
-    if (now_ms() < t->declines_until_ms && is_called(registry_get(t->registry, "hosts", r->caller)))
+    if (now_ms() < t->declines_until_ms && is_called(registry_host(t->registry, r->caller)))
         return trust_fail(&r->error, TRUST_BUSY, "%s is about to be removed", t->self.name);
-    json_object_set_new(t->refreshes, r->caller, json_integer(now_ms()));
+    peers_edit(&t->peers, r->caller)->refreshed_ms = now_ms();
     return 0;
 }
 
 void roll_call_respond(struct trustd *t, struct request *r)
 {
-    json_t *quiet = json_object(), *at_ms;
-    const char *id;
-
-    if (field_is(r->in, "roll_call", t->self.key_id))
+    if (strcmp(r->in.sync.roll_call, t->self.key_id) == 0)
         t->declines_until_ms = now_ms() + DECLINE_MS;
-    json_object_foreach(t->refreshes, id, at_ms)
-        json_object_set_new(quiet, id, json_integer(now_ms() - json_integer_value(at_ms)));
-    json_object_set_new(r->out, "quiet_ms", quiet);
+    respond_roll_call(r->out, &t->peers, now_ms());
 }
 
 /* Notes in `heard` when each host last asked a voter that stays. That is not kept, because another roll
@@ -66,17 +59,20 @@ static int collect(struct trustd *t, const char *departing, json_t *heard, bool 
     json_t *value;
 
     registry_digest(t->registry, digest);
-    json_object_foreach(registry_table(t->registry, "hosts"), id, value) {
-        if (cluster_counts(t, id) && strcmp(id, t->self.key_id) != 0 &&
-            !unreached_includes(t, field_text(value, "name")))
-            exchange_add(&x, t, id, json_pack("{ss ss}", "digest", digest, "roll_call", departing));
+    FOR_EACH_HOST(host, t->registry) {
+        if (cluster_counts(t, host.id) && strcmp(host.id, t->self.key_id) != 0 &&
+            !unreached_includes(t, host.name))
+            exchange_add(&x, t, host.id,
+                         peer_request_sync(
+                             &(struct sync_request){.digest = digest, .roll_call = departing}));
     }
     if (exchange_run(&x, t, e) < 0)
         return -1;
-    json_object_update(heard, t->refreshes);
+    FOR_EACH_PEER(peer, &t->peers)
+        json_object_set_new(heard, peer->id, json_integer(peer->refreshed_ms));
     *ret_is_whole = true;
     for (size_t i = 0; i < x.count; i++) {
-        json_t *quiet = json_object_get(x.visits[i].response, "quiet_ms");
+        json_t *quiet = x.visits[i].response.quiet_ms;
 
         if (!exchange_was_heard(t, &x.visits[i]))
             continue;
@@ -86,7 +82,7 @@ static int collect(struct trustd *t, const char *departing, json_t *heard, bool 
         json_object_foreach(quiet, id, value) {
             int64_t at_ms = asked_ms - MAX(json_integer_value(value), (json_int_t)0);
 
-            if (registry_get(t->registry, "hosts", id) != NULL && at_ms > field_number(heard, id))
+            if (registry_host(t->registry, id).exists && at_ms > field_number(heard, id))
                 json_object_set_new(heard, id, json_integer(at_ms));
         }
     }
@@ -95,7 +91,7 @@ static int collect(struct trustd *t, const char *departing, json_t *heard, bool 
 
 bool roll_call_is_silent(const struct trustd *t, const char *id)
 {
-    int64_t heard_ms = MAX(field_number(t->refreshes, id), (int64_t)t->started_ms);
+    int64_t heard_ms = MAX(peers_get(&t->peers, id)->refreshed_ms, (int64_t)t->started_ms);
 
     return registry_is_silent(t->registry, id, now_ms() - heard_ms, cluster_count_voters(t),
                               time(NULL));
@@ -106,15 +102,13 @@ static size_t list_missing(const struct trustd *t, const json_t *heard, int64_t 
                            bool is_whole, struct buf *ret)
 {
     size_t count = 0;
-    const char *id;
-    json_t *host;
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (!is_called(host) || field_number(heard, id) >= MAX(since_ms, (int64_t)1) ||
-            (!is_whole && !roll_call_is_silent(t, id)))
+    FOR_EACH_HOST(host, t->registry) {
+        if (!is_called(host) || field_number(heard, host.id) >= MAX(since_ms, (int64_t)1) ||
+            (!is_whole && !roll_call_is_silent(t, host.id)))
             continue;
         if (count++ < NAMES_SHOWN)
-            buf_appendf(ret, "%s%s", ret->len > 0 ? ", " : "", field_text(host, "name"));
+            buf_appendf(ret, "%s%s", ret->len > 0 ? ", " : "", host.name);
     }
     if (count > NAMES_SHOWN)
         buf_appendf(ret, " and %zu more", count - NAMES_SHOWN);
@@ -123,62 +117,58 @@ static size_t list_missing(const struct trustd *t, const json_t *heard, int64_t 
 
 static bool has_called_hosts(const struct trustd *t)
 {
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, t->registry) {
         if (is_called(host))
             return true;
     }
     return false;
 }
 
-/* Returns a new reference. A member that responds serves hosts again during a long pause between two
+/* A member that responds serves hosts again during a long pause between two
  * requests, so they need new time to ask another. */
-static json_t *continue_call(struct trustd *t, const char *id, const json_t *host)
+static struct roll_call continue_call(struct trustd *t, struct host_record host)
 {
-    json_t *call = json_object_get(t->roll_calls, id);
-    int64_t now = now_ms(), pause_ms = now - field_number(call, "repeated");
+    struct roll_call *call = &peers_edit(&t->peers, host.id)->roll_call;
+    int64_t now = now_ms(), pause_ms = now - call->repeated_ms;
 
-    if (call == NULL || pause_ms > ABANDONED_MS) {
-        call = json_pack("{sI sI}", "began", (json_int_t)now, "waits_since", (json_int_t)now);
-        json_object_set_new(t->roll_calls, id, call);
-    } else if (pause_ms > DECLINE_MS && !unreached_includes(t, field_text(host, "name"))) {
-        json_object_set_new(call, "waits_since", json_integer(now));
-    }
-    json_object_set_new(call, "repeated", json_integer(now));
-    return json_incref(call);
+    if (call->began_ms == 0 || pause_ms > ABANDONED_MS)
+        call->began_ms = call->waits_since_ms = now;
+    else if (pause_ms > DECLINE_MS && !unreached_includes(t, host.name))
+        call->waits_since_ms = now;
+    call->repeated_ms = now;
+    return *call;
 }
 
 int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e)
 {
-    const json_t *host = registry_get(t->registry, "hosts", id);
+    struct host_record host = registry_host(t->registry, id);
     int64_t period_ms = MAX(registry_refresh_ms(t->registry), (int64_t)WAIT_MS);
     CLEANUP(buf_fini) struct buf missing = BUF_INIT;
-    json_auto_t *call = NULL, *heard = json_object();
+    json_auto_t *heard = json_object();
+    struct roll_call call;
     int64_t since_ms, overdue_ms;
     const char *name;
     bool is_whole;
 
     /* A member that is out already has all the power that a refusal could keep from it. */
-    if (!registry_is_keeper(host) || cluster_member_of(t, host) == NULL || !has_called_hosts(t))
+    if (!host.is_ca_host || cluster_member_of(t, host) == NULL || !has_called_hosts(t))
         return 0;
-    call = continue_call(t, id, host);
+    call = continue_call(t, host);
     if (collect(t, id, heard, &is_whole, e) < 0)
         return -1;
     /* Raft may go on refusing the removal, so an answer counts for a limited time. */
     overdue_ms = now_ms() - period_ms - LATENESS_MS;
-    since_ms = MAX(field_number(call, "began") - (period_ms - WAIT_MS), overdue_ms);
+    since_ms = MAX(call.began_ms - (period_ms - WAIT_MS), overdue_ms);
     if (list_missing(t, heard, since_ms, is_whole, &missing) == 0)
         return 0;
-    name = field_text(registry_get(t->registry, "hosts", id), "name");
-    if (field_number(call, "waits_since") > overdue_ms)
+    name = registry_host(t->registry, id).name;
+    if (call.waits_since_ms > overdue_ms)
         return trust_fail(
             e, TRUST_BUSY,
             "%s is removed only once these hosts have been in contact, unless you add "
             "--ignore-absent: %.*s",
             name, (int)missing.len, (const char *)missing.data);
-    json_object_del(t->roll_calls, id);
+    peers_edit(&t->peers, id)->roll_call = (struct roll_call){0};
     return trust_fail(e, TRUST_CONFLICT,
                       "%s was not removed, because these hosts are absent and would go on trusting "
                       "it: %.*s. Bring them back, or remove those that will never run again. To go "

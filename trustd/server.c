@@ -87,10 +87,8 @@ static void finish(struct call *c)
     struct request *r = &c->request;
     CLEANUP(freep) char *text = NULL;
 
-    if (r->error.code != TRUST_OK) {
-        json_object_set_new(r->out, "code", json_string(trust_code_name(r->error.code)));
-        json_object_set_new(r->out, "message", json_string(r->error.text));
-    }
+    if (r->error.code != TRUST_OK)
+        respond_error(r->out, &r->error);
     if (r->error.code == TRUST_DENIED || r->error.code == TRUST_REMOVED)
         log_refusal(c);
     if (c->http != NULL) {
@@ -98,7 +96,7 @@ static void finish(struct call *c)
         http_req_set_user(c->http, NULL);
         http_respond_text(c->http, status_of(r->error.code), "application/json", bytes_str(text));
     }
-    json_decref(r->in);
+    json_decref(r->body);
     json_decref(r->out);
     free(r->public_key);
     free(r->peer);
@@ -183,7 +181,7 @@ static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *
         (public_key = identify(req, id)) == NULL)
         return HTTP_BODY_BUFFER;
     trustd_lock(t);
-    if (registry_is_keeper(registry_get(t->registry, "hosts", id)))
+    if (registry_host(t->registry, id).is_ca_host)
         *body_bytes_max = REGISTRY_BYTES_MAX;
     trustd_unlock(t);
     return HTTP_BODY_BUFFER;
@@ -200,11 +198,11 @@ static void on_request(void *user, struct http_req *req)
     r->operation = find_operation(req);
     r->peer = xstrdup(http_req_peer(req));
     r->public_key = identify(req, r->caller);
-    r->in = json_loadb((const char *)body.data, body.len, JSON_REJECT_DUPLICATES, NULL);
+    r->body = json_loadb((const char *)body.data, body.len, JSON_REJECT_DUPLICATES, NULL);
     r->out = json_object();
     if (r->operation == NULL)
         trust_fail(&r->error, TRUST_NOT_FOUND, "this release has no such operation");
-    else if (r->public_key == NULL || !json_is_object(r->in))
+    else if (r->public_key == NULL || !json_is_object(r->body))
         trust_fail(&r->error, TRUST_INVALID, "a request needs a key and a JSON object");
     else
         operations_run(c->server->trustd, r, false);

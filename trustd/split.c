@@ -18,42 +18,42 @@
 #include "lib/trust/way_back.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
+#include "trustd/own_files.h"
 #include "trustd/exchange_internal.h"
 #include "trustd/split_decision.h"
 
 enum { ASK_MS = 2000 };
 enum { WATCH_MS = SPLIT_NOTICE_MS / 3, WATCH_SPLIT_MS = 1000 };
 
-static const json_t *host_of(const struct trustd *t, const char *id)
+static struct host_record host_of(const struct trustd *t, const char *id)
 {
-    return registry_get(t->registry, "hosts", id);
+    return registry_host(t->registry, id);
 }
 
 /* ---- the side that was declared lost ---- */
 
 static bool has_notice(const struct trustd *t, const char *id)
 {
-    return json_object_get(t->notices, id) != NULL &&
-           (json_int_t)clock_monotonic_ms() < field_number(t->notices, id) + SPLIT_NOTICE_MS;
+    uint64_t notice_ms = peers_get(&t->peers, id)->notice_ms;
+
+    return notice_ms != 0 && clock_monotonic_ms() < notice_ms + SPLIT_NOTICE_MS;
 }
 
 static bool has_sent_notice(const struct trustd *t, const struct visit *v)
 {
-    return v->response == NULL && has_notice(t, v->id);
+    return v->response.json == NULL && has_notice(t, v->id);
 }
 
 /* Earlier releases do not say so, but nothing else revokes half of the voters at once. */
 static bool has_taken_over(const struct trustd *t, const struct visit *v)
 {
-    const json_t *revoked = json_object_get(v->response, "revoked");
+    const json_t *revoked = v->response.revoked;
     size_t count = 0;
-    const char *id;
-    json_t *host;
 
     if (v->error.code != TRUST_REMOVED)
         return has_sent_notice(t, v);
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        count += cluster_counts(t, id) && list_has_text(revoked, id);
+    FOR_EACH_HOST(host, t->registry) {
+        count += cluster_counts(t, host.id) && list_has_text(revoked, host.id);
     }
     return 2 * count >= cluster_count_voters(t);
 }
@@ -62,14 +62,13 @@ static bool has_taken_over(const struct trustd *t, const struct visit *v)
 static bool has_new_dismissal(const struct trustd *t, const struct visit *v)
 {
     return v->error.code == TRUST_DENIED &&
-           field_number(v->response, "dismissals") >
-               field_number(host_of(t, t->self.key_id), "dismissals");
+           v->response.dismissals > host_of(t, t->self.key_id).dismissals;
 }
 
 /* Just after a promotion, another keeper may still have this host as dismissed. */
 static bool refuses(const struct trustd *t, const struct visit *v)
 {
-    if (v->error.code == TRUST_DENIED && field_flag(v->response, "dismissed"))
+    if (v->error.code == TRUST_DENIED && v->response.is_dismissed)
         return has_new_dismissal(t, v) || !t->has_member ||
                cluster_member_of(t, host_of(t, t->self.key_id)) == NULL;
     return v->error.code == TRUST_REMOVED || has_sent_notice(t, v);
@@ -78,8 +77,7 @@ static bool refuses(const struct trustd *t, const struct visit *v)
 /* The informant may have revoked hosts that are healthy, so only this host's keys are taken. */
 static void give_way(struct trustd *t, const struct visit *v)
 {
-    json_auto_t *own = json_pack("{so ss}", "revoked",
-                                 registry_keys_of(t->registry, t->self.key_id), "informant", v->id);
+    json_auto_t *own = host_file_removal(registry_keys_of(t->registry, t->self.key_id), v->id);
     struct trust_error e;
 
     if (v->error.code == TRUST_DENIED) {
@@ -96,19 +94,18 @@ static void give_way(struct trustd *t, const struct visit *v)
 
 static bool is_rival(const struct trustd *t, const char *id)
 {
-    return json_object_get(t->rivals, id) != NULL ||
-           registry_get(t->registry, "splits", id) != NULL;
+    return peers_get(&t->peers, id)->has_taken_over || registry_split(t->registry, id).exists;
 }
 
 static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)
 {
     if (!is_rival(t, v->id))
         log_error(SPLIT_RIVAL_FORMAT, v->name, v->address);
-    json_object_set(t->rivals, v->id, json_true());
+    peers_edit(&t->peers, v->id)->has_taken_over = true;
     if (has_quorum)
         trust_note_split(t->dir);
-    if (has_quorum && registry_get(t->registry, "splits", v->id) == NULL)
-        registry_put(t->registry, "splits", v->id, json_object(), time(NULL));
+    if (has_quorum && !registry_split(t->registry, v->id).exists)
+        registry_add_event(t->registry, TABLE_SPLITS, v->id, time(NULL));
 }
 
 /* Whether a keeper that accepts this host has seen Raft contradict `id`. */
@@ -116,9 +113,9 @@ static bool is_contradicted(const struct exchange *x, const struct trustd *t, co
 {
     for (size_t i = 0; i < x->count; i++)
         if (exchange_was_heard(t, &x->visits[i]) &&
-            registry_get(json_object_get(x->visits[i].response, "registry"), "splits", id) != NULL)
+            registry_split(x->visits[i].response.registry, id).exists)
             return true;
-    return registry_get(t->registry, "splits", id) != NULL;
+    return registry_split(t->registry, id).exists;
 }
 
 /* Starts or stops the timer, and returns its time. */
@@ -184,7 +181,7 @@ void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_
         const struct visit *v = &x->visits[i];
 
         if (v->error.code == TRUST_OK)
-            json_object_del(t->rivals, v->id);
+            peers_edit(&t->peers, v->id)->has_taken_over = false;
         /* An only member may be in the middle of a rescue of its own. */
         if (has_taken_over(t, v) && !exchange_is_disowned(x, t, v))
             note_rival(t, v, has_quorum && facts.voters > 1);
@@ -194,10 +191,9 @@ void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_
 void split_take_notice(struct trustd *t, struct request *r)
 {
     trustd_assert_locked();
-    json_object_set_new(t->notices, r->caller, json_integer((json_int_t)clock_monotonic_ms()));
+    peers_edit(&t->peers, r->caller)->notice_ms = clock_monotonic_ms();
     /* A member that has never had a quorum beside the caller's is only waiting to give way. */
-    json_object_set_new(r->out, "split",
-                        json_boolean(registry_get(t->registry, "splits", r->caller) != NULL));
+    respond_split(r->out, registry_split(t->registry, r->caller).exists);
 }
 
 static void take_way_back(const struct trustd *t)
@@ -213,35 +209,38 @@ static void take_way_back(const struct trustd *t)
             "most members accept this host, and had removed a member that it trusted; returning to them");
 }
 
+/* Whether the CA host accepts this one, and has removed the informant. */
+static bool refutes(const struct trustd *t, struct host_record host, const char *informant)
+{
+    const struct trust_peer peer = {
+        .address = host.address, .port = t->self.trust_port, .own_key = t->key, .key_id = host.id};
+    struct trust_error ignored;
+    json_t *json = NULL;
+    int r = trust_call(&peer, "sync", NULL, ASK_MS, &json, &ignored);
+    CLEANUP(peer_response_fini) struct peer_response response = peer_response_decode(json);
+
+    return r == 0 && registry_host(response.registry, informant).is_removed;
+}
+
 void split_reconsider(const struct trustd *t)
 {
-    json_auto_t *own = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
+    CLEANUP(host_file_fini) struct host_file own = host_file_read(t->dir);
     json_auto_t *registry = trust_file_read_json(t->dir, TRUST_ASIDE_REGISTRY_FILE, NULL);
-    const char *informant = field_text(own, "informant"), *id;
-    json_t *host;
+    const char *informant = own.informant;
 
     if (*informant == '\0') {
         take_way_back(t);
         return;
     }
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        const struct trust_peer peer = {.address = field_text(host, "address"),
-                                        .port = t->self.trust_port,
-                                        .own_key = t->key,
-                                        .key_id = id};
-        json_auto_t *response = NULL;
+    FOR_EACH_HOST(host, registry) {
         struct trust_error e;
 
-        if (!registry_is_keeper(host) || strcmp(id, informant) == 0 ||
-            strcmp(id, t->self.key_id) == 0 ||
-            trust_call(&peer, "sync", NULL, ASK_MS, &response, &e) < 0 ||
-            !field_flag(registry_get(json_object_get(response, "registry"), "hosts", informant),
-                        "removed"))
+        if (!host.is_ca_host || strcmp(host.id, informant) == 0 ||
+            strcmp(host.id, t->self.key_id) == 0 || !refutes(t, host, informant))
             continue;
         log_warn("%s says that this host is a member, and that %s, which said otherwise, was "
                  "removed; taking the CA key back",
-                 field_text(host, "name"),
-                 field_text(registry_get(registry, "hosts", informant), "name"));
+                 host.name, registry_host(registry, informant).name);
         if (trust_take_back(t->dir, t->key, &e) < 0)
             log_error("%s", e.text);
         return;
@@ -252,19 +251,16 @@ void split_reconsider(const struct trustd *t)
 
 const char *split_host_at(const struct trustd *t, const char *address)
 {
-    const char *id;
-    json_t *host;
-
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_live(host) && field_is(host, "address", address))
-            return id;
+    FOR_EACH_HOST(host, t->registry) {
+        if (host.is_live && strcmp(host.address, address) == 0)
+            return host.id;
     }
     return NULL;
 }
 
 static bool is_denied(const struct visit *v)
 {
-    return v->error.code == TRUST_DENIED && !field_flag(v->response, "dismissed");
+    return v->error.code == TRUST_DENIED && !v->response.is_dismissed;
 }
 
 /* For the members that do not know this host (successors.c). A visit takes the second response if that
@@ -275,17 +271,18 @@ static int declare_lost(struct exchange *x, struct trustd *t, struct trust_error
 
     for (size_t i = 0; i < x->count; i++)
         if (is_denied(&x->visits[i]))
-            exchange_add(&calls, t, x->visits[i].id, introductions_make(t))->operation =
-                "declare-lost";
+            exchange_add(&calls, t, x->visits[i].id,
+                         introductions_make(t, peer_request_declare_lost));
     if (calls.count > 0 && exchange_run(&calls, t, e) < 0)
         return -1;
     for (size_t i = 0; i < calls.count; i++) {
         struct visit *call = &calls.visits[i], *v = exchange_find(x, call->id);
 
-        if (json_object_get(call->response, "split") == NULL)
+        if (!call->response.tells_split)
             continue;
-        json_decref(v->response);
-        v->response = TAKE(call->response);
+        peer_response_fini(&v->response);
+        v->response = call->response;
+        call->response = (struct peer_response){0};
         v->error = call->error;
     }
     return 0;
@@ -294,18 +291,16 @@ static int declare_lost(struct exchange *x, struct trustd *t, struct trust_error
 /* Of the members that were declared lost together with `id`. */
 static bool majority_responds(const struct exchange *x, const struct trustd *t, const char *id)
 {
-    int64_t lost_at = field_number(registry_get(t->registry, "lost", id), "version");
+    int64_t lost_at = registry_lost(t->registry, id).version;
     size_t members = 0, responses = 0;
-    const char *other;
-    json_t *record;
 
-    json_object_foreach(registry_table(t->registry, "lost"), other, record) {
-        const struct visit *v = exchange_find(x, other);
+    FOR_EACH_LOST(record, t->registry) {
+        const struct visit *v = exchange_find(x, record.id);
 
-        if (field_number(record, "version") != lost_at)
+        if (record.version != lost_at)
             continue;
         members++;
-        responses += v != NULL && v->response != NULL;
+        responses += v != NULL && v->response.json != NULL;
     }
     return 2 * responses > members;
 }
@@ -313,10 +308,28 @@ static bool majority_responds(const struct exchange *x, const struct trustd *t, 
 /* A member of 0.3.0 tells an unknown host nothing of its quorum. */
 static bool survives(const struct exchange *x, const struct trustd *t, const struct visit *v)
 {
-    if (is_denied(v) && json_object_get(v->response, "split") == NULL)
+    if (is_denied(v) && !v->response.tells_split)
         return majority_responds(x, t, v->id);
-    return v->error.code == TRUST_REMOVED || field_flag(v->response, "split") ||
-           field_flag(v->response, "dismissed");
+    return v->error.code == TRUST_REMOVED || v->response.is_split || v->response.is_dismissed;
+}
+
+static void note_survivors(const struct exchange *x, struct trustd *t)
+{
+    FOR_EACH_PEER(peer, &t->peers)
+        peer->survives &= exchange_find(x, peer->id) != NULL;
+    t->is_watching = false;
+    for (size_t i = 0; i < x->count; i++) {
+        const struct visit *v = &x->visits[i];
+        struct peer_observation *peer = peers_edit(&t->peers, v->id);
+        bool was_known = peer->survives;
+
+        t->is_watching |= v->response.json != NULL;
+        peer->survives = survives(x, t, v);
+        if (peer->survives && !was_known)
+            log_error("the cluster is split: %s at %s was declared lost, but continues in the "
+                      "former cluster",
+                      v->name, v->address);
+    }
 }
 
 /* The request has no registry, and nothing of the response is merged. A member that has given way no
@@ -324,57 +337,33 @@ static bool survives(const struct exchange *x, const struct trustd *t, const str
 int split_watch(struct trustd *t, struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
-    json_auto_t *survivors = json_object();
-    json_t *record;
-    const char *id;
 
     if (t->watched_ms != 0 &&
         clock_monotonic_ms() < t->watched_ms + (t->is_watching ? WATCH_SPLIT_MS : WATCH_MS))
         return 0;
-    json_object_foreach(registry_table(t->registry, "lost"), id, record) {
-        if (split_host_at(t, field_text(host_of(t, id), "address")) == NULL)
-            exchange_add(&x, t, id, json_pack("{sb}", "took_over", true));
+    FOR_EACH_LOST(record, t->registry) {
+        if (split_host_at(t, host_of(t, record.id).address) == NULL)
+            exchange_add(&x, t, record.id, peer_request_took_over());
     }
     if (x.count > 0 && (exchange_run(&x, t, e) < 0 || declare_lost(&x, t, e) < 0))
         return -1;
     t->watched_ms = x.count > 0 ? clock_monotonic_ms() : 0;
-    t->is_watching = false;
-    for (size_t i = 0; i < x.count; i++) {
-        const struct visit *v = &x.visits[i];
-
-        t->is_watching |= v->response != NULL;
-        if (!survives(&x, t, v))
-            continue;
-        if (json_object_get(t->survivors, v->id) == NULL)
-            log_error("the cluster is split: %s at %s was declared lost, but continues in the "
-                      "former cluster",
-                      v->name, v->address);
-        json_object_set(survivors, v->id, json_true());
-    }
-    json_object_clear(t->survivors);
-    json_object_update(t->survivors, survivors);
+    note_survivors(&x, t);
     return 0;
-}
-
-json_t *split_describe_host(const json_t *host, bool took_over)
-{
-    return json_pack("{ss ss sb}", "name", field_text(host, "name"), "address",
-                     field_text(host, "address"), "took_over", took_over);
 }
 
 json_t *split_describe(const struct trustd *t)
 {
-    json_t *list = json_array(), *host;
-    const char *id;
+    json_t *list = json_array();
 
     trustd_assert_locked();
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, t->registry) {
         /* Nobody syncs with a member that a standby has replaced, so only its notices tell. */
-        bool took_over = registry_is_live(host) &&
-                         (is_rival(t, id) || (field_flag(host, "dismissed") && has_notice(t, id)));
+        bool took_over =
+            host.is_live && (is_rival(t, host.id) || (host.is_dismissed && has_notice(t, host.id)));
 
-        if (took_over || json_object_get(t->survivors, id) != NULL)
-            json_array_append_new(list, split_describe_host(host, took_over));
+        if (took_over || peers_get(&t->peers, host.id)->survives)
+            json_array_append_new(list, describe_split_host(host.name, host.address, took_over));
     }
     return list;
 }

@@ -9,6 +9,7 @@
 #include "lib/loop/loop.h"
 #include "lib/trust/files.h"
 #include "lib/util/xmalloc.h"
+#include "trustd/own_files.h"
 #include "trustd/trustd.h"
 
 enum { FRESH_MS = 15000 };
@@ -41,7 +42,7 @@ static json_t *registry_for_own_files(const struct trustd *t)
     if (t->borrowed == NULL)
         return json_incref(t->registry);
     copy = json_deep_copy(t->registry);
-    json_object_del(copy, "links");
+    json_object_del(copy, TABLE_LINKS);
     json_object_update_new(copy, json_deep_copy(t->borrowed));
     return registry_is_usable(copy, t->self.key_id) ? TAKE(copy) : json_incref(t->registry);
 }
@@ -68,7 +69,7 @@ int sync_renew_own(struct trustd *t, struct trust_error *e)
     bundle = registry_bundle(registry, t->self.key_id,
                              old != NULL && registry_knows_issuer(registry, old) ? old : "", false,
                              members, time(NULL), e);
-    json_object_set_new(bundle, "replaces_revoked", json_boolean(t->replaces_revoked));
+    own_bundle_set_replaces_revoked(bundle, t->replaces_revoked);
     /* The periodic work gives the key to a majority, and only then is it certified. */
     registry_add_proxy_key(t->registry, t->self.key_id, proxy_key, time(NULL));
     if (bundle == NULL ||
@@ -77,7 +78,7 @@ int sync_renew_own(struct trustd *t, struct trust_error *e)
         trust_bundle_install(t->dir, t->key, bundle, e) < 0)
         return -1;
     t->replaces_revoked = false;
-    chain = registry_chain(registry, field_text(bundle, "certificate"), true);
+    chain = registry_chain(registry, own_bundle_certificate(bundle), true);
     return trust_file_write(t->dir, TRUST_SERVER_FILE, chain, e);
 }
 
@@ -94,11 +95,11 @@ bool sync_is_fresh(const struct trustd *t)
     return t->majority_at_ms != 0 && loop_clock_ns() / 1000000 < t->majority_at_ms + FRESH_MS;
 }
 
-static bool brings_news(const struct trustd *t, const json_t *message)
+static bool brings_news(const struct trustd *t, json_t *pushed)
 {
     json_auto_t *merged = json_deep_copy(t->registry);
 
-    registry_merge(merged, json_object_get(message, "registry"));
+    registry_merge(merged, pushed);
     registry_prune(merged, time(NULL));
     return !json_equal(merged, t->registry);
 }
@@ -107,27 +108,23 @@ static int respond(struct trustd *t, struct request *r)
 {
     char digest[PKI_ID_BYTES];
 
-    if (json_object_get(r->in, "registry") != NULL && sync_save(t, &r->error) < 0)
+    if (r->in.sync.registry != NULL && sync_save(t, &r->error) < 0)
         return -1;
-    json_object_set_new(r->out, "now", json_integer(time(NULL)));
-    json_object_set(r->out, "links", json_true());
-    json_object_set(r->out, "seats", json_true());
     registry_digest(t->registry, digest);
-    if (!field_is(r->in, "digest", digest))
-        json_object_set_new(r->out, "registry", json_deep_copy(t->registry));
+    respond_sync(r->out, time(NULL), strcmp(r->in.sync.digest, digest) != 0 ? t->registry : NULL);
     return 0;
 }
 
 /* A pull waits for nothing, because members that start together need it to find a majority. */
 int op_sync(struct trustd *t, struct request *r)
 {
-    if (field_flag(r->in, "took_over")) {
+    if (r->options.took_over) {
         split_take_notice(t, r);
         return 0;
     }
-    if (!field_is(r->in, "roll_call", ""))
+    if (*r->in.sync.roll_call != '\0')
         roll_call_respond(t, r);
-    r->needs_turn = json_object_get(r->in, "registry") != NULL && brings_news(t, r->in);
+    r->needs_turn = r->in.sync.registry != NULL && brings_news(t, r->in.sync.registry);
     return r->needs_turn ? 0 : respond(t, r);
 }
 
@@ -199,6 +196,6 @@ int sync_after(struct trustd *t, struct request *r)
             "%s has recorded the change, but it is not in force until a majority of the members has it; port %u of %s does not respond",
             t->self.name, t->self.trust_port,
             *result.unreached != '\0' ? result.unreached : "a new member");
-    json_object_set_new(r->out, "unreached", unreached_list(result.unreached));
+    respond_unreached(r->out, unreached_list(result.unreached));
     return t->is_unsaved ? sync_save(t, &r->error) : 0;
 }

@@ -12,26 +12,23 @@
 
 enum { BACK_OFF_MS_MAX = 400 };
 
-static bool holds(const struct trustd *t, const json_t *claim)
+static bool holds(const struct trustd *t, struct claim_record claim)
 {
     /* A removed member admits nobody any more. */
-    return !field_flag(claim, "revoked") &&
-           (field_flag(claim, "settled") ||
-            !field_flag(registry_get(t->registry, "hosts", field_text(claim, "by")), "removed"));
+    return !claim.is_revoked &&
+           (claim.is_settled || !registry_host(t->registry, claim.by).is_removed);
 }
 
 /* By key, because a host may repeat its request at another member. */
 static size_t count(const struct trustd *t, const char *token, const char *except, bool with_open)
 {
     json_auto_t *keys = json_object();
-    const char *id;
-    json_t *claim;
 
     trustd_assert_locked();
-    json_object_foreach(registry_table(t->registry, "claims"), id, claim) {
-        if (field_is(claim, "token", token) && !field_is(claim, "key", except) && holds(t, claim) &&
-            (with_open || field_flag(claim, "settled")))
-            json_object_set(keys, field_text(claim, "key"), json_true());
+    FOR_EACH_CLAIM(claim, t->registry) {
+        if (strcmp(claim.token, token) == 0 && strcmp(claim.key, except) != 0 && holds(t, claim) &&
+            (with_open || claim.is_settled))
+            json_object_set(keys, claim.key, json_true());
     }
     return json_object_size(keys);
 }
@@ -43,12 +40,12 @@ size_t token_uses_count(const struct trustd *t, const char *token)
 
 static size_t limit_of(const struct trustd *t, const char *token)
 {
-    return (size_t)field_number(registry_get(t->registry, "tokens", token), "uses");
+    return (size_t)registry_token(t->registry, token).uses;
 }
 
 int token_uses_check(const struct trustd *t, struct request *r)
 {
-    const char *token = field_text(r->in, "id");
+    const char *token = r->in.join.token;
     size_t limit = limit_of(t, token);
 
     if (limit == 0 || count(t, token, r->caller, false) < limit)
@@ -62,12 +59,12 @@ static int fail_crowded(struct request *r)
     return trust_fail(&r->error, TRUST_BUSY,
                       "other hosts are joining with the remaining uses of the token %s, or were "
                       "doing so at a member that is down",
-                      field_text(r->in, "id"));
+                      r->in.join.token);
 }
 
 static int check_room(const struct trustd *t, struct request *r)
 {
-    const char *token = field_text(r->in, "id");
+    const char *token = r->in.join.token;
 
     if (token_uses_check(t, r) < 0)
         return -1;
@@ -78,7 +75,7 @@ static int check_room(const struct trustd *t, struct request *r)
 
 int token_uses_claim(struct trustd *t, struct request *r, char ret_id[PKI_ID_BYTES])
 {
-    const char *token = field_text(r->in, "id");
+    const char *token = r->in.join.token;
 
     *ret_id = '\0';
     if (limit_of(t, token) == 0)
@@ -86,9 +83,10 @@ int token_uses_claim(struct trustd *t, struct request *r, char ret_id[PKI_ID_BYT
     if (check_room(t, r) < 0)
         return -1;
     pki_random_hex(ret_id, TRUST_TOKEN_SECRET_DIGITS + 1);
-    registry_put(t->registry, "claims", ret_id,
-                 json_pack("{ss ss ss}", "token", token, "key", r->caller, "by", t->self.key_id),
-                 time(NULL));
+    registry_add_claim(t->registry,
+                       &(struct claim_record){
+                           .id = ret_id, .token = token, .key = r->caller, .by = t->self.key_id},
+                       time(NULL));
     if (sync_after(t, r) < 0)
         return -1;
     if (check_room(t, r) == 0)
@@ -102,20 +100,19 @@ int token_uses_claim(struct trustd *t, struct request *r, char ret_id[PKI_ID_BYT
 
 void token_uses_end(struct trustd *t, const char *id, bool is_used)
 {
-    json_t *claim = registry_get(t->registry, "claims", id);
+    struct claim_record claim = registry_claim(t->registry, id);
 
     trustd_assert_locked();
-    if (claim != NULL)
-        registry_mark(claim, is_used ? "settled" : "revoked");
+    if (claim.exists && is_used)
+        claim_mark_settled(claim);
+    else if (claim.exists)
+        claim_mark_revoked(claim);
 }
 
 void token_uses_withdraw_open(struct trustd *t)
 {
-    const char *id;
-    json_t *claim;
-
-    json_object_foreach(registry_table(t->registry, "claims"), id, claim) {
-        if (field_is(claim, "by", t->self.key_id) && !field_flag(claim, "settled"))
-            token_uses_end(t, id, false);
+    FOR_EACH_CLAIM(claim, t->registry) {
+        if (strcmp(claim.by, t->self.key_id) == 0 && !claim.is_settled)
+            token_uses_end(t, claim.id, false);
     }
 }

@@ -11,28 +11,23 @@
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
-enum {
-    TOKEN_TTL_S_MAX = 3650 * 86400,
-    TOKENS_MAX = 10000,
-    TOKEN_USES_MAX = TRUSTD_RECORDS_MAX,
-};
+enum { TOKENS_MAX = 10000 };
 
 /* Release 0.3.0 and earlier ones do not record it. The version of an authority is its creation time.
  * Of two that were made concurrently, the one with the higher ID signs. */
-static const char *authority_of(const struct trustd *t, const json_t *token)
+static const char *authority_of(const struct trustd *t, struct token_record token)
 {
-    const char *id, *found = field_text(token, "authority");
+    const char *found = token.authority;
     int64_t generation = 0;
-    json_t *authority;
 
     if (*found != '\0')
         return found;
-    json_object_foreach(registry_table(t->registry, "authorities"), id, authority) {
-        int64_t own = field_number(authority, "generation");
+    FOR_EACH_CA(authority, t->registry) {
+        int64_t own = authority.generation;
 
-        if ((own > generation || (own == generation && strcmp(id, found) > 0)) &&
-            (own == 1 || field_number(authority, "version") <= field_number(token, "created"))) {
-            found = id;
+        if ((own > generation || (own == generation && strcmp(authority.id, found) > 0)) &&
+            (own == 1 || authority.version <= token.created)) {
+            found = authority.id;
             generation = own;
         }
     }
@@ -40,20 +35,19 @@ static const char *authority_of(const struct trustd *t, const json_t *token)
 }
 
 /* Returns the reason, or NULL if the token is not void. */
-static const char *why_void(const struct trustd *t, const json_t *token)
+static const char *why_void(const struct trustd *t, struct token_record token)
 {
     const char *authority = authority_of(t, token);
 
     if (registry_is_exposed(t->registry, authority) ||
-        field_flag(registry_get(t->registry, "hosts", field_text(token, "by")), "removed"))
+        registry_host(t->registry, token.by).is_removed)
         return "a member has left or was removed since it was created";
     return registry_trusts(t->registry, authority) ? NULL : "the CA that it names was replaced";
 }
 
-static bool is_valid(const struct trustd *t, const json_t *token)
+static bool is_valid(const struct trustd *t, struct token_record token)
 {
-    return !field_flag(token, "revoked") && field_number(token, "expires") > time(NULL) &&
-           why_void(t, token) == NULL;
+    return !token.is_revoked && token.expires > time(NULL) && why_void(t, token) == NULL;
 }
 
 static void add_address(struct trust_token *token, const char *address)
@@ -65,16 +59,10 @@ static void add_address(struct trust_token *token, const char *address)
         snprintf(token->addresses[token->address_count++], TRUST_ADDRESS_BYTES, "%s", address);
 }
 
-/* Release 0.2.0 would not count the uses, so it must not find the hash of a limited token. */
-static const char *hash_field(int64_t uses)
-{
-    return uses != 0 ? "limited_hash" : "hash";
-}
-
 /* Completes `token`, which has its role and port, and gives its record to a majority. */
 static int record_token(struct trustd *t, struct request *r, struct trust_token *token, int64_t now)
 {
-    int64_t ttl_s = field_number(r->in, "ttl_s"), uses = field_number(r->in, "uses");
+    const struct token_create_request *in = &r->in.token_create;
     json_auto_t *addresses = NULL;
     char hash[PKI_ID_BYTES];
     const char *name;
@@ -84,7 +72,7 @@ static int record_token(struct trustd *t, struct request *r, struct trust_token 
         return -1;
     do
         pki_random_hex(token->id, sizeof(token->id));
-    while (registry_get(t->registry, "tokens", token->id) != NULL);
+    while (registry_token(t->registry, token->id).exists);
     pki_random_hex(token->secret, sizeof(token->secret));
     pki_hash_hex(bytes_str(token->secret), hash);
     snprintf(token->authority, sizeof(token->authority), "%s", registry_signer(t->registry));
@@ -93,30 +81,32 @@ static int record_token(struct trustd *t, struct request *r, struct trust_token 
     add_address(token, t->self.address);
     json_object_foreach(addresses, name, address)
         add_address(token, json_string_value(address));
-    registry_put(t->registry, "tokens", token->id,
-                 json_pack("{ss ss ss ss sI sI sI}", "authority", token->authority, "by", r->caller,
-                           "role", trust_role_name(token->role), hash_field(uses), hash, "uses",
-                           (json_int_t)uses, "created", (json_int_t)now, "expires",
-                           (json_int_t)(now + ttl_s)),
-                 now);
+    registry_add_token(t->registry, &(struct token_record){.id = token->id,
+                                                           .authority = token->authority,
+                                                           .by = r->caller,
+                                                           .role = in->role,
+                                                           .hash = hash,
+                                                           .uses = in->uses,
+                                                           .created = now,
+                                                           .expires = now + in->ttl_s});
     return sync_after(t, r);
 }
 
 int op_token_create(struct trustd *t, struct request *r)
 {
-    struct trust_token token = {.port = t->self.trust_port};
-    int64_t now = time(NULL), ttl_s = field_number(r->in, "ttl_s");
-    int64_t uses = field_number(r->in, "uses");
+    const struct token_create_request *in = &r->in.token_create;
+    struct trust_token token = {.role = in->role, .port = t->self.trust_port};
+    int64_t now = time(NULL);
     CLEANUP(freep) char *text = NULL;
 
-    if (!trust_role_parse(field_text(r->in, "role"), &token.role) || token.role == TRUST_CLIENT)
+    if (!in->has_valid_role)
         return trust_fail(&r->error, TRUST_INVALID, "a token's role is member, standby or proxy");
-    if (ttl_s < 1 || ttl_s > TOKEN_TTL_S_MAX)
+    if (!in->has_valid_ttl)
         return trust_fail(&r->error, TRUST_INVALID, "a token lives for 1s to 3650d");
-    if (json_object_get(r->in, "uses") != NULL && (uses < 1 || uses > TOKEN_USES_MAX))
+    if (!in->has_valid_uses)
         return trust_fail(&r->error, TRUST_INVALID, "a limited token has 1 to %d uses",
                           TOKEN_USES_MAX);
-    if (json_object_size(registry_table(t->registry, "tokens")) >= TOKENS_MAX)
+    if (registry_count(t->registry, TABLE_TOKENS) >= TOKENS_MAX)
         return trust_fail(&r->error, TRUST_INVALID,
                           "there are %d tokens, and each is kept for a week after it expires",
                           TOKENS_MAX);
@@ -130,138 +120,125 @@ int op_token_create(struct trustd *t, struct request *r)
     }
     log_info("created the %s token %s", trust_role_name(token.role), token.id);
     text = trust_token_format(&token);
-    json_object_update_new(r->out, json_pack("{ss ss ss sI sI}", "token", text, "id", token.id,
-                                             "role", trust_role_name(token.role), "expires",
-                                             (json_int_t)(now + ttl_s), "uses", (json_int_t)uses));
+    respond_token_create(
+        r->out, text,
+        &(struct token_record){
+            .id = token.id, .role = in->role, .expires = now + in->ttl_s, .uses = in->uses});
     return 0;
 }
 
 static json_t *hosts_admitted_by(const struct trustd *t, const char *token)
 {
-    json_t *names = json_array(), *host;
-    const char *id;
+    json_t *names = json_array();
 
-    json_object_foreach(registry_table(t->registry, "hosts"), id, host) {
-        if (registry_is_live(host) && field_is(host, "token", token))
-            json_array_append_new(names, json_string(field_text(host, "name")));
+    FOR_EACH_HOST(host, t->registry) {
+        if (host.is_live && strcmp(host.token, token) == 0)
+            json_array_append_new(names, json_string(host.name));
     }
     return names;
 }
 
 int op_token_list(struct trustd *t, struct request *r)
 {
-    json_t *tokens = json_array(), *token;
-    const char *id;
+    json_t *tokens = json_array();
 
-    json_object_foreach(registry_table(t->registry, "tokens"), id, token) {
-        const json_t *maker = registry_get(t->registry, "hosts", field_text(token, "by"));
+    FOR_EACH_TOKEN(token, t->registry) {
+        struct host_record maker = registry_host(t->registry, token.by);
 
         if (is_valid(t, token))
-            json_array_append_new(
-                tokens,
-                json_pack("{ss ss ss sI sI so sI sI}", "id", id, "created_by",
-                          field_text(maker, "name"), "role", field_text(token, "role"), "created",
-                          (json_int_t)field_number(token, "created"), "expires",
-                          (json_int_t)field_number(token, "expires"), "hosts",
-                          hosts_admitted_by(t, id), "uses", (json_int_t)field_number(token, "uses"),
-                          "used", (json_int_t)token_uses_count(t, id)));
+            json_array_append_new(tokens,
+                                  describe_token(token, maker.name, hosts_admitted_by(t, token.id),
+                                                 token_uses_count(t, token.id)));
     }
-    json_object_set_new(r->out, "tokens", tokens);
-    json_object_set_new(r->out, "has_majority", json_boolean(sync_is_fresh(t)));
+    respond_token_list(r->out, tokens, sync_is_fresh(t));
     return 0;
 }
 
 int op_token_revoke(struct trustd *t, struct request *r)
 {
-    const char *id = field_text(r->in, "id");
-    json_t *token = registry_get(t->registry, "tokens", id);
+    const char *id = r->in.token_revoke.id;
+    struct token_record token = registry_token(t->registry, id);
 
-    if (token == NULL)
+    if (!token.exists)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "there is no token with this ID");
-    registry_mark(token, "revoked");
+    token_mark_revoked(token);
     log_info("revoked the token %s", id);
     if (sync_after(t, r) < 0)
         return -1;
-    json_object_set_new(r->out, "hosts", hosts_admitted_by(t, id));
+    respond_token_revoke(r->out, hosts_admitted_by(t, id));
     return 0;
 }
 
 bool tokens_revoke(struct trustd *t, const char *id)
 {
-    json_t *token = registry_get(t->registry, "tokens", id);
-    int64_t uses = field_number(token, "uses");
+    struct token_record token = registry_token(t->registry, id);
+    int64_t uses = token.uses;
 
     if (!is_valid(t, token) || (uses != 0 && (int64_t)token_uses_count(t, id) >= uses))
         return false;
-    registry_mark(token, "revoked");
+    token_mark_revoked(token);
     log_info("revoked the token %s", id);
     return true;
 }
 
 void tokens_note_replacer(struct trustd *t, const struct request *r)
 {
-    registry_put(t->registry, "replacers", r->caller,
-                 json_pack("{ss}", "token", field_text(r->in, "id")), time(NULL));
+    registry_put_replacer(t->registry, r->caller, r->in.join.token, time(NULL));
 }
 
 void tokens_end_for(struct trustd *t, const char *id)
 {
-    const char *token = field_text(registry_get(t->registry, "hosts", id), "token"), *key;
-    json_t *replacer;
+    const char *token = registry_host(t->registry, id).token;
 
-    if (!field_is(registry_get(t->registry, "replacers", id), "token", ""))
-        registry_put(t->registry, "replacers", id, json_object(), time(NULL));
+    if (*registry_replacer(t->registry, id).token != '\0')
+        registry_put_replacer(t->registry, id, NULL, time(NULL));
     /* A host that is replacing this one may use the same token. */
-    json_object_foreach(registry_table(t->registry, "replacers"), key, replacer) {
-        if (field_is(replacer, "token", token) && registry_get(t->registry, "hosts", key) == NULL)
+    FOR_EACH_REPLACER(replacer, t->registry) {
+        if (strcmp(replacer.token, token) == 0 && !registry_host(t->registry, replacer.id).exists)
             return;
     }
     tokens_revoke(t, token);
 }
 
-void tokens_vouch(const struct trustd *t, struct request *r)
+void tokens_vouch(const struct trustd *t, const struct request *r, struct ca_response *response)
 {
-    const char *id = field_text(r->in, "id"), *authority = field_text(r->in, "authority");
-    const json_t *host = registry_get(t->registry, "hosts", r->caller);
+    const char *id = r->in.ca.token, *authority = r->in.ca.authority;
+    struct host_record host = registry_host(t->registry, r->caller);
 
-    if (registry_get(t->registry, "tokens", id) != NULL)
-        json_object_set_new(r->out, "has_majority", json_boolean(sync_is_fresh(t)));
+    response->knows_token = registry_token(t->registry, id).exists;
+    response->has_majority = sync_is_fresh(t);
     if (!registry_is_exposed(t->registry, authority))
         return;
-    json_object_set(r->out,
-                    registry_is_exposed_by_removal(t->registry, authority) ? "void" : "rescued",
-                    json_true());
+    response->is_void = registry_is_exposed_by_removal(t->registry, authority);
+    response->is_rescued = !response->is_void;
     /* These may finish their join, but not at the former member. */
-    if ((registry_is_live(host) && !field_is(host, "role", "client")) ||
-        (host == NULL && field_is(registry_get(t->registry, "replacers", r->caller), "token", id)))
-        json_object_set_new(r->out, "members", cluster_addresses(t));
+    if ((host.is_live && host.role != TRUST_CLIENT) ||
+        (!host.exists && strcmp(registry_replacer(t->registry, r->caller).token, id) == 0))
+        response->members = cluster_addresses(t);
 }
 
 int tokens_check(const struct trustd *t, struct request *r)
 {
-    const json_t *token = registry_get(t->registry, "tokens", field_text(r->in, "id"));
+    struct token_record token = registry_token(t->registry, r->in.join.token);
 
     /* A member that has just heard a majority has every token that was handed out. */
-    if (token == NULL && !sync_is_fresh(t))
+    if (!token.exists && !sync_is_fresh(t))
         return trust_fail(&r->error, TRUST_BUSY,
                           "%s does not know the token, and cannot reach a majority of the members",
                           t->self.name);
-    if (!pki_hash_matches(field_text(r->in, "secret"),
-                          field_text(token, hash_field(field_number(token, "uses")))))
+    if (!pki_hash_matches(r->in.join.secret, token.hash))
         return trust_fail(&r->error, TRUST_DENIED, "the cluster does not know this token");
-    if (field_flag(token, "revoked"))
-        return trust_fail(&r->error, TRUST_DENIED, "the token %s was revoked",
-                          field_text(r->in, "id"));
-    if (field_number(token, "expires") <= time(NULL))
-        return trust_fail(&r->error, TRUST_DENIED, "the token %s has expired",
-                          field_text(r->in, "id"));
-    if (why_void(t, token) != NULL && !field_is(registry_get(t->registry, "replacers", r->caller),
-                                                "token", field_text(r->in, "id")))
+    if (token.is_revoked)
+        return trust_fail(&r->error, TRUST_DENIED, "the token %s was revoked", r->in.join.token);
+    if (token.expires <= time(NULL))
+        return trust_fail(&r->error, TRUST_DENIED, "the token %s has expired", r->in.join.token);
+    if (why_void(t, token) != NULL &&
+        strcmp(registry_replacer(t->registry, r->caller).token, r->in.join.token) != 0)
         return trust_fail(&r->error, TRUST_DENIED,
                           "the token %s is void, because %s; create a new one on a member",
-                          field_text(r->in, "id"), why_void(t, token));
-    if (!field_is(token, "role", field_text(r->in, "role")))
+                          r->in.join.token, why_void(t, token));
+    if (token.role != r->in.join.role)
         return trust_fail(&r->error, TRUST_DENIED, "the token %s can only make a %s",
-                          field_text(r->in, "id"), field_text(token, "role"));
+                          r->in.join.token, token.role_name);
     return token_uses_check(t, r);
 }

@@ -2,8 +2,8 @@
  * The process object of trustd, and what its files offer each other.
  *
  * Every function here is called with `lock` held. Those marked "Waits" release it meanwhile, after
- * which pointers into the registry and the member list are no longer valid. They also fail if the
- * caller of the thread's request has lost its permission meanwhile.
+ * which views of the registry and pointers into the member list or the peers are no longer valid. They also
+ * fail if the caller of the thread's request has lost its permission meanwhile.
  */
 #ifndef CONCLAVE_TRUSTD_TRUSTD_H
 #define CONCLAVE_TRUSTD_TRUSTD_H
@@ -11,6 +11,8 @@
 #include <pthread.h>
 #include "lib/trust/authority.h"
 #include "lib/trust/host.h"
+#include "trustd/peer_api.h"
+#include "trustd/responses.h"
 
 #define MUST_CHECK __attribute__((warn_unused_result))
 
@@ -18,6 +20,8 @@ enum {
     TRUSTD_RECORDS_MAX = 20000, /* of hosts and clients, removed ones included */
     TRUSTD_NAMES_BYTES = 512,
     REQUEST_CALLER_BYTES = 192,
+    TOKEN_TTL_S_MAX = 3650 * 86400,
+    TOKEN_USES_MAX = TRUSTD_RECORDS_MAX,
 };
 
 struct trustd {
@@ -29,18 +33,12 @@ struct trustd {
     char *key;
 
     pthread_mutex_t lock;
-    json_t *registry;          /* NULL: this host is no keeper */
-    json_t *borrowed;          /* CAs for its own files, see exchange.c; NULL: none */
-    json_t *cluster;           /* the last response to `members`; NULL: there has been none */
-    json_t *strays;            /* key ID: since when (ms) it shows a certificate of an unknown CA */
-    json_t *outside;           /* key ID: true for a keeper that did not vote in a confirmed list */
-    json_t *relayed;           /* key ID: true if the member has its revocation only from Raft */
-    json_t *introductions;     /* key ID: the request with which a keeper has made itself known */
-    json_t *successors;        /* key ID: an unknown host that has declared this one lost */
-    json_t *sightings;         /* key ID: what copies.c knows of the machines that use it */
-    json_t *refreshes;         /* key ID: when (ms) it last asked this host for a refresh */
-    json_t *roll_calls;        /* key ID of a departing member: the times (ms) of roll_call.c */
-    int64_t declines_until_ms; /* This host is such a member, and sends hosts to the others. */
+    json_t *registry;           /* NULL: this host is no keeper */
+    json_t *borrowed;           /* CAs for its own files, see exchange.c; NULL: none */
+    struct member_list cluster; /* the last one that the local member has sent */
+    struct peer_map peers;
+    int64_t
+        declines_until_ms; /* This member is about to be removed, and sends hosts to the others. */
     uint64_t started_ms;
     bool has_member;           /* the local member responded to the last request for its list */
     bool lacks_run_dir;        /* as last logged */
@@ -54,10 +52,7 @@ struct trustd {
     char unreached[TRUSTD_NAMES_BYTES]; /* at its last try */
     size_t revoked_spread;              /* how many revoked keys it has given to a majority */
 
-    /* Of split.c; each by key ID. */
-    json_t *rivals;    /* keepers that have declared this one lost */
-    json_t *notices;   /* when (ms) such a keeper last called to say so */
-    json_t *survivors; /* members that were declared lost here, and go on */
+    /* Of split.c. */
     uint64_t watched_ms;
     uint64_t no_quorum_since_ms; /* see no_quorum_ms in split_decision.h; 0: the timer is stopped */
     bool is_watching;            /* a member that was declared lost has responded */
@@ -81,11 +76,15 @@ struct request {
     const struct operation *operation;
     char caller[PKI_ID_BYTES]; /* the key that the handshake proved */
     char *public_key;
-    char *peer; /* address and port */
-    json_t *in, *out;
+    char *peer;   /* address and port */
+    json_t *body; /* read only by the decoders, which fill the next two */
+    struct request_options options;
+    union request_fields in;
+    json_t *out; /* written only through responses.h */
     struct trust_error error;
     bool needs_turn; /* set by `at_once`: `in_turn` is to follow */
     bool may_wait;
+    bool is_dismissed;   /* The caller was refused because it is no member any more. */
     bool is_current;     /* the sync before `in_turn` would have brought the caller's removal */
     bool has_majority;   /* it has brought every acknowledged change */
     bool removes_caller; /* set by the operation: that removal does not end it */
@@ -111,6 +110,7 @@ struct operation {
     const char *name;
     enum access access;
     enum needs needs;
+    void (*decode)(json_t *body, union request_fields *ret); /* NULL: it has no fields of its own */
     /* Runs on the loop, so it never waits for another keeper, which may be waiting for this one. */
     int (*at_once)(struct trustd *t, struct request *r);
     /* Runs on a worker, one at a time, if there is no `at_once` or that has set `needs_turn`. */
@@ -184,7 +184,10 @@ MUST_CHECK int exchange_take_push(struct trustd *t, struct request *r);
 
 /* ---- introductions.c ---- */
 
-json_t *introductions_make(const struct trustd *t); /* this host's request of `introduce` */
+/* This host's signed introduction, as the request that `encode` makes of it. */
+struct peer_request introductions_make(const struct trustd *t,
+                                       struct peer_request (*encode)(const struct introduction *));
+size_t introductions_count(const struct trustd *t);
 /* Drops those that are old, no longer needed, or no longer genuine. */
 void introductions_prune(struct trustd *t);
 /* Whether the last list has a voter at `address` with the name that the key `id` has given. */
@@ -209,9 +212,9 @@ bool absences_outdate(const json_t *registry, const char *id, const json_t *copy
 bool absences_are_due(const struct trustd *t);
 /* Fails if the removal of the keeper `id` would let removed members form a quorum with an absent one. */
 int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e);
-/* After the majority `present` has acknowledged a copy with the absences `pushed` and so many former
- * keepers. Returns whether that copy lacked absences, which need another push. */
-bool absences_record(struct trustd *t, const json_t *present, json_t *pushed,
+/* After the majority `present` has acknowledged a copy with the absences of the registry `pushed` and so many
+ * former keepers. Returns whether that copy lacked absences, which need another push. */
+bool absences_record(struct trustd *t, const json_t *present, const json_t *pushed,
                      int64_t former_keepers);
 /* Merges the copy of the believed keeper `id`, or replaces this host's by it. `copy` may be NULL. */
 void absences_merge(struct trustd *t, const char *id, json_t *copy);
@@ -228,8 +231,7 @@ const char *split_host_at(const struct trustd *t, const char *address);
 void split_take_notice(struct trustd *t, struct request *r);
 /* Asks the members that were declared lost whether they go on. Waits. */
 MUST_CHECK int split_watch(struct trustd *t, struct trust_error *e);
-json_t *split_describe(const struct trustd *t);                  /* a new array */
-json_t *split_describe_host(const json_t *host, bool took_over); /* a new item of it */
+json_t *split_describe(const struct trustd *t); /* a new array of describe_split_host */
 /* Called without the lock, on a host that was told that it was removed. Takes its files back if that
  * was the word of a host that has itself been removed. */
 void split_reconsider(const struct trustd *t);
@@ -266,13 +268,16 @@ int op_sync(struct trustd *t, struct request *r);
 int cluster_read(struct trustd *t, struct trust_error *e); /* Waits. */
 /* Fails without a quorum. Waits. */
 MUST_CHECK int cluster_read_confirmed(struct trustd *t, struct trust_error *e);
-const json_t *cluster_find(const struct trustd *t, const char *field, const char *value);
+/* In the last list, ignoring case. NULL if there is none, or the text is empty. */
+const struct raft_member *cluster_find_id(const struct trustd *t, const char *id);
+const struct raft_member *cluster_find_name(const struct trustd *t, const char *name);
+const struct raft_member *cluster_find_address(const struct trustd *t, const char *address);
 /* The member that runs on this host, even if the two are listed at different addresses. */
-const json_t *cluster_member_of(const struct trustd *t, const json_t *host);
+const struct raft_member *cluster_member_of(const struct trustd *t, struct host_record host);
 /* Asks for a list that a quorum confirms; *ret says whether there was one. Waits. */
 MUST_CHECK int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e);
 /* The local member's /conclave/view. Waits. */
-int cluster_view(struct trustd *t, json_t **ret, struct trust_error *e);
+int cluster_view(struct trustd *t, struct member_view *ret, struct trust_error *e);
 /* *ret says whether the local member is connected to the one with this name. Waits. */
 MUST_CHECK int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e);
 /* Lets the leader hear of the keys in this host's `revoked` file. Waits. */
@@ -286,16 +291,16 @@ json_t *cluster_addresses(const struct trustd *t);   /* of those hosts: a new {N
 /* The same with the new addresses that they have announced. Takes the directory's lock. */
 json_t *cluster_places(const struct trustd *t);
 /* Gives a member of the last list another host in its peer URL. Waits. */
-int cluster_move(struct trustd *t, const json_t *member, const char *address,
+int cluster_move(struct trustd *t, const struct raft_member *member, const char *address,
                  struct trust_error *e);
 /* Removes the member with this name or address, if there is one. Waits. */
 int cluster_remove(struct trustd *t, const char *name, const char *address, bool *ret_was_member,
                    struct request *r);
 int op_members(struct trustd *t, struct request *r);
 /* Makes the caller a learner, and responds with it. `host` is a copy of its record. Waits. */
-MUST_CHECK int cluster_add(struct trustd *t, const json_t *host, struct request *r);
+MUST_CHECK int cluster_add(struct trustd *t, struct host_record host, struct request *r);
 /* Makes the caller a voter. Waits. */
-MUST_CHECK int cluster_promote(struct trustd *t, const json_t *host, struct request *r);
+MUST_CHECK int cluster_promote(struct trustd *t, struct host_record host, struct request *r);
 
 /* ---- seats.c ---- */
 
@@ -313,14 +318,14 @@ enum departure {
 void seats_appoint_keepers(struct trustd *t);
 void seats_note(struct trustd *t);
 
-void seats_dismiss(json_t *host);
-void seats_take(struct trustd *t, const char *id, const json_t *member);
+void seats_dismiss(struct host_record host);
+void seats_take(struct trustd *t, const char *id, const struct raft_member *member);
 void seats_vacate(struct trustd *t, const char *id, bool may_rejoin);
 /* These set the time of the host's revocation. */
 void seats_postpone(struct trustd *t, const char *id);
 void seats_end_postponement(struct trustd *t, const char *id);
 /* Whether there is a `member`, and no other is noted for the host. */
-bool seats_match(const struct trustd *t, const char *id, const json_t *member);
+bool seats_match(const struct trustd *t, const char *id, const struct raft_member *member);
 /* Whether the host may be added and promoted without showing a token again, by the last list. */
 bool seats_may_join(const struct trustd *t, const char *id);
 /* Tells the other keepers that the caller's member is about to go, but its host is not. Waits. */
@@ -329,12 +334,12 @@ MUST_CHECK int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoi
 json_t *seats_find_lost(const struct trustd *t);
 /* What follows for such a host, by a later confirmed list and the local member's `view`. */
 enum departure seats_departure(const struct trustd *t, const char *id, const char *member,
-                               const json_t *view, const struct sync_result *sync);
+                               const struct member_view *view, const struct sync_result *sync);
 
 /* ---- tokens.c ---- */
 
 /* Adds to the response to `ca` whether the caller may send its join to the addresses of its token. */
-void tokens_vouch(const struct trustd *t, struct request *r);
+void tokens_vouch(const struct trustd *t, const struct request *r, struct ca_response *response);
 /* Fails unless the token of a join admits its caller. */
 int tokens_check(const struct trustd *t, struct request *r);
 /* Keeps the token of a join valid for its caller, which is about to remove a member. */
@@ -373,8 +378,8 @@ int op_promote(struct trustd *t, struct request *r);
 /* Fails if the removal of the hosts with this name would be refused before Raft is asked. Waits. */
 MUST_CHECK int removal_check(struct trustd *t, const char *name, const char *spared,
                              struct request *r);
-/* Revokes the hosts or client certificates with this name, except for `spared`. Waits. */
-int removal_by_name(struct trustd *t, const char *name, bool is_client, const char *spared,
+/* Revokes the hosts or client certificates with the name in `what`, except for `spared`. Waits. */
+int removal_by_name(struct trustd *t, const struct remove_request *what, const char *spared,
                     struct request *r);
 /* Gives the revocations to a majority and to the leader, and rotates the CA if need be. Waits. */
 MUST_CHECK int removal_conclude(struct trustd *t, struct request *r);
@@ -425,8 +430,8 @@ const char *copies_last_address(const struct trustd *t, const char *id);
 int copies_refuse_shared_key(const struct trustd *t, const char *id, struct trust_error *e);
 /* The same for the caller's key, or if the request is `at` a former address. */
 int copies_refuse_shared(const struct trustd *t, struct request *r);
-/* Adds the sightings of key `id` to its entry in the overview. */
-void copies_describe(const struct trustd *t, const char *id, json_t *host);
+/* Adds the sightings of a host's key to its entry in the overview. */
+void copies_describe(const struct trustd *t, struct host_summary *summary);
 
 /* ---- renumber.c ---- */
 

@@ -9,6 +9,7 @@
 #include "lib/trust/way_back.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
+#include "trustd/own_files.h"
 #include "trustd/trustd.h"
 
 enum {
@@ -57,6 +58,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     struct trust_error ignored, why;
     struct sync_result sync;
 
+    peers_prune(&t->peers);
     (void)cluster_read(t, &ignored);
     if (exchange_with_keepers(t, &(struct sync_args){0}, &sync, e) < 0)
         return -1;
@@ -72,7 +74,7 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
         identity_follow(t);
     say_ready(u);
     /* A keeper that is leaving holds no office; its command replaces the key. */
-    if (!registry_is_keeper(registry_get(t->registry, "hosts", t->self.key_id)))
+    if (!registry_host(t->registry, t->self.key_id).is_ca_host)
         return 0;
     renumber_finish(t);
     /* The first keeper may itself be a removed host, and a wrong clock would revoke too early. */
@@ -102,17 +104,17 @@ static uint64_t keeper_pause_ms(struct trustd *t, const struct upkeep *u)
     is_busy =
         renumber_is_pending(t) || strcmp(t->unreached, u->unreached) != 0 ||
         (*t->unreached != '\0' && clock_monotonic_ms() < u->unreached_ms + UNREACHED_BUSY_MS) ||
-        json_object_size(t->introductions) > 0 || t->is_watching || !trustd_has_spread(t) ||
+        introductions_count(t) > 0 || t->is_watching || !trustd_has_spread(t) ||
         !sync_is_fresh(t) || certificates_has_new_strays(t) || certificates_rotation_is_active(t) ||
-        !json_is_true(registry_setting(t->registry, "secured")) ||
-        json_integer_value(registry_setting(t->registry, "lifetime")) < SHORT_LIFETIME_S;
+        !registry_settings(t->registry).is_secured ||
+        registry_settings(t->registry).lifetime_s < SHORT_LIFETIME_S;
     trustd_unlock(t);
     return is_busy ? KEEPER_BUSY_PAUSE_MS : KEEPER_PAUSE_MS;
 }
 
 static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
 {
-    json_auto_t *host = NULL;
+    CLEANUP(host_file_fini) struct host_file host = {0};
 
     if (t->self.is_removed)
         return KEEPER_PAUSE_MS;
@@ -120,9 +122,8 @@ static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
         return keeper_pause_ms(t, u);
     if (t->self.role == TRUST_MEMBER && clock_monotonic_ms() < u->started_ms + CANDIDATE_FOR_MS)
         return CANDIDATE_PAUSE_MS;
-    host = trust_file_read_json(t->dir, TRUST_HOST_FILE, NULL);
-    return (uint64_t)MIN(MAX(field_number(host, "refresh_ms"), (int64_t)PAUSE_MS_MIN),
-                         (int64_t)PAUSE_MS_MAX);
+    host = host_file_read(t->dir);
+    return (uint64_t)MIN(MAX(host.refresh_ms, (int64_t)PAUSE_MS_MIN), (int64_t)PAUSE_MS_MAX);
 }
 
 static void report(const struct trustd *t, struct upkeep *u, const struct trust_error *failure)
@@ -195,7 +196,7 @@ static void report_conflict(const struct trustd *t, struct upkeep *u)
  * Usually they are gone, so the waits for them get only a small share of a keeper's time. */
 static void ask_former_members(const struct trustd *t, struct upkeep *u)
 {
-    json_auto_t *request = json_pack("{sb}", "has_registry", true);
+    json_auto_t *request = peer_request_refresh_of_ca_host();
     struct trust_host self = t->self;
     uint64_t started_ms = clock_monotonic_ms();
     struct trust_error ignored;

@@ -24,18 +24,13 @@ enum {
     SILENT_ROUNDS = 6,
 };
 
-static json_t *authority_of(const json_t *registry, const char *id)
-{
-    return id != NULL ? registry_get(registry, "authorities", id) : NULL;
-}
-
 static struct pki_issuer signing_issuer(const json_t *registry)
 {
     const char *id = registry_signer(registry);
 
     return (struct pki_issuer){
-        .certificate = field_text(authority_of(registry, id), "certificate"),
-        .key = field_text(id != NULL ? registry_get(registry, "keys", id) : NULL, "key"),
+        .certificate = registry_ca(registry, id).certificate,
+        .key = registry_ca_key(registry, id),
     };
 }
 
@@ -48,47 +43,43 @@ bool registry_has_signing_key(const json_t *registry)
 
 bool registry_is_usable(const json_t *registry, const char *id)
 {
-    return registry_get(registry, "hosts", id) != NULL && registry_has_signing_key(registry);
+    return registry_host(registry, id).exists && registry_has_signing_key(registry);
 }
 
 /* ---- rotation ---- */
 
-int64_t registry_count_departures(const json_t *host)
+int64_t registry_count_departures(struct host_record host)
 {
-    return bounded_field(host, "dismissals") + (field_flag(host, "keeper") &&
-                                                !registry_is_live(host) &&
-                                                !field_flag(host, "dismissed"));
+    return bounded(host.dismissals) + (host.was_appointed && !host.is_live && !host.is_dismissed);
 }
 
 int64_t registry_count_former_keepers(const json_t *registry)
 {
     int64_t count = 0;
-    const char *id;
-    json_t *host;
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host)
+    FOR_EACH_HOST(host, registry)
         count += registry_count_departures(host);
     return count;
 }
 
 json_t *registry_departures_since(const json_t *registry, const char *authority)
 {
-    json_t *departures = json_object(), *host, *count;
-    const json_t *record = authority_of(registry, authority);
-    size_t steps = json_object_size(registry_table(registry, "authorities"));
+    json_t *departures = json_object(), *count;
+    struct ca_record record = registry_ca(registry, authority);
+    size_t steps = registry_count(registry, TABLE_CAS);
     const char *id;
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, registry) {
         if (registry_count_departures(host) > 0)
-            json_object_set_new(departures, id, json_integer(registry_count_departures(host)));
+            json_object_set_new(departures, host.id, json_integer(registry_count_departures(host)));
     }
     /* The parents in a corrupt registry could form a cycle. */
-    for (; record != NULL && steps > 0; steps--) {
-        json_object_foreach(json_object_get(record, "departures"), id, count) {
+    for (; record.exists && steps > 0; steps--) {
+        json_object_foreach(record.departures, id, count) {
             if (json_integer_value(count) >= field_number(departures, id))
                 json_object_del(departures, id);
         }
-        record = authority_of(registry, field_text(record, "parent"));
+        record = registry_ca(registry, record.parent);
     }
     return departures;
 }
@@ -96,8 +87,7 @@ json_t *registry_departures_since(const json_t *registry, const char *authority)
 /* A copy that has an authority also has the removals that preceded it, so a count is enough. */
 bool registry_is_exposed(const json_t *registry, const char *authority)
 {
-    return field_number(authority_of(registry, authority), "excludes") <
-           registry_count_former_keepers(registry);
+    return registry_ca(registry, authority).excludes < registry_count_former_keepers(registry);
 }
 
 bool registry_signer_is_exposed(const json_t *registry)
@@ -107,12 +97,12 @@ bool registry_signer_is_exposed(const json_t *registry)
 
 static json_int_t count_lost(const json_t *registry)
 {
-    return (json_int_t)json_object_size(registry_table(registry, "lost"));
+    return (json_int_t)registry_count(registry, TABLE_LOST);
 }
 
 bool registry_is_exposed_by_removal(const json_t *registry, const char *authority)
 {
-    return field_number(authority_of(registry, authority), "lost") == count_lost(registry) &&
+    return registry_ca(registry, authority).lost == count_lost(registry) &&
            registry_is_exposed(registry, authority);
 }
 
@@ -120,11 +110,11 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
 {
     const char *parent = registry_signer(registry);
     struct pki_issuer issuer = signing_issuer(registry);
-    int64_t generation = bounded_field(authority_of(registry, parent), "generation") + 1;
-    const char *cluster = json_string_value(registry_setting(registry, "cluster"));
+    int64_t generation = bounded(registry_ca(registry, parent).generation) + 1;
+    const char *cluster = registry_settings(registry).cluster;
     CLEANUP(freep) char *key = pki_key_new();
     CLEANUP(freep) char *certificate =
-        pki_authority(key, cluster != NULL ? cluster : "", generation, now + AUTHORITY_LIFETIME_S);
+        pki_authority(key, cluster, generation, now + AUTHORITY_LIFETIME_S);
     CLEANUP(freep) char *cross = NULL;
     struct pki_facts facts;
 
@@ -133,75 +123,70 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
     if (certificate == NULL || !pki_read(certificate, &facts) ||
         (parent != NULL && (cross = pki_cross_sign(certificate, &issuer)) == NULL))
         return trust_fail(e, TRUST_FAILED, "OpenSSL cannot make the certificate of a new CA");
-    registry_put(registry, "authorities", facts.key_id,
-                 json_pack("{sI ss ss* ss* sI sI sI so}", "generation", (json_int_t)generation,
-                           "certificate", certificate, "parent", parent, "cross", cross, "expires",
-                           (json_int_t)facts.expires, "excludes",
-                           (json_int_t)registry_count_former_keepers(registry), "lost",
-                           count_lost(registry), "departures",
-                           registry_departures_since(registry, parent)),
-                 now);
-    registry_put(registry, "keys", facts.key_id, json_pack("{ss}", "key", key), now);
+    registry_add_ca(registry,
+                    &(struct ca_record){.id = facts.key_id,
+                                        .generation = generation,
+                                        .certificate = certificate,
+                                        .parent = parent,
+                                        .cross = cross,
+                                        .expires = facts.expires,
+                                        .excludes = registry_count_former_keepers(registry),
+                                        .lost = count_lost(registry),
+                                        .departures = registry_departures_since(registry, parent)},
+                    key, now);
     registry_prune(registry, now);
     chain_add_links(registry, now);
     assert(strcmp(registry_signer(registry), facts.key_id) == 0);
     return 0;
 }
 
-static bool is_trusted(const json_t *authority)
-{
-    return authority != NULL && !field_flag(authority, "retired");
-}
-
 bool registry_is_rotating(const json_t *registry)
 {
     size_t trusted = 0;
-    json_t *authority;
-    const char *id;
 
-    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-        trusted += is_trusted(authority);
+    FOR_EACH_CA(authority, registry) {
+        trusted += authority.is_trusted;
     }
     return trusted > 1;
 }
 
-static bool is_behind(const json_t *registry, const json_t *report, int64_t now)
+static bool is_behind(const json_t *registry, struct certificate_record report, int64_t now)
 {
-    const char *authority = field_text(report, "authority");
+    const char *authority = report.authority;
 
     return strcmp(authority, registry_signer(registry)) != 0 &&
-           is_trusted(authority_of(registry, authority)) && field_number(report, "expires") >= now;
+           registry_trusts(registry, authority) && report.expires >= now;
 }
 
-json_t *registry_behind(const json_t *registry, int64_t now)
+struct host_list registry_behind(const json_t *registry, int64_t now)
 {
-    json_auto_t *certificates = chain_client_certificates(registry);
+    CLEANUP(certificate_list_fini) struct certificate_list certificates =
+        chain_client_certificates(registry);
     json_auto_t *clients = json_object();
-    json_t *behind = json_array(), *host, *certificate;
-    const char *id;
-    size_t i;
+    struct host_list behind = {0};
 
-    json_array_foreach(certificates, i, certificate) {
-        if (is_behind(registry, certificate, now))
-            json_object_set(clients, field_text(certificate, "key"), json_true());
+    for (size_t i = 0; i < certificates.count; i++) {
+        if (is_behind(registry, certificates.items[i], now))
+            json_object_set(clients, certificates.items[i].key, json_true());
     }
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (!field_flag(host, "removed") &&
-            (is_behind(registry, registry_get(registry, "reports", id), now) ||
-             json_object_get(clients, id) != NULL))
-            json_array_append_new(behind, json_pack("{ss ss}", "name", field_text(host, "name"),
-                                                    "role", registry_present_role(host)));
+    FOR_EACH_HOST(host, registry) {
+        if (!host.is_removed &&
+            (is_behind(registry, registry_last_report(registry, host.id), now) ||
+             json_object_get(clients, host.id) != NULL))
+            host_list_add(&behind, host);
     }
     return behind;
 }
 
 void registry_retire(json_t *registry)
 {
-    const char *signer = registry_signer(registry), *id;
-    json_t *authority;
+    const char *signer = registry_signer(registry);
 
-    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-        registry_mark(authority, strcmp(id, signer) != 0 ? "retired" : "settled");
+    FOR_EACH_CA(authority, registry) {
+        if (strcmp(authority.id, signer) != 0)
+            ca_mark_retired(authority);
+        else
+            ca_mark_settled(authority);
     }
 }
 
@@ -221,15 +206,15 @@ static int compare_texts(const void *a, const void *b)
 /* Sorted, so that every member makes the same file and hosts do not reload it in turns. */
 static char *authorities_excluding(const json_t *registry, int64_t former_keepers)
 {
-    json_t *table = registry_table(registry, "authorities"), *authority;
-    CLEANUP(freep) const char **trusted = xcalloc(json_object_size(table) + 1, sizeof(*trusted));
+
+    CLEANUP(freep) const char **trusted =
+        xcalloc(registry_count(registry, TABLE_CAS) + 1, sizeof(*trusted));
     struct buf text = BUF_INIT;
     size_t count = 0;
-    const char *id;
 
-    json_object_foreach(table, id, authority) {
-        if (is_trusted(authority) && field_number(authority, "excludes") >= former_keepers)
-            trusted[count++] = field_text(authority, "certificate");
+    FOR_EACH_CA(authority, registry) {
+        if (authority.is_trusted && authority.excludes >= former_keepers)
+            trusted[count++] = authority.certificate;
     }
     qsort(trusted, count, sizeof(*trusted), compare_texts);
     for (size_t i = 0; i < count; i++)
@@ -247,30 +232,29 @@ char *registry_authorities(const json_t *registry)
 static json_t *list_admitted(const json_t *registry, enum trust_role reader)
 {
     CLEANUP(freep) char *all = registry_authorities(registry);
-    CLEANUP(freep) char *later = authorities_excluding(
-        registry, field_number(authority_of(registry, registry_signer(registry)), "excludes"));
-    json_t *hosts = registry_table(registry, "hosts"), *host;
+    CLEANUP(freep) char *later =
+        authorities_excluding(registry, registry_ca(registry, registry_signer(registry)).excludes);
+
     CLEANUP(freep) const char **ids = NULL;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     size_t count = 0;
-    const char *id;
 
     if (strcmp(all, later) == 0)
         return json_string("");
-    ids = xcalloc(json_object_size(hosts) + 1, sizeof(*ids));
-    json_object_foreach(hosts, id, host) {
-        bool serves = !field_is(host, "address", "");
+    ids = xcalloc(registry_count(registry, TABLE_HOSTS) + 1, sizeof(*ids));
+    FOR_EACH_HOST(host, registry) {
+        bool serves = *host.address != '\0';
 
-        if (!field_flag(host, "removed") &&
-            (serves ? !registry_is_absent(registry, id) : trust_role_serves(reader)))
-            ids[count++] = id;
+        if (!host.is_removed &&
+            (serves ? !registry_is_absent(registry, host.id) : trust_role_serves(reader)))
+            ids[count++] = host.id;
     }
     qsort(ids, count, sizeof(*ids), compare_texts);
     for (size_t i = 0; i < count; i++) {
-        host = json_object_get(hosts, ids[i]);
-        buf_appendf(&text, "%s %s %s\n", ids[i],
-                    registry_is_proxy_key(host) ? "proxy" : field_text(host, "role"),
-                    field_text(host, "name"));
+        struct host_record host = registry_host(registry, ids[i]);
+
+        buf_appendf(&text, "%s %s %s\n", ids[i], host.is_proxy_key ? "proxy" : host.role_name,
+                    host.name);
     }
     buf_appendf(&text, "%s", later);
     return json_string(finish_text(&text));
@@ -278,16 +262,14 @@ static json_t *list_admitted(const json_t *registry, enum trust_role reader)
 
 static struct pki_subject subject_of(const json_t *registry, const char *id)
 {
-    const json_t *host = registry_get(registry, "hosts", id);
-    struct pki_subject subject = {
-        .role = TRUST_PROXY,
-        .name = field_text(host, "name"),
-        .address = field_text(host, "address"),
-        .public_key = field_text(host, "public_key"),
-    };
+    struct host_record host = registry_host(registry, id);
 
-    trust_role_parse(field_text(host, "role"), &subject.role);
-    return subject;
+    return (struct pki_subject){
+        .role = host.role != TRUST_UNKNOWN_ROLE ? host.role : TRUST_PROXY,
+        .name = host.name,
+        .address = host.address,
+        .public_key = host.public_key,
+    };
 }
 
 char *registry_issue(const json_t *registry, const char *id, int64_t now, int64_t lifetime_s,
@@ -305,14 +287,13 @@ char *registry_issue(const json_t *registry, const char *id, int64_t now, int64_
 
 static const char *issuer_of(const json_t *registry, const char *certificate)
 {
-    const char *signer = registry_signer(registry), *id;
-    json_t *authority;
+    const char *signer = registry_signer(registry);
 
     if (pki_is_issued_by(certificate, signing_issuer(registry).certificate))
         return signer;
-    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-        if (pki_is_issued_by(certificate, field_text(authority, "certificate")))
-            return id;
+    FOR_EACH_CA(authority, registry) {
+        if (pki_is_issued_by(certificate, authority.certificate))
+            return authority.id;
     }
     return NULL;
 }
@@ -325,7 +306,7 @@ bool registry_knows_issuer(const json_t *registry, const char *certificate)
 int registry_report(json_t *registry, const char *id, const char *certificate, int64_t now,
                     struct trust_error *e)
 {
-    const json_t *old = registry_get(registry, "reports", id);
+    struct certificate_record old = registry_last_report(registry, id);
     const char *authority = issuer_of(registry, certificate);
     struct pki_facts facts;
 
@@ -333,20 +314,20 @@ int registry_report(json_t *registry, const char *id, const char *certificate, i
     if (authority == NULL || !pki_read(certificate, &facts))
         return trust_fail(e, TRUST_BUSY,
                           "this member does not know the CA of that certificate yet");
-    if (!field_is(old, "authority", authority) || field_number(old, "expires") != facts.expires ||
-        bounded_field(old, "seen") + SEEN_STEP_S <= now)
-        registry_put(registry, "reports", id,
-                     json_pack("{ss sI sI sI}", "authority", authority, "issued",
-                               (json_int_t)facts.issued, "expires", (json_int_t)facts.expires,
-                               "seen", (json_int_t)now),
-                     now);
+    if (strcmp(old.authority, authority) != 0 || old.expires != facts.expires ||
+        bounded(old.seen) + SEEN_STEP_S <= now)
+        registry_put_report(
+            registry,
+            &(struct certificate_record){
+                .id = id, .authority = authority, .issued = facts.issued, .expires = facts.expires},
+            now);
     return 0;
 }
 
 int registry_report_client(json_t *registry, const char *id, const char *certificate,
                            const char *anchor, int64_t now, struct trust_error *e)
 {
-    const json_t *old = registry_get(registry, "reports", id);
+    struct certificate_record old = registry_last_report(registry, id);
     const char *signer = registry_signer(registry);
     CLEANUP(freep) char *name = xasprintf("%s:%s", id, signer);
     struct pki_facts facts;
@@ -354,20 +335,19 @@ int registry_report_client(json_t *registry, const char *id, const char *certifi
     if (!pki_read(certificate, &facts))
         return trust_fail(e, TRUST_FAILED, "OpenSSL cannot read the certificate that it has made");
     assert(pki_is_issued_by(certificate, signing_issuer(registry).certificate));
-    /* The expiry is the version, so that a merge keeps the longest-lived certificate too. */
-    if (facts.expires > field_number(registry_get(registry, "certificates", name), "expires"))
-        registry_put(registry, "certificates", name,
-                     json_pack("{ss ss ss sI sI}", "key", id, "authority", signer, "anchor", anchor,
-                               "issued", (json_int_t)facts.issued, "expires",
-                               (json_int_t)facts.expires),
-                     facts.expires);
+    if (facts.expires > registry_certificate(registry, name).expires)
+        registry_put_certificate(registry, &(struct certificate_record){.id = name,
+                                                                        .key = id,
+                                                                        .authority = signer,
+                                                                        .anchor = anchor,
+                                                                        .issued = facts.issued,
+                                                                        .expires = facts.expires});
     /* Release 0.2.0 knows only these two records of a client. */
     if (is_behind(registry, old, now) &&
-        (!is_behind(registry, registry_get(registry, "earlier", id), now) ||
-         field_number(old, "expires") >
-             field_number(registry_get(registry, "earlier", id), "expires")))
-        registry_put(registry, "earlier", id, json_deep_copy(old), now);
-    if (field_is(old, "authority", signer) && field_number(old, "expires") > facts.expires)
+        (!is_behind(registry, registry_earlier_report(registry, id), now) ||
+         old.expires > registry_earlier_report(registry, id).expires))
+        registry_keep_earlier_report(registry, old, now);
+    if (strcmp(old.authority, signer) == 0 && old.expires > facts.expires)
         return 0;
     return registry_report(registry, id, certificate, now, e);
 }
@@ -383,9 +363,9 @@ static bool is_due(const struct pki_facts *facts, int64_t lifetime_s, int64_t no
 
 int64_t registry_refresh_ms(const json_t *registry)
 {
-    int64_t lifetime_s = bounded_value(registry_setting(registry, "lifetime"));
-    int64_t steps = 1 + (int64_t)json_object_size(registry_table(registry, "hosts")) *
-                            REFRESH_MS_PER_HOST / REFRESH_MS;
+    int64_t lifetime_s = bounded(registry_settings(registry).lifetime_s);
+    int64_t steps =
+        1 + (int64_t)registry_count(registry, TABLE_HOSTS) * REFRESH_MS_PER_HOST / REFRESH_MS;
 
     return MIN(steps * REFRESH_MS, lifetime_s * 1000 / 20);
 }
@@ -394,13 +374,13 @@ int64_t registry_refresh_ms(const json_t *registry)
 bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,
                         int64_t now)
 {
-    int64_t age_s = now - bounded_field(registry_get(registry, "hosts", id), "created");
+    int64_t age_s = now - bounded(registry_host(registry, id).created);
 
     /* A clock that was ahead at the join must not hide an absence. */
     if (age_s >= 0 && age_s < quiet_ms / 1000)
         quiet_ms = age_s * 1000;
     return quiet_ms > SILENT_ROUNDS * (int64_t)members * registry_refresh_ms(registry) ||
-           bounded_field(registry_get(registry, "reports", id), "seen") + 2 * SEEN_STEP_S < now;
+           bounded(registry_last_report(registry, id).seen) + 2 * SEEN_STEP_S < now;
 }
 
 /* The CAs whose keys a member has that Raft has removed; NULL if there is none. A rescue may be a
@@ -408,21 +388,19 @@ bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms
 static json_t *list_exposed(const json_t *registry)
 {
     json_auto_t *ids = json_object();
-    json_t *authority;
-    const char *id;
 
-    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-        if (registry_is_exposed_by_removal(registry, id) &&
-            strcmp(id, registry_signer(registry)) != 0)
-            json_object_set(ids, id, json_true());
+    FOR_EACH_CA(authority, registry) {
+        if (registry_is_exposed_by_removal(registry, authority.id) &&
+            strcmp(authority.id, registry_signer(registry)) != 0)
+            json_object_set(ids, authority.id, json_true());
     }
     return json_object_size(ids) > 0 ? TAKE(ids) : NULL;
 }
 
 static json_t *describe_host(const json_t *registry, const char *id)
 {
-    static const char *const shared[] = {"cluster", "domain", "client_port", "peer_port",
-                                         "trust_port"};
+    static const char *const shared[] = {SETTING_CLUSTER, SETTING_DOMAIN, SETTING_CLIENT_PORT,
+                                         SETTING_PEER_PORT, SETTING_TRUST_PORT};
     struct pki_subject s = subject_of(registry, id);
     json_t *host = json_pack(
         "{ss ss ss sI so*}", "name", s.name, "role", trust_role_name(s.role), "address", s.address,
@@ -438,18 +416,15 @@ static json_t *describe_host(const json_t *registry, const char *id)
 static json_t *list_host_keys(const json_t *registry, enum trust_role reader)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    const char *id;
-    json_t *host;
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        const char *role = registry_is_proxy_key(host) ? "proxy" : field_text(host, "role");
+    FOR_EACH_HOST(host, registry) {
+        const char *role = host.is_proxy_key ? "proxy" : host.role_name;
 
-        if (!field_flag(host, "removed") && strcmp(role, "client") != 0 &&
+        if (!host.is_removed && strcmp(role, "client") != 0 &&
             (strcmp(role, "proxy") != 0 || trust_role_serves(reader)))
-            buf_appendf(&text, "%s %s %s\n", id,
-                        registry_is_keeper(host) && registry_is_absent(registry, id) ? "absent"
-                                                                                     : role,
-                        field_text(host, "name"));
+            buf_appendf(&text, "%s %s %s\n", host.id,
+                        host.is_ca_host && registry_is_absent(registry, host.id) ? "absent" : role,
+                        host.name);
     }
     buf_append_u8(&text, '\0');
     return json_string((const char *)text.data);
@@ -458,11 +433,10 @@ static json_t *list_host_keys(const json_t *registry, enum trust_role reader)
 /* The keys of the members that a rescue or restore has declared lost. */
 static json_t *list_lost(const json_t *registry)
 {
-    json_t *keys = json_array(), *record;
-    const char *id;
+    json_t *keys = json_array();
 
-    json_object_foreach(registry_table(registry, "lost"), id, record) {
-        json_array_append_new(keys, json_string(id));
+    FOR_EACH_LOST(record, registry) {
+        json_array_append_new(keys, json_string(record.id));
     }
     return keys;
 }
@@ -470,11 +444,10 @@ static json_t *list_lost(const json_t *registry)
 /* {KEY ID: seconds} of the keepers that Raft has removed. */
 static json_t *list_removal_ages(const json_t *registry, int64_t now)
 {
-    json_t *ages = json_object(), *record;
-    const char *id;
+    json_t *ages = json_object();
 
-    json_object_foreach(registry_table(registry, "removals"), id, record) {
-        json_object_set_new(ages, id, json_integer(now - bounded_field(record, "version")));
+    FOR_EACH_REMOVAL(record, registry) {
+        json_object_set_new(ages, record.id, json_integer(now - bounded(record.version)));
     }
     return ages;
 }
@@ -482,7 +455,7 @@ static json_t *list_removal_ages(const json_t *registry, int64_t now)
 json_t *registry_bundle(json_t *registry, const char *id, const char *certificate, bool renew,
                         const json_t *members, int64_t now, struct trust_error *e)
 {
-    int64_t lifetime_s = bounded_value(registry_setting(registry, "lifetime"));
+    int64_t lifetime_s = bounded(registry_settings(registry).lifetime_s);
     struct pki_subject subject = subject_of(registry, id);
     struct pki_facts facts;
     bool has_one = pki_read(certificate, &facts) && strcmp(facts.key_id, id) == 0;
@@ -493,25 +466,24 @@ json_t *registry_bundle(json_t *registry, const char *id, const char *certificat
         return NULL;
     if (has_one && !renew && !is_due(&facts, lifetime_s, now) &&
         pki_is_for(certificate, &subject) &&
-        field_is(registry_get(registry, "reports", id), "authority", registry_signer(registry)))
+        strcmp(registry_last_report(registry, id).authority, registry_signer(registry)) == 0)
         chain = registry_chain(registry, certificate, false);
     else
         chain = registry_issue(registry, id, now, lifetime_s, e);
     if (chain == NULL || (!has_one && registry_report(registry, id, chain, now, e) < 0))
         return NULL;
-    return json_pack("{so so so so so ss ss so so sb}", "removal_ages",
-                     list_removal_ages(registry, now), "admitted",
-                     list_admitted(registry, subject.role), "host", describe_host(registry, id),
-                     "host_keys", list_host_keys(registry, subject.role), "lost",
-                     list_lost(registry), "certificate", chain, "ca", authorities, "revoked",
-                     registry_revoked_keys(registry), "members", json_deep_copy(members), "secured",
-                     json_is_true(registry_setting(registry, "secured")));
+    return json_pack(
+        "{so so so so so ss ss so so sb}", "removal_ages", list_removal_ages(registry, now),
+        "admitted", list_admitted(registry, subject.role), "host", describe_host(registry, id),
+        "host_keys", list_host_keys(registry, subject.role), "lost", list_lost(registry),
+        "certificate", chain, "ca", authorities, "revoked", registry_revoked_keys(registry),
+        "members", json_deep_copy(members), "secured", registry_settings(registry).is_secured);
 }
 
 int registry_certify_proxy(const json_t *registry, const char *id, const char *certificate,
                            int64_t now, json_t *bundle, struct trust_error *e)
 {
-    int64_t lifetime_s = bounded_value(registry_setting(registry, "lifetime"));
+    int64_t lifetime_s = bounded(registry_settings(registry).lifetime_s);
     json_auto_t *keys = registry_keys_of(registry, id);
     const char *key = json_string_value(json_array_get(keys, 1));
     struct pki_issuer issuer = signing_issuer(registry);
@@ -521,10 +493,10 @@ int registry_certify_proxy(const json_t *registry, const char *id, const char *c
     struct pki_facts facts;
 
     /* A removal would miss a key that no majority has recorded. */
-    if (key == NULL || !field_flag(registry_get(registry, "hosts", key), "settled"))
+    if (key == NULL || !registry_host(registry, key).is_settled)
         return 0;
     subject.role = TRUST_PROXY;
-    subject.public_key = field_text(registry_get(registry, "hosts", key), "public_key");
+    subject.public_key = registry_host(registry, key).public_key;
     if (!pki_read(certificate, &facts) || is_due(&facts, lifetime_s, now) ||
         !pki_is_for(certificate, &subject) || !pki_is_issued_by(certificate, issuer.certificate))
         certificate = issued = pki_issue(&subject, now, lifetime_s, &issuer);

@@ -10,7 +10,7 @@ bool registry_is_usable(const json_t *registry, const char *id);
 /* Adds a new signer. The earlier authorities stay trusted until they are retired. */
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e);
 /* How often a keeper has left, or was removed or dismissed: this one, or any. */
-int64_t registry_count_departures(const json_t *host);
+int64_t registry_count_departures(struct host_record host);
 int64_t registry_count_former_keepers(const json_t *registry);
 /* A new {KEY ID: count} of the hosts whose last departure neither this authority nor an ancestor names.
  * Those of 0.3.0 name none. */
@@ -21,9 +21,8 @@ bool registry_is_exposed(const json_t *registry, const char *authority);
 bool registry_is_exposed_by_removal(const json_t *registry, const char *authority);
 bool registry_signer_is_exposed(const json_t *registry);
 bool registry_is_rotating(const json_t *registry);
-/* The hosts and clients whose unexpired certificate is from an earlier authority: a new array of
- * {name, role}. */
-json_t *registry_behind(const json_t *registry, int64_t now);
+/* The hosts and clients whose unexpired certificate is from an earlier authority. */
+struct host_list registry_behind(const json_t *registry, int64_t now);
 void registry_retire(json_t *registry);
 
 /* The trusted authorities, as ca.pem has them; free() */

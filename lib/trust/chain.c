@@ -11,60 +11,66 @@
  */
 #include "lib/trust/chain.h"
 
+#include <stdlib.h>
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
 enum { ANCHORS_MAX = 6, DEPARTURES_PASSED = 2, CHAIN_MAX = 64 };
 
-static json_t *authority_of(const json_t *registry, const char *id)
+static void add_certificate(struct certificate_list *list, const json_t *registry, const char *key,
+                            struct certificate_record record)
 {
-    return id != NULL ? registry_get(registry, "authorities", id) : NULL;
-}
-
-static void add_certificate(json_t *list, const json_t *registry, const char *key,
-                            const json_t *record)
-{
-    const json_t *host = registry_get(registry, "hosts", key);
-    const char *authority = field_text(record, "authority");
+    struct host_record host = registry_host(registry, key);
     CLEANUP(freep) char *id = NULL;
     const char *anchor;
 
-    if (!field_is(host, "role", "client") || field_flag(host, "removed"))
+    if (host.role != TRUST_CLIENT || host.is_removed)
         return;
-    id = xasprintf("%s:%s", key, authority);
-    anchor = field_text(registry_get(registry, "certificates", id), "anchor");
-    json_array_append_new(list, json_pack("{ss ss ss sI sI}", "key", key, "authority", authority,
-                                          "anchor",
-                                          registry_trusts(registry, anchor) ? anchor : authority,
-                                          "issued", (json_int_t)field_number(record, "issued"),
-                                          "expires", (json_int_t)field_number(record, "expires")));
+    id = xasprintf("%s:%s", key, record.authority);
+    anchor = registry_certificate(registry, id).anchor;
+    list->items[list->count++] = (struct certificate_record){
+        .exists = true,
+        .key = key,
+        .authority = record.authority,
+        .anchor = registry_trusts(registry, anchor) ? anchor : record.authority,
+        .issued = record.issued,
+        .expires = record.expires,
+    };
 }
 
 /* Release 0.2.0 writes only the first two tables. */
-json_t *chain_client_certificates(const json_t *registry)
+struct certificate_list chain_client_certificates(const json_t *registry)
 {
-    json_t *list = json_array(), *record;
-    const char *id;
+    size_t most = registry_count(registry, TABLE_REPORTS) +
+                  registry_count(registry, TABLE_EARLIER_REPORTS) +
+                  registry_count(registry, TABLE_CERTIFICATES);
+    struct certificate_list list = {.items = xcalloc(most + 1, sizeof(*list.items))};
 
-    json_object_foreach(registry_table(registry, "reports"), id, record)
-        add_certificate(list, registry, id, record);
-    json_object_foreach(registry_table(registry, "earlier"), id, record)
-        add_certificate(list, registry, id, record);
-    json_object_foreach(registry_table(registry, "certificates"), id, record)
-        add_certificate(list, registry, field_text(record, "key"), record);
+    FOR_EACH_RECORD(certificate_record, registry_last_report, TABLE_REPORTS, report, registry)
+        add_certificate(&list, registry, report.id, report);
+    FOR_EACH_RECORD(certificate_record, registry_earlier_report, TABLE_EARLIER_REPORTS, report,
+                    registry)
+        add_certificate(&list, registry, report.id, report);
+    FOR_EACH_RECORD(certificate_record, registry_certificate, TABLE_CERTIFICATES, record, registry)
+        add_certificate(&list, registry, record.key, record);
     return list;
+}
+
+void certificate_list_fini(struct certificate_list *list)
+{
+    free(list->items);
 }
 
 /* The number of former members that never had the CA's key. */
 static int64_t excludes_of(const json_t *registry, const char *id)
 {
-    return field_number(authority_of(registry, id), "excludes");
+    return registry_ca(registry, id).excludes;
 }
 
 static bool is_older(const json_t *registry, const char *a, const char *b)
 {
-    int64_t of_a = field_number(authority_of(registry, a), "generation");
-    int64_t of_b = field_number(authority_of(registry, b), "generation");
+    int64_t of_a = registry_ca(registry, a).generation;
+    int64_t of_b = registry_ca(registry, b).generation;
 
     if (of_a == of_b) {
         of_a = excludes_of(registry, a);
@@ -77,16 +83,12 @@ static bool is_older(const json_t *registry, const char *a, const char *b)
 static void add_successors_of_keyless(const json_t *registry, json_t *set)
 {
     for (size_t size = 0; size != json_object_size(set);) {
-        json_t *authority;
-        const char *id;
-
         size = json_object_size(set);
-        json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-            const char *parent = field_text(authority, "parent");
+        FOR_EACH_CA(authority, registry) {
+            const char *parent = authority.parent;
 
-            if (json_object_get(set, parent) != NULL &&
-                registry_get(registry, "keys", parent) == NULL)
-                json_object_set(set, id, json_true());
+            if (json_object_get(set, parent) != NULL && !registry_has_ca_key(registry, parent))
+                json_object_set(set, authority.id, json_true());
         }
     }
 }
@@ -95,23 +97,23 @@ static void add_successors_of_keyless(const json_t *registry, json_t *set)
  * were saved last always suffice. */
 static json_t *find_anchors(const json_t *registry)
 {
-    json_t *anchors = json_object(), *item;
-    const char *id, *oldest = NULL;
-    json_auto_t *certificates = NULL;
-    size_t i, trusted = 0;
+    json_t *anchors = json_object();
+    const char *oldest = NULL;
+    CLEANUP(certificate_list_fini) struct certificate_list certificates = {0};
+    size_t trusted = 0;
 
-    json_object_foreach(registry_table(registry, "authorities"), id, item) {
-        trusted += registry_trusts(registry, id);
-        if (registry_trusts(registry, id) && (oldest == NULL || is_older(registry, id, oldest)))
-            oldest = id;
+    FOR_EACH_CA(item, registry) {
+        trusted += item.is_trusted;
+        if (item.is_trusted && (oldest == NULL || is_older(registry, item.id, oldest)))
+            oldest = item.id;
     }
     if (trusted < 2)
         return anchors;
     json_object_set(anchors, oldest, json_true());
     certificates = chain_client_certificates(registry);
-    json_array_foreach(certificates, i, item) {
-        if (registry_trusts(registry, field_text(item, "anchor")))
-            json_object_set(anchors, field_text(item, "anchor"), json_true());
+    for (size_t i = 0; i < certificates.count; i++) {
+        if (registry_trusts(registry, certificates.items[i].anchor))
+            json_object_set(anchors, certificates.items[i].anchor, json_true());
     }
     add_successors_of_keyless(registry, anchors);
     return anchors;
@@ -126,18 +128,17 @@ static json_t *find_waypoints(const json_t *registry)
     int64_t below = INT64_MAX;
 
     for (int i = 0; i < DEPARTURES_PASSED; i++) {
-        const char *id, *first = NULL;
+        const char *first = NULL;
         int64_t most = -1;
-        json_t *authority;
 
-        json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-            int64_t excludes = field_number(authority, "excludes");
+        FOR_EACH_CA(authority, registry) {
+            int64_t excludes = authority.excludes;
 
-            if (!registry_trusts(registry, id) || strcmp(id, registry_signer(registry)) == 0 ||
+            if (!authority.is_trusted || strcmp(authority.id, registry_signer(registry)) == 0 ||
                 excludes >= below || excludes < most ||
-                (first != NULL && excludes == most && is_older(registry, first, id)))
+                (first != NULL && excludes == most && is_older(registry, first, authority.id)))
                 continue;
-            first = id;
+            first = authority.id;
             most = excludes;
         }
         if (first == NULL)
@@ -153,14 +154,13 @@ static json_t *find_waypoints(const json_t *registry)
  * concurrent rotations counts as the older one. */
 static const char *next_anchor(const json_t *registry, const json_t *anchors, const char *from)
 {
-    const char *id, *best = NULL, *signer = registry_signer(registry);
-    json_t *authority;
+    const char *best = NULL, *signer = registry_signer(registry);
 
-    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-        if (json_object_get(anchors, id) != NULL && strcmp(id, signer) != 0 &&
-            (strcmp(from, signer) == 0 || is_older(registry, id, from)) &&
-            (best == NULL || is_older(registry, best, id)))
-            best = id;
+    FOR_EACH_CA(authority, registry) {
+        if (json_object_get(anchors, authority.id) != NULL && strcmp(authority.id, signer) != 0 &&
+            (strcmp(from, signer) == 0 || is_older(registry, authority.id, from)) &&
+            (best == NULL || is_older(registry, best, authority.id)))
+            best = authority.id;
     }
     return best;
 }
@@ -177,27 +177,28 @@ const char *chain_choose_anchor(const json_t *registry)
 
 json_t *chain_unused_authorities(const json_t *registry, int64_t now)
 {
-    json_auto_t *certificates = chain_client_certificates(registry);
+    CLEANUP(certificate_list_fini) struct certificate_list certificates =
+        chain_client_certificates(registry);
     json_auto_t *used = json_pack("{sb}", registry_signer(registry), true);
-    json_t *unused = json_object(), *item;
-    const char *id;
-    size_t i;
+    json_t *unused = json_object();
 
     /* Release 0.2.0 has not recorded every certificate. */
-    json_object_foreach(registry_table(registry, "authorities"), id, item) {
-        if (registry_trusts(registry, id) && registry_get(registry, "keys", id) == NULL)
-            json_object_set(used, id, json_true());
+    FOR_EACH_CA(item, registry) {
+        if (item.is_trusted && !registry_has_ca_key(registry, item.id))
+            json_object_set(used, item.id, json_true());
     }
     add_successors_of_keyless(registry, used);
-    json_array_foreach(certificates, i, item) {
-        if (field_number(item, "expires") >= now) {
-            json_object_set(used, field_text(item, "authority"), json_true());
-            json_object_set(used, field_text(item, "anchor"), json_true());
+    for (size_t i = 0; i < certificates.count; i++) {
+        struct certificate_record item = certificates.items[i];
+
+        if (item.expires >= now) {
+            json_object_set(used, item.authority, json_true());
+            json_object_set(used, item.anchor, json_true());
         }
     }
-    json_object_foreach(registry_table(registry, "authorities"), id, item) {
-        if (registry_trusts(registry, id) && json_object_get(used, id) == NULL)
-            json_object_set(unused, id, json_true());
+    FOR_EACH_CA(item, registry) {
+        if (item.is_trusted && json_object_get(used, item.id) == NULL)
+            json_object_set(unused, item.id, json_true());
     }
     return unused;
 }
@@ -207,31 +208,29 @@ static const char *link_between(const json_t *registry, const char *from, const 
 {
     CLEANUP(freep) char *id = xasprintf("%s:%s", from, to);
 
-    if (field_is(authority_of(registry, from), "parent", to))
-        return field_text(authority_of(registry, from), "cross");
-    return field_text(registry_get(registry, "links", id), "cross");
+    if (strcmp(registry_ca(registry, from).parent, to) == 0)
+        return registry_ca(registry, from).cross;
+    return registry_link(registry, id).cross;
 }
 
 /* The newest trusted authority that has lost to `from` in concurrent rotations, or else the parent of
  * `from`. A token may name such a loser. */
 static const char *predecessor_of(const json_t *registry, const char *from)
 {
-    const char *parent = field_text(authority_of(registry, from), "parent"), *best = parent, *id;
-    json_t *authority;
+    const char *parent = registry_ca(registry, from).parent, *best = parent;
 
-    json_object_foreach(registry_table(registry, "authorities"), id, authority) {
-        if (field_is(authority, "parent", parent) && registry_trusts(registry, id) &&
-            is_older(registry, id, from) && is_older(registry, best, id))
-            best = id;
+    FOR_EACH_CA(authority, registry) {
+        if (strcmp(authority.parent, parent) == 0 && authority.is_trusted &&
+            is_older(registry, authority.id, from) && is_older(registry, best, authority.id))
+            best = authority.id;
     }
     return best;
 }
 
 static void add_link(json_t *registry, const char *from, const char *to, int64_t now)
 {
-    const struct pki_issuer issuer = {field_text(authority_of(registry, to), "certificate"),
-                                      field_text(registry_get(registry, "keys", to), "key")};
-    CLEANUP(freep) char *id = xasprintf("%s:%s", from, to);
+    const struct pki_issuer issuer = {registry_ca(registry, to).certificate,
+                                      registry_ca_key(registry, to)};
     CLEANUP(freep) char *cross = NULL;
 
     if (*link_between(registry, from, to) != '\0' || *issuer.key == '\0')
@@ -239,23 +238,22 @@ static void add_link(json_t *registry, const char *from, const char *to, int64_t
     /* After concurrent rotations, a former member may have the key of `from` but not that of `to`. */
     if (excludes_of(registry, from) < excludes_of(registry, to))
         return;
-    cross = pki_cross_sign(field_text(authority_of(registry, from), "certificate"), &issuer);
+    cross = pki_cross_sign(registry_ca(registry, from).certificate, &issuer);
     if (cross != NULL)
-        registry_put(registry, "links", id,
-                     json_pack("{ss ss ss}", "from", from, "to", to, "cross", cross), now);
+        registry_add_link(registry, &(struct link_record){.from = from, .to = to, .cross = cross},
+                          now);
 }
 
 void chain_add_links(json_t *registry, int64_t now)
 {
     json_auto_t *anchors = find_waypoints(registry);
     const char *from = registry_signer(registry), *to;
-    json_t *authority;
 
     for (; from != NULL && (to = next_anchor(registry, anchors, from)) != NULL; from = to)
         add_link(registry, from, to, now);
-    json_object_foreach(registry_table(registry, "authorities"), from, authority) {
-        if (registry_trusts(registry, from))
-            add_link(registry, from, predecessor_of(registry, from), now);
+    FOR_EACH_CA(authority, registry) {
+        if (authority.is_trusted)
+            add_link(registry, authority.id, predecessor_of(registry, authority.id), now);
     }
 }
 
@@ -268,13 +266,13 @@ char *registry_chain(const json_t *registry, const char *certificate, bool to_re
 
     buf_appendf(&text, "%s", first != NULL ? first : "");
     for (size_t i = 0; from != NULL && i < CHAIN_MAX; i++) {
-        const char *parent = field_text(authority_of(registry, from), "parent");
+        const char *parent = registry_ca(registry, from).parent;
         const char *to =
             to_retired ? predecessor_of(registry, from) : next_anchor(registry, anchors, from);
 
         if (to != NULL && *link_between(registry, from, to) == '\0')
             to = parent;
-        if (authority_of(registry, to) == NULL)
+        if (!registry_ca(registry, to).exists)
             break;
         buf_appendf(&text, "%s", link_between(registry, from, to));
         from = to;

@@ -4,9 +4,15 @@
 
 #include "lib/trust/registry.h"
 
-/* The certificates of the clients that are not revoked, expired ones included: a new array of
- * {key, authority, anchor, issued, expires}, in which one may appear more than once. */
-json_t *chain_client_certificates(const json_t *registry);
+struct certificate_list {
+    struct certificate_record *items;
+    size_t count;
+};
+
+/* The certificates of the clients that are not revoked, expired ones included. Each has its `key` and
+ * `anchor`, and may appear more than once. */
+struct certificate_list chain_client_certificates(const json_t *registry);
+void certificate_list_fini(struct certificate_list *list);
 /* The authority that a new client has to trust besides the signer; the signer if there is none. */
 const char *chain_choose_anchor(const json_t *registry);
 /* The earlier authorities that are trusted, but that no client needs: a new {ID: true}. */

@@ -57,18 +57,19 @@ static json_t *new_registry(const struct trust_create_args *a, int64_t now, stru
 {
     json_auto_t *registry = json_object();
 
-    registry_set(registry, "cluster", json_string(a->cluster), now);
-    registry_set(registry, "client_port", json_integer(a->client_port ? a->client_port : 2379),
+    registry_set(registry, SETTING_CLUSTER, json_string(a->cluster), now);
+    registry_set(registry, SETTING_CLIENT_PORT,
+                 json_integer(a->client_port ? a->client_port : 2379), now);
+    registry_set(registry, SETTING_PEER_PORT, json_integer(a->peer_port ? a->peer_port : 2380),
                  now);
-    registry_set(registry, "peer_port", json_integer(a->peer_port ? a->peer_port : 2380), now);
-    registry_set(registry, "trust_port", json_integer(a->trust_port ? a->trust_port : TRUST_PORT),
-                 now);
-    registry_set(registry, "lifetime",
+    registry_set(registry, SETTING_TRUST_PORT,
+                 json_integer(a->trust_port ? a->trust_port : TRUST_PORT), now);
+    registry_set(registry, SETTING_LIFETIME,
                  json_integer(a->lifetime_s ? a->lifetime_s : TRUST_LIFETIME_S), now);
-    registry_set(registry, "secured", json_boolean(!a->is_securing), now);
+    registry_set(registry, SETTING_SECURED, json_boolean(!a->is_securing), now);
     if (registry_rotate(registry, now, e) < 0)
         return NULL;
-    registry_set(registry, "domain", json_string(registry_signer(registry)), now);
+    registry_set(registry, SETTING_DOMAIN, json_string(registry_signer(registry)), now);
     return TAKE(registry);
 }
 
@@ -78,8 +79,6 @@ static json_t *restored_registry(const struct trust_create_args *a, int64_t now,
                                  struct trust_error *e)
 {
     json_auto_t *registry = json_object();
-    const char *id;
-    json_t *host;
 
     registry_merge(registry, a->registry);
     if (!registry_has_signing_key(registry)) {
@@ -87,19 +86,18 @@ static json_t *restored_registry(const struct trust_create_args *a, int64_t now,
         return NULL;
     }
     json_decref(registry_declare_lost(registry, "", NULL, now));
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (!registry_is_live(host) || field_is(host, "role", "client"))
+    FOR_EACH_HOST(host, registry) {
+        if (!host.is_live || host.role == TRUST_CLIENT)
             continue;
-        if (!field_is(host, "address", "") &&
-            host_same_address(field_text(host, "address"), a->address)) {
-            registry_mark(host, "removed");
-        } else if (field_is(host, "name", a->name)) {
+        if (*host.address != '\0' && host_same_address(host.address, a->address)) {
+            host_mark_removed(host);
+        } else if (strcmp(host.name, a->name) == 0) {
             trust_fail(e, TRUST_CONFLICT, "the cluster has a %s named %s; choose another --name",
-                       field_text(host, "role"), a->name);
+                       host.role_name, a->name);
             return NULL;
         }
     }
-    registry_set(registry, "secured", json_true(), now);
+    registry_set(registry, SETTING_SECURED, json_true(), now);
     registry_set(registry, OFFSITE_REGISTRY_SETTING, json_null(), now);
     registry_prune(registry, now);
     return TAKE(registry);
@@ -139,11 +137,14 @@ int trust_create(const char *dir, const struct trust_create_args *a, struct trus
     if (registry == NULL || remove_files(dir, e) < 0)
         return -1;
     pki_key_id(public_key, id);
-    registry_put(registry, "hosts", id,
-                 json_pack("{ss ss ss ss sI sb}", "name", a->name, "role", "member", "address",
-                           a->address, "public_key", public_key, "created", (json_int_t)now,
-                           "keeper", true),
-                 now);
+    registry_add_host(registry,
+                      &(struct new_host){.id = id,
+                                         .name = a->name,
+                                         .role = TRUST_MEMBER,
+                                         .address = a->address,
+                                         .public_key = public_key,
+                                         .is_ca_host = true},
+                      now);
     registry_add_proxy_key(registry, id, proxy_key, now);
     unsettled = registry_unsettled_proxy_keys(registry);
     registry_settle_proxy_keys(registry, unsettled);

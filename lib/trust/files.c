@@ -299,7 +299,7 @@ static int copy_aside(const char *dir, const char *revoked, struct trust_error *
 
     if (registry == NULL)
         return 0;
-    json_object_del(registry_table(registry, "settings"), OFFSITE_REGISTRY_SETTING);
+    json_object_del(registry_table(registry, TABLE_SETTINGS), OFFSITE_REGISTRY_SETTING);
     /* An operator who copies these files back shortens the list, but not its copy. */
     json_object_del(host, KEY_LIST_COPY_FIELD);
     if ((revoked != NULL && write_keys(dir, ASIDE_REVOKED_FILE, revoked, e) < 0) ||

@@ -43,15 +43,15 @@ bool trust_stranger_serves(const char *dir, const char *address)
     return !call_twin(dir, NULL, address, true, &e) && e.code == TRUST_UNVERIFIED;
 }
 
-bool trust_host_responds(const char *dir, const char *id, const json_t *record,
+bool trust_host_responds(const char *dir, const char *id, struct host_record record,
                          unsigned int client_port)
 {
-    const char *address = field_text(record, "address");
+    const char *address = record.address;
     CLEANUP(freep) char *url = trust_url(address, client_port);
     CLEANUP(reply_fini) struct reply reply = {0};
     struct trust_error e = {0};
 
-    if (registry_is_keeper(record))
+    if (record.is_ca_host)
         return call_twin(dir, id, address, false, &e);
     /* A standby has no trust port, and another host of the cluster may have moved to its address. */
     trust_get(dir, url, "/version", PROBE_MS, &reply);
@@ -96,21 +96,18 @@ json_t *trust_find_former_members(const char *dir)
 {
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
     json_auto_t *members = trust_host_members(dir);
-    json_t *names = json_array(), *host;
+    json_t *names = json_array();
     struct trust_error ignored;
-    const char *id;
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        const char *address = field_text(host, "address");
-        bool is_standby = registry_is_live(host) &&
-                          (field_is(host, "role", "standby") || field_flag(host, "dismissed"));
+    FOR_EACH_HOST(host, registry) {
+        const char *address = host.address;
+        bool is_standby = host.is_live && (host.role == TRUST_STANDBY || host.is_dismissed);
 
-        if ((is_standby || registry_is_keeper(host) ||
-             registry_get(registry, "lost", id) != NULL) &&
-            json_object_get(members, field_text(host, "name")) == NULL &&
-            (call_twin(dir, id, address, false, &ignored) ||
+        if ((is_standby || host.is_ca_host || registry_lost(registry, host.id).exists) &&
+            json_object_get(members, host.name) == NULL &&
+            (call_twin(dir, host.id, address, false, &ignored) ||
              (is_standby && serves_as_member(dir, address))))
-            json_array_append_new(names, json_string(field_text(host, "name")));
+            json_array_append_new(names, json_string(host.name));
     }
     return names;
 }
@@ -118,18 +115,16 @@ json_t *trust_find_former_members(const char *dir)
 json_t *trust_list_witnesses(const char *dir)
 {
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
-    json_t *witnesses = json_object(), *host;
+    json_t *witnesses = json_object();
     struct trust_error ignored;
     struct trust_host self;
-    const char *id;
 
     if (trust_host_read(dir, &self, &ignored) < 0)
         return witnesses;
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (registry_is_live(host) && !field_is(host, "address", "") &&
-            strcmp(id, self.key_id) != 0 && registry_get(registry, "splits", id) == NULL &&
-            !registry_is_absent(registry, id))
-            json_object_set(witnesses, field_text(host, "name"), json_object_get(host, "address"));
+    FOR_EACH_HOST(host, registry) {
+        if (host.is_live && *host.address != '\0' && strcmp(host.id, self.key_id) != 0 &&
+            !registry_split(registry, host.id).exists && !registry_is_absent(registry, host.id))
+            json_object_set_new(witnesses, host.name, json_string(host.address));
     }
     return witnesses;
 }
@@ -157,15 +152,13 @@ bool trust_has_given_up(const char *dir, const char *name)
 {
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
     bool is_lost = false;
-    const char *id;
-    json_t *host;
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (!field_is(host, "name", name) || field_is(host, "role", "client"))
+    FOR_EACH_HOST(host, registry) {
+        if (strcmp(host.name, name) != 0 || host.role == TRUST_CLIENT)
             continue;
-        if (registry_is_live(host))
+        if (host.is_live)
             return false;
-        is_lost |= registry_get(registry, "lost", id) != NULL;
+        is_lost |= registry_lost(registry, host.id).exists;
     }
     return is_lost;
 }

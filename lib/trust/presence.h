@@ -3,13 +3,14 @@
 #define CONCLAVE_TRUST_PRESENCE_H
 
 #include "lib/trust/host.h"
+#include "lib/trust/records.h"
 
 /* Whether a trustd with this host's key responds at the address. */
 bool trust_twin_responds(const char *dir, const char *address);
 /* Whether the client port at the address shows another key than this host's. */
 bool trust_stranger_serves(const char *dir, const char *address);
 /* Whether the host with the key `id` responds at the address of its `record` in the registry. */
-bool trust_host_responds(const char *dir, const char *id, const json_t *record,
+bool trust_host_responds(const char *dir, const char *id, struct host_record record,
                          unsigned int client_port);
 /* The members that a rescue or restore here has dropped, and the standbys that have become members
  * without its knowledge, if they respond: a new array of names. */

@@ -84,6 +84,17 @@ void host_record_fini(struct host_record *copy)
     free((char *)copy->id);
 }
 
+void host_list_add(struct host_list *list, struct host_record host)
+{
+    list->items = xrealloc(list->items, (list->count + 1) * sizeof(host));
+    list->items[list->count++] = host;
+}
+
+void host_list_fini(struct host_list *list)
+{
+    free(list->items);
+}
+
 void registry_add_host(json_t *registry, const struct new_host *h, int64_t now)
 {
     json_t *json = json_pack("{ss* ss ss ss ss ss* ss* ss* sI}", "former_key", h->former_key,

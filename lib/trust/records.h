@@ -92,6 +92,14 @@ struct host_record registry_host(const json_t *registry, const char *id);
 struct host_record host_record_copy(struct host_record host);
 void host_record_fini(struct host_record *copy);
 
+struct host_list {
+    struct host_record *items;
+    size_t count;
+};
+
+void host_list_add(struct host_list *list, struct host_record host);
+void host_list_fini(struct host_list *list);
+
 /* Strings that are NULL are left out of the record. */
 struct new_host {
     const char *id, *name, *address, *public_key;

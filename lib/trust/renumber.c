@@ -15,13 +15,11 @@ enum { VISIT_MS = 4000, LOCATE_MS = 8000, CHANGE_MS = 20000 };
 
 json_t *registry_places(const json_t *registry)
 {
-    json_t *places = json_object(), *host;
-    const char *id;
+    json_t *places = json_object();
 
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        if (registry_is_live(host) && !field_is(host, "address", ""))
-            json_object_set_new(places, field_text(host, "name"),
-                                json_string(field_text(host, "address")));
+    FOR_EACH_HOST(host, registry) {
+        if (host.is_live && *host.address != '\0')
+            json_object_set_new(places, host.name, json_string(host.address));
     }
     return places;
 }
@@ -45,18 +43,13 @@ int trust_check_place(json_t *places, const char *name, const char *address, con
 
 void registry_renumber(json_t *registry, const char *id, const char *address)
 {
-    json_t *record = json_deep_copy(registry_get(registry, "hosts", id));
-
-    json_object_set_new(record, "address", json_string(address));
-    if (registry_is_keeper(record))
-        json_object_set(record, "moving", json_true());
-    registry_put(registry, "hosts", id, record, time(NULL));
+    host_set_address(registry_host(registry, id), address, time(NULL));
 }
 
 /* ---- where the other members are ---- */
 
-int trust_note_place(const char *dir, const char *id, const json_t *record, const char *address,
-                     struct trust_error *e)
+int trust_note_place(const char *dir, const char *id, struct host_record record,
+                     const char *address, struct trust_error *e)
 {
     CLEANUP(closep) int lock = trust_dir_lock(dir, e);
     json_auto_t *notes = trust_file_read_json(dir, TRUST_MOVED_FILE, NULL);
@@ -65,20 +58,19 @@ int trust_note_place(const char *dir, const char *id, const json_t *record, cons
         return -1;
     if (notes == NULL)
         notes = json_object();
-    if (field_is(record, "address", address))
+    if (strcmp(record.address, address) == 0)
         json_object_del(notes, id);
     else
-        json_object_set_new(
-            notes, id, json_pack("{ss ss}", "from", field_text(record, "address"), "to", address));
+        json_object_set_new(notes, id, json_pack("{ss ss}", "from", record.address, "to", address));
     return json_object_size(notes) > 0 ? trust_file_write_json(dir, TRUST_MOVED_FILE, notes, e)
                                        : trust_file_remove(dir, TRUST_MOVED_FILE, e);
 }
 
-char *trust_place_of(const char *dir, const char *id, const json_t *record)
+char *trust_place_of(const char *dir, const char *id, struct host_record record)
 {
     json_auto_t *notes = trust_file_read_json(dir, TRUST_MOVED_FILE, NULL);
     const json_t *note = json_object_get(notes, id);
-    const char *registered = field_text(record, "address");
+    const char *registered = record.address;
     struct trust_error ignored;
 
     if (note != NULL && field_is(note, "from", registered))
@@ -99,7 +91,7 @@ static bool ends_meeting(const struct trust_error *e)
     return e->code == TRUST_REMOVED || e->code == TRUST_NOT_FOUND || e->code == TRUST_FAILED;
 }
 
-static int visit(const char *dir, const struct trust_peer *peer, const json_t *record,
+static int visit(const char *dir, const struct trust_peer *peer, struct host_record record,
                  const json_t *request, struct trust_meeting *m, struct trust_error *e)
 {
     json_auto_t *response = NULL;
@@ -108,7 +100,7 @@ static int visit(const char *dir, const struct trust_peer *peer, const json_t *r
         return e->code != TRUST_NOT_FOUND
                    ? -1
                    : trust_fail(e, e->code, "%s runs an earlier release; upgrade it first",
-                                field_text(record, "name"));
+                                record.name);
     m->is_dismissed |= !field_flag(response, "keeper");
     json_decref(m->places);
     m->places = json_incref(json_object_get(response, "places"));
@@ -117,7 +109,7 @@ static int visit(const char *dir, const struct trust_peer *peer, const json_t *r
                : trust_note_place(dir, peer->key_id, record, peer->address, e);
 }
 
-static int visit_member(const char *dir, struct trust_peer peer, const json_t *record,
+static int visit_member(const char *dir, struct trust_peer peer, struct host_record record,
                         const char *planned, const json_t *request, struct trust_meeting *m,
                         struct trust_error *e)
 {
@@ -145,8 +137,6 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
     json_auto_t *request = NULL;
     struct trust_host self;
     size_t keepers = 1;
-    const char *id;
-    json_t *host;
 
     trust_meeting_fini(m);
     *m = (struct trust_meeting){.places = registry_places(registry), .unreached = json_object()};
@@ -154,11 +144,11 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
         return -1;
     request = json_pack("{ss* ss*}", "standing", has_moved ? "settled" : NULL, "address",
                         has_moved ? self.address : NULL);
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
-        const struct trust_peer peer = {.port = self.trust_port, .own_key = key, .key_id = id};
-        const char *name = field_text(host, "name");
+    FOR_EACH_HOST(host, registry) {
+        const struct trust_peer peer = {.port = self.trust_port, .own_key = key, .key_id = host.id};
+        const char *name = host.name;
 
-        if (strcmp(id, self.key_id) == 0 || !registry_is_keeper(host))
+        if (strcmp(host.id, self.key_id) == 0 || !host.is_ca_host)
             continue;
         keepers++;
         if (visit_member(dir, peer, host, field_text(plan, name), request, m, e) == 0)
@@ -234,7 +224,7 @@ bool trust_is_moving(const char *dir, const struct trust_host *host)
 {
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, NULL);
 
-    return registry == NULL || field_flag(registry_get(registry, "hosts", host->key_id), "moving");
+    return registry == NULL || registry_host(registry, host->key_id).is_moving;
 }
 
 /* ---- other hosts ---- */

@@ -14,6 +14,7 @@
 #define CONCLAVE_TRUST_RENUMBER_H
 
 #include "lib/trust/host.h"
+#include "lib/trust/records.h"
 
 /* The members and standbys: a new {NAME: ADDRESS}. */
 json_t *registry_places(const json_t *registry);
@@ -23,10 +24,10 @@ int trust_check_place(json_t *places, const char *name, const char *address, con
 void registry_renumber(json_t *registry, const char *id, const char *address);
 
 /* Notes that the member with the key `id` is at `address`, until its `record` has another address. */
-int trust_note_place(const char *dir, const char *id, const json_t *record, const char *address,
-                     struct trust_error *e);
+int trust_note_place(const char *dir, const char *id, struct host_record record,
+                     const char *address, struct trust_error *e);
 /* Where to call that member; free(). */
-char *trust_place_of(const char *dir, const char *id, const json_t *record);
+char *trust_place_of(const char *dir, const char *id, struct host_record record);
 
 /* What a member has learned from the others. Zeroed at first. */
 struct trust_meeting {

@@ -168,19 +168,15 @@ static void serve(struct bytes name, struct bytes rest)
     struct request r = {.operation = operations_find(name),
                         .public_key = public_key,
                         .peer = peer,
-                        .in = json_object_get(documents, "in")};
-    json_t **objects[] = {&t.strays,    &t.refreshes,     &t.roll_calls, &t.outside,
-                          &t.relayed,   &t.introductions, &t.rivals,     &t.notices,
-                          &t.survivors, &t.successors,    &r.out};
+                        .body = json_object_get(documents, "in")};
 
-    if (!json_is_object(r.in) || trust_host_read(dir, &t.self, &r.error) < 0 ||
+    if (!json_is_object(r.body) || trust_host_read(dir, &t.self, &r.error) < 0 ||
         !registry_is_usable(t.registry, t.self.key_id))
         return;
     trust_file_write_json(dir, TRUST_REGISTRY_FILE, t.registry, &r.error);
     t.self.has_authority = t.has_synced = true;
     json_incref(t.registry);
-    for (size_t i = 0; i < ARRAY_LEN(objects); i++)
-        *objects[i] = json_object();
+    r.out = json_object();
     snprintf(r.caller, sizeof(r.caller), "%s", expand(field_is(words, caller, "") ? "$a" : caller));
     if (r.operation != NULL)
         operations_run(&t, &r, false);
@@ -190,12 +186,11 @@ static void serve(struct bytes name, struct bytes rest)
         fuzz_trustd_round(&t);
     if (r.error.code == TRUST_OK && r.needs_turn)
         operations_run(&t, &r, true);
-    for (size_t i = 0; i < ARRAY_LEN(objects); i++)
-        json_decref(*objects[i]);
+    json_decref(r.out);
     json_decref(t.registry);
     json_decref(t.borrowed);
-    json_decref(t.cluster);
-    json_decref(t.sightings);
+    member_list_fini(&t.cluster);
+    peers_fini(&t.peers);
 }
 
 /* No CA of the cluster has issued the certificate, so only a line with its key can admit it. */
