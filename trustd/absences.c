@@ -1,13 +1,13 @@
 /*
- * What becomes of the copy of a keeper that was absent while another keeper was removed.
+ * What becomes of the copy of a CA host that was absent while another CA host was removed.
  *
  * Raft assumes that no member returns with an older log. Removed hosts that do can form a majority of
  * an earlier membership with an absent member, which cannot tell them from the cluster and merges what
- * they send. So a removal records an *absence* for each keeper that has not acknowledged it. Nothing is
- * merged from a copy that lacks its own host's absence, and a keeper that finds such a record replaces
+ * they send. So a removal records an *absence* for each CA host that has not acknowledged it. Nothing is
+ * merged from a copy that lacks its own host's absence, and a CA host that finds such a record replaces
  * its copy instead of merging. The record's ID is random, so a removed host cannot plant it.
  *
- * No acknowledged change is lost that way: the keepers that keep their copies are a majority.
+ * No acknowledged change is lost that way: the CA hosts that keep their copies are a majority.
  */
 #include <time.h>
 #include "lib/log/log.h"
@@ -28,25 +28,25 @@ bool absences_outdate(const json_t *registry, const char *id, const json_t *copy
 bool absences_are_due(const struct trustd *t)
 {
     return registry_settings(t->registry).absences_recorded <
-           registry_count_former_keepers(t->registry);
+           registry_count_former_ca_hosts(t->registry);
 }
 
-static bool is_recorded(const json_t *registry, const char *id, int64_t former_keepers)
+static bool is_recorded(const json_t *registry, const char *id, int64_t former_ca_hosts)
 {
     FOR_EACH_ABSENCE(absence, registry) {
         if (strcmp(absence.host, id) == 0 && !absence.is_settled &&
-            absence.former_ca_hosts >= former_keepers)
+            absence.former_ca_hosts >= former_ca_hosts)
             return true;
     }
     return false;
 }
 
 bool absences_record(struct trustd *t, const json_t *present, const json_t *pushed,
-                     int64_t former_keepers)
+                     int64_t former_ca_hosts)
 {
     bool needs_push = false;
 
-    if (registry_settings(t->registry).absences_recorded >= former_keepers)
+    if (registry_settings(t->registry).absences_recorded >= former_ca_hosts)
         return false;
     FOR_EACH_HOST(host, t->registry) {
         char name[TRUST_TOKEN_SECRET_DIGITS + 1];
@@ -54,22 +54,22 @@ bool absences_record(struct trustd *t, const json_t *present, const json_t *push
         if (!host.is_ca_host || json_object_get(present, host.id) != NULL ||
             strcmp(host.id, t->self.key_id) == 0)
             continue;
-        if (is_recorded(t->registry, host.id, former_keepers)) {
-            /* Another thread or keeper may have recorded it while the push was in flight. */
-            needs_push |= !is_recorded(pushed, host.id, former_keepers);
+        if (is_recorded(t->registry, host.id, former_ca_hosts)) {
+            /* Another thread or CA host may have recorded it while the push was in flight. */
+            needs_push |= !is_recorded(pushed, host.id, former_ca_hosts);
             continue;
         }
         pki_random_hex(name, sizeof(name));
         registry_add_absence(t->registry,
                              &(struct absence_record){
-                                 .id = name, .host = host.id, .former_ca_hosts = former_keepers},
+                                 .id = name, .host = host.id, .former_ca_hosts = former_ca_hosts},
                              time(NULL));
         log_warn("%s has missed the removal of a member, and has to replace its registry",
                  host.name);
         needs_push = true;
     }
     if (!needs_push)
-        registry_set(t->registry, SETTING_ABSENCES_RECORDED, json_integer(former_keepers),
+        registry_set(t->registry, SETTING_ABSENCES_RECORDED, json_integer(former_ca_hosts),
                      time(NULL));
     t->is_unsaved = true;
     return needs_push;
@@ -88,7 +88,7 @@ static int64_t count_voters_known_to(const struct trustd *t, const char *absent)
 
 int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e)
 {
-    int64_t former_keepers = registry_count_former_keepers(t->registry), absent = 0;
+    int64_t former_ca_hosts = registry_count_former_ca_hosts(t->registry), absent = 0;
 
     /* An absent member counts towards such a quorum already. */
     if (!cluster_votes(t, id) || registry_is_absent(t->registry, id))
@@ -98,7 +98,7 @@ int absences_check_removal(const struct trustd *t, const char *id, struct trust_
     FOR_EACH_ABSENCE(record, t->registry) {
         const char *host = record.host;
         const char *name = registry_host(t->registry, host).name;
-        int64_t missed = former_keepers - bounded(record.former_ca_hosts) + 1;
+        int64_t missed = former_ca_hosts - bounded(record.former_ca_hosts) + 1;
 
         if (record.is_settled || !cluster_counts(t, host) ||
             2 * (missed + 1 + absent) <= count_voters_known_to(t, host) + missed)
@@ -121,7 +121,7 @@ static void settle(struct trustd *t, const char *id, const json_t *copy)
     }
 }
 
-/* One of these may have been acknowledged with a keeper that had not heard of the absence yet. Those of
+/* One of these may have been acknowledged with a CA host that had not heard of the absence yet. Those of
  * members and standbys are dropped, because removed hosts may have made them. */
 static void keep_revocations(json_t *registry, const json_t *old)
 {

@@ -48,10 +48,10 @@ static int check_caller(struct trustd *t, struct request *r)
     if (!host.exists || host.role == TRUST_CLIENT)
         return trust_fail(&r->error, TRUST_DENIED, "%s knows no host with the caller's key",
                           t->self.name);
-    r->is_dismissed = access == KEEPER && host.is_dismissed;
+    r->is_dismissed = access == CA_HOST && host.is_dismissed;
     if (r->is_dismissed)
         respond_dismissed(r->out, host.dismissals);
-    if (access == KEEPER && !host.is_ca_host)
+    if (access == CA_HOST && !host.is_ca_host)
         return trust_fail(&r->error, TRUST_DENIED, "only a member may do this, and %s is none",
                           host.name);
     return 0;

@@ -256,14 +256,14 @@ int op_join(struct trustd *t, struct request *r)
     return certificates_respond(t, r, r->caller);
 }
 
-/* A new keeper does not listen yet, so there may be no majority. Waits. */
+/* A new CA host does not listen yet, so there may be no majority. Waits. */
 static int spread_seat(struct trustd *t, struct request *r)
 {
     struct sync_result sync;
 
     if (sync_save(t, &r->error) < 0 ||
-        exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &sync,
-                              &r->error) < 0)
+        exchange_with_ca_hosts(t, &(struct sync_args){.request = r, .push = true}, &sync,
+                               &r->error) < 0)
         return -1;
     return sync.has_witnesses ? 0 : sync_fail(t, &sync, r);
 }
@@ -309,7 +309,7 @@ int op_promote(struct trustd *t, struct request *r)
 
     if (check_candidate(t, host, r) < 0 || cluster_promote(t, host, r) < 0)
         return -1;
-    seats_appoint_keepers(t);
+    seats_appoint_ca_hosts(t);
     seats_note(t);
     return spread_seat(t, r);
 }

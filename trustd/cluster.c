@@ -37,29 +37,29 @@ static int ask_member(struct trustd *t, const char *path, json_t *request, long 
 
 static const struct raft_member *voter_at(const struct trustd *t, struct host_record host);
 
-/* Only the keepers from before the request, because the list may be older than a later one's promotion. */
-static void note_unlisted(struct trustd *t, const json_t *keepers)
+/* Only the CA hosts from before the request, because the list may be older than a later one's promotion. */
+static void note_unlisted(struct trustd *t, const json_t *ca_hosts)
 {
     FOR_EACH_PEER(peer, &t->peers)
         peer->is_unlisted = false;
-    FOR_EACH_HOST(host, keepers) {
+    FOR_EACH_HOST(host, ca_hosts) {
         if (voter_at(t, host) == NULL)
             peers_edit(&t->peers, host.id)->is_unlisted = true;
     }
 }
 
 /* A new registry that has only their records. */
-static json_t *copy_keepers(const struct trustd *t)
+static json_t *copy_ca_hosts(const struct trustd *t)
 {
-    json_t *keepers = json_object();
+    json_t *ca_hosts = json_object();
 
     FOR_EACH_HOST(host, t->registry) {
         json_auto_t *copy =
             host.is_ca_host ? registry_copy_record(t->registry, TABLE_HOSTS, host.id) : NULL;
 
-        registry_merge(keepers, copy);
+        registry_merge(ca_hosts, copy);
     }
-    return keepers;
+    return ca_hosts;
 }
 
 /* A later member may have a removed one's name and address, so the list alone does not tell their keys
@@ -97,7 +97,7 @@ static int read_relayed(struct trustd *t, struct trust_error *e)
 static int ask_for_list(struct trustd *t, const char *path, json_t *request, bool is_confirmed,
                         long timeout_ms, struct trust_error *e)
 {
-    json_auto_t *keepers = copy_keepers(t);
+    json_auto_t *ca_hosts = copy_ca_hosts(t);
     json_auto_t *response = NULL;
 
     if (ask_member(t, path, request, timeout_ms, &response, e) < 0)
@@ -105,7 +105,7 @@ static int ask_for_list(struct trustd *t, const char *path, json_t *request, boo
     member_list_fini(&t->cluster);
     member_list_decode(response, &t->cluster);
     if (is_confirmed)
-        note_unlisted(t, keepers);
+        note_unlisted(t, ca_hosts);
     return read_relayed(t, e);
 }
 
@@ -258,15 +258,15 @@ bool cluster_votes(const struct trustd *t, const char *id)
  * they have no trustd yet. */
 size_t cluster_count_voters(const struct trustd *t)
 {
-    size_t keepers = 0, voters = 0;
+    size_t ca_hosts = 0, voters = 0;
 
     FOR_EACH_HOST(host, t->registry)
-        keepers += host.is_ca_host && cluster_counts(t, host.id);
+        ca_hosts += host.is_ca_host && cluster_counts(t, host.id);
     if (!t->has_member || !registry_settings(t->registry).is_secured)
-        return keepers;
+        return ca_hosts;
     for (size_t i = 0; i < t->cluster.count; i++)
         voters += !t->cluster.members[i].is_learner;
-    return MAX(keepers, voters);
+    return MAX(ca_hosts, voters);
 }
 
 json_t *cluster_addresses(const struct trustd *t)

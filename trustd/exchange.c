@@ -1,5 +1,5 @@
 /*
- * One exchange of the registry with the other keepers, whose keys are pinned, and whom to believe in it.
+ * One exchange of the registry with the other CA hosts, whose keys are pinned, and whom to believe in it.
  *
  * Raft decides that. After the responses, the local member reads the member list linearizably, and only
  * the copies of its voters are merged. A member leaves Raft before its key is revoked, so a removed
@@ -100,7 +100,7 @@ static struct peer_request request_copy(void)
     return peer_request_sync(&(struct sync_request){0});
 }
 
-/* A host that is not known as a keeper is never sent the registry. */
+/* A host that is not known as a CA host is never sent the registry. */
 static void plan_introduced(struct exchange *x, const struct trustd *t, bool push,
                             const json_t *silent)
 {
@@ -265,10 +265,10 @@ static void take_revocations(const struct exchange *x, struct trustd *t)
     }
 }
 
-/* A former keeper can introduce any number of keys, which no copy has as removed. But a copy that has its
+/* A former CA host can introduce any number of keys, which no copy has as removed. But a copy that has its
  * departure does not accept their signatures. */
-static bool is_former_keeper(const struct exchange *x, const struct trustd *t,
-                             const struct visit *v)
+static bool is_former_ca_host(const struct exchange *x, const struct trustd *t,
+                              const struct visit *v)
 {
     for (const struct visit *other = x->visits; other != end_of(x); other++) {
         const json_t *copy = copy_of(other);
@@ -292,7 +292,7 @@ static bool may_lend(const struct exchange *x, const struct trustd *t, const str
             absences_outdate(copy, t->self.key_id, t->registry)) &&
            (v->is_introduced ? introductions_convince(t, v->id, t->registry)
                              : exchange_was_heard(t, v)) &&
-           !is_former_keeper(x, t, v) && !is_outdated(x, t, v);
+           !is_former_ca_host(x, t, v) && !is_outdated(x, t, v);
 }
 
 static int64_t generation_at(const struct visit *v)
@@ -301,9 +301,9 @@ static int64_t generation_at(const struct visit *v)
 }
 
 /* Raft confirms nobody while the others refuse this member's certificate. So it makes its own files with
- * the CAs of a keeper that says so, for as long as that keeper responds. A removed keeper gains nothing
+ * the CAs of a CA host that says so, for as long as that CA host responds. A removed CA host gains nothing
  * by this, since it has the key of the CA that the member would trust otherwise. It would if its CAs were
- * mixed with one that the cluster accepts, so all come from one keeper. */
+ * mixed with one that the cluster accepts, so all come from one CA host. */
 static void borrow_authorities(const struct exchange *x, struct trustd *t, bool is_confirmed)
 {
     const struct visit *lender = NULL;
@@ -381,7 +381,7 @@ static bool raft_vouches_for(const struct trustd *t, const struct request *r)
                          (r->operation->flags & ONLY_READS));
 }
 
-/* By the merged registry, which may have other keepers than the one that the exchange began with.
+/* By the merged registry, which may have other CA hosts than the one that the exchange began with.
  * Returns whether it has a voter that was not visited. */
 static bool tally(const struct exchange *x, const struct trustd *t, const struct sync_args *args,
                   bool is_confirmed, const json_t *silent, struct sync_result *ret)
@@ -438,24 +438,24 @@ static void remember(struct trustd *t, const struct sync_result *result)
 }
 
 static bool record_absences(const struct exchange *x, struct trustd *t, const json_t *pushed,
-                            int64_t former_keepers)
+                            int64_t former_ca_hosts)
 {
     json_auto_t *present = json_object();
 
     for (struct visit *v = x->visits; v != end_of(x); v++)
         if (v->is_believed)
             json_object_set(present, v->id, json_true());
-    return absences_record(t, present, pushed, former_keepers);
+    return absences_record(t, present, pushed, former_ca_hosts);
 }
 
-/* Returns 1 if another pass would reach further keepers, or has absences to push. That one does not wait
- * again for the keepers in `silent`. */
+/* Returns 1 if another pass would reach further CA hosts, or has absences to push. That one does not wait
+ * again for the CA hosts in `silent`. */
 static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
                 struct sync_result *ret, struct trust_error *e)
 {
     CLEANUP(exchange_fini) struct exchange x = {0};
     json_auto_t *absences = registry_copy_table(t->registry, TABLE_ABSENCES);
-    int64_t former_keepers = registry_count_former_keepers(t->registry);
+    int64_t former_ca_hosts = registry_count_former_ca_hosts(t->registry);
     unsigned int replacements = t->replacements;
     bool is_confirmed, has_new_voter;
 
@@ -479,11 +479,11 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
     if (!ret->has_majority)
         return has_new_voter;
     return args->push && t->replacements == replacements &&
-           record_absences(&x, t, absences, former_keepers);
+           record_absences(&x, t, absences, former_ca_hosts);
 }
 
-int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
-                          struct trust_error *e)
+int exchange_with_ca_hosts(struct trustd *t, const struct sync_args *args, struct sync_result *ret,
+                           struct trust_error *e)
 {
     json_auto_t *unsettled = registry_unsettled_proxy_keys(t->registry);
     json_auto_t *silent = json_object();
@@ -492,7 +492,7 @@ int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct
     int r = 1;
 
     trustd_assert_locked();
-    /* The search for keepers may end early, but a push to a majority needs all its absences. */
+    /* The search for CA hosts may end early, but a push to a majority needs all its absences. */
     for (int i = 0; r > 0 && (i < PASSES_MAX || ret->has_majority); i++) {
         revoked = registry_count_revoked(t->registry);
         r = pass(t, args, silent, ret, e);
@@ -503,7 +503,7 @@ int exchange_with_keepers(struct trustd *t, const struct sync_args *args, struct
     if (args->push && t->replacements != replacements)
         ret->has_majority = ret->has_witnesses = false;
     remember(t, ret);
-    /* A keeper responds to a push only after it has written its `revoked` file. */
+    /* A CA host responds to a push only after it has written its `revoked` file. */
     if (args->push && ret->has_majority) {
         t->revoked_spread = MAX(t->revoked_spread, revoked);
         registry_settle_proxy_keys(t->registry, unsettled);

@@ -9,7 +9,7 @@ struct visit {
     pthread_t thread;
 
     bool is_started, is_believed;
-    bool is_introduced; /* The registry did not have it as a keeper when the visit was planned. */
+    bool is_introduced; /* The registry did not have it as a CA host when the visit was planned. */
     char id[PKI_ID_BYTES], name[TRUST_NAME_BYTES], address[TRUST_ADDRESS_BYTES];
     struct peer_request request;
     struct peer_response response;
@@ -32,10 +32,10 @@ MUST_CHECK int exchange_run(struct exchange *x, struct trustd *t,
 /* Whether it votes and has accepted this host. */
 bool exchange_was_heard(const struct trustd *t, const struct visit *v);
 size_t exchange_count_heard(const struct exchange *x, const struct trustd *t); /* with this host */
-/* Whether this host or one that has responded knows that the visited one is no keeper. */
+/* Whether this host or one that has responded knows that the visited one is no CA host. */
 bool exchange_is_disowned(const struct exchange *x, const struct trustd *t, const struct visit *v);
 
-/* Acts on the keepers that have refused this host. Does not return if it gives up the CA.
+/* Acts on the CA hosts that have refused this host. Does not return if it gives up the CA.
  * With `takes_over`, `is_confirmed` must be false. */
 void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_over,
                          bool is_confirmed);

@@ -11,8 +11,8 @@
 
 struct exposure {
     const json_t *registry;
-    int64_t former_keepers; /* counted once, since every host is compared with it */
-    json_t *authorities;    /* an object whose keys are the exposed CAs that are still in use */
+    int64_t former_ca_hosts; /* counted once, since every host is compared with it */
+    json_t *authorities;     /* an object whose keys are the exposed CAs that are still in use */
 };
 
 static int64_t count_excluded(const json_t *registry, const char *authority)
@@ -22,7 +22,7 @@ static int64_t count_excluded(const json_t *registry, const char *authority)
 
 static bool note_authority(struct exposure *x, const char *id)
 {
-    if (registry_ca(x->registry, id).excludes >= x->former_keepers)
+    if (registry_ca(x->registry, id).excludes >= x->former_ca_hosts)
         return false;
     json_object_set_new(x->authorities, id, json_true());
     return true;
@@ -77,10 +77,10 @@ static int64_t departed_at(const json_t *registry, const char *id)
 /* Adds those that have gone since this CA was made. A CA of 0.3.0 records only how many had gone before
  * it, so the times of the departures then decide. A host that has gone twice counts once, which may name
  * one too many there. */
-static void add_former_keepers(json_t *names, const json_t *registry, const char *authority)
+static void add_former_ca_hosts(json_t *names, const json_t *registry, const char *authority)
 {
     json_auto_t *left = registry_departures_since(registry, authority);
-    int64_t count = registry_count_former_keepers(registry) - count_excluded(registry, authority);
+    int64_t count = registry_count_former_ca_hosts(registry) - count_excluded(registry, authority);
 
     for (; count > 0 && json_object_size(left) > 0; count--) {
         const char *id, *last = NULL;
@@ -98,7 +98,7 @@ static void add_former_keepers(json_t *names, const json_t *registry, const char
 json_t *exposure_describe(const struct trustd *t)
 {
     json_auto_t *authorities = json_object(), *members = json_array();
-    struct exposure x = {t->registry, registry_count_former_keepers(t->registry), authorities};
+    struct exposure x = {t->registry, registry_count_former_ca_hosts(t->registry), authorities};
     json_auto_t *hosts = json_array(), *unrevoked = json_array(), *clients = list_clients(&x);
     bool is_ca_trusted = false;
     const char *id;
@@ -117,7 +117,7 @@ json_t *exposure_describe(const struct trustd *t)
     if (json_object_size(authorities) == 0 && json_array_size(unrevoked) == 0)
         return json_null();
     json_object_foreach(authorities, id, unused)
-        add_former_keepers(members, t->registry, id);
+        add_former_ca_hosts(members, t->registry, id);
     return describe_incomplete_removal(
         &(struct incomplete_removal){.members = TAKE(members),
                                      .unrevoked = TAKE(unrevoked),

@@ -1,11 +1,11 @@
 /*
- * How a keeper hears of another whose join, promotion or move it has missed. The two may be a quorum
+ * How a CA host hears of another whose join, promotion or move it has missed. The two may be a quorum
  * while everybody who knows both is away.
  *
  * The one that is refused signs its key, name and address with the CA key. If that CA leads to one that
  * no former member is known to have, the exchanges also pull from that address. This grants the caller
  * nothing: its copy is believed only if a confirmed list has a voter with that name at that address. A
- * keeper that has missed a removal can be misled by the removed host in any case (absences.c).
+ * CA host that has missed a removal can be misled by the removed host in any case (absences.c).
  */
 #include <stdlib.h>
 #include "lib/log/log.h"
@@ -13,7 +13,7 @@
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
-/* A keeper repeats its introduction in each exchange, for as long as it is refused. */
+/* A CA host repeats its introduction in each exchange, for as long as it is refused. */
 enum { KEEP_MS = 30000, INTRODUCTIONS_MAX = 32 };
 
 static char *statement(const char *id, const char *name, const char *address)

@@ -3,7 +3,7 @@
  *
  * Seven operations respond without a majority, because the cluster could not recover otherwise:
  * `refresh` renews the caller's own certificate, `overview` says what is wrong, and `sync` hands a
- * keeper the copy that it is entitled to. A copy that lacks a keeper's removal has no CA made since.
+ * CA host the copy that it is entitled to. A copy that lacks a CA host's removal has no CA made since.
  * `announce`, `introduce` and `declare-lost` only note where their caller is, and `locate` looks for
  * its caller's original.
  */
@@ -32,22 +32,22 @@ static const struct operation operations[] = {
     {"announce", ENROLLED_HOST, NEEDS_NOTHING, requests_decode_announce, op_announce, NULL, 0},
     {"locate", ENROLLED_HOST, NEEDS_NOTHING, NULL, NULL, op_locate, SKIPS_QUEUE},
     {"renumber", ENROLLED_HOST, NEEDS_MAJORITY, requests_decode_renumber, NULL, op_renumber, 0},
-    {"sync", KEEPER, NEEDS_NOTHING, requests_decode_sync, op_sync, op_sync_push, SKIPS_QUEUE},
+    {"sync", CA_HOST, NEEDS_NOTHING, requests_decode_sync, op_sync, op_sync_push, SKIPS_QUEUE},
     {"introduce", NOT_REVOKED, NEEDS_NOTHING, requests_decode_introduction, op_introduce, NULL, 0},
     {"declare-lost", NOT_REVOKED, NEEDS_NOTHING, requests_decode_introduction, op_declare_lost,
      NULL, 0},
-    {"remove", KEEPER, NEEDS_WITNESSES, requests_decode_remove, NULL, op_remove, 0},
-    {"take-over", KEEPER, NEEDS_NOTHING, requests_decode_take_over, NULL, op_take_over, 0},
-    {"token-create", KEEPER, NEEDS_MAJORITY, requests_decode_token_create, NULL, op_token_create,
+    {"remove", CA_HOST, NEEDS_WITNESSES, requests_decode_remove, NULL, op_remove, 0},
+    {"take-over", CA_HOST, NEEDS_NOTHING, requests_decode_take_over, NULL, op_take_over, 0},
+    {"token-create", CA_HOST, NEEDS_MAJORITY, requests_decode_token_create, NULL, op_token_create,
      0},
-    {"token-list", KEEPER, NEEDS_WITNESSES, NULL, NULL, op_token_list, ONLY_READS},
-    {"token-revoke", KEEPER, NEEDS_MAJORITY, requests_decode_token_revoke, NULL, op_token_revoke,
+    {"token-list", CA_HOST, NEEDS_WITNESSES, NULL, NULL, op_token_list, ONLY_READS},
+    {"token-revoke", CA_HOST, NEEDS_MAJORITY, requests_decode_token_revoke, NULL, op_token_revoke,
      0},
-    {"issue", KEEPER, NEEDS_MAJORITY, requests_decode_issue, NULL, op_issue, 0},
-    {"rotate", KEEPER, NEEDS_MAJORITY, requests_decode_rotate, NULL, op_rotate, 0},
-    {"lifetime", KEEPER, NEEDS_MAJORITY, requests_decode_lifetime, NULL, op_lifetime, 0},
-    {"offsite", KEEPER, NEEDS_MAJORITY, requests_decode_offsite, NULL, op_offsite, 0},
-    {"finish-securing", KEEPER, NEEDS_MAJORITY, NULL, NULL, op_finish_securing, 0},
+    {"issue", CA_HOST, NEEDS_MAJORITY, requests_decode_issue, NULL, op_issue, 0},
+    {"rotate", CA_HOST, NEEDS_MAJORITY, requests_decode_rotate, NULL, op_rotate, 0},
+    {"lifetime", CA_HOST, NEEDS_MAJORITY, requests_decode_lifetime, NULL, op_lifetime, 0},
+    {"offsite", CA_HOST, NEEDS_MAJORITY, requests_decode_offsite, NULL, op_offsite, 0},
+    {"finish-securing", CA_HOST, NEEDS_MAJORITY, NULL, NULL, op_finish_securing, 0},
 };
 
 const struct operation *operations_find(struct bytes name)
@@ -96,7 +96,7 @@ static int catch_up(struct trustd *t, struct request *r)
     /* A removal through the API ends the host's permissions and its tokens before anything is granted. */
     if (r->is_current && removal_follow_raft(t, &sync, r->caller, &r->error) < 0)
         return -1;
-    if (r->operation->access == KEEPER && !cluster_votes(t, r->caller))
+    if (r->operation->access == CA_HOST && !cluster_votes(t, r->caller))
         return trust_fail(&r->error, TRUST_DENIED,
                           "only a member may do this, and the caller does not vote");
     return 0;

@@ -45,7 +45,7 @@ static void revoke_host(struct trustd *t, const char *revoked, const char *spare
     }
 }
 
-/* A keeper cannot tell the others of its own removal, since they stop listening to it. */
+/* A CA host cannot tell the others of its own removal, since they stop listening to it. */
 static int refuse_own(const struct trustd *t, struct trust_error *e)
 {
     json_auto_t *members = cluster_addresses(t);
@@ -100,13 +100,13 @@ static int check_departure(struct trustd *t, const char *id, struct request *r)
 
 int removal_check(struct trustd *t, const char *name, const char *spared, struct request *r)
 {
-    char keeper[PKI_ID_BYTES] = "";
+    char ca_host[PKI_ID_BYTES] = "";
 
     FOR_EACH_HOST(host, t->registry) {
         if (is_named(host, name, false) && host.is_ca_host && strcmp(host.id, spared) != 0)
-            snprintf(keeper, sizeof(keeper), "%s", host.id);
+            snprintf(ca_host, sizeof(ca_host), "%s", host.id);
     }
-    return *keeper != '\0' ? check_departure(t, keeper, r) : 0;
+    return *ca_host != '\0' ? check_departure(t, ca_host, r) : 0;
 }
 
 static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
@@ -183,11 +183,11 @@ int removal_conclude(struct trustd *t, struct request *r)
     }
 }
 
-static int conclude(struct trustd *t, struct request *r, bool was_keeper)
+static int conclude(struct trustd *t, struct request *r, bool was_ca_host)
 {
     if (removal_conclude(t, r) < 0)
         return -1;
-    respond_rotating(r->out, was_keeper && registry_is_rotating(t->registry));
+    respond_rotating(r->out, was_ca_host && registry_is_rotating(t->registry));
     return 0;
 }
 
@@ -205,7 +205,7 @@ static bool has_unrevoked(const struct trustd *t, const char *name, bool is_clie
     return false;
 }
 
-static bool is_named_keeper(const struct trustd *t, const char *name)
+static bool is_named_ca_host(const struct trustd *t, const char *name)
 {
     bool is_live = has_unrevoked(t, name, false);
 
@@ -220,34 +220,34 @@ static bool is_named_keeper(const struct trustd *t, const char *name)
 int op_remove(struct trustd *t, struct request *r)
 {
     const struct remove_request *in = &r->in.remove;
-    bool is_keeper = !in->is_client && is_named_keeper(t, in->name);
+    bool is_ca_host = !in->is_client && is_named_ca_host(t, in->name);
 
-    if (removal_by_name(t, in, "", r) < 0 || conclude(t, r, is_keeper) < 0)
+    if (removal_by_name(t, in, "", r) < 0 || conclude(t, r, is_ca_host) < 0)
         return -1;
     /* Only a majority is sure to know every key with that name. */
     if (!r->has_majority && has_unrevoked(t, in->name, in->is_client) &&
-        (removal_by_name(t, in, "", r) < 0 || conclude(t, r, is_keeper) < 0))
+        (removal_by_name(t, in, "", r) < 0 || conclude(t, r, is_ca_host) < 0))
         return -1;
     return 0;
 }
 
 int op_leave(struct trustd *t, struct request *r)
 {
-    bool is_keeper = had_authority(registry_host(t->registry, r->caller));
+    bool is_ca_host = had_authority(registry_host(t->registry, r->caller));
 
     /* A refused request must not leave the note below, which would delay a later revocation. */
     if (copies_refuse_shared(t, r) < 0 ||
         (r->in.leave.keep_proxy && check_departure(t, r->caller, r) < 0))
         return -1;
     /* Without the note, another member could take a learner for removed, and revoke its token. */
-    if (((r->in.leave.keep_proxy || !is_keeper) && seats_keep_key(t, r, false) < 0) ||
+    if (((r->in.leave.keep_proxy || !is_ca_host) && seats_keep_key(t, r, false) < 0) ||
         remove_from_raft(t, r->caller, r) < 0)
         return -1;
     if (r->in.leave.keep_proxy)
         return 0;
     r->removes_caller = true;
     revoke_host(t, r->caller, "");
-    return conclude(t, r, is_keeper);
+    return conclude(t, r, is_ca_host);
 }
 
 /* The old key stays valid for a moment, because revoking it closes the proxy's connections. */
@@ -431,7 +431,8 @@ int op_take_over(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "only a host's own trustd can take over");
     /* The others may know of revocations that this member has missed. */
     if (record_revoked_file(t, &r->error) < 0 || cluster_read(t, &r->error) < 0 ||
-        exchange_with_keepers(t, &(struct sync_args){.takes_over = true}, &result, &r->error) < 0 ||
+        exchange_with_ca_hosts(t, &(struct sync_args){.takes_over = true}, &result, &r->error) <
+            0 ||
         cluster_read(t, &r->error) < 0)
         return -1;
     if (t->cluster.count != 1 ||

@@ -99,7 +99,7 @@ void renumber_finish(struct trustd *t)
 
     if (!renumber_is_pending(t))
         return;
-    if (exchange_with_keepers(t, &(struct sync_args){.push = true}, &sync, &ignored) < 0 ||
+    if (exchange_with_ca_hosts(t, &(struct sync_args){.push = true}, &sync, &ignored) < 0 ||
         !sync.has_majority || cluster_confirm(t, &is_confirmed, &ignored) < 0 || !is_confirmed ||
         (member = cluster_member_of(t, own_record(t))) == NULL)
         return;

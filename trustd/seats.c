@@ -84,7 +84,7 @@ bool seats_may_join(const struct trustd *t, const char *id)
     return seats_match(t, id, member) && (!host.is_dismissed || !is_vacant(seat));
 }
 
-void seats_appoint_keepers(struct trustd *t)
+void seats_appoint_ca_hosts(struct trustd *t)
 {
     FOR_EACH_HOST(host, t->registry) {
         const struct raft_member *member = cluster_member_of(t, host);
@@ -119,7 +119,7 @@ void seats_note(struct trustd *t)
     }
 }
 
-/* It needs no majority, because `leave` does not. A keeper that misses it only grants less. */
+/* It needs no majority, because `leave` does not. A CA host that misses it only grants less. */
 int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoin)
 {
     const struct raft_member *member = cluster_member_of(t, host_of(t, r->caller));
@@ -140,8 +140,8 @@ int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoin)
                             now);
     if (sync_save(t, &r->error) < 0)
         return -1;
-    return exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &sync,
-                                 &r->error);
+    return exchange_with_ca_hosts(t, &(struct sync_args){.request = r, .push = true}, &sync,
+                                  &r->error);
 }
 
 static bool is_lost(const struct trustd *t, const char *id)

@@ -168,7 +168,7 @@ static char *identify(const struct http_req *req, char ret_id[PKI_ID_BYTES])
     return public_key != NULL && pki_key_id(public_key, ret_id) ? TAKE(public_key) : NULL;
 }
 
-/* Only a keeper may send a body as large as the registry, or as a bucket's CA bundle. */
+/* Only a CA host may send a body as large as the registry, or as a bucket's CA bundle. */
 static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *body_bytes_max)
 {
     const struct operation *operation = find_operation(req);
@@ -177,7 +177,7 @@ static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *
     char id[PKI_ID_BYTES];
 
     http_req_set_secret(req);
-    if (operation == NULL || operation->access != KEEPER ||
+    if (operation == NULL || operation->access != CA_HOST ||
         (public_key = identify(req, id)) == NULL)
         return HTTP_BODY_BUFFER;
     trustd_lock(t);

@@ -1,12 +1,12 @@
 /*
- * What a keeper does when another says that it is no member, and how both sides notice a split.
+ * What a CA host does when another says that it is no member, and how both sides notice a split.
  *
  * split_decision.c decides whether this host gives up the CA key. If it keeps the key, it reports the
  * split. Once Raft has contradicted a host that declared the others lost, the registry's table `splits`
  * has that host, and it is never believed again, not even during a later outage.
  *
  * Without a quorum, the word may be that of a host whose removal this one has missed. So the files are
- * only set aside, and are taken back once a keeper accepts this host and has removed the informant.
+ * only set aside, and are taken back once a CA host accepts this host and has removed the informant.
  */
 #include <assert.h>
 #include <time.h>
@@ -65,7 +65,7 @@ static bool has_new_dismissal(const struct trustd *t, const struct visit *v)
            v->response.dismissals > host_of(t, t->self.key_id).dismissals;
 }
 
-/* Just after a promotion, another keeper may still have this host as dismissed. */
+/* Just after a promotion, another CA host may still have this host as dismissed. */
 static bool refuses(const struct trustd *t, const struct visit *v)
 {
     if (v->error.code == TRUST_DENIED && v->response.is_dismissed)
@@ -108,7 +108,7 @@ static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)
         registry_add_event(t->registry, TABLE_SPLITS, v->id, time(NULL));
 }
 
-/* Whether a keeper that accepts this host has seen Raft contradict `id`. */
+/* Whether a CA host that accepts this host has seen Raft contradict `id`. */
 static bool is_contradicted(const struct exchange *x, const struct trustd *t, const char *id)
 {
     for (size_t i = 0; i < x->count; i++)

@@ -1,8 +1,8 @@
 /*
- * How a keeper hears that it was declared lost by a host whose key it does not know: one that has
+ * How a CA host hears that it was declared lost by a host whose key it does not know: one that has
  * restored the CA from a backup, or has joined after a restore or rescue.
  *
- * Such a successor proves that it has the CA key, as in an introduction. That makes this keeper report a
+ * Such a successor proves that it has the CA key, as in an introduction. That makes this CA host report a
  * split for as long as the calls continue, and nothing else: it never gives way to an unknown host.
  *
  * Removing or replacing a lost member here ends the trust in the common CA, but not the split. So the

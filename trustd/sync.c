@@ -1,5 +1,5 @@
 /*
- * Keeps the registry on disk, and brackets a change by exchanges with a majority of the keepers.
+ * Keeps the registry on disk, and brackets a change by exchanges with a majority of the CA hosts.
  *
  * A revocation is acknowledged once a majority has it in its `revoked` file, and nothing is granted
  * before a majority was heard. Two majorities overlap, so a revoked key or token gets nothing.
@@ -141,7 +141,7 @@ int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret)
     (void)cluster_read(t, &e);
     if (access_recheck(t, &r->error) < 0)
         return -1;
-    result = exchange_with_keepers(t, &(struct sync_args){.request = r}, ret, &r->error);
+    result = exchange_with_ca_hosts(t, &(struct sync_args){.request = r}, ret, &r->error);
     /* The periodic work reports a failure, and repeats it. */
     if (t->is_unsaved)
         (void)sync_save(t, &e);
@@ -182,8 +182,8 @@ int sync_after(struct trustd *t, struct request *r)
     struct sync_result result;
 
     if (sync_save(t, &r->error) < 0 ||
-        exchange_with_keepers(t, &(struct sync_args){.request = r, .push = true}, &result,
-                              &r->error) < 0)
+        exchange_with_ca_hosts(t, &(struct sync_args){.request = r, .push = true}, &result,
+                               &r->error) < 0)
         return -1;
     if (!result.is_confirmed)
         return trust_fail(

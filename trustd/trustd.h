@@ -33,7 +33,7 @@ struct trustd {
     char *key;
 
     pthread_mutex_t lock;
-    json_t *registry;           /* NULL: this host is no keeper */
+    json_t *registry;           /* NULL: this host is no CA host */
     json_t *borrowed;           /* CAs for its own files, see exchange.c; NULL: none */
     struct member_list cluster; /* the last one that the local member has sent */
     struct peer_map peers;
@@ -90,7 +90,7 @@ struct request {
     bool removes_caller; /* set by the operation: that removal does not end it */
 };
 
-enum access { ANYBODY, NOT_REVOKED, ENROLLED_HOST, KEEPER };
+enum access { ANYBODY, NOT_REVOKED, ENROLLED_HOST, CA_HOST };
 
 /* What has to be heard before `in_turn`. */
 enum needs {
@@ -102,7 +102,7 @@ enum needs {
 
 enum {
     ONLY_READS = 1,      /* so the host's own key needs no sync for it */
-    SKIPS_QUEUE = 2,     /* because it changes nothing, or another keeper's turn waits for it */
+    SKIPS_QUEUE = 2,     /* because it changes nothing, or another CA host's turn waits for it */
     ENDS_IN_REFUSAL = 4, /* a repetition takes TRUST_REMOVED for its success */
 };
 
@@ -111,7 +111,7 @@ struct operation {
     enum access access;
     enum needs needs;
     void (*decode)(json_t *body, union request_fields *ret); /* NULL: it has no fields of its own */
-    /* Runs on the loop, so it never waits for another keeper, which may be waiting for this one. */
+    /* Runs on the loop, so it never waits for another CA host, which may be waiting for this one. */
     int (*at_once)(struct trustd *t, struct request *r);
     /* Runs on a worker, one at a time, if there is no `at_once` or that has set `needs_turn`. */
     int (*in_turn)(struct trustd *t, struct request *r);
@@ -157,7 +157,7 @@ struct sync_args {
     const struct request *request; /* may be NULL */
     bool push;
     bool
-        takes_over; /* it takes revocations from any keeper, and gives way to one that has removed it */
+        takes_over; /* it takes revocations from any CA host, and gives way to one that has removed it */
 };
 
 struct sync_result {
@@ -173,9 +173,9 @@ struct sync_result {
     char unreached[TRUSTD_NAMES_BYTES];
 };
 
-/* Takes the other keepers' changes, and with `push` gives them this one's. Waits. */
-MUST_CHECK int exchange_with_keepers(struct trustd *t, const struct sync_args *args,
-                                     struct sync_result *ret, struct trust_error *e);
+/* Takes the other CA hosts' changes, and with `push` gives them this one's. Waits. */
+MUST_CHECK int exchange_with_ca_hosts(struct trustd *t, const struct sync_args *args,
+                                      struct sync_result *ret, struct trust_error *e);
 
 /* Revokes a key on another's word, unless it is one of this host's. */
 void exchange_take_revocation(struct trustd *t, const char *id);
@@ -192,7 +192,7 @@ size_t introductions_count(const struct trustd *t);
 void introductions_prune(struct trustd *t);
 /* Whether the last list has a voter at `address` with the name that the key `id` has given. */
 bool introductions_name_a_voter(const struct trustd *t, const char *id, const char *address);
-/* Whether a keeper with this copy of the registry would take the introduction of the key `id`. */
+/* Whether a CA host with this copy of the registry would take the introduction of the key `id`. */
 bool introductions_convince(const struct trustd *t, const char *id, const json_t *registry);
 /* Of the newest trusted CA that the request's signature leads to, and that no former member is known
  * to have. 0: there is none. */
@@ -207,16 +207,16 @@ bool unreached_includes(const struct trustd *t, const char *name);
 
 /* ---- absences.c ---- */
 
-/* Whether `registry` has an absence of the keeper `id` that this keeper's `copy` lacks. */
+/* Whether `registry` has an absence of the CA host `id` that this CA host's `copy` lacks. */
 bool absences_outdate(const json_t *registry, const char *id, const json_t *copy);
 bool absences_are_due(const struct trustd *t);
-/* Fails if the removal of the keeper `id` would let removed members form a quorum with an absent one. */
+/* Fails if the removal of the CA host `id` would let removed members form a quorum with an absent one. */
 int absences_check_removal(const struct trustd *t, const char *id, struct trust_error *e);
 /* After the majority `present` has acknowledged a copy with the absences of the registry `pushed` and so many
- * former keepers. Returns whether that copy lacked absences, which need another push. */
+ * former CA hosts. Returns whether that copy lacked absences, which need another push. */
 bool absences_record(struct trustd *t, const json_t *present, const json_t *pushed,
-                     int64_t former_keepers);
-/* Merges the copy of the believed keeper `id`, or replaces this host's by it. `copy` may be NULL. */
+                     int64_t former_ca_hosts);
+/* Merges the copy of the believed CA host `id`, or replaces this host's by it. `copy` may be NULL. */
 void absences_merge(struct trustd *t, const char *id, json_t *copy);
 
 /* ---- split.c ---- */
@@ -244,7 +244,7 @@ void successors_describe(const struct trustd *t, json_t *list);
 void successors_expire_proofs(struct trustd *t);
 int op_declare_lost(struct trustd *t, struct request *r);
 
-/* ---- sync.c: the registry on disk and at the other keepers ---- */
+/* ---- sync.c: the registry on disk and at the other CA hosts ---- */
 
 /* Whether it has heard a majority just now. */
 bool sync_is_fresh(const struct trustd *t);
@@ -252,7 +252,7 @@ bool sync_is_fresh(const struct trustd *t);
 int sync_renew_own(struct trustd *t, struct trust_error *e);
 /* Writes the registry, and this host's files that follow from it. */
 int sync_save(struct trustd *t, struct trust_error *e);
-/* Reads the member list and takes the other keepers' changes. Waits. */
+/* Reads the member list and takes the other CA hosts' changes. Waits. */
 MUST_CHECK int sync_catch_up(struct trustd *t, struct request *r, struct sync_result *ret);
 /* Says that a majority was not heard. Returns -1. */
 int sync_fail(const struct trustd *t, const struct sync_result *result, struct request *r);
@@ -315,7 +315,7 @@ enum departure {
 };
 
 /* These two only after a confirmed list. */
-void seats_appoint_keepers(struct trustd *t);
+void seats_appoint_ca_hosts(struct trustd *t);
 void seats_note(struct trustd *t);
 
 void seats_dismiss(struct host_record host);
@@ -328,7 +328,7 @@ void seats_end_postponement(struct trustd *t, const char *id);
 bool seats_match(const struct trustd *t, const char *id, const struct raft_member *member);
 /* Whether the host may be added and promoted without showing a token again, by the last list. */
 bool seats_may_join(const struct trustd *t, const char *id);
-/* Tells the other keepers that the caller's member is about to go, but its host is not. Waits. */
+/* Tells the other CA hosts that the caller's member is about to go, but its host is not. Waits. */
 MUST_CHECK int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoin);
 /* The hosts whose members the last list lacks: a new {KEY ID: member ID, or "" if none is noted}. */
 json_t *seats_find_lost(const struct trustd *t);
@@ -447,7 +447,7 @@ int op_renumber(struct trustd *t, struct request *r);
 /* Fails if the caller of `refresh` is to ask another member. */
 MUST_CHECK int roll_call_note_refresh(struct trustd *t, struct request *r);
 void roll_call_respond(struct trustd *t, struct request *r); /* to a `sync` with `roll_call` */
-/* Whether a host that is no keeper seems to be off, without a roll call. */
+/* Whether a host that is no CA host seems to be off, without a roll call. */
 bool roll_call_is_silent(const struct trustd *t, const char *id);
 /* Fails until every application host and standby is in contact with a member other than `id`. Waits. */
 MUST_CHECK int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e);

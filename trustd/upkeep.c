@@ -14,9 +14,9 @@
 
 enum {
     TICK_MS = 250,
-    /* Changes are pushed at once, so a keeper's rounds only have to catch what it has missed. */
-    KEEPER_PAUSE_MS = 10000,
-    KEEPER_BUSY_PAUSE_MS = 1500,
+    /* Changes are pushed at once, so a CA host's rounds only have to catch what it has missed. */
+    CA_HOST_PAUSE_MS = 10000,
+    CA_HOST_BUSY_PAUSE_MS = 1500,
     /* A member that is away for longer asks the others itself when it returns. */
     UNREACHED_BUSY_MS = 30000,
     SHORT_LIFETIME_S = 3600,
@@ -49,10 +49,10 @@ static int settle_proxy_keys(struct trustd *t, struct sync_result *sync, struct 
 
     if (!sync->has_majority || json_array_size(unsettled) == 0)
         return 0;
-    return exchange_with_keepers(t, &(struct sync_args){.push = true}, sync, e);
+    return exchange_with_ca_hosts(t, &(struct sync_args){.push = true}, sync, e);
 }
 
-static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *e)
+static int ca_host_round(struct trustd *t, struct upkeep *u, struct trust_error *e)
 {
     char before[PKI_ID_BYTES], after[PKI_ID_BYTES];
     struct trust_error ignored, why;
@@ -60,11 +60,11 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
 
     peers_prune(&t->peers);
     (void)cluster_read(t, &ignored);
-    if (exchange_with_keepers(t, &(struct sync_args){0}, &sync, e) < 0)
+    if (exchange_with_ca_hosts(t, &(struct sync_args){0}, &sync, e) < 0)
         return -1;
     registry_digest(t->registry, before);
     if (sync.is_confirmed) {
-        seats_appoint_keepers(t);
+        seats_appoint_ca_hosts(t);
         seats_note(t);
     }
     if (settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
@@ -73,11 +73,11 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     if (!u->is_ready)
         identity_follow(t);
     say_ready(u);
-    /* A keeper that is leaving holds no office; its command replaces the key. */
+    /* A CA host that is leaving holds no office; its command replaces the key. */
     if (!registry_host(t->registry, t->self.key_id).is_ca_host)
         return 0;
     renumber_finish(t);
-    /* The first keeper may itself be a removed host, and a wrong clock would revoke too early. */
+    /* The first CA host may itself be a removed host, and a wrong clock would revoke too early. */
     if (sync.has_majority && (sync.is_first || sync.clocks_agree) &&
         removal_follow_raft(t, &sync, "", &why) < 0)
         log_warn("%s", why.text);
@@ -91,12 +91,12 @@ static int keeper_round(struct trustd *t, struct upkeep *u, struct trust_error *
     /* This member may be gone before the others ask for a new CA that hosts already use. */
     if ((strcmp(before, after) != 0 ||
          (sync.has_majority && (!trustd_has_spread(t) || absences_are_due(t)))) &&
-        exchange_with_keepers(t, &(struct sync_args){.push = true}, &sync, e) < 0)
+        exchange_with_ca_hosts(t, &(struct sync_args){.push = true}, &sync, e) < 0)
         return -1;
     return split_watch(t, e);
 }
 
-static uint64_t keeper_pause_ms(struct trustd *t, const struct upkeep *u)
+static uint64_t ca_host_pause_ms(struct trustd *t, const struct upkeep *u)
 {
     bool is_busy;
 
@@ -109,7 +109,7 @@ static uint64_t keeper_pause_ms(struct trustd *t, const struct upkeep *u)
         !registry_settings(t->registry).is_secured ||
         registry_settings(t->registry).lifetime_s < SHORT_LIFETIME_S;
     trustd_unlock(t);
-    return is_busy ? KEEPER_BUSY_PAUSE_MS : KEEPER_PAUSE_MS;
+    return is_busy ? CA_HOST_BUSY_PAUSE_MS : CA_HOST_PAUSE_MS;
 }
 
 static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
@@ -117,9 +117,9 @@ static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
     CLEANUP(host_file_fini) struct host_file host = {0};
 
     if (t->self.is_removed)
-        return KEEPER_PAUSE_MS;
+        return CA_HOST_PAUSE_MS;
     if (t->registry != NULL)
-        return keeper_pause_ms(t, u);
+        return ca_host_pause_ms(t, u);
     if (t->self.role == TRUST_MEMBER && clock_monotonic_ms() < u->started_ms + CANDIDATE_FOR_MS)
         return CANDIDATE_PAUSE_MS;
     host = host_file_read(t->dir);
@@ -193,7 +193,7 @@ static void report_conflict(const struct trustd *t, struct upkeep *u)
 }
 
 /* A standby may have joined a rescued member before the others could tell it of that one's removal.
- * Usually they are gone, so the waits for them get only a small share of a keeper's time. */
+ * Usually they are gone, so the waits for them get only a small share of a CA host's time. */
 static void ask_former_members(const struct trustd *t, struct upkeep *u)
 {
     json_auto_t *request = peer_request_refresh_of_ca_host();
@@ -216,7 +216,7 @@ static void run_round(struct trustd *t, struct upkeep *u)
 
     if (t->registry != NULL) {
         trustd_lock(t);
-        r = keeper_round(t, u, &e);
+        r = ca_host_round(t, u, &e);
         is_fresh = sync_is_fresh(t);
         report_unreached(t, u);
         trustd_unlock(t);

@@ -53,7 +53,7 @@ int64_t registry_count_departures(struct host_record host)
     return bounded(host.dismissals) + (host.was_appointed && !host.is_live && !host.is_dismissed);
 }
 
-int64_t registry_count_former_keepers(const json_t *registry)
+int64_t registry_count_former_ca_hosts(const json_t *registry)
 {
     int64_t count = 0;
 
@@ -87,7 +87,7 @@ json_t *registry_departures_since(const json_t *registry, const char *authority)
 /* A copy that has an authority also has the removals that preceded it, so a count is enough. */
 bool registry_is_exposed(const json_t *registry, const char *authority)
 {
-    return registry_ca(registry, authority).excludes < registry_count_former_keepers(registry);
+    return registry_ca(registry, authority).excludes < registry_count_former_ca_hosts(registry);
 }
 
 bool registry_signer_is_exposed(const json_t *registry)
@@ -130,7 +130,7 @@ int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
                                         .parent = parent,
                                         .cross = cross,
                                         .expires = facts.expires,
-                                        .excludes = registry_count_former_keepers(registry),
+                                        .excludes = registry_count_former_ca_hosts(registry),
                                         .lost = count_lost(registry),
                                         .departures = registry_departures_since(registry, parent)},
                     key, now);
@@ -204,7 +204,7 @@ static int compare_texts(const void *a, const void *b)
 }
 
 /* Sorted, so that every member makes the same file and hosts do not reload it in turns. */
-static char *authorities_excluding(const json_t *registry, int64_t former_keepers)
+static char *authorities_excluding(const json_t *registry, int64_t former_ca_hosts)
 {
 
     CLEANUP(freep) const char **trusted =
@@ -213,7 +213,7 @@ static char *authorities_excluding(const json_t *registry, int64_t former_keeper
     size_t count = 0;
 
     FOR_EACH_CA(authority, registry) {
-        if (authority.is_trusted && authority.excludes >= former_keepers)
+        if (authority.is_trusted && authority.excludes >= former_ca_hosts)
             trusted[count++] = authority.certificate;
     }
     qsort(trusted, count, sizeof(*trusted), compare_texts);
@@ -227,8 +227,8 @@ char *registry_authorities(const json_t *registry)
     return authorities_excluding(registry, 0);
 }
 
-/* The text of the file `admitted` for a host of this role; "" unless a former keeper has the key of a
- * trusted authority. A keeper that has missed the removal accepts forgeries, so it is left out. */
+/* The text of the file `admitted` for a host of this role; "" unless a former CA host has the key of a
+ * trusted authority. A CA host that has missed the removal accepts forgeries, so it is left out. */
 static json_t *list_admitted(const json_t *registry, enum trust_role reader)
 {
     CLEANUP(freep) char *all = registry_authorities(registry);
@@ -411,7 +411,7 @@ static json_t *describe_host(const json_t *registry, const char *id)
     return host;
 }
 
-/* Lines of "KEY-ID ROLE NAME" for the hosts that a host of this role has connections with. A keeper
+/* Lines of "KEY-ID ROLE NAME" for the hosts that a host of this role has connections with. A CA host
  * that has missed a removal has the role "absent". */
 static json_t *list_host_keys(const json_t *registry, enum trust_role reader)
 {
@@ -441,7 +441,7 @@ static json_t *list_lost(const json_t *registry)
     return keys;
 }
 
-/* {KEY ID: seconds} of the keepers that Raft has removed. */
+/* {KEY ID: seconds} of the CA hosts that Raft has removed. */
 static json_t *list_removal_ages(const json_t *registry, int64_t now)
 {
     json_t *ages = json_object();

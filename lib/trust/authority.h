@@ -9,9 +9,9 @@ bool registry_has_signing_key(const json_t *registry);
 bool registry_is_usable(const json_t *registry, const char *id);
 /* Adds a new signer. The earlier authorities stay trusted until they are retired. */
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e);
-/* How often a keeper has left, or was removed or dismissed: this one, or any. */
+/* How often a CA host has left, or was removed or dismissed: this one, or any. */
 int64_t registry_count_departures(struct host_record host);
-int64_t registry_count_former_keepers(const json_t *registry);
+int64_t registry_count_former_ca_hosts(const json_t *registry);
 /* A new {KEY ID: count} of the hosts whose last departure neither this authority nor an ancestor names.
  * Those of 0.3.0 name none. */
 json_t *registry_departures_since(const json_t *registry, const char *authority);
@@ -39,7 +39,7 @@ int registry_report(json_t *registry, const char *id, const char *certificate, i
 int registry_report_client(json_t *registry, const char *id, const char *certificate,
                            const char *anchor, int64_t now, struct trust_error *e);
 
-/* The pause between two refreshes of a host that is no keeper. */
+/* The pause between two refreshes of a host that is no CA host. */
 int64_t registry_refresh_ms(const json_t *registry);
 /* Whether the host `id` seems to be off. It has not asked this member, one of `members`, for `quiet_ms`. */
 bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms, size_t members,

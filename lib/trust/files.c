@@ -420,7 +420,7 @@ static int write_union(const char *dir, const char *lines, const json_t *respons
 }
 
 /* The member that responded may not know the newest revocation, so the list grows unless a majority
- * has confirmed the response. That undoes what the other side of a split has revoked. A keeper's list
+ * has confirmed the response. That undoes what the other side of a split has revoked. A CA host's list
  * is part of the majority that a removal relies on, and grows unless it has replaced its registry. */
 static int write_revoked(const char *dir, const json_t *response, struct trust_error *e)
 {

@@ -30,7 +30,7 @@
 #define TRUST_FORMER_FILE "authority/former.json"
 #define TRUST_REGISTRY_FILE "authority/registry.json"
 #define TRUST_ASIDE_REGISTRY_FILE "authority/registry.json.aside"
-/* A copy that a repeated join has brought, for a keeper that knows none of the present ones. */
+/* A copy that a repeated join has brought, for a CA host that knows none of the present ones. */
 #define TRUST_RECEIVED_FILE "authority/received.json"
 #define TRUST_SERVER_FILE "authority/server.pem"
 

@@ -24,7 +24,7 @@ json_t *registry_setting(const json_t *registry, const char *name);
 /* Takes `record`, and gives it a version above that of the one it replaces. */
 void registry_put(json_t *registry, const char *table, const char *id, json_t *record, int64_t now);
 void registry_set(json_t *registry, const char *name, json_t *value, int64_t now);
-/* Sets one of the flags that no merge clears: keeper, removed, revoked, retired, settled. */
+/* Sets one of the flags that no merge clears: CA host, removed, revoked, retired, settled. */
 void registry_mark(json_t *record, const char *flag);
 
 /* A new registry that has only a copy of one table, or of one record of it. */
@@ -55,7 +55,7 @@ json_t *registry_unsettled_proxy_keys(const json_t *registry);
 void registry_settle_proxy_keys(json_t *registry, const json_t *keys);
 /* The key IDs of a host and its local proxy: a new array. */
 json_t *registry_keys_of(const json_t *registry, const char *id);
-/* Whether the keeper has missed a removal, and is not known to have caught up. */
+/* Whether the CA host has missed a removal, and is not known to have caught up. */
 bool registry_is_absent(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
 size_t registry_count_revoked(const json_t *registry);

@@ -136,7 +136,7 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, e);
     json_auto_t *request = NULL;
     struct trust_host self;
-    size_t keepers = 1;
+    size_t ca_hosts = 1;
 
     trust_meeting_fini(m);
     *m = (struct trust_meeting){.places = registry_places(registry), .unreached = json_object()};
@@ -150,14 +150,14 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
 
         if (strcmp(host.id, self.key_id) == 0 || !host.is_ca_host)
             continue;
-        keepers++;
+        ca_hosts++;
         if (visit_member(dir, peer, host, field_text(plan, name), request, m, e) == 0)
             continue;
         if (ends_meeting(e))
             return -1;
         json_object_set_new(m->unreached, name, json_string(e->text));
     }
-    m->has_majority = 2 * (keepers - json_object_size(m->unreached)) > keepers;
+    m->has_majority = 2 * (ca_hosts - json_object_size(m->unreached)) > ca_hosts;
     return 0;
 }
 
