@@ -301,13 +301,13 @@ static void on_stop(void *user)
 int server_run(struct trustd *t)
 {
     struct server *s = xcalloc(1, sizeof(*s));
-    pthread_t upkeep;
+    pthread_t maintenance;
 
     s->trustd = t;
     s->loop = loop_new();
     list_init(&s->queue);
     if (s->loop == NULL || (t->registry != NULL && start_serving(s) < 0) ||
-        pthread_create(&upkeep, NULL, upkeep_run, t) != 0)
+        pthread_create(&maintenance, NULL, maintenance_run, t) != 0)
         return -1;
     loop_signal_new(s->loop, SIGTERM, on_stop, s->loop);
     loop_signal_new(s->loop, SIGINT, on_stop, s->loop);

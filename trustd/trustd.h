@@ -463,9 +463,9 @@ int op_overview(struct trustd *t, struct request *r);
 int op_finish_securing(struct trustd *t, struct request *r);
 int op_offsite(struct trustd *t, struct request *r);
 
-/* ---- upkeep.c ---- */
+/* ---- maintenance.c ---- */
 
 /* A thread's function, which takes the lock itself. Its argument is the struct trustd. */
-NORETURN void *upkeep_run(void *arg);
+NORETURN void *maintenance_run(void *arg);
 
 #endif

@@ -4,7 +4,7 @@
  * Keys and times differ in each process, and few mutations of JSON are valid. So an input is a line
  * "OPERATION CALLER", and then lines "PATH=VALUE" that edit the documents of a working cluster. A word such
  * as $a stands for its entry in `words`. This file stands in for request_send.
- * The first line can also be "upkeep", or "http" and a request as in fuzz_trustd.h.
+ * The first line can also be "maintenance", or "http" and a request as in fuzz_trustd.h.
  */
 #include <assert.h>
 #include <openssl/err.h>
@@ -226,7 +226,7 @@ static void run(struct bytes input)
     edit(documents, input);
     write_files();
     if (operations_find(name) != NULL || bytes_eq(name, BYTES_LIT("http")) ||
-        bytes_eq(name, BYTES_LIT("upkeep"))) {
+        bytes_eq(name, BYTES_LIT("maintenance"))) {
         serve(name, line);
     } else {
         check_admitted();
@@ -273,8 +273,8 @@ static void seed(struct fuzz_corpus *c)
         "lifetime a\nin lifetime_s=60",
         "offsite a\nin settings location=s3://b/p",
         "finish-securing a",
-        "upkeep\nregistry settings lifetime value=60\nregistry authorities $ca created=1",
-        ("upkeep\n" B_VOTES),
+        "maintenance\nregistry settings lifetime value=60\nregistry authorities $ca created=1",
+        ("maintenance\n" B_VOTES),
         (REFRESH "admitted=beef member a;f00d client u;\nunverified=true"),
         (REFRESH "admitted=$cas\nrevoked=$n\nresponse revoked=[\"f00d\"]\nhost.json role=proxy"),
         (REFRESH "members=x=x.invalid;y=y.invalid;\nauthority/doubt.json since=1"),

@@ -20,7 +20,7 @@ static struct {
 #define tls_stream_peer_public_key(tls, der) buf_append_bytes(der, sent.key)
 
 #include "trustd/server.c"
-#include "trustd/upkeep.c"
+#include "trustd/maintenance.c"
 
 static jmp_buf restart;
 static bool may_restart;
@@ -51,7 +51,7 @@ void fuzz_trustd_request(struct trustd *t, struct bytes input)
 
 void fuzz_trustd_round(struct trustd *t)
 {
-    struct upkeep u = {0};
+    struct maintenance u = {0};
 
     unsetenv("NOTIFY_SOCKET");
     may_restart = true;

@@ -1,4 +1,4 @@
-/* The ways into trustd that are private to its port and to its thread of upkeep. */
+/* The ways into trustd that are private to its port and to its thread of maintenance. */
 #ifndef CONCLAVE_TESTS_FUZZ_TRUSTD_H
 #define CONCLAVE_TESTS_FUZZ_TRUSTD_H
 

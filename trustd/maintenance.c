@@ -29,14 +29,14 @@ enum {
     FORMER_PAUSE_FACTOR = 20,
 };
 
-struct upkeep {
+struct maintenance {
     uint64_t started_ms, complained_ms, unreached_ms, former_due_ms;
     int64_t expires;
     char unreached[TRUSTD_NAMES_BYTES]; /* as last logged */
     bool is_failing, is_ready, shares_key, has_conflict, is_contested;
 };
 
-static void say_ready(struct upkeep *u)
+static void say_ready(struct maintenance *u)
 {
     if (!u->is_ready)
         sd_notify(0, "READY=1");
@@ -52,7 +52,7 @@ static int settle_proxy_keys(struct trustd *t, struct sync_result *sync, struct 
     return exchange_with_ca_hosts(t, &(struct sync_args){.push = true}, sync, e);
 }
 
-static int ca_host_round(struct trustd *t, struct upkeep *u, struct trust_error *e)
+static int ca_host_round(struct trustd *t, struct maintenance *u, struct trust_error *e)
 {
     char before[PKI_ID_BYTES], after[PKI_ID_BYTES];
     struct trust_error ignored, why;
@@ -96,7 +96,7 @@ static int ca_host_round(struct trustd *t, struct upkeep *u, struct trust_error 
     return split_watch(t, e);
 }
 
-static uint64_t ca_host_pause_ms(struct trustd *t, const struct upkeep *u)
+static uint64_t ca_host_pause_ms(struct trustd *t, const struct maintenance *u)
 {
     bool is_busy;
 
@@ -112,7 +112,7 @@ static uint64_t ca_host_pause_ms(struct trustd *t, const struct upkeep *u)
     return is_busy ? CA_HOST_BUSY_PAUSE_MS : CA_HOST_PAUSE_MS;
 }
 
-static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
+static uint64_t pause_ms(struct trustd *t, const struct maintenance *u)
 {
     CLEANUP(host_file_fini) struct host_file host = {0};
 
@@ -126,7 +126,7 @@ static uint64_t pause_ms(struct trustd *t, const struct upkeep *u)
     return (uint64_t)MIN(MAX(host.refresh_ms, (int64_t)PAUSE_MS_MIN), (int64_t)PAUSE_MS_MAX);
 }
 
-static void report(const struct trustd *t, struct upkeep *u, const struct trust_error *failure)
+static void report(const struct trustd *t, struct maintenance *u, const struct trust_error *failure)
 {
     CLEANUP(freep) char *certificate = trust_file_read(t->dir, TRUST_CERT_FILE, NULL);
     struct pki_facts facts = {0};
@@ -155,7 +155,7 @@ static void report(const struct trustd *t, struct upkeep *u, const struct trust_
                failure != NULL ? failure->text : "");
 }
 
-static void report_unreached(const struct trustd *t, struct upkeep *u)
+static void report_unreached(const struct trustd *t, struct maintenance *u)
 {
     if (strcmp(u->unreached, t->unreached) == 0)
         return;
@@ -168,7 +168,7 @@ static void report_unreached(const struct trustd *t, struct upkeep *u)
     u->unreached_ms = clock_monotonic_ms();
 }
 
-static void report_shared_key(const struct trustd *t, struct upkeep *u)
+static void report_shared_key(const struct trustd *t, struct maintenance *u)
 {
     CLEANUP(freep) char *text = trust_file_read(t->dir, TRUST_PROXY_FILE, NULL);
     bool is_shared = trust_role_serves(t->self.role) && text != NULL && pki_is_key_of(t->key, text);
@@ -179,7 +179,7 @@ static void report_shared_key(const struct trustd *t, struct upkeep *u)
     u->shares_key = is_shared;
 }
 
-static void report_conflict(const struct trustd *t, struct upkeep *u)
+static void report_conflict(const struct trustd *t, struct maintenance *u)
 {
     CLEANUP(freep) char *conflict = trust_describe_conflict(t->dir);
     bool is_contested = conflict != NULL && trust_is_contested(t->dir);
@@ -194,7 +194,7 @@ static void report_conflict(const struct trustd *t, struct upkeep *u)
 
 /* A standby may have joined a rescued member before the others could tell it of that one's removal.
  * Usually they are gone, so the waits for them get only a small share of a CA host's time. */
-static void ask_former_members(const struct trustd *t, struct upkeep *u)
+static void ask_former_members(const struct trustd *t, struct maintenance *u)
 {
     json_auto_t *request = peer_request_refresh_of_ca_host();
     struct trust_host self = t->self;
@@ -208,7 +208,7 @@ static void ask_former_members(const struct trustd *t, struct upkeep *u)
     u->former_due_ms = started_ms + (clock_monotonic_ms() - started_ms) * FORMER_PAUSE_FACTOR;
 }
 
-static void run_round(struct trustd *t, struct upkeep *u)
+static void run_round(struct trustd *t, struct maintenance *u)
 {
     struct trust_error e;
     bool is_fresh = true;
@@ -233,10 +233,10 @@ static void run_round(struct trustd *t, struct upkeep *u)
     copies_check_round(t, r == 0 && is_fresh);
 }
 
-void *upkeep_run(void *arg)
+void *maintenance_run(void *arg)
 {
     struct trustd *t = arg;
-    struct upkeep u = {.started_ms = clock_monotonic_ms()};
+    struct maintenance u = {.started_ms = clock_monotonic_ms()};
     struct trust_error e;
 
     if (t->registry == NULL && trust_prepare_proxy_file(t->dir, t->key, t->self.role, &e) < 0)
