@@ -182,7 +182,7 @@ static int withdraw(struct trustd *t, struct request *r, const char *claim, enum
 
 static bool has_used_admission(const struct trustd *t, const struct request *r)
 {
-    return r->in.join.role == TRUST_MEMBER && !seats_may_join(t, r->caller);
+    return r->in.join.role == TRUST_MEMBER && !membership_may_join(t, r->caller);
 }
 
 static int admit(struct trustd *t, struct request *r, const char *claim)
@@ -207,7 +207,7 @@ static int admit(struct trustd *t, struct request *r, const char *claim)
                  in->token);
     }
     if (has_used_admission(t, r))
-        seats_vacate(t, r->caller, true);
+        membership_vacate(t, r->caller, true);
     token_uses_end(t, claim, true);
     certificates_admit_proxy_key(t, r);
     return 0;
@@ -257,7 +257,7 @@ int op_join(struct trustd *t, struct request *r)
 }
 
 /* A new CA host does not listen yet, so there may be no majority. Waits. */
-static int spread_seat(struct trustd *t, struct request *r)
+static int spread_membership(struct trustd *t, struct request *r)
 {
     struct sync_result sync;
 
@@ -277,7 +277,7 @@ static int check_candidate(struct trustd *t, struct host_record host, struct req
                           host.name);
     if (cluster_read_confirmed(t, &r->error) < 0)
         return -1;
-    if (!seats_may_join(t, r->caller))
+    if (!membership_may_join(t, r->caller))
         return trust_fail(&r->error, TRUST_DENIED,
                           "%s is no longer a member, and has to join again with a new token",
                           host.name);
@@ -291,15 +291,15 @@ int op_add(struct trustd *t, struct request *r)
     CLEANUP(host_record_fini) struct host_record host = {0};
 
     if (r->in.add.replace && own.role == TRUST_MEMBER && member != NULL && member->has_started &&
-        seats_keep_key(t, r, true) < 0)
+        membership_keep_key(t, r, true) < 0)
         return -1;
     host = host_record_copy(registry_host(t->registry, r->caller));
     if (check_candidate(t, host, r) < 0 || cluster_add(t, host, r) < 0)
         return -1;
     member = cluster_find_address(t, host.address);
     if (member != NULL && member->is_learner)
-        seats_take(t, r->caller, member);
-    return spread_seat(t, r);
+        membership_take(t, r->caller, member);
+    return spread_membership(t, r);
 }
 
 int op_promote(struct trustd *t, struct request *r)
@@ -309,7 +309,7 @@ int op_promote(struct trustd *t, struct request *r)
 
     if (check_candidate(t, host, r) < 0 || cluster_promote(t, host, r) < 0)
         return -1;
-    seats_appoint_ca_hosts(t);
-    seats_note(t);
-    return spread_seat(t, r);
+    membership_appoint_ca_hosts(t);
+    membership_note(t);
+    return spread_membership(t, r);
 }

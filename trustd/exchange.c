@@ -392,7 +392,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     *ret = (struct sync_result){.is_confirmed = is_confirmed,
                                 .clocks_agree = true,
                                 .all_use_links = true,
-                                .all_note_seats = true,
+                                .all_note_memberships = true,
                                 .is_first = heard > 0,
                                 .lacks_responses = 2 * exchange_count_heard(x, t) <= voters};
     FOR_EACH_HOST(host, t->registry) {
@@ -408,7 +408,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
             int64_t lead_s = time(NULL) - MAX(v->response.now, (int64_t)0);
 
             heard++;
-            ret->all_note_seats &= v->response.notes_memberships;
+            ret->all_note_memberships &= v->response.notes_memberships;
             ret->is_first &= strcmp(t->self.key_id, host.id) < 0;
             ret->clocks_agree &= llabs(lead_s) < CLOCK_TOLERANCE_S;
             ret->clock_lead_s = MAX(ret->clock_lead_s, lead_s);

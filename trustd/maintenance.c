@@ -64,8 +64,8 @@ static int ca_host_round(struct trustd *t, struct maintenance *u, struct trust_e
         return -1;
     registry_digest(t->registry, before);
     if (sync.is_confirmed) {
-        seats_appoint_ca_hosts(t);
-        seats_note(t);
+        membership_appoint_ca_hosts(t);
+        membership_note(t);
     }
     if (settle_proxy_keys(t, &sync, e) < 0 || (t->is_unsaved && sync_save(t, e) < 0))
         return -1;

@@ -240,7 +240,7 @@ int op_leave(struct trustd *t, struct request *r)
         (r->in.leave.keep_proxy && check_departure(t, r->caller, r) < 0))
         return -1;
     /* Without the note, another member could take a learner for removed, and revoke its token. */
-    if (((r->in.leave.keep_proxy || !is_ca_host) && seats_keep_key(t, r, false) < 0) ||
+    if (((r->in.leave.keep_proxy || !is_ca_host) && membership_keep_key(t, r, false) < 0) ||
         remove_from_raft(t, r->caller, r) < 0)
         return -1;
     if (r->in.leave.keep_proxy)
@@ -262,7 +262,7 @@ int op_become_proxy(struct trustd *t, struct request *r)
         return -1;
     if (!pki_key_id(public_key, id) || strcmp(id, r->caller) == 0)
         return trust_fail(&r->error, TRUST_INVALID, "a proxy needs a new key");
-    if (seats_keep_key(t, r, false) < 0 || remove_from_raft(t, r->caller, r) < 0)
+    if (membership_keep_key(t, r, false) < 0 || remove_from_raft(t, r->caller, r) < 0)
         return -1;
     now = time(NULL);
     old = registry_host(t->registry, r->caller);
@@ -322,7 +322,7 @@ static void dismiss(struct trustd *t, const char *id, bool ends_tokens)
     struct host_record host = registry_host(t->registry, id);
 
     if (host.is_ca_host)
-        seats_dismiss(host);
+        membership_dismiss(host);
     if (ends_tokens)
         tokens_end_for(t, id);
 }
@@ -332,23 +332,23 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
                             const struct member_view *view, const struct sync_result *sync,
                             struct trust_error *e)
 {
-    bool is_final = seats_departure(t, id, member, view, sync) == DEPARTURE_FINAL;
+    bool is_final = membership_departure(t, id, member, view, sync) == DEPARTURE_FINAL;
     enum departure departure;
     struct host_record host;
 
     if (is_final && strcmp(id, t->self.key_id) == 0)
         return refuse_own(t, e);
     if (is_final)
-        seats_end_postponement(t, id);
+        membership_end_postponement(t, id);
     if (is_final && await_absence(t, id, e) < 0)
         return -1;
     host = registry_host(t->registry, id);
-    departure = seats_departure(t, id, member, view, sync);
+    departure = membership_departure(t, id, member, view, sync);
     switch (departure) {
     case DEPARTURE_NONE:
         return 0;
     case DEPARTURE_RETURNED:
-        seats_take(t, id, cluster_member_of(t, host));
+        membership_take(t, id, cluster_member_of(t, host));
         break;
     case DEPARTURE_FINAL:
         revoke_host(t, id, "");
@@ -358,28 +358,28 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
     case DEPARTURE_REJOINS:
     case DEPARTURE_REPLACED:
         dismiss(t, id, departure == DEPARTURE_REPLACED);
-        seats_vacate(t, id, departure == DEPARTURE_REJOINS);
+        membership_vacate(t, id, departure == DEPARTURE_REJOINS);
         break;
     case DEPARTURE_LEAVES:
         dismiss(t, id, host.was_appointed);
-        seats_postpone(t, id);
+        membership_postpone(t, id);
         break;
     case DEPARTURE_UNKNOWN:
         log_warn("cannot tell whether %s is leaving with its proxy, so its key is revoked only in "
                  "two minutes",
                  host.name);
         dismiss(t, id, true);
-        seats_postpone(t, id);
+        membership_postpone(t, id);
     }
     t->is_unsaved = true;
     return 0;
 }
 
-/* The seats are those from before the list is read, which may be older than a later one's addition. */
+/* The memberships are those from before the list is read, which may be older than a later one's addition. */
 int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const char *caller,
                         struct trust_error *e)
 {
-    json_auto_t *lost = seats_find_lost(t);
+    json_auto_t *lost = membership_find_lost(t);
     json_auto_t *still_lost = NULL;
     CLEANUP(member_view_fini) struct member_view view = {0};
     struct trust_error why;
@@ -393,7 +393,7 @@ int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const 
         return -1;
     if (!is_confirmed)
         return trust_fail(e, TRUST_BUSY, "the member %s has no quorum", t->self.name);
-    still_lost = seats_find_lost(t);
+    still_lost = membership_find_lost(t);
     if (json_object_size(still_lost) == 0 || !cluster_counts(t, t->self.key_id))
         return 0;
     if (cluster_view(t, &view, &why) < 0)

@@ -166,9 +166,9 @@ struct sync_result {
     bool lacks_responses; /* too few have responded for a majority */
     /* Raft vouches for the caller, and half of the voters were heard, or a majority with the caller. */
     bool has_witnesses;
-    bool all_use_links;  /* every voter has responded, and none is of release 0.2.0 */
-    bool all_note_seats; /* no voter that responded is of release 0.3.0 or earlier */
-    bool is_first;       /* it votes, and no voter that responded has a lower key ID */
+    bool all_use_links;        /* every voter has responded, and none is of release 0.2.0 */
+    bool all_note_memberships; /* no voter that responded is of release 0.3.0 or earlier */
+    bool is_first;             /* it votes, and no voter that responded has a lower key ID */
     int64_t clock_lead_s;
     char unreached[TRUSTD_NAMES_BYTES];
 };
@@ -302,7 +302,7 @@ MUST_CHECK int cluster_add(struct trustd *t, struct host_record host, struct req
 /* Makes the caller a voter. Waits. */
 MUST_CHECK int cluster_promote(struct trustd *t, struct host_record host, struct request *r);
 
-/* ---- seats.c ---- */
+/* ---- membership.c ---- */
 
 enum departure {
     DEPARTURE_NONE,
@@ -315,26 +315,26 @@ enum departure {
 };
 
 /* These two only after a confirmed list. */
-void seats_appoint_ca_hosts(struct trustd *t);
-void seats_note(struct trustd *t);
+void membership_appoint_ca_hosts(struct trustd *t);
+void membership_note(struct trustd *t);
 
-void seats_dismiss(struct host_record host);
-void seats_take(struct trustd *t, const char *id, const struct raft_member *member);
-void seats_vacate(struct trustd *t, const char *id, bool may_rejoin);
+void membership_dismiss(struct host_record host);
+void membership_take(struct trustd *t, const char *id, const struct raft_member *member);
+void membership_vacate(struct trustd *t, const char *id, bool may_rejoin);
 /* These set the time of the host's revocation. */
-void seats_postpone(struct trustd *t, const char *id);
-void seats_end_postponement(struct trustd *t, const char *id);
+void membership_postpone(struct trustd *t, const char *id);
+void membership_end_postponement(struct trustd *t, const char *id);
 /* Whether there is a `member`, and no other is noted for the host. */
-bool seats_match(const struct trustd *t, const char *id, const struct raft_member *member);
+bool membership_match(const struct trustd *t, const char *id, const struct raft_member *member);
 /* Whether the host may be added and promoted without showing a token again, by the last list. */
-bool seats_may_join(const struct trustd *t, const char *id);
+bool membership_may_join(const struct trustd *t, const char *id);
 /* Tells the other CA hosts that the caller's member is about to go, but its host is not. Waits. */
-MUST_CHECK int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoin);
+MUST_CHECK int membership_keep_key(struct trustd *t, struct request *r, bool to_rejoin);
 /* The hosts whose members the last list lacks: a new {KEY ID: member ID, or "" if none is noted}. */
-json_t *seats_find_lost(const struct trustd *t);
+json_t *membership_find_lost(const struct trustd *t);
 /* What follows for such a host, by a later confirmed list and the local member's `view`. */
-enum departure seats_departure(const struct trustd *t, const char *id, const char *member,
-                               const struct member_view *view, const struct sync_result *sync);
+enum departure membership_departure(const struct trustd *t, const char *id, const char *member,
+                                    const struct member_view *view, const struct sync_result *sync);
 
 /* ---- tokens.c ---- */
 

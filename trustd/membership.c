@@ -15,7 +15,7 @@ enum {
     RESUME_S = 3600,
 };
 
-static struct membership_record seat_of(const struct trustd *t, const char *id)
+static struct membership_record membership_of(const struct trustd *t, const char *id)
 {
     return registry_membership(t->registry, id);
 }
@@ -25,9 +25,9 @@ static struct host_record host_of(const struct trustd *t, const char *id)
     return registry_host(t->registry, id);
 }
 
-static bool is_vacant(struct membership_record seat)
+static bool is_vacant(struct membership_record membership)
 {
-    return *seat.member == '\0';
+    return *membership.member == '\0';
 }
 
 /* Any voter's clock may have set the deadline, and a revocation cannot be undone. */
@@ -36,28 +36,28 @@ static bool has_passed(const struct trustd *t, int64_t deadline)
     return deadline == 0 || deadline <= time(NULL) - t->clock_lead_s;
 }
 
-static bool keeps_key(const struct trustd *t, struct membership_record seat)
+static bool keeps_key(const struct trustd *t, struct membership_record membership)
 {
-    return !has_passed(t, bounded(seat.keeps_key_until));
+    return !has_passed(t, bounded(membership.keeps_key_until));
 }
 
-static bool rejoins(const struct trustd *t, struct membership_record seat)
+static bool rejoins(const struct trustd *t, struct membership_record membership)
 {
-    return seat.rejoins && (is_vacant(seat) || keeps_key(t, seat));
+    return membership.rejoins && (is_vacant(membership) || keeps_key(t, membership));
 }
 
-bool seats_match(const struct trustd *t, const char *id, const struct raft_member *member)
+bool membership_match(const struct trustd *t, const char *id, const struct raft_member *member)
 {
-    struct membership_record seat = seat_of(t, id);
+    struct membership_record membership = membership_of(t, id);
 
-    return member != NULL && (is_vacant(seat) || strcmp(seat.member, member->id) == 0);
+    return member != NULL && (is_vacant(membership) || strcmp(membership.member, member->id) == 0);
 }
 
-void seats_take(struct trustd *t, const char *id, const struct raft_member *member)
+void membership_take(struct trustd *t, const char *id, const struct raft_member *member)
 {
-    struct membership_record seat = seat_of(t, id);
+    struct membership_record membership = membership_of(t, id);
 
-    if (strcmp(seat.member, member->id) != 0 || seat.is_learner != member->is_learner)
+    if (strcmp(membership.member, member->id) != 0 || membership.is_learner != member->is_learner)
         registry_put_membership(t->registry,
                                 &(struct membership_record){.id = id,
                                                             .member = member->id,
@@ -65,33 +65,34 @@ void seats_take(struct trustd *t, const char *id, const struct raft_member *memb
                                 time(NULL));
 }
 
-void seats_vacate(struct trustd *t, const char *id, bool may_rejoin)
+void membership_vacate(struct trustd *t, const char *id, bool may_rejoin)
 {
     registry_put_membership(
         t->registry, &(struct membership_record){.id = id, .rejoins = may_rejoin}, time(NULL));
 }
 
-bool seats_may_join(const struct trustd *t, const char *id)
+bool membership_may_join(const struct trustd *t, const char *id)
 {
     struct host_record host = host_of(t, id);
-    struct membership_record seat = seat_of(t, id);
+    struct membership_record membership = membership_of(t, id);
     const struct raft_member *member = cluster_member_of(t, host);
 
-    if (rejoins(t, seat))
+    if (rejoins(t, membership))
         return true;
     if (member == NULL)
-        return !seat.exists && !host.was_appointed;
-    return seats_match(t, id, member) && (!host.is_dismissed || !is_vacant(seat));
+        return !membership.exists && !host.was_appointed;
+    return membership_match(t, id, member) && (!host.is_dismissed || !is_vacant(membership));
 }
 
-void seats_appoint_ca_hosts(struct trustd *t)
+void membership_appoint_ca_hosts(struct trustd *t)
 {
     FOR_EACH_HOST(host, t->registry) {
         const struct raft_member *member = cluster_member_of(t, host);
 
         if (member == NULL || member->is_learner || !host.is_live || host.is_ca_host ||
-            peers_get(&t->peers, host.id)->is_revoked_in_raft || !seats_match(t, host.id, member) ||
-            strcmp(member->name, host.name) != 0 || member != cluster_find_address(t, host.address))
+            peers_get(&t->peers, host.id)->is_revoked_in_raft ||
+            !membership_match(t, host.id, member) || strcmp(member->name, host.name) != 0 ||
+            member != cluster_find_address(t, host.address))
             continue;
         host_mark_appointed(host);
         if (host.is_dismissed)
@@ -100,34 +101,34 @@ void seats_appoint_ca_hosts(struct trustd *t)
     }
 }
 
-void seats_dismiss(struct host_record host)
+void membership_dismiss(struct host_record host)
 {
     log_info("%s is no longer a member, and has to give up the CA key", host.name);
     host_set_dismissed(host, true, time(NULL));
 }
 
 /* A standby's learner is left out, because the leader removes it if the lost member returns. */
-void seats_note(struct trustd *t)
+void membership_note(struct trustd *t)
 {
     FOR_EACH_HOST(host, t->registry) {
         const struct raft_member *member = cluster_member_of(t, host);
         bool is_joining = member != NULL && member->is_learner && host.is_live &&
-                          host.role == TRUST_MEMBER && seats_may_join(t, host.id);
+                          host.role == TRUST_MEMBER && membership_may_join(t, host.id);
 
-        if ((cluster_votes(t, host.id) || is_joining) && seats_match(t, host.id, member))
-            seats_take(t, host.id, member);
+        if ((cluster_votes(t, host.id) || is_joining) && membership_match(t, host.id, member))
+            membership_take(t, host.id, member);
     }
 }
 
 /* It needs no majority, because `leave` does not. A CA host that misses it only grants less. */
-int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoin)
+int membership_keep_key(struct trustd *t, struct request *r, bool to_rejoin)
 {
     const struct raft_member *member = cluster_member_of(t, host_of(t, r->caller));
-    struct membership_record old = seat_of(t, r->caller);
+    struct membership_record old = membership_of(t, r->caller);
     int64_t now = time(NULL);
     struct sync_result sync;
 
-    if (!seats_match(t, r->caller, member) || !seats_may_join(t, r->caller) ||
+    if (!membership_match(t, r->caller, member) || !membership_may_join(t, r->caller) ||
         strcmp(r->caller, t->self.key_id) == 0 ||
         (old.rejoins == to_rejoin && old.keeps_key_until > now + KEEP_KEY_S * 3 / 4))
         return 0;
@@ -147,64 +148,65 @@ int seats_keep_key(struct trustd *t, struct request *r, bool to_rejoin)
 static bool is_lost(const struct trustd *t, const char *id)
 {
     struct host_record host = host_of(t, id);
-    struct membership_record seat = seat_of(t, id);
+    struct membership_record membership = membership_of(t, id);
 
-    if (is_vacant(seat))
+    if (is_vacant(membership))
         return host.is_ca_host && cluster_member_of(t, host) == NULL;
-    return host.is_live && cluster_find_id(t, seat.member) == NULL;
+    return host.is_live && cluster_find_id(t, membership.member) == NULL;
 }
 
-json_t *seats_find_lost(const struct trustd *t)
+json_t *membership_find_lost(const struct trustd *t)
 {
     json_t *lost = json_object();
 
     FOR_EACH_HOST(host, t->registry) {
         if (is_lost(t, host.id))
-            json_object_set_new(lost, host.id, json_string(seat_of(t, host.id).member));
+            json_object_set_new(lost, host.id, json_string(membership_of(t, host.id).member));
     }
     return lost;
 }
 
-void seats_postpone(struct trustd *t, const char *id)
+void membership_postpone(struct trustd *t, const char *id)
 {
-    struct membership_record seat = seat_of(t, id);
+    struct membership_record membership = membership_of(t, id);
     int64_t now = time(NULL);
 
-    registry_put_membership(t->registry,
-                            &(struct membership_record){
-                                .id = id,
-                                .member = is_vacant(seat) ? "unknown" : seat.member,
-                                .is_learner = seat.is_learner,
-                                .revoke_at = now + (keeps_key(t, seat) ? RESUME_S : KEEP_KEY_S)},
-                            now);
+    registry_put_membership(
+        t->registry,
+        &(struct membership_record){.id = id,
+                                    .member = is_vacant(membership) ? "unknown" : membership.member,
+                                    .is_learner = membership.is_learner,
+                                    .revoke_at =
+                                        now + (keeps_key(t, membership) ? RESUME_S : KEEP_KEY_S)},
+        now);
 }
 
-void seats_end_postponement(struct trustd *t, const char *id)
+void membership_end_postponement(struct trustd *t, const char *id)
 {
-    struct membership_record seat = seat_of(t, id);
+    struct membership_record membership = membership_of(t, id);
 
-    if (!has_passed(t, bounded(seat.revoke_at)))
-        membership_set_revoke_at(seat, 1, time(NULL));
+    if (!has_passed(t, bounded(membership.revoke_at)))
+        membership_set_revoke_at(membership, 1, time(NULL));
 }
 
-enum departure seats_departure(const struct trustd *t, const char *id, const char *member,
-                               const struct member_view *view, const struct sync_result *sync)
+enum departure membership_departure(const struct trustd *t, const char *id, const char *member,
+                                    const struct member_view *view, const struct sync_result *sync)
 {
-    struct membership_record seat = seat_of(t, id);
+    struct membership_record membership = membership_of(t, id);
     enum view_removal removal = member_view_removal(view, member);
     const struct raft_member *next = cluster_member_of(t, host_of(t, id));
     /* The view has no removed learners. */
-    bool is_requested =
-        removal == VIEW_REMOVED_ON_REQUEST || (seat.is_learner && removal == VIEW_NOT_REMOVED);
+    bool is_requested = removal == VIEW_REMOVED_ON_REQUEST ||
+                        (membership.is_learner && removal == VIEW_NOT_REMOVED);
     /* Otherwise a host may have asked a trustd of release 0.3.0, or none, to keep its key. */
-    bool knows_requests = sync->all_note_seats && registry_settings(t->registry).is_secured;
+    bool knows_requests = sync->all_note_memberships && registry_settings(t->registry).is_secured;
     json_auto_t *voters = cluster_addresses(t);
 
-    if (!is_lost(t, id) || strcmp(seat.member, member) != 0)
+    if (!is_lost(t, id) || strcmp(membership.member, member) != 0)
         return DEPARTURE_NONE;
     /* The view may be a moment behind the list. */
     for (size_t i = 0; i < view->count; i++) {
-        if (!is_vacant(seat) && strcmp(view->members[i].id, member) == 0)
+        if (!is_vacant(membership) && strcmp(view->members[i].id, member) == 0)
             return DEPARTURE_NONE;
     }
     if (removal == VIEW_REPLACED && (next == NULL || next->is_learner))
@@ -215,14 +217,15 @@ enum departure seats_departure(const struct trustd *t, const char *id, const cha
     /* A trustd of release 0.3.0 adds a removed host again without a token. The time before a
      * postponed revocation is only for becoming a proxy. */
     if (next != NULL)
-        return is_requested && (knows_requests || seat.revoke_at != 0) && !rejoins(t, seat)
+        return is_requested && (knows_requests || membership.revoke_at != 0) &&
+                       !rejoins(t, membership)
                    ? DEPARTURE_FINAL
                    : DEPARTURE_RETURNED;
-    if (rejoins(t, seat))
+    if (rejoins(t, membership))
         return DEPARTURE_REJOINS;
-    if (seat.revoke_at != 0)
-        return has_passed(t, bounded(seat.revoke_at)) ? DEPARTURE_FINAL : DEPARTURE_NONE;
-    if (keeps_key(t, seat))
+    if (membership.revoke_at != 0)
+        return has_passed(t, bounded(membership.revoke_at)) ? DEPARTURE_FINAL : DEPARTURE_NONE;
+    if (keeps_key(t, membership))
         return DEPARTURE_LEAVES;
     /* An only member may have been forced by mistake, beside a cluster that needs its CA. */
     if (!is_requested && json_object_size(voters) < 2)
