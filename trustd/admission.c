@@ -245,7 +245,7 @@ int op_join(struct trustd *t, struct request *r)
         token_uses_end(t, claim, false);
         return -1;
     }
-    /* Another member may have admitted a rival meanwhile, or revoked the token. Each has told a
+    /* Another member may have admitted a conflicting host meanwhile, or revoked the token. Each has told a
      * majority before it looks, so at least one of them sees the other. */
     if (sync_after(t, r) < 0)
         return -1;

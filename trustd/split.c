@@ -14,7 +14,7 @@
 #include "lib/log/log.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
-#include "lib/trust/rivals.h"
+#include "lib/trust/split_brain.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
@@ -92,15 +92,15 @@ static void give_way(struct trustd *t, const struct visit *v)
     identity_follow(t);
 }
 
-static bool is_rival(const struct trustd *t, const char *id)
+static bool is_split_peer(const struct trustd *t, const char *id)
 {
     return peers_get(&t->peers, id)->has_taken_over || registry_split(t->registry, id).exists;
 }
 
-static void note_rival(struct trustd *t, const struct visit *v, bool has_quorum)
+static void note_split_peer(struct trustd *t, const struct visit *v, bool has_quorum)
 {
-    if (!is_rival(t, v->id))
-        log_error(SPLIT_RIVAL_FORMAT, v->name, v->address);
+    if (!is_split_peer(t, v->id))
+        log_error(SPLIT_BRAIN_FORMAT, v->name, v->address);
     peers_edit(&t->peers, v->id)->has_taken_over = true;
     if (has_quorum)
         trust_note_split(t->dir);
@@ -184,7 +184,7 @@ void split_hear_refusals(const struct exchange *x, struct trustd *t, bool takes_
             peers_edit(&t->peers, v->id)->has_taken_over = false;
         /* An only member may be in the middle of a rescue of its own. */
         if (has_taken_over(t, v) && !exchange_is_disowned(x, t, v))
-            note_rival(t, v, has_quorum && facts.voters > 1);
+            note_split_peer(t, v, has_quorum && facts.voters > 1);
     }
 }
 
@@ -359,8 +359,8 @@ json_t *split_describe(const struct trustd *t)
     trustd_assert_locked();
     FOR_EACH_HOST(host, t->registry) {
         /* Nobody syncs with a member that a standby has replaced, so only its notices tell. */
-        bool took_over =
-            host.is_live && (is_rival(t, host.id) || (host.is_dismissed && has_notice(t, host.id)));
+        bool took_over = host.is_live && (is_split_peer(t, host.id) ||
+                                          (host.is_dismissed && has_notice(t, host.id)));
 
         if (took_over || peers_get(&t->peers, host.id)->survives)
             json_array_append_new(list, describe_split_host(host.name, host.address, took_over));

@@ -46,7 +46,7 @@ static int note(struct trustd *t, struct request *r, const char *name, const cha
 
         if (count >= SUCCESSORS_MAX)
             return trust_fail(&r->error, TRUST_BUSY, "too many hosts have declared this one lost");
-        log_error(SPLIT_RIVAL_FORMAT, name, address);
+        log_error(SPLIT_BRAIN_FORMAT, name, address);
         if (s == NULL)
             s = peers_edit(&t->peers, r->caller)->successor = xmalloc(sizeof(*s));
         snprintf(s->name, sizeof(s->name), "%s", name);

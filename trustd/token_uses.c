@@ -91,7 +91,7 @@ int token_uses_claim(struct trustd *t, struct request *r, char ret_id[PKI_ID_BYT
         return -1;
     if (check_room(t, r) == 0)
         return 0;
-    /* Rivals that both withdraw must not come back in step. */
+    /* Two members that both withdraw must not come back in step. */
     token_uses_end(t, ret_id, false);
     trustd_pause(t);
     usleep(arc4random_uniform(BACK_OFF_MS_MAX) * 1000);

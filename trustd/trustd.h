@@ -223,7 +223,7 @@ void absences_merge(struct trustd *t, const char *id, json_t *copy);
 
 enum { SPLIT_NOTICE_MS = 30000 }; /* how long a call of the other side counts */
 /* Takes the name and address of a member of the other side. */
-#define SPLIT_RIVAL_FORMAT                                                                         \
+#define SPLIT_BRAIN_FORMAT                                                                         \
     "the cluster is split: %s at %s has declared this member lost, and continues as a cluster of its own"
 
 /* The key ID of the enrolled host with this address, or NULL. */

@@ -6,7 +6,7 @@
 #include "lib/trust/call.h"
 #include "lib/util/text/json_fields.h"
 #include "lib/trust/files.h"
-#include "lib/trust/rivals.h"
+#include "lib/trust/split_brain.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/xmalloc.h"
 

@@ -76,7 +76,7 @@ static size_t find_side(const json_t *sides, const json_t *former)
 }
 
 /* Under the directory's lock. A full list loses a side without a way back, or else its last one, so
- * that a rival cannot push out the rightful members by rescuing again and again. */
+ * that a rescued member cannot push out the rightful members by rescuing again and again. */
 static void add_side(const char *dir, json_t *former)
 {
     json_auto_t *sides = read_sides(dir);
@@ -160,7 +160,7 @@ static bool trusts_former_ca(const char *dir, const json_t *former)
     return false;
 }
 
-/* A host that has followed the rival has kept its earlier members already. */
+/* A host that has followed the rescued member has kept its earlier members already. */
 void trust_doubt_removal(const char *dir, const char *key)
 {
     struct trust_error ignored;

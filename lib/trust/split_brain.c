@@ -1,5 +1,5 @@
-/* See rivals.h. */
-#include "lib/trust/rivals.h"
+/* See split_brain.h. */
+#include "lib/trust/split_brain.h"
 
 #include <time.h>
 #include "lib/trust/call.h"
@@ -41,7 +41,7 @@ static bool forgets_most(const json_t *bundle, json_t *dropped, size_t known_cou
     return 2 * forgotten > known_count;
 }
 
-/* The address may be a standby's by now, whose proxy is ready whenever the rival is. Certificates
+/* The address may be a standby's by now, whose proxy is ready whenever the rescued member is. Certificates
  * cannot tell, since a standby and the member that it replaces keep theirs. */
 static enum sign ask_member(const char *dir, const char *address, unsigned int port)
 {
@@ -58,7 +58,7 @@ static enum sign ask_member(const char *dir, const char *address, unsigned int p
     return ready.status == 200 ? SIGN_READY : SIGN_RESPONDS;
 }
 
-/* The time is kept in a file, because each refresh stands alone. A rival is known by its CAs.
+/* The time is kept in a file, because each refresh stands alone. A rescued member is known by its CAs.
  * The wait cannot last until GAP_S, so such a time is from an earlier encounter. */
 static bool has_doubted_for_long(const char *dir, const json_t *bundle)
 {
@@ -66,13 +66,13 @@ static bool has_doubted_for_long(const char *dir, const json_t *bundle)
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
     json_auto_t *doubt = trust_file_read_json(dir, TRUST_DOUBT_FILE, NULL);
     int64_t waited_s = time(NULL) - bounded_field(doubt, "since");
-    char rival[PKI_ID_BYTES];
+    char other_side[PKI_ID_BYTES];
 
-    pki_hash_hex(bytes_str(field_text(bundle, "ca")), rival);
-    if (field_is(doubt, "rival", rival) && waited_s >= 0 && waited_s < GAP_S)
+    pki_hash_hex(bytes_str(field_text(bundle, "ca")), other_side);
+    if (field_is(doubt, "rival", other_side) && waited_s >= 0 && waited_s < GAP_S)
         return waited_s >= DOUBT_S;
     json_decref(doubt);
-    doubt = json_pack("{ss sI}", "rival", rival, "since", (json_int_t)time(NULL));
+    doubt = json_pack("{ss sI}", "rival", other_side, "since", (json_int_t)time(NULL));
     /* A host that cannot write this could not install the bundle either. */
     if (lock >= 0)
         trust_file_write_json(dir, TRUST_DOUBT_FILE, doubt, &ignored);
@@ -94,7 +94,7 @@ static json_t *find_witness(const char *dir, struct trust_peer peer, const json_
                             json_t *dropped, const json_t *bundle)
 {
     json_auto_t *own = trust_read_member_keys(dir);
-    json_auto_t *rivals = trust_bundle_member_keys(bundle);
+    json_auto_t *other_side = trust_bundle_member_keys(bundle);
     const char *name;
     json_t *address;
 
@@ -105,7 +105,7 @@ static json_t *find_witness(const char *dir, struct trust_peer peer, const json_
         peer.address = json_string_value(address);
         if (!trust_bundle_removes(bundle, field_text(own, name)) &&
             trust_call(&peer, "refresh", request, TRUST_PORT_MS, &other, &ignored) == 0 &&
-            trust_bundle_find_removed(other, rivals) != NULL)
+            trust_bundle_find_removed(other, other_side) != NULL)
             return json_pack("{sO}", name, address);
     }
     return NULL;

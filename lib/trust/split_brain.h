@@ -1,6 +1,6 @@
 /* Keeps a host that is no member from following a rescue or restore while its cluster still works. */
-#ifndef CONCLAVE_TRUST_RIVALS_H
-#define CONCLAVE_TRUST_RIVALS_H
+#ifndef CONCLAVE_TRUST_SPLIT_BRAIN_H
+#define CONCLAVE_TRUST_SPLIT_BRAIN_H
 
 #include "lib/trust/host.h"
 
@@ -11,8 +11,8 @@
 json_t *trust_find_working_members(const char *dir, const char *key, const json_t *request,
                                    const json_t *known, const json_t *bundle,
                                    const struct trust_host *host);
-/* Notes that this host's members have a quorum beside a rival, so that their next outage does not
- * take the host or its proxy to the rival. */
+/* Notes that this host's members have a quorum beside a rescued member, so that their next outage does not
+ * take the host or its proxy to the rescued member. */
 void trust_note_split(const char *dir);
 
 #endif
