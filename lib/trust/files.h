@@ -25,7 +25,7 @@
 #define TRUST_SPLIT_FILE "split"
 #define TRUST_CONTESTED_FILE "contested" /* stops the proxy until a join; its text says why */
 #define TRUST_MOVED_FILE "authority/moved.json"
-#define TRUST_DOUBT_FILE "authority/doubt.json"
+#define TRUST_GRACE_FILE "authority/doubt.json"
 #define TRUST_EXPELLED_FILE "authority/expelled.json"
 #define TRUST_FORMER_FILE "authority/former.json"
 #define TRUST_REGISTRY_FILE "authority/registry.json"

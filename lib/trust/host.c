@@ -306,7 +306,7 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
     if (e->code == TRUST_REMOVED && trust_file_exists(dir, TRUST_REGISTRY_FILE))
         return -1;
     if (e->code == TRUST_REMOVED)
-        trust_doubt_removal(dir, key);
+        trust_note_unconfirmed_removal(dir, key);
     trust_note_outcome(dir, key, e, response);
     return -1;
 }

@@ -11,7 +11,7 @@
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
-enum { TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, DOUBT_S = 300, GAP_S = 3600 };
+enum { TRUST_PORT_MS = 6000, CLIENT_PORT_MS = 3000, GRACE_S = 300, GAP_S = 3600 };
 
 enum sign { SIGN_NONE, SIGN_SILENT, SIGN_RESPONDS, SIGN_READY };
 
@@ -60,22 +60,22 @@ static enum sign ask_member(const char *dir, const char *address, unsigned int p
 
 /* The time is kept in a file, because each refresh stands alone. A rescued member is known by its CAs.
  * The wait cannot last until GAP_S, so such a time is from an earlier encounter. */
-static bool has_doubted_for_long(const char *dir, const json_t *bundle)
+static bool has_grace_expired(const char *dir, const json_t *bundle)
 {
     struct trust_error ignored;
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
-    json_auto_t *doubt = trust_file_read_json(dir, TRUST_DOUBT_FILE, NULL);
-    int64_t waited_s = time(NULL) - bounded_field(doubt, "since");
+    json_auto_t *grace = trust_file_read_json(dir, TRUST_GRACE_FILE, NULL);
+    int64_t waited_s = time(NULL) - bounded_field(grace, "since");
     char other_side[PKI_ID_BYTES];
 
     pki_hash_hex(bytes_str(field_text(bundle, "ca")), other_side);
-    if (field_is(doubt, "rival", other_side) && waited_s >= 0 && waited_s < GAP_S)
-        return waited_s >= DOUBT_S;
-    json_decref(doubt);
-    doubt = json_pack("{ss sI}", "rival", other_side, "since", (json_int_t)time(NULL));
+    if (field_is(grace, "rival", other_side) && waited_s >= 0 && waited_s < GAP_S)
+        return waited_s >= GRACE_S;
+    json_decref(grace);
+    grace = json_pack("{ss sI}", "rival", other_side, "since", (json_int_t)time(NULL));
     /* A host that cannot write this could not install the bundle either. */
     if (lock >= 0)
-        trust_file_write_json(dir, TRUST_DOUBT_FILE, doubt, &ignored);
+        trust_file_write_json(dir, TRUST_GRACE_FILE, grace, &ignored);
     return false;
 }
 
@@ -85,7 +85,7 @@ void trust_note_split(const char *dir)
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);
 
     if (lock >= 0 && trust_file_write(dir, TRUST_SPLIT_FILE, "", &ignored) == 0)
-        trust_file_remove(dir, TRUST_DOUBT_FILE, &ignored);
+        trust_file_remove(dir, TRUST_GRACE_FILE, &ignored);
 }
 
 /* A dropped member that knows of the removal of one of the bundle's members, as a new {NAME: ADDRESS};
@@ -157,7 +157,7 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
      * outlived the rescue may be restarting. */
     if ((has_silent || 2 * responses > json_object_size(known) ||
          trust_file_exists(dir, TRUST_SPLIT_FILE)) &&
-        !has_doubted_for_long(dir, bundle))
+        !has_grace_expired(dir, bundle))
         return TAKE(dropped);
     trust_keep_way_back(dir, &peer, dropped, bundle);
     return NULL;

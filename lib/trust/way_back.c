@@ -161,7 +161,7 @@ static bool trusts_former_ca(const char *dir, const json_t *former)
 }
 
 /* A host that has followed the rescued member has kept its earlier members already. */
-void trust_doubt_removal(const char *dir, const char *key)
+void trust_note_unconfirmed_removal(const char *dir, const char *key)
 {
     struct trust_error ignored;
     CLEANUP(closep) int lock = trust_dir_lock(dir, &ignored);

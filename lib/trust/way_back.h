@@ -24,6 +24,6 @@ bool trust_is_contested(const char *dir);
 const char *trust_contested_advice(const char *dir);
 /* Before a host that is no member believes that it was removed. The member that says so may be a rescued member
  * whose own removal this host has missed, so trust_take_way_back will ask the members that it knows now. */
-void trust_doubt_removal(const char *dir, const char *key);
+void trust_note_unconfirmed_removal(const char *dir, const char *key);
 
 #endif

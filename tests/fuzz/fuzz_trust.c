@@ -25,7 +25,7 @@ FUZZ_WRAP(request_send);
 static const char *const files[] = {TRUST_KEY_FILE,     TRUST_CERT_FILE,      TRUST_PROXY_FILE,
                                     TRUST_CA_FILE,      TRUST_ADMITTED_FILE,  TRUST_REVOKED_FILE,
                                     TRUST_MEMBERS_FILE, TRUST_HOST_KEYS_FILE, TRUST_HOST_FILE,
-                                    TRUST_MACHINE_FILE, TRUST_MOVED_FILE,     TRUST_DOUBT_FILE,
+                                    TRUST_MACHINE_FILE, TRUST_MOVED_FILE,     TRUST_GRACE_FILE,
                                     TRUST_FORMER_FILE,  TRUST_EXPELLED_FILE,  TRUST_RECEIVED_FILE};
 static char *dir;
 static json_t *words, *original, *documents;
