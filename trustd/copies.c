@@ -23,9 +23,9 @@ enum {
 
 /* ---- this host ---- */
 
-static void announce(const struct trustd *t, enum trust_standing standing)
+static void announce(const struct trustd *t, enum trust_placement placement)
 {
-    trust_announce(t->dir, standing == TRUST_COPIED ? "copy" : "displaced");
+    trust_announce(t->dir, placement == TRUST_COPIED ? "copy" : "displaced");
 }
 
 /* An address that comes late must not wait for members that do not respond. */
@@ -35,7 +35,7 @@ static NORETURN void *keep_announcing(void *arg)
 
     for (;;) {
         usleep(ANNOUNCE_EVERY_MS * 1000);
-        announce(t, trust_standing(t->dir, &t->self));
+        announce(t, trust_placement(t->dir, &t->self));
     }
 }
 
@@ -50,10 +50,10 @@ static void fence(const struct trustd *t, const char *why)
         log_error("%s", e.text);
 }
 
-static NORETURN void stay_out(struct trustd *t, enum trust_standing standing)
+static NORETURN void stay_out(struct trustd *t, enum trust_placement placement)
 {
     CLEANUP(freep) char *why =
-        standing == TRUST_COPIED
+        placement == TRUST_COPIED
             ? xasprintf("this machine seems to be a copy of %s; see conclave status", t->self.name)
             : xasprintf("this host does not have %s, the address of %s; see conclave status",
                         t->self.address, t->self.name);
@@ -62,13 +62,13 @@ static NORETURN void stay_out(struct trustd *t, enum trust_standing standing)
 
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL); /* The process may have executed itself. */
-    fence(t, standing != TRUST_DISPLACED ? why : NULL);
+    fence(t, placement != TRUST_DISPLACED ? why : NULL);
     log_warn("%s", why);
     sd_notifyf(0, "STATUS=%s", why);
     sd_notify(0, "READY=1");
     if (pthread_create(&announcer, NULL, keep_announcing, t) != 0)
         log_error("cannot start a thread to tell the members");
-    while (trust_standing(t->dir, &t->self) == standing) {
+    while (trust_placement(t->dir, &t->self) == placement) {
         usleep(POLL_MS * 1000);
         identity_follow(t);
     }
@@ -77,15 +77,15 @@ static NORETURN void stay_out(struct trustd *t, enum trust_standing standing)
 
 void copies_check_start(struct trustd *t)
 {
-    enum trust_standing standing = trust_standing(t->dir, &t->self);
+    enum trust_placement placement = trust_placement(t->dir, &t->self);
 
-    if (standing != TRUST_AT_HOME && trust_role_serves(t->self.role))
-        stay_out(t, standing);
+    if (placement != TRUST_AT_HOME && trust_role_serves(t->self.role))
+        stay_out(t, placement);
     if (trust_file_exists(t->dir, TRUST_COPY_FILE))
         fence(t, NULL);
-    if (standing == TRUST_COPIED)
+    if (placement == TRUST_COPIED)
         log_warn("this machine seems to be a copy of %s; see conclave status", t->self.name);
-    if (standing == TRUST_AT_HOME)
+    if (placement == TRUST_AT_HOME)
         copies_check_round(t, false);
 }
 
@@ -93,13 +93,13 @@ void copies_check_start(struct trustd *t)
  * new hardware only while the cluster responds. */
 void copies_check_round(struct trustd *t, bool has_reached_cluster)
 {
-    enum trust_standing standing = trust_standing(t->dir, &t->self);
+    enum trust_placement placement = trust_placement(t->dir, &t->self);
     struct trust_error ignored;
 
-    if (standing != TRUST_AT_HOME && trust_role_serves(t->self.role))
+    if (placement != TRUST_AT_HOME && trust_role_serves(t->self.role))
         identity_restart(t);
-    if (standing != TRUST_AT_HOME)
-        announce(t, standing);
+    if (placement != TRUST_AT_HOME)
+        announce(t, placement);
     else if (has_reached_cluster || !trust_machine_is_recorded(t->dir, &t->self))
         (void)trust_machine_record(t->dir, &t->self, NULL, &ignored);
 }
@@ -153,7 +153,7 @@ static void note(const struct trustd *t, const struct request *r, struct sightin
     sighting->at_ms = clock_monotonic_ms();
 }
 
-void copies_note_standing(struct trustd *t, const struct request *r)
+void copies_note_placement(struct trustd *t, const struct request *r)
 {
     struct peer_observation *peer = peers_edit(&t->peers, r->caller);
     char address[PEER_IP_BYTES];

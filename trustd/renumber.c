@@ -40,7 +40,7 @@ int op_announce(struct trustd *t, struct request *r)
     struct host_record host = registry_host(t->registry, r->caller);
     const char *address = r->in.announce.address;
 
-    copies_note_standing(t, r);
+    copies_note_placement(t, r);
     respond_announce(r->out, host.is_ca_host ? registry_places(t->registry) : NULL);
     return host.is_ca_host && address != NULL
                ? trust_note_place(t->dir, r->caller, host, address, &r->error)

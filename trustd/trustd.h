@@ -422,7 +422,7 @@ int op_lifetime(struct trustd *t, struct request *r);
 void copies_check_start(struct trustd *t);
 void copies_check_round(struct trustd *t, bool has_reached_cluster);
 
-void copies_note_standing(struct trustd *t, const struct request *r);
+void copies_note_placement(struct trustd *t, const struct request *r);
 void copies_note_refresh(struct trustd *t, const struct request *r);
 /* From where the key `id` has recently asked this member for a refresh, or NULL. */
 const char *copies_last_address(const struct trustd *t, const char *id);

@@ -87,7 +87,7 @@ struct standing standing_find(const struct admin_settings *settings)
     struct trust_error e;
 
     if (trust_host_read(admin_trust_dir(settings), &host, &e) == 0)
-        s.kind = trust_standing(admin_trust_dir(settings), &host);
+        s.kind = trust_placement(admin_trust_dir(settings), &host);
     if (s.kind == TRUST_AT_HOME)
         return s;
     original = find_original(settings, &host);

@@ -9,7 +9,7 @@
 #include "lib/trust/machine.h"
 
 struct standing {
-    enum trust_standing kind;
+    enum trust_placement kind;
     bool original_responds; /* on another machine; the kind is then TRUST_COPIED */
     char *text, *advice;    /* NULL at home */
 };

@@ -173,7 +173,7 @@ static bool is_own_name(const char *address)
            strcspn(name, ".") == len && strncasecmp(name, address, len) == 0;
 }
 
-enum trust_standing trust_standing(const char *dir, const struct trust_host *host)
+enum trust_placement trust_placement(const char *dir, const struct trust_host *host)
 {
     json_auto_t *record = read_record(dir, host);
     struct host self = host_at(host->address);
@@ -245,11 +245,11 @@ int trust_keep_aside(const char *dir, char **ret_path, struct trust_error *e)
 
 /* ---- telling the members ---- */
 
-void trust_announce(const char *dir, const char *standing)
+void trust_announce(const char *dir, const char *placement)
 {
     CLEANUP(trust_peer_fini) struct trust_peer peer = trust_peer_read(dir, NULL);
     json_auto_t *members = trust_host_members(dir);
-    json_auto_t *request = json_pack("{ss}", "standing", standing);
+    json_auto_t *request = json_pack("{ss}", "standing", placement);
     struct trust_host host;
     const char *name;
     json_t *address;

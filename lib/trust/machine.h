@@ -13,14 +13,14 @@
 
 #include "lib/trust/host.h"
 
-enum trust_standing {
+enum trust_placement {
     TRUST_AT_HOME,
     TRUST_DISPLACED, /* the same machine, without the host's address */
     TRUST_UNSURE,    /* without the host's address, and no machine is on record */
     TRUST_COPIED,    /* another machine, or another one has moved the host to its own address */
 };
 
-enum trust_standing trust_standing(const char *dir, const struct trust_host *host);
+enum trust_placement trust_placement(const char *dir, const struct trust_host *host);
 
 /* Declares this machine the host's own, also if it is about to get `next_address` (NULL: none). */
 int trust_machine_record(const char *dir, const struct trust_host *host, const char *next_address,
@@ -35,6 +35,6 @@ int trust_keep_aside(const char *dir, char **ret_path, struct trust_error *e);
 /* Tells each member that responds what became of this key here: "copy", "displaced" or "settled".
  * If one says that the key is revoked, the host records that. A host with the CA key needs the word
  * of half of the members. */
-void trust_announce(const char *dir, const char *standing);
+void trust_announce(const char *dir, const char *placement);
 
 #endif
