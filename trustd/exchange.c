@@ -348,19 +348,19 @@ static const char *moved_address(const struct trustd *t, const struct visit *v)
  * has this host's key. Its address makes this machine a copy. Waits. */
 static int follow_own_move(const struct exchange *x, struct trustd *t, struct trust_error *e)
 {
-    CLEANUP(exchange_fini) struct exchange twins = {0};
+    CLEANUP(exchange_fini) struct exchange clones = {0};
 
     for (struct visit *v = x->visits; v != end_of(x); v++) {
         const char *address = moved_address(t, v);
 
         if (address == NULL || exchange_is_disowned(x, t, v))
             continue;
-        snprintf(exchange_add(&twins, t, t->self.key_id, request_copy())->address,
+        snprintf(exchange_add(&clones, t, t->self.key_id, request_copy())->address,
                  sizeof(v->address), "%s", address);
     }
-    if (twins.count > 0 && exchange_run(&twins, t, e) < 0)
+    if (clones.count > 0 && exchange_run(&clones, t, e) < 0)
         return -1;
-    for (struct visit *v = twins.visits; v != end_of(&twins); v++) {
+    for (struct visit *v = clones.visits; v != end_of(&clones); v++) {
         const char *address = moved_address(t, v);
         json_auto_t *news = NULL;
 

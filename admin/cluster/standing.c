@@ -20,7 +20,7 @@ static bool twin_runs_at(const struct admin_settings *settings, const struct tru
 
     if (*address == '\0' || address_is_own(address))
         return false;
-    if (host->has_authority && trust_twin_responds(admin_trust_dir(settings), address))
+    if (host->has_authority && trust_clone_responds(admin_trust_dir(settings), address))
         return true;
     if (!settings->is_managed)
         return false;

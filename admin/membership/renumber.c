@@ -141,7 +141,7 @@ static int prepare_member(struct renumber *r)
         return 0;
     registered = field_text(r->meeting.places, m->host.name);
     if (strcmp(registered, m->host.address) != 0 && strcmp(registered, m->self.address) != 0 &&
-        !address_is_own(registered) && trust_twin_responds(m->trust_dir, registered))
+        !address_is_own(registered) && trust_clone_responds(m->trust_dir, registered))
         return admin_fail("%s is running at %s, so this machine is a copy; see "
                           "conclave reset --help",
                           m->host.name, registered);

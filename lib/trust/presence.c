@@ -11,8 +11,8 @@
 enum { PROBE_MS = 2000, CALL_MS = 4000 };
 
 /* Returns whether there was a response. A refusal has proved the key too. `id` NULL: this host's. */
-static bool call_twin(const char *dir, const char *id, const char *address, bool at_client_port,
-                      struct trust_error *e)
+static bool call_key_holder(const char *dir, const char *id, const char *address,
+                            bool at_client_port, struct trust_error *e)
 {
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
     json_auto_t *response = NULL;
@@ -29,18 +29,18 @@ static bool call_twin(const char *dir, const char *id, const char *address, bool
     return response != NULL;
 }
 
-bool trust_twin_responds(const char *dir, const char *address)
+bool trust_clone_responds(const char *dir, const char *address)
 {
     struct trust_error ignored;
 
-    return call_twin(dir, NULL, address, false, &ignored);
+    return call_key_holder(dir, NULL, address, false, &ignored);
 }
 
 bool trust_stranger_serves(const char *dir, const char *address)
 {
     struct trust_error e = {0};
 
-    return !call_twin(dir, NULL, address, true, &e) && e.code == TRUST_UNVERIFIED;
+    return !call_key_holder(dir, NULL, address, true, &e) && e.code == TRUST_UNVERIFIED;
 }
 
 bool trust_host_responds(const char *dir, const char *id, struct host_record record,
@@ -52,11 +52,11 @@ bool trust_host_responds(const char *dir, const char *id, struct host_record rec
     struct trust_error e = {0};
 
     if (record.is_ca_host)
-        return call_twin(dir, id, address, false, &e);
+        return call_key_holder(dir, id, address, false, &e);
     /* A standby has no trust port, and another host of the cluster may have moved to its address. */
     trust_get(dir, url, "/version", PROBE_MS, &reply);
     return reply.contact.reach == REACH_RESPONDS &&
-           (call_twin(dir, id, address, true, &e) || e.code != TRUST_UNVERIFIED);
+           (call_key_holder(dir, id, address, true, &e) || e.code != TRUST_UNVERIFIED);
 }
 
 /* A standby's proxy has this route, and a member has not. */
@@ -105,7 +105,7 @@ json_t *trust_find_former_members(const char *dir)
 
         if ((is_standby || host.is_ca_host || registry_lost(registry, host.id).exists) &&
             json_object_get(members, host.name) == NULL &&
-            (call_twin(dir, host.id, address, false, &ignored) ||
+            (call_key_holder(dir, host.id, address, false, &ignored) ||
              (is_standby && serves_as_member(dir, address))))
             json_array_append_new(names, json_string(host.name));
     }

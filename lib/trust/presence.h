@@ -1,4 +1,4 @@
-/* Finds out who is at an address: this host's twin, a known host, or a member that was given up. */
+/* Finds out who is at an address: this host's clone, a known host, or a member that was given up. */
 #ifndef CONCLAVE_TRUST_PRESENCE_H
 #define CONCLAVE_TRUST_PRESENCE_H
 
@@ -6,7 +6,7 @@
 #include "lib/trust/records.h"
 
 /* Whether a trustd with this host's key responds at the address. */
-bool trust_twin_responds(const char *dir, const char *address);
+bool trust_clone_responds(const char *dir, const char *address);
 /* Whether the client port at the address shows another key than this host's. */
 bool trust_stranger_serves(const char *dir, const char *address);
 /* Whether the host with the key `id` responds at the address of its `record` in the registry. */
