@@ -28,7 +28,7 @@ static bool twin_runs_at(const struct admin_settings *settings, const struct tru
     return (reply.contact.reach == REACH_RESPONDS ||
             (reply.contact.reach == REACH_REFUSES && reply.contact.refusal == REFUSAL_CERTIFICATE &&
              strcmp(address, host->address) != 0)) &&
-           !trust_stranger_serves(admin_trust_dir(settings), address);
+           !trust_other_key_serves(admin_trust_dir(settings), address);
 }
 
 /* Where the original responds, or NULL; free(). A clone may resolve the host's name to itself. */

@@ -21,7 +21,7 @@ enum {
     /* 2000-01-01. An authority made by a host whose clock is ahead must be valid for the others. */
     AUTHORITY_NOT_BEFORE = 946684800,
     MEMO_SLOTS = 2048,
-    /* Strangers choose some of the inputs, so the memory is bounded. */
+    /* Unauthenticated callers choose some of the inputs, so the memory is bounded. */
     MEMO_TEXT_BYTES_MAX = 2048,
 };
 

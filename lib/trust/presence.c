@@ -36,7 +36,7 @@ bool trust_clone_responds(const char *dir, const char *address)
     return call_key_holder(dir, NULL, address, false, &ignored);
 }
 
-bool trust_stranger_serves(const char *dir, const char *address)
+bool trust_other_key_serves(const char *dir, const char *address)
 {
     struct trust_error e = {0};
 

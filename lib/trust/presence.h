@@ -8,7 +8,7 @@
 /* Whether a trustd with this host's key responds at the address. */
 bool trust_clone_responds(const char *dir, const char *address);
 /* Whether the client port at the address shows another key than this host's. */
-bool trust_stranger_serves(const char *dir, const char *address);
+bool trust_other_key_serves(const char *dir, const char *address);
 /* Whether the host with the key `id` responds at the address of its `record` in the registry. */
 bool trust_host_responds(const char *dir, const char *id, struct host_record record,
                          unsigned int client_port);
