@@ -48,7 +48,7 @@ int op_join_check(struct trustd *t, struct request *r)
         (is_former_key(t, r, in->former_key) &&
          copies_refuse_shared_key(t, in->former_key, &r->error) < 0))
         return -1;
-    r->needs_turn = true;
+    r->needs_worker = true;
     if (!in->is_valid)
         return trust_fail(&r->error, TRUST_INVALID,
                           "a host needs a role and a name, and unless it is a proxy, an address");
@@ -231,7 +231,7 @@ int op_join(struct trustd *t, struct request *r)
     char claim[PKI_ID_BYTES] = "";
 
     if (is_enrolled_as_asked(t, r) && !replaces && !has_used_admission(t, r))
-        return check_others(t, r) < 0 ? -1 : op_refresh_in_turn(t, r);
+        return check_others(t, r) < 0 ? -1 : op_refresh_in_worker(t, r);
     if ((replaces && cluster_read(t, &r->error) < 0) ||
         (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
         tokens_check(t, r) < 0 || check_secured(t, r) < 0 || check_others(t, r) < 0)

@@ -97,15 +97,15 @@ int op_refresh(struct trustd *t, struct request *r)
     /* After a long absence its copy would take the caller back to old members and authorities. */
     if (!t->has_synced)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);
-    r->needs_turn = registry_host(t->registry, r->caller).is_ca_host &&
-                    strcmp(r->caller, t->self.key_id) != 0 && !r->options.bundle.has_registry;
-    /* Without a majority, each host that asks would hold the turn for a sync that fails. */
-    r->needs_turn |= brings_proxy_key(t, r) || (r->in.refresh.confirm && sync_is_fresh(t));
-    return r->needs_turn ? 0 : certificates_respond(t, r, r->caller);
+    r->needs_worker = registry_host(t->registry, r->caller).is_ca_host &&
+                      strcmp(r->caller, t->self.key_id) != 0 && !r->options.bundle.has_registry;
+    /* Without a majority, each host that asks would hold up the queue for a sync that fails. */
+    r->needs_worker |= brings_proxy_key(t, r) || (r->in.refresh.confirm && sync_is_fresh(t));
+    return r->needs_worker ? 0 : certificates_respond(t, r, r->caller);
 }
 
 /* The certificate is renewed even if the rest has to wait for a majority. */
-int op_refresh_in_turn(struct trustd *t, struct request *r)
+int op_refresh_in_worker(struct trustd *t, struct request *r)
 {
     if (r->is_current && certificates_admit_proxy_key(t, r) && sync_after(t, r) < 0)
         return -1;

@@ -19,7 +19,7 @@ static const struct operation operations[] = {
     {"ca", ANYBODY, NEEDS_NOTHING, requests_decode_ca, op_ca, NULL, 0},
     {"join", NOT_REVOKED, NEEDS_WITNESSES, requests_decode_join, op_join_check, op_join, 0},
     {"refresh", ENROLLED_HOST, NEEDS_ATTEMPT, requests_decode_refresh, op_refresh,
-     op_refresh_in_turn, 0},
+     op_refresh_in_worker, 0},
     {"overview", ENROLLED_HOST, NEEDS_NOTHING, NULL, op_overview, NULL, 0},
     {"members", ENROLLED_HOST, NEEDS_WITNESSES, requests_decode_members, NULL, op_members,
      ONLY_READS},
@@ -102,14 +102,14 @@ static int catch_up(struct trustd *t, struct request *r)
     return 0;
 }
 
-static int run_in_turn(struct trustd *t, struct request *r)
+static int run_in_worker(struct trustd *t, struct request *r)
 {
     if (catch_up(t, r) < 0)
         return -1;
     if (r->operation->flags & SKIPS_QUEUE)
-        return r->operation->in_turn(t, r);
+        return r->operation->in_worker(t, r);
     log_caller(t, r);
-    if (r->operation->in_turn(t, r) < 0)
+    if (r->operation->in_worker(t, r) < 0)
         return -1;
     *t->logged.digest = '\0';
     return 0;
@@ -117,8 +117,8 @@ static int run_in_turn(struct trustd *t, struct request *r)
 
 static int run_at_once(struct trustd *t, struct request *r)
 {
-    r->needs_turn = r->operation->at_once == NULL;
-    return r->needs_turn ? 0 : r->operation->at_once(t, r);
+    r->needs_worker = r->operation->at_once == NULL;
+    return r->needs_worker ? 0 : r->operation->at_once(t, r);
 }
 
 static void decode(struct request *r)
@@ -128,17 +128,17 @@ static void decode(struct request *r)
         r->operation->decode(r->body, &r->in);
 }
 
-void operations_run(struct trustd *t, struct request *r, bool is_turn)
+void operations_run(struct trustd *t, struct request *r, bool is_worker)
 {
     int result;
 
-    if (!is_turn)
+    if (!is_worker)
         decode(r);
-    result = access_begin(t, r, is_turn);
+    result = access_begin(t, r, is_worker);
     if (result == 0)
-        result = is_turn ? run_in_turn(t, r) : run_at_once(t, r);
+        result = is_worker ? run_in_worker(t, r) : run_at_once(t, r);
     else if (r->is_dismissed && r->options.took_over)
         split_take_notice(t, r);
-    assert(!r->needs_turn || r->operation->in_turn != NULL);
+    assert(!r->needs_worker || r->operation->in_worker != NULL);
     access_end(t, result);
 }

@@ -36,7 +36,7 @@ struct server {
     struct loop *loop;
     /* Calls wait here and not on the workers, of which there are few. */
     struct list queue;
-    bool has_turn; /* a call of the queue is running */
+    bool is_running; /* a call of the queue is running */
     size_t waiting;
     struct log_pace refusals;
 };
@@ -113,14 +113,14 @@ static void on_worker(void *arg)
 
 static void on_worker_done(void *arg);
 
-static void start_turn(struct server *s)
+static void start_next(struct server *s)
 {
     struct call *c;
 
-    if (s->has_turn || list_empty(&s->queue))
+    if (s->is_running || list_empty(&s->queue))
         return;
     c = LIST_ENTRY(list_pop_front(&s->queue), struct call, link);
-    s->has_turn = true;
+    s->is_running = true;
     loop_submit(s->loop, &(struct loop_job){on_worker, on_worker_done, c});
 }
 
@@ -131,9 +131,9 @@ static void on_worker_done(void *arg)
 
     s->waiting--;
     if (!(c->request.operation->flags & SKIPS_QUEUE))
-        s->has_turn = false;
+        s->is_running = false;
     finish(c);
-    start_turn(s);
+    start_next(s);
 }
 
 static void enqueue(struct server *s, struct call *c)
@@ -144,7 +144,7 @@ static void enqueue(struct server *s, struct call *c)
         return;
     }
     list_push_back(&s->queue, &c->link);
-    start_turn(s);
+    start_next(s);
 }
 
 static const struct operation *find_operation(const struct http_req *req)
@@ -206,7 +206,7 @@ static void on_request(void *user, struct http_req *req)
         trust_fail(&r->error, TRUST_INVALID, "a request needs a key and a JSON object");
     else
         operations_run(c->server->trustd, r, false);
-    if (r->error.code == TRUST_OK && r->needs_turn) {
+    if (r->error.code == TRUST_OK && r->needs_worker) {
         if (c->server->waiting < WAITING_MAX) {
             http_req_set_user(req, c);
             enqueue(c->server, c);

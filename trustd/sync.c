@@ -124,8 +124,8 @@ int op_sync(struct trustd *t, struct request *r)
     }
     if (*r->in.sync.roll_call != '\0')
         roll_call_respond(t, r);
-    r->needs_turn = r->in.sync.registry != NULL && brings_news(t, r->in.sync.registry);
-    return r->needs_turn ? 0 : respond(t, r);
+    r->needs_worker = r->in.sync.registry != NULL && brings_news(t, r->in.sync.registry);
+    return r->needs_worker ? 0 : respond(t, r);
 }
 
 int op_sync_push(struct trustd *t, struct request *r)

@@ -82,17 +82,17 @@ struct request {
     union request_fields in;
     json_t *out; /* written only through responses.h */
     struct trust_error error;
-    bool needs_turn; /* set by `at_once`: `in_turn` is to follow */
+    bool needs_worker; /* set by `at_once`: `in_worker` is to follow */
     bool may_wait;
     bool is_dismissed;   /* The caller was refused because it is no member any more. */
-    bool is_current;     /* the sync before `in_turn` would have brought the caller's removal */
+    bool is_current;     /* the sync before `in_worker` would have brought the caller's removal */
     bool has_majority;   /* it has brought every acknowledged change */
     bool removes_caller; /* set by the operation: that removal does not end it */
 };
 
 enum access { ANYBODY, NOT_REVOKED, ENROLLED_HOST, CA_HOST };
 
-/* What has to be heard before `in_turn`. */
+/* What has to be heard before `in_worker`. */
 enum needs {
     NEEDS_NOTHING,
     NEEDS_ATTEMPT, /* the operation runs in any case, and consults `is_current` */
@@ -102,7 +102,7 @@ enum needs {
 
 enum {
     ONLY_READS = 1,      /* so the host's own key needs no sync for it */
-    SKIPS_QUEUE = 2,     /* because it changes nothing, or another CA host's turn waits for it */
+    SKIPS_QUEUE = 2,     /* because it changes nothing, or another CA host's worker waits for it */
     ENDS_IN_REFUSAL = 4, /* a repetition takes TRUST_REMOVED for its success */
 };
 
@@ -113,8 +113,8 @@ struct operation {
     void (*decode)(json_t *body, union request_fields *ret); /* NULL: it has no fields of its own */
     /* Runs on the loop, so it never waits for another CA host, which may be waiting for this one. */
     int (*at_once)(struct trustd *t, struct request *r);
-    /* Runs on a worker, one at a time, if there is no `at_once` or that has set `needs_turn`. */
-    int (*in_turn)(struct trustd *t, struct request *r);
+    /* Runs on a worker, one at a time, if there is no `at_once` or that has set `needs_worker`. */
+    int (*in_worker)(struct trustd *t, struct request *r);
     unsigned int flags;
 };
 
@@ -137,8 +137,8 @@ void access_describe_caller(const struct trustd *t, const struct request *r, cha
 /* ---- operations.c; called without the lock ---- */
 
 const struct operation *operations_find(struct bytes name); /* NULL: there is none */
-/* Runs `at_once` or `in_turn` for an authorized caller. The outcome is in r->error. */
-void operations_run(struct trustd *t, struct request *r, bool is_turn);
+/* Runs `at_once` or `in_worker` for an authorized caller. The outcome is in r->error. */
+void operations_run(struct trustd *t, struct request *r, bool is_worker);
 
 /* ---- identity.c ---- */
 
@@ -411,7 +411,7 @@ int certificates_rotate_if_exposed(struct trustd *t, struct trust_error *e);
 int certificates_tend_authorities(struct trustd *t, const struct sync_result *sync,
                                   struct trust_error *e);
 int op_refresh(struct trustd *t, struct request *r);
-int op_refresh_in_turn(struct trustd *t, struct request *r);
+int op_refresh_in_worker(struct trustd *t, struct request *r);
 int op_issue(struct trustd *t, struct request *r);
 int op_rotate(struct trustd *t, struct request *r);
 int op_lifetime(struct trustd *t, struct request *r);

@@ -240,7 +240,7 @@ static json_t *find_complete_bundle(const char *dir, const char *key, const json
 }
 
 /* Either the member is behind, or this host has followed the other side of a split. Only a majority
- * can tell the latter, and without one the first bundle serves. That takes a member's turn and a sync,
+ * can tell the latter, and without one the first bundle serves. That takes a member's worker and a sync,
  * so it comes last. */
 static int ask_for_bundle(const char *dir, const char *key, json_t *request, json_t **ret,
                           struct trust_error *e)

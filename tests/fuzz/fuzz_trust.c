@@ -184,7 +184,7 @@ static void serve(struct bytes name, struct bytes rest)
         fuzz_trustd_request(&t, rest);
     else if (!t.self.is_removed)
         fuzz_trustd_round(&t);
-    if (r.error.code == TRUST_OK && r.needs_turn)
+    if (r.error.code == TRUST_OK && r.needs_worker)
         operations_run(&t, &r, true);
     json_decref(r.out);
     json_decref(t.registry);
