@@ -32,15 +32,15 @@ static bool is_named(struct host_record host, const char *name, bool is_client)
 }
 
 /* Unlike the end of a handover, this extends to the successors that only some member knows of, also to
- * those of the host's earlier keys. It does not extend to `spared`. */
-static void revoke_host(struct trustd *t, const char *revoked, const char *spared)
+ * those of the host's earlier keys. It does not extend to `exempt`. */
+static void revoke_host(struct trustd *t, const char *revoked, const char *exempt)
 {
     struct host_record host = registry_host(t->registry, revoked);
 
     revoke_key(t, revoked);
     FOR_EACH_HOST(key, t->registry) {
         if (is_named(key, host.name, host.role == TRUST_CLIENT) && !key.is_live &&
-            strcmp(registry_host(t->registry, spared).predecessor, key.id) != 0)
+            strcmp(registry_host(t->registry, exempt).predecessor, key.id) != 0)
             host_mark_revoked(key);
     }
 }
@@ -98,12 +98,12 @@ static int check_departure(struct trustd *t, const char *id, struct request *r)
     return 0;
 }
 
-int removal_check(struct trustd *t, const char *name, const char *spared, struct request *r)
+int removal_check(struct trustd *t, const char *name, const char *exempt, struct request *r)
 {
     char ca_host[PKI_ID_BYTES] = "";
 
     FOR_EACH_HOST(host, t->registry) {
-        if (is_named(host, name, false) && host.is_ca_host && strcmp(host.id, spared) != 0)
+        if (is_named(host, name, false) && host.is_ca_host && strcmp(host.id, exempt) != 0)
             snprintf(ca_host, sizeof(ca_host), "%s", host.id);
     }
     return *ca_host != '\0' ? check_departure(t, ca_host, r) : 0;
@@ -126,7 +126,7 @@ static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
     return 0;
 }
 
-int removal_by_name(struct trustd *t, const struct remove_request *what, const char *spared,
+int removal_by_name(struct trustd *t, const struct remove_request *what, const char *exempt,
                     struct request *r)
 {
     const char *name = what->name;
@@ -141,7 +141,7 @@ int removal_by_name(struct trustd *t, const struct remove_request *what, const c
             continue;
         is_known = true;
         is_live |= host.is_live;
-        if (!host.is_removed && strcmp(host.id, spared) != 0)
+        if (!host.is_removed && strcmp(host.id, exempt) != 0)
             json_array_append_new(keys, json_string(host.id));
     }
     /* A member that was added by hand has no record. */
@@ -158,7 +158,7 @@ int removal_by_name(struct trustd *t, const struct remove_request *what, const c
         r->removes_caller |= strcmp(json_string_value(key), r->caller) == 0;
         if (remove_from_raft(t, json_string_value(key), r) < 0)
             return -1;
-        revoke_host(t, json_string_value(key), spared);
+        revoke_host(t, json_string_value(key), exempt);
         token = registry_host(t->registry, json_string_value(key)).token;
         if (strcmp(token, what->kept_token) != 0 && tokens_revoke(t, token))
             respond_revoked_token(r->out, token);

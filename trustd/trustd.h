@@ -376,10 +376,10 @@ int op_promote(struct trustd *t, struct request *r);
 /* ---- removal.c ---- */
 
 /* Fails if the removal of the hosts with this name would be refused before Raft is asked. Waits. */
-MUST_CHECK int removal_check(struct trustd *t, const char *name, const char *spared,
+MUST_CHECK int removal_check(struct trustd *t, const char *name, const char *exempt,
                              struct request *r);
-/* Revokes the hosts or client certificates with the name in `what`, except for `spared`. Waits. */
-int removal_by_name(struct trustd *t, const struct remove_request *what, const char *spared,
+/* Revokes the hosts or client certificates with the name in `what`, except for `exempt`. Waits. */
+int removal_by_name(struct trustd *t, const struct remove_request *what, const char *exempt,
                     struct request *r);
 /* Gives the revocations to a majority and to the leader, and rotates the CA if need be. Waits. */
 MUST_CHECK int removal_conclude(struct trustd *t, struct request *r);

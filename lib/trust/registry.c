@@ -307,7 +307,7 @@ size_t registry_count_revoked(const json_t *registry)
     return json_array_size(keys);
 }
 
-json_t *registry_declare_lost(json_t *registry, const char *spared, const json_t *expelled,
+json_t *registry_declare_lost(json_t *registry, const char *exempt, const json_t *expelled,
                               int64_t now)
 {
     json_t *names = json_array();
@@ -317,7 +317,7 @@ json_t *registry_declare_lost(json_t *registry, const char *spared, const json_t
         /* It may have become a member without this copy's knowledge, or have kept the CA key. */
         bool is_expelled = *host.address != '\0' && list_has_text(expelled, host.name);
 
-        if (host.is_removed || strcmp(host.id, spared) == 0 || !(is_member || is_expelled))
+        if (host.is_removed || strcmp(host.id, exempt) == 0 || !(is_member || is_expelled))
             continue;
         json_array_append_new(names, json_string(host.name));
         host_mark_removed(host);

@@ -59,9 +59,9 @@ json_t *registry_keys_of(const json_t *registry, const char *id);
 bool registry_is_absent(const json_t *registry, const char *id);
 json_t *registry_revoked_keys(const json_t *registry); /* a new array */
 size_t registry_count_revoked(const json_t *registry);
-/* Revokes every member but the one with the key `spared`, and the standbys that `expelled` names, which
+/* Revokes every member but the one with the key `exempt`, and the standbys that `expelled` names, which
  * may be NULL. Returns their names in a new array. */
-json_t *registry_declare_lost(json_t *registry, const char *spared, const json_t *expelled,
+json_t *registry_declare_lost(json_t *registry, const char *exempt, const json_t *expelled,
                               int64_t now);
 
 bool registry_trusts(const json_t *registry, const char *authority);
