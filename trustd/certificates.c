@@ -9,17 +9,17 @@
 
 enum {
     /* Longer than a sync takes, so that one has begun after the sighting. */
-    STRAY_MARGIN_MS = 5000,
+    UNKNOWN_CA_MARGIN_MS = 5000,
     /* With so much time left, the CA never cuts a certificate's lifetime short. */
     AUTHORITY_LEFT_S_MIN = TRUST_LIFETIME_S_MAX,
 };
 
 static bool majority_was_heard_since(const struct trustd *t, uint64_t time_ms)
 {
-    return t->majority_at_ms > time_ms + STRAY_MARGIN_MS;
+    return t->majority_at_ms > time_ms + UNKNOWN_CA_MARGIN_MS;
 }
 
-bool certificates_has_new_strays(const struct trustd *t)
+bool certificates_has_new_unknown_cas(const struct trustd *t)
 {
     FOR_EACH_PEER(peer, &t->peers) {
         if (peer->unknown_ca_since_ms != 0 &&

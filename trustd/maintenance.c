@@ -105,8 +105,8 @@ static uint64_t ca_host_pause_ms(struct trustd *t, const struct maintenance *u)
         renumber_is_pending(t) || strcmp(t->unreached, u->unreached) != 0 ||
         (*t->unreached != '\0' && clock_monotonic_ms() < u->unreached_ms + UNREACHED_BUSY_MS) ||
         introductions_count(t) > 0 || t->is_watching || !trustd_has_spread(t) ||
-        !sync_is_fresh(t) || certificates_has_new_strays(t) || certificates_rotation_is_active(t) ||
-        !registry_settings(t->registry).is_secured ||
+        !sync_is_fresh(t) || certificates_has_new_unknown_cas(t) ||
+        certificates_rotation_is_active(t) || !registry_settings(t->registry).is_secured ||
         registry_settings(t->registry).lifetime_s < SHORT_LIFETIME_S;
     trustd_unlock(t);
     return is_busy ? CA_HOST_BUSY_PAUSE_MS : CA_HOST_PAUSE_MS;

@@ -402,7 +402,7 @@ int certificates_respond(struct trustd *t, struct request *r, const char *id);
 /* The key `id` is in use, so the one that its host had as a proxy is to be revoked. */
 void certificates_retire_former_key(struct trustd *t, const char *id);
 /* Whether a host has shown a certificate of an unknown CA since a majority was last heard. */
-bool certificates_has_new_strays(const struct trustd *t);
+bool certificates_has_new_unknown_cas(const struct trustd *t);
 /* Whether a rotation waits for more than the renewal of client certificates. */
 bool certificates_rotation_is_active(const struct trustd *t);
 /* Replaces a signer whose key a removed host may have, unless that could fork the CA in a minority. */
