@@ -60,7 +60,7 @@ static int refuse_own(const struct trustd *t, struct trust_error *e)
 static bool accepts_connections(const char *address, unsigned int port)
 {
     CLEANUP(freep) char *service = xasprintf("%u", port);
-    struct timeval patience = {.tv_sec = 1};
+    struct timeval timeout = {.tv_sec = 1};
     struct addrinfo *found = NULL;
     CLEANUP(closep) int fd = -1;
     bool accepts;
@@ -68,8 +68,7 @@ static bool accepts_connections(const char *address, unsigned int port)
     if (getaddrinfo(address, service, &(struct addrinfo){.ai_socktype = SOCK_STREAM}, &found) != 0)
         return false;
     fd = socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    accepts = fd >= 0 &&
-              setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof(patience)) == 0 &&
+    accepts = fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &timeout, sizeof(timeout)) == 0 &&
               connect(fd, found->ai_addr, found->ai_addrlen) == 0;
     freeaddrinfo(found);
     return accepts;

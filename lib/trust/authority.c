@@ -203,7 +203,7 @@ static int compare_texts(const void *a, const void *b)
     return strcmp(*(const char *const *)a, *(const char *const *)b);
 }
 
-/* Sorted, so that every member makes the same file and hosts do not reload it in turns. */
+/* Sorted, so that every member makes the same file and hosts do not reload it again and again. */
 static char *authorities_excluding(const json_t *registry, int64_t former_ca_hosts)
 {
 
@@ -384,7 +384,7 @@ bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms
 }
 
 /* The CAs whose keys a member has that Raft has removed; NULL if there is none. A rescue may be a
- * mistake, and a token of an earlier CA takes a host back, so the list begins anew with each. */
+ * mistake, and a token of an earlier CA takes a host back, so the list starts over with each. */
 static json_t *list_exposed(const json_t *registry)
 {
     json_auto_t *ids = json_object();

@@ -80,14 +80,14 @@ static size_t find_side(const json_t *sides, const json_t *former)
 static void add_side(const char *dir, json_t *former)
 {
     json_auto_t *sides = read_sides(dir);
-    size_t spare = json_array_size(sides) - 1;
+    size_t evicted = json_array_size(sides) - 1;
 
     if (json_object_update(json_array_get(sides, find_side(sides, former)), former) < 0) {
         for (size_t i = 0; i < json_array_size(sides); i++)
             if (!field_flag(json_array_get(sides, i), "open"))
-                spare = i;
+                evicted = i;
         if (json_array_size(sides) >= SIDES_MAX)
-            json_array_remove(sides, spare);
+            json_array_remove(sides, evicted);
         json_array_append(sides, former);
     }
     write_sides(dir, sides);
@@ -316,19 +316,19 @@ static json_t *hear_side(const char *dir, const char *key, const json_t *request
     return NULL;
 }
 
-/* Each side that is gone costs timeouts, so those between the first and the last take turns. */
+/* Each side that is gone costs timeouts, so those between the first and the last are sampled at random. */
 int trust_take_way_back(const char *dir, const char *key, const json_t *request,
                         const struct trust_host *host, struct trust_error *e)
 {
     json_auto_t *sides = read_sides(dir);
     size_t count = json_array_size(sides), i;
-    size_t turn = count > 2 ? 1 + arc4random_uniform((uint32_t)count - 2) : 0;
+    size_t sampled = count > 2 ? 1 + arc4random_uniform((uint32_t)count - 2) : 0;
     json_t *former;
 
     json_array_foreach(sides, i, former) {
         json_auto_t *bundle = NULL;
 
-        if (field_flag(former, "open") && (i == 0 || i == turn || i + 1 == count))
+        if (field_flag(former, "open") && (i == 0 || i == sampled || i + 1 == count))
             bundle = hear_side(dir, key, request, host, former, i + 1 == count);
         if (bundle == NULL)
             continue;
