@@ -204,6 +204,9 @@ void tokens_vouch(const struct trustd *t, const struct request *r, struct ca_res
 {
     const char *id = r->in.ca.token, *authority = r->in.ca.authority;
     struct host_record host = registry_host(t->registry, r->caller);
+    /* A caller that replaces nobody reads as having the empty token. */
+    bool is_replacer =
+        *id != '\0' && strcmp(registry_replacer(t->registry, r->caller).token, id) == 0;
 
     response->knows_token = registry_token(t->registry, id).exists;
     response->has_majority = sync_is_fresh(t);
@@ -212,8 +215,7 @@ void tokens_vouch(const struct trustd *t, const struct request *r, struct ca_res
     response->is_void = registry_is_exposed_by_removal(t->registry, authority);
     response->is_rescued = !response->is_void;
     /* These may finish their join, but not at the former member. */
-    if ((host.is_live && host.role != TRUST_CLIENT) ||
-        (!host.exists && strcmp(registry_replacer(t->registry, r->caller).token, id) == 0))
+    if ((host.is_live && host.role != TRUST_CLIENT) || (!host.exists && is_replacer))
         response->members = cluster_addresses(t);
 }
 

@@ -87,6 +87,10 @@ def test_tokens_end_with_a_member_or_their_ca() -> None:
         for token in tokens:
             refuses("denied", "is void, because a member", lambda t=token: insist(lambda: n3.enroll(at(t, n2))))
         expect("valid tokens", n2.ask("token-list")["tokens"], [])
+        outsider, (authority, token_id) = Host(e, "outsider"), tokens[1].split("_")[4:6]
+        for named in (token_id, "", None):
+            said = outsider.call(n2, "ca", authority=authority, id=named)
+            expect(f"what an unknown host hears for the token {named!r}", (said.get("void"), said.get("members")), (True, None))
 
 
 @needs_driver
