@@ -124,8 +124,8 @@ static bool has_called_hosts(const struct trustd *t)
     return false;
 }
 
-/* A member that responds serves hosts again during a long pause between two
- * requests, so they need new time to ask another. */
+/* A departing member that responds serves hosts again during a long pause between two requests, so the
+ * hosts need new time to ask another member. */
 static struct roll_call continue_call(struct trustd *t, struct host_record host)
 {
     struct roll_call *call = &peers_edit(&t->peers, host.id)->roll_call;

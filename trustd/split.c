@@ -18,8 +18,8 @@
 #include "lib/trust/way_back.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
-#include "trustd/own_files.h"
 #include "trustd/exchange_internal.h"
+#include "trustd/own_files.h"
 #include "trustd/split_decision.h"
 
 enum { ASK_MS = 2000 };

@@ -206,7 +206,6 @@ static int compare_texts(const void *a, const void *b)
 /* Sorted, so that every member makes the same file and hosts do not reload it again and again. */
 static char *authorities_excluding(const json_t *registry, int64_t former_ca_hosts)
 {
-
     CLEANUP(freep) const char **trusted =
         xcalloc(registry_count(registry, TABLE_CAS) + 1, sizeof(*trusted));
     struct buf text = BUF_INIT;
@@ -234,7 +233,6 @@ static json_t *list_admitted(const json_t *registry, enum trust_role reader)
     CLEANUP(freep) char *all = registry_authorities(registry);
     CLEANUP(freep) char *later =
         authorities_excluding(registry, registry_ca(registry, registry_signer(registry)).excludes);
-
     CLEANUP(freep) const char **ids = NULL;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     size_t count = 0;

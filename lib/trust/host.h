@@ -1,6 +1,6 @@
 /*
- * The trust directory of a host (README.md lists its files), and requests in the host's name. The
- * functions block, may run while trustd does, and may be repeated after an interruption. Files that
+ * The trust directory of a host (see docs/reference/trust-files.md), and requests in the host's name.
+ * The functions block, may run while trustd does, and may be repeated after an interruption. Files that
  * root writes go to the owner of the directory.
  */
 #ifndef CONCLAVE_TRUST_HOST_H
@@ -82,9 +82,9 @@ int trust_add_revoked(const char *dir, const char *from_dir, const char *name,
 /* Deletes keys and certificates. */
 int trust_forget(const char *dir, struct trust_error *e);
 
-/* Sends an operation (trustd/README.md) to this host's trustd if it has the CA, and otherwise, or if that
- * cannot serve it, to the members in turn, until one gives a response that is not to be retried. `timeout_ms` is for each.
- * `request` is borrowed and may be NULL, as may `ret`. */
+/* Sends an operation (docs/reference/trust-files.md) to this host's trustd if it has the CA. Otherwise, or
+ * if that cannot serve it, asks one member after another until a response is not to be retried.
+ * `timeout_ms` is for each. `request` is borrowed and may be NULL, as may `ret`. */
 int trust_request(const char *dir, const char *operation, const json_t *request, long timeout_ms,
                   json_t **ret, struct trust_error *e);
 /* The same, but never to this host's own trustd. */

@@ -10,9 +10,10 @@ void trust_keep_way_back(const char *dir, const struct trust_peer *peer, json_t 
                          const json_t *bundle);
 /* For every bundle: lets the host ask those recorded members that the bundle declares lost. */
 void trust_open_way_back(const char *dir, const json_t *bundle);
-/* Asks the members that this host has left for a rescued member. If they had removed that rescued member before, it installs
- * their bundle and returns 1, or -1. A host that no longer trusts their CA, or has become a member, is
- * contested instead. Otherwise 0. Blocks only if it has left any. */
+/* Asks the members that this host has left in order to follow a rescued member. If they had removed that
+ * member before, it installs their bundle and returns 1, or -1. A host that no longer trusts their CA, or
+ * has become a member, writes TRUST_CONTESTED_FILE instead. Otherwise 0. Blocks only if it has left any.
+ * A host that knew only two members, or has followed a member of release 0.3.0, has no way back. */
 int trust_take_way_back(const char *dir, const char *key, const json_t *request,
                         const struct trust_host *host, struct trust_error *e);
 /* What those members claimed when trust_take_way_back last declined to return, or NULL; free(). */
@@ -22,7 +23,7 @@ char *trust_describe_conflict(const char *dir);
 /* Whether the host cannot tell which side is the rightful one, and serves neither until it joins again. */
 bool trust_is_contested(const char *dir);
 const char *trust_contested_advice(const char *dir);
-/* Before a host that is no member believes that it was removed. The member that says so may be a rescued member
+/* Before a host that is no member believes that it was removed. The report may come from a rescued member
  * whose own removal this host has missed, so trust_take_way_back will ask the members that it knows now. */
 void trust_note_unconfirmed_removal(const char *dir, const char *key);
 
