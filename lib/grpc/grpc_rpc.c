@@ -143,6 +143,7 @@ static void on_http_data(void *user, struct http_call *http, struct bytes data)
         if (!grpc_frame_next(&rest, &message))
             break;
         call->answered = true;
+        // cppcheck-suppress nullPointerRedundantCheck ; the callback may clear the handler
         call->handler->on_message(call->user, message);
         if (call->handler == NULL)
             return; /* freed by its owner */
