@@ -1,5 +1,5 @@
 #!/bin/bash
-# Measures the branch coverage of stored under this search alone. README.md has the method and the results.
+# Measures the branch coverage of stored under this search alone. README.md describes the method.
 # Writes build/coverage/report.txt, and each line with a branch that was not taken to build/coverage/missed.txt.
 #
 # usage: tests/differential/coverage.sh [--add] [ARGUMENT OF ./check ...]     (--add keeps the earlier counts)
