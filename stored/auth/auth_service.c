@@ -1,31 +1,24 @@
 /*
- * Checks passwords and tokens in jobs on the loop's workers.
- *
- * A job copies its inputs, so it may outlive the gatewayd that asked and the keyspace. At most
- * AUTH_JOBS_RUNNING jobs of a queue run at once, because the few workers also sync files. Beyond
- * AUTH_JOBS_WAITING_MAX waiting jobs, callers are refused. Verifying a JWT is fast, so JWTs have
- * their own queue and never wait behind passwords. A waiting job is dropped when its caller leaves.
+ * Handles the requests that authenticate a client, tells the gatewayds about changes of users and
+ * tokens, and proposes the signing key. Slow checks of passwords and tokens run as jobs
+ * (auth_service_jobs.c).
  */
-#include "stored/auth/auth_service.h"
+#include "stored/auth/auth_service_internal.h"
 
 #include <errno.h>
 #include <openssl/rand.h>
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
 #include "lib/auth/auth_jwt.h"
 #include "lib/etcd/fields.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
-#include "lib/metrics/metrics.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/messages.h"
 #include "lib/proto/outcome.h"
-#include "lib/server/limits.h"
 #include "lib/util/buf.h"
-#include "lib/util/clock.h"
 #include "lib/util/hash/crc32c.h"
 #include "lib/util/containers/list.h"
 #include "lib/util/macros.h"
@@ -39,398 +32,23 @@
 #include "stored/auth/token_service.h"
 #include "stored/kv/kv.h"
 #include "stored/kv/apply/kv_auth.h"
-#include "stored/kv/apply/kv_v2.h"
 #include "stored/links/gateways.h"
 #include "stored/links/raftd_link.h"
 #include "stored/state/state.h"
 #include "stored/state/user_ages.h"
-#include "stored/stored_conf.h"
 #include "stored/turn/turn.h"
 #include "stored/v2/v2_auth.h"
 #include "stored/v2/v2_store.h"
+#include "stored/stored_conf.h"
 
 enum {
-    AUTH_JOBS_RUNNING = 2,
-    AUTH_JOBS_WAITING_MAX = 1000,
-    AUTH_BACKLOG_MS = 500, /* well below the timeouts of clients */
     AUTH_KEY_RETRY_MS = 500,
-    /* How long gatewayd may keep a stamp. Changes of auth are announced at once. */
-    IDENTITY_MS_MAX = 60000,
     PASSWORD_BYTES_KEPT = 4096, /* a longer password matches no user */
 };
 
 /* An arbitrary bcrypt hash, so that a login takes equally long whether the user exists or not. */
 static const char nobodys_hash[] =
     "abcdefghijklmnopqrstuuxozHNa8sOHEZwaidkaMalAhHhvIut0S"; /* the part after the cost */
-
-enum job_type { JOB_LOGIN, JOB_HASH, JOB_JWT, JOB_PASSWORD, JOB_V2_LOGIN };
-
-struct stored_auth_queue {
-    struct list waiting; /* struct stored_auth_job.node */
-    size_t waiting_count;
-    unsigned int running;
-    uint32_t last_claim; /* of the job that started last */
-};
-
-struct stored_auth_job {
-    struct list node, all;
-    struct stored_auth *auth; /* NULL: the service was freed */
-    struct auth_jwt *jwt;     /* a reference */
-    enum job_type type;
-    unsigned int cost;
-    uint32_t gateway;
-    uint32_t
-        claim; /* a hash of the name that came with a password, whether that user exists or not */
-    uint64_t generation, request_id;
-    struct buf secret;  /* password or token */
-    struct buf hash;    /* of the password; the result of JOB_HASH */
-    struct buf name;    /* of the user */
-    struct buf token;   /* JOB_LOGIN: the JWT made */
-    uint64_t revision;  /* of auth: when the hash was looked up, or of the JWT */
-    uint64_t expires_s; /* JOB_JWT */
-    uint64_t now_s, queued_ms;
-    int outcome;
-};
-
-struct stored_auth {
-    struct stored_auth_args args;
-    struct auth_jwt *jwt; /* NULL: simple tokens */
-    uint64_t ttl_ms;      /* simple tokens */
-    unsigned int cost;
-    struct stored_auth_queue passwords, tokens;
-    struct list jobs; /* all, by struct stored_auth_job.all */
-    struct token_service *simple;
-    uint64_t told_generation, told_logouts;
-    bool told_v2_in_use, told_v2_migrated, told_has_applied;
-    struct user_ages ages;
-    uint64_t started_total, dropped_total;
-    struct loop_timer *key_timer; /* runs after a key was proposed */
-};
-
-static struct kv *kv_of(const struct stored_auth *auth)
-{
-    return stored_state_kv(auth->args.state);
-}
-
-/* ---- jobs ---- */
-
-static void job_free(struct stored_auth_job *job)
-{
-    list_remove(&job->all);
-    auth_secret_fini(&job->secret);
-    auth_secret_fini(&job->hash);
-    auth_secret_fini(&job->token);
-    buf_fini(&job->name);
-    auth_jwt_unref(job->jwt);
-    free(job);
-}
-
-static void run_login(struct stored_auth_job *job)
-{
-    struct auth_jwt_claims claims;
-
-    if (!auth_password_matches(buf_bytes(&job->secret), buf_bytes(&job->hash))) {
-        job->outcome = OUT_AUTH_FAILED;
-        return;
-    }
-    if (job->jwt == NULL || job->name.len == 0)
-        return;
-    claims = (struct auth_jwt_claims){.username = buf_bytes(&job->name),
-                                      .revision = job->revision,
-                                      .expires_s = job->now_s + auth_jwt_ttl_s(job->jwt)};
-    if (!auth_jwt_sign(job->jwt, &claims, &job->token))
-        job->outcome = OUT_INTERNAL;
-}
-
-static void run_jwt(struct stored_auth_job *job)
-{
-    struct auth_jwt_claims claims;
-
-    if (!auth_jwt_verify(job->jwt, buf_bytes(&job->secret), job->now_s, &job->name, &claims)) {
-        job->outcome = OUT_INVALID_AUTH_TOKEN;
-        return;
-    }
-    job->revision = claims.revision;
-    job->expires_s = claims.expires_s;
-}
-
-static void job_run(void *arg)
-{
-    struct stored_auth_job *job = arg;
-
-    switch (job->type) {
-    case JOB_LOGIN:
-        run_login(job);
-        break;
-    case JOB_HASH:
-        job->outcome = auth_password_hash(buf_bytes(&job->secret), job->cost, &job->hash);
-        break;
-    case JOB_JWT:
-        run_jwt(job);
-        break;
-    case JOB_PASSWORD:
-    case JOB_V2_LOGIN:
-        if (!auth_password_matches(buf_bytes(&job->secret), buf_bytes(&job->hash)))
-            job->outcome = OUT_AUTH_FAILED;
-        break;
-    }
-}
-
-static struct stored_auth_queue *queue_of(struct stored_auth *auth,
-                                          const struct stored_auth_job *job)
-{
-    return job->type == JOB_JWT ? &auth->tokens : &auth->passwords;
-}
-
-static void job_done(void *arg);
-
-/* Under overload the oldest callers are about to give up, so a hash that starts for one of them ends
- * too late, and then no login ever succeeds. A queue with a backlog therefore serves the newest.
- * No user gets two turns in a row while another waits. */
-static struct stored_auth_job *next_job(const struct stored_auth *auth, struct stored_auth_queue *q)
-{
-    struct stored_auth_job *oldest = LIST_ENTRY(q->waiting.next, struct stored_auth_job, node);
-    bool has_backlog = loop_now_ms(auth->args.loop) - oldest->queued_ms >= AUTH_BACKLOG_MS;
-    struct list *first = has_backlog ? q->waiting.prev : q->waiting.next;
-
-    for (struct list *it = first; it != &q->waiting && q == &auth->passwords;
-         it = has_backlog ? it->prev : it->next)
-        if (LIST_ENTRY(it, struct stored_auth_job, node)->claim != q->last_claim)
-            return LIST_ENTRY(it, struct stored_auth_job, node);
-    return LIST_ENTRY(first, struct stored_auth_job, node);
-}
-
-static void start_jobs(struct stored_auth *auth, struct stored_auth_queue *q)
-{
-    while (q->running < AUTH_JOBS_RUNNING && !list_empty(&q->waiting)) {
-        struct stored_auth_job *job = next_job(auth, q);
-
-        list_remove(&job->node);
-        q->waiting_count--;
-        q->running++;
-        auth->started_total++;
-        q->last_claim = job->claim;
-        loop_submit(auth->args.loop,
-                    &(struct loop_job){.run = job_run, .done = job_done, .arg = job});
-    }
-}
-
-static struct stored_auth_job *job_new(struct stored_auth *auth, struct stored_gateway *gw,
-                                       uint64_t id, enum job_type type, struct bytes secret)
-{
-    struct stored_auth_job *job = xcalloc(1, sizeof(*job));
-
-    list_init(&job->node);
-    list_push_back(&auth->jobs, &job->all);
-    job->auth = auth;
-    job->jwt = auth_jwt_ref(auth->jwt);
-    job->type = type;
-    job->cost = auth->cost;
-    job->gateway = gw->index;
-    job->generation = gw->generation;
-    job->request_id = id;
-    job->now_s = (uint64_t)(clock_unix_ns() / 1000000000);
-    job->queued_ms = loop_now_ms(auth->args.loop);
-    job->outcome = OUT_OK;
-    buf_append_bytes(&job->secret, secret);
-    return job;
-}
-
-/* Takes ownership of the job. Returns -EINPROGRESS or a refusal. */
-static int job_submit(struct stored_auth *auth, struct stored_auth_job *job)
-{
-    struct stored_auth_queue *q = queue_of(auth, job);
-
-    if (q->waiting_count >= AUTH_JOBS_WAITING_MAX) {
-        limit_hit(LIMIT_AUTH_QUEUE, AUTH_JOBS_WAITING_MAX, NULL);
-        job_free(job);
-        return OUT_TOO_MANY_REQUESTS;
-    }
-    list_push_back(&q->waiting, &job->node);
-    q->waiting_count++;
-    start_jobs(auth, q);
-    return -EINPROGRESS;
-}
-
-/* id NULL: all jobs of the gatewayd. */
-static void drop_jobs(struct stored_auth *auth, const struct stored_gateway *gw, const uint64_t *id)
-{
-    LIST_FOREACH_SAFE(it, tmp, &auth->jobs) {
-        struct stored_auth_job *job = LIST_ENTRY(it, struct stored_auth_job, all);
-
-        if (job->gateway != gw->index || (id != NULL && job->request_id != *id) ||
-            list_empty(&job->node))
-            continue;
-        list_remove(&job->node);
-        queue_of(auth, job)->waiting_count--;
-        auth->dropped_total++;
-        job_free(job);
-    }
-}
-
-void stored_auth_cancel(struct stored_auth *auth, const struct stored_gateway *gw, uint64_t id)
-{
-    drop_jobs(auth, gw, &id);
-    token_service_cancel(auth->simple, gw, &id);
-}
-
-void stored_auth_gateway_down(struct stored_auth *auth, const struct stored_gateway *gw)
-{
-    drop_jobs(auth, gw, NULL);
-    token_service_cancel(auth->simple, gw, NULL);
-}
-
-void stored_auth_metrics(const struct stored_auth *auth, struct buf *b)
-{
-    metrics_u64(b, "conclave_stored_auth_queue_length", "gauge",
-                "Passwords and JWTs that wait for a worker thread to verify them.",
-                auth->passwords.waiting_count + auth->tokens.waiting_count);
-    metrics_u64(b, "conclave_stored_auth_queue_started_total", "counter",
-                "Passwords and JWTs that a worker thread has begun to verify.",
-                auth->started_total);
-    metrics_u64(b, "conclave_stored_auth_queue_dropped_total", "counter",
-                "Waiting passwords and JWTs that were dropped because their client had given up.",
-                auth->dropped_total);
-}
-
-/* ---- answers ---- */
-
-static void put_identity(struct buf *out, struct bytes stamp, uint64_t valid_ms)
-{
-    proto_auth_identity_encode(
-        out, &(struct proto_auth_identity){.valid_ms = (uint32_t)valid_ms, .stamp = stamp});
-}
-
-/* Puts a stamp for the identity into the scratch buffer. */
-static int vouch(struct stored_auth *auth, const struct auth_identity *identity, uint64_t valid_ms)
-{
-    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
-    int outcome = kv_auth_make_stamp(kv_of(auth), identity, &stamp);
-
-    buf_clear(auth->args.scratch);
-    if (outcome == OUT_OK)
-        put_identity(auth->args.scratch, buf_bytes(&stamp), valid_ms);
-    return outcome;
-}
-
-static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)
-{
-    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
-    uint64_t valid_ms = IDENTITY_MS_MAX, now_s = (uint64_t)(clock_unix_ns() / 1000000000);
-
-    if (job->expires_s != 0) {
-        if (job->expires_s <= now_s)
-            return OUT_INVALID_AUTH_TOKEN;
-        valid_ms = MIN(valid_ms / 1000, job->expires_s - now_s) * 1000;
-    }
-    return vouch(auth, &identity, valid_ms);
-}
-
-static int answer_login(struct stored_auth *auth, const struct stored_auth_job *job)
-{
-    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
-    struct kv_header header = stored_raftd_header(auth->args.raftd);
-    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
-    CLEANUP(buf_fini) struct buf response = BUF_INIT;
-    int outcome;
-
-    if (job->name.len == 0)
-        return OUT_AUTH_FAILED; /* The user does not exist, even if nobodys_hash matched. */
-    if (kv_auth_store(kv_of(auth))->revision != job->revision)
-        return OUT_AUTH_OLD_REVISION; /* gatewayd asks again */
-    outcome = kv_auth_make_stamp(kv_of(auth), &identity, &stamp);
-    if (outcome != OUT_OK)
-        return outcome;
-    kv_auth_put_header(kv_of(auth), &header, &response);
-    buf_clear(auth->args.scratch);
-    proto_auth_login_encode(auth->args.scratch,
-                            &(struct proto_auth_login){.stamp = buf_bytes(&stamp),
-                                                       .token = buf_bytes(&job->token),
-                                                       .response = buf_bytes(&response)});
-    return OUT_OK;
-}
-
-static int vouch_v2(struct stored_auth *auth, struct bytes user)
-{
-    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
-    int outcome = kv_v2_make_stamp(kv_of(auth), user, &stamp);
-
-    buf_clear(auth->args.scratch);
-    if (outcome == OUT_OK)
-        put_identity(auth->args.scratch, buf_bytes(&stamp), IDENTITY_MS_MAX);
-    return outcome;
-}
-
-/* The password may have changed while the worker checked it. */
-static int answer_v2_login(struct stored_auth *auth, const struct stored_auth_job *job)
-{
-    const struct v2_account *user =
-        v2_accounts_find(&kv_v2(kv_of(auth))->auth.users, buf_bytes(&job->name));
-
-    if (job->name.len == 0 || user == NULL ||
-        !bytes_eq(buf_bytes(&user->password), buf_bytes(&job->hash)))
-        return OUT_AUTH_FAILED;
-    return vouch_v2(auth, buf_bytes(&job->name));
-}
-
-static int answer_password(struct stored_auth *auth, const struct stored_auth_job *job)
-{
-    const struct auth_store *a = kv_auth_store(kv_of(auth));
-    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = a->revision};
-    const struct auth_user *user = auth_store_user(a, identity.name);
-
-    if (job->name.len == 0 || user == NULL ||
-        !bytes_eq(buf_bytes(&user->password), buf_bytes(&job->hash)))
-        return OUT_AUTH_FAILED;
-    return vouch(auth, &identity, IDENTITY_MS_MAX);
-}
-
-static void answer(struct stored_auth *auth, const struct stored_auth_job *job)
-{
-    struct stored_gateway *gw = &auth->args.gateways->items[job->gateway];
-    int outcome = job->outcome;
-
-    if (gw->generation != job->generation || stored_turn_is_stopping(auth->args.turn) ||
-        kv_of(auth) == NULL)
-        return;
-    if (outcome == OUT_OK) {
-        buf_clear(auth->args.scratch);
-        switch (job->type) {
-        case JOB_LOGIN:
-            outcome = answer_login(auth, job);
-            break;
-        case JOB_HASH:
-            buf_append_bytes(auth->args.scratch, buf_bytes(&job->hash));
-            break;
-        case JOB_JWT:
-            outcome = answer_jwt(auth, job);
-            break;
-        case JOB_PASSWORD:
-            outcome = answer_password(auth, job);
-            break;
-        case JOB_V2_LOGIN:
-            outcome = answer_v2_login(auth, job);
-            break;
-        }
-    }
-    stored_gateway_send_result(gw, job->request_id, outcome,
-                               outcome == OUT_OK ? buf_bytes(auth->args.scratch) : BYTES_EMPTY);
-}
-
-static void job_done(void *arg)
-{
-    struct stored_auth_job *job = arg;
-    struct stored_auth *auth = job->auth;
-    struct stored_auth_queue *q;
-
-    if (auth != NULL) {
-        q = queue_of(auth, job);
-        q->running--;
-        answer(auth, job);
-        start_jobs(auth, q);
-    }
-    job_free(job);
-}
 
 /* ---- requests ---- */
 
@@ -441,9 +59,9 @@ static void on_token_decided(void *user, struct stored_gateway *gw, uint64_t id,
 
     buf_clear(auth->args.scratch);
     if (outcome == OUT_OK && name.len == 0)
-        put_identity(auth->args.scratch, BYTES_EMPTY, valid_ms);
+        stored_auth_put_identity(auth->args.scratch, BYTES_EMPTY, valid_ms);
     else if (outcome == OUT_OK)
-        outcome = vouch(
+        outcome = stored_auth_vouch(
             auth,
             &(struct auth_identity){.name = name, .revision = kv_auth_store(kv_of(auth))->revision},
             valid_ms);
@@ -459,7 +77,8 @@ static int read_token(struct stored_auth *auth, struct stored_gateway *gw, uint6
                       const struct proto_auth_claim *claim)
 {
     if (auth->jwt != NULL)
-        return job_submit(auth, job_new(auth, gw, id, JOB_JWT, claim->value));
+        return stored_auth_job_submit(auth,
+                                      stored_auth_job_new(auth, gw, id, JOB_JWT, claim->value));
     token_service_look_up(auth->simple, gw, id, claim->value,
                           claim->type == PROTO_AUTH_CLAIM_TOKEN);
     return -EINPROGRESS;
@@ -495,7 +114,7 @@ static int read_password(struct stored_auth *auth, struct stored_gateway *gw, ui
     if (password.len > PASSWORD_BYTES_KEPT)
         return OUT_AUTH_FAILED;
     hash = find_hash(auth, type, name);
-    job = job_new(auth, gw, id, type, password);
+    job = stored_auth_job_new(auth, gw, id, type, password);
     job->claim = crc32c(0, name.data, name.len);
     if (hash != NULL) {
         buf_append_bytes(&job->name, name);
@@ -503,7 +122,7 @@ static int read_password(struct stored_auth *auth, struct stored_gateway *gw, ui
     } else {
         buf_appendf(&job->hash, "$2b$%02u$%s", auth->cost, nobodys_hash);
     }
-    return job_submit(auth, job);
+    return stored_auth_job_submit(auth, job);
 }
 
 static int read_v2_identity(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
@@ -513,12 +132,12 @@ static int read_v2_identity(struct stored_auth *auth, struct stored_gateway *gw,
 
     if (!accounts->enabled || (claim->type == PROTO_AUTH_CLAIM_V2_COMMON_NAME &&
                                v2_accounts_find(&accounts->users, claim->value) == NULL)) {
-        put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
+        stored_auth_put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
         return OUT_OK;
     }
     return claim->type == PROTO_AUTH_CLAIM_V2_PASSWORD
                ? read_password(auth, gw, id, JOB_V2_LOGIN, claim->value)
-               : vouch_v2(auth, claim->value);
+               : stored_auth_vouch_v2(auth, claim->value);
 }
 
 static int read_identity(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
@@ -532,7 +151,7 @@ static int read_identity(struct stored_auth *auth, struct stored_gateway *gw, ui
     if (claim.type == PROTO_AUTH_CLAIM_V2_PASSWORD || claim.type == PROTO_AUTH_CLAIM_V2_COMMON_NAME)
         return read_v2_identity(auth, gw, id, &claim);
     if (!kv_auth_store(kv_of(auth))->enabled) {
-        put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
+        stored_auth_put_identity(auth->args.scratch, BYTES_EMPTY, IDENTITY_MS_MAX);
         return OUT_OK;
     }
     if (is_token(&claim))
@@ -542,7 +161,8 @@ static int read_identity(struct stored_auth *auth, struct stored_gateway *gw, ui
     /* As in etcd, each operation checks whether this user exists. */
     identity = (struct auth_identity){.name = claim.value,
                                       .revision = kv_auth_store(kv_of(auth))->revision};
-    return identity.name.len == 0 ? OUT_USER_EMPTY : vouch(auth, &identity, IDENTITY_MS_MAX);
+    return identity.name.len == 0 ? OUT_USER_EMPTY
+                                  : stored_auth_vouch(auth, &identity, IDENTITY_MS_MAX);
 }
 
 static int decode_login(struct bytes body, struct bytes *ret_name, struct bytes *ret_password)
@@ -580,7 +200,7 @@ static int read_login(struct stored_auth *auth, struct stored_gateway *gw, uint6
         return OUT_VERIFY_ONLY;
     if (password.len > PASSWORD_BYTES_KEPT)
         return OUT_AUTH_FAILED;
-    job = job_new(auth, gw, id, JOB_LOGIN, password);
+    job = stored_auth_job_new(auth, gw, id, JOB_LOGIN, password);
     job->claim = crc32c(0, name.data, name.len);
     job->revision = a->revision;
     if (user != NULL) {
@@ -589,7 +209,7 @@ static int read_login(struct stored_auth *auth, struct stored_gateway *gw, uint6
     } else {
         buf_appendf(&job->hash, "$2b$%02u$%s", auth->cost, nobodys_hash);
     }
-    return job_submit(auth, job);
+    return stored_auth_job_submit(auth, job);
 }
 
 static int read_hash(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
@@ -597,7 +217,7 @@ static int read_hash(struct stored_auth *auth, struct stored_gateway *gw, uint64
 {
     if (password.len > AUTH_PASSWORD_BYTES_MAX)
         return OUT_PASSWORD_TOO_LONG;
-    return job_submit(auth, job_new(auth, gw, id, JOB_HASH, password));
+    return stored_auth_job_submit(auth, stored_auth_job_new(auth, gw, id, JOB_HASH, password));
 }
 
 int stored_auth_read(struct stored_auth *auth, struct stored_gateway *gw, uint64_t id,
@@ -822,7 +442,7 @@ void stored_auth_free(struct stored_auth *auth)
         list_remove(&job->all);
         if (!list_empty(&job->node)) { /* job_done frees a job that a worker is running. */
             list_remove(&job->node);
-            job_free(job);
+            stored_auth_job_free(job);
         }
     }
     token_service_free(auth->simple);

@@ -1,0 +1,146 @@
+/*
+ * Turns the result of a finished job (auth_service_jobs.c) into the response to its caller: a
+ * signed identity, a new token, or an error.
+ */
+#include "stored/auth/auth_service_internal.h"
+
+#include <openssl/rand.h>
+
+#include "lib/proto/gatewayd_stored.h"
+#include "lib/proto/outcome.h"
+#include "lib/util/buf.h"
+#include "lib/util/clock.h"
+#include "lib/util/macros.h"
+#include "stored/auth_store/auth_check.h"
+#include "stored/auth_store/auth_store.h"
+#include "stored/kv/kv.h"
+#include "stored/kv/apply/kv_auth.h"
+#include "stored/kv/apply/kv_v2.h"
+#include "stored/links/gateways.h"
+#include "stored/links/raftd_link.h"
+#include "stored/turn/turn.h"
+#include "stored/v2/v2_auth.h"
+#include "stored/v2/v2_store.h"
+
+void stored_auth_put_identity(struct buf *out, struct bytes stamp, uint64_t valid_ms)
+{
+    proto_auth_identity_encode(
+        out, &(struct proto_auth_identity){.valid_ms = (uint32_t)valid_ms, .stamp = stamp});
+}
+
+/* Puts a stamp for the identity into the scratch buffer. */
+int stored_auth_vouch(struct stored_auth *auth, const struct auth_identity *identity,
+                      uint64_t valid_ms)
+{
+    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
+    int outcome = kv_auth_make_stamp(kv_of(auth), identity, &stamp);
+
+    buf_clear(auth->args.scratch);
+    if (outcome == OUT_OK)
+        stored_auth_put_identity(auth->args.scratch, buf_bytes(&stamp), valid_ms);
+    return outcome;
+}
+
+static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
+    uint64_t valid_ms = IDENTITY_MS_MAX, now_s = (uint64_t)(clock_unix_ns() / 1000000000);
+
+    if (job->expires_s != 0) {
+        if (job->expires_s <= now_s)
+            return OUT_INVALID_AUTH_TOKEN;
+        valid_ms = MIN(valid_ms / 1000, job->expires_s - now_s) * 1000;
+    }
+    return stored_auth_vouch(auth, &identity, valid_ms);
+}
+
+static int answer_login(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
+    struct kv_header header = stored_raftd_header(auth->args.raftd);
+    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
+    CLEANUP(buf_fini) struct buf response = BUF_INIT;
+    int outcome;
+
+    if (job->name.len == 0)
+        return OUT_AUTH_FAILED; /* The user does not exist, even if nobodys_hash matched. */
+    if (kv_auth_store(kv_of(auth))->revision != job->revision)
+        return OUT_AUTH_OLD_REVISION; /* gatewayd asks again */
+    outcome = kv_auth_make_stamp(kv_of(auth), &identity, &stamp);
+    if (outcome != OUT_OK)
+        return outcome;
+    kv_auth_put_header(kv_of(auth), &header, &response);
+    buf_clear(auth->args.scratch);
+    proto_auth_login_encode(auth->args.scratch,
+                            &(struct proto_auth_login){.stamp = buf_bytes(&stamp),
+                                                       .token = buf_bytes(&job->token),
+                                                       .response = buf_bytes(&response)});
+    return OUT_OK;
+}
+
+int stored_auth_vouch_v2(struct stored_auth *auth, struct bytes user)
+{
+    CLEANUP(buf_fini) struct buf stamp = BUF_INIT;
+    int outcome = kv_v2_make_stamp(kv_of(auth), user, &stamp);
+
+    buf_clear(auth->args.scratch);
+    if (outcome == OUT_OK)
+        stored_auth_put_identity(auth->args.scratch, buf_bytes(&stamp), IDENTITY_MS_MAX);
+    return outcome;
+}
+
+/* The password may have changed while the worker checked it. */
+static int answer_v2_login(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    const struct v2_account *user =
+        v2_accounts_find(&kv_v2(kv_of(auth))->auth.users, buf_bytes(&job->name));
+
+    if (job->name.len == 0 || user == NULL ||
+        !bytes_eq(buf_bytes(&user->password), buf_bytes(&job->hash)))
+        return OUT_AUTH_FAILED;
+    return stored_auth_vouch_v2(auth, buf_bytes(&job->name));
+}
+
+static int answer_password(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    const struct auth_store *a = kv_auth_store(kv_of(auth));
+    struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = a->revision};
+    const struct auth_user *user = auth_store_user(a, identity.name);
+
+    if (job->name.len == 0 || user == NULL ||
+        !bytes_eq(buf_bytes(&user->password), buf_bytes(&job->hash)))
+        return OUT_AUTH_FAILED;
+    return stored_auth_vouch(auth, &identity, IDENTITY_MS_MAX);
+}
+
+void stored_auth_answer(struct stored_auth *auth, const struct stored_auth_job *job)
+{
+    struct stored_gateway *gw = &auth->args.gateways->items[job->gateway];
+    int outcome = job->outcome;
+
+    if (gw->generation != job->generation || stored_turn_is_stopping(auth->args.turn) ||
+        kv_of(auth) == NULL)
+        return;
+    if (outcome == OUT_OK) {
+        buf_clear(auth->args.scratch);
+        switch (job->type) {
+        case JOB_LOGIN:
+            outcome = answer_login(auth, job);
+            break;
+        case JOB_HASH:
+            buf_append_bytes(auth->args.scratch, buf_bytes(&job->hash));
+            break;
+        case JOB_JWT:
+            outcome = answer_jwt(auth, job);
+            break;
+        case JOB_PASSWORD:
+            outcome = answer_password(auth, job);
+            break;
+        case JOB_V2_LOGIN:
+            outcome = answer_v2_login(auth, job);
+            break;
+        }
+    }
+    stored_gateway_send_result(gw, job->request_id, outcome,
+                               outcome == OUT_OK ? buf_bytes(auth->args.scratch) : BYTES_EMPTY);
+}
