@@ -173,7 +173,7 @@ static bool output_stuck(const struct http_conn *conn)
 
 static bool body_waits(const struct http_conn *conn)
 {
-    return !list_empty(&conn->intake.waiting) && conn->proto->announce_window == NULL;
+    return !rr_queue_is_empty(&conn->intake.waiting) && conn->proto->announce_window == NULL;
 }
 
 bool http_conn_wants_input(const struct http_conn *conn)

@@ -3,8 +3,8 @@
  *
  * A body is admitted as a whole, and counts until its request closes. So admitted bodies can always
  * complete, however a client interleaves them. The others wait in the client: an HTTP/1.1 connection
- * is not read, and an HTTP/2 stream gets no more window. Connections take turns, and one that has
- * little admitted may use a reserve.
+ * is not read, and an HTTP/2 stream gets no more window. Connections are served round robin, and
+ * a connection that has little admitted may use a reserve.
  *
  * What a client may send before it is asked to wait is the window of a new stream. That is tight on a
  * connection whose bodies wait. It is wide on a few connections with large bodies, which saves them a
@@ -147,24 +147,18 @@ static void move(struct http_req *req, enum http_intake state, size_t charged)
     struct http_conn *conn = req->conn;
     struct http_server *server = conn->server;
 
-    if (req->intake == HTTP_INTAKE_WAITING) {
-        list_remove(&req->wait_link);
-        if (list_empty(&conn->intake.waiting))
-            list_remove(&conn->intake.link);
-    } else if (req->intake != HTTP_INTAKE_NONE) {
+    if (req->intake == HTTP_INTAKE_WAITING)
+        rr_remove(&conn->intake.waiting, &req->wait_link);
+    else if (req->intake != HTTP_INTAKE_NONE)
         count(req, (size_t)-1);
-    }
     req->intake = state;
     req->charged = charged;
     req->intake_ms = loop_now_ms(server->loop);
-    if (state == HTTP_INTAKE_WAITING) {
-        list_push_back(&conn->intake.waiting, &req->wait_link);
-        if (list_empty(&conn->intake.link))
-            list_push_back(&server->intake.waiting, &conn->intake.link);
-    } else if (state != HTTP_INTAKE_NONE) {
+    if (state == HTTP_INTAKE_WAITING)
+        rr_push(&server->intake.waiting, &conn->intake.waiting, &req->wait_link);
+    else if (state != HTTP_INTAKE_NONE)
         count(req, 1);
-    }
-    if (!list_empty(&server->intake.waiting) || !list_empty(&server->paused)) {
+    if (!rr_is_empty(&server->intake.waiting) || !list_empty(&server->paused)) {
         server->intake.has_changed = true;
         loop_hook_arm(server->flush);
     }
@@ -246,7 +240,7 @@ void http_intake_ask(struct http_req *req, uint64_t left)
     if (bytes <= HTTP_FREE_BODY_BYTES)
         return;
     if (needs_no_room(conn, bytes) ||
-        (list_empty(&conn->intake.waiting) && may_admit(conn, bytes))) {
+        (rr_queue_is_empty(&conn->intake.waiting) && may_admit(conn, bytes))) {
         admit(req, bytes);
         if (bytes > SMALL_BYTES)
             widen(conn);
@@ -279,29 +273,34 @@ void http_intake_release(struct http_req *req)
         move(req, HTTP_INTAKE_NONE, 0);
 }
 
+static struct http_req *first_waiting(const struct http_conn *conn)
+{
+    return LIST_ENTRY(rr_queue_first(&conn->intake.waiting), struct http_req, wait_link);
+}
+
 void http_intake_refuse_waiting(struct http_conn *conn)
 {
-    while (!list_empty(&conn->intake.waiting))
-        http_req_refuse_body(LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link));
+    while (!rr_queue_is_empty(&conn->intake.waiting))
+        http_req_refuse_body(first_waiting(conn));
 }
 
 void http_intake_admit_waiting(struct http_server *server)
 {
-    struct list *waiting = &server->intake.waiting, passed;
+    struct round_robin *waiting = &server->intake.waiting, skipped;
 
     if (!server->intake.has_changed)
         return;
-    list_init(&passed);
-    while (!list_empty(waiting)) {
-        struct http_conn *conn = LIST_ENTRY(list_pop_front(waiting), struct http_conn, intake.link);
-        struct http_req *req = LIST_ENTRY(conn->intake.waiting.next, struct http_req, wait_link);
+    rr_init(&skipped);
+    while (!rr_is_empty(waiting)) {
+        struct http_conn *conn = CONTAINER_OF(rr_first(waiting), struct http_conn, intake.waiting);
+        struct http_req *req = first_waiting(conn);
         bool fits = needs_no_room(conn, req->charged) || may_admit(conn, req->charged);
 
-        list_push_back(fits ? waiting : &passed, &conn->intake.link);
+        rr_requeue(fits ? waiting : &skipped, &conn->intake.waiting);
         if (fits)
             admit(req, req->charged);
     }
-    http_list_move(waiting, &passed);
+    rr_prepend(waiting, &skipped);
     server->intake.has_changed = false;
 }
 
@@ -349,7 +348,7 @@ void http_intake_tick(struct http_conn *conn, uint64_t now_ms)
     }
     LIST_FOREACH(it, &conn->reqs)
         check_body(LIST_ENTRY(it, struct http_req, link), now_ms);
-    if (!list_empty(&conn->intake.waiting))
+    if (!rr_queue_is_empty(&conn->intake.waiting))
         conn->intake.window_ms = now_ms;
     else if (is_tight(conn) && has_rested(conn))
         set_window(conn, SMALL_BYTES);
@@ -357,8 +356,7 @@ void http_intake_tick(struct http_conn *conn, uint64_t now_ms)
 
 void http_intake_conn_init(struct http_conn *conn)
 {
-    list_init(&conn->intake.link);
-    list_init(&conn->intake.waiting);
+    rr_queue_init(&conn->intake.waiting);
     conn->intake.window_bytes = SMALL_BYTES;
 }
 
@@ -368,7 +366,7 @@ void http_intake_conn_fini(struct http_conn *conn)
 
     assert(conn->intake.admitted == 0);
     assert(conn->intake.buffered == 0);
-    assert(list_empty(&conn->intake.link));
+    assert(!rr_queue_has_place(&conn->intake.waiting));
     for (size_t i = 0; i < HTTP_WIDE_CONNS; i++)
         if (wide[i] == conn)
             wide[i] = NULL;

@@ -19,6 +19,7 @@
 
 #include <sys/socket.h>
 #include <sys/uio.h>
+#include "lib/flow/round_robin.h"
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/tls/transport.h"
@@ -286,8 +287,7 @@ struct http_scheme {
 
 /* The sums are in bytes of request bodies. */
 struct http_conn_intake {
-    struct list link;    /* in server->intake.waiting, unless `waiting` is empty */
-    struct list waiting; /* requests */
+    struct rr_queue waiting; /* requests */
     size_t buffered;
     size_t admitted, small, arriving; /* the last two are parts of the first */
     size_t received;                  /* since progress_ms */
@@ -383,7 +383,7 @@ struct http_server {
     uint64_t read_turn, read_ns; /* a turn of the loop, and what busy connections took of it */
     struct {
         size_t admitted, leaving, large; /* bytes; the last two are parts of the first */
-        struct list waiting;             /* connections */
+        struct round_robin waiting;      /* connections */
         bool has_changed;
         struct http_conn *wide[HTTP_WIDE_CONNS];
     } intake;

@@ -159,7 +159,7 @@ struct http_server *http_server_new(struct loop *loop, const struct http_handler
     list_init(&server->dirty);
     list_init(&server->unread);
     list_init(&server->paused);
-    list_init(&server->intake.waiting);
+    rr_init(&server->intake.waiting);
     list_init(&server->req_pool);
     server->flush = loop_hook_new(loop, "http flush", LOOP_PHASE_FLUSH, http_turns_flush, server);
     server->read_on =
