@@ -6,6 +6,7 @@
 #include <assert.h>
 #include <malloc.h>
 #include <stdlib.h>
+#include "lib/flow/round_robin.h"
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/metrics/metrics.h"
@@ -23,9 +24,8 @@ enum {
 
 /* A connection that has claims. */
 struct budget_client {
-    struct list node;     /* in budget.waiting, while one of its claims waits */
-    struct list new_node; /* in budget.newcomers, until its first turn */
-    struct list waiting;
+    struct rr_queue waiting; /* claims */
+    struct list new_node;    /* in budget.newcomers, until it is first served */
     uint64_t id;
     size_t claim_count;
 };
@@ -34,8 +34,9 @@ static struct {
     struct loop *loop;
     struct http_server *server; /* NULL: not started */
     uint64_t bytes_max;
-    uint64_t outside_bytes;         /* budget_add and granted claims */
-    struct list waiting, newcomers; /* clients, oldest first */
+    uint64_t outside_bytes; /* budget_add and granted claims */
+    struct round_robin waiting;
+    struct list newcomers; /* clients, oldest first */
     struct hmap clients;
     unsigned int passed_count;
     bool newest_is_next;
@@ -57,7 +58,7 @@ static bool has_room(bool may_use_reserve)
 
 static bool is_exhausted(void)
 {
-    return !has_room(list_empty(&budget.waiting));
+    return !has_room(rr_is_empty(&budget.waiting));
 }
 
 static bool wants_eviction(void *user, const char *peer)
@@ -87,16 +88,16 @@ static void evict_if_due(void)
  * read cannot make the next client wait for all of its connections. */
 static void grant_waiting(void)
 {
-    while (!list_empty(&budget.waiting) && !is_exhausted()) {
+    while (!rr_is_empty(&budget.waiting) && !is_exhausted()) {
         struct budget_client *client =
             budget.newest_is_next && !list_empty(&budget.newcomers)
                 ? LIST_ENTRY(budget.newcomers.prev, struct budget_client, new_node)
-                : LIST_ENTRY(budget.waiting.next, struct budget_client, node);
-        struct budget_claim *claim = LIST_ENTRY(client->waiting.next, struct budget_claim, node);
+                : CONTAINER_OF(rr_first(&budget.waiting), struct budget_client, waiting);
+        struct budget_claim *claim =
+            LIST_ENTRY(rr_queue_first(&client->waiting), struct budget_claim, node);
 
         list_remove(&client->new_node);
-        list_remove(&client->node);
-        list_push_back(&budget.waiting, &client->node);
+        rr_requeue(&budget.waiting, &client->waiting);
         budget.newest_is_next = !budget.newest_is_next;
         budget_resize(claim, claim->bytes);
         claim->on_granted(claim);
@@ -107,7 +108,7 @@ static void on_check(void *user)
 {
     evict_if_due();
     grant_waiting();
-    if (list_empty(&budget.waiting))
+    if (rr_is_empty(&budget.waiting))
         loop_timer_stop(budget.waiting_check);
 }
 
@@ -117,7 +118,7 @@ void budget_start(struct loop *loop, struct http_server *server, uint64_t bytes_
     budget.loop = loop;
     budget.server = server;
     budget.bytes_max = bytes_max;
-    list_init(&budget.waiting);
+    rr_init(&budget.waiting);
     list_init(&budget.newcomers);
     budget.check = loop_timer_new(loop, "response budget", on_check, NULL);
     budget.waiting_check = loop_timer_new(loop, "response budget", on_check, NULL);
@@ -150,7 +151,7 @@ static struct budget_client *add_to_client(const struct budget_claim *claim, uin
     if (client == NULL) {
         client = xcalloc(1, sizeof(*client));
         client->id = id;
-        list_init(&client->waiting);
+        rr_queue_init(&client->waiting);
         hmap_put(&budget.clients, id, client);
     }
     client->claim_count++;
@@ -172,7 +173,7 @@ bool budget_claim(struct budget_claim *claim, size_t bytes, uint32_t connection,
     if (claim->client == NULL)
         claim->client = add_to_client(claim, connection);
     if (claim->is_granted || budget.server == NULL ||
-        (has_room(false) && list_empty(&budget.waiting)) || passes(claim)) {
+        (has_room(false) && rr_is_empty(&budget.waiting)) || passes(claim)) {
         budget_resize(claim, bytes);
         return true;
     }
@@ -180,11 +181,9 @@ bool budget_claim(struct budget_claim *claim, size_t bytes, uint32_t connection,
     claim->bytes = bytes;
     claim->is_waiting = true;
     claim->on_granted = on_granted;
-    if (list_empty(&claim->client->waiting)) {
-        list_push_back(&budget.waiting, &claim->client->node);
+    if (rr_queue_is_empty(&claim->client->waiting))
         list_push_back(&budget.newcomers, &claim->client->new_node);
-    }
-    list_push_back(&claim->client->waiting, &claim->node);
+    rr_push(&budget.waiting, &claim->client->waiting, &claim->node);
     if (!loop_timer_active(budget.waiting_check))
         loop_timer_start(budget.waiting_check, 0, WAITING_CHECK_MS);
     return false;
@@ -193,11 +192,9 @@ bool budget_claim(struct budget_claim *claim, size_t bytes, uint32_t connection,
 static void end_wait_or_grant(struct budget_claim *claim)
 {
     if (claim->is_waiting) {
-        list_remove(&claim->node);
-        if (list_empty(&claim->client->waiting)) {
-            list_remove(&claim->client->node);
+        rr_remove(&claim->client->waiting, &claim->node);
+        if (rr_queue_is_empty(&claim->client->waiting))
             list_remove(&claim->client->new_node);
-        }
     }
     if (claim->is_granted)
         budget_remove(claim->bytes);

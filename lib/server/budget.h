@@ -5,7 +5,7 @@
  * several responses share (budget_add), and claims for large responses that are still arriving.
  * While their sum is at or above the budget,
  * - responses whose clients have accepted nothing for BUDGET_STALL_MS are ended, largest first;
- * - claims wait, and their connections take turns.
+ * - claims wait, and their connections are served round robin.
  * The last eighth of the budget is for connections without another claim, which pass the others.
  * Small responses need no claim, and a response that is being read is never ended.
  *
