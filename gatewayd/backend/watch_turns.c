@@ -9,13 +9,13 @@
 
 enum {
     LIGHT_COST = 16 << 10, /* each client gets this per iteration, whatever the budget */
-    QUANTUM = 64 << 10,    /* smaller turns would cost more writes to sockets */
+    QUANTUM = 64 << 10,    /* smaller quanta would cost more writes to sockets */
 };
 
 void watch_turns_init(struct watch_turns *t, struct loop *loop)
 {
     *t = (struct watch_turns){.loop = loop, .clients = HMAP_INIT};
-    list_init(&t->busy);
+    rr_init(&t->busy);
 }
 
 void watch_turns_fini(struct watch_turns *t)
@@ -32,8 +32,7 @@ struct watch_client *watch_client_ref(struct watch_turns *t, uint32_t id)
         c = xcalloc(1, sizeof(*c));
         c->id = id;
         list_init(&c->creators);
-        list_init(&c->node);
-        list_init(&c->queue);
+        rr_queue_init(&c->queue);
         hmap_put(&t->clients, id, c);
     }
     c->refs++;
@@ -44,7 +43,7 @@ void watch_client_unref(struct watch_turns *t, struct watch_client *c)
 {
     if (--c->refs > 0)
         return;
-    assert(list_empty(&c->queue));
+    assert(rr_queue_is_empty(&c->queue));
     assert(list_empty(&c->creators));
     hmap_remove(&t->clients, c->id);
     free(c);
@@ -52,47 +51,39 @@ void watch_client_unref(struct watch_turns *t, struct watch_client *c)
 
 bool watch_turns_take(struct watch_turns *t, struct watch_client *c, uint64_t cost)
 {
-    uint64_t turn = loop_turn_count(t->loop);
+    uint64_t iteration = loop_turn_count(t->loop);
 
-    if (t->turn != turn)
-        t->spent = 0;
-    if (c->turn != turn)
-        c->spent = 0;
-    t->turn = c->turn = turn;
-    if (!list_empty(&c->node) || (t->spent >= WATCH_TURNS_BUDGET && c->spent + cost > LIGHT_COST))
+    if (rr_queue_has_place(&c->queue) ||
+        (time_slice_used(&t->slice, iteration) >= WATCH_TURNS_BUDGET &&
+         time_slice_used(&c->slice, iteration) + cost > LIGHT_COST))
         return false;
-    t->spent += cost;
-    c->spent += cost;
+    time_slice_charge(&t->slice, iteration, cost);
+    time_slice_charge(&c->slice, iteration, cost);
     return true;
 }
 
 void watch_turns_queue(struct watch_turns *t, struct watch_client *c, struct watch_work *work)
 {
-    list_push_back(&c->queue, &work->node);
-    if (!list_empty(&c->node))
-        return;
-    list_push_back(&t->busy, &c->node);
-    c->refs++;
+    if (!rr_queue_has_place(&c->queue))
+        c->refs++;
+    rr_push(&t->busy, &c->queue, &work->node);
 }
 
 bool watch_turns_run(struct watch_turns *t, uint64_t budget,
                      void (*run)(void *user, struct watch_work *work), void *user)
 {
-    for (uint64_t spent = 0; spent < budget && !list_empty(&t->busy);) {
-        struct watch_client *c = LIST_ENTRY(t->busy.next, struct watch_client, node);
+    for (uint64_t spent = 0; spent < budget && !rr_is_empty(&t->busy);) {
+        struct watch_client *c = CONTAINER_OF(rr_first(&t->busy), struct watch_client, queue);
 
-        for (uint64_t end = spent + QUANTUM; spent < end && !list_empty(&c->queue);) {
-            struct watch_work *work =
-                LIST_ENTRY(list_pop_front(&c->queue), struct watch_work, node);
+        for (uint64_t end = spent + QUANTUM; spent < end && !rr_queue_is_empty(&c->queue);) {
+            struct watch_work *work = LIST_ENTRY(rr_queue_pop(&c->queue), struct watch_work, node);
 
             spent += work->cost;
             run(user, work);
         }
-        list_remove(&c->node);
-        if (list_empty(&c->queue))
+        rr_requeue(&t->busy, &c->queue);
+        if (rr_queue_is_empty(&c->queue))
             watch_client_unref(t, c);
-        else
-            list_push_back(&t->busy, &c->node);
     }
-    return !list_empty(&t->busy);
+    return !rr_is_empty(&t->busy);
 }

@@ -1,5 +1,5 @@
 /*
- * Lets the clients of watches take turns at this process's time.
+ * Shares this process's time among the clients of watches.
  *
  * One small message from stored can stand for megabytes of responses. Each iteration of the loop
  * therefore has a budget. Beyond it, the work for a busy client waits in that client's queue, in
@@ -11,6 +11,8 @@
 
 #include <stdbool.h>
 #include <stdint.h>
+#include "lib/flow/round_robin.h"
+#include "lib/flow/time_slice.h"
 #include "lib/util/containers/hmap.h"
 #include "lib/util/containers/list.h"
 
@@ -31,15 +33,15 @@ struct watch_client {
 
     /* The rest is private. */
     size_t refs;
-    struct list node, queue;
-    uint64_t turn, spent;
+    struct rr_queue queue;
+    struct time_slice slice;
 };
 
 struct watch_turns {
     struct loop *loop;
     struct hmap clients;
-    struct list busy; /* the clients with a queue */
-    uint64_t turn, spent;
+    struct round_robin busy; /* holds a reference to each of its clients */
+    struct time_slice slice;
 };
 
 void watch_turns_init(struct watch_turns *t, struct loop *loop);
