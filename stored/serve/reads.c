@@ -461,7 +461,7 @@ struct stored_reads *stored_reads_new(const struct stored_reads_args *args)
     }
     list_init(&reads->barriers);
     list_init(&reads->active);
-    list_init(&reads->clients);
+    rr_init(&reads->clients);
     list_init(&reads->keyless);
     list_init(&reads->postponed);
     reads->barrier_timer =

@@ -5,6 +5,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "lib/flow/round_robin.h"
 #include "lib/log/log_pace.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/util/buf.h"
@@ -37,9 +38,8 @@ struct reads_lane {
 
 /* A connection that has active reads. The responses of writes count as those of one. */
 struct reads_client {
-    struct list node;   /* in stored_reads.clients */
-    struct list reads;  /* stored_read.turn, the next first */
-    struct list by_age; /* stored_read.age, the oldest first */
+    struct rr_queue reads; /* stored_read.in_client */
+    struct list by_age;    /* stored_read.age, the oldest first */
     uint32_t id;
     bool oldest_is_next;
 };
@@ -50,7 +50,7 @@ struct stored_read {
     uint64_t id;
     uint32_t client_id;
     struct reads_client *client; /* of an active read */
-    struct list turn, age;
+    struct list in_client, age;
     /* An active read has one of these sources. */
     struct kv_range *range;
     struct kv_response *response;
@@ -78,7 +78,7 @@ struct stored_reads {
     struct list keyless;              /* reads that wait for the key for stamps */
     struct list postponed;            /* snapshots that wait until keys have been deleted */
     struct list active;               /* answers in parts */
-    struct list clients;              /* of those, the next first */
+    struct round_robin clients;       /* of those */
     unsigned int hashing_count;
     struct loop_timer *stall_timer; /* runs while there are active reads */
     struct log_pace stall_log_pace;

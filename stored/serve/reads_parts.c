@@ -1,7 +1,8 @@
 /*
- * Sends large answers in parts. Clients take turns, one part each, and so do the answers of a client:
- * for SLICE_NS per turn of the loop, while their link is writable and their window is open. Large
- * ranges thus delay neither writes nor other reads, and a slow client holds only one window.
+ * Sends large answers in parts. Clients are served round robin, one part each, and so are the answers
+ * of a client. That goes on for one time slice per iteration of the loop, while their link is writable
+ * and their window is open. Large ranges thus delay neither writes nor other reads, and a slow client
+ * holds only one window.
  */
 #include "stored/serve/reads_internal.h"
 
@@ -43,13 +44,12 @@ static void join_client(struct stored_read *read, uint32_t id)
     if (client == NULL) {
         client = xcalloc(1, sizeof(*client));
         client->id = id;
-        list_init(&client->reads);
+        rr_queue_init(&client->reads);
         list_init(&client->by_age);
         hmap_put(&read->lane->clients, id, client);
-        list_push_back(&read->lane->reads->clients, &client->node);
     }
     read->client = client;
-    list_push_back(&client->reads, &read->turn);
+    rr_push(&read->lane->reads->clients, &client->reads, &read->in_client);
     list_push_back(&client->by_age, &read->age);
 }
 
@@ -285,49 +285,46 @@ static bool step(struct stored_reads *reads, struct stored_read *read)
 }
 
 /* Steps the client's next read that can go on, and returns whether there was one. The oldest gets
- * every other step. With equal turns, many long reads would all end late, or all time out. */
+ * every other step. With equal shares, many long reads would all end late, or all time out. */
 static bool step_client(struct stored_reads *reads, struct reads_client *client)
 {
-    const struct list *last = client->reads.prev;
+    const struct list *last = client->reads.items.prev;
 
     client->oldest_is_next = !client->oldest_is_next;
     if (client->oldest_is_next &&
         step(reads, LIST_ENTRY(client->by_age.next, struct stored_read, age)))
         return true;
     for (bool is_last = false; !is_last;) {
-        struct list *node = list_pop_front(&client->reads);
+        struct list *node = rr_queue_pop(&client->reads);
 
         is_last = node == last;
-        list_push_back(&client->reads, node);
-        if (step(reads, LIST_ENTRY(node, struct stored_read, turn)))
+        rr_push(&reads->clients, &client->reads, node);
+        if (step(reads, LIST_ENTRY(node, struct stored_read, in_client)))
             return true;
     }
     return false;
 }
 
-/* One step per client in turn, until the slice is used up or none can go on. Returns whether there
- * was a step. */
-static bool take_turns(struct stored_reads *reads, uint64_t deadline)
+/* One step per client, round robin, until the slice is used up or none can go on. Returns whether
+ * there was a step. */
+static bool step_clients(struct stored_reads *reads, uint64_t deadline)
 {
-    struct list idle; /* Their reads, which may be many, are not searched again after each step. */
+    struct round_robin idle; /* Their many reads are not searched again after each step. */
+    struct rr_queue *q;
     bool progress = false;
 
-    list_init(&idle);
-    while (!list_empty(&reads->clients)) {
-        struct list *node = list_pop_front(&reads->clients);
-
-        list_push_back(&reads->clients, node); /* first, because a step may free it */
-        if (!step_client(reads, LIST_ENTRY(node, struct reads_client, node))) {
-            list_remove(node);
-            list_push_front(&idle, node);
+    rr_init(&idle);
+    while ((q = rr_first(&reads->clients)) != NULL) {
+        rr_requeue(&reads->clients, q); /* first, because a step may free it */
+        if (!step_client(reads, CONTAINER_OF(q, struct reads_client, reads))) {
+            rr_requeue(&idle, q);
             continue;
         }
         progress = true;
         if (loop_clock_ns() >= deadline)
             break;
     }
-    while (!list_empty(&idle))
-        list_push_front(&reads->clients, list_pop_front(&idle));
+    rr_prepend(&reads->clients, &idle);
     return progress;
 }
 
@@ -341,7 +338,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
     slice = stored_turn_is_gentle(reads->args.turn) ? GENTLE_SLICE_NS : SLICE_NS;
     /* A few expensive writes count as a gentle load, although they fill the turn. */
     deadline = now + MAX(slice, (now - loop_now_ns(reads->args.loop)) / 4);
-    while (take_turns(reads, deadline)) {
+    while (step_clients(reads, deadline)) {
         if (loop_clock_ns() >= deadline) {
             stored_turn_request(reads->args.turn);
             return;

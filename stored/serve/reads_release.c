@@ -28,12 +28,10 @@ void stored_read_forget_secret(const struct proto_read *m)
 
 static void leave_client(struct stored_read *read)
 {
-    list_remove(&read->turn);
+    rr_remove(&read->client->reads, &read->in_client);
     list_remove(&read->age);
-    if (!list_empty(&read->client->reads))
-        return;
-    list_remove(&read->client->node);
-    free(hmap_remove(&read->lane->clients, read->client->id));
+    if (rr_queue_is_empty(&read->client->reads))
+        free(hmap_remove(&read->lane->clients, read->client->id));
 }
 
 void stored_read_free(struct stored_read *read)

@@ -329,7 +329,7 @@ Test(stored, clients_with_large_answers_take_turns)
     until(side_answered(&one, light));
     cr_assert_not(side_answered(&one, last));
     until(list_empty(&one.s.reads->active));
-    cr_assert(list_empty(&one.s.reads->clients));
+    cr_assert(rr_is_empty(&one.s.reads->clients));
 }
 
 Test(stored, few_hashes_are_computed_at_a_time)
