@@ -119,8 +119,7 @@ static struct watch_client *client_get(struct watch_hub *hub, uint32_t id)
     if (client == NULL) {
         client = xcalloc(1, sizeof(*client));
         client->id = id;
-        list_init(&client->runnable);
-        list_init(&client->node);
+        rr_queue_init(&client->runnable);
         hmap_put(&hub->clients, id, client);
     }
     client->stream_count++;
@@ -131,7 +130,7 @@ static void client_put(struct watch_hub *hub, struct watch_client *client)
 {
     if (--client->stream_count > 0)
         return;
-    list_remove(&client->node);
+    rr_leave(&client->runnable);
     hmap_remove(&hub->clients, client->id);
     free(client);
 }
@@ -156,13 +155,10 @@ void watch_stream_schedule(struct watch_hub *hub, struct watch_stream *s)
 {
     bool wants = !list_empty(&s->behind) && watch_stream_has_credit(hub, s);
 
-    if (!wants) {
+    if (!wants)
         list_remove(&s->node);
-    } else if (list_empty(&s->node)) {
-        list_push_back(&s->client->runnable, &s->node);
-        if (list_empty(&s->client->node))
-            list_push_back(&hub->runnable, &s->client->node);
-    }
+    else if (list_empty(&s->node))
+        rr_push(&hub->runnable, &s->client->runnable, &s->node);
 }
 
 void watch_stream_charge(struct watch_hub *hub, struct watch_stream *s, uint64_t units)
@@ -343,7 +339,7 @@ struct watch_hub *watch_hub_new(const struct watch_hub_args *args)
     hub->message_events = 1;
     hub->watchers = hub->streams = hub->clients = hub->heads = HMAP_INIT;
     watch_ranges_init(&hub->ranges);
-    list_init(&hub->runnable);
+    rr_init(&hub->runnable);
     list_init(&hub->waiting);
     list_init(&hub->missed);
     list_init(&hub->readers);
@@ -634,12 +630,11 @@ void watch_hub_tell_progress(struct watch_hub *hub)
 /* Moves the next client and its next stream to the ends of their rows. NULL: none is runnable. */
 static struct watch_stream *next_runnable(struct watch_hub *hub)
 {
+    struct rr_queue *streams;
     struct list *node;
 
-    while ((node = list_pop_front(&hub->runnable)) != NULL) {
-        struct watch_client *client = LIST_ENTRY(node, struct watch_client, node);
-
-        while ((node = list_pop_front(&client->runnable)) != NULL) {
+    while ((streams = rr_pop(&hub->runnable)) != NULL) {
+        while ((node = rr_queue_pop(streams)) != NULL) {
             struct watch_stream *s = LIST_ENTRY(node, struct watch_stream, node);
 
             watch_stream_schedule(hub, s);
@@ -689,7 +684,7 @@ int watch_hub_work(struct watch_hub *hub, uint64_t deadline_ns, uint64_t now_ms)
             skip_cohort(hub, s, c);
         else
             s->skipped_count = 0;
-        if (loop_clock_ns() >= deadline_ns && !list_empty(&hub->runnable))
+        if (loop_clock_ns() >= deadline_ns && !rr_is_empty(&hub->runnable))
             return 1;
     }
     return hub->lacks_readers && has_moved;

@@ -6,6 +6,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/etcd/fields.h"
+#include "lib/flow/round_robin.h"
 #include "lib/proto/watch.h"
 #include "lib/util/buf.h"
 #include "lib/util/containers/hmap.h"
@@ -39,8 +40,7 @@ struct watch_group {
 struct watch_client {
     uint32_t id;
     size_t stream_count;
-    struct list runnable; /* struct watch_stream.node */
-    struct list node;     /* in hub.runnable, if it may have a runnable stream */
+    struct rr_queue runnable; /* struct watch_stream.node; it may have a place although empty */
 };
 
 struct watch_stream {
@@ -96,9 +96,9 @@ struct watch_hub {
     struct hmap heads; /* group and stream number -> joined cohort */
     struct watch_ranges ranges;
     uint32_t last_group;
-    struct list runnable; /* struct watch_client.node */
-    struct list waiting;  /* struct watch_stream.node: for the engine to write */
-    size_t behind_count;  /* watchers */
+    struct round_robin runnable;
+    struct list waiting; /* struct watch_stream.node: for the engine to write */
+    size_t behind_count; /* watchers */
     struct list missed, readers;
     size_t reader_count;
     bool lacks_readers; /* in this call of watch_hub_work */
