@@ -297,13 +297,8 @@ static void conn_eof(struct http_conn *conn)
  * connections that stand. Those over the turn's budget are still readable in the next one. */
 static bool handshake_due(struct http_server *server)
 {
-    uint64_t turn = loop_turn_count(server->loop);
-
-    if (server->handshake_turn != turn) {
-        server->handshake_turn = turn;
-        server->handshake_ns = 0;
-    }
-    return server->handshake_ns < HTTP_HANDSHAKE_TURN_NS;
+    return time_slice_used(&server->handshakes, loop_turn_count(server->loop)) <
+           HTTP_HANDSHAKE_TURN_NS;
 }
 
 static void conn_rejected(struct http_conn *conn, const char *why)
@@ -322,7 +317,8 @@ static bool conn_handshake(struct http_conn *conn)
         return false;
     start_ns = loop_clock_ns();
     r = conn->transport.ops->handshake(&conn->transport);
-    conn->server->handshake_ns += loop_clock_ns() - start_ns;
+    time_slice_charge(&conn->server->handshakes, loop_turn_count(conn->server->loop),
+                      loop_clock_ns() - start_ns);
     if (r == -EAGAIN)
         return false;
     if (r < 0) {

@@ -20,6 +20,7 @@
 #include <sys/socket.h>
 #include <sys/uio.h>
 #include "lib/flow/round_robin.h"
+#include "lib/flow/time_slice.h"
 #include "lib/http/http_server.h"
 #include "lib/loop/loop.h"
 #include "lib/tls/transport.h"
@@ -380,7 +381,7 @@ struct http_server {
     struct list unread; /* connections with input that waits for its turn */
     struct list paused; /* likewise, for room */
     struct loop_hook *flush, *read_on;
-    uint64_t read_turn, read_ns; /* a turn of the loop, and what busy connections took of it */
+    struct time_slice reads; /* of busy connections, in ns */
     struct {
         size_t admitted, leaving, large; /* bytes; the last two are parts of the first */
         struct round_robin waiting;      /* connections */
@@ -402,8 +403,7 @@ struct http_server {
     uint64_t drain_idle_ms; /* from then on, connections without a request are closed */
     uint64_t drain_deadline_ms;
     bool read_secret;        /* what was just read has some of a secret body */
-    uint64_t handshake_turn; /* loop turn that handshake_ns belongs to */
-    uint64_t handshake_ns;   /* spent on handshakes in it */
+    struct time_slice handshakes; /* in ns */
     void (*drain_done)(void *user);
     void *drain_user;
 };

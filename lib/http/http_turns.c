@@ -6,21 +6,15 @@
 #include "lib/http/http_internal.h"
 
 enum {
-    TURN_NS = 2000000,
+    SLICE_NS = 2000000,
     LIGHT_READ_BYTES = 1024,
     LIGHT_WRITE_BYTES = 64 * 1024,
     FULL_READ_BYTES = HTTP_READ_BYTES / 2, /* TLS does not fill the buffer */
 };
 
-static uint64_t *read_ns(struct http_server *server)
+static bool has_time_to_read(struct http_server *server)
 {
-    uint64_t turn = loop_turn_count(server->loop);
-
-    if (server->read_turn != turn) {
-        server->read_turn = turn;
-        server->read_ns = 0;
-    }
-    return &server->read_ns;
+    return time_slice_used(&server->reads, loop_turn_count(server->loop)) < SLICE_NS;
 }
 
 static void queue(struct http_conn *conn)
@@ -41,7 +35,8 @@ static void read_once(struct http_conn *conn)
     }
     n = http_conn_read(conn);
     if (start_ns != 0)
-        *read_ns(conn->server) += loop_clock_ns() - start_ns;
+        time_slice_charge(&conn->server->reads, loop_turn_count(conn->server->loop),
+                          loop_clock_ns() - start_ns);
     conn->is_busy = n > LIGHT_READ_BYTES;
     if (n >= FULL_READ_BYTES)
         queue(conn);
@@ -53,7 +48,7 @@ void http_turns_read(struct http_conn *conn)
 
     if (!list_empty(&conn->unread_link))
         conn->is_muted = true; /* or the loop would report it in each turn */
-    else if (conn->is_busy && (!list_empty(&server->unread) || *read_ns(server) >= TURN_NS))
+    else if (conn->is_busy && (!list_empty(&server->unread) || !has_time_to_read(server)))
         queue(conn);
     else
         read_once(conn);
@@ -63,7 +58,7 @@ void http_turns_read_on(void *user)
 {
     struct http_server *server = user;
 
-    while (!list_empty(&server->unread) && *read_ns(server) < TURN_NS) {
+    while (!list_empty(&server->unread) && has_time_to_read(server)) {
         struct http_conn *conn =
             LIST_ENTRY(list_pop_front(&server->unread), struct http_conn, unread_link);
 
@@ -92,7 +87,7 @@ static void write_dirty(struct http_server *server)
 
         if (conn->queued + http_out_pending(&conn->out) <= LIGHT_WRITE_BYTES) {
             http_conn_flush(conn);
-        } else if (spent_ns < TURN_NS) {
+        } else if (spent_ns < SLICE_NS) {
             uint64_t start_ns = loop_clock_ns();
 
             http_conn_flush(conn);

@@ -5,6 +5,7 @@
 #include <string.h>
 #include <xxhash.h>
 
+#include "lib/flow/time_slice.h"
 #include "lib/loop/loop.h"
 #include "lib/server/budget.h"
 #include "lib/util/containers/hmap.h"
@@ -28,10 +29,7 @@ struct watch_groups {
     struct buf bodies; /* struct shared_bytes *: responses that a client may not have read */
     struct loop_timer *sweep;
     struct loop *loop;
-    struct client_load {
-        uint64_t turn;
-        size_t deliveries;
-    } loads[CLIENT_SLOTS]; /* by the hash of the client's connection */
+    struct time_slice deliveries[CLIENT_SLOTS]; /* by the hash of the client's connection */
 };
 
 struct watch_group {
@@ -164,11 +162,9 @@ static void deliver(struct subscriber *s, const struct watch_response *r, struct
 static bool takes_too_much(struct subscriber *s)
 {
     struct watch_groups *gs = s->group->gs;
-    struct client_load *load = &gs->loads[s->client % CLIENT_SLOTS];
+    struct time_slice *slice = &gs->deliveries[s->client % CLIENT_SLOTS];
 
-    if (load->turn != loop_turn_count(gs->loop))
-        *load = (struct client_load){.turn = loop_turn_count(gs->loop)};
-    return ++load->deliveries > CLIENT_DELIVERIES_MAX;
+    return time_slice_charge(slice, loop_turn_count(gs->loop), 1) > CLIENT_DELIVERIES_MAX;
 }
 
 static void on_response(void *user, const struct watch_response *r)
