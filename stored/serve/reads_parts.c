@@ -30,8 +30,6 @@
 #include "stored/v2/v2_list.h"
 
 enum {
-    SLICE_NS = 1000000, /* per turn */
-    GENTLE_SLICE_NS = 100000,
     HASH_RECORDS_PER_STEP = 100,
     HASHING_MAX = 2,         /* at a time, because each lists the versions of all keys */
     PIECE_BYTES = 250 << 10, /* of a large value: gatewayd sends one while the next is copied */
@@ -335,7 +333,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
     if (list_empty(&reads->active))
         return;
     now = loop_clock_ns();
-    slice = stored_turn_is_gentle(reads->args.turn) ? GENTLE_SLICE_NS : SLICE_NS;
+    slice = stored_turn_slice_ns(reads->args.turn, STORED_WORK_RESPONSES);
     /* A few expensive writes count as a gentle load, although they fill the turn. */
     deadline = now + MAX(slice, (now - loop_now_ns(reads->args.loop)) / 4);
     while (step_clients(reads, deadline)) {

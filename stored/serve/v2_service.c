@@ -38,8 +38,7 @@
 #include "stored/v2/v2_waits.h"
 
 enum {
-    COLLECT_NODES = 4096, /* a few hundred microseconds */
-    HISTORY_SLICE_NS = 1000000,
+    COLLECT_NODES = 4096,            /* a few hundred microseconds */
     HISTORY_BATCH_BYTES = 128 << 10, /* its last event may exceed it */
 };
 
@@ -370,7 +369,10 @@ static void catch_up_free(struct v2_lane *lane, struct v2_catch_up *c)
 
 static void serve_catch_ups(struct v2_lane *lane)
 {
-    uint64_t deadline_ns = list_empty(&lane->catch_ups) ? 0 : loop_clock_ns() + HISTORY_SLICE_NS;
+    uint64_t deadline_ns = list_empty(&lane->catch_ups)
+                               ? 0
+                               : loop_clock_ns() + stored_turn_slice_ns(lane->service->args.turn,
+                                                                        STORED_WORK_V2_HISTORY);
 
     while (!list_empty(&lane->catch_ups) && ipc_link_writable(lane->gw->link)) {
         struct v2_catch_up *c = LIST_ENTRY(lane->catch_ups.next, struct v2_catch_up, node);

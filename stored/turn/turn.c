@@ -8,11 +8,23 @@
 #include "lib/util/xmalloc.h"
 
 enum {
-    SLICE_NS = 500000,
-    GENTLE_SLICE_NS = 150000, /* less than a put takes anyway */
     REST_MS = 1,
     WINDOW_MS = 100,
     GENTLE_WRITES_MAX = 2000, /* per window; beyond it, resting jobs could not keep up */
+};
+
+/* A light write load gets shorter slices, so that a put finds the loop free (README.md). */
+static const struct {
+    uint64_t us, light_us;
+} slices[STORED_WORK_COUNT] = {
+    [STORED_WORK_APPLY] = {5000, 5000},
+    [STORED_WORK_LONG_ENTRY] = {1000, 1000},
+    [STORED_WORK_BULK_DELETE] = {100, 100}, /* at least; up to half of a long iteration */
+    [STORED_WORK_WATCH_EVENTS] = {4000, 150},
+    [STORED_WORK_WATCH_HISTORY] = {1000, 150},
+    [STORED_WORK_RESPONSES] = {1000, 100}, /* at least; up to a fifth of a long iteration */
+    [STORED_WORK_V2_HISTORY] = {1000, 1000},
+    [STORED_WORK_BACKGROUND] = {500, 150}, /* 150 us are less than a put takes anyway. */
 };
 
 struct stored_turn {
@@ -85,16 +97,22 @@ void stored_turn_set_hurried(struct stored_turn *turn, bool is_hurried)
     turn->is_hurried = is_hurried;
 }
 
+uint64_t stored_turn_slice_ns(struct stored_turn *turn, enum stored_work work)
+{
+    return 1000 * (stored_turn_is_gentle(turn) ? slices[work].light_us : slices[work].us);
+}
+
 uint64_t stored_turn_take_slice(struct stored_turn *turn)
 {
-    if (!stored_turn_is_gentle(turn)) {
+    if (stored_turn_is_gentle(turn)) {
+        if (!loop_timer_active(turn->rest))
+            loop_timer_start(turn->rest, REST_MS, 0);
+        if (turn->rested_turn != loop_turn_count(turn->args.loop))
+            return 0;
+    } else {
         stored_turn_request(turn);
-        return loop_clock_ns() + SLICE_NS;
     }
-    if (!loop_timer_active(turn->rest))
-        loop_timer_start(turn->rest, REST_MS, 0);
-    return turn->rested_turn == loop_turn_count(turn->args.loop) ? loop_clock_ns() + GENTLE_SLICE_NS
-                                                                 : 0;
+    return loop_clock_ns() + stored_turn_slice_ns(turn, STORED_WORK_BACKGROUND);
 }
 
 void stored_turn_fatal(struct stored_turn *turn, const char *text)

@@ -12,6 +12,19 @@ struct loop;
 struct loop_hook;
 struct stored_turn;
 
+/* The kinds of work that get a time slice. turn.c has the table of their durations. */
+enum stored_work {
+    STORED_WORK_APPLY,
+    STORED_WORK_LONG_ENTRY, /* an entry that needs several slices */
+    STORED_WORK_BULK_DELETE,
+    STORED_WORK_WATCH_EVENTS,
+    STORED_WORK_WATCH_HISTORY, /* also the watchers of a gatewayd that has died */
+    STORED_WORK_RESPONSES,     /* those that are sent in parts */
+    STORED_WORK_V2_HISTORY,
+    STORED_WORK_BACKGROUND, /* each long job (stored_turn_take_slice) */
+    STORED_WORK_COUNT,
+};
+
 struct stored_turn_args {
     struct loop *loop;
     struct loop_hook *work_hook; /* borrowed */
@@ -25,6 +38,8 @@ void stored_turn_free(struct stored_turn *turn);
 
 /* Has the loop run the work of all objects once more. Several requests make one turn. */
 void stored_turn_request(struct stored_turn *turn);
+/* How long the work may run in this iteration. */
+uint64_t stored_turn_slice_ns(struct stored_turn *turn, enum stored_work work);
 /* Returns the time on loop_clock_ns until which a long job may work, or 0 if it has to rest. Either
  * way another turn follows, so only a job that has work to do may ask. */
 uint64_t stored_turn_take_slice(struct stored_turn *turn);

@@ -29,11 +29,8 @@ enum {
     WINDOW_UNITS = 512 << 10,
     SMALL_WINDOW_UNITS = 64 << 10, /* replaces the window once ALL_UNITS are unacknowledged */
     ALL_UNITS = 64 << 20,
-    TICK_MS = 500,               /* a gatewayd learns the head at least this often */
-    DISPATCH_SLICE_NS = 4000000, /* per turn that executed something */
-    WORK_SLICE_NS = 1000000,     /* per turn for watchers that are behind, or whose gatewayd died */
-    GENTLE_SLICE_NS = 150000,    /* replaces both while writes are few */
-    DROP_STEP = 256,             /* watchers freed between two looks at the clock */
+    TICK_MS = 500,   /* a gatewayd learns the head at least this often */
+    DROP_STEP = 256, /* watchers freed between two looks at the clock */
 };
 
 static struct buf *link_begin(void *user, uint16_t type, uint64_t id)
@@ -193,14 +190,14 @@ static void failed(struct stored_watch *watch, int r)
     stored_turn_fatal(watch->args.turn, text);
 }
 
-static uint64_t end_of_slice(struct stored_watch *watch, uint64_t slice_ns)
+static uint64_t end_of_slice(struct stored_watch *watch, enum stored_work work)
 {
-    return loop_clock_ns() + (stored_turn_is_gentle(watch->args.turn) ? GENTLE_SLICE_NS : slice_ns);
+    return loop_clock_ns() + stored_turn_slice_ns(watch->args.turn, work);
 }
 
 void stored_watch_applied(struct stored_watch *watch)
 {
-    uint64_t deadline = end_of_slice(watch, DISPATCH_SLICE_NS);
+    uint64_t deadline = end_of_slice(watch, STORED_WORK_WATCH_EVENTS);
 
     end_unpermitted_watchers(watch);
     for (uint64_t i = 0; i < watch->args.gateways->count; i++) {
@@ -228,7 +225,7 @@ static void trim_log(struct stored_watch *watch)
 
 bool stored_watch_work(struct stored_watch *watch)
 {
-    uint64_t deadline = end_of_slice(watch, WORK_SLICE_NS);
+    uint64_t deadline = end_of_slice(watch, STORED_WORK_WATCH_HISTORY);
     bool events_left = false;
 
     end_unpermitted_watchers(watch);
