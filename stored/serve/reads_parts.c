@@ -334,7 +334,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
         return;
     now = loop_clock_ns();
     slice = stored_turn_slice_ns(reads->args.turn, STORED_WORK_RESPONSES);
-    /* A few expensive writes count as a gentle load, although they fill the turn. */
+    /* A few expensive writes count as a light load, although they fill the turn. */
     deadline = now + MAX(slice, (now - loop_now_ns(reads->args.loop)) / 4);
     while (step_clients(reads, deadline)) {
         if (loop_clock_ns() >= deadline) {

@@ -356,8 +356,9 @@ void stored_state_close(struct stored_state *state)
 
 bool stored_state_takes_upkeep(const struct stored_state *state)
 {
-    return stored_turn_is_gentle(state->args.turn) ? !engine_leveldb_is_behind(state->engine)
-                                                   : !engine_leveldb_is_full(state->engine);
+    return stored_turn_is_lightly_loaded(state->args.turn)
+               ? !engine_leveldb_is_behind(state->engine)
+               : !engine_leveldb_is_full(state->engine);
 }
 
 void stored_state_on_durable(struct stored_state *state, void (*durable)(void *user), void *user)

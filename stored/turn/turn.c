@@ -10,7 +10,7 @@
 enum {
     REST_MS = 1,
     WINDOW_MS = 100,
-    GENTLE_WRITES_MAX = 2000, /* per window; beyond it, resting jobs could not keep up */
+    LIGHT_WRITES_MAX = 2000, /* per window; beyond it, resting jobs could not keep up */
 };
 
 /* A light write load gets shorter slices, so that a put finds the loop free (README.md). */
@@ -83,13 +83,13 @@ void stored_turn_count_writes(struct stored_turn *turn, uint64_t count)
     turn->writes += count;
 }
 
-bool stored_turn_is_gentle(struct stored_turn *turn)
+bool stored_turn_is_lightly_loaded(struct stored_turn *turn)
 {
     uint64_t writes;
 
     move_window(turn);
     writes = MAX(turn->writes, turn->writes_before);
-    return !turn->is_hurried && writes > 0 && writes <= GENTLE_WRITES_MAX;
+    return !turn->is_hurried && writes > 0 && writes <= LIGHT_WRITES_MAX;
 }
 
 void stored_turn_set_hurried(struct stored_turn *turn, bool is_hurried)
@@ -99,12 +99,12 @@ void stored_turn_set_hurried(struct stored_turn *turn, bool is_hurried)
 
 uint64_t stored_turn_slice_ns(struct stored_turn *turn, enum stored_work work)
 {
-    return 1000 * (stored_turn_is_gentle(turn) ? slices[work].light_us : slices[work].us);
+    return 1000 * (stored_turn_is_lightly_loaded(turn) ? slices[work].light_us : slices[work].us);
 }
 
 uint64_t stored_turn_take_slice(struct stored_turn *turn)
 {
-    if (stored_turn_is_gentle(turn)) {
+    if (stored_turn_is_lightly_loaded(turn)) {
         if (!loop_timer_active(turn->rest))
             loop_timer_start(turn->rest, REST_MS, 0);
         if (turn->rested_turn != loop_turn_count(turn->args.loop))

@@ -43,8 +43,8 @@ uint64_t stored_turn_slice_ns(struct stored_turn *turn, enum stored_work work);
 /* Returns the time on loop_clock_ns until which a long job may work, or 0 if it has to rest. Either
  * way another turn follows, so only a job that has work to do may ask. */
 uint64_t stored_turn_take_slice(struct stored_turn *turn);
-/* Whether long jobs rest between their slices (README.md). */
-bool stored_turn_is_gentle(struct stored_turn *turn);
+/* Whether clients write, but so little that long jobs are throttled for them (README.md). */
+bool stored_turn_is_lightly_loaded(struct stored_turn *turn);
 /* Writes are few only because they wait for the long jobs, so those must not rest. */
 void stored_turn_set_hurried(struct stored_turn *turn, bool is_hurried);
 /* Counts a client's entry, by its size in plain puts. */

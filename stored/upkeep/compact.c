@@ -23,7 +23,7 @@
 #include "stored/turn/turn.h"
 #include "stored/upkeep/space.h"
 
-enum { BATCH_LIMIT_DEFAULT = 1000, SLEEP_MS_DEFAULT = 10, GENTLE_STEP_KEYS = 32 };
+enum { BATCH_LIMIT_DEFAULT = 1000, SLEEP_MS_DEFAULT = 10, THROTTLED_STEP_KEYS = 32 };
 /* A removal visits every key. Batches grow with each so many keys, or history would stay for minutes. */
 enum { BATCH_SCALE_KEYS = 1000000 };
 
@@ -118,13 +118,13 @@ static void on_compact_timer(void *user)
 static void remove_slice(struct stored_compact *compact)
 {
     uint64_t began_ns = loop_clock_ns(), deadline = stored_turn_take_slice(compact->args.turn);
-    bool gentle = stored_turn_is_gentle(compact->args.turn);
+    bool is_throttled = stored_turn_is_lightly_loaded(compact->args.turn);
 
     if (deadline == 0)
         return;
     do {
-        size_t keys =
-            MIN(compact->keys_left, (size_t)(gentle ? GENTLE_STEP_KEYS : BATCH_LIMIT_DEFAULT));
+        size_t keys = MIN(compact->keys_left,
+                          (size_t)(is_throttled ? THROTTLED_STEP_KEYS : BATCH_LIMIT_DEFAULT));
 
         kv_compact_step(kv_of(compact), keys);
         compact->keys_left -= keys;
