@@ -1,8 +1,6 @@
 /* A token bucket whose rate follows the cost of the recent pieces. See engine_pace.h. */
 #include "stored/engine/engine_pace.h"
 
-#include <stdbool.h>
-
 #include "lib/util/macros.h"
 
 enum {
@@ -49,21 +47,22 @@ uint64_t engine_pace_rate(const struct engine_pace *pace, const struct engine_lo
 uint64_t engine_pace_begin(struct engine_pace *pace, const struct engine_load *load,
                            uint64_t now_ns)
 {
-    uint64_t rate = engine_pace_rate(pace, load, now_ns), saved_ns_max;
+    uint64_t rate = engine_pace_rate(pace, load, now_ns), wait_ns, burst_ns;
 
     if (rate == UINT64_MAX) {
         pace->piece_bytes = ENGINE_PIECE_BYTES_MAX;
-        pace->due_ns = 0;
+        pace->is_limited = false;
         return 0;
     }
-    if (pace->due_ns == 0)
-        pace->due_ns = now_ns;
-    if (pace->due_ns >= now_ns + NS_PER_MS) /* The clients may become idle meanwhile. */
-        return MIN(pace->due_ns - now_ns, (uint64_t)ACTIVE_NS) / NS_PER_MS;
-    saved_ns_max = (uint64_t)(ENGINE_PIECE_BYTES_MAX - ENGINE_PIECE_BYTES_MIN) * NS_PER_S / rate;
-    pace->due_ns = MAX(pace->due_ns, now_ns - MIN(saved_ns_max, now_ns - 1));
-    pace->piece_bytes =
-        ENGINE_PIECE_BYTES_MIN + (now_ns - MIN(pace->due_ns, now_ns)) * rate / NS_PER_S;
+    if (!pace->is_limited)
+        pace->limit = (struct rate_limit){.paid_at_ns = now_ns};
+    pace->is_limited = true;
+    wait_ns = rate_limit_wait_ns(&pace->limit, now_ns);
+    if (wait_ns >= NS_PER_MS) /* The clients may become idle meanwhile. */
+        return MIN(wait_ns, (uint64_t)ACTIVE_NS) / NS_PER_MS;
+    burst_ns = (uint64_t)(ENGINE_PIECE_BYTES_MAX - ENGINE_PIECE_BYTES_MIN) * NS_PER_S / rate;
+    pace->piece_bytes = ENGINE_PIECE_BYTES_MIN +
+                        rate_limit_refill(&pace->limit, burst_ns, now_ns) * rate / NS_PER_S;
     return 0;
 }
 
@@ -78,7 +77,7 @@ void engine_pace_end(struct engine_pace *pace, const struct engine_load *load, u
     }
     pace->bytes += pace->piece_bytes;
     pace->cost_ns += took_ns + PAUSES_PER_WAIT * waited_ns;
-    if (pace->due_ns != 0)
-        pace->due_ns +=
-            pace->piece_bytes * (uint64_t)NS_PER_S / engine_pace_rate(pace, load, now_ns);
+    if (pace->is_limited)
+        rate_limit_charge(&pace->limit, pace->piece_bytes * (uint64_t)NS_PER_S /
+                                            engine_pace_rate(pace, load, now_ns));
 }

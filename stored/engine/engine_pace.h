@@ -12,8 +12,10 @@
 #ifndef CONCLAVE_STORED_ENGINE_PACE_H
 #define CONCLAVE_STORED_ENGINE_PACE_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "lib/flow/rate_limit.h"
 
 enum {
     ENGINE_PIECE_BYTES_MIN = 128 << 10,
@@ -32,7 +34,8 @@ struct engine_pace {
     enum engine_urgency urgency;
     /* What the running piece may process. If it processes another amount, it sets that here. */
     size_t piece_bytes;
-    uint64_t due_ns;         /* when the bytes so far are paid for */
+    bool is_limited;
+    struct rate_limit limit;
     uint64_t bytes, cost_ns; /* of the recent pieces */
 };
 
