@@ -6,6 +6,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "lib/flow/rate_limit.h"
 #include "lib/log/log_pace.h"
 #include "lib/metrics/metrics.h"
 #include "lib/proto/entry.h"
@@ -18,9 +19,9 @@ struct kv;
 struct stored_apply {
     struct stored_apply_args args;
     struct loop_timer *pause_timer;
-    uint64_t paused_until_ns;
-    struct buf committed;   /* bodies of COMMITTED messages */
-    size_t committed_pos;   /* the first entry that is not executed yet */
+    struct rate_limit throttle; /* while reclaiming does not keep up */
+    struct buf committed;       /* bodies of COMMITTED messages */
+    size_t committed_pos;       /* the first entry that is not executed yet */
     bool out_of_order;      /* raftd left a gap; its entries are ignored until it connects again */
     uint64_t unfinished_ns; /* spent on the next entry so far */
     uint64_t slow_applies;  /* counts turns */
