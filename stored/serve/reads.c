@@ -257,9 +257,8 @@ void stored_reads_ack(struct stored_reads *reads, struct stored_gateway *gw, uin
     struct reads_lane *lane = &reads->lanes[gw->index];
     struct stored_read *read = hmap_get(&lane->by_id, id);
 
-    if (read == NULL || bytes > read->sent_bytes || bytes < read->acked_bytes)
+    if (read == NULL || !credit_ack(&read->credit, bytes))
         return; /* The read has ended, or the count is impossible. */
-    read->acked_bytes = bytes;
     read->is_acked = true;
     stored_turn_request(reads->args.turn);
 }

@@ -208,7 +208,7 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
         if (r == -EINPROGRESS) {
             read = stored_read_start_parts(lane, id, m->client, NULL, NULL, NULL);
             read->list = list;
-            read->sent_bytes = out->len;
+            read->credit.sent = out->len;
             stored_gateway_send_part(lane->gw, id, UINT64_MAX, buf_bytes(out));
         }
         return r;

@@ -5,6 +5,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "lib/flow/credit.h"
 #include "lib/flow/round_robin.h"
 #include "lib/log/log_pace.h"
 #include "lib/proto/gatewayd_stored.h"
@@ -58,7 +59,7 @@ struct stored_read {
     struct buf hash_message;
     struct stored_export *export;
     struct v2_list *list;
-    uint64_t sent_bytes, acked_bytes;
+    struct credit credit; /* in bytes */
     bool is_of_write, is_announced, is_acked, is_hashing;
     int64_t held_revision; /* a compaction above it has to wait for this read */
     uint64_t debt_ms, paid_bytes, blocking_ms, idle_ms; /* reads_stall.c */

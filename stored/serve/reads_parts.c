@@ -174,7 +174,7 @@ static void step_range(struct stored_reads *reads, struct stored_read *read)
         r = encode_part(read, out, &loan);
         if (r < 0)
             out->len = at; /* It has holes. */
-        read->sent_bytes += out->len - at;
+        read->credit.sent += out->len - at;
         if (r >= 0 && loan.record.len > 0)
             end_with_loan(read, total, out, &loan);
         else
@@ -216,9 +216,9 @@ static void step_list(struct stored_reads *reads, struct stored_read *read)
 
     buf_clear(reads->args.scratch);
     more = v2_list_next(read->list, STORED_PART_BYTES, reads->args.scratch);
-    read->sent_bytes += reads->args.scratch->len;
+    read->credit.sent += reads->args.scratch->len;
     if (!more || reads->args.scratch->len > 0)
-        stored_gateway_send_part(read->lane->gw, read->id, more ? UINT64_MAX : read->sent_bytes,
+        stored_gateway_send_part(read->lane->gw, read->id, more ? UINT64_MAX : read->credit.sent,
                                  buf_bytes(reads->args.scratch));
     if (!more)
         end_active(read, OUT_OK);
@@ -245,14 +245,14 @@ static bool step_export(struct stored_reads *reads, struct stored_read *read)
         return false; /* The gatewayd is gone, and the read ends with its link. */
     total_bytes = sizeof(int64_t) + stored_export_total(read->export);
     proto_result_encode(out, &(struct proto_result){.total_bytes = total_bytes});
-    if (read->sent_bytes == 0) {
+    if (read->credit.sent == 0) {
         wire_put_i64(out, stored_export_revision(read->export));
-        read->sent_bytes = sizeof(int64_t);
+        read->credit.sent = sizeof(int64_t);
     }
     buf_append_bytes(out, part);
     ipc_link_end(read->lane->gw->link);
-    read->sent_bytes += part.len;
-    if (read->sent_bytes == total_bytes)
+    read->credit.sent += part.len;
+    if (read->credit.sent == total_bytes)
         end_active(read, OUT_OK);
     return true;
 }

@@ -47,7 +47,7 @@ bool stored_read_may_send(const struct stored_read *read)
         return false; /* gatewayd has no room for it yet. */
     /* A part that waits for the disk has passed the window already. */
     return ipc_link_writable(read->lane->gw->link) &&
-           (read->sent_bytes - read->acked_bytes + STORED_PART_BYTES <= PROTO_RESULT_WINDOW_BYTES ||
+           (credit_allows(&read->credit, STORED_PART_BYTES, PROTO_RESULT_WINDOW_BYTES) ||
             (range_of(read) != NULL && kv_range_is_fetching(range_of(read))));
 }
 
@@ -73,7 +73,7 @@ static const char *charge(struct stored_reads *reads, struct stored_read *read,
                           int64_t compact_revision, const struct quota_usage *usage)
 {
     uint64_t timeout_ms = reads->args.conf->read_stall_ns / 1000000;
-    uint64_t read_bytes = MIN(read->acked_bytes - read->paid_bytes, (uint64_t)PAYOFF_BYTES);
+    uint64_t read_bytes = MIN(read->credit.acked - read->paid_bytes, (uint64_t)PAYOFF_BYTES);
     bool is_overtaken = compact_revision > read->held_revision && read->list == NULL;
     bool holds_history = is_overtaken && read->export == NULL &&
                          (read->hash == NULL || kv_hash_holds_history(read->hash));
@@ -83,7 +83,7 @@ static const char *charge(struct stored_reads *reads, struct stored_read *read,
     if (read->blocking_ms >= BLOCKING_MS_MAX)
         return "it holds compacted history, and the quota is used up";
     read->debt_ms -= MIN(read->debt_ms, timeout_ms * read_bytes / PAYOFF_BYTES);
-    read->paid_bytes = read->acked_bytes;
+    read->paid_bytes = read->credit.acked;
     if (timeout_ms == 0 || read->hash != NULL || stored_read_may_send(read))
         return NULL;
     if (!is_overtaken)
@@ -120,7 +120,7 @@ static void end_read(struct stored_reads *reads, struct stored_read *read, const
     if (log_pace_allows(&reads->stall_log_pace, loop_now_ms(reads->args.loop), &others))
         log_warn("canceled a %s after %" PRIu64 " bytes: %s; %" PRIu64
                  " more since the last such line",
-                 kind, read->acked_bytes, why, others);
+                 kind, read->credit.acked, why, others);
     stored_gateway_send_result(read->lane->gw, read->id, OUT_READ_TOO_SLOW, BYTES_EMPTY);
     stored_read_free(read);
     stored_turn_request(reads->args.turn); /* The removal of history can continue. */

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "lib/flow/credit.h"
 #include "lib/ipc/ipc.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -39,7 +40,7 @@ struct stored_snap_out {
     struct buf members; /* as of meta.index */
     bool meta_sent, tables_sent;
     struct progress progress;
-    uint64_t acked_bytes;
+    struct credit credit; /* in bytes */
 };
 
 void stored_transfer_end_sending(struct stored_transfer *transfer)
@@ -142,7 +143,7 @@ static bool send_meta(struct stored_snap_out *out)
 static bool has_room(const struct stored_snap_out *out)
 {
     return ipc_link_writable(stored_raftd_link(out->transfer->args.raftd)) &&
-           out->progress.bytes - out->acked_bytes + CHUNK_BYTES <= STORED_SNAP_WINDOW_BYTES;
+           credit_allows(&out->credit, CHUNK_BYTES, STORED_SNAP_WINDOW_BYTES);
 }
 
 static void send_chunk(struct stored_snap_out *out, struct bytes data, bool is_last)
@@ -156,7 +157,8 @@ static void send_chunk(struct stored_snap_out *out, struct bytes data, bool is_l
         body,
         &(struct proto_snap_chunk){.offset = out->progress.bytes, .last = is_last, .data = data});
     ipc_link_end(link);
-    out->progress.bytes += data.len;
+    out->credit.sent += data.len;
+    out->progress.bytes = out->credit.sent;
 }
 
 static void send_tables(struct stored_snap_out *out)
@@ -208,9 +210,8 @@ void snap_out_ack(struct stored_transfer *transfer, uint64_t id, uint64_t bytes)
 {
     struct stored_snap_out *out = transfer->snap_out;
 
-    if (out == NULL || out->id != id || bytes > out->progress.bytes || bytes < out->acked_bytes)
+    if (out == NULL || out->id != id || !credit_ack(&out->credit, bytes))
         return;
-    out->acked_bytes = bytes;
     stored_turn_request(transfer->args.turn);
 }
 

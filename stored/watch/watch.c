@@ -163,9 +163,9 @@ void watch_stream_schedule(struct watch_hub *hub, struct watch_stream *s)
 
 void watch_stream_charge(struct watch_hub *hub, struct watch_stream *s, uint64_t units)
 {
-    if (s->sent_units == s->acked_units)
+    if (credit_unacked(&s->credit) == 0)
         s->progress_ms = hub->now_ms;
-    s->sent_units += units;
+    s->credit.sent += units;
     hub->unacked_units += units;
 }
 
@@ -360,7 +360,7 @@ static void drop_stream(struct watch_hub *hub, struct watch_stream *s, size_t *m
             return;
         cohort_free(hub, c);
     }
-    hub->unacked_units -= s->sent_units - s->acked_units;
+    hub->unacked_units -= credit_unacked(&s->credit);
     list_remove(&s->node);
     client_put(hub, s->client);
     hmap_remove(&hub->streams, s->number);
@@ -551,11 +551,11 @@ void watch_hub_close(struct watch_hub *hub, uint32_t number)
 void watch_hub_ack(struct watch_hub *hub, uint32_t number, uint64_t units, uint64_t now_ms)
 {
     struct watch_stream *s = hmap_get(&hub->streams, number);
+    uint64_t before = s != NULL ? s->credit.acked : 0;
 
-    if (s == NULL || units > s->sent_units || units <= s->acked_units)
+    if (s == NULL || units == before || !credit_ack(&s->credit, units))
         return;
-    hub->unacked_units -= units - s->acked_units;
-    s->acked_units = units;
+    hub->unacked_units -= units - before;
     s->progress_ms = now_ms;
     watch_stream_schedule(hub, s);
 }

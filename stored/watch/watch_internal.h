@@ -6,6 +6,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "lib/etcd/fields.h"
+#include "lib/flow/credit.h"
 #include "lib/flow/round_robin.h"
 #include "lib/proto/watch.h"
 #include "lib/util/buf.h"
@@ -50,7 +51,7 @@ struct watch_stream {
     struct list behind;  /* struct watch_cohort.node; the front is served next */
     struct list node;    /* in client.runnable or hub.waiting, if one is behind and has credit */
     struct buf identity; /* of its last watcher that had one */
-    uint64_t sent_units, acked_units;
+    struct credit credit; /* in proto_watch_units */
     uint64_t progress_ms; /* of the last acknowledgement, or when something was sent first */
     uint32_t reader_count;
     uint32_t skipped_count; /* readers that were found waiting, in a row */
@@ -125,7 +126,7 @@ static inline bool watch_stream_has_credit(const struct watch_hub *hub,
     uint64_t window = hub->unacked_units < hub->args.all_units ? hub->args.window_units
                                                                : hub->args.small_window_units;
 
-    return stream->sent_units - stream->acked_units < window;
+    return credit_unacked(&stream->credit) < window;
 }
 void watch_stream_charge(struct watch_hub *hub, struct watch_stream *stream, uint64_t units);
 /* Puts the stream where its state belongs: runnable or nowhere. */

@@ -375,7 +375,7 @@ Test(stored, a_sort_goes_on_when_the_holder_of_its_memory_is_canceled)
     ipc_link_send(one.gateway, PROTO_CANCEL, first, BYTES_EMPTY);
     until(read_of(first) == NULL);
     side_settle();
-    cr_assert_gt(read_of(waiting)->sent_bytes, 0);
+    cr_assert_gt(read_of(waiting)->credit.sent, 0);
 }
 
 Test(stored, status_says_what_there_is)
