@@ -19,7 +19,7 @@ LABELS = {
     "From": r"etcd_network_(peer_received|snapshot_receive)_\w+",
     "Local Remote": "etcd_network_(active_peers|known_peers|disconnected_peers_total)",
     "Reason": "conclave_raftd_peer_refused_total|etcd_server_learner_promote_failures",
-    "Remote": "conclave_raftd_peer_(ignored|responsive)",
+    "Remote": "conclave_raftd_peer_(ignored|queued_bytes|responsive)",
     "To": r"etcd_network_(peer_sent|peer_round_trip|snapshot_send)_\w+",
     "action": r"etcd_debugging_store_(reads|writes)_\w+",
     "address": "conclave_uncertified_client_idle_seconds",
@@ -49,6 +49,7 @@ LABELS = {
     "success type": "etcd_server_request_duration_seconds",
     "type": "conclave_alarms",
     "version": "conclave_version",
+    "work": "conclave_stored_work_deferred_total",
     "": r"etcd_grpc_proxy_\w+",
 }
 

@@ -134,6 +134,10 @@ static void put_metrics(const struct proxyd *p, struct buf *b)
     }
     metrics_u64(b, "conclave_proxyd_connections", "gauge", "Connections of clients.",
                 c->connections);
+    metrics_u64(b, "conclave_proxyd_io_deferred_total", "counter",
+                "Times that reads, writes or TLS handshakes of clients were left for a later "
+                "iteration of the event loop.",
+                c->deferred);
     metrics_u64(b, "conclave_proxyd_endpoints", "gauge",
                 "Client URLs of members that the proxy knows.", members_endpoint_count(p->members));
     members_metrics(p->members, b);

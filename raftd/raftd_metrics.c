@@ -156,6 +156,12 @@ static void put_peers(struct raftd *r, struct buf *b)
     for (size_t i = 0; i < n; i++)
         metrics_sample(b, "conclave_raftd_peer_ignored", label(text, "Remote", list[i].id),
                        peer_logs_refuses(r->logs, list[i].id));
+    metrics_family(b, "conclave_raftd_peer_queued_bytes", "gauge",
+                   "Bytes of entries and snapshots that wait to be sent to the remote member.");
+    for (size_t i = 0; i < n; i++)
+        metrics_sample(b, "conclave_raftd_peer_queued_bytes", label(text, "Remote", list[i].id),
+                       peers_backlog(r->peers, list[i].id, PEER_LANE_ENTRIES) +
+                           peers_backlog(r->peers, list[i].id, PEER_LANE_BULK));
     metrics_family(b, "etcd_network_disconnected_peers_total", "counter",
                    "The total number of disconnected peers.");
     for (size_t i = 0; i < n; i++)

@@ -66,6 +66,7 @@ void watch_turns_queue(struct watch_turns *t, struct watch_client *c, struct wat
 {
     if (!rr_queue_has_place(&c->queue))
         c->refs++;
+    t->queued_total++;
     rr_push(&t->busy, &c->queue, &work->node);
 }
 

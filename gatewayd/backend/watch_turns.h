@@ -42,6 +42,7 @@ struct watch_turns {
     struct hmap clients;
     struct round_robin busy; /* holds a reference to each of its clients */
     struct time_slice slice;
+    uint64_t queued_total;
 };
 
 void watch_turns_init(struct watch_turns *t, struct loop *loop);

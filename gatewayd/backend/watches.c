@@ -411,6 +411,6 @@ void watches_free(struct watches *ws)
 
 void watches_get_stats(const struct watches *ws, struct watches_stats *ret)
 {
-    *ret = (struct watches_stats){ws->watcher_count, ws->stream_count, ws->behind_count,
-                                  ws->events_total, ws->pending_events};
+    *ret = (struct watches_stats){ws->watcher_count, ws->stream_count,   ws->behind_count,
+                                  ws->events_total,  ws->pending_events, ws->turns.queued_total};
 }

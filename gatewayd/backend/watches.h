@@ -123,6 +123,7 @@ void watches_progress(struct watches_stream *s, const struct watcher *w);
 struct watches_stats {
     uint64_t watcher_count, stream_count, behind_count, events_total;
     uint64_t pending_events; /* that clients have not taken yet, judged by the mean size */
+    uint64_t deferred_total;
 };
 void watches_get_stats(const struct watches *ws, struct watches_stats *ret);
 

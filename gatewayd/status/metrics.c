@@ -182,6 +182,10 @@ static void put_conclave(struct buf *b, const struct scrape *s)
                 backend_call_count(s->base.gw->backend));
     metrics_u64(b, "conclave_gateway_connections", "gauge", "Open client connections.",
                 http->connections);
+    metrics_u64(b, "conclave_gateway_io_deferred_total", "counter",
+                "Times that reads, writes or TLS handshakes of clients were left for a later "
+                "iteration of the event loop.",
+                http->deferred);
     metrics_u64(b, "conclave_gateway_protocol_errors_total", "counter",
                 "Malformed input that ended a connection or a request.", http->protocol_errors);
     put_member_state(b, s->have_raft || !member_rules(state)->takes_connections ? state
@@ -215,6 +219,8 @@ static void put_debugging(struct buf *b, const struct gatewayd *gw,
                 store->key_count);
     metrics_u64(b, "etcd_debugging_mvcc_pending_events_total", "gauge",
                 "Total number of pending events to be sent.", watches.pending_events);
+    metrics_u64(b, "conclave_gateway_watch_deferred_total", "counter",
+                "Watch messages that waited in the queue of a busy client.", watches.deferred_total);
 }
 
 /* Names that etcd 3.4 and 3.5 have beside those of put_mvcc, and older dashboards ask for. */

@@ -313,8 +313,10 @@ static bool conn_handshake(struct http_conn *conn)
     uint64_t start_ns;
     int r;
 
-    if (!handshake_due(conn->server))
+    if (!handshake_due(conn->server)) {
+        conn->server->counters.deferred++;
         return false;
+    }
     start_ns = loop_clock_ns();
     r = conn->transport.ops->handshake(&conn->transport);
     time_slice_charge(&conn->server->handshakes, loop_turn_count(conn->server->loop),

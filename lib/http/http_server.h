@@ -137,6 +137,7 @@ struct http_counters {
     uint64_t timeouts;        /* connections ended by a deadline */
     uint64_t handshakes;      /* TLS, completed */
     uint64_t handshake_errors;
+    uint64_t deferred; /* reads, writes and handshakes that waited for a later time slice */
     uint64_t bytes_in;
     uint64_t bytes_out;
     uint64_t buffered_bytes; /* request bodies held now */

@@ -69,8 +69,10 @@ void http_turns_read_on(void *user)
             conn->is_muted = false;
         http_conn_settle(conn);
     }
-    if (!list_empty(&server->unread))
+    if (!list_empty(&server->unread)) {
+        server->counters.deferred++;
         loop_hook_arm(server->read_on);
+    }
 }
 
 /* What becomes dirty meanwhile is for the next turn. */
@@ -93,6 +95,7 @@ static void write_dirty(struct http_server *server)
             http_conn_flush(conn);
             spent_ns += loop_clock_ns() - start_ns;
         } else {
+            server->counters.deferred++;
             list_push_back(&later, &conn->dirty_link);
             loop_hook_arm(server->flush);
         }

@@ -15,7 +15,7 @@ struct wrapped_job {
     struct engine_jobs *jobs; /* NULL: `done` was called */
     struct kv_engine_job job;
     bool skipped;
-    uint64_t began_ns, took_ns, cpu_ns;
+    uint64_t submitted_ns, began_ns, took_ns, cpu_ns;
     sem_t has_run;
 };
 
@@ -70,10 +70,12 @@ static void start_pieces(void *user)
             return;
         ms = engine_pace_begin(r->job.pace, is_free ? &none : &jobs->load, now_ns);
         r->began_ns = now_ns;
-        if (ms == 0)
+        if (ms == 0) {
+            jobs->piece_wait_ns += now_ns - r->submitted_ns;
             start(r);
-        else
+        } else {
             next_ms = MIN(next_ms, ms);
+        }
     }
     if (next_ms != UINT64_MAX)
         loop_timer_start(jobs->timer, next_ms, 0);
@@ -141,6 +143,8 @@ void engine_jobs_submit(struct engine_jobs *jobs, const struct kv_engine_job *jo
 
     r->jobs = jobs;
     r->job = *job;
+    if (job->pace != NULL)
+        r->submitted_ns = loop_clock_ns();
     sem_init(&r->has_run, 0, 0);
     list_push_back(job->pace != NULL ? &jobs->pieces : &jobs->reads[job->queue], &r->node);
     start_next(jobs, &r->job);

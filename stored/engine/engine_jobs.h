@@ -34,6 +34,7 @@ struct engine_jobs {
     unsigned int last_queue;
     struct loop_timer *timer; /* until the next piece is due */
     struct engine_load load;
+    uint64_t piece_wait_ns; /* of all pieces that have started */
     bool is_finishing;
 };
 

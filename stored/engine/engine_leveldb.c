@@ -373,6 +373,7 @@ void engine_leveldb_get_stats(const struct engine_leveldb *e, struct engine_leve
     };
     pthread_mutex_unlock(lock);
     ret->used_bytes = e->used_bytes;
+    ret->job_wait_ns = e->jobs.piece_wait_ns;
     ret->memory_bytes = e->memory_bytes;
     ret->durable_sequence = e->durable_sequence;
     ret->syncs = e->syncs;

@@ -108,6 +108,7 @@ struct engine_leveldb_stats {
     uint64_t used_bytes; /* LevelDB's estimate of live data */
     uint64_t memory_bytes;
     uint64_t written_sequence, durable_sequence;
+    uint64_t job_wait_ns;                   /* of the pieces of long jobs */
     struct metrics_histogram writes, syncs; /* LevelDB's writes, and what made them durable */
 };
 void engine_leveldb_get_stats(const struct engine_leveldb *e, struct engine_leveldb_stats *ret);

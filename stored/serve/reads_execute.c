@@ -56,6 +56,15 @@ static uint64_t count_active(const struct stored_reads *reads)
     return count;
 }
 
+static uint64_t count_without_credit(const struct stored_reads *reads)
+{
+    uint64_t count = 0;
+
+    LIST_FOREACH(it, &reads->active)
+        count += !stored_read_may_send(LIST_ENTRY(it, struct stored_read, node));
+    return count;
+}
+
 static int decode_hash_kv(struct bytes message, int64_t *ret_revision)
 {
     struct pb_reader r = pb_reader(message);
@@ -175,6 +184,10 @@ static int execute(struct reads_lane *lane, uint64_t id, const struct proto_read
     case PROTO_READ_METRICS:
         stored_status_metrics(reads->args.status, count_active(reads), out);
         stored_auth_metrics(reads->args.auth, out);
+        stored_turn_metrics(reads->args.turn, out);
+        metrics_u64(out, "conclave_stored_responses_without_credit", "gauge",
+                    "Large responses that wait until gatewayd or their client takes more.",
+                    count_without_credit(reads));
         metrics_u64(out, "conclave_stored_slow_reads_canceled_total", "counter",
                     "Reads that were canceled because they held old data for too long.",
                     reads->stalled_total);

@@ -338,7 +338,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
     deadline = now + MAX(slice, (now - loop_now_ns(reads->args.loop)) / 4);
     while (step_clients(reads, deadline)) {
         if (loop_clock_ns() >= deadline) {
-            stored_turn_request(reads->args.turn);
+            stored_turn_defer(reads->args.turn, STORED_WORK_RESPONSES);
             return;
         }
     }

@@ -72,6 +72,10 @@ static void put_engine(struct stored_status *status, struct buf *b)
                 "Memory that LevelDB reports as in use.", engine.memory_bytes);
     metrics_u64(b, "conclave_stored_engine_queued_bytes", "gauge",
                 "Bytes that wait to be written to LevelDB.", engine.queued_bytes);
+    metrics_seconds(
+        b, "conclave_stored_job_throttled_seconds_total", "counter",
+        "Time that snapshots, hashes, checkpoints and scrubs have waited for their rate limit or for a worker.",
+        (double)engine.job_wait_ns / 1e9);
 }
 
 static void put_settings(const struct stored_conf *c, struct buf *b)

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "lib/loop/loop.h"
+#include "lib/metrics/metrics.h"
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -15,16 +16,20 @@ enum {
 
 /* A light write load gets shorter slices, so that a put finds the loop free (README.md). */
 static const struct {
+    const char *label;
     uint64_t us, light_us;
 } slices[STORED_WORK_COUNT] = {
-    [STORED_WORK_APPLY] = {5000, 5000},
-    [STORED_WORK_LONG_ENTRY] = {1000, 1000},
-    [STORED_WORK_BULK_DELETE] = {100, 100}, /* at least; up to half of a long iteration */
-    [STORED_WORK_WATCH_EVENTS] = {4000, 150},
-    [STORED_WORK_WATCH_HISTORY] = {1000, 150},
-    [STORED_WORK_RESPONSES] = {1000, 100}, /* at least; up to a fifth of a long iteration */
-    [STORED_WORK_V2_HISTORY] = {1000, 1000},
-    [STORED_WORK_BACKGROUND] = {500, 150}, /* 150 us are less than a put takes anyway. */
+    [STORED_WORK_APPLY] = {"work=\"apply\"", 5000, 5000},
+    [STORED_WORK_LONG_ENTRY] = {"work=\"long-entry\"", 1000, 1000},
+    /* This is the minimum. It gets as long as the iteration has taken so far. */
+    [STORED_WORK_BULK_DELETE] = {"work=\"bulk-delete\"", 100, 100},
+    [STORED_WORK_WATCH_EVENTS] = {"work=\"watch-events\"", 4000, 150},
+    [STORED_WORK_WATCH_HISTORY] = {"work=\"watch-history\"", 1000, 150},
+    /* This is the minimum. They get a quarter of what the iteration has taken so far. */
+    [STORED_WORK_RESPONSES] = {"work=\"responses\"", 1000, 100},
+    [STORED_WORK_V2_HISTORY] = {"work=\"v2-history\"", 1000, 1000},
+    /* 150 us are less than a put takes anyway. */
+    [STORED_WORK_BACKGROUND] = {"work=\"background\"", 500, 150},
 };
 
 struct stored_turn {
@@ -34,6 +39,7 @@ struct stored_turn {
     uint64_t rested_turn;           /* the loop's turn in which the last rest ended */
     uint64_t window;                /* the time in units of WINDOW_MS */
     uint64_t writes, writes_before; /* in that window, and in the one before it */
+    uint64_t deferred[STORED_WORK_COUNT];
 };
 
 static void on_rested(void *user)
@@ -107,12 +113,30 @@ uint64_t stored_turn_take_slice(struct stored_turn *turn)
     if (stored_turn_is_lightly_loaded(turn)) {
         if (!loop_timer_active(turn->rest))
             loop_timer_start(turn->rest, REST_MS, 0);
-        if (turn->rested_turn != loop_turn_count(turn->args.loop))
+        if (turn->rested_turn != loop_turn_count(turn->args.loop)) {
+            turn->deferred[STORED_WORK_BACKGROUND]++;
             return 0;
+        }
     } else {
         stored_turn_request(turn);
     }
     return loop_clock_ns() + stored_turn_slice_ns(turn, STORED_WORK_BACKGROUND);
+}
+
+void stored_turn_defer(struct stored_turn *turn, enum stored_work work)
+{
+    turn->deferred[work]++;
+    stored_turn_request(turn);
+}
+
+void stored_turn_metrics(const struct stored_turn *turn, struct buf *b)
+{
+    static const char family[] = "conclave_stored_work_deferred_total";
+
+    metrics_family(b, family, "counter",
+                   "Times that work was left for a later iteration of the event loop.");
+    for (size_t i = 0; i < STORED_WORK_COUNT; i++)
+        metrics_sample(b, family, slices[i].label, turn->deferred[i]);
 }
 
 void stored_turn_fatal(struct stored_turn *turn, const char *text)

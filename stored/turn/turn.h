@@ -8,6 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+struct buf;
 struct loop;
 struct loop_hook;
 struct stored_turn;
@@ -40,6 +41,9 @@ void stored_turn_free(struct stored_turn *turn);
 void stored_turn_request(struct stored_turn *turn);
 /* How long the work may run in this iteration. */
 uint64_t stored_turn_slice_ns(struct stored_turn *turn, enum stored_work work);
+/* Like stored_turn_request, for work that is left over at the end of its slice. */
+void stored_turn_defer(struct stored_turn *turn, enum stored_work work);
+void stored_turn_metrics(const struct stored_turn *turn, struct buf *b);
 /* Returns the time on loop_clock_ns until which a long job may work, or 0 if it has to rest. Either
  * way another turn follows, so only a job that has work to do may ask. */
 uint64_t stored_turn_take_slice(struct stored_turn *turn);

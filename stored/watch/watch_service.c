@@ -209,7 +209,7 @@ void stored_watch_applied(struct stored_watch *watch)
             return;
         }
         if (r > 0)
-            stored_turn_request(watch->args.turn);
+            stored_turn_defer(watch->args.turn, STORED_WORK_WATCH_EVENTS);
     }
 }
 
@@ -244,7 +244,8 @@ bool stored_watch_work(struct stored_watch *watch)
             return false;
         }
         if (r > 0 || more > 0)
-            stored_turn_request(watch->args.turn);
+            stored_turn_defer(watch->args.turn,
+                              more > 0 ? STORED_WORK_WATCH_EVENTS : STORED_WORK_WATCH_HISTORY);
         events_left = events_left || more > 0 || watch_hub_reads_history(hub);
     }
     trim_log(watch);
