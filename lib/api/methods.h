@@ -29,7 +29,7 @@ enum etcd_method_flag {
     METHOD_REVISION = 1 << 4,  /* its response counts for a proxy's serializable ordering */
     METHOD_BLOCKS = 1 << 5,    /* it waits for other clients, so it is never reported as slow */
     METHOD_NAMESPACE = 1 << 6, /* allowed in a namespace (proxyd/forward/namespace.h) */
-    METHOD_DIRECT = 1 << 7,    /* it does not wait for its turn (lib/server/schedule.h) */
+    METHOD_DIRECT = 1 << 7,    /* it does not wait for admission (lib/server/schedule.h) */
 };
 
 enum etcd_method_index {

@@ -62,7 +62,7 @@ struct server_request {
     char *user;                       /* NULL: not authenticated */
     int code; /* the gRPC code that ended a v3 call; else SERVER_NO_CODE, and see http_req_status */
     uint64_t started_ns;
-    uint64_t queued_ns;  /* how long it has waited for its turn among other clients' requests */
+    uint64_t queued_ns;  /* how long it has waited in the fair queue */
     bool is_queued;      /* it still waits, or has ended while it did */
     bool hides_response; /* from a foreign web page: the response gets no CORS fields */
     bool is_console; /* it came below /console/ of this server, which its path no longer shows */
@@ -70,7 +70,7 @@ struct server_request {
     bool has_sent;       /* the backend's on_sent has run */
     bool is_refused;     /* by a rule of this server, and not by a backend's permissions */
     bool is_forwarded;   /* to a member, which records it in its own audit log */
-    bool has_started;    /* it has had its turn */
+    bool has_started;    /* it has been admitted */
     bool is_finished;
     struct request_class *request_class; /* schedule.h; NULL while it is in none */
     struct ticket ticket;

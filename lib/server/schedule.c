@@ -35,8 +35,8 @@ enum class_kind {
 
 enum {
     TICK_MS = 5,
-    /* Per class. Otherwise a whole window would move as one batch, in turns as long as its latency. */
-    STARTS_PER_TURN = 192,
+    /* Per class. Otherwise a whole window would move as one batch, in iterations as long as its latency. */
+    STARTS_PER_ITERATION = 192,
     TXN_STEP_COST = REQUEST_BASE_COST / 8,
     UNBOUNDED_COST = 47 * REQUEST_BASE_COST,   /* A first window then holds as many as of scans. */
     COMPARISON_COST = 384 * REQUEST_BASE_COST, /* A first window holds only one. */
@@ -340,7 +340,7 @@ static void start_waiting(void *user)
     if (server != NULL)
         server->ops->begin_fence(server->backend);
     for (struct request_class *rc = s->classes; rc < s->classes + CLASS_COUNT; rc++) {
-        size_t left = STARTS_PER_TURN;
+        size_t left = STARTS_PER_ITERATION;
 
         while (s->close_ns != 0 && now_ns >= s->close_ns && rc->queue.count > 0)
             s->ops->send_elsewhere(request_of(fair_queue_first(&rc->queue.root)));

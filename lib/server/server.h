@@ -165,7 +165,7 @@ void server_put_securing_metrics(const struct server *s, struct buf *out);
 void server_note_writer_elsewhere(struct server *s);
 /* The wait of begin_fence is over, so txns that compare ranges may start again. */
 void server_end_fence(struct server *s);
-bool server_is_busy(const struct server *s); /* whether requests wait for their turn */
+bool server_is_busy(const struct server *s); /* whether requests wait in a fair queue */
 /* Whether other hosts can reach a client port without a certificate. */
 bool server_has_open_port(const struct server *s);
 /* Unix time at which the certificate for clients, or its authority, expires; 0 without TLS. */

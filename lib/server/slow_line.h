@@ -26,7 +26,7 @@ struct slow_pace {
 };
 
 /* For the completion hook. Returns NULL unless the request was slow and may have a line. The
- * line begins with the stages "prepare" and "queued", and the latter has the wait for its turn. */
+ * line begins with the stages "prepare" and "queued", and the latter has the wait for admission. */
 struct slow_line *slow_line_new(const struct server_request *r);
 /* Adds the time from the end of the previous stage until `until_ns` to the stage `name`, which is
  * static. With 0, or a time after the request's end, the request was stuck there, and later stages

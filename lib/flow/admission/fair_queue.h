@@ -1,6 +1,6 @@
 /*
- * A weighted fair queue with three levels: addresses take turns, the users of an address take turns,
- * and so do the connections of a user. One connection's items keep their order.
+ * A weighted fair queue with three levels: addresses get equal shares, and so do the users of an
+ * address and the connections of a user. One connection's items keep their order.
  *
  * Each flow has a virtual finish time, and the earliest goes first. So a cheap item of a flow without
  * a backlog overtakes all backlogs. Deficit round robin would make it wait for a whole round, which is
@@ -21,7 +21,7 @@ struct flow {
     struct flow *parent; /* NULL: the root */
     uint64_t bytes;      /* of the items that wait in it */
     uint64_t reserved;   /* the queue's user counts here */
-    uint64_t debt;       /* cost that its user found out later; it delays the flow's next turn */
+    uint64_t debt;       /* cost that its user found out later; it delays the flow's next item */
     size_t refs;
     struct list items; /* of a connection, oldest first */
 
@@ -56,7 +56,7 @@ bool fair_queue_has(const struct fair_queue *q, const uint64_t ids[FAIR_LEVELS])
 /* If it `overtakes`, a connection without items goes before all others of its user. */
 void fair_queue_push(struct fair_queue *q, struct fair_item *item, bool overtakes);
 void fair_queue_remove(struct fair_queue *q, struct fair_item *item);
-/* Removes the next item. A flow with a backlog keeps its turn for a cost of `quantum`. */
+/* Removes the next item. A flow with a backlog stays in front for a cost of `quantum`. */
 struct fair_item *fair_queue_pop(struct fair_queue *q, uint64_t quantum);
 /* The next item of `flow`, which must have one. */
 struct fair_item *fair_queue_first(const struct flow *flow);

@@ -7,7 +7,7 @@ enum {
     /* A connection's responses then leave in batches, which saves system calls. */
     QUANTUM_MAX = 160 * REQUEST_BASE_COST,
     SLOWNESS_MAX = 32, /* A stall must not put its victims deep in debt. */
-    /* What a flood has waiting per flow: more than one turn takes. */
+    /* What a flood has waiting per flow: more than one quantum takes. */
     FLOOD_REQUESTS = 4,
     FLOOD_COST = 256 * REQUEST_BASE_COST,
     RESERVE_COST_MAX = 64 * REQUEST_BASE_COST,
@@ -139,7 +139,7 @@ static void leave(struct request_class *rc, struct ticket *t, uint64_t latency_n
     t->probe = 0;
 }
 
-/* They wait for something else than their turn, such as room under the quota or a lost member. */
+/* They wait for something other than the cluster's queues, such as room under the quota or a lost member. */
 static void release_overdue(struct request_class *rc, uint64_t now_ns)
 {
     uint64_t overdue_ns = rc->rules.is_strict ? STRICT_OVERDUE_NS : OVERDUE_NS;

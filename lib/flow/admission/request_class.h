@@ -76,7 +76,7 @@ struct ticket *request_class_next(struct request_class *rc, uint64_t now_ns,
  * is the flooder, a flood gets a shorter target for a while. */
 void request_class_note_client(struct request_class *rc, const uint64_t ids[FAIR_LEVELS],
                                uint64_t now_ns);
-/* For a ticket in any state but TICKET_NONE. The response is charged to its flow's next turn. */
+/* For a ticket in any state but TICKET_NONE. The response is charged to its flow. */
 void request_class_end(struct request_class *rc, struct ticket *t, enum ticket_end end,
                        uint64_t response_bytes, uint64_t now_ns);
 
