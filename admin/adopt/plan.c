@@ -125,12 +125,11 @@ static int run_supervisor(const struct etcd_unit *u, const char *action, struct 
 /* JSON cannot hold other text, and the setting would count as empty. */
 static int check_utf8(const struct planner *p)
 {
-    const json_t *values = json_object_get(p->settings.json, "settings");
-
     for (size_t i = 0; i < setting_count; i++) {
         const char *name = setting_defs[i].name;
 
-        if (admin_setting_is_given(&p->settings, name) && json_object_get(values, name) == NULL)
+        if (admin_setting_is_given(&p->settings, name) &&
+            pairs_find(&p->settings.values, name) == NULL)
             return admin_fail("the setting %s of %s is not valid UTF-8", name, p->unit.name);
     }
     return 0;
@@ -143,9 +142,9 @@ static int load_settings(struct planner *p)
 
     if (run_supervisor(&p->unit, "--print-config", &out, &err) < 0)
         return -1;
-    p->settings.json = json_loads((const char *)out.data, 0, NULL);
-    return p->settings.json != NULL ? check_utf8(p)
-                                    : admin_fail("%s does not run a server", p->unit.name);
+    return admin_settings_parse((const char *)out.data, &p->settings)
+               ? check_utf8(p)
+               : admin_fail("%s does not run a server", p->unit.name);
 }
 
 /* Loads the certificates as a start would, and shows where Conclave reads a setting differently. */
@@ -177,7 +176,8 @@ int adopt_read_settings(const char *unit, struct admin_settings *ret, char **ret
         return -1;
     *ret_data_dir = absolute(&p, setting(&p, "data-dir"));
     *ret_wal_dir = wal_dir_of(&p, *ret_data_dir);
-    ret->json = TAKE(p.settings.json);
+    *ret = p.settings;
+    p.settings = (struct admin_settings){0};
     return 0;
 }
 

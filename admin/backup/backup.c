@@ -4,6 +4,7 @@
  * reach members that are down now or join later, and no other host. In a pod they are the flags of the
  * sidecar, and no other command changes them.
  */
+#include <inttypes.h>
 #include <errno.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -12,6 +13,7 @@
 #include "admin/cli/duration.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
+#include "admin/json/offsite_draft.h"
 #include "admin/offsite/access.h"
 #include "admin/host/exposure.h"
 #include "admin/offsite/mark.h"
@@ -21,7 +23,6 @@
 #include "admin/offsite/succession.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
@@ -101,7 +102,7 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
 {
     bool is_given = ctl_args_given(args, "to");
     CLEANUP(freep) char *location =
-        xstrdup(is_given ? ctl_args_string(args, "to") : field_text(settings, "location"));
+        xstrdup(is_given ? ctl_args_string(args, "to") : draft_read(settings).location);
     CLEANUP(buf_fini) struct buf opened = BUF_INIT;
 
     /* Changing another setting must not pick up whichever credentials the shell happens to have. */
@@ -111,15 +112,15 @@ static int read_location(const struct managed *m, const struct ctl_args *args, j
         location[len - 1] = '\0';
     if (!access_is_bucket(location) && check_directory(m, location) < 0)
         return -1;
-    if (!field_is(settings, "location", location))
-        json_object_del(settings, "continues");
+    if (strcmp(draft_read(settings).location, location) != 0)
+        draft_unset(settings, DRAFT_CONTINUES);
     if (access_gather(settings, location, ctl_args_string(args, "credentials-file"), true,
                       &opened) < 0)
         return -1;
     if (access_is_bucket(location) && !in_pod() &&
         exposure_check(m->trust_dir, buf_bytes(&opened), settings) < 0)
         return -1;
-    if (!field_is(settings, "session_token", ""))
+    if (*draft_read(settings).session_token != '\0')
         admin_warn(
             "AWS_SESSION_TOKEN is set, so the backups will fail once these credentials expire");
     return 0;
@@ -129,52 +130,49 @@ static int read_recipients(const struct ctl_args *args, json_t *settings)
 {
     if (ctl_args_bool(args, "no-encryption") && ctl_args_given(args, "encrypt-to"))
         return admin_fail_usage("give either --encrypt-to or --no-encryption");
-    if (ctl_args_bool(args, "no-encryption") || ctl_args_given(args, "encrypt-to"))
-        json_object_set_new(settings, "recipients", json_array());
+    if (ctl_args_bool(args, "no-encryption"))
+        draft_set(settings, DRAFT_RECIPIENTS, json_array());
     if (ctl_args_given(args, "encrypt-to"))
-        return access_add_recipients(json_object_get(settings, "recipients"),
-                                     ctl_args_string(args, "encrypt-to"));
+        return access_set_recipients(settings, ctl_args_string(args, "encrypt-to"));
     return 0;
 }
 
 static int read_flags(const struct ctl_args *args, json_t *settings)
 {
-    static const char *const switches[] = {"compress", "archive"};
     const char *id = ctl_args_string(args, "continue");
     int64_t interval_s;
 
     if (ctl_args_given(args, "keep"))
-        json_object_set_new(settings, "keep", json_integer(ctl_args_int(args, "keep")));
+        draft_set(settings, DRAFT_KEEP, json_integer(ctl_args_int(args, "keep")));
     if (admin_parse_seconds(ctl_args_string(args, "interval"), &interval_s) < 0)
         return admin_fail_usage("--interval must be a duration, such as 6h or 1d");
     if (ctl_args_given(args, "interval"))
-        json_object_set_new(settings, "interval_s", json_integer(interval_s));
-    for (size_t i = 0; i < ARRAY_LEN(switches); i++)
-        if (ctl_args_given(args, switches[i]))
-            json_object_set_new(settings, switches[i],
-                                json_boolean(ctl_args_bool(args, switches[i])));
+        draft_set(settings, DRAFT_INTERVAL_S, json_integer(interval_s));
+    if (ctl_args_given(args, "compress"))
+        draft_set(settings, DRAFT_COMPRESS, json_boolean(ctl_args_bool(args, "compress")));
+    if (ctl_args_given(args, "archive"))
+        draft_set(settings, DRAFT_ARCHIVE, json_boolean(ctl_args_bool(args, "archive")));
     if (strlen(id) > 16 || id[strspn(id, "0123456789abcdef")] != '\0')
         return admin_fail_usage("--continue takes a cluster ID in hexadecimal");
     if (*id != '\0')
-        json_object_set_new(settings, "continues", json_string(id));
+        draft_set(settings, DRAFT_CONTINUES, json_string(id));
     return read_recipients(args, settings);
 }
 
 /* After a restore or --off the recipients are gone, and forgetting them must not end the encryption. */
 static int check_encryption(const json_t *settings)
 {
-    json_auto_t *list = NULL;
-    json_t *timeline, *backup;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct archive_listing list;
     bool is_encrypted = false;
-    size_t i, k;
 
-    if (json_object_get(settings, "recipients") != NULL)
+    if (draft_read(settings).has_chosen_encryption)
         return 0;
-    if (access_list(settings, &list) < 0)
+    if (access_list(settings, &pool, &list) < 0)
         return -1;
-    json_array_foreach(json_object_get(list, "timelines"), i, timeline)
-        json_array_foreach(json_object_get(timeline, "backups"), k, backup)
-            is_encrypted = field_flag(backup, "encrypted");
+    FOR_EACH(timeline, list.timelines.items, list.timelines.count)
+        if (timeline->backup_count > 0)
+            is_encrypted = timeline->is_last_backup_encrypted;
     if (is_encrypted)
         return admin_fail(
             "the backups there are encrypted: %s",
@@ -232,12 +230,9 @@ static int distribute(const struct managed *m, const struct ctl_args *args, cons
     struct trust_error e;
 
     if (m->host.has_authority) {
-        json_t *request = settings != NULL
-                              ? json_pack("{sO sO?}", "settings", settings, "previous", previous)
-                              : json_pack("{sn}", "settings");
+        json_t *request =
+            offsite_change_encode(settings, previous, !ctl_args_bool(args, "ignore-absent"));
 
-        json_object_set_new(request, "check_absent",
-                            json_boolean(!ctl_args_bool(args, "ignore-absent")));
         if (cluster_request(m->trust_dir, "offsite", request, m->timeout_ms, &response) < 0)
             return -1;
         cluster_warn_unreached(response, false);
@@ -250,16 +245,16 @@ static int distribute(const struct managed *m, const struct ctl_args *args, cons
     return 0;
 }
 
-static int read_cluster_id(const struct managed *m, json_t **ret)
+/* In hexadecimal; free(). */
+static int read_cluster_id(const struct managed *m, char **ret)
 {
-    json_auto_t *request = json_object(), *list = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members list;
     struct trust_error e;
 
-    if (trust_call_member(admin_socket(&m->settings), "/v3/cluster/member/list", request,
-                          CLUSTER_CALL_MS, &list, &e) < 0)
+    if (cluster_try_member_list(admin_socket(&m->settings), false, &pool, &list, &e) < 0)
         return admin_fail("this host's member does not respond: %s", e.text);
-    *ret = json_sprintf(
-        "%llx", strtoull(field_text(json_object_get(list, "header"), "cluster_id"), NULL, 10));
+    *ret = xasprintf("%" PRIx64, list.cluster_id);
     return 0;
 }
 
@@ -285,8 +280,7 @@ static int restart_service(const struct managed *m, struct offsite_status *ret)
 static int await_copy(const struct managed *m, const json_t *settings, int64_t known_ms,
                       struct offsite_status *ret)
 {
-    bool needs_ca =
-        m->host.has_authority && json_array_size(json_object_get(settings, "recipients")) > 0;
+    bool needs_ca = m->host.has_authority && draft_read(settings).recipient_count > 0;
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
     int64_t first_ms = 0; /* With a short interval, the newest backup may always be unrehearsed. */
 
@@ -317,41 +311,25 @@ static int await_copy(const struct managed *m, const json_t *settings, int64_t k
     }
 }
 
-static bool has_same(const json_t *a, const json_t *b, const char *field)
-{
-    return json_object_get(a, field) == json_object_get(b, field) ||
-           json_equal(json_object_get(a, field), json_object_get(b, field));
-}
-
-static bool has_recipient(const json_t *settings, const json_t *recipient)
-{
-    json_t *other;
-    size_t i;
-
-    json_array_foreach(json_object_get(settings, "recipients"), i, other)
-        if (json_equal(other, recipient))
-            return true;
-    return false;
-}
-
 /* Whoever repeats the setup makes a new key, and may believe that the saved one is enough. */
 static void warn_of_replaced_keys(const json_t *old, const json_t *settings)
 {
-    json_t *recipient;
-    size_t i;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct texts before = draft_recipients(&pool, old), now = draft_recipients(&pool, settings);
 
-    if (json_array_size(json_object_get(settings, "recipients")) == 0)
+    if (now.count == 0)
         return;
-    json_array_foreach(json_object_get(old, "recipients"), i, recipient)
-        if (!has_recipient(settings, recipient))
+    FOR_EACH(recipient, before.items, before.count)
+        if (!texts_have(&now, *recipient))
             admin_warn(
                 "new copies are no longer encrypted to %s. A restore needs a present private key, and for earlier moments that one too: keep both",
-                json_string_value(recipient));
+                *recipient);
 }
 
 static int change(const struct managed *m, const struct ctl_args *args, json_t *old, bool is_change)
 {
-    json_auto_t *settings = old != NULL ? json_deep_copy(old) : json_object(), *own_id = NULL;
+    json_auto_t *settings = old != NULL ? json_deep_copy(old) : json_object();
+    CLEANUP(freep) char *own_id = NULL;
     json_auto_t *present = NULL;
     const struct offsite_status before = report_read_status(m);
     struct offsite_status status;
@@ -364,8 +342,8 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         return -1;
     if (ctl_args_given(args, "continue") && succession_check(m, settings, own_id) < 0)
         return -1;
-    if (field_is(settings, "continues", ""))
-        json_object_set(settings, "continues", own_id);
+    if (*draft_read(settings).continues == '\0')
+        draft_set(settings, DRAFT_CONTINUES, json_string(own_id));
     if (is_change && distribute(m, args, settings, old) < 0)
         return -1;
     mark_switch(admin_socket(&m->settings), true);
@@ -373,9 +351,9 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
     if (restart_service(m, &status) < 0)
         return -1;
     /* The location may have old backups from an earlier use. */
-    if (!has_same(old, settings, "location"))
+    if (!draft_agree_on(old, settings, DRAFT_LOCATION))
         known_ms = status.backup_ms;
-    else if (ctl_args_bool(args, "now") || !has_same(old, settings, "recipients"))
+    else if (ctl_args_bool(args, "now") || !draft_agree_on(old, settings, DRAFT_RECIPIENTS))
         known_ms = MAX(before.backup_ms, status.backup_ms);
     if (known_ms != 0 &&
         admin_systemctl("kill", "--kill-who=main", "--signal=USR1", UNIT_ARCHIVE) < 0)
@@ -386,9 +364,8 @@ static int change(const struct managed *m, const struct ctl_args *args, json_t *
         return -1;
     /* The predecessor's backups may be deleted, and a restored cluster has to find these. Another
      * command may have run during the wait. */
-    if (json_equal(present, settings) &&
-        !json_equal(json_object_get(settings, "continues"), own_id)) {
-        json_object_set(settings, "continues", own_id);
+    if (json_equal(present, settings) && strcmp(draft_read(settings).continues, own_id) != 0) {
+        draft_set(settings, DRAFT_CONTINUES, json_string(own_id));
         if (distribute(m, args, settings, present) < 0)
             return -1;
     }

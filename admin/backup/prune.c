@@ -3,16 +3,16 @@
 
 #include <inttypes.h>
 #include "admin/cli/output.h"
+#include "admin/json/offsite_draft.h"
 #include "admin/offsite/access.h"
 #include "lib/cli/ctl_text.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 static int run_prune(const struct managed *m, const json_t *settings, const char *name,
-                     bool deletes, json_t **ret)
+                     bool deletes, struct arena *pool, struct archive_prune *ret)
 {
     const char *words[] = {"prune",
-                           field_text(settings, "location"),
+                           draft_read(settings).location,
                            "--timeline",
                            name,
                            "--admin-socket",
@@ -21,26 +21,28 @@ static int run_prune(const struct managed *m, const json_t *settings, const char
                            NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
     const struct admin_run run = {.out = &out, .err = &err, .as_service = *admin_path("") == '\0'};
+    json_auto_t *json = NULL;
 
     if (access_run_archive(settings, words, run) == 0 &&
-        (*ret = json_loads((const char *)out.data, 0, NULL)) != NULL)
+        (json = json_loads((const char *)out.data, 0, NULL)) != NULL) {
+        *ret = archive_prune_decode(pool, json);
         return 0;
+    }
     return admin_fail("%s%s", err.len > 0 ? (const char *)err.data : "conclave-archive was killed",
                       deletes ? "" : ". Nothing was deleted");
 }
 
-static int confirm(const json_t *settings, const json_t *found, bool yes)
+static int confirm(const json_t *settings, const struct archive_prune *found, bool yes)
 {
-    CLEANUP(freep) char *size = ctl_text_size((uint64_t)field_number(found, "bytes"));
+    CLEANUP(freep) char *size = ctl_text_size((uint64_t)found->bytes);
 
     return admin_confirm(
         yes,
         "Timeline %s will be deleted from %s for good.\n  restorable: %s\n  backups:    %" PRId64
         "\n  objects:    %" PRId64 ", %s%s",
-        field_text(found, "timeline"), field_text(settings, "location"),
-        field_is(found, "extent", "") ? "nothing" : field_text(found, "extent"),
-        field_number(found, "backups"), field_number(found, "objects"), size,
-        field_flag(found, "may_lose_ca")
+        found->timeline, draft_read(settings).location,
+        *found->extent == '\0' ? "nothing" : found->extent, found->backups, found->objects, size,
+        found->may_lose_ca
             ? "\nIts CA is deleted too, and this cluster's backups may not have that one."
             : "");
 }
@@ -48,21 +50,24 @@ static int confirm(const json_t *settings, const json_t *found, bool yes)
 int prune_timeline(const struct managed *m, const json_t *settings, const char *name, bool yes,
                    bool force)
 {
-    json_auto_t *found = NULL, *removed = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct archive_prune found = archive_prune_decode(&pool, NULL), removed = found;
 
     if (settings == NULL)
         return admin_fail(
             "off-host backups are off; only a cluster that uploads to a location can prune it");
-    if (run_prune(m, settings, name, false, &found) < 0)
+    if (run_prune(m, settings, name, false, &pool, &found) < 0)
         return -1;
-    if (field_is(found, "timeline", ""))
-        return admin_result(TAKE(found), "Timeline %s is already pruned.", name);
-    name = field_text(found, "timeline");
-    if (field_flag(found, "may_be_idle") && !force)
+    if (*found.timeline == '\0')
+        return admin_result(verbatim_encode(found.verbatim), "Timeline %s is already pruned.",
+                            name);
+    name = found.timeline;
+    if (found.may_be_idle && !force)
         return admin_fail(
             "timeline %s may be live: its cluster did not rehearse, as under release 0.3.0, and can be silent until its next backup. Nothing was deleted. If that cluster is gone, add --force",
             name);
-    if (confirm(settings, found, yes) < 0 || run_prune(m, settings, name, true, &removed) < 0)
+    if (confirm(settings, &found, yes) < 0 ||
+        run_prune(m, settings, name, true, &pool, &removed) < 0)
         return -1;
-    return admin_result(TAKE(removed), "Timeline %s is pruned.", name);
+    return admin_result(verbatim_encode(removed.verbatim), "Timeline %s is pruned.", name);
 }

@@ -4,10 +4,10 @@
 #include <inttypes.h>
 #include <stdlib.h>
 #include "admin/cli/output.h"
+#include "admin/json/offsite_draft.h"
 #include "admin/offsite/access.h"
 #include "lib/cli/moment.h"
 #include "lib/util/clock.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
@@ -108,7 +108,7 @@ static void put_status(struct buf *b, const struct offsite_status *s)
 static int list_location(const json_t *settings, const struct offsite_status *s, struct buf *out,
                          struct buf *err)
 {
-    const char *words[6] = {"list", field_text(settings, "location")};
+    const char *words[6] = {"list", draft_read(settings).location};
     size_t count = 2;
 
     if (admin_wants_json())
@@ -139,7 +139,7 @@ int report_offsite(const struct managed *m, json_t *settings, const struct offsi
         return admin_fail("the settings are invalid: %s", error);
     shown = offsite_settings_to_json(&s);
     offsite_settings_drop_secrets(shown);
-    json_object_del(shown, "ca_bundle");
+    draft_unset(shown, DRAFT_CA_BUNDLE);
     result = json_pack("{sb sO so sb sb}", "enabled", true, "settings", shown, "status",
                        offsite_status_to_json(&status), "ca_included", status.has_authority,
                        "cluster_wide", m->host.has_authority);

@@ -7,13 +7,14 @@
 #include <unistd.h>
 #include "admin/backup/report.h"
 #include "admin/host/scratch.h"
+#include "admin/json/offsite_draft.h"
 #include "admin/offsite/access.h"
 #include "admin/pod/sidecar.h"
 #include "admin/recovery/restore_data.h"
 #include "admin/recovery/restore_source.h"
+#include "lib/trust/records.h"
 #include "lib/trust/registry.h"
 #include "lib/util/fs/atomic_file.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/process/pod.h"
 
 static int build_member(const struct restore_source *source, const char *dir)
@@ -36,11 +37,10 @@ static int build_member(const struct restore_source *source, const char *dir)
 static int issue_certificate(json_t *authority, const char *dir)
 {
     CLEANUP(freep) char *trust_dir = xasprintf("%s/trust", dir);
-    const struct trust_create_args args = {
-        .cluster = field_text(registry_get(authority, "settings", "cluster"), "value"),
-        .name = "trial-restore",
-        .address = "trial-restore.invalid",
-        .registry = authority};
+    const struct trust_create_args args = {.cluster = registry_settings(authority).cluster,
+                                           .name = "trial-restore",
+                                           .address = "trial-restore.invalid",
+                                           .registry = authority};
     struct trust_error e;
 
     return trust_create(trust_dir, &args, &e) < 0
@@ -52,10 +52,11 @@ static int issue_certificate(json_t *authority, const char *dir)
 static bool record(const struct restore_source *source, int64_t revision)
 {
     CLEANUP(freep) char *to = xasprintf("%" PRId64, revision);
-    const json_t *report = source->fetched != NULL ? source->fetched : source->refusal;
-    const char *timeline = report != NULL ? field_text(report, "timeline") : source->timeline;
+    const struct archive_fetch *report =
+        source->fetched.verbatim != NULL ? &source->fetched : &source->refusal;
+    const char *timeline = report->verbatim != NULL ? report->timeline : source->timeline;
     const char *words[] = {
-        "note-trial", field_text(source->settings, "location"), "--timeline", timeline, "--to", to,
+        "note-trial", draft_read(source->settings).location, "--timeline", timeline, "--to", to,
         NULL};
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
 
@@ -81,7 +82,7 @@ static int try_restore(struct restore_source *source, const char *data_dir, bool
         (source->authority == NULL || issue_certificate(source->authority, scratch.dir) >= 0);
 
     /* The members would otherwise report an earlier success, and need hours to find the cause. */
-    if (source->is_refused || (r >= 0 && !is_built) || field_flag(source->fetched, "ca_lost"))
+    if (source->is_refused || (r >= 0 && !is_built) || source->fetched.is_ca_lost)
         (void)record(source, 0);
     if (source->is_refused)
         return admin_fail(
@@ -89,13 +90,13 @@ static int try_restore(struct restore_source *source, const char *data_dir, bool
             remedy);
     if (!is_built)
         return admin_fail("the trial restore has FAILED");
-    if (field_flag(source->fetched, "ca_lost"))
+    if (source->fetched.is_ca_lost)
         return admin_fail("the trial restore has FAILED, because the CA is missing%s", remedy);
     restore_source_explain(source, data_dir != NULL ? data_dir : scratch.dir);
-    return admin_result(json_pack("{sb sb sb sO*}", "verified", true, "ca_verified",
+    return admin_result(json_pack("{sb sb sb so*}", "verified", true, "ca_verified",
                                   source->authority != NULL, "recorded",
-                                  record(source, field_number(source->fetched, "revision")),
-                                  "fetched", source->fetched),
+                                  record(source, source->fetched.revision), "fetched",
+                                  verbatim_encode(source->fetched.verbatim)),
                         "The trial restore of %s has succeeded, %s. Its files are deleted.",
                         source->point != NULL ? source->point : source->name,
                         source->authority != NULL ? "with the CA" : "without a CA");
@@ -159,7 +160,7 @@ int verify_offsite(const struct ctl_args *args)
     if (in_pod() && *status.timeline == '\0')
         return admin_fail("this cluster has no backup there yet%s%s",
                           *status.error != '\0' ? ": " : "", status.error);
-    source.name = field_text(settings, "location");
+    source.name = draft_read(settings).location;
     source.trust_dir = m.trust_dir;
     if (*source.timeline == '\0')
         source.timeline = status.timeline;

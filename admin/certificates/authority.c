@@ -10,7 +10,6 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/cli/ctl_text.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 char *authority_dir(const struct ctl_args *args, bool needs_member)
@@ -36,13 +35,14 @@ char *authority_dir(const struct ctl_args *args, bool needs_member)
 int authority_ask(const struct ctl_args *args, bool needs_member, const char *operation,
                   json_t *request, json_t **ret)
 {
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     json_auto_t *owned = request;
     CLEANUP(freep) char *dir = authority_dir(args, needs_member);
 
     if (dir == NULL ||
         cluster_request(dir, operation, TAKE(owned), cluster_timeout_ms(args), ret) < 0)
         return -1;
-    if (json_is_false(json_object_get(*ret, "has_majority")))
+    if (trustd_reach_decode(&pool, *ret).lacks_majority)
         admin_warn(
             "this may be outdated: the member that gave it has no quorum, or no contact with a "
             "majority on the trust port");

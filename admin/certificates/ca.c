@@ -5,79 +5,69 @@
 #include "admin/cluster/removal.h"
 #include "admin/host/system.h"
 #include "lib/util/clock.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { POLL_MS = 300 };
 
 struct rotation {
-    json_t *authority;
-    char *hosts, *clients; /* those that still have a certificate of an earlier CA */
-    char *others;          /* those of `hosts` that are not in `unreached` */
-    json_t *unreached;     /* the names of the members that may not have heard of the last step */
+    struct arena pool;
+    struct ca_summary ca;
+    char *hosts, *clients;  /* those that still have a certificate of an earlier CA */
+    char *others;           /* those of `hosts` that are not in `unreached` */
+    struct texts unreached; /* the names of the members that may not have heard of the last step */
 };
 
 static void rotation_fini(struct rotation *r)
 {
-    json_decref(r->authority);
+    arena_fini(&r->pool);
     free(r->hosts);
     free(r->clients);
     free(r->others);
-    json_decref(r->unreached);
     *r = (struct rotation){0};
 }
 
 /* `change` is the response to this command's last change, or NULL. */
-static json_t *list_unreached(const json_t *overview, const json_t *change)
+static struct texts list_unreached(struct arena *pool, const struct overview *overview,
+                                   const json_t *change)
 {
-    int64_t newest = field_number(json_object_get(overview, "authority"), "generation");
-    json_t *names = json_array(), *host;
-    size_t i;
+    struct trustd_reach reach = trustd_reach_decode(pool, change);
+    struct texts names = {0};
 
-    json_array_foreach(json_object_get(overview, "hosts"), i, host) {
-        const char *name = field_text(host, "name");
-        int64_t generation = field_number(host, "generation");
-
-        if (field_is(host, "role", "member") &&
-            ((generation != 0 && generation < newest) ||
-             list_has_text(json_object_get(overview, "unreached"), name) ||
-             list_has_text(json_object_get(change, "unreached"), name)))
-            json_array_append_new(names, json_string(name));
-    }
+    FOR_EACH(host, overview->hosts.items, overview->hosts.count)
+        if (strcmp(host->role, "member") == 0 &&
+            ((host->generation != 0 && host->generation < overview->ca.generation) ||
+             texts_have(&overview->unreached, host->name) ||
+             texts_have(&reach.unreached, host->name)))
+            texts_add(pool, &names, host->name);
     return names;
 }
 
 static int read_rotation(const char *dir, uint64_t timeout_ms, const json_t *change,
                          struct rotation *r)
 {
-    json_auto_t *overview = NULL;
-    json_auto_t *hosts = json_array();
-    json_auto_t *clients = json_array();
-    json_auto_t *others = json_array();
-    json_t *holder;
-    size_t i;
+    struct texts hosts = {0}, clients = {0}, others = {0};
+    struct overview overview;
 
-    if (cluster_request(dir, "overview", NULL, timeout_ms, &overview) < 0)
-        return -1;
     rotation_fini(r);
-    r->authority = json_incref(json_object_get(overview, "authority"));
-    json_array_foreach(json_object_get(r->authority, "behind"), i, holder)
-        json_array_append(field_is(holder, "role", "client") ? clients : hosts, holder);
-    r->unreached = list_unreached(overview, change);
-    json_array_foreach(hosts, i, holder) {
-        if (!list_has_text(r->unreached, field_text(holder, "name")))
-            json_array_append(others, holder);
-    }
-    r->others = cluster_names(others);
-    r->hosts = cluster_names(hosts);
-    r->clients = cluster_names(clients);
+    if (cluster_get_overview(dir, timeout_ms, &r->pool, &overview) < 0)
+        return -1;
+    r->ca = overview.ca;
+    FOR_EACH(holder, r->ca.behind.items, r->ca.behind.count)
+        texts_add(&r->pool, strcmp(holder->role, "client") == 0 ? &clients : &hosts, holder->name);
+    r->unreached = list_unreached(&r->pool, &overview, change);
+    FOR_EACH(name, hosts.items, hosts.count)
+        if (!texts_have(&r->unreached, *name))
+            texts_add(&r->pool, &others, *name);
+    r->others = texts_describe(&others);
+    r->hosts = texts_describe(&hosts);
+    r->clients = texts_describe(&clients);
     return 0;
 }
 
 /* Certificates are checked when a connection opens, so such a member stays in the cluster. */
 static void warn_of_unreached(const struct rotation *r, struct buf *text)
 {
-    CLEANUP(freep) char *names = cluster_names(r->unreached);
+    CLEANUP(freep) char *names = texts_describe(&r->unreached);
 
     if (*names != '\0')
         buf_appendf(
@@ -89,13 +79,13 @@ static void warn_of_unreached(const struct rotation *r, struct buf *text)
 static int report(const struct rotation *r)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    bool is_rotating = field_flag(r->authority, "rotating");
+    json_t *result = verbatim_encode(r->ca.verbatim);
+    bool is_rotating = r->ca.is_rotating;
 
-    buf_appendf(&text, "CA %d signs all certificates%s.",
-                (int)field_number(r->authority, "generation"),
-                is_rotating                          ? ", and the earlier one is still trusted"
-                : json_array_size(r->unreached) == 0 ? ", and no earlier one is trusted"
-                                                     : "");
+    buf_appendf(&text, "CA %d signs all certificates%s.", (int)r->ca.generation,
+                is_rotating               ? ", and the earlier one is still trusted"
+                : r->unreached.count == 0 ? ", and no earlier one is trusted"
+                                          : "");
     if (!is_rotating)
         warn_of_unreached(r, &text);
     if (is_rotating && *r->hosts != '\0')
@@ -111,8 +101,8 @@ static int report(const struct rotation *r)
             r->clients);
     else if (is_rotating)
         buf_appendf(&text, "\nThe rotation then ends by itself.");
-    json_object_set(r->authority, "unreached", r->unreached);
-    return admin_result(json_incref(r->authority), "%.*s", (int)text.len, (const char *)text.data);
+    json_object_set_new(result, "unreached", texts_encode(&r->unreached));
+    return admin_result(result, "%.*s", (int)text.len, (const char *)text.data);
 }
 
 /* A host that is off is no failure, so the wait ends without one. */
@@ -121,7 +111,7 @@ static int await_hosts(const char *dir, uint64_t timeout_ms, bool until_end, str
     for (uint64_t end_ms = clock_monotonic_ms() + timeout_ms;; admin_sleep_ms(POLL_MS)) {
         if (read_rotation(dir, timeout_ms, NULL, r) < 0)
             return -1;
-        if (!field_flag(r->authority, "rotating") || clock_monotonic_ms() >= end_ms ||
+        if (!r->ca.is_rotating || clock_monotonic_ms() >= end_ms ||
             (*r->hosts == '\0' && (*r->clients != '\0' || !until_end)))
             return 0;
         if (*r->hosts != '\0')
@@ -167,11 +157,9 @@ static int rotate(const struct ctl_args *args)
     }
     if (await_hosts(dir, timeout_ms, false, &r) < 0)
         return -1;
-    if (field_flag(r.authority, "rotating") &&
+    if (r.ca.is_rotating &&
         (confirm_finish(args, &r) < 0 ||
-         cluster_request(dir, "rotate",
-                         json_pack("{sb sb}", "finish", true, "check_absent",
-                                   !ctl_args_bool(args, "ignore-absent")),
+         cluster_request(dir, "rotate", rotate_finish_encode(!ctl_args_bool(args, "ignore-absent")),
                          timeout_ms, &change) < 0 ||
          read_rotation(dir, timeout_ms, change, &r) < 0))
         return -1;

@@ -7,7 +7,6 @@
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/trust/call.h"
 #include "lib/trust/host.h"
 #include "lib/util/fs/atomic_file.h"
@@ -88,16 +87,12 @@ static char *read_request(const char *path)
     return public_key;
 }
 
-static char *endpoints_of(const json_t *issued)
+static char *endpoints_of(const struct issued_certificate *issued)
 {
     struct buf text = BUF_INIT;
-    const char *name;
-    json_t *address;
 
-    json_object_foreach(json_object_get(issued, "members"), name, address) {
-        CLEANUP(freep)
-        char *url = trust_url(field_text(json_object_get(issued, "members"), name),
-                              (unsigned int)field_number(issued, "client_port"));
+    FOR_EACH(member, issued->members.items, issued->members.count) {
+        CLEANUP(freep) char *url = trust_url(member->value, issued->client_port);
 
         buf_appendf(&text, "%s%s", text.len > 0 ? "," : "", url);
     }
@@ -111,19 +106,22 @@ static void warn_of_unknown_user(const char *name)
     CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
     CLEANUP(freep) char *why = NULL;
     json_auto_t *request = json_object(), *status = NULL, *list = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct texts users;
     struct trust_error e;
 
     if (admin_config_exists())
         (void)admin_settings_try(NULL, &settings, &why);
     if (trust_call_member(admin_socket(&settings), "/v3/auth/status", request, AUTH_CALL_MS,
                           &status, &e) < 0 ||
-        (field_flag(status, "enabled") &&
+        (etcd_auth_is_enabled(status) &&
          trust_call_member(admin_socket(&settings), "/v3/auth/user/list", request, AUTH_CALL_MS,
                            &list, &e) < 0)) {
         admin_warn("cannot check whether the cluster needs a user %s: %s", name, e.text);
         return;
     }
-    if (list != NULL && !list_has_text(json_object_get(list, "users"), name))
+    users = etcd_users_decode(&pool, list);
+    if (list != NULL && !texts_have(&users, name))
         admin_warn(
             "authentication is enabled, but there is no user %s. The certificate has no permissions until that user is added and given a role (docs/access.md)",
             name);
@@ -137,7 +135,9 @@ static int issue(const struct ctl_args *args)
     CLEANUP(freep) char *public_key = NULL;
     CLEANUP(freep) char *endpoints = NULL;
     CLEANUP(freep) char *dir = NULL;
-    json_auto_t *issued = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *response = NULL;
+    struct issued_certificate issued;
     struct pki_facts facts = {0};
     int64_t lifetime_s;
 
@@ -148,26 +148,25 @@ static int issue(const struct ctl_args *args)
         return -1;
     public_key = key != NULL ? pki_public_key(key) : read_request(ctl_args_string(args, "csr"));
     if (public_key == NULL || prepare_files(args, &files) < 0 ||
-        cluster_request(dir, "issue",
-                        json_pack("{ss ss sI}", "name", name, "public_key", public_key,
-                                  "lifetime_s", (json_int_t)lifetime_s),
-                        cluster_timeout_ms(args), &issued) < 0)
+        cluster_request(dir, "issue", issue_encode(name, public_key, lifetime_s),
+                        cluster_timeout_ms(args), &response) < 0)
         return -1;
-    if (write_text(files.ca, field_text(issued, "ca"), 0644) < 0 ||
+    issued = issued_certificate_decode(&pool, response);
+    if (write_text(files.ca, issued.ca, 0644) < 0 ||
         (key != NULL && write_text(files.key, key, 0600) < 0) ||
-        write_text(files.certificate, field_text(issued, "certificate"), 0644) < 0) {
+        write_text(files.certificate, issued.certificate, 0644) < 0) {
         admin_warn(
             "the cluster has issued the certificate, and now takes %s to have the current CA, also in its report of a removal. Repeat this command with --force",
             name);
         return -1;
     }
-    if (field_flag(issued, "with_earlier_ca"))
+    if (issued.has_earlier_ca)
         admin_warn("clients depend on so many earlier CAs that ca.pem has one of them too. Issue "
                    "this certificate again once the rotation is finished; see --finish in conclave "
                    "ca rotate --help");
     warn_of_unknown_user(name);
-    pki_read(field_text(issued, "certificate"), &facts);
-    endpoints = endpoints_of(issued);
+    pki_read(issued.certificate, &facts);
+    endpoints = endpoints_of(&issued);
     return admin_result(
         json_pack("{ss sI ss ss ss* ss}", "name", name, "expires", (json_int_t)facts.expires, "ca",
                   files.ca, "certificate", files.certificate, "key", files.key, "endpoints",
@@ -189,8 +188,7 @@ static int revoke_client(const struct ctl_args *args)
             ctl_args_bool(args, "yes"),
             "Every client certificate for %s stops working, and its connections are closed.",
             name) < 0 ||
-        authority_ask(args, true, "remove", json_pack("{ss sb}", "name", name, "client", true),
-                      &response) < 0)
+        authority_ask(args, true, "remove", remove_client_encode(name), &response) < 0)
         return -1;
     return admin_result(json_pack("{ss}", "name", name), "Revoked the client certificates for %s.",
                         name);
@@ -198,17 +196,20 @@ static int revoke_client(const struct ctl_args *args)
 
 /* ---- all certificates ---- */
 
-static void append_rows(struct buf *text, const json_t *rows, int width)
+static int widen(int width, const struct holders *rows)
 {
-    json_t *row;
-    size_t i;
+    FOR_EACH(row, rows->items, rows->count)
+        width = MAX(width, (int)strlen(row->name));
+    return width;
+}
 
-    json_array_foreach(rows, i, row) {
-        int64_t expires = field_number(row, "expires");
+static void append_rows(struct buf *text, const struct holders *rows, int width)
+{
+    FOR_EACH(row, rows->items, rows->count) {
+        int64_t expires = row->expires;
 
-        buf_appendf(text, "\n%-*s  %-7s  %2d  %s%s", width, field_text(row, "name"),
-                    field_text(row, "role"), (int)field_number(row, "generation"),
-                    expires != 0 ? authority_date(expires).text : "-",
+        buf_appendf(text, "\n%-*s  %-7s  %2d  %s%s", width, row->name, row->role,
+                    (int)row->generation, expires != 0 ? authority_date(expires).text : "-",
                     expires != 0 && expires < time(NULL) ? " (expired)" : "");
     }
 }
@@ -216,28 +217,24 @@ static void append_rows(struct buf *text, const json_t *rows, int width)
 static int list(const struct ctl_args *args)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    json_auto_t *overview = NULL;
-    json_auto_t *rows = json_array();
-    const json_t *authority;
-    int width = (int)strlen("NAME");
-    json_t *row;
-    size_t i;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *response = NULL;
+    struct overview overview;
+    int width;
 
-    if (authority_ask(args, false, "overview", NULL, &overview) < 0)
+    if (authority_ask(args, false, "overview", NULL, &response) < 0)
         return -1;
-    authority = json_object_get(overview, "authority");
-    json_array_extend(rows, json_object_get(overview, "hosts"));
-    json_array_extend(rows, json_object_get(overview, "clients"));
-    json_array_foreach(rows, i, row)
-        width = MAX(width, (int)strlen(field_text(row, "name")));
+    overview = overview_decode(&pool, response);
+    width = widen(widen((int)strlen("NAME"), &overview.hosts), &overview.clients);
     buf_appendf(&text, "%-*s  %-7s  CA  EXPIRES", width, "NAME", "ROLE");
-    append_rows(&text, rows, width);
+    append_rows(&text, &overview.hosts, width);
+    append_rows(&text, &overview.clients, width);
     return admin_result(
-        json_incref(overview),
+        json_incref(response),
         "%.*s\n\nCA %d signs%s. A host's certificate lives for %s, and renews itself.",
-        (int)text.len, (const char *)text.data, (int)field_number(authority, "generation"),
-        field_flag(authority, "rotating") ? ", and an earlier one is still trusted" : "",
-        authority_duration(field_number(overview, "lifetime_s")).text);
+        (int)text.len, (const char *)text.data, (int)overview.ca.generation,
+        overview.ca.is_rotating ? ", and an earlier one is still trusted" : "",
+        authority_duration(overview.lifetime_s).text);
 }
 
 static int renew(const struct ctl_args *args)
@@ -261,19 +258,19 @@ static int renew(const struct ctl_args *args)
 
 static int lifetime(const struct ctl_args *args)
 {
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     json_auto_t *response = NULL;
     int64_t seconds = 0;
 
     if (args->argc == 0) {
         if (authority_ask(args, false, "overview", NULL, &response) < 0)
             return -1;
-        seconds = field_number(response, "lifetime_s");
+        seconds = overview_decode(&pool, response).lifetime_s;
         return admin_result(json_pack("{sI}", "lifetime_s", (json_int_t)seconds), "%s",
                             authority_duration(seconds).text);
     }
     if (authority_read_duration("the lifetime", args->argv[0], &seconds) < 0 ||
-        authority_ask(args, true, "lifetime", json_pack("{sI}", "lifetime_s", (json_int_t)seconds),
-                      &response) < 0)
+        authority_ask(args, true, "lifetime", lifetime_encode(seconds), &response) < 0)
         return -1;
     return admin_result(json_pack("{sI}", "lifetime_s", (json_int_t)seconds),
                         "Every host now gets a certificate that lives for %s.",

@@ -4,7 +4,6 @@
 #include "admin/cli/admin.h"
 #include "admin/certificates/authority.h"
 #include "admin/cli/output.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/buf.h"
 #include "lib/util/xmalloc.h"
 
@@ -14,7 +13,9 @@ static int create(const struct ctl_args *args)
         [TRUST_MEMBER] = "", [TRUST_STANDBY] = "--standby ", [TRUST_PROXY] = "--proxy "};
     int64_t uses = ctl_args_int(args, "uses");
     CLEANUP(freep) char *hosts = NULL;
-    json_auto_t *made = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *response = NULL;
+    struct token_info made;
     enum trust_role role;
     int64_t ttl_s;
 
@@ -23,56 +24,53 @@ static int create(const struct ctl_args *args)
     if (uses < 0 || (uses == 0 && ctl_args_given(args, "uses")))
         return admin_fail_usage("--uses must be at least 1");
     if (authority_read_duration("--ttl", ctl_args_string(args, "ttl"), &ttl_s) < 0 ||
-        authority_ask(args, true, "token-create",
-                      json_pack("{ss sI so*}", "role", trust_role_name(role), "ttl_s",
-                                (json_int_t)ttl_s, "uses", uses != 0 ? json_integer(uses) : NULL),
-                      &made) < 0)
+        authority_ask(args, true, "token-create", token_create_encode(role, ttl_s, uses),
+                      &response) < 0)
         return -1;
+    made = token_info_decode(&pool, response);
     /* Nobody has seen its secret, so the token admits nobody. */
-    if (field_number(made, "uses") != uses)
+    if (made.uses != uses)
         return admin_fail("the member that responded runs an earlier release, which cannot limit "
                           "the uses of a token. Upgrade the members first");
     hosts = uses == 0 ? xstrdup("any number of hosts")
                       : xasprintf("%" PRId64 " host%s", uses, uses == 1 ? "" : "s");
     if (ctl_args_bool(args, "quiet"))
-        return admin_result(json_incref(made), "%s", field_text(made, "token"));
-    return admin_result(json_incref(made),
+        return admin_result(json_incref(response), "%s", made.text);
+    return admin_result(json_incref(response),
                         "To add a %s, run on its host:\n\n    conclave join %s%s\n\n"
                         "The token %s is secret, and admits %s until %s.",
-                        trust_role_name(role), join_flags[role], field_text(made, "token"),
-                        field_text(made, "id"), hosts,
-                        authority_date(field_number(made, "expires")).text);
+                        trust_role_name(role), join_flags[role], made.text, made.id, hosts,
+                        authority_date(made.expires).text);
 }
 
-static char *describe_hosts(const json_t *token)
+static char *describe_hosts(const struct token_info *token)
 {
-    CLEANUP(freep) char *names = cluster_names(json_object_get(token, "hosts"));
+    CLEANUP(freep) char *names = texts_describe(&token->hosts);
     const char *hosts = *names != '\0' ? names : "-";
 
-    if (field_number(token, "uses") == 0)
+    if (token->uses == 0)
         return xstrdup(hosts);
-    return xasprintf("%s (%" PRId64 " of %" PRId64 " uses)", hosts, field_number(token, "used"),
-                     field_number(token, "uses"));
+    return xasprintf("%s (%" PRId64 " of %" PRId64 " uses)", hosts, token->used, token->uses);
 }
 
 static int list(const struct ctl_args *args)
 {
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
     json_auto_t *listed = NULL;
-    json_t *token;
-    size_t i;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct token_list tokens;
 
     if (authority_ask(args, true, "token-list", NULL, &listed) < 0)
         return -1;
     buf_appendf(&text, "%-8s  %-7s  %-23s  %-24s  %s", "ID", "ROLE", "EXPIRES", "HOSTS",
                 "CREATED BY");
-    json_array_foreach(json_object_get(listed, "tokens"), i, token) {
+    tokens = token_list_decode(&pool, listed);
+    FOR_EACH(token, tokens.items, tokens.count) {
         CLEANUP(freep) char *hosts = describe_hosts(token);
-        const char *maker = field_text(token, "created_by");
+        const char *maker = token->created_by;
 
-        buf_appendf(&text, "\n%-8s  %-7s  %-23s  %-24s  %s", field_text(token, "id"),
-                    field_text(token, "role"), authority_date(field_number(token, "expires")).text,
-                    hosts, *maker != '\0' ? maker : "-");
+        buf_appendf(&text, "\n%-8s  %-7s  %-23s  %-24s  %s", token->id, token->role,
+                    authority_date(token->expires).text, hosts, *maker != '\0' ? maker : "-");
     }
     return admin_result(json_incref(listed), "%.*s", (int)text.len, (const char *)text.data);
 }
@@ -80,7 +78,9 @@ static int list(const struct ctl_args *args)
 static int revoke_token(const struct ctl_args *args)
 {
     CLEANUP(freep) char *hosts = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     json_auto_t *revoked = NULL;
+    struct token_info info;
     const char *id = args->argv[0];
     struct trust_token token;
     struct trust_error e;
@@ -89,9 +89,10 @@ static int revoke_token(const struct ctl_args *args)
         id = token.id;
     if (strlen(id) != TRUST_TOKEN_ID_DIGITS || id[strspn(id, "0123456789abcdef")] != '\0')
         return admin_fail_usage("expected a whole token, or its ID of 8 hexadecimal digits");
-    if (authority_ask(args, true, "token-revoke", json_pack("{ss}", "id", id), &revoked) < 0)
+    if (authority_ask(args, true, "token-revoke", token_revoke_encode(id), &revoked) < 0)
         return -1;
-    hosts = cluster_names(json_object_get(revoked, "hosts"));
+    info = token_info_decode(&pool, revoked);
+    hosts = texts_describe(&info.hosts);
     json_object_set_new(revoked, "id", json_string(id));
     return admin_result(
         json_incref(revoked), "Revoked the token %s.%s%s", id,

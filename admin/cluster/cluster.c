@@ -1,6 +1,5 @@
 #include "admin/cluster/cluster.h"
 
-#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include "admin/cli/output.h"
@@ -8,11 +7,11 @@
 #include "lib/proto/removal.h"
 #include "lib/trust/call.h"
 #include "lib/util/clock.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/xmalloc.h"
 
 enum { POLL_FAST_MS = 50, POLL_SLOW_MS = 250, QUIET_MS = 1000, CALM_MS = 15000, VIEW_MS = 3000 };
+enum { TOKEN_TTL_S = 24 * 3600 };
 
 /* ---- waiting ---- */
 
@@ -75,7 +74,60 @@ int cluster_request(const char *trust_dir, const char *operation, json_t *reques
     return 0;
 }
 
+int cluster_get_overview(const char *trust_dir, uint64_t timeout_ms, struct arena *pool,
+                         struct overview *ret)
+{
+    json_auto_t *response = NULL;
+
+    if (cluster_request(trust_dir, "overview", NULL, timeout_ms, &response) < 0)
+        return -1;
+    *ret = overview_decode(pool, response);
+    return 0;
+}
+
+int cluster_try_overview(const char *trust_dir, long timeout_ms, struct arena *pool,
+                         struct overview *ret, struct trust_error *e)
+{
+    json_auto_t *response = NULL;
+    int r = trust_request(trust_dir, "overview", NULL, timeout_ms, &response, e);
+
+    *ret = overview_decode(pool, r == 0 ? response : NULL);
+    return r;
+}
+
+const char *cluster_create_token(const char *trust_dir, enum trust_role role, uint64_t timeout_ms,
+                                 struct arena *pool)
+{
+    json_auto_t *response = NULL;
+
+    if (cluster_request(trust_dir, "token-create", token_create_encode(role, TOKEN_TTL_S, 0),
+                        timeout_ms, &response) < 0)
+        return NULL;
+    return token_info_decode(pool, response).text;
+}
+
 /* ---- the members ---- */
+
+int cluster_try_members(const char *trust_dir, long timeout_ms, struct arena *pool,
+                        struct raft_members *ret, struct trust_error *e)
+{
+    json_auto_t *response = NULL;
+    int r = trust_request(trust_dir, "members", NULL, timeout_ms, &response, e);
+
+    *ret = raft_members_decode(pool, r == 0 ? response : NULL);
+    return r;
+}
+
+int cluster_try_member_list(const char *socket, bool is_linearizable, struct arena *pool,
+                            struct etcd_members *ret, struct trust_error *e)
+{
+    json_auto_t *request = etcd_member_list_encode(is_linearizable), *response = NULL;
+    int r = trust_call_member(socket, "/v3/cluster/member/list", request, CLUSTER_CALL_MS,
+                              &response, e);
+
+    *ret = etcd_member_list_decode(pool, r == 0 ? response : NULL);
+    return r;
+}
 
 struct local_view cluster_view(const struct admin_settings *s)
 {
@@ -97,34 +149,12 @@ void local_view_fini(struct local_view *v)
     arena_fini(&v->pool);
 }
 
-const json_t *cluster_find_in(const json_t *object, const char *list, const char *key,
-                              const char *value)
-{
-    const json_t *rows = json_object_get(object, list);
-
-    for (size_t i = 0; *value != '\0' && i < json_array_size(rows); i++)
-        if (field_is(json_array_get(rows, i), key, value))
-            return json_array_get(rows, i);
-    return NULL;
-}
-
-const json_t *cluster_find(const json_t *list, const char *key, const char *value)
-{
-    return cluster_find_in(list, "members", key, value);
-}
-
-const char *cluster_name_of(const json_t *member)
-{
-    return field_text(member, field_is(member, "name", "") ? "id" : "name");
-}
-
 int cluster_remove_member(const struct admin_settings *s, uint64_t id, bool ignores_absent,
                           uint64_t timeout_ms)
 {
     const char *path = ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
                                       : "/v3/cluster/member/remove";
-    CLEANUP(freep) char *decimal = xasprintf("%" PRIu64, id);
-    json_auto_t *request = json_pack("{ss}", "ID", decimal);
+    json_auto_t *request = etcd_member_remove_encode(id);
     struct cluster_wait w = cluster_wait_begin(timeout_ms);
     struct trust_error e;
 
@@ -142,23 +172,11 @@ int cluster_remove_member(const struct admin_settings *s, uint64_t id, bool igno
     return 0;
 }
 
-char *cluster_names(const json_t *list)
-{
-    struct buf text = BUF_INIT;
-    json_t *item;
-    size_t i;
-
-    json_array_foreach(list, i, item) {
-        buf_appendf(&text, "%s%s", i > 0 ? ", " : "",
-                    json_is_string(item) ? json_string_value(item) : field_text(item, "name"));
-    }
-    buf_append_u8(&text, '\0');
-    return (char *)text.data;
-}
-
 void cluster_warn_unreached(const json_t *response, bool is_revocation)
 {
-    CLEANUP(freep) char *names = cluster_names(json_object_get(response, "unreached"));
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct trustd_reach reach = trustd_reach_decode(&pool, response);
+    CLEANUP(freep) char *names = texts_describe(&reach.unreached);
 
     if (*names != '\0' && is_revocation)
         admin_warn(

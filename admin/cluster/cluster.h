@@ -5,6 +5,8 @@
 #include <jansson.h>
 #include <stdint.h>
 #include "admin/host/config.h"
+#include "admin/json/etcd_messages.h"
+#include "admin/json/trustd_messages.h"
 #include "lib/cli/ctl_flags.h"
 #include "lib/survey/sources.h"
 #include "lib/trust/error.h"
@@ -38,6 +40,23 @@ bool cluster_retry_calmly(const struct cluster_wait *w, const char *what,
 int cluster_request(const char *trust_dir, const char *operation, json_t *request,
                     uint64_t timeout_ms, json_t **ret);
 
+/* trustd's overview, by cluster_request. */
+int cluster_get_overview(const char *trust_dir, uint64_t timeout_ms, struct arena *pool,
+                         struct overview *ret);
+/* These three make one attempt, and report nothing. After a failure, *ret is empty. */
+int cluster_try_overview(const char *trust_dir, long timeout_ms, struct arena *pool,
+                         struct overview *ret, struct trust_error *e);
+/* The members as trustd lists them, with their addresses. */
+int cluster_try_members(const char *trust_dir, long timeout_ms, struct arena *pool,
+                        struct raft_members *ret, struct trust_error *e);
+/* The members as the member at this admin socket lists them, with their URLs. */
+int cluster_try_member_list(const char *socket, bool is_linearizable, struct arena *pool,
+                            struct etcd_members *ret, struct trust_error *e);
+
+/* Returns a join token for any number of hosts and for 24 hours, or NULL after a reported failure. */
+const char *cluster_create_token(const char *trust_dir, enum trust_role role, uint64_t timeout_ms,
+                                 struct arena *pool);
+
 /* What the local member says of the cluster, which needs no quorum. */
 struct local_view {
     struct arena pool;
@@ -47,15 +66,6 @@ struct local_view {
 struct local_view cluster_view(const struct admin_settings *s);
 void local_view_fini(struct local_view *v);
 
-/* The member of trustd's list with this value in the field `key`; or NULL. */
-const json_t *cluster_find(const json_t *list, const char *key, const char *value);
-/* The same in another array, such as the "hosts" of trustd's overview. */
-const json_t *cluster_find_in(const json_t *object, const char *list, const char *key,
-                              const char *value);
-/* The name of a member of trustd's list, or its ID if it has not started. */
-const char *cluster_name_of(const json_t *member);
-/* The `name`s of an array of objects, or its strings, with commas; free(). */
-char *cluster_names(const json_t *list);
 /* Names the members that have not got a change, if the response lists any. */
 void cluster_warn_unreached(const json_t *response, bool is_revocation);
 

@@ -2,18 +2,14 @@
 #ifndef CONCLAVE_ADMIN_CLUSTER_REMOVAL_H
 #define CONCLAVE_ADMIN_CLUSTER_REMOVAL_H
 
-#include <jansson.h>
+#include "admin/json/trustd_messages.h"
 
-/* The field of trustd's overview and of -w json. It is null if every removal is complete, and missing
- * if the responder runs release 0.3.0 or an earlier one. */
-#define REMOVAL_FIELD "incomplete_removal"
-
-/* Who still trusts whom, and what to do about it. NULL unless `removal` is an object; free(). */
-char *removal_describe(const json_t *removal);
-char *removal_advise(const json_t *removal);
+/* Who still trusts whom, and what to do about it. NULL unless the removal is incomplete; free(). */
+char *removal_describe(const struct removal *removal);
+char *removal_advise(const struct removal *removal);
 
 /* Prints both as a warning, if there is something to say. */
-void removal_warn(const json_t *removal);
+void removal_warn(const struct removal *removal);
 /* The same with the cluster's present state. For the end of a command, which it does not fail. */
 void removal_ask_and_warn(const char *trust_dir);
 

@@ -6,7 +6,6 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/address.h"
 #include "admin/host/system.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/trust/presence.h"
 #include "lib/util/xmalloc.h"
 
@@ -56,10 +55,11 @@ static void explain(struct standing *s, const char *trust_dir, const struct trus
                             host->name, original);
         s->advice = xstrdup("Run `conclave reset`, which changes only this machine.");
     } else if (s->kind == TRUST_DISPLACED) {
-        json_auto_t *members = trust_host_members(trust_dir);
+        CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+        struct pairs members = known_members_read(&pool, trust_dir);
 
         /* The only address that is left may be a local bridge's. */
-        guess = address_toward(members);
+        guess = address_toward(&members);
         s->text = xasprintf("this host does not have %s, the address of the %s %s", host->address,
                             role, host->name);
         s->advice = xasprintf(
@@ -122,53 +122,53 @@ int standing_require_home(void)
     return s.kind == TRUST_AT_HOME ? 0 : standing_fail(&s);
 }
 
-static json_t *describe_problem(const json_t *host)
+static char *describe_problem(const struct holder *host)
 {
-    const char *name = field_text(host, "name"), *address = field_text(host, "address");
+    const char *name = host->name, *address = host->address;
 
-    if (!field_is(host, "copy_at", ""))
-        return json_sprintf(
+    if (*host->copy_at != '\0')
+        return xasprintf(
             "%s has moved to other hardware at %s, or a copy of it runs there; conclave status there says what to do",
-            name, field_text(host, "copy_at"));
-    if (!field_is(host, "shared_at", ""))
-        return json_sprintf(
+            name, host->copy_at);
+    if (*host->shared_at != '\0')
+        return xasprintf(
             "the machines at %s both use the key of %s; for the copy, see --this-is-a-copy in conclave reset --help",
-            field_text(host, "shared_at"), name);
-    if (!field_is(host, "displaced_at", ""))
-        return json_sprintf(
+            host->shared_at, name);
+    if (*host->displaced_at != '\0')
+        return xasprintf(
             "the machine at %s has the key of %s, but not its address %s; conclave status there says what to do",
-            field_text(host, "displaced_at"), name, address);
-    if (field_flag(host, "moving"))
-        return json_sprintf(
-            "%s is moving to %s, which needs a quorum and its conclave-trust.service", name,
-            address);
-    if (!field_is(host, "listed_at", ""))
-        return json_sprintf(
+            host->displaced_at, name, address);
+    if (host->is_moving)
+        return xasprintf("%s is moving to %s, which needs a quorum and its conclave-trust.service",
+                         name, address);
+    if (*host->listed_at != '\0')
+        return xasprintf(
             "the member list has %s at %s, but its certificate is for %s; on %s, run `conclave renumber ADDRESS` with the right one",
-            name, field_text(host, "listed_at"), address, name);
+            name, host->listed_at, address, name);
     return NULL;
 }
 
-json_t *standing_list_problems(const struct admin_settings *settings, const json_t *overview)
+struct texts standing_list_problems(struct arena *pool, const struct admin_settings *settings,
+                                    const struct overview *overview)
 {
-    const json_t *hosts = json_object_get(overview, "hosts");
     const char *configured = admin_setting(settings, "cluster-address");
-    json_t *problems = json_array();
+    struct texts problems = {0};
     struct trust_host own;
     struct trust_error e;
 
     if (settings->is_managed && trust_host_read(admin_trust_dir(settings), &own, &e) == 0 &&
         *configured != '\0' && *own.address != '\0' && !host_same_address(configured, own.address))
-        json_array_append_new(
-            problems,
-            json_sprintf(
+        texts_add(
+            pool, &problems,
+            pool_printf(
+                pool,
                 "this host's file has the address %s, but its certificate is for %s; run `conclave renumber ADDRESS` with the right one",
                 configured, own.address));
-    for (size_t i = 0; i < json_array_size(hosts); i++) {
-        json_t *problem = describe_problem(json_array_get(hosts, i));
+    FOR_EACH(host, overview->hosts.items, overview->hosts.count) {
+        CLEANUP(freep) char *problem = describe_problem(host);
 
         if (problem != NULL)
-            json_array_append_new(problems, problem);
+            texts_add(pool, &problems, problem);
     }
     return problems;
 }

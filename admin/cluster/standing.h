@@ -6,6 +6,7 @@
 #define CONCLAVE_ADMIN_STANDING_H
 
 #include "admin/host/config.h"
+#include "admin/json/trustd_messages.h"
 #include "lib/trust/machine.h"
 
 struct standing {
@@ -23,7 +24,8 @@ int standing_fail(const struct standing *s);
 int standing_require_home(void);
 
 /* What is wrong with the addresses and machines of the hosts in trustd's overview, and with this
- * host's file: a new array of sentences. */
-json_t *standing_list_problems(const struct admin_settings *settings, const json_t *overview);
+ * host's file: one sentence each. */
+struct texts standing_list_problems(struct arena *pool, const struct admin_settings *settings,
+                                    const struct overview *overview);
 
 #endif

@@ -97,16 +97,15 @@ static char *guess_without_token(void)
     return address != NULL ? xstrdup(address) : NULL;
 }
 
-char *address_toward(json_t *members)
+char *address_toward(const struct pairs *members)
 {
     CLEANUP(url_list_fini) struct url_list sources = {0};
-    const char *name, *source;
-    json_t *address;
+    const char *source;
 
-    json_object_foreach(members, name, address) {
+    FOR_EACH(known, members->items, members->count) {
         struct host member = {0};
 
-        snprintf(member.address, sizeof(member.address), "%s", json_string_value(address));
+        snprintf(member.address, sizeof(member.address), "%s", known->value);
         host_list_source(&member, &sources);
     }
     source = only_address(&sources);

@@ -46,13 +46,27 @@ static size_t read_environment(char **env, size_t max)
     return count;
 }
 
-static void make_absolute(const struct admin_settings *s, const char *name)
+static void make_absolute(struct admin_settings *s, const char *name)
 {
     const char *path = admin_setting(s, name);
 
     if (*path != '\0' && *path != '/')
-        json_object_set_new(json_object_get(s->json, "settings"), name,
-                            json_sprintf("%s/%s", admin_path(ADMIN_STATE_DIR), path));
+        pairs_put(&s->pool, &s->values, name,
+                  pool_printf(&s->pool, "%s/%s", admin_path(ADMIN_STATE_DIR), path));
+}
+
+bool admin_settings_parse(const char *text, struct admin_settings *ret)
+{
+    json_auto_t *json = json_loads(text, 0, NULL);
+
+    if (json == NULL)
+        return false;
+    *ret = (struct admin_settings){.is_member = field_flag(json, "is_member"),
+                                   .has_local_proxy = field_flag(json, "has_local_proxy")};
+    ret->values = decode_pairs(&ret->pool, json_object_get(json, "settings"));
+    ret->given = decode_texts(&ret->pool, json, "given");
+    ret->is_managed = *admin_setting(ret, "cluster-trust-dir") != '\0';
+    return true;
 }
 
 int admin_settings_try(const char *path, struct admin_settings *ret, char **ret_why)
@@ -71,21 +85,14 @@ int admin_settings_try(const char *path, struct admin_settings *ret, char **ret_
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
     int status = admin_run(&(struct admin_run){
         .argv = argv, .env = inherits ? NULL : (const char *const *)env, .out = &out, .err = &err});
-    json_t *json = status == 0 ? json_loads((const char *)out.data, 0, NULL) : NULL;
 
     while (count > 0)
         free(env[--count]);
-    if (json == NULL) {
+    if (status != 0 || !admin_settings_parse((const char *)out.data, ret)) {
         *ret_why = xasprintf("cannot use %s: %s", inherits ? "the settings" : argv[3],
                              (const char *)err.data);
         return -1;
     }
-    *ret = (struct admin_settings){
-        .json = json,
-        .is_member = json_is_true(json_object_get(json, "is_member")),
-        .has_local_proxy = json_is_true(json_object_get(json, "has_local_proxy")),
-    };
-    ret->is_managed = *admin_setting(ret, "cluster-trust-dir") != '\0';
     make_absolute(ret, "data-dir");
     make_absolute(ret, "wal-dir");
     return 0;
@@ -111,20 +118,21 @@ bool admin_settings_at_start(struct admin_settings *ret)
 
 void admin_settings_fini(struct admin_settings *s)
 {
-    json_decref(TAKE(s->json));
+    arena_fini(&s->pool);
+    s->values = (struct pairs){0};
+    s->given = (struct texts){0};
 }
 
 const char *admin_setting(const struct admin_settings *s, const char *name)
 {
-    const char *text =
-        json_string_value(json_object_get(json_object_get(s->json, "settings"), name));
+    const char *text = pairs_find(&s->values, name);
 
     return text != NULL ? text : "";
 }
 
 bool admin_setting_is_given(const struct admin_settings *s, const char *name)
 {
-    return list_has_text(json_object_get(s->json, "given"), name);
+    return texts_have(&s->given, name);
 }
 
 bool admin_setting_is_on(const struct admin_settings *s, const char *name)

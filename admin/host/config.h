@@ -6,11 +6,13 @@
 #ifndef CONCLAVE_ADMIN_CONFIG_H
 #define CONCLAVE_ADMIN_CONFIG_H
 
-#include <jansson.h>
 #include <stdbool.h>
+#include "admin/json/decode.h"
 
 struct admin_settings {
-    json_t *json;
+    struct arena pool;
+    struct pairs values;  /* By the setting's name. It is empty if no settings were loaded. */
+    struct texts given;   /* The names of those that do not have their default. */
     bool is_member;       /* conclave.service runs here, as a member or a standby. */
     bool has_local_proxy; /* conclave-proxy.service runs here. */
     bool is_managed;      /* cluster.trust-dir is set. */
@@ -29,6 +31,8 @@ int admin_settings_load(const char *path, struct admin_settings *ret);
 int admin_settings_try(const char *path, struct admin_settings *ret, char **ret_why);
 /* The settings of the file as it was when the running member started. False: they are unknown. */
 bool admin_settings_at_start(struct admin_settings *ret);
+/* Reads what `conclave --print-config` prints. Returns false if the text is not JSON. */
+bool admin_settings_parse(const char *text, struct admin_settings *ret);
 void admin_settings_fini(struct admin_settings *s);
 /* The effective value by the flag's name, or "". data-dir and wal-dir are absolute. */
 const char *admin_setting(const struct admin_settings *s, const char *name);

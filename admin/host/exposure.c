@@ -5,9 +5,9 @@
 #include <sys/stat.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/json/offsite_draft.h"
 #include "lib/offsite/profiles.h"
 #include "lib/trust/files.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 
@@ -38,14 +38,14 @@ static bool sees(const char *unit, const char *dir)
 /* The name counts too, because a weak secret may be the same word as a region or a key ID. */
 static bool is_secret(const struct assignment *a, const json_t *settings)
 {
-    const char *login = field_text(settings, "proxy_credentials");
+    const char *login = draft_read(settings).proxy_credentials;
 
     if (*a->value == '\0')
         return false;
     if (strcasestr(a->name, "secret") != NULL)
-        return field_is(settings, "secret_access_key", a->value);
+        return strcmp(draft_read(settings).secret_access_key, a->value) == 0;
     if (strcasestr(a->name, "token") != NULL)
-        return field_is(settings, "session_token", a->value);
+        return strcmp(draft_read(settings).session_token, a->value) == 0;
     return strchr(login, ':') != NULL && strstr(a->value, login) != NULL;
 }
 

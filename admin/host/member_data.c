@@ -8,27 +8,22 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/cluster/hosts.h"
 #include "lib/datadir/member_files.h"
 #include "lib/util/xmalloc.h"
 
-bool member_data_is_listed(const char *data_dir, const json_t *list, const char *address)
+bool member_data_is_listed(const char *data_dir, const struct raft_members *list,
+                           const char *address)
 {
     CLEANUP(freep) char *member_dir = xasprintf("%s/" DATA_MEMBER, data_dir);
-    const json_t *members = json_object_get(list, "members");
     struct db_id id;
     bool has_id = db_id_read(member_dir, &id) == 0;
 
-    if (has_id && id.cluster_id != strtoull(field_text(list, "cluster_id"), NULL, 16))
+    if (has_id && id.cluster_id != list->cluster_id)
         return false;
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *m = json_array_get(members, i);
-
-        if (has_id ? id.member_id == strtoull(field_text(m, "id"), NULL, 16)
-                   : host_same_address(field_text(m, "address"), address))
+    FOR_EACH(m, list->items, list->count)
+        if (has_id ? id.member_id == m->id : host_same_address(m->address, address))
             return true;
-    }
     return false;
 }
 

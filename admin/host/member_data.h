@@ -2,13 +2,14 @@
 #ifndef CONCLAVE_ADMIN_MEMBER_DATA_H
 #define CONCLAVE_ADMIN_MEMBER_DATA_H
 
-#include <jansson.h>
 #include <stdbool.h>
+#include "admin/json/trustd_messages.h"
 #include "lib/datadir/layout.h"
 
-/* Whether the data is that of a current member in `list`, trustd's response to "members". Data
+/* Whether the data is that of a current member in `list`. Data
  * that does not name its member yet counts if the list has a member at `address`. */
-bool member_data_is_listed(const char *data_dir, const json_t *list, const char *address);
+bool member_data_is_listed(const char *data_dir, const struct raft_members *list,
+                           const char *address);
 /* Fails, with a report, if the directory holds anything but a member's or a standby's files. */
 int member_data_check_dir(const char *data_dir);
 /* Moves the files of a stopped member or standby to set-aside-* on the same disk, and says where.

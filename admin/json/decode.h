@@ -15,10 +15,25 @@
 #include "lib/survey/pool.h"
 #include "lib/util/text/json_fields.h"
 
+/* A JSON object whose keys are data, such as {NAME: ADDRESS}. It belongs to an arena. */
+struct pair {
+    const char *key, *value;
+};
+
+struct pairs {
+    struct pair *items;
+    size_t count;
+};
+
 const char *decode_text(struct arena *pool, const json_t *object, const char *key);
 /* The same, but NULL if the object has no such text. */
 const char *decode_optional_text(struct arena *pool, const json_t *object, const char *key);
 struct texts decode_texts(struct arena *pool, const json_t *object, const char *key);
+struct texts decode_text_array(struct arena *pool, const json_t *array);
+struct pairs decode_pairs(struct arena *pool, json_t *object);
+/* Keeps a value as text, for a command that passes it on in its output together with the fields that
+ * this release does not know. NULL stays NULL, here and in verbatim_encode. */
+const char *decode_verbatim(struct arena *pool, const json_t *json);
 /* 64-bit numbers are written as texts, because many JSON readers would round them. */
 uint64_t decode_decimal(const json_t *object, const char *key);
 uint64_t decode_hex(const json_t *object, const char *key);
@@ -28,14 +43,22 @@ uint64_t decode_hex(const json_t *object, const char *key);
     do {                                                                                           \
         const json_t *array_ = (array);                                                            \
                                                                                                    \
-        (count) = json_array_size(array_);                                                         \
-        (items) = arena_zalloc(pool, ((count) + 1) * sizeof(*(items)));                            \
-        for (size_t i_ = 0; i_ < (count); i_++)                                                    \
-            (items)[i_] = decode_item(pool, json_array_get(array_, i_));                           \
+        (items) = NULL;                                                                            \
+        (count) = 0;                                                                               \
+        for (size_t i_ = 0; i_ < json_array_size(array_); i_++)                                    \
+            *POOL_PUSH(pool, items, count) = decode_item(pool, json_array_get(array_, i_));        \
     } while (0)
 
 /* The texts with commas between them, for a message; free(). */
 char *texts_describe(const struct texts *list);
+/* Returns NULL if no pair has the key. */
+const char *pairs_find(const struct pairs *pairs, const char *key);
+/* Copies both texts. A key that exists keeps its position. */
+void pairs_put(struct arena *pool, struct pairs *pairs, const char *key, const char *value);
+
+/* Texts that are not valid UTF-8 are left out. */
 json_t *texts_encode(const struct texts *list);
+json_t *pairs_encode(const struct pairs *pairs);
+json_t *verbatim_encode(const char *verbatim);
 
 #endif

@@ -12,12 +12,13 @@ static struct etcd_member decode_member(struct arena *pool, const json_t *json)
 {
     return (struct etcd_member){.id = decode_decimal(json, "ID"),
                                 .name = decode_text(pool, json, "name"),
-                                .peer_urls = decode_texts(pool, json, "peerURLs")};
+                                .peer_urls = decode_texts(pool, json, "peerURLs"),
+                                .client_urls = decode_texts(pool, json, "clientURLs")};
 }
 
 static struct etcd_members decode_members(struct arena *pool, const json_t *array)
 {
-    struct etcd_members members;
+    struct etcd_members members = {0};
 
     DECODE_ARRAY(pool, array, members.items, members.count, decode_member);
     return members;
@@ -45,9 +46,27 @@ const char *etcd_version_parse(struct arena *pool, struct bytes text)
     return decode_text(pool, json, "etcdserver");
 }
 
+json_t *etcd_member_list_encode(bool is_linearizable)
+{
+    return is_linearizable ? json_pack("{sb}", "linearizable", true) : json_object();
+}
+
 struct etcd_members etcd_member_list_decode(struct arena *pool, const json_t *response)
 {
-    return decode_members(pool, json_object_get(response, "members"));
+    struct etcd_members members = decode_members(pool, json_object_get(response, "members"));
+
+    members.cluster_id = decode_decimal(json_object_get(response, "header"), "cluster_id");
+    return members;
+}
+
+json_t *etcd_member_update_encode(uint64_t id, const char *peer_url)
+{
+    return json_pack("{so s[s]}", "ID", json_sprintf("%" PRIu64, id), "peerURLs", peer_url);
+}
+
+json_t *etcd_member_remove_encode(uint64_t id)
+{
+    return json_pack("{so}", "ID", json_sprintf("%" PRIu64, id));
 }
 
 struct etcd_status etcd_status_decode(const json_t *response)
@@ -77,4 +96,29 @@ struct etcd_alarms etcd_alarms_decode(struct arena *pool, const json_t *response
     DECODE_ARRAY(pool, json_object_get(response, "alarms"), alarms.items, alarms.count,
                  decode_alarm);
     return alarms;
+}
+
+bool etcd_auth_is_enabled(const json_t *response)
+{
+    return field_flag(response, "enabled");
+}
+
+struct texts etcd_users_decode(struct arena *pool, const json_t *response)
+{
+    return decode_texts(pool, response, "users");
+}
+
+json_t *etcd_login_encode(const char *user, const char *password)
+{
+    return json_pack("{ss ss}", "name", user, "password", password);
+}
+
+json_t *etcd_v2_user_encode(const char *user, const char *password)
+{
+    return json_pack("{ss ss}", "user", user, "password", password);
+}
+
+const char *etcd_error_message(const json_t *response)
+{
+    return field_text(response, "message");
 }

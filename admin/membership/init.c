@@ -11,6 +11,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
+#include "admin/json/trustd_messages.h"
 #include "lib/datadir/layout.h"
 #include "lib/util/cluster/advice.h"
 #include "lib/util/xmalloc.h"
@@ -73,7 +74,8 @@ static int check_host(const struct managed *m)
 {
     CLEANUP(freep) char *own = xasprintf("%s=%s", m->self.name, m->self.address);
     CLEANUP(freep) char *advice = advice_set_aside(m->data_dir, m->wal_dir);
-    json_auto_t *members = trust_host_members(m->trust_dir);
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, m->trust_dir);
     bool has_data = datadir_has_data(m->data_dir, m->wal_dir);
 
     if (m->has_config && !m->is_enrolled)
@@ -82,7 +84,7 @@ static int check_host(const struct managed *m)
             "over, run `conclave leave` first",
             m->trust_dir);
     if (m->has_config ? strcmp(admin_setting(&m->settings, "cluster-members"), own) != 0
-                      : json_object_size(members) > 1)
+                      : members.count > 1)
         return admin_fail(
             "this host has joined the cluster %s. To start over, run `conclave leave` "
             "first",

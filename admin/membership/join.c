@@ -6,6 +6,7 @@
  * directory, so a bad token costs it nothing. Its old member is stopped and its data set aside
  * before the directories are exchanged: a former member must never run with a valid certificate.
  */
+#include <inttypes.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -21,7 +22,6 @@
 #include "admin/host/exposure.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/fs/small_file.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
@@ -35,8 +35,10 @@ struct join {
     const char *replace; /* NULL: none */
     bool ignores_absent;
     uint64_t contact_ms;
-    json_t *list;  /* The cluster's members; NULL: it does not accept this host's key. */
-    bool has_data; /* of any member */
+    struct arena pool;
+    bool is_accepted;         /* The cluster accepts this host's key. */
+    struct raft_members list; /* The cluster's members, if it does. */
+    bool has_data;            /* of any member */
     bool has_current_data;
     bool is_revoked; /* The cluster has said so. */
     bool is_stuck; /* The data is a listed member's, which does not serve and is to be replaced. */
@@ -45,7 +47,7 @@ struct join {
 static void join_fini(struct join *j)
 {
     managed_fini(&j->m);
-    json_decref(j->list);
+    arena_fini(&j->pool);
 }
 
 /* ---- the command line ---- */
@@ -124,7 +126,8 @@ static int ask_for_list(struct join *j, struct trust_error *e)
         json_auto_t *response = NULL;
 
         if (trust_request_by_token(j->m.trust_dir, &j->token, i, "members", &response, e) == 0) {
-            j->list = TAKE(response);
+            j->list = raft_members_decode(&j->pool, response);
+            j->is_accepted = true;
             return 0;
         }
         j->is_revoked = e->code == TRUST_REMOVED;
@@ -140,10 +143,11 @@ static int ask_for_list(struct join *j, struct trust_error *e)
 static bool is_stuck(const struct join *j)
 {
     const struct managed *m = &j->m;
+    const struct raft_member *own = raft_member_at(&j->list, m->host.address);
     CLEANUP(buf_fini) struct buf body = BUF_INIT;
 
     return j->has_current_data && j->replace != NULL && strcmp(j->replace, m->host.name) == 0 &&
-           !field_flag(cluster_find(j->list, "address", m->host.address), "learner") &&
+           (own == NULL || !own->is_learner) &&
            !probe_get(&m->settings, admin_setting(&m->settings, "advertise-client-urls"), "/readyz",
                       &body);
 }
@@ -158,8 +162,8 @@ static int survey(struct join *j)
         if (!retry_contact(j, &w, &e))
             return -1;
     j->has_data = datadir_has_data(m->data_dir, m->wal_dir);
-    j->has_current_data = j->has_data && j->list != NULL &&
-                          member_data_is_listed(m->data_dir, j->list, m->host.address);
+    j->has_current_data = j->has_data && j->is_accepted &&
+                          member_data_is_listed(m->data_dir, &j->list, m->host.address);
     j->is_stuck = is_stuck(j);
     j->has_current_data = j->has_current_data && !j->is_stuck;
     return 0;
@@ -171,7 +175,7 @@ static int refuse_working_member(const struct join *j)
     const struct managed *m = &j->m;
     CLEANUP(local_view_fini) struct local_view local = {0};
 
-    if (j->list == NULL && m->is_enrolled && !m->host.is_removed)
+    if (!j->is_accepted && m->is_enrolled && !m->host.is_removed)
         local = cluster_view(&m->settings);
     if (local.view.leader == 0)
         return 0;
@@ -187,29 +191,28 @@ static int refuse_working_member(const struct join *j)
 /* The members of the other side of a split, or ""; free(). */
 static char *find_other_side(const struct managed *m)
 {
-    json_auto_t *overview = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct texts names = {0};
+    struct overview overview;
     struct trust_error ignored;
 
-    (void)trust_request(m->trust_dir, "overview", NULL, LIST_MS, &overview, &ignored);
-    return cluster_names(json_object_get(overview, "split"));
+    (void)cluster_try_overview(m->trust_dir, LIST_MS, &pool, &overview, &ignored);
+    FOR_EACH(peer, overview.split, overview.split_count)
+        texts_add(&pool, &names, peer->name);
+    return texts_describe(&names);
 }
 
 /* The same from the files, for a host whose trustd is stopped or has not heard of the other side. */
 static char *find_given_up(const struct join *j)
 {
-    json_auto_t *found = json_array();
-    json_t *member;
-    size_t i;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct texts found = {0};
 
-    json_array_foreach(json_object_get(j->list, "members"), i, member) {
-        if (!field_flag(member, "learner") &&
-            trust_has_given_up(j->m.trust_dir, field_text(member, "name")))
-            json_array_append(found, member);
-    }
+    FOR_EACH(member, j->list.items, j->list.count)
+        if (!member->is_learner && trust_has_given_up(j->m.trust_dir, member->name))
+            texts_add(&pool, &found, member->name);
     /* One may have joined again since this host's last sync. */
-    if (2 * json_array_size(found) < json_array_size(json_object_get(j->list, "members")))
-        json_array_clear(found);
-    return cluster_names(found);
+    return 2 * found.count < j->list.count ? xstrdup("") : texts_describe(&found);
 }
 
 /* Both sides may accept the key and the token, and the member would stay on its own side. */
@@ -217,7 +220,7 @@ static int refuse_split_member(const struct join *j)
 {
     const struct managed *m = &j->m;
     CLEANUP(freep) char *others =
-        j->list != NULL && m->host.has_authority ? find_other_side(m) : NULL;
+        j->is_accepted && m->host.has_authority ? find_other_side(m) : NULL;
 
     if (others != NULL && *others == '\0') {
         free(others);
@@ -234,21 +237,21 @@ static int check_standing(const struct join *j)
 {
     const struct managed *m = &j->m;
     const struct trust_host *h = &m->host;
-    const json_t *own = j->list != NULL ? cluster_find(j->list, "address", h->address) : NULL;
+    const struct raft_member *own = raft_member_at(&j->list, h->address);
 
-    if (j->list != NULL && strcmp(h->name, m->self.name) == 0 && h->role == j->token.role &&
+    if (j->is_accepted && strcmp(h->name, m->self.name) == 0 && h->role == j->token.role &&
         !host_same_address(h->address, m->self.address))
         return admin_fail("this host is already the %s %s at %s of this cluster. To change its "
                           "address, run `conclave renumber %s`",
                           trust_role_name(h->role), h->name, h->address, m->self.address);
     /* A replaced member keeps its certificate, and so its role in the files. */
-    if (j->list != NULL && own == NULL && h->role == TRUST_MEMBER &&
-        j->token.role == TRUST_STANDBY && cluster_find(j->list, "name", h->name) == NULL)
+    if (j->is_accepted && own == NULL && h->role == TRUST_MEMBER &&
+        j->token.role == TRUST_STANDBY && raft_member_named(&j->list, h->name) == NULL)
         return admin_fail(
             "this host has joined as the member %s, and is no member now. If a standby has replaced it, it is a standby already, and needs no join. To make it a member, join with a member's token. To start over as a standby, run `conclave leave` first",
             h->name);
-    if (j->list != NULL && (strcmp(h->name, m->self.name) != 0 ||
-                            (h->role != TRUST_PROXY && h->role != j->token.role)))
+    if (j->is_accepted && (strcmp(h->name, m->self.name) != 0 ||
+                           (h->role != TRUST_PROXY && h->role != j->token.role)))
         return admin_fail("this host is already the %s %s%s%s of this cluster. To start over, run "
                           "`conclave leave` first",
                           trust_role_name(h->role), h->name, *h->address != '\0' ? " at " : "",
@@ -256,10 +259,10 @@ static int check_standing(const struct join *j)
     if (refuse_working_member(j) < 0 || refuse_split_member(j) < 0)
         return -1;
     if (j->has_current_data && j->replace != NULL && strcmp(j->replace, h->name) != 0 &&
-        cluster_find(j->list, "name", j->replace) != NULL)
+        raft_member_named(&j->list, j->replace) != NULL)
         return admin_fail("this host is the member %s already, so it cannot replace %s", h->name,
                           j->replace);
-    if (own != NULL && field_flag(own, "started") && !j->has_current_data && j->replace == NULL &&
+    if (own != NULL && own->has_started && !j->has_current_data && j->replace == NULL &&
         h->role == TRUST_MEMBER)
         return admin_fail(
             "the cluster has this host as a member, but %s does not hold that member's "
@@ -282,7 +285,7 @@ static int confirm(const struct join *j, bool yes)
             &text,
             "This happens even if %s is running and healthy, and its applications lose access. If it is a member, conclave status on another one shows whether it runs.\n",
             j->replace);
-    if (m->is_enrolled && j->list == NULL && !m->host.is_removed)
+    if (m->is_enrolled && !j->is_accepted && !m->host.is_removed)
         buf_appendf(&text,
                     "This host has the keys of the %s %s of a cluster named %s, and the token's "
                     "cluster does not accept them. They will be deleted, and the host stops "
@@ -357,17 +360,16 @@ static int exchange_identity(const struct join *j, const char *staging)
 /* The two sides of a split have at most half of the larger one's members in common. */
 static bool changes_sides(const struct join *j)
 {
-    json_auto_t *members = trust_host_members(j->m.trust_dir);
-    size_t known = 0, voters = 0, i;
-    const char *name;
-    json_t *address, *listed;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, j->m.trust_dir);
+    size_t known = 0, voters = 0;
 
-    json_array_foreach(json_object_get(j->list, "members"), i, listed)
-        voters += !field_flag(listed, "learner");
-    json_object_foreach(members, name, address)
-        known += cluster_find(j->list, "address", json_string_value(address)) != NULL;
-    return j->list != NULL && j->m.host.role != TRUST_MEMBER && !j->has_current_data &&
-           2 * known <= MAX(voters, json_object_size(members));
+    FOR_EACH(listed, j->list.items, j->list.count)
+        voters += !listed->is_learner;
+    FOR_EACH(member, members.items, members.count)
+        known += raft_member_at(&j->list, member->value) != NULL;
+    return j->is_accepted && j->m.host.role != TRUST_MEMBER && !j->has_current_data &&
+           2 * known <= MAX(voters, members.count);
 }
 
 /* This host's proxies never return to a cluster that they have left, unless they forget it. A
@@ -417,14 +419,14 @@ static int get_identity(struct join *j)
     bool had_config = m->has_config;
     bool was_proxy = m->is_enrolled && m->host.role == TRUST_PROXY && j->token.role != TRUST_PROXY;
 
-    if (j->list == NULL && (m->is_enrolled || m->has_config)) {
+    if (!j->is_accepted && (m->is_enrolled || m->has_config)) {
         if (admin_make_dir(m->trust_dir, 0750) < 0 || exchange_identity(j, staging) < 0)
             return -1;
     } else if (leave_other_side(j) < 0 || enroll(j, m->trust_dir) < 0 || prepare_data(j) < 0) {
         return -1;
     }
     tree_remove(staging);
-    if (managed_configure(m, false) < 0 || (j->list != NULL && reset_idle_proxy(j) < 0))
+    if (managed_configure(m, false) < 0 || (j->is_accepted && reset_idle_proxy(j) < 0))
         return -1;
     /* The restart ends the connections that were opened with the old key. */
     if (was_proxy && admin_unit_is_running(UNIT_PROXY) &&
@@ -440,23 +442,25 @@ static int get_identity(struct join *j)
 /* Names the learner that keeps this host waiting: the cluster takes one at a time. */
 static void explain_busy(const struct managed *m, struct trust_error *e)
 {
-    json_auto_t *list = NULL, *overview = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     struct trust_error ignored;
-    const json_t *members;
+    struct raft_members list;
 
     if (e->code != TRUST_BUSY ||
-        trust_request(m->trust_dir, "members", NULL, LIST_MS, &list, &ignored) < 0)
+        cluster_try_members(m->trust_dir, LIST_MS, &pool, &list, &ignored) < 0)
         return;
-    members = json_object_get(list, "members");
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *other = json_array_get(members, i), *host;
-        const char *address = field_text(other, "address"), *name;
+    FOR_EACH(other, list.items, list.count) {
+        const char *address = other->address, *name = other->name;
+        const struct holder *host;
+        struct overview overview;
 
-        if (!field_flag(other, "learner") || strcmp(address, m->host.address) == 0)
+        if (!other->is_learner || strcmp(address, m->host.address) == 0)
             continue;
-        (void)trust_request(m->trust_dir, "overview", NULL, LIST_MS, &overview, &ignored);
-        host = cluster_find_in(overview, "hosts", "address", address);
-        name = host != NULL ? field_text(host, "name") : cluster_name_of(other);
+        (void)cluster_try_overview(m->trust_dir, LIST_MS, &pool, &overview, &ignored);
+        if ((host = holder_at(&overview.hosts, address)) != NULL)
+            name = host->name;
+        else if (*name == '\0')
+            name = pool_printf(&pool, "%" PRIx64, other->id);
         trust_fail(
             e, e->code,
             "%s at %s is still joining. If it has given up, run `conclave remove %s` on a member",
@@ -470,8 +474,7 @@ static int add_learner(const struct join *j)
     const struct managed *m = &j->m;
     /* A member that an earlier attempt has added must not be replaced again. */
     bool replace = j->replace != NULL && !j->has_current_data;
-    json_auto_t *request =
-        json_pack("{sb sb}", "replace", replace, "check_absent", !j->ignores_absent);
+    json_auto_t *request = add_learner_encode(replace, !j->ignores_absent);
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
     struct trust_error e;
 

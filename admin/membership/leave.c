@@ -128,8 +128,7 @@ static int confirm(struct leave *l, bool yes)
  * Another member's trustd carries it out, because this host's member is stopped or about to end. */
 static int leave_managed(const struct leave *l)
 {
-    json_auto_t *request = json_pack("{sb sb ss}", "keep_proxy", l->keep_proxy, "check_absent",
-                                     !l->ignore_absent, "at", l->m.host.address);
+    json_auto_t *request = leave_encode(l->m.host.address, l->keep_proxy, !l->ignore_absent);
     struct cluster_wait w = cluster_wait_begin(l->m.timeout_ms);
     struct trust_error e;
 

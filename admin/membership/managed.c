@@ -10,10 +10,10 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
+#include "admin/json/trustd_messages.h"
 #include "lib/offsite/settings.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
@@ -21,7 +21,7 @@
 /* While it exists, conclave-first-backup.path makes no backup when a standby is promoted. */
 #define BACKUP_RECORD "/var/cache/conclave-backup/last"
 
-enum { CLIENT_PORT = 2379, PEER_PORT = 2380, TOKEN_TTL_S = 24 * 3600 };
+enum { CLIENT_PORT = 2379, PEER_PORT = 2380 };
 
 /* ---- the present state ---- */
 
@@ -198,20 +198,18 @@ static const char template[] =
 /* While members exchange addresses, two may have the same one, which the file must list only once. */
 static char *members_text(const struct managed *m)
 {
-    json_auto_t *members = trust_host_members(m->trust_dir), *names = json_object();
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, m->trust_dir), by_address = {0};
     struct buf b = BUF_INIT;
-    const char *name, *at;
-    json_t *item;
 
-    json_object_foreach(members, name, item) {
-        at = json_string_value(item);
-        if (json_object_get(names, at) == NULL || strcmp(name, m->host.name) == 0)
-            json_object_set_new(names, at, json_string(name));
-    }
+    FOR_EACH(member, members.items, members.count)
+        if (pairs_find(&by_address, member->value) == NULL ||
+            strcmp(member->key, m->host.name) == 0)
+            pairs_put(&pool, &by_address, member->value, member->key);
     buf_append_u8(&b, '{');
-    json_object_foreach(names, at, item) {
-        CLEANUP(freep) char *key = yaml_quote(json_string_value(item));
-        CLEANUP(freep) char *value = yaml_quote(at);
+    FOR_EACH(entry, by_address.items, by_address.count) {
+        CLEANUP(freep) char *key = yaml_quote(entry->value);
+        CLEANUP(freep) char *value = yaml_quote(entry->key);
 
         buf_appendf(&b, "%s%s: %s", b.len > 1 ? ", " : "", key, value);
     }
@@ -230,16 +228,15 @@ static int set_port(char **text, const char *key, unsigned int port, unsigned in
  * as long as one of its addresses is a member's. */
 static bool lists_a_member(const struct managed *m)
 {
-    json_auto_t *members = trust_host_members(m->trust_dir);
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, m->trust_dir);
     CLEANUP(freep) struct hosts *listed = xcalloc(1, sizeof(*listed));
     CLEANUP(freep) char *why = NULL;
-    const char *name;
-    json_t *address;
 
     (void)hosts_add(listed, admin_setting(&m->settings, "cluster-members"), &why);
-    json_object_foreach(members, name, address) {
+    FOR_EACH(member, members.items, members.count) {
         for (size_t i = 0; i < listed->count; i++)
-            if (host_same_address(listed->list[i].address, json_string_value(address)))
+            if (host_same_address(listed->list[i].address, member->value))
                 return true;
     }
     return false;
@@ -344,12 +341,12 @@ int managed_wait_alone(const struct managed *m, bool may_grow)
     struct cluster_wait w = cluster_wait_begin(m->timeout_ms);
 
     for (;;) {
-        json_auto_t *request = json_pack("{sb}", "linearizable", true), *list = NULL;
+        CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+        struct etcd_members list;
         struct trust_error e = {.text = "it still has other members"};
 
-        if (trust_call_member(admin_socket(&m->settings), "/v3/cluster/member/list", request,
-                              CLUSTER_CALL_MS, &list, &e) == 0 &&
-            (may_grow || json_array_size(json_object_get(list, "members")) == 1))
+        if (cluster_try_member_list(admin_socket(&m->settings), true, &pool, &list, &e) == 0 &&
+            (may_grow || list.count == 1))
             return 0;
         if (!cluster_wait_more(&w, "the member", e.text))
             return managed_fail_with_log(UNIT_MEMBER, "does not serve");
@@ -414,29 +411,26 @@ int managed_back_up(const struct managed *m)
     return admin_systemctl("enable", "--now", UNIT_BACKUP_TIMER);
 }
 
-static int create_token(const struct managed *m, const char *role, json_t **ret)
-{
-    return cluster_request(m->trust_dir, "token-create",
-                           json_pack("{sssi}", "role", role, "ttl_s", TOKEN_TTL_S), m->timeout_ms,
-                           ret);
-}
-
 int managed_invite(const struct managed *m, json_t *object, const char *summary)
 {
-    json_auto_t *member = NULL, *proxy = NULL, *result = object;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *result = object;
+    const char *member = cluster_create_token(m->trust_dir, TRUST_MEMBER, m->timeout_ms, &pool),
+               *proxy;
 
-    if (create_token(m, "member", &member) < 0 || create_token(m, "proxy", &proxy) < 0)
+    if (member == NULL ||
+        (proxy = cluster_create_token(m->trust_dir, TRUST_PROXY, m->timeout_ms, &pool)) == NULL)
         return -1;
     json_object_set_new(result, "cluster", json_string(m->host.cluster));
     json_object_set_new(result, "name", json_string(m->host.name));
     json_object_set_new(result, "address", json_string(m->host.address));
-    json_object_set(result, "member_token", json_object_get(member, "token"));
-    json_object_set(result, "proxy_token", json_object_get(proxy, "token"));
+    json_object_set_new(result, "member_token", json_string(member));
+    json_object_set_new(result, "proxy_token", json_string(proxy));
     return admin_result(TAKE(result),
                         "%s\n\nTo add a member, run on its host:\n\n    conclave join %s\n\n"
                         "To add an application host, run there:\n\n    conclave join --proxy %s\n\n"
                         "The tokens are secret, and expire in 24 hours.",
-                        summary, field_text(member, "token"), field_text(proxy, "token"));
+                        summary, member, proxy);
 }
 
 /* ---- the keys ---- */
@@ -464,14 +458,17 @@ int managed_give_way(struct managed *m)
 
 int managed_take_over(struct managed *m, const char *expel, json_t *result)
 {
-    json_auto_t *request = json_pack("{s[]}", "expel"), *response = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *request = NULL, *response = NULL;
+    struct texts expelled = {0}, removed;
     CLEANUP(url_list_fini) struct url_list names = {0};
     struct cluster_wait w;
     struct trust_error e;
 
     url_list_split(bytes_str(expel), &names);
     FOR_EACH(name, names.items, names.count)
-        json_array_append_new(json_object_get(request, "expel"), json_string(*name));
+        texts_add(&pool, &expelled, *name);
+    request = take_over_encode(&expelled);
     admin_progress("Revoking the former members.");
     if (managed_start(UNIT_TRUST, false, m->timeout_ms) < 0)
         return -1;
@@ -487,7 +484,8 @@ int managed_take_over(struct managed *m, const char *expel, json_t *result)
         if (!cluster_retry(&w, "the cluster", &e))
             return -1;
     }
-    json_object_set(result, "removed", json_object_get(response, "removed"));
+    removed = take_over_decode(&pool, response);
+    json_object_set_new(result, "removed", texts_encode(&removed));
     return 0;
 }
 

@@ -9,7 +9,6 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/util/clock.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 /* A host asks every five seconds, and shows its new certificate the next time. */
@@ -35,41 +34,42 @@ static const struct listed *find_by_id(const struct view *view, const char *text
  * host's record may still have an address to which another host has moved.
  * Whoever joins a host chooses its name, so a name that looks like an ID stays a name. */
 static const struct listed *find_member(const struct managed *m, const struct view *view,
-                                        const json_t *overview, const char *name)
+                                        const struct overview *overview, const char *name)
 {
-    const json_t *host = cluster_find_in(overview, "hosts", "name", name);
+    const struct holder *host = holder_named(&overview->hosts, name);
     const struct listed *member = find_by_name(view, name);
-    json_auto_t *list = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    const struct raft_member *at_address;
+    struct raft_members list;
     struct trust_error e;
 
     if (host == NULL)
         return member != NULL ? member : find_by_id(view, name);
-    if (field_is(host, "address", ""))
+    if (*host->address == '\0')
         return NULL;
-    if (member != NULL ||
-        trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) < 0)
+    if (member != NULL || cluster_try_members(m->trust_dir, CLUSTER_CALL_MS, &pool, &list, &e) < 0)
         return member;
-    member = find_by_id(
-        view, field_text(cluster_find(list, "address", field_text(host, "address")), "id"));
-    return member != NULL && cluster_find_in(overview, "hosts", "name", member->name) == NULL
-               ? member
-               : NULL;
+    at_address = raft_member_at(&list, host->address);
+    member = at_address != NULL ? view_find_id(view, at_address->id) : NULL;
+    return member != NULL && holder_named(&overview->hosts, member->name) == NULL ? member : NULL;
 }
 
 /* The name of the member's host, which trustd also knows if the member has never started. */
-static const char *host_name_of(const struct managed *m, const json_t *overview,
+static const char *host_name_of(const struct managed *m, const struct overview *overview,
                                 const struct listed *member)
 {
-    CLEANUP(freep) char *id = xasprintf("%" PRIx64, member->id);
-    json_auto_t *list = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    const struct holder *host = NULL;
+    struct raft_members list;
     struct trust_error e;
-    const char *address;
 
-    if (*member->name != '\0' || overview == NULL ||
-        trust_request(m->trust_dir, "members", NULL, CLUSTER_CALL_MS, &list, &e) < 0)
+    if (*member->name != '\0' || !m->is_enrolled ||
+        cluster_try_members(m->trust_dir, CLUSTER_CALL_MS, &pool, &list, &e) < 0)
         return member->name;
-    address = field_text(cluster_find(list, "id", id), "address");
-    return field_text(cluster_find_in(overview, "hosts", "address", address), "name");
+    FOR_EACH(other, list.items, list.count)
+        if (other->id == member->id)
+            host = holder_at(&overview->hosts, other->address);
+    return host != NULL ? host->name : "";
 }
 
 static int fail_unknown(const struct managed *m, struct quorum *q, const char *name)
@@ -84,42 +84,39 @@ static int fail_unknown(const struct managed *m, struct quorum *q, const char *n
 }
 
 /* A member that has left Raft by another way may have been dismissed already. */
-static bool has_ca_key(const json_t *overview, const char *name)
+static bool has_ca_key(const struct overview *overview, const struct holder *host)
 {
-    const json_t *host = cluster_find_in(overview, "hosts", "name", name);
-
-    return field_flag(host, "keeper") ||
-           (field_is(host, "role", "standby") &&
-            list_has_text(json_object_get(json_object_get(overview, REMOVAL_FIELD), "members"),
-                          name));
+    return host->is_ca_host || (strcmp(host->role, "standby") == 0 &&
+                                texts_have(&overview->removal.members, host->name));
 }
 
-/* Those that will not hear of the removal of `name`, as far as this member knows: a new array. */
-static json_t *list_absent(const struct quorum *q, const json_t *overview, const char *name)
+/* Those that will not hear of the removal of `name`, as far as this member knows. */
+static struct texts list_absent(struct arena *pool, const struct quorum *q,
+                                const struct overview *overview, const char *name)
 {
-    json_t *absent = json_array(), *host;
-    size_t i;
+    struct texts absent = {0};
 
-    json_array_foreach(json_object_get(overview, "hosts"), i, host) {
-        const char *other = field_text(host, "name");
+    FOR_EACH(host, overview->hosts.items, overview->hosts.count) {
+        const char *other = host->name;
         const struct listed *member = find_by_name(&q->view, other);
 
         if (strcmp(other, name) != 0 &&
-            (list_has_text(json_object_get(overview, "silent"), other) ||
+            (texts_have(&overview->silent, other) ||
              (member != NULL && member != q->self && !member->is_connected)))
-            json_array_append_new(absent, json_string(other));
+            texts_add(pool, &absent, other);
     }
     return absent;
 }
 
-static void warn_of_absent(const json_t *absent, const json_t *overview, const char *name)
+static void warn_of_absent(const struct texts *absent, const struct overview *overview,
+                           const char *name)
 {
-    CLEANUP(freep) char *names = cluster_names(absent);
+    CLEANUP(freep) char *names = texts_describe(absent);
 
     admin_warn(
         "%s has the CA key, and can pose as the cluster to every host that misses its removal%s. The removal is incomplete until each such host is back or is removed too.%s%s%s",
         name,
-        json_array_size(json_object_get(overview, "clients")) > 0
+        overview->clients.count > 0
             ? ", and to every client until that has a new certificate and ca.pem"
             : "",
         *names != '\0' ? " These hosts seem to be absent: " : "", names, *names != '\0' ? "." : "");
@@ -138,38 +135,32 @@ static int confirm(struct quorum *q, const struct listed *member, bool has_key, 
 }
 
 /* Whether a wait can change the report. The CA is dropped a moment after the last host has confirmed. */
-static bool is_progressing(const json_t *removal, const json_t *absent)
+static bool is_progressing(const struct removal *removal, const struct texts *absent)
 {
-    json_t *hosts = json_object_get(removal, "hosts"), *host;
-    size_t i;
-
-    json_array_foreach(hosts, i, host) {
-        if (json_is_string(host) && !list_has_text(absent, json_string_value(host)))
+    FOR_EACH(host, removal->hosts.items, removal->hosts.count)
+        if (!texts_have(absent, *host))
             return true;
-    }
-    return field_flag(removal, "ca_trusted") && json_array_size(hosts) == 0 &&
-           json_array_size(json_object_get(removal, "clients")) == 0;
+    return removal->is_ca_trusted && removal->hosts.count == 0 && removal->clients.count == 0;
 }
 
-/* Returns the last report, or NULL if there was none. The member is out, so nothing fails here. */
-static json_t *await_hosts(const struct managed *m, const json_t *absent, const char *name)
+/* Returns the last report, if there was any. The member is out, so nothing fails here. */
+static struct removal await_hosts(struct arena *pool, const struct managed *m,
+                                  const struct texts *absent, const char *name)
 {
     uint64_t end_ms = clock_monotonic_ms() + MIN(m->timeout_ms, (uint64_t)HOSTS_MS);
-    json_t *removal = NULL;
+    struct removal removal = {.state = REMOVAL_UNKNOWN};
 
     for (;; admin_sleep_ms(HOSTS_POLL_MS)) {
-        json_auto_t *overview = NULL;
+        struct overview overview;
         struct trust_error ignored;
         /* While this host's trustd is down, a member that has missed the removal may respond. */
-        bool is_informed = trust_request(m->trust_dir, "overview", NULL, CLUSTER_CALL_MS, &overview,
-                                         &ignored) == 0 &&
-                           cluster_find_in(overview, "hosts", "name", name) == NULL;
+        bool is_informed =
+            cluster_try_overview(m->trust_dir, CLUSTER_CALL_MS, pool, &overview, &ignored) == 0 &&
+            holder_named(&overview.hosts, name) == NULL;
 
-        if (is_informed) {
-            json_decref(removal);
-            removal = json_incref(json_object_get(overview, REMOVAL_FIELD));
-        }
-        if ((is_informed && !is_progressing(removal, absent)) || clock_monotonic_ms() >= end_ms)
+        if (is_informed)
+            removal = overview.removal;
+        if ((is_informed && !is_progressing(&removal, absent)) || clock_monotonic_ms() >= end_ms)
             return removal;
         admin_waiting("Waiting for the other hosts to confirm the removal.");
     }
@@ -186,41 +177,46 @@ static int remove_voter(const struct managed *m, const struct listed *member, bo
     return cluster_remove_member(&m->settings, member->id, ignores_absent, m->timeout_ms);
 }
 
-static const char *describe_rotation(const json_t *revoked, const json_t *removal)
+static const char *describe_rotation(const struct revocation *revoked,
+                                     const struct removal *removal)
 {
-    if (removal != NULL && !field_flag(removal, "ca_trusted"))
+    if (removal->state != REMOVAL_UNKNOWN && !removal->is_ca_trusted)
         return " It had the CA key, so the CA was rotated. Earlier tokens are void.";
-    return field_flag(revoked, "rotating")
+    return revoked->is_rotating
                ? " It had the CA key, so the CA is being rotated. Earlier tokens are void."
                : " It had the CA key, so the members will rotate the CA. Earlier tokens are void.";
 }
 
-static int report(const char *name, bool is_member, bool had_ca_key, const json_t *revoked,
-                  json_t *removal)
+/* `response` is that of the revocation, or NULL if there was none. */
+static int report(const char *name, bool is_member, bool had_ca_key, const json_t *response,
+                  const struct removal *removal)
 {
-    bool is_complete = !had_ca_key || json_is_null(removal);
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct revocation revoked = revocation_decode(&pool, response);
+    bool is_complete = !had_ca_key || removal->state == REMOVAL_COMPLETE;
 
-    if (had_ca_key && removal == NULL)
+    if (had_ca_key && removal->state == REMOVAL_UNKNOWN)
         admin_warn(
             "the members have not said who still trusts %s, which those of release 0.3.0 cannot; see conclave status later.",
             name);
     removal_warn(removal);
-    cluster_warn_unreached(revoked, true);
-    if (!field_is(revoked, "revoked_token", ""))
+    cluster_warn_unreached(response, true);
+    if (*revoked.revoked_token != '\0')
         admin_warn(
             "the token %s, with which %s joined, is revoked too. Further hosts need a new one.",
-            field_text(revoked, "revoked_token"), name);
+            revoked.revoked_token, name);
     /* A trustd of release 0.3.0 or earlier leaves the token valid. */
-    if (!field_is(revoked, "token", ""))
+    if (*revoked.valid_token != '\0')
         admin_warn(
             "the token with which %s joined is still valid. To keep the host out, run `conclave token revoke %s`.",
-            name, field_text(revoked, "token"));
-    return admin_result(
-        json_pack("{sssbsbsbso*sO*}", "name", name, "member", is_member, "revoked", revoked != NULL,
-                  "rotating", field_flag(revoked, "rotating"), "complete",
-                  had_ca_key ? json_boolean(is_complete) : NULL, REMOVAL_FIELD, removal),
-        "%s is removed.%s%s", name, had_ca_key ? describe_rotation(revoked, removal) : "",
-        is_complete ? "" : " The removal is not complete yet.");
+            name, revoked.valid_token);
+    return admin_result(json_pack("{sssbsbsbso*so*}", "name", name, "member", is_member, "revoked",
+                                  response != NULL, "rotating", revoked.is_rotating, "complete",
+                                  had_ca_key ? json_boolean(is_complete) : NULL, REMOVAL_FIELD,
+                                  removal_encode(removal)),
+                        "%s is removed.%s%s", name,
+                        had_ca_key ? describe_rotation(&revoked, removal) : "",
+                        is_complete ? "" : " The removal is not complete yet.");
 }
 
 static int run(const struct ctl_args *args)
@@ -228,7 +224,11 @@ static int run(const struct ctl_args *args)
     const char *name = args->argv[0], *host_name;
     CLEANUP(managed_fini) struct managed m = {0};
     CLEANUP(quorum_fini) struct quorum q = {0};
-    json_auto_t *overview = NULL, *revoked = NULL, *absent = NULL, *removal = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    json_auto_t *revoked = NULL;
+    struct overview overview = {0};
+    struct removal removal = {.state = REMOVAL_UNKNOWN};
+    struct texts absent;
     const struct listed *member;
     bool is_host, is_client, had_ca_key;
 
@@ -239,10 +239,9 @@ static int run(const struct ctl_args *args)
     quorum_look(&q, &m);
     if (q.why_no_view != NULL)
         return admin_fail("run this command as root on a running member (%s)", q.why_no_view);
-    if (m.is_enrolled &&
-        cluster_request(m.trust_dir, "overview", NULL, m.timeout_ms, &overview) < 0)
+    if (m.is_enrolled && cluster_get_overview(m.trust_dir, m.timeout_ms, &pool, &overview) < 0)
         return -1;
-    member = find_member(&m, &q.view, overview, name);
+    member = find_member(&m, &q.view, &overview, name);
     if (member != NULL && member == q.self)
         return admin_fail("%s is this host; run `conclave leave` instead", name);
     if (member != NULL && quorum_check_removal(&q, member) < 0)
@@ -250,17 +249,17 @@ static int run(const struct ctl_args *args)
     if (member != NULL && (q.self == NULL || !quorum_counts_on(&q, q.self)))
         return admin_fail("the cluster has a quorum, but this member is cut off from it; run this "
                           "command on another member");
-    host_name = member != NULL ? host_name_of(&m, overview, member) : "";
-    if (*host_name != '\0' && cluster_find_in(overview, "hosts", "name", name) == NULL)
+    host_name = member != NULL ? host_name_of(&m, &overview, member) : "";
+    if (*host_name != '\0' && holder_named(&overview.hosts, name) == NULL)
         name = host_name;
-    is_host = cluster_find_in(overview, "hosts", "name", name) != NULL;
-    is_client = cluster_find_in(overview, "clients", "name", name) != NULL;
+    is_host = holder_named(&overview.hosts, name) != NULL;
+    is_client = holder_named(&overview.clients, name) != NULL;
     if (is_client && (is_host || member != NULL) && !ctl_args_given(args, "client"))
         return admin_fail(
             "%s names both a host and a client certificate; add --client or --client=false", name);
     /* A certificate that has expired does not end the connections that were opened with it. */
     if (ctl_args_bool(args, "client") || (!is_host && member == NULL))
-        is_client |= cluster_find_in(overview, "lapsed_clients", "name", name) != NULL;
+        is_client |= holder_named(&overview.lapsed_clients, name) != NULL;
     if (ctl_args_given(args, "client"))
         is_client = is_client && ctl_args_bool(args, "client");
     if (ctl_args_bool(args, "client")) {
@@ -269,27 +268,26 @@ static int run(const struct ctl_args *args)
     }
     if (member == NULL && !is_host && !is_client)
         return fail_unknown(&m, &q, name);
-    had_ca_key = is_host && has_ca_key(overview, name);
-    absent = list_absent(&q, overview, name);
+    had_ca_key = is_host && has_ca_key(&overview, holder_named(&overview.hosts, name));
+    absent = list_absent(&pool, &q, &overview, name);
     if (had_ca_key)
-        warn_of_absent(absent, overview, name);
+        warn_of_absent(&absent, &overview, name);
     if (confirm(&q, member, is_host, name, ctl_args_bool(args, "yes")) < 0)
         return -1;
     if ((is_host || is_client) &&
         cluster_request(m.trust_dir, "remove",
-                        json_pack("{sssbsb}", "name", name, "client", is_client, "check_absent",
-                                  !ctl_args_bool(args, "ignore-absent")),
+                        remove_encode(name, is_client, !ctl_args_bool(args, "ignore-absent")),
                         m.timeout_ms, &revoked) < 0)
         return -1;
     if (member != NULL && remove_voter(&m, member, ctl_args_bool(args, "ignore-absent")) < 0)
         return -1;
     if (had_ca_key) {
-        removal = await_hosts(&m, absent, name);
+        removal = await_hosts(&pool, &m, &absent, name);
         admin_warn(
             "discard all earlier join tokens, because %s can pose as the cluster to a new host that uses one.",
             name);
     }
-    return report(name, member != NULL, had_ca_key, revoked, removal);
+    return report(name, member != NULL, had_ca_key, revoked, &removal);
 }
 
 static const struct ctl_flag flags[] = {

@@ -3,6 +3,7 @@
  * (lib/trust/renumber.h). Everything is checked before the first change. A member's command does not
  * wait for hosts on which it has yet to run, since its trustd finishes the change.
  */
+#include "admin/json/trustd_messages.h"
 #include "lib/trust/renumber.h"
 
 #include <stdlib.h>
@@ -17,7 +18,6 @@
 #include "admin/membership/quorum.h"
 #include "lib/trust/files.h"
 #include "lib/trust/presence.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/text/text.h"
 #include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
@@ -27,17 +27,20 @@ enum { LINGER_MS = 10000 };
 
 struct renumber {
     struct managed m; /* m.self has the new address. */
-    json_t *plan;
+    struct arena pool;
+    struct pairs plan;    /* The names and new addresses from the command line. */
+    json_t *encoded_plan; /* The same for lib/trust. */
     struct trust_meeting meeting;
-    json_t *urls; /* {KEY: VALUE} for the lists of URLs that change */
-    bool is_copy; /* The user has said that it takes the original's place. */
+    struct pairs places; /* The names and addresses that the meeting has found. */
+    struct pairs urls;   /* The settings whose URLs change, with their new values. */
+    bool is_copy;        /* The user has said that it takes the original's place. */
 };
 
 static void renumber_fini(struct renumber *r)
 {
     managed_fini(&r->m);
-    json_decref(r->plan);
-    json_decref(r->urls);
+    arena_fini(&r->pool);
+    json_decref(r->encoded_plan);
     trust_meeting_fini(&r->meeting);
 }
 
@@ -66,13 +69,27 @@ static int check_host(const struct managed *m)
     return 0;
 }
 
+static const char *address_or(const struct pairs *places, const char *name, const char *otherwise)
+{
+    const char *address = pairs_find(places, name);
+
+    return address != NULL && *address != '\0' ? address : otherwise;
+}
+
+/* Whether the plan gives this member another address than the known one. */
+static bool is_planned_elsewhere(const struct renumber *r, const struct pair *member)
+{
+    const char *planned = pairs_find(&r->plan, member->key);
+
+    return planned != NULL && !host_same_address(planned, member->value);
+}
+
 static int read_plan(struct renumber *r, const struct ctl_args *args)
 {
     struct managed *m = &r->m;
     CLEANUP(freep) struct hosts *hosts = xcalloc(1, sizeof(*hosts));
     CLEANUP(freep) char *why = NULL;
 
-    r->plan = json_object();
     for (size_t i = 0; i < args->argc; i++) {
         const char *word = args->argv[i];
         CLEANUP(freep) char *pair =
@@ -87,19 +104,19 @@ static int read_plan(struct renumber *r, const struct ctl_args *args)
         if (!trust_is_address(hosts->list[i].address))
             return admin_fail_usage("\"%s\" is neither an IP address nor a DNS name",
                                     hosts->list[i].address);
-        json_object_set_new(r->plan, hosts->list[i].name, json_string(hosts->list[i].address));
+        pairs_put(&r->pool, &r->plan, hosts->list[i].name, hosts->list[i].address);
     }
+    r->encoded_plan = pairs_encode(&r->plan);
     if (hosts->count == 0 && !ctl_args_bool(args, "original-is-gone"))
         return admin_fail_usage("give this host's new address, or NAME=ADDRESS for each host that "
                                 "has a new one");
-    if (!serves(m) && !field_is(r->plan, m->host.name, ""))
+    if (!serves(m) && pairs_find(&r->plan, m->host.name) != NULL)
         return admin_fail_usage("%s is a proxy, which has no address in the cluster; give "
                                 "NAME=ADDRESS for the members",
                                 m->host.name);
     snprintf(m->self.name, sizeof(m->self.name), "%s", m->host.name);
     snprintf(m->self.address, sizeof(m->self.address), "%s",
-             field_is(r->plan, m->host.name, "") ? m->host.address
-                                                 : field_text(r->plan, m->host.name));
+             address_or(&r->plan, m->host.name, m->host.address));
     return 0;
 }
 
@@ -125,27 +142,27 @@ static void note_removal(const struct managed *m, const struct trust_error *e)
 static int prepare_member(struct renumber *r)
 {
     const struct managed *m = &r->m;
-    const char *name, *registered;
+    const char *registered;
     struct trust_error e;
-    json_t *address;
 
-    if (trust_meet(m->trust_dir, r->plan, false, &r->meeting, &e) < 0) {
+    if (trust_meet(m->trust_dir, r->encoded_plan, false, &r->meeting, &e) < 0) {
         note_removal(m, &e);
         return admin_fail("%s", e.text);
     }
-    json_object_foreach(r->plan, name, address) {
-        if (!r->meeting.is_dismissed && field_is(r->meeting.places, name, ""))
-            return admin_fail("the cluster has no member or standby named %s", name);
-    }
+    r->places = decode_pairs(&r->pool, r->meeting.places);
+    FOR_EACH(planned, r->plan.items, r->plan.count)
+        if (!r->meeting.is_dismissed && address_or(&r->places, planned->key, NULL) == NULL)
+            return admin_fail("the cluster has no member or standby named %s", planned->key);
     if (r->meeting.is_dismissed)
         return 0;
-    registered = field_text(r->meeting.places, m->host.name);
+    registered = address_or(&r->places, m->host.name, "");
     if (strcmp(registered, m->host.address) != 0 && strcmp(registered, m->self.address) != 0 &&
         !address_is_own(registered) && trust_clone_responds(m->trust_dir, registered))
         return admin_fail("%s is running at %s, so this machine is a copy; see "
                           "conclave reset --help",
                           m->host.name, registered);
-    if (trust_check_place(r->meeting.places, m->host.name, m->self.address, r->plan, &e) < 0)
+    if (trust_check_place(r->meeting.places, m->host.name, m->self.address, r->encoded_plan, &e) <
+        0)
         return admin_fail("%s", e.text);
     return 0;
 }
@@ -156,25 +173,25 @@ static int check_original(const struct renumber *r)
 {
     const struct managed *m = &r->m;
     struct cluster_wait w = cluster_wait_begin(MIN(m->timeout_ms, (uint64_t)LINGER_MS));
-    const char *registered = field_is(r->meeting.places, m->host.name, "")
-                                 ? m->host.address
-                                 : field_text(r->meeting.places, m->host.name);
+    const char *registered = address_or(&r->places, m->host.name, m->host.address);
 
     if (!serves(m) || (!r->is_copy && address_is_own(registered)))
         return 0;
     for (;;) {
-        json_auto_t *seen = trust_ask_for_original(m->trust_dir, r->plan, r->meeting.unreached);
-        CLEANUP(freep) char *why =
-            xasprintf("%s is connected to it", field_text(seen, "responder"));
-        bool responds = field_flag(seen, "responds");
+        CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+        json_auto_t *response =
+            trust_ask_for_original(m->trust_dir, r->encoded_plan, r->meeting.unreached);
+        struct key_sighting seen = key_sighting_decode(&pool, response);
+        CLEANUP(freep) char *why = xasprintf("%s is connected to it", seen.responder);
+        bool responds = seen.responds;
 
-        if (seen == NULL || (!responds && !r->is_copy && admin_unit_is_running(UNIT_MEMBER)))
+        if (response == NULL || (!responds && !r->is_copy && admin_unit_is_running(UNIT_MEMBER)))
             return 0;
         if (responds || !cluster_wait_more(&w, "the original to fall silent", why))
             return admin_fail(
                 "%s sees %s running at %s, so this machine is a copy. Shut the "
                 "original down first, or see --this-is-a-copy in conclave reset --help",
-                field_text(seen, "responder"), m->host.name, field_text(seen, "address"));
+                seen.responder, m->host.name, seen.address);
     }
 }
 
@@ -185,13 +202,11 @@ static bool moves(const struct managed *m)
 
 static bool moves_other_members(const struct renumber *r)
 {
-    json_auto_t *members = trust_host_members(r->m.trust_dir);
-    const char *name;
-    json_t *address;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, r->m.trust_dir);
 
-    json_object_foreach(members, name, address) {
-        if (strcmp(name, r->m.host.name) != 0 && !field_is(r->plan, name, "") &&
-            !host_same_address(field_text(r->plan, name), json_string_value(address)))
+    FOR_EACH(member, members.items, members.count) {
+        if (strcmp(member->key, r->m.host.name) != 0 && is_planned_elsewhere(r, member))
             return true;
     }
     return false;
@@ -204,8 +219,7 @@ static int check_quorum(const struct renumber *r)
     CLEANUP(quorum_fini) struct quorum q = {0};
     bool is_resumed = strcmp(admin_setting(&m->settings, "cluster-address"), m->host.address) != 0;
 
-    if (!serves(m) || moves_other_members(r) ||
-        (!moves(m) && (is_resumed || json_object_size(r->urls) == 0)))
+    if (!serves(m) || moves_other_members(r) || (!moves(m) && (is_resumed || r->urls.count == 0)))
         return 0;
     quorum_look(&q, m);
     return quorum_check_restart(&q);
@@ -216,8 +230,6 @@ static int confirm(const struct renumber *r, bool yes)
     const struct managed *m = &r->m;
     const char *role = moves_as_member(r) ? "member" : "standby";
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
-    const char *key;
-    json_t *urls;
 
     if (r->is_copy)
         buf_appendf(&text, "This machine takes the place of %s. Do not start the original again.\n",
@@ -230,10 +242,10 @@ static int confirm(const struct renumber *r, bool yes)
     if (moves(m))
         buf_appendf(&text, "%s moves from %s to %s, and its %s restarts.\n", m->host.name,
                     m->host.address, m->self.address, role);
-    else if (json_object_size(r->urls) > 0)
+    else if (r->urls.count > 0)
         buf_appendf(&text, "The %s %s restarts.\n", role, m->host.name);
-    json_object_foreach(r->urls, key, urls)
-        buf_appendf(&text, "%s becomes %s.\n", key, json_string_value(urls));
+    FOR_EACH(setting, r->urls.items, r->urls.count)
+        buf_appendf(&text, "%s becomes %s.\n", setting->key, setting->value);
     return text.len > 0 ? admin_confirm(yes, "%.*s", (int)text.len - 1, (const char *)text.data)
                         : 0;
 }
@@ -316,13 +328,11 @@ static int edit_file(const struct renumber *r, int (*use)(const char *text))
 {
     const struct managed *m = &r->m;
     CLEANUP(freep) char *text = NULL;
-    const char *key;
-    json_t *urls;
 
     if (admin_config_read(&text) < 0)
         return -1;
-    json_object_foreach(r->urls, key, urls) {
-        if (yaml_set(&text, key, json_string_value(urls)) < 0)
+    FOR_EACH(setting, r->urls.items, r->urls.count) {
+        if (yaml_set(&text, setting->key, setting->value) < 0)
             return -1;
     }
     if (strcmp(admin_setting(&m->settings, "cluster-address"), m->self.address) != 0 &&
@@ -336,14 +346,13 @@ static int plan_file(struct renumber *r)
 {
     if (!serves(&r->m))
         return 0;
-    r->urls = json_object();
     for (size_t i = 0; i < ARRAY_LEN(url_keys); i++) {
         CLEANUP(freep) char *urls = admin_setting_is_given(&r->m.settings, url_keys[i])
                                         ? move_urls(&r->m, url_keys[i])
                                         : NULL;
 
         if (urls != NULL)
-            json_object_set_new(r->urls, url_keys[i], json_string(urls));
+            pairs_put(&r->pool, &r->urls, url_keys[i], urls);
     }
     return edit_file(r, admin_config_check);
 }
@@ -368,7 +377,7 @@ static int find_members(const struct renumber *r)
     struct cluster_wait w = cluster_wait_begin(r->m.timeout_ms);
     struct trust_error e;
 
-    while (trust_find_members(r->m.trust_dir, r->plan, &e) < 0) {
+    while (trust_find_members(r->m.trust_dir, r->encoded_plan, &e) < 0) {
         note_removal(&r->m, &e);
         if (!cluster_retry(&w, "a member", &e))
             return admin_fail("Check the addresses, and run this command on the members first");
@@ -386,7 +395,7 @@ static int change_identity(const struct renumber *r)
         (moves_as_member(r) && trust_renumber_member(m->trust_dir, m->self.address, &e) < 0))
         return admin_fail("%s", e.text);
     while (!moves_as_member(r) && (moves(m) || r->meeting.is_dismissed) &&
-           trust_renumber_standby(m->trust_dir, m->self.address, r->plan, &e) < 0)
+           trust_renumber_standby(m->trust_dir, m->self.address, r->encoded_plan, &e) < 0)
         if (!cluster_retry(&w, "the cluster", &e))
             return -1;
     /* A majority has just confirmed that this host is no member. */
@@ -434,22 +443,21 @@ static int await_cluster(const struct managed *m)
 static int report(const struct renumber *r, bool is_complete)
 {
     const struct managed *m = &r->m;
-    json_auto_t *members = trust_host_members(m->trust_dir);
-    const char *name;
-    json_t *value;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, m->trust_dir);
+    struct pairs unreached = decode_pairs(&pool, r->meeting.unreached);
 
-    json_object_foreach(r->meeting.unreached, name, value)
-        admin_warn("%s was not reached: %s", name, json_string_value(value));
-    json_object_foreach(members, name, value) {
-        if (json_object_get(r->meeting.unreached, name) == NULL && !field_is(r->plan, name, "") &&
-            !host_same_address(field_text(r->plan, name), json_string_value(value)))
+    FOR_EACH(member, unreached.items, unreached.count)
+        admin_warn("%s was not reached: %s", member->key, member->value);
+    FOR_EACH(member, members.items, members.count) {
+        if (pairs_find(&unreached, member->key) == NULL && is_planned_elsewhere(r, member))
             admin_warn(
                 "%s is still at %s, as far as this host knows. A host gets its new address only by a command on it.",
-                name, json_string_value(value));
+                member->key, member->value);
     }
     return admin_result(
-        json_pack("{ss ss sb sO}", "name", m->host.name, "address", m->host.address, "complete",
-                  is_complete, "members", members),
+        json_pack("{ss ss sb so}", "name", m->host.name, "address", m->host.address, "complete",
+                  is_complete, "members", pairs_encode(&members)),
         "%s%s%s%s", m->host.name, serves(m) ? " has the address " : "", m->host.address,
         is_complete
             ? serves(m) ? ", and reaches the cluster." : " reaches the cluster."
@@ -475,7 +483,7 @@ static int run(const struct ctl_args *args)
         (!yes && check_original(&r) < 0) || /* The question may have been open for long. */
         change(&r) < 0)
         return -1;
-    if (m->host.has_authority && trust_meet(m->trust_dir, r.plan, true, &r.meeting, &e) < 0)
+    if (m->host.has_authority && trust_meet(m->trust_dir, r.encoded_plan, true, &r.meeting, &e) < 0)
         return admin_fail("%s", e.text);
     if (m->host.has_authority && !r.meeting.has_majority)
         return report(&r, false);

@@ -6,8 +6,8 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/cluster/standing.h"
+#include "admin/json/trustd_messages.h"
 #include "admin/membership/leave.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { OVERVIEW_MS = 3000 };
@@ -15,15 +15,18 @@ enum { OVERVIEW_MS = 3000 };
 /* Each member knows only what it has seen itself, and a request goes to a random one. */
 static bool shares_its_key(const struct managed *m)
 {
-    json_auto_t *members = trust_host_members(m->trust_dir);
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, m->trust_dir);
 
-    for (size_t i = 0; i < 3 * json_object_size(members); i++) {
-        json_auto_t *overview = NULL;
+    for (size_t i = 0; i < 3 * members.count; i++) {
+        const struct holder *own;
+        struct overview overview;
         struct trust_error e;
 
-        if (trust_request(m->trust_dir, "overview", NULL, OVERVIEW_MS, &overview, &e) < 0)
+        if (cluster_try_overview(m->trust_dir, OVERVIEW_MS, &pool, &overview, &e) < 0)
             return false;
-        if (!field_is(cluster_find_in(overview, "hosts", "name", m->host.name), "shared_at", ""))
+        own = holder_named(&overview.hosts, m->host.name);
+        if (own != NULL && *own->shared_at != '\0')
             return true;
     }
     return false;

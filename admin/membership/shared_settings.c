@@ -7,6 +7,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
+#include "admin/json/trustd_messages.h"
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_table.h"
 #include "lib/trust/call.h"
@@ -24,14 +25,13 @@ static char *shown_value(const char *metrics, const char *name)
 /* A member whose stored is restarting shows only some of them. */
 static bool ask_members(const struct managed *m, struct buf *metrics)
 {
-    json_auto_t *members = trust_host_members(m->trust_dir);
-    const char *name;
-    json_t *address;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs members = known_members_read(&pool, m->trust_dir);
 
-    json_object_foreach(members, name, address) {
-        CLEANUP(freep) char *url = trust_url(json_string_value(address), m->host.client_port);
+    FOR_EACH(member, members.items, members.count) {
+        CLEANUP(freep) char *url = trust_url(member->value, m->host.client_port);
 
-        if (!host_same_address(json_string_value(address), m->host.address) &&
+        if (!host_same_address(member->value, m->host.address) &&
             probe_get(&m->settings, url, "/metrics", metrics) &&
             strstr((const char *)metrics->data, "\nconclave_stored_setting_info{") != NULL)
             return true;

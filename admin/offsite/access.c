@@ -5,11 +5,11 @@
 #include <stdlib.h>
 #include <unistd.h>
 #include "admin/cli/output.h"
+#include "admin/json/offsite_draft.h"
 #include "lib/cli/password.h"
 #include "lib/offsite/bucket.h"
 #include "lib/stream/keys.h"
 #include "lib/trust/files.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
@@ -31,9 +31,9 @@ int access_read_settings(const char *trust_dir, json_t **ret)
     return admin_fail("%s%s", e.text, geteuid() != 0 ? "; run this command as root" : "");
 }
 
-static int set_text(json_t *object, const char *field, const char *text, const char *origin)
+static int set_text(json_t *settings, enum draft_field field, const char *text, const char *origin)
 {
-    if (*text != '\0' && json_object_set_new(object, field, json_string(text)) < 0)
+    if (*text != '\0' && draft_set(settings, field, json_string(text)) < 0)
         return admin_fail("%s is not valid UTF-8", origin);
     return 0;
 }
@@ -56,9 +56,9 @@ static int ask_for_credentials(json_t *settings, bool has_some)
             "the bucket needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY%s",
             host_or_pod(", or give --credentials-file", " in the Secret, and restart the pods"));
     offsite_settings_drop_keys(settings);
-    return set_text(settings, "access_key_id", id, "the key ID") < 0
+    return set_text(settings, DRAFT_ACCESS_KEY_ID, id, "the key ID") < 0
                ? -1
-               : set_text(settings, "secret_access_key", secret, "the key");
+               : set_text(settings, DRAFT_SECRET_ACCESS_KEY, secret, "the key");
 }
 
 static void warn(const char *text)
@@ -81,21 +81,24 @@ int access_gather(json_t *settings, const char *location, const char *file, bool
         return admin_fail_usage("the location must not contain credentials");
     if ((has_new = bucket_update_settings(&request, settings, &e)) < 0)
         return admin_fail("%s", e.text);
-    has_some = !field_is(settings, "access_key_id", "");
-    if (has_some == field_is(settings, "secret_access_key", ""))
+    has_some = *draft_read(settings).access_key_id != '\0';
+    if (has_some != (*draft_read(settings).secret_access_key != '\0'))
         return admin_fail("set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
     if (is_bucket && !has_new && (!has_some || offers_change) &&
         ask_for_credentials(settings, has_some) < 0)
         return -1;
-    if (!field_is(settings, "proxy", ""))
+    if (*draft_read(settings).proxy != '\0')
         admin_progress(
-            "Using the proxy %s, except for loopback addresses%s%s.", field_text(settings, "proxy"),
-            field_is(settings, "no_proxy", "") ? "" : " and ", field_text(settings, "no_proxy"));
-    return set_text(settings, "location", location, "the location");
+            "Using the proxy %s, except for loopback addresses%s%s.", draft_read(settings).proxy,
+            *draft_read(settings).no_proxy == '\0' ? "" : " and ", draft_read(settings).no_proxy);
+    return set_text(settings, DRAFT_LOCATION, location, "the location");
 }
 
-int access_add_recipients(json_t *list, const char *text)
+int access_set_recipients(json_t *settings, const char *text)
 {
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct texts recipients = {0};
+    json_auto_t *list = NULL;
     CLEANUP(buf_fini) struct buf keys = BUF_INIT;
     struct io_error e;
 
@@ -105,9 +108,12 @@ int access_add_recipients(json_t *list, const char *text)
             host_or_pod("--encrypt-to", "the Helm value backup.encryptTo"), e.text);
     for (const char *key = (char *)keys.data; key < (char *)keys.data + keys.len;
          key += strlen(key) + 1)
-        if (!list_has_text(list, key) && json_array_append_new(list, json_string(key)) < 0)
-            return admin_fail_usage("the comment of a public key is not valid UTF-8");
-    return 0;
+        if (!texts_have(&recipients, key))
+            texts_add(&pool, &recipients, key);
+    list = texts_encode(&recipients);
+    if (json_array_size(list) < recipients.count)
+        return admin_fail_usage("the comment of a public key is not valid UTF-8");
+    return draft_set(settings, DRAFT_RECIPIENTS, TAKE(list));
 }
 
 static uint64_t timeout_ms = 10 * 60 * 1000;
@@ -145,14 +151,15 @@ int access_run_archive(const json_t *settings, const char *const *words, struct 
     return status;
 }
 
-int access_list(const json_t *settings, json_t **ret)
+int access_list(const json_t *settings, struct arena *pool, struct archive_listing *ret)
 {
-    const char *words[] = {"list", field_text(settings, "location"), "--json", NULL};
+    const char *words[] = {"list", draft_read(settings).location, "--json", NULL};
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
     int status = access_run_archive(settings, words, (struct admin_run){.out = &out, .err = &err});
+    json_auto_t *json = status == 0 ? json_loads((const char *)out.data, 0, NULL) : NULL;
 
-    *ret = status == 0 ? json_loads((const char *)out.data, 0, NULL) : NULL;
-    if (*ret == NULL && status != ACCESS_EXIT_EMPTY)
+    *ret = archive_listing_decode(pool, json);
+    if (json == NULL && status != ACCESS_EXIT_EMPTY)
         return admin_fail("cannot list the location: %s", (const char *)err.data);
     return 0;
 }

@@ -8,6 +8,7 @@
 
 #include <jansson.h>
 #include "admin/host/system.h"
+#include "admin/json/archive_messages.h"
 
 #define ACCESS_FLAG                                                                                \
     {                                                                                              \
@@ -24,16 +25,16 @@ int access_read_settings(const char *trust_dir, json_t **ret);
  * that of a bucket_request. */
 int access_gather(json_t *settings, const char *location, const char *file, bool offers_change,
                   struct buf *opened);
-/* Adds the public keys in the value of --encrypt-to. */
-int access_add_recipients(json_t *list, const char *text);
+/* Replaces the recipients with the public keys in the value of --encrypt-to. */
+int access_set_recipients(json_t *settings, const char *text);
 
 /* Runs conclave-archive with the `words` and the settings, which reach it in memory. `run` gives the
  * rest. Returns as admin_run does, and reports nothing. */
 int access_run_archive(const json_t *settings, const char *const *words, struct admin_run run);
 /* How long later runs wait for a bucket that throttles or has gone away. The default is 10 minutes. */
 void access_set_timeout(uint64_t ms);
-/* What `conclave-archive list --json` prints. *ret is NULL if the location has no backup. */
-int access_list(const json_t *settings, json_t **ret);
+/* What `conclave-archive list --json` prints. *ret is empty if the location has no backup. */
+int access_list(const json_t *settings, struct arena *pool, struct archive_listing *ret);
 /* Whether the service could use the location: an exit status, and the reason in `err`. */
 int access_check(const json_t *settings, const char *socket, struct buf *err);
 enum {

@@ -10,7 +10,6 @@
 #include "lib/stream/owner.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/xmalloc.h"
 
@@ -18,9 +17,10 @@ enum { ASK_MS = 3000 };
 
 bool mark_switch(const char *socket, bool is_on)
 {
-    json_auto_t *request =
-        json_pack("{si si si}", "action", OFFSITE_MARK_ACTION, "alarm", OFFSITE_MARK_ROW,
-                  "memberID", is_on ? OFFSITE_MARK_SWITCH_ON : OFFSITE_MARK_SWITCH_OFF);
+    json_auto_t *request = etcd_alarm_request_encode(
+        (enum etcd_alarm_action)OFFSITE_MARK_ACTION,
+        (struct etcd_alarm){OFFSITE_MARK_ROW,
+                            is_on ? OFFSITE_MARK_SWITCH_ON : OFFSITE_MARK_SWITCH_OFF});
     struct trust_error e;
 
     if (trust_call_member(socket, "/v3/maintenance/alarm", request, CLUSTER_CALL_MS, NULL, &e) >= 0)
@@ -33,14 +33,17 @@ bool mark_switch(const char *socket, bool is_on)
 
 void mark_warn_if_on(const char *socket)
 {
-    json_auto_t *request = json_pack("{si}", "alarm", OFFSITE_MARK_ROW), *response = NULL;
-    const json_t *row;
+    json_auto_t *request =
+        etcd_alarm_request_encode(ALARM_GET, (struct etcd_alarm){.type = OFFSITE_MARK_ROW});
+    json_auto_t *response = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_alarms rows;
     struct trust_error e;
 
     if (trust_call_member(socket, "/v3/maintenance/alarm", request, ASK_MS, &response, &e) < 0)
         return;
-    row = json_array_get(json_object_get(response, "alarms"), 0);
-    if (strtoull(field_text(row, "memberID"), NULL, 10) % 2 == 1)
+    rows = etcd_alarms_decode(&pool, response);
+    if (rows.count > 0 && rows.items[0].number % 2 == 1)
         admin_warn(
             "%s",
             host_or_pod(
@@ -58,8 +61,8 @@ static bool is_in_location(const char *file)
     return marker != NULL && owner_stat(AT_FDCWD, marker, &(struct stat){0}) == 0;
 }
 
-bool mark_is_due(const char *source, const json_t *fetched, const char *trust_dir)
+bool mark_is_due(const char *source, const char *timeline, const char *trust_dir)
 {
-    return !field_is(fetched, "timeline", "") || is_in_location(source) ||
+    return *timeline != '\0' || is_in_location(source) ||
            trust_file_exists(trust_dir, OFFSITE_SETTINGS_FILE);
 }

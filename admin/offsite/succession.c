@@ -5,9 +5,11 @@
 #include <stdlib.h>
 #include <time.h>
 #include "admin/cli/output.h"
+#include "admin/json/offsite_draft.h"
 #include "admin/offsite/access.h"
 #include "lib/offsite/authority.h"
 #include "lib/trust/files.h"
+#include "lib/trust/records.h"
 #include "lib/trust/registry.h"
 
 bool succession_ca_differs(const struct managed *m, const char *ca)
@@ -19,52 +21,51 @@ bool succession_ca_differs(const struct managed *m, const char *ca)
 
 void succession_record(json_t *authority, const char *cluster_id)
 {
-    registry_put(authority, "origins", cluster_id, json_object(), time(NULL));
+    registry_add_event(authority, TABLE_ORIGINS, cluster_id, time(NULL));
 }
 
 enum relation { CA_SAME, CA_UNKNOWN, CA_UNRELATED };
 
 /* Every CA that was ever stored has the setting of off-host backups. */
-static enum relation compare_ca(const struct managed *m, const json_t *timeline)
+static enum relation compare_ca(const struct managed *m, const struct archive_timeline *timeline)
 {
     json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);
 
-    if (!field_is(timeline, "ca", ""))
-        return succession_ca_differs(m, field_text(timeline, "ca")) ? CA_UNRELATED : CA_SAME;
-    if (registry_get(registry, "origins", field_text(timeline, "cluster_id")) != NULL)
+    if (*timeline->ca != '\0')
+        return succession_ca_differs(m, timeline->ca) ? CA_UNRELATED : CA_SAME;
+    if (registry_origin(registry, timeline->cluster_id).exists)
         return CA_SAME;
     return registry_setting(registry, OFFSITE_REGISTRY_SETTING) == NULL ? CA_UNRELATED : CA_UNKNOWN;
 }
 
-static bool is_continued(const json_t *timeline, const json_t *settings)
+static bool is_continued(const struct archive_timeline *timeline, const json_t *settings)
 {
-    return field_is(timeline, "cluster_id", field_text(settings, "continues")) &&
-           field_flag(timeline, "has_authority");
+    return strcmp(timeline->cluster_id, draft_read(settings).continues) == 0 &&
+           timeline->has_ca_copy;
 }
 
 /* An init at the same address gives the same cluster ID, so that ID can stand for several CAs. */
-int succession_check(const struct managed *m, const json_t *settings, const json_t *own_id)
+int succession_check(const struct managed *m, const json_t *settings, const char *own_id)
 {
-    bool is_own = json_equal(json_object_get(settings, "continues"), own_id);
-    json_auto_t *list = NULL;
-    json_t *t;
-    size_t i;
+    bool is_own = strcmp(draft_read(settings).continues, own_id) == 0;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct archive_listing list;
 
     if (!m->host.has_authority)
         return 0;
-    if (access_list(settings, &list) < 0)
+    if (access_list(settings, &pool, &list) < 0)
         return -1;
-    json_array_foreach(json_object_get(list, "timelines"), i, t)
+    FOR_EACH(t, list.timelines.items, list.timelines.count)
         if (is_continued(t, settings) && compare_ca(m, t) == CA_SAME)
             return 0;
-    json_array_foreach(json_object_get(list, "timelines"), i, t) {
+    FOR_EACH(t, list.timelines.items, list.timelines.count) {
         enum relation relation = compare_ca(m, t);
 
         if (!is_continued(t, settings) || (relation == CA_UNKNOWN && is_own))
             continue;
         admin_warn(
             "this cluster's CA %s unrelated to that of timeline %s. The hosts and clients of another CA cannot connect, now or after a restore of the new backups, and restores then need --timeline. To get that CA back, run `conclave leave --force` here, and restore with --timeline %s",
-            relation == CA_UNRELATED ? "is" : "may be", field_text(t, "id"), field_text(t, "id"));
+            relation == CA_UNRELATED ? "is" : "may be", t->id, t->id);
     }
     return 0;
 }

@@ -9,6 +9,6 @@ bool succession_ca_differs(const struct managed *m, const char *ca);
 /* Notes in a stored CA that it is being restored for that cluster. */
 void succession_record(json_t *authority, const char *cluster_id);
 /* Warns unless the cluster that the settings continue has this one's CA. Reports a failure. */
-int succession_check(const struct managed *m, const json_t *settings, const json_t *own_id);
+int succession_check(const struct managed *m, const json_t *settings, const char *own_id);
 
 #endif

@@ -17,15 +17,15 @@ enum { LOOK_MS = 3000 };
 void guard_look(struct guard *g, const struct managed *m, enum guard_command command)
 {
     json_auto_t *former = m->is_enrolled ? trust_find_former_members(m->trust_dir) : NULL;
+    json_auto_t *witnesses = NULL;
     struct arena *pool = &g->host.cluster.pool;
     const struct source *own;
 
     host_survey_members(&g->host, &m->settings, m->is_enrolled ? m->trust_dir : "", LOOK_MS);
     own = g->host.socket != NULL ? survey_find_source(&g->host.cluster, g->host.socket) : NULL;
-    for (size_t i = 0; i < json_array_size(former); i++)
-        texts_add(pool, &g->former,
-                  pool_printf(pool, "%s", json_string_value(json_array_get(former, i))));
-    g->witnesses = m->is_enrolled ? trust_list_witnesses(m->trust_dir) : NULL;
+    g->former = decode_text_array(pool, former);
+    witnesses = m->is_enrolled ? trust_list_witnesses(m->trust_dir) : NULL;
+    g->witnesses = decode_pairs(pool, witnesses);
     g->trust_dir = m->trust_dir;
     g->command = command;
     g->lacks_ca_key = *m->host.name != '\0' && (!m->host.has_authority || m->host.is_removed);
@@ -72,7 +72,6 @@ void guard_keep_to_cluster(struct guard *g, const struct history *old)
 void guard_fini(struct guard *g)
 {
     host_survey_fini(&g->host);
-    json_decref(g->witnesses);
 }
 
 bool guard_is_self(const struct guard *g, const struct survey_member *m)
@@ -138,12 +137,10 @@ static bool is_silent_member(const struct guard *g, const char *name)
 
 int guard_check_removal(struct guard *g, const struct managed *m)
 {
-    const char *name;
-    json_t *address;
+    FOR_EACH(host, g->witnesses.items, g->witnesses.count) {
+        const char *name = host->key;
 
-    json_object_foreach(g->witnesses, name, address) {
-        if (!is_silent_member(g, name) &&
-            trust_is_refused_at(m->trust_dir, json_string_value(address)))
+        if (!is_silent_member(g, name) && trust_is_refused_at(m->trust_dir, host->value))
             return admin_fail(
                 "%s says that %s was removed from the cluster, so nothing was changed. Recover that cluster on one of its members. To return to it, get a token there and run `conclave join TOKEN` here. Only if %s was removed itself, or is on the side of a rescue that you have given up, stop Conclave there and run this command again",
                 name, g->own_name, name);
@@ -276,8 +273,7 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
     struct survey *s = &g->host.cluster;
     CLEANUP(url_list_fini) struct url_list given = {0};
     struct texts expelled = {0}, others = {0}, alive = {0};
-    const char *lines = "", *witness;
-    json_t *address;
+    const char *lines = "";
 
     add_unlisted_hosts(s, &g->host.args.members);
     url_list_split(bytes_str(expel), &given);
@@ -304,9 +300,10 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
                                 lines, *name);
     }
     /* Once the rotation after a removal has ended, a standby cannot say so to the removed host. */
-    json_object_foreach(g->witnesses, witness, address) {
-        if (texts_have(&others, witness) ||
-            !trust_has_other_ca_at(g->trust_dir, json_string_value(address)))
+    FOR_EACH(host, g->witnesses.items, g->witnesses.count) {
+        const char *witness = host->key;
+
+        if (texts_have(&others, witness) || !trust_has_other_ca_at(g->trust_dir, host->value))
             continue;
         texts_add(&s->pool, &alive, witness);
         if (!texts_have(&expelled, witness))
@@ -318,7 +315,7 @@ int guard_check(struct guard *g, const char *expel, bool is_forced)
     if (g->command == GUARD_RESTORE && refuse_running_majority(g) < 0)
         return -1;
     FOR_EACH(name, expelled.items, expelled.count)
-        if (!texts_have(&others, *name) && json_object_get(g->witnesses, *name) == NULL)
+        if (!texts_have(&others, *name) && pairs_find(&g->witnesses, *name) == NULL)
             admin_warn("--expel names %s, which is no other member", *name);
     if (*lines == '\0')
         return 0;

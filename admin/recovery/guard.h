@@ -6,6 +6,7 @@
 #ifndef CONCLAVE_ADMIN_RECOVERY_GUARD_H
 #define CONCLAVE_ADMIN_RECOVERY_GUARD_H
 
+#include "admin/json/decode.h"
 #include "admin/status/status_survey.h"
 
 struct managed;
@@ -23,10 +24,10 @@ struct guard {
     struct host_survey host; /* Only `cluster` is filled. */
     enum guard_command command;
     const char *own_name, *trust_dir;
-    struct texts former; /* members that an earlier run has dropped, and that still respond */
-    json_t *witnesses;   /* of trust_list_witnesses; NULL without managed certificates */
-    uint64_t own_id;     /* 0: this host's member does not respond */
-    bool lacks_ca_key;   /* This host is enrolled, and knows that it is no member. */
+    struct texts former;    /* members that an earlier run has dropped, and that still respond */
+    struct pairs witnesses; /* of trust_list_witnesses; empty without managed certificates */
+    uint64_t own_id;        /* 0: this host's member does not respond */
+    bool lacks_ca_key;      /* This host is enrolled, and knows that it is no member. */
 };
 
 /* Asks every port of every member. It takes a few seconds if one does not respond. */

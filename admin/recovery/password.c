@@ -7,9 +7,9 @@
 #include "admin/cli/output.h"
 #include "admin/host/config.h"
 #include "admin/host/system.h"
+#include "admin/json/etcd_messages.h"
 #include "lib/cli/password.h"
 #include "lib/client/request.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/text/utf8.h"
 #include "lib/util/xmalloc.h"
@@ -54,8 +54,7 @@ static int call(const char *url, const char *method, const char *path, json_t *r
         return admin_fail("the member does not respond: %s", r.contact.why);
     response = json_loads(r.text != NULL ? r.text : r.error_text, 0, NULL);
     if (r.status != HTTP_OK && r.status != tolerated)
-        return admin_fail("%s: HTTP status %d: %s", path, r.status,
-                          field_text(response, "message"));
+        return admin_fail("%s: HTTP status %d: %s", path, r.status, etcd_error_message(response));
     if (ret != NULL)
         *ret = json_incref(response);
     return r.status;
@@ -110,11 +109,14 @@ static int read_password(const char *path, char **ret)
 /* Returns 1 if the user exists, 0 if not, or -1. */
 static int has_v3_user(const char *url, const char *user)
 {
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     json_auto_t *response = NULL;
+    struct texts users;
 
     if (call(url, "POST", "/v3/auth/user/list", json_object(), 0, &response) < 0)
         return -1;
-    return list_has_text(json_object_get(response, "users"), user);
+    users = etcd_users_decode(&pool, response);
+    return texts_have(&users, user);
 }
 
 /* A user that was added with --no-password accepts the change, and still cannot log in. */
@@ -122,13 +124,12 @@ static int set_v3(const char *url, const char *user, const char *password)
 {
     json_auto_t *status = NULL;
 
-    if (call(url, "POST", "/v3/auth/user/changepw",
-             json_pack("{ssss}", "name", user, "password", password), 0, NULL) < 0 ||
+    if (call(url, "POST", "/v3/auth/user/changepw", etcd_login_encode(user, password), 0, NULL) <
+            0 ||
         call(url, "POST", "/v3/auth/status", json_object(), 0, &status) < 0)
         return -1;
-    if (field_flag(status, "enabled") &&
-        call(url, "POST", "/v3/auth/authenticate",
-             json_pack("{ssss}", "name", user, "password", password), 0, NULL) < 0)
+    if (etcd_auth_is_enabled(status) &&
+        call(url, "POST", "/v3/auth/authenticate", etcd_login_encode(user, password), 0, NULL) < 0)
         return admin_fail("the change was accepted, but %s cannot log in with the new password",
                           user);
     return 0;
@@ -164,8 +165,7 @@ static int run_reset(const struct ctl_args *args)
     if (read_password(ctl_args_string(args, "password-file"), &password) < 0 ||
         (v3 && set_v3(url, user, password) < 0))
         return -1;
-    if (v2 && call(url, "PUT", path, json_pack("{ssss}", "user", user, "password", password), 0,
-                   NULL) < 0)
+    if (v2 && call(url, "PUT", path, etcd_v2_user_encode(user, password), 0, NULL) < 0)
         return v3 ? admin_fail("only the v3 password was changed") : -1;
     return admin_result(json_pack("{ss sb sb}", "user", user, "v3", v3, "v2", v2),
                         "The password of %s is changed for the %s.", user,

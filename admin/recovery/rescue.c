@@ -313,14 +313,16 @@ static int force_in_pod(const struct managed *m, const struct ctl_args *args)
  * of the former cluster has to be revoked all the same. free() */
 static char *list_expelled(const struct managed *m, const struct ctl_args *args)
 {
-    json_auto_t *former =
+    json_auto_t *found =
         m->is_enrolled && is_forced(m) ? trust_find_former_members(m->trust_dir) : NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct texts former = decode_text_array(&pool, found);
     CLEANUP(freep) char *named = revocations_recall(m, ctl_args_string(args, "expel"));
     struct buf list = BUF_INIT;
 
     buf_appendf(&list, "%s", named);
-    for (size_t i = 0; i < json_array_size(former); i++)
-        buf_appendf(&list, ",%s", json_string_value(json_array_get(former, i)));
+    FOR_EACH(name, former.items, former.count)
+        buf_appendf(&list, ",%s", *name);
     buf_append_u8(&list, '\0');
     return (char *)list.data;
 }

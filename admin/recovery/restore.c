@@ -28,8 +28,16 @@
 #include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
+/* Returns the revision in the output of `snapshot status`, or -1 if that is not JSON. */
+static int64_t parse_revision(const char *text)
+{
+    json_auto_t *json = json_loads(text, 0, NULL);
+
+    return json != NULL ? field_number(json, "revision") : -1;
+}
+
 /* The check restores the file in memory, so a bad one is found while the member still serves. */
-static int verify(struct restore_source *source, json_t **ret)
+static int verify(struct restore_source *source, int64_t *ret_revision)
 {
     const char *argv[] = {
         admin_program("conclavectl"), "snapshot", "status", "-w", "json", source->path, NULL};
@@ -39,11 +47,11 @@ static int verify(struct restore_source *source, json_t **ret)
 
     admin_progress("Verifying %s.", source->point != NULL ? source->point : source->name);
     status = admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err});
-    if (status != 0 || (*ret = json_loads((const char *)out.data, 0, NULL)) == NULL)
+    if (status != 0 || (*ret_revision = parse_revision((const char *)out.data)) < 0)
         return admin_fail("%s cannot be restored: %s", source->name,
                           admin_ctl_reason(status, &err));
     if (source->point == NULL)
-        source->point = xasprintf("revision %" PRId64, field_number(*ret, "revision"));
+        source->point = xasprintf("revision %" PRId64, *ret_revision);
     return 0;
 }
 
@@ -81,9 +89,9 @@ static int choose_ca(const struct managed *m, struct restore_source *source,
     source->has_other_ca =
         m->is_enrolled && !ctl_args_bool(args, "new-ca") &&
         (source->authority != NULL ? !restore_ca_is_related(m, source->authority)
-                                   : succession_ca_differs(m, field_text(source->fetched, "ca")));
+                                   : succession_ca_differs(m, source->fetched.ca));
     if (source->has_other_ca)
-        restore_ca_warn_unrelated(field_text(source->fetched, "timeline"));
+        restore_ca_warn_unrelated(source->fetched.timeline);
     if (m->is_enrolled && source->authority != NULL && !restore_ca_compare(m, source->authority))
         json_decref(TAKE(source->authority));
     if (source->authority != NULL &&
@@ -100,7 +108,7 @@ static int confirm(const struct managed *m, const struct restore_source *source,
     restore_source_explain(source, m->data_dir);
     /* A host without data or keys has nothing to lose, but a location's moment has to be read. */
     return admin_confirm(
-        yes || (!m->is_enrolled && !has_data && source->fetched == NULL),
+        yes || (!m->is_enrolled && !has_data && source->fetched.verbatim == NULL),
         "%s will become the only member of a new cluster, with the backup's data at %s. All later writes are lost.\n%s%s",
         m->self.name, source->point, has_data ? "This host's present data is set aside. " : "",
         m->is_enrolled ? "Keep the other members stopped until they join again."
@@ -166,7 +174,7 @@ static char *advise_without_settings(const struct restore_source *source, const 
 /* What follows the summary; free(). The cluster has a new ID, which the location may not accept. */
 static char *advise(const struct managed *m, const struct restore_source *source)
 {
-    const char *cluster_id = field_text(source->fetched, "cluster_id");
+    const char *cluster_id = source->fetched.cluster_id;
     CLEANUP(buf_fini) struct buf err = BUF_INIT;
     json_auto_t *settings = NULL;
 
@@ -193,7 +201,8 @@ static int run(const struct ctl_args *args)
         .credentials_file = ctl_args_string(args, "credentials-file")};
     CLEANUP(freep) char *advice = NULL, *summary = NULL, *expelled = NULL;
     int64_t bump = ctl_args_int(args, "bump-revision");
-    json_auto_t *backup = NULL, *result = NULL;
+    int64_t revision = 0;
+    json_auto_t *result = NULL;
     bool yes = ctl_args_bool(args, "yes");
 
     if (!access_is_bucket(source.name) && strcmp(source.name, "-") != 0 &&
@@ -212,17 +221,16 @@ static int run(const struct ctl_args *args)
         !ctl_args_bool(args, "new-ca") &&
         !(m.is_enrolled && trust_file_exists(m.trust_dir, OFFSITE_SETTINGS_FILE));
     if (restore_source_open(&source) < 0 || choose_ca(&m, &source, args) < 0 ||
-        verify(&source, &backup) < 0 || check_others_stopped(&m, source.authority, args) < 0 ||
+        verify(&source, &revision) < 0 || check_others_stopped(&m, source.authority, args) < 0 ||
         confirm(&m, &source, yes) < 0 ||
         (!yes && check_others_stopped(&m, source.authority, args) < 0))
         return -1;
-    result = json_pack("{sI sb sb sO*}", "revision",
-                       (json_int_t)(field_number(backup, "revision") + bump), "ca_restored",
+    result = json_pack("{sI sb sb so*}", "revision", (json_int_t)(revision + bump), "ca_restored",
                        source.authority != NULL, "ca_unrelated", source.has_other_ca, "fetched",
-                       source.fetched);
+                       verbatim_encode(source.fetched.verbatim));
     /* With the timer stopped, the new cluster gets a first backup of its own. */
     if ((source.authority != NULL && !m.is_enrolled
-             ? restore_ca_install(&m, source.authority, field_text(source.fetched, "cluster_id"))
+             ? restore_ca_install(&m, source.authority, source.fetched.cluster_id)
              : init_create_ca(&m, args)) < 0 ||
         restore(&m, &source, bump, expelled) < 0 || revocations_apply(&m, expelled, result) < 0 ||
         managed_serve(&m, false) < 0 || admin_systemctl("stop", UNIT_BACKUP_TIMER) < 0 ||
@@ -235,7 +243,7 @@ static int run(const struct ctl_args *args)
         return -1;
     /* The first warning has scrolled away by now. */
     if (source.has_other_ca && fflush(stdout) == 0)
-        restore_ca_warn_unrelated(field_text(source.fetched, "timeline"));
+        restore_ca_warn_unrelated(source.fetched.timeline);
     return 0;
 }
 

@@ -12,6 +12,7 @@
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
 #include "lib/trust/files.h"
+#include "lib/trust/records.h"
 #include "lib/trust/registry.h"
 #include "lib/util/buf.h"
 #include "lib/util/text/text.h"
@@ -22,25 +23,23 @@ bool restore_ca_is_unused(const struct managed *m)
     json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);
     json_auto_t *own = registry_keys_of(registry, m->host.key_id);
 
-    return json_object_size(registry_table(registry, "hosts")) == json_array_size(own);
+    return registry_count(registry, TABLE_HOSTS) == json_array_size(own);
 }
 
 /* A host that has merely joined since the CA was stored has declared nobody lost. */
 static bool is_successor(const struct managed *m, const json_t *authority)
 {
     json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);
-    const char *id;
-    json_t *host;
 
-    json_object_foreach(registry_table(authority, "hosts"), id, host)
-        if (registry_is_keeper(host) && registry_get(registry, "lost", id) == NULL)
+    FOR_EACH_HOST(host, authority)
+        if (host.is_ca_host && !registry_lost(registry, host.id).exists)
             return false;
-    return registry_get(authority, "hosts", m->host.key_id) == NULL;
+    return !registry_host(authority, m->host.key_id).exists;
 }
 
 bool restore_ca_is_related(const struct managed *m, const json_t *authority)
 {
-    return field_is(registry_get(authority, "settings", "domain"), "value", m->host.domain);
+    return strcmp(registry_settings(authority).domain, m->host.domain) == 0;
 }
 
 bool restore_ca_compare(const struct managed *m, const json_t *authority)
@@ -57,11 +56,10 @@ void restore_ca_warn_unrelated(const char *timeline)
 
 static int create(const struct managed *m, const char *dir, json_t *authority)
 {
-    const struct trust_create_args args = {
-        .cluster = field_text(registry_get(authority, "settings", "cluster"), "value"),
-        .name = m->self.name,
-        .address = m->self.address,
-        .registry = authority};
+    const struct trust_create_args args = {.cluster = registry_settings(authority).cluster,
+                                           .name = m->self.name,
+                                           .address = m->self.address,
+                                           .registry = authority};
     struct trust_error e;
 
     return trust_create(dir, &args, &e) < 0 ? admin_fail("%s", e.text) : 0;
@@ -71,16 +69,14 @@ static int create(const struct managed *m, const char *dir, json_t *authority)
 static bool list_members(json_t *authority, struct buf *list)
 {
     bool has_own = false;
-    const char *id;
-    json_t *host;
 
-    json_object_foreach(registry_table(authority, "hosts"), id, host) {
-        if (!registry_is_keeper(host))
+    FOR_EACH_HOST(host, authority) {
+        if (!host.is_ca_host)
             continue;
-        if (address_is_own(field_text(host, "address")))
+        if (address_is_own(host.address))
             has_own = true;
         else
-            buf_appendf(list, "%s=%s\n", field_text(host, "name"), field_text(host, "address"));
+            buf_appendf(list, "%s=%s\n", host.name, host.address);
     }
     buf_append_u8(list, '\0');
     return has_own;

@@ -13,7 +13,6 @@
 #include "lib/datadir/layout.h"
 #include "lib/util/clock.h"
 #include "lib/util/text/go_text.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { LOOK_MS = 2000 };
@@ -76,12 +75,12 @@ static int run(const struct ctl_args *args)
     if (restore_source_open(&source) < 0)
         return -1;
     restore_source_explain(&source, admin_setting(&s, "data-dir"));
-    if (origin_write(&s, source.name, field_text(source.fetched, "cluster_id")) < 0 ||
+    if (origin_write(&s, source.name, source.fetched.cluster_id) < 0 ||
         restore_source_save(&source, path) < 0)
         return -1;
     if (!may_bootstrap(&s))
         admin_warn("bootstrap-until has passed during the fetch, so no cluster will be created");
-    return admin_result(json_pack("{sO?}", "fetched", source.fetched),
+    return admin_result(json_pack("{so?}", "fetched", verbatim_encode(source.fetched.verbatim)),
                         "The cluster will start from %s.",
                         source.point != NULL ? source.point : source.name);
 }

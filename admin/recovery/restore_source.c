@@ -22,7 +22,6 @@
 #include "lib/trust/authority.h"
 #include "lib/trust/files.h"
 #include "lib/util/fs/atomic_file.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { FETCH_EXIT_USAGE = 2, FETCH_EXIT_NOTHING = 3 };
@@ -63,6 +62,7 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
     const char *words[15] = {"fetch", location, "--json", "--output", output};
     json_auto_t *settings = trust_file_read_json(s->trust_dir, OFFSITE_SETTINGS_FILE, NULL);
     CLEANUP(buf_fini) struct buf out = BUF_INIT, err = BUF_INIT;
+    json_auto_t *report = NULL;
     size_t count = 5;
     int status;
 
@@ -85,11 +85,14 @@ static int run_fetch(struct restore_source *s, const char *output, const char *a
         settings, words, (struct admin_run){.out = &out, .err = admin_wants_json() ? &err : NULL});
     if (status == 0 && err.len > 0 && strstr((const char *)err.data, "Warning: ") != NULL)
         fputs((const char *)err.data, stderr);
-    if (status == 0 && (s->fetched = json_loads((const char *)out.data, 0, NULL)) != NULL)
+    report = json_loadb((const char *)out.data, out.len, 0, NULL);
+    if (status == 0 && report != NULL) {
+        s->fetched = archive_fetch_decode(&s->pool, report);
         return 0;
+    }
     s->is_refused = status == FETCH_EXIT_NOTHING;
     if (s->is_refused)
-        s->refusal = json_loadb((const char *)out.data, out.len, 0, NULL);
+        s->refusal = archive_fetch_decode(&s->pool, report);
     if (s->is_refused && *s->moment == '\0' && !access_is_bucket(s->name) && !has_marker(location))
         admin_fail("%s is not a snapshot file, nor a location that can be restored", s->name);
     return (status == FETCH_EXIT_USAGE ? admin_fail_usage : admin_fail)(
@@ -112,14 +115,14 @@ static int fetch(struct restore_source *s)
         return -1;
     if ((fd = open(output, O_RDONLY | O_CLOEXEC)) < 0)
         return admin_fail_path(output, errno);
-    if (s->wants_authority && field_flag(s->fetched, "authority") &&
+    if (s->wants_authority && s->fetched.has_ca_copy &&
         !registry_has_signing_key(s->authority = json_load_file(authority, 0, NULL))) {
         s->is_refused = true;
         return admin_fail("the stored CA is corrupt; to restore without it, add --new-ca");
     }
-    time_ms = field_number(s->fetched, "time_ms");
-    s->point = xasprintf("revision %" PRId64 "%s%s", field_number(s->fetched, "revision"),
-                         time_ms > 0 ? " of " : "", time_ms > 0 ? moment_format(time_ms).text : "");
+    time_ms = s->fetched.time_ms;
+    s->point = xasprintf("revision %" PRId64 "%s%s", s->fetched.revision, time_ms > 0 ? " of " : "",
+                         time_ms > 0 ? moment_format(time_ms).text : "");
     return keep_copy(s, fd);
 }
 
@@ -195,9 +198,10 @@ static int open_source(struct restore_source *s)
 
 int restore_source_open(struct restore_source *s)
 {
+    s->fetched = s->refusal = archive_fetch_decode(&s->pool, NULL);
     if (open_source(s) < 0)
         return -1;
-    s->expects_offsite = mark_is_due(s->name, s->fetched, s->trust_dir);
+    s->expects_offsite = mark_is_due(s->name, s->fetched.timeline, s->trust_dir);
     return 0;
 }
 
@@ -235,7 +239,7 @@ static char *format_age(int64_t time_ms)
 /* A restore writes nothing to the location, so that cannot show whether there was one. */
 static void tell_age(const struct restore_source *s)
 {
-    int64_t end_ms = field_number(s->fetched, "end_ms");
+    int64_t end_ms = s->fetched.end_ms;
     CLEANUP(freep) char *age = format_age(end_ms);
 
     admin_progress(
@@ -247,17 +251,15 @@ static void warn_of_other_cluster(const struct restore_source *s, uint64_t clust
 {
     CLEANUP(freep) char *id = xasprintf("%" PRIx64, cluster_id);
     const char *own = "";
-    json_t *timeline;
-    size_t i;
 
-    if (field_is(s->fetched, "cluster_id", id))
+    if (strcmp(s->fetched.cluster_id, id) == 0)
         return;
-    json_array_foreach(json_object_get(s->fetched, "timelines"), i, timeline)
-        if (field_is(timeline, "cluster_id", id))
-            own = field_text(timeline, "id");
+    FOR_EACH(timeline, s->fetched.timelines.items, s->fetched.timelines.count)
+        if (strcmp(timeline->cluster_id, id) == 0)
+            own = timeline->id;
     admin_warn(
         "timeline %s is of another cluster than this host's data, whose cluster ID is %s. %s%s",
-        field_text(s->fetched, "timeline"), id,
+        s->fetched.timeline, id,
         *own != '\0' ? "For the backups of that one, give --timeline "
                      : "The location has no backup of that one",
         own);
@@ -268,7 +270,7 @@ void restore_source_explain(const struct restore_source *s, const char *data_dir
     CLEANUP(freep) char *dir = xasprintf("%s/" DATA_MEMBER, data_dir);
     struct db_id own;
 
-    if (field_is(s->fetched, "timeline", ""))
+    if (*s->fetched.timeline == '\0')
         return;
     if (*s->moment == '\0')
         tell_age(s);
@@ -282,8 +284,7 @@ void restore_source_close(struct restore_source *s)
         close(s->copy_fd);
     free(s->path);
     json_decref(s->settings);
-    json_decref(s->fetched);
-    json_decref(s->refusal);
+    arena_fini(&s->pool);
     json_decref(s->authority);
     free(s->point);
 }

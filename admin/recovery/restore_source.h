@@ -4,6 +4,7 @@
 
 #include <jansson.h>
 #include <stdbool.h>
+#include "admin/json/archive_messages.h"
 
 /* Begin with the first group; a text that was not given is "". */
 struct restore_source {
@@ -13,15 +14,16 @@ struct restore_source {
 
     char *
         path; /* of the snapshot. A copy has no name, so this is /proc/self/fd/N, also for children */
-    int copy_fd;       /* 0: there is no copy */
-    json_t *settings;  /* of a location: how it was reached */
-    json_t *fetched;   /* of a location: what fetch --json printed */
-    json_t *authority; /* the stored CA, if it was wanted and there is one */
+    int copy_fd;      /* 0: there is no copy */
+    json_t *settings; /* of a location: how it was reached */
+    struct arena pool;
+    struct archive_fetch fetched; /* empty unless the source is a location */
+    json_t *authority;            /* the stored CA, if it was wanted and there is one */
     bool has_other_ca; /* for the caller: the host keeps a CA that is unrelated to the stored one */
     char *point;       /* "revision N", with its time if that is known */
     bool expects_offsite;
     bool is_refused; /* after a failure: the cause is what the location holds, not the way to it */
-    json_t *refusal; /* what fetch --json printed then, or NULL */
+    struct archive_fetch refusal; /* what the fetch reported then */
 };
 
 /* Reports a failure. If it has read standard input, that is the terminal afterwards. */

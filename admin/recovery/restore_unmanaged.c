@@ -21,7 +21,6 @@
 #include "lib/cli/moment.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 static const char usage[] =
@@ -169,20 +168,24 @@ static int check_members(const struct restore *r)
 static struct admin_settings convert_settings(const struct settings *s)
 {
     CLEANUP(freep) char *text = NULL;
+    struct admin_settings converted = {0};
     size_t len = 0;
     FILE *out = open_memstream(&text, &len);
 
     if (out == NULL)
-        return (struct admin_settings){0};
+        return converted;
     settings_print_json(s, out);
     fclose(out);
-    return (struct admin_settings){.json = json_loadb(text, len, 0, NULL)};
+    (void)admin_settings_parse(text, &converted);
+    return converted;
 }
 
 static void look_at_members(const struct restore *r, struct managed *m, struct guard *g)
 {
     m->settings = convert_settings(&r->settings);
+    /* This form of restore asks as a plain member does, whatever else the file configures. */
     m->settings.is_member = true;
+    m->settings.is_managed = m->settings.has_local_proxy = false;
     guard_look(g, m, GUARD_RESTORE_UNMANAGED);
 }
 
@@ -297,10 +300,10 @@ static int check_others(struct restore *r)
 
 /* The --to that gives the same file again. A time's revision can have a later backup, and leases can
  * change after a revision. */
-static char *format_moment(const json_t *fetched)
+static char *format_moment(const struct archive_fetch *fetched)
 {
-    int64_t to_ms = field_number(fetched, "to_ms"), revision = field_number(fetched, "revision");
-    int64_t lease_index = field_number(fetched, "lease_index");
+    int64_t to_ms = fetched->to_ms, revision = fetched->revision;
+    int64_t lease_index = fetched->lease_index;
 
     if (to_ms != 0)
         return xasprintf("\"%s\"", moment_format(to_ms).text);
@@ -312,15 +315,15 @@ static char *format_moment(const json_t *fetched)
 /* Without a terminal nothing is asked, as for a file: --yes would also switch off check_members. */
 static int confirm_moment(const struct restore *r)
 {
-    CLEANUP(freep) char *to = format_moment(r->source.fetched);
+    CLEANUP(freep) char *to = format_moment(&r->source.fetched);
 
-    if (field_is(r->source.fetched, "timeline", ""))
+    if (*r->source.fetched.timeline == '\0')
         return 0;
     restore_source_explain(&r->source, r->data.data_dir);
     return admin_confirm(
         r->is_confirmed || !isatty(STDIN_FILENO),
         "This host gets the data at %s. Restore the other members with --to %s --timeline %s%s.",
-        r->source.point, to, field_text(r->source.fetched, "timeline"),
+        r->source.point, to, r->source.fetched.timeline,
         r->source.guesses_leases ? " --guess-leases" : "");
 }
 
@@ -344,10 +347,10 @@ static int replace_data(struct restore *r)
     printf("%s is %s. When all hosts are done: systemctl start conclave%s\n", member.name,
            is_member ? "restored" : "no member and starts without data",
            r->is_managed ? " conclave-trust" : "");
-    if (!field_is(r->source.fetched, "cluster_id", ""))
+    if (*r->source.fetched.cluster_id != '\0')
         admin_progress(
             "If conclave status then shows no off-host backups, resume them with --continue %s; see conclave backup --help.",
-            field_text(r->source.fetched, "cluster_id"));
+            r->source.fetched.cluster_id);
     return 0;
 }
 

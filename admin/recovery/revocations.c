@@ -3,10 +3,12 @@
 
 #include <stdlib.h>
 #include "admin/cli/output.h"
+#include "admin/json/decode.h"
 #include "admin/membership/managed.h"
 #include "lib/datadir/names.h"
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
+#include "lib/trust/records.h"
 #include "lib/trust/registry.h"
 #include "lib/survey/pool.h"
 #include "lib/util/buf.h"
@@ -16,20 +18,20 @@
 char *revocations_recall(const struct managed *m, const char *expel)
 {
     json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);
-    json_auto_t *noted = trust_file_read_json(m->trust_dir, TRUST_EXPELLED_FILE, NULL);
+    json_auto_t *file = trust_file_read_json(m->trust_dir, TRUST_EXPELLED_FILE, NULL);
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs noted = decode_pairs(&pool, file); /* key IDs and names */
     struct buf list = BUF_INIT;
-    const char *id;
-    json_t *name;
 
     buf_appendf(&list, "%s", expel);
-    json_object_foreach(noted, id, name) {
-        const json_t *host = registry_get(registry, "hosts", id);
+    FOR_EACH(entry, noted.items, noted.count) {
+        struct host_record host = registry_host(registry, entry->key);
 
-        if (!registry_is_live(host))
+        if (!host.is_live)
             continue;
         admin_warn("an interrupted command has named %s in --expel, so this one revokes it.",
-                   field_text(host, "name"));
-        buf_appendf(&list, ",%s", field_text(host, "name"));
+                   host.name);
+        buf_appendf(&list, ",%s", host.name);
     }
     buf_append_u8(&list, '\0');
     return (char *)list.data;
@@ -39,23 +41,23 @@ char *revocations_recall(const struct managed *m, const char *expel)
 static int note_expelled(const struct managed *m, const char *expel)
 {
     json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);
-    json_auto_t *noted = json_object();
+    json_auto_t *file = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct pairs noted = {0};
     CLEANUP(url_list_fini) struct url_list names = {0};
     CLEANUP(closep) int lock = -1;
     struct trust_error e;
-    const char *id;
-    json_t *host;
 
     url_list_split(bytes_str(expel), &names);
-    json_object_foreach(registry_table(registry, "hosts"), id, host) {
+    FOR_EACH_HOST(host, registry) {
         FOR_EACH(name, names.items, names.count)
-            if (field_is(host, "name", *name) && registry_is_live(host) &&
-                strcmp(registry_present_role(host), "standby") == 0)
-                json_object_set_new(noted, id, json_string(*name));
+            if (strcmp(host.name, *name) == 0 && host.is_live &&
+                strcmp(host.present_role_name, "standby") == 0)
+                pairs_put(&pool, &noted, host.id, *name);
     }
-    if (json_object_size(noted) > 0 &&
-        ((lock = trust_dir_lock(m->trust_dir, &e)) < 0 ||
-         trust_file_write_json(m->trust_dir, TRUST_EXPELLED_FILE, noted, &e) < 0))
+    file = pairs_encode(&noted);
+    if (noted.count > 0 && ((lock = trust_dir_lock(m->trust_dir, &e)) < 0 ||
+                            trust_file_write_json(m->trust_dir, TRUST_EXPELLED_FILE, file, &e) < 0))
         return admin_fail("cannot note the hosts in --expel: %s", e.text);
     return 0;
 }

@@ -9,13 +9,12 @@
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/cluster/hosts.h"
 #include "lib/util/fs/small_file.h"
 #include "lib/util/xmalloc.h"
 
-enum { SEARCH_MS = 2000, TOKEN_TTL_S = 24 * 3600 };
+enum { SEARCH_MS = 2000 };
 
 /* ---- the first member ---- */
 
@@ -34,20 +33,19 @@ static int check_is_first(const struct secure_host *h)
 {
     CLEANUP(freep) char *key = pki_key_new();
     CLEANUP(freep) char *why = NULL;
-    json_auto_t *members = secure_list_members(&why);
-    const json_t *member;
-    size_t i;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members members = secure_list_members(&pool, &why);
 
-    if (members == NULL)
+    if (members.count == 0)
         return admin_fail("this host's member does not respond at its admin socket: %s", why);
-    json_array_foreach(members, i, member) {
+    FOR_EACH(member, members.items, members.count) {
         CLEANUP(freep) char *address = secure_member_address(member);
 
         if (!host_same_address(address, h->address) && has_trustd(address, key))
             return admin_fail(
                 "%s has begun to secure this cluster. Run `conclave secure` there, and "
                 "here the line that it prints",
-                field_text(member, "name"));
+                member->name);
     }
     return 0;
 }
@@ -80,29 +78,25 @@ static int create_authority(const struct secure_host *h)
     return 0;
 }
 
-static int add_token(const struct secure_host *h, enum trust_role role, json_t *result)
-{
-    CLEANUP(freep) char *field = xasprintf("%s_token", trust_role_name(role));
-    json_t *request = json_pack("{ss si}", "role", trust_role_name(role), "ttl_s", TOKEN_TTL_S);
-    json_auto_t *response = NULL;
-
-    if (cluster_request(h->trust_dir, "token-create", request, h->timeout_ms, &response) < 0)
-        return -1;
-    return json_object_set(result, field, json_object_get(response, "token"));
-}
-
 static int print_tokens(const struct secure_host *h, json_t *result)
 {
-    if (add_token(h, TRUST_MEMBER, result) < 0 || add_token(h, TRUST_STANDBY, result) < 0 ||
-        add_token(h, TRUST_PROXY, result) < 0)
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    const char *member, *standby, *proxy;
+
+    if ((member = cluster_create_token(h->trust_dir, TRUST_MEMBER, h->timeout_ms, &pool)) == NULL ||
+        (standby = cluster_create_token(h->trust_dir, TRUST_STANDBY, h->timeout_ms, &pool)) ==
+            NULL ||
+        (proxy = cluster_create_token(h->trust_dir, TRUST_PROXY, h->timeout_ms, &pool)) == NULL)
         return -1;
+    json_object_set_new(result, "member_token", json_string(member));
+    json_object_set_new(result, "standby_token", json_string(standby));
+    json_object_set_new(result, "proxy_token", json_string(proxy));
     return admin_result(json_incref(result),
                         "%s has its certificate. Within 24 hours, run on each other member:\n\n"
                         "    conclave secure %s\n\nOn each standby:\n\n    conclave secure %s\n\n"
                         "On each host that has only the proxy:\n\n    conclave secure %s\n\n"
                         "Then, once, on any member:\n\n    conclave secure --finish",
-                        h->name, field_text(result, "member_token"),
-                        field_text(result, "standby_token"), field_text(result, "proxy_token"));
+                        h->name, member, standby, proxy);
 }
 
 /* ---- the other hosts ---- */
@@ -119,16 +113,17 @@ static bool names_known_member(const struct secure_host *h, const struct trust_t
 {
     CLEANUP(freep) struct hosts *listed = xcalloc(1, sizeof(*listed));
     CLEANUP(freep) char *why = NULL;
-    json_auto_t *members = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members members;
 
     if (hosts_add(listed, admin_setting(&h->settings, "cluster-members"), &why) < 0)
         return false;
     for (size_t i = 0; i < listed->count; i++)
         if (names_address(token, listed->list[i].address))
             return true;
-    members = secure_list_members(&why);
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        CLEANUP(freep) char *address = secure_member_address(json_array_get(members, i));
+    members = secure_list_members(&pool, &why);
+    FOR_EACH(member, members.items, members.count) {
+        CLEANUP(freep) char *address = secure_member_address(member);
 
         if (names_address(token, address))
             return true;

@@ -18,6 +18,7 @@
 #define CONCLAVE_ADMIN_SECURE_H
 
 #include "admin/host/config.h"
+#include "admin/json/etcd_messages.h"
 #include "lib/cli/ctl_flags.h"
 #include "lib/trust/names.h"
 
@@ -60,10 +61,11 @@ unsigned int secure_port_in_url(const char *text);
 unsigned int secure_client_port(const char *list);
 bool secure_is_loopback(const char *address);
 
-/* The members in the JSON form of the v3 API, from this host's member. NULL with *ret_why (free()). */
-json_t *secure_list_members(char **ret_why);
+/* The members, as this host's member lists them. After a failure, the list is empty and *ret_why has
+ * the reason (free()). */
+struct etcd_members secure_list_members(struct arena *pool, char **ret_why);
 /* The host in its first peer URL; free(). */
-char *secure_member_address(const json_t *member);
+char *secure_member_address(const struct etcd_member *member);
 
 /* Gives this host's member the peer URL that it has on a secured host. */
 int secure_update_peer_url(const struct secure_host *h);

@@ -8,7 +8,6 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/address.h"
 #include "admin/host/system.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
 
@@ -119,13 +118,12 @@ static int check_listeners(const struct secure_host *h)
 
 /* ---- the members ---- */
 
-static char *urls_of(const json_t *member, const char *field)
+static char *join_urls(const struct texts *urls)
 {
-    const json_t *urls = json_object_get(member, field);
     CLEANUP(url_list_fini) struct url_list list = {0};
 
-    for (size_t i = 0; i < json_array_size(urls); i++)
-        url_list_add(&list, bytes_str(json_string_value(json_array_get(urls, i))));
+    FOR_EACH(url, urls->items, urls->count)
+        url_list_add(&list, bytes_str(*url));
     return url_list_join(&list);
 }
 
@@ -142,12 +140,13 @@ static bool is_too_old(const struct secure_host *h, const char *client_urls)
     return version == NULL || strncmp(version + strlen(sample), "0.1.", strlen("0.1.")) == 0;
 }
 
-static int check_member(const struct secure_host *h, const json_t *member, struct hosts *seen)
+static int check_member(const struct secure_host *h, const struct etcd_member *member,
+                        struct hosts *seen)
 {
-    CLEANUP(freep) char *clients = urls_of(member, "clientURLs");
-    CLEANUP(freep) char *peers = urls_of(member, "peerURLs");
+    CLEANUP(freep) char *clients = join_urls(&member->client_urls);
+    CLEANUP(freep) char *peers = join_urls(&member->peer_urls);
     CLEANUP(freep) char *address = secure_member_address(member);
-    const char *name = field_text(member, "name");
+    const char *name = member->name;
     CLEANUP(freep) char *entry = xasprintf("%s=%s", name, address);
     CLEANUP(freep) char *why = NULL;
 
@@ -172,16 +171,17 @@ static int check_members(const struct secure_host *h)
 {
     CLEANUP(freep) struct hosts *seen = xcalloc(1, sizeof(*seen));
     CLEANUP(freep) char *why = NULL;
-    json_auto_t *members = secure_list_members(&why);
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members members = secure_list_members(&pool, &why);
     bool is_listed = false;
 
     /* A member of a block can take its certificate while it is down. */
-    if (members == NULL)
+    if (members.count == 0)
         return h->has_block
                    ? 0
                    : admin_fail("this host's member does not respond at its admin socket: %s", why);
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        if (check_member(h, json_array_get(members, i), seen) < 0)
+    for (size_t i = 0; i < members.count; i++) {
+        if (check_member(h, &members.items[i], seen) < 0)
             return -1;
         is_listed = is_listed || host_same_address(seen->list[i].address, h->address);
     }

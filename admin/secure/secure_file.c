@@ -15,7 +15,6 @@
 #include "admin/host/yaml_edit.h"
 #include "lib/conf/settings_table.h"
 #include "lib/trust/call.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/cluster/hosts.h"
 #include "lib/util/text/text.h"
@@ -160,14 +159,14 @@ static int add_client_urls(const struct secure_host *h, char **text)
     return set_urls(text, "advertise-client-urls", &advertised);
 }
 
-static char *members_text(const struct secure_host *h, const json_t *members)
+static char *members_text(const struct secure_host *h, const struct etcd_members *members)
 {
     struct buf b = BUF_INIT;
 
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        const json_t *member = json_array_get(members, i);
+    for (size_t i = 0; i < members->count; i++) {
+        const struct etcd_member *member = &members->items[i];
         CLEANUP(freep) char *address = secure_member_address(member);
-        CLEANUP(freep) char *key = yaml_quote(field_text(member, "name"));
+        CLEANUP(freep) char *key = yaml_quote(member->name);
         CLEANUP(freep) char *value = yaml_quote(h->is_moving ? h->address : address);
 
         buf_appendf(&b, "%s%s: %s", i > 0 ? ", " : "{", key, value);
@@ -183,11 +182,12 @@ static int add_block(const struct secure_host *h, char **text)
     CLEANUP(freep) char *why = NULL, *list = NULL;
     CLEANUP(freep) char *moved = trust_url(h->address, h->peer_port);
     const char *peer_urls = h->is_moving ? moved : admin_setting(s, "initial-advertise-peer-urls");
-    json_auto_t *members = secure_list_members(&why);
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members members = secure_list_members(&pool, &why);
 
-    if (members == NULL)
+    if (members.count == 0)
         return admin_fail("cannot read the member list: %s", why);
-    list = members_text(h, members);
+    list = members_text(h, &members);
     if (yaml_set(text, "listen-peer-urls", admin_setting(s, "listen-peer-urls")) < 0 ||
         yaml_set(text, "initial-advertise-peer-urls", peer_urls) < 0 ||
         yaml_edit(text, "initial-cluster", NULL) < 0 ||

@@ -11,7 +11,6 @@
 #include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "lib/trust/call.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/trust/host.h"
 #include "lib/util/cluster/hosts.h"
 #include "lib/util/text/text.h"
@@ -24,26 +23,22 @@ static void add_name(struct buf *names, const char *name)
     buf_appendf(names, "%s%s", names->len > 0 ? ", " : "", name);
 }
 
-static bool has_https(const json_t *member, const char *urls)
+static bool begins_with_https(const struct texts *urls)
 {
-    const char *url = json_string_value(json_array_get(json_object_get(member, urls), 0));
-
-    return url != NULL && strncmp(url, "https://", strlen("https://")) == 0;
+    return urls->count > 0 && strncmp(urls->items[0], "https://", strlen("https://")) == 0;
 }
 
 /* ---- the cluster ---- */
 
 /* A certificate is not enough: the member has to run with it. */
-static int check_members(const struct secure_host *h, const json_t *members)
+static int check_members(const struct secure_host *h, const struct etcd_members *members)
 {
-    const json_t *member;
-    size_t i;
     int r = 0;
 
-    json_array_foreach(members, i, member) {
+    FOR_EACH(member, members->items, members->count) {
         CLEANUP(freep) char *address = secure_member_address(member);
         CLEANUP(freep) char *why = NULL;
-        const char *name = field_text(member, "name");
+        const char *name = member->name;
 
         if (!secure_host_get(h, address, "/version", &why))
             r = admin_fail("the member %s does not run with a certificate of this cluster (%s)",
@@ -55,16 +50,17 @@ static int check_members(const struct secure_host *h, const json_t *members)
 }
 
 /* The name of the enrolled host with this address, or NULL. */
-static const char *find_enrolled(const json_t *hosts, const char *address)
+static const char *find_enrolled(const struct holders *hosts, const char *address)
 {
-    for (size_t i = 0; i < json_array_size(hosts); i++)
-        if (host_same_address(field_text(json_array_get(hosts, i), "address"), address))
-            return field_text(json_array_get(hosts, i), "name");
+    FOR_EACH(host, hosts->items, hosts->count)
+        if (host_same_address(host->address, address))
+            return host->name;
     return NULL;
 }
 
 /* The effective list of spares has the members too. */
-static void list_open_spares(const struct secure_host *h, const json_t *hosts, struct buf *names)
+static void list_open_spares(const struct secure_host *h, const struct holders *hosts,
+                             struct buf *names)
 {
     CLEANUP(freep) char *list = xstrdup(admin_setting(&h->settings, "cluster-spares"));
     char *rest = list, *address;
@@ -77,60 +73,84 @@ static void list_open_spares(const struct secure_host *h, const json_t *hosts, s
     }
 }
 
+/* An address from which requests without a managed certificate have come. */
+struct uncertified {
+    const char *address;
+    long long idle_s;
+};
+
+struct uncertified_list {
+    struct arena pool;
+    struct uncertified *items;
+    size_t count;
+};
+
+static void uncertified_list_fini(struct uncertified_list *clients)
+{
+    arena_fini(&clients->pool);
+}
+
+static void note_uncertified(struct uncertified_list *clients, struct uncertified client)
+{
+    FOR_EACH(known, clients->items, clients->count)
+        if (strcmp(known->address, client.address) == 0) {
+            known->idle_s = MIN(known->idle_s, client.idle_s);
+            return;
+        }
+    *POOL_PUSH(&clients->pool, clients->items, clients->count) = client;
+}
+
 /* Keeps the shortest idle time for each address in a member's metrics (lib/server/uncertified.h). */
-static void add_uncertified(const char *metrics, json_t *clients)
+static void add_uncertified(const char *metrics, struct uncertified_list *clients)
 {
     static const char start[] = "\nconclave_uncertified_client_idle_seconds{address=\"";
 
     for (const char *at = metrics; (at = strstr(at, start)) != NULL; at++) {
         const char *name = at + strlen(start), *end = strstr(name, "\"} ");
-        CLEANUP(freep) char *address = end != NULL ? xstrndup(name, (size_t)(end - name)) : NULL;
-        const json_t *known = address != NULL ? json_object_get(clients, address) : NULL;
-        json_int_t idle_s = end != NULL ? strtoll(end + strlen("\"} "), NULL, 10) : 0;
 
-        if (address != NULL && (known == NULL || idle_s < json_integer_value(known)))
-            json_object_set_new(clients, address, json_integer(idle_s));
+        if (end != NULL)
+            note_uncertified(
+                clients, (struct uncertified){.address = pool_printf(&clients->pool, "%.*s",
+                                                                     (int)(end - name), name),
+                                              .idle_s = strtoll(end + strlen("\"} "), NULL, 10)});
     }
 }
 
-static void list_uncertified(const struct secure_host *h, const json_t *members,
-                             const json_t *hosts, struct buf *text)
+static void list_uncertified(const struct secure_host *h, const struct etcd_members *members,
+                             const struct holders *hosts, struct buf *text)
 {
-    json_auto_t *clients = json_object();
-    const char *client;
-    json_t *idle_s;
+    CLEANUP(uncertified_list_fini) struct uncertified_list clients = {0};
 
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        CLEANUP(freep) char *address = secure_member_address(json_array_get(members, i));
+    FOR_EACH(member, members->items, members->count) {
+        CLEANUP(freep) char *address = secure_member_address(member);
         CLEANUP(freep) char *metrics = NULL;
 
         if (secure_host_get(h, address, "/metrics", &metrics))
-            add_uncertified(metrics, clients);
+            add_uncertified(metrics, &clients);
         else
             admin_warn("cannot list the clients of a member: %s", metrics);
     }
-    if (json_object_size(clients) > 0)
+    if (clients.count > 0)
         buf_appendf(text, "\nRequests without such a certificate have come from:");
-    json_object_foreach(clients, client, idle_s) {
-        const char *name = find_enrolled(hosts, client);
+    FOR_EACH(client, clients.items, clients.count) {
+        const char *name = find_enrolled(hosts, client->address);
 
-        buf_appendf(text, "\n  - %s, last %lld s ago", client,
-                    (long long)json_integer_value(idle_s));
+        buf_appendf(text, "\n  - %s, last %lld s ago", client->address, client->idle_s);
         /* An application may run there as well, so the address stays in the list. */
         if (name != NULL)
             buf_appendf(text, " (the host %s, where Conclave's own commands count too)", name);
     }
 }
 
-static int confirm(const struct secure_host *h, const json_t *members, const json_t *hosts,
-                   bool yes)
+static int confirm(const struct secure_host *h, const struct etcd_members *members,
+                   const struct holders *hosts, bool yes)
 {
     CLEANUP(buf_fini) struct buf enrolled = BUF_INIT;
     CLEANUP(buf_fini) struct buf spares = BUF_INIT;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
-    for (size_t i = 0; i < json_array_size(hosts); i++)
-        add_name(&enrolled, field_text(json_array_get(hosts, i), "name"));
+    FOR_EACH(host, hosts->items, hosts->count)
+        add_name(&enrolled, host->name);
     list_open_spares(h, hosts, &spares);
     buf_appendf(&text, "These hosts have a certificate: %.*s.\nThe members will cut off:\n",
                 (int)enrolled.len, (const char *)enrolled.data);
@@ -152,18 +172,18 @@ static int confirm(const struct secure_host *h, const json_t *members, const jso
 static int decide(const struct secure_host *h, bool yes)
 {
     CLEANUP(freep) char *why = NULL;
-    json_auto_t *overview = NULL;
-    json_auto_t *members = NULL;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members members;
+    struct overview overview;
 
-    if (cluster_request(h->trust_dir, "overview", NULL, h->timeout_ms, &overview) < 0)
+    if (cluster_get_overview(h->trust_dir, h->timeout_ms, &pool, &overview) < 0)
         return -1;
-    if (field_flag(overview, "secured"))
+    if (overview.is_secured)
         return 0;
-    members = secure_list_members(&why);
-    if (members == NULL)
+    members = secure_list_members(&pool, &why);
+    if (members.count == 0)
         return admin_fail("cannot read the member list: %s", why);
-    if (check_members(h, members) < 0 ||
-        confirm(h, members, json_object_get(overview, "hosts"), yes) < 0 ||
+    if (check_members(h, &members) < 0 || confirm(h, &members, &overview.hosts, yes) < 0 ||
         secure_spread_offsite(h) < 0)
         return -1;
     return cluster_request(h->trust_dir, "finish-securing", NULL, h->timeout_ms, NULL);
@@ -176,40 +196,41 @@ static bool says_securing(const char *metrics)
 }
 
 /* A standby is in no member list, but forwards for anybody until it has restarted. */
-static void list_open_standbys(const struct secure_host *h, const json_t *hosts, struct buf *names)
+static void list_open_standbys(const struct secure_host *h, const struct holders *hosts,
+                               struct buf *names)
 {
-    for (size_t i = 0; i < json_array_size(hosts); i++) {
-        const json_t *host = json_array_get(hosts, i);
-        CLEANUP(freep) char *url = host_url("http", field_text(host, "address"), h->client_port);
+    FOR_EACH(host, hosts->items, hosts->count) {
+        CLEANUP(freep) char *url = host_url("http", host->address, h->client_port);
         CLEANUP(buf_fini) struct buf body = BUF_INIT;
         CLEANUP(freep) char *metrics = NULL;
 
-        if (field_is(host, "role", "standby") &&
+        if (strcmp(host->role, "standby") == 0 &&
             (probe_get(&h->settings, url, "/proxy/metrics", &body) ||
-             (secure_host_get(h, field_text(host, "address"), "/proxy/metrics", &metrics) &&
+             (secure_host_get(h, host->address, "/proxy/metrics", &metrics) &&
               says_securing(metrics))))
-            add_name(names, field_text(host, "name"));
+            add_name(names, host->name);
     }
 }
 
-/* The hosts that have yet to start without cluster.securing, or NULL. */
-static char *list_pending(const struct secure_host *h, const json_t *hosts, json_t **ret_members)
+/* The hosts that have yet to start without cluster.securing, or NULL. Then *ret_members has the
+ * members' names as a JSON array. */
+static char *list_pending(const struct secure_host *h, const struct holders *hosts,
+                          json_t **ret_members)
 {
     CLEANUP(buf_fini) struct buf names = BUF_INIT;
     CLEANUP(freep) char *why = NULL;
-    json_auto_t *members = secure_list_members(&why);
-    const json_t *member;
-    size_t i;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members members = secure_list_members(&pool, &why);
 
-    if (members == NULL)
+    if (members.count == 0)
         return xstrdup("this host's member");
-    json_array_foreach(members, i, member) {
+    FOR_EACH(member, members.items, members.count) {
         CLEANUP(freep) char *address = secure_member_address(member);
         CLEANUP(freep) char *metrics = NULL;
 
-        if (!has_https(member, "clientURLs") ||
+        if (!begins_with_https(&member->client_urls) ||
             !secure_host_get(h, address, "/metrics", &metrics) || says_securing(metrics))
-            add_name(&names, field_text(member, "name"));
+            add_name(&names, member->name);
     }
     if (names.len == 0)
         list_open_standbys(h, hosts, &names);
@@ -217,20 +238,22 @@ static char *list_pending(const struct secure_host *h, const json_t *hosts, json
         return xstrndup((const char *)names.data, names.len);
     if (admin_unit_is_running(UNIT_SECURE_PATH))
         return xstrdup("this host's units");
-    *ret_members = json_incref(members);
+    *ret_members = json_array();
+    FOR_EACH(member, members.items, members.count)
+        json_array_append_new(*ret_members, json_string(member->name));
     return NULL;
 }
 
 static int await_members(const struct secure_host *h, json_t **ret_members)
 {
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
     struct cluster_wait w = cluster_wait_begin(h->timeout_ms);
-    json_auto_t *overview = NULL;
+    struct overview overview;
 
-    if (cluster_request(h->trust_dir, "overview", NULL, h->timeout_ms, &overview) < 0)
+    if (cluster_get_overview(h->trust_dir, h->timeout_ms, &pool, &overview) < 0)
         return -1;
     for (;;) {
-        CLEANUP(freep) char *pending =
-            list_pending(h, json_object_get(overview, "hosts"), ret_members);
+        CLEANUP(freep) char *pending = list_pending(h, &overview.hosts, ret_members);
 
         if (pending == NULL)
             return 0;
@@ -243,8 +266,7 @@ static int await_members(const struct secure_host *h, json_t **ret_members)
 
 int secure_finish(const struct secure_host *h, bool yes)
 {
-    json_auto_t *members = NULL;
-    json_t *names;
+    json_auto_t *names = NULL;
 
     if (h->state == SECURE_OPEN)
         return admin_fail(
@@ -252,13 +274,11 @@ int secure_finish(const struct secure_host *h, bool yes)
     if (h->role == TRUST_PROXY ||
         (h->role == TRUST_STANDBY && access(admin_path(ADMIN_SOCKET), F_OK) < 0))
         return admin_fail("this host is a %s: finish on a member", trust_role_name(h->role));
-    if (decide(h, yes) < 0 || await_members(h, &members) < 0)
+    if (decide(h, yes) < 0 || await_members(h, &names) < 0)
         return -1;
     secure_report_offsite(h);
-    names = json_array();
-    for (size_t i = 0; i < json_array_size(members); i++)
-        json_array_append_new(names, json_string(field_text(json_array_get(members, i), "name")));
-    return admin_result(json_pack("{ss so}", "state", "secured", "members", names),
+
+    return admin_result(json_pack("{ss sO}", "state", "secured", "members", names),
                         "The cluster is secured: every member requires a certificate.");
 }
 
@@ -268,21 +288,19 @@ static int try_peer_url(const struct secure_host *h, struct trust_error *error)
 {
     CLEANUP(freep) char *url = trust_url(h->address, h->peer_port);
     CLEANUP(freep) char *why = NULL;
-    json_auto_t *members = secure_list_members(&why);
-    const json_t *member;
-    size_t i;
+    CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    struct etcd_members members = secure_list_members(&pool, &why);
 
-    if (members == NULL)
+    if (members.count == 0)
         return trust_fail(error, TRUST_BUSY, "%s", why);
-    json_array_foreach(members, i, member) {
+    FOR_EACH(member, members.items, members.count) {
         CLEANUP(freep) char *address = secure_member_address(member);
-        json_auto_t *request =
-            json_pack("{sO s[s]}", "ID", json_object_get(member, "ID"), "peerURLs", url);
+        json_auto_t *request = etcd_member_update_encode(member->id, url);
 
         if ((!host_same_address(address, h->address) && !h->is_moving) ||
-            json_equal(json_object_get(member, "peerURLs"), json_object_get(request, "peerURLs")))
+            (member->peer_urls.count == 1 && strcmp(member->peer_urls.items[0], url) == 0))
             continue;
-        if (h->is_moving && json_array_size(members) > 1)
+        if (h->is_moving && members.count > 1)
             return trust_fail(error, TRUST_BUSY, "it is no longer the only member");
         return trust_call_member(admin_path(ADMIN_SOCKET), "/v3/cluster/member/update", request,
                                  CLUSTER_CALL_MS, NULL, error);

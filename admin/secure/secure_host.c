@@ -179,22 +179,18 @@ bool secure_host_get(const struct secure_host *h, const char *address, const cha
     return is_ok;
 }
 
-json_t *secure_list_members(char **ret_why)
+struct etcd_members secure_list_members(struct arena *pool, char **ret_why)
 {
-    json_auto_t *request = json_object();
-    json_auto_t *response = NULL;
-    struct trust_error error;
+    struct trust_error error = {.text = "it lists no members"};
+    struct etcd_members members;
 
-    if (trust_call_member(admin_path(ADMIN_SOCKET), "/v3/cluster/member/list", request,
-                          CLUSTER_CALL_MS, &response, &error) == 0)
-        return json_incref(json_object_get(response, "members"));
-    *ret_why = xstrdup(error.text);
-    return NULL;
+    (void)cluster_try_member_list(admin_path(ADMIN_SOCKET), false, pool, &members, &error);
+    if (members.count == 0)
+        *ret_why = xstrdup(error.text);
+    return members;
 }
 
-char *secure_member_address(const json_t *member)
+char *secure_member_address(const struct etcd_member *member)
 {
-    const char *url = json_string_value(json_array_get(json_object_get(member, "peerURLs"), 0));
-
-    return secure_host_in_url(url != NULL ? url : "");
+    return secure_host_in_url(member->peer_urls.count > 0 ? member->peer_urls.items[0] : "");
 }

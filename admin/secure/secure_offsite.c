@@ -1,4 +1,5 @@
 /* See secure.h: a member's own settings of off-host backups become those of the cluster. */
+#include "admin/json/offsite_draft.h"
 #include "admin/secure/secure.h"
 
 #include "admin/cli/output.h"
@@ -20,9 +21,8 @@ int secure_spread_offsite(const struct secure_host *h)
     if (settings == NULL)
         return 0;
     admin_progress("Giving this host's settings of off-host backups to all members.");
-    return cluster_request(h->trust_dir, "offsite",
-                           json_pack("{sO sn}", "settings", settings, "previous"), h->timeout_ms,
-                           NULL);
+    return cluster_request(h->trust_dir, "offsite", offsite_change_encode(settings, NULL, false),
+                           h->timeout_ms, NULL);
 }
 
 void secure_report_offsite(const struct secure_host *h)
@@ -32,7 +32,6 @@ void secure_report_offsite(const struct secure_host *h)
 
     if (json_is_object(settings))
         admin_progress("The cluster now has the settings for %s off-host backups to %s.",
-                       json_array_size(json_object_get(settings, "recipients")) > 0 ? "encrypted"
-                                                                                    : "unencrypted",
-                       field_text(settings, "location"));
+                       draft_read(settings).recipient_count > 0 ? "encrypted" : "unencrypted",
+                       draft_read(settings).location);
 }

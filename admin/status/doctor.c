@@ -187,19 +187,19 @@ static void check_rotation(struct checkup *d)
 
 static void check_removal(struct checkup *d)
 {
-    CLEANUP(freep) char *text = removal_describe(d->host->removal);
+    CLEANUP(freep) char *text = removal_describe(&d->host->overview.removal);
 
     if (text != NULL)
         checkup_add(d, GRADE_WARNING, 0, "%s", text)->advice =
-            pool_take(&d->survey->pool, removal_advise(d->host->removal));
+            pool_take(&d->survey->pool, removal_advise(&d->host->overview.removal));
 }
 
 static void check_hosts(struct checkup *d)
 {
     if (d->survey->member_count == 0)
         return;
-    FOR_EACH(host, d->host->hosts, d->host->host_count)
-        if (host->is_keeper && !status_is_member(d->survey, host))
+    FOR_EACH(host, d->host->overview.hosts.items, d->host->overview.hosts.count)
+        if (host->is_ca_host && !status_is_member(d->survey, host))
             checkup_add(d, GRADE_WARNING, 0, "%s is no longer a member, but still has the CA key",
                         host->name);
         else if (status_is_absent_standby(d->survey, host))
@@ -209,10 +209,11 @@ static void check_hosts(struct checkup *d)
 
 static void check_addresses(struct checkup *d)
 {
-    json_auto_t *problems = standing_list_problems(&d->host->settings, d->host->overview);
+    struct texts problems =
+        standing_list_problems(&d->survey->pool, &d->host->settings, &d->host->overview);
 
-    for (size_t i = 0; i < json_array_size(problems); i++)
-        checkup_add(d, GRADE_WARNING, 0, "%s", json_string_value(json_array_get(problems, i)));
+    FOR_EACH(problem, problems.items, problems.count)
+        checkup_add(d, GRADE_WARNING, 0, "%s", *problem);
 }
 
 /* A member that cannot start for lack of space has no metrics to say so. */

@@ -141,13 +141,12 @@ static void advise_after_shrinking(struct checkup *d)
 
 static void advise_on_unjoined(struct checkup *d)
 {
-    json_auto_t *unjoined = status_find_unjoined(d->host);
+    struct texts unjoined = status_find_unjoined(&d->survey->pool, d->host);
     bool has_all_voters = d->survey->voters_available == d->survey->voters;
 
     FOR_EACH(f, d->findings, d->finding_count)
-        if (json_object_size(unjoined) > 0 &&
-            (strstr(f->text, NO_MEMBER) != NULL ||
-             (has_all_voters && strcmp(f->check, "redundancy") == 0)))
+        if (unjoined.count > 0 && (strstr(f->text, NO_MEMBER) != NULL ||
+                                   (has_all_voters && strcmp(f->check, "redundancy") == 0)))
             f->advice = host_or_pod(
                 "A listed host joins by itself once it runs. If this lasts, see its log, which says what to do with data from before a rescue, and the leader's. If it has left for good, delete it from initial-cluster.",
                 "A listed pod joins by itself once it runs. If this lasts, see " POD_LOGS

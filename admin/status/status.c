@@ -117,7 +117,7 @@ static void put_redundancy(struct buf *b, const struct survey *s)
 
 static const char *name_at(const struct host_survey *s, const char *address)
 {
-    FOR_EACH(host, s->hosts, s->host_count)
+    FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count)
         if (strcmp(host->address, address) == 0)
             return host->name;
     return address;
@@ -138,7 +138,7 @@ static void put_standbys(struct buf *b, const struct host_survey *s)
         buf_appendf(b, "none");
     else if (urls->count == 0)
         buf_appendf(b, "%" PRId64, s->cluster.standby_count);
-    FOR_EACH(host, s->hosts, s->host_count)
+    FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count)
         if (status_is_absent_standby(&s->cluster, host))
             buf_appendf(b, "%s%s", absent++ == 0 ? "; absent: " : ", ", host->name);
     buf_append_u8(b, '\n');
@@ -148,7 +148,7 @@ static void put_proxies(struct buf *b, const struct host_survey *s)
 {
     size_t count = 0;
 
-    FOR_EACH(host, s->hosts, s->host_count)
+    FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count)
         if (strcmp(host->role, "proxy") == 0 && count++ < NAMES_SHOWN)
             buf_appendf(b, "%s%s", count == 1 ? "Proxy hosts:  " : ", ", host->name);
     if (count > NAMES_SHOWN)
@@ -287,7 +287,7 @@ static void put_next_expiry(struct buf *b, const struct survey *s)
     buf_appendf(b, ", %s%s\n", next->name, next->is_managed ? "; automatic renewal" : "");
 }
 
-static void put_removal(struct buf *b, const json_t *removal)
+static void put_removal(struct buf *b, const struct removal *removal)
 {
     CLEANUP(freep) char *text = removal_describe(removal), *advice = removal_advise(removal);
 
@@ -334,7 +334,7 @@ static void put_cluster(struct buf *b, struct host_survey *host)
     put_next_expiry(b, s);
     if (host->rotation != NULL)
         buf_appendf(b, "              %s\n", host->rotation);
-    put_removal(b, host->removal);
+    put_removal(b, &host->overview.removal);
     put_problems(b, &s->problems);
 }
 
@@ -357,9 +357,9 @@ static json_t *to_json(const struct host_survey *s)
     json_put_text(o, "host", s->name);
     json_object_set_new(o, "managed", json_boolean(s->settings.is_managed));
     json_put_text(o, "cluster_name", admin_setting(&s->settings, "cluster-name"));
-    json_object_set(o, "hosts", json_object_get(s->overview, "hosts"));
-    json_object_set(o, "authority", json_object_get(s->overview, "authority"));
-    json_object_set(o, REMOVAL_FIELD, s->removal);
+    json_object_set_new(o, "hosts", verbatim_encode(s->overview.hosts_verbatim));
+    json_object_set_new(o, "authority", verbatim_encode(s->overview.ca.verbatim));
+    json_object_set_new(o, REMOVAL_FIELD, removal_encode(&s->overview.removal));
     json_put_text(o, "trust_error", s->trust_error);
     json_put_text(o, "renewal_error", s->renewal_error);
     if (s->is_removed || s->settings.is_managed)

@@ -8,7 +8,6 @@
 #include "admin/status/status_problems.h"
 #include "lib/survey/causes.h"
 #include "lib/tls/tls.h"
-#include "lib/util/text/json_fields.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/xmalloc.h"
 
@@ -53,50 +52,36 @@ static void add_files(struct host_survey *host)
     }
 }
 
-static const char *copy(struct host_survey *s, const json_t *object, const char *key)
-{
-    return pool_printf(&s->cluster.pool, "%s", field_text(object, key));
-}
-
 static void read_hosts(struct host_survey *s)
 {
     struct survey *cluster = &s->cluster;
-    const json_t *item;
-    size_t i;
 
-    json_array_foreach(json_object_get(s->overview, "hosts"), i, item) {
-        struct enrolled *host = POOL_PUSH(&cluster->pool, s->hosts, s->host_count);
-
-        *host = (struct enrolled){copy(s, item, "name"), copy(s, item, "role"),
-                                  copy(s, item, "address"), field_flag(item, "keeper")};
+    FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count) {
         if (strcmp(host->name, s->name) != 0)
             survey_add_certificate(
                 cluster, managed(pool_printf(&cluster->pool, "%s %s", host->role, host->name),
-                                 field_number(item, "issued"), field_number(item, "expires")));
+                                 host->issued, host->expires));
     }
-    json_array_foreach(json_object_get(s->overview, "clients"), i, item)
+    FOR_EACH(item, s->overview.clients.items, s->overview.clients.count)
         survey_add_certificate(
-            cluster,
-            (struct certificate){pool_printf(&cluster->pool, "client %s", field_text(item, "name")),
-                                 FROM_REGISTRY, .expires = field_number(item, "expires")});
+            cluster, (struct certificate){pool_printf(&cluster->pool, "client %s", item->name),
+                                          FROM_REGISTRY, .expires = item->expires});
 }
 
 static void read_authority(struct host_survey *s)
 {
-    const json_t *authority = json_object_get(s->overview, "authority"), *item;
-    size_t i;
+    const struct ca_summary *ca = &s->overview.ca;
 
     survey_add_certificate(&s->cluster,
-                           (struct certificate){"the CA", FROM_REGISTRY,
-                                                .expires = field_number(authority, "expires")});
-    if (!field_flag(authority, "rotating"))
+                           (struct certificate){"the CA", FROM_REGISTRY, .expires = ca->expires});
+    if (!ca->is_rotating)
         return;
     s->rotation = "the CA is being rotated, and the old one is still trusted";
-    json_array_foreach(json_object_get(authority, "behind"), i, item)
+    for (size_t i = 0; i < ca->behind.count; i++)
         if (i < NAMES_SHOWN)
             s->rotation = pool_printf(&s->cluster.pool, "%s%s %s %s", s->rotation,
-                                      i == 0 ? "; it waits for" : ",", field_text(item, "role"),
-                                      field_text(item, "name"));
+                                      i == 0 ? "; it waits for" : ",", ca->behind.items[i].role,
+                                      ca->behind.items[i].name);
         else if (i == NAMES_SHOWN)
             s->rotation = pool_printf(&s->cluster.pool, "%s and others", s->rotation);
 }
@@ -104,30 +89,19 @@ static void read_authority(struct host_survey *s)
 /* trustd acts on a removal through the API only after some seconds, and only with a majority. */
 static void read_removal(struct host_survey *s)
 {
-    s->removal = json_deep_copy(json_object_get(s->overview, REMOVAL_FIELD));
     if (!s->cluster.has_quorum || s->cluster.member_count == 0 || s->cluster.conflict_count > 0)
         return;
-    FOR_EACH(host, s->hosts, s->host_count) {
-        if (!host->is_keeper || status_is_member(&s->cluster, host))
-            continue;
-        if (!json_is_object(s->removal))
-            s->removal = json_pack("{s[] s[] s[] s[] sb}", "members", "unrevoked", "hosts",
-                                   "clients", "ca_trusted", true);
-        if (!list_has_text(json_object_get(s->removal, "members"), host->name))
-            json_array_append_new(json_object_get(s->removal, "members"), json_string(host->name));
-        json_array_append_new(json_object_get(s->removal, "unrevoked"), json_string(host->name));
-    }
+    FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count)
+        if (host->is_ca_host && !status_is_member(&s->cluster, host))
+            removal_add_unrevoked(&s->cluster.pool, &s->overview.removal, host->name);
 }
 
 /* The two sides refuse each other's keys, so only trustd knows of the other one. */
 static void read_split(struct host_survey *s)
 {
-    const json_t *item;
-    size_t i;
-
-    json_array_foreach(json_object_get(s->overview, "split"), i, item) {
-        const char *name = field_text(item, "name"), *address = field_text(item, "address");
-        bool took_over = field_flag(item, "took_over");
+    FOR_EACH(item, s->overview.split, s->overview.split_count) {
+        const char *name = item->name, *address = item->address;
+        bool took_over = item->took_over;
 
         *POOL_PUSH(&s->cluster.pool, s->cluster.conflicts,
                    s->cluster.conflict_count) = (struct conflict){

@@ -47,10 +47,10 @@ static bool is_held(const struct survey *s, const struct url_list *listed, const
     return false;
 }
 
-json_t *status_find_unjoined(const struct host_survey *s)
+struct texts status_find_unjoined(struct arena *pool, const struct host_survey *s)
 {
     CLEANUP(url_list_fini) struct url_list listed = {0};
-    json_t *names = json_object();
+    struct texts names = {0};
 
     if (!s->cluster.has_auto_membership || !s->cluster.has_quorum)
         return names;
@@ -58,8 +58,8 @@ json_t *status_find_unjoined(const struct host_survey *s)
     FOR_EACH(item, listed.items, listed.count) {
         CLEANUP(freep) char *name = xasprintf("%.*s", (int)strcspn(*item, "="), *item);
 
-        if (!is_held(&s->cluster, &listed, name))
-            json_object_set_nocheck(names, name, json_true());
+        if (!is_held(&s->cluster, &listed, name) && !texts_have(&names, name))
+            texts_add(pool, &names, name);
     }
     return names;
 }

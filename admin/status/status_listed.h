@@ -2,15 +2,13 @@
 #ifndef CONCLAVE_ADMIN_STATUS_LISTED_H
 #define CONCLAVE_ADMIN_STATUS_LISTED_H
 
-#include <jansson.h>
 #include "admin/status/status_survey.h"
 #include "lib/util/net/url.h"
 
 bool status_shares_url(const struct url_list *texts, const struct texts *urls);
 /* NULL if no member has one of these peer URLs. */
 const struct survey_member *status_member_at(const struct survey *s, const struct url_list *texts);
-/* With auto-membership and a quorum, the names in initial-cluster that have yet to become members,
- * as the keys of a new object. */
-json_t *status_find_unjoined(const struct host_survey *s);
+/* With auto-membership and a quorum, the names in initial-cluster that have yet to become members. */
+struct texts status_find_unjoined(struct arena *pool, const struct host_survey *s);
 
 #endif

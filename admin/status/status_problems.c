@@ -80,9 +80,9 @@ const struct source *status_trust_failure(const struct host_survey *s,
 
     if (port == NULL || port->contact.reach == REACH_RESPONDS || !runs || m->listed->is_learner)
         return NULL;
-    FOR_EACH(host, s->hosts,
-             s->host_count) /* A new member opens the port when it has the CA key. */
-        if (strcmp(host->name, m->name) == 0 && !host->is_keeper)
+    FOR_EACH(host, s->overview.hosts.items,
+             s->overview.hosts.count) /* A new member opens the port when it has the CA key. */
+        if (strcmp(host->name, m->name) == 0 && !host->is_ca_host)
             return NULL;
     return port;
 }
@@ -106,7 +106,7 @@ static bool has_host(const struct texts *urls, const char *address)
     return false;
 }
 
-bool status_is_member(const struct survey *s, const struct enrolled *host)
+bool status_is_member(const struct survey *s, const struct holder *host)
 {
     FOR_EACH(m, s->members, s->member_count)
         if (strcmp(m->name, host->name) == 0 || has_host(&m->listed->peer_urls, host->address))
@@ -114,7 +114,7 @@ bool status_is_member(const struct survey *s, const struct enrolled *host)
     return false;
 }
 
-bool status_is_absent_standby(const struct survey *s, const struct enrolled *host)
+bool status_is_absent_standby(const struct survey *s, const struct holder *host)
 {
     return strcmp(host->role, "standby") == 0 && !status_is_member(s, host) &&
            !has_host(&s->list.standbys, host->address);
@@ -128,12 +128,10 @@ static bool is_offsite_unreported(const struct host_survey *s)
 
 static void judge_unjoined(struct host_survey *s)
 {
-    json_auto_t *unjoined = status_find_unjoined(s);
-    const char *name;
-    json_t *value;
+    struct texts unjoined = status_find_unjoined(&s->cluster.pool, s);
 
-    json_object_foreach(unjoined, name, value)
-        problems_add(&s->cluster, STATUS_DEGRADED, "%s is listed, but is not a member", name);
+    FOR_EACH(name, unjoined.items, unjoined.count)
+        problems_add(&s->cluster, STATUS_DEGRADED, "%s is listed, but is not a member", *name);
 }
 
 void status_judge(struct host_survey *s)
@@ -142,7 +140,7 @@ void status_judge(struct host_survey *s)
     CLEANUP(freep) char *proxy = status_proxy_problem(s), *outage = NULL;
     CLEANUP(freep) char *data = status_data_problem(s), *fork = status_fork_problem(s);
     CLEANUP(adoption_fini) struct adoption adoption = {0};
-    json_auto_t *places = NULL;
+    struct texts places;
 
     if (s->failure != NULL) { /* A host that cannot talk to the cluster would blame the members. */
         problems_add(cluster, STATUS_FAILED, "%s. %s", s->failure, s->failure_advice);
@@ -155,9 +153,9 @@ void status_judge(struct host_survey *s)
         problems_add_text(
             cluster, STATUS_DEGRADED,
             pool_take(&cluster->pool, return_describe_next(&adoption, admin_socket(&s->settings))));
-    places = standing_list_problems(&s->settings, s->overview);
-    for (size_t i = 0; i < json_array_size(places); i++)
-        problems_add_text(cluster, STATUS_DEGRADED, json_string_value(json_array_get(places, i)));
+    places = standing_list_problems(&cluster->pool, &s->settings, &s->overview);
+    FOR_EACH(problem, places.items, places.count)
+        problems_add_text(cluster, STATUS_DEGRADED, *problem);
     if (s->conflict != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, s->conflict);
     if (fork != NULL)

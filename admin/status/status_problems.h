@@ -17,8 +17,8 @@ const struct source *status_trust_failure(const struct host_survey *s,
                                           const struct survey_member *m);
 bool status_is_own_member(const struct host_survey *s, const struct survey_member *m);
 /* An absent standby does not offer itself to the members. */
-bool status_is_member(const struct survey *s, const struct enrolled *host);
-bool status_is_absent_standby(const struct survey *s, const struct enrolled *host);
+bool status_is_member(const struct survey *s, const struct holder *host);
+bool status_is_absent_standby(const struct survey *s, const struct holder *host);
 char *status_host_of(const char *url); /* free() */
 
 #endif

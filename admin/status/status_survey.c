@@ -45,7 +45,7 @@ static void list_client_urls(struct host_survey *s, const struct admin_settings 
     size_t proxy_at;
 
     /* A member keeps running when its configuration is deleted. */
-    if ((settings->is_member || settings->json == NULL) &&
+    if ((settings->is_member || settings->values.count == 0) &&
         access(admin_socket(settings), W_OK) == 0) {
         s->socket = pool_printf(&s->cluster.pool, "unix://%s", admin_socket(settings));
         texts_add(&s->cluster.pool, urls, s->socket);
@@ -84,12 +84,11 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
     CLEANUP(freep) char *list = xstrdup(admin_setting(settings, "initial-cluster"));
     bool has_list = admin_setting_is_given(settings, "initial-cluster") ||
                     *admin_setting(settings, "cluster-members") != '\0';
-    json_auto_t *hosts = NULL;
+    struct pairs hosts;
     struct view known = {0};
     struct trust_host own;
     struct trust_error e;
     const char *name;
-    json_t *address;
 
     s->cluster.has_auto_membership = admin_setting_is_on(settings, "auto-membership");
     s->args.timeout_ms = (uint64_t)timeout_ms;
@@ -107,13 +106,13 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
     s->args.access[PORT_TRUST].tls =
         (struct tls_files){pool_printf(pool, "%s/" TRUST_CERT_FILE, trust_dir),
                            pool_printf(pool, "%s/" TRUST_KEY_FILE, trust_dir), "", true};
-    hosts = trust_host_members(trust_dir);
-    json_object_foreach(hosts, name, address) {
-        add_known_member(s, &known, name,
-                         pool_take(pool, trust_url(json_string_value(address), own.peer_port)));
+    hosts = known_members_read(pool, trust_dir);
+    FOR_EACH(host, hosts.items, hosts.count) {
+        add_known_member(s, &known, host->key,
+                         pool_take(pool, trust_url(host->value, own.peer_port)));
         texts_add(pool, &s->args.trust_urls,
-                  pool_take(pool, trust_url(json_string_value(address), own.trust_port)));
-        texts_add(pool, &s->args.trust_hosts, name);
+                  pool_take(pool, trust_url(host->value, own.trust_port)));
+        texts_add(pool, &s->args.trust_hosts, host->key);
     }
     return known;
 }
@@ -255,6 +254,7 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
     const struct admin_settings *settings = &s->settings;
     const char *trust_dir = admin_setting(settings, "cluster-trust-dir");
     CLEANUP(freep) struct errand *registry = NULL, *backups = NULL;
+    json_auto_t *overview = NULL;
     char name[HOST_NAME_MAX + 1] = "";
     struct timespec deadline;
 
@@ -275,8 +275,9 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
     backups = errand_finish(backups, &deadline);
     merge_backup(s, backups);
     registry = errand_finish(registry, &deadline);
-    s->overview = registry != NULL ? registry->overview : NULL;
-    if (settings->is_managed && s->overview == NULL)
+    overview = registry != NULL ? registry->overview : NULL;
+    s->overview = overview_decode(&s->cluster.pool, overview);
+    if (settings->is_managed && overview == NULL)
         s->trust_error =
             pool_printf(&s->cluster.pool, "%s",
                         registry != NULL ? registry->error.text : "no response in time");
@@ -341,7 +342,5 @@ int host_survey_within(struct host_survey *s, int64_t timeout_ms)
 void host_survey_fini(struct host_survey *s)
 {
     admin_settings_fini(&s->settings);
-    json_decref(s->overview);
-    json_decref(s->removal);
     survey_fini(&s->cluster);
 }

@@ -2,16 +2,10 @@
 #ifndef CONCLAVE_ADMIN_STATUS_SURVEY_H
 #define CONCLAVE_ADMIN_STATUS_SURVEY_H
 
-#include <jansson.h>
 #include "admin/host/config.h"
+#include "admin/json/trustd_messages.h"
 #include "lib/cli/ctl_flags.h"
 #include "lib/survey/survey_run.h"
-
-/* A host of the trust registry. */
-struct enrolled {
-    const char *name, *role, *address;
-    bool is_keeper;
-};
 
 /* Begin with zeros. The strings are in the pool of `cluster`; NULL: none. */
 struct host_survey {
@@ -26,11 +20,9 @@ struct host_survey {
     bool is_removed;
 
     /* With managed certificates: */
-    json_t *overview; /* trustd's response, only to be passed on in -w json */
-    struct enrolled *hosts;
-    size_t host_count;
-    const char *rotation; /* a sentence, while the CA is being rotated */
-    json_t *removal;      /* see admin/cluster/removal.h */
+    struct overview overview; /* Its report of a removal includes what only the survey shows. */
+    const char *rotation;     /* a sentence, while the CA is being rotated */
+
     const char *conflict; /* of trust_describe_conflict */
     const char *trust_error, *renewal_error;
 };
