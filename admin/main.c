@@ -5,7 +5,7 @@
 #include <sys/stat.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
-#include "admin/cluster/standing.h"
+#include "admin/cluster/placement.h"
 #include "admin/host/system.h"
 #include "lib/survey/survey_run.h"
 #include "lib/util/buf.h"
@@ -127,7 +127,7 @@ static int run(const struct ctl_args *args, const char *name)
                                 command->cli.use + strcspn(command->cli.use, " "));
     if (command->changes_host && admin_lock_host() < 0)
         return -1;
-    if (!command->runs_on_copy && !in_pod() && standing_require_home() < 0)
+    if (!command->runs_on_copy && !in_pod() && placement_require_home() < 0)
         return -1;
     return command->run(args);
 }

@@ -18,7 +18,7 @@ struct admin_command {
     int (*run)(const struct ctl_args *args);
     size_t args_min, args_max; /* Positional arguments. */
     bool changes_host;         /* Needs root, and excludes other such commands on this host. */
-    bool runs_on_copy;         /* Also on a host that is not at home (admin/cluster/standing.h). */
+    bool runs_on_copy;         /* Also on a host that is not at home (admin/cluster/placement.h). */
 };
 
 #define ADMIN_FLAG_YES                                                                             \

@@ -233,7 +233,7 @@ static int refuse_split_member(const struct join *j)
         m->host.name, others, m->host.name);
 }
 
-static int check_standing(const struct join *j)
+static int check_existing_identity(const struct join *j)
 {
     const struct managed *m = &j->m;
     const struct trust_host *h = &m->host;
@@ -581,7 +581,7 @@ static int run(const struct ctl_args *args)
     if (read_flags(&j, args) < 0 || managed_open(&j.m, args) < 0 ||
         managed_refuse_other_config(&j.m) < 0 || managed_plan(&j.m, args, &j.token) < 0 ||
         managed_check_ports(&j.m, j.token.role, j.token.port) < 0 || survey(&j) < 0 ||
-        check_standing(&j) < 0 || confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
+        check_existing_identity(&j) < 0 || confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
         refuse_working_member(&j) < 0 || /* The question may have been open for long. */
         replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
         return -1;

@@ -12,7 +12,7 @@
 #include "admin/host/member_data.h"
 #include "admin/cli/output.h"
 #include "admin/status/status_survey.h"
-#include "admin/cluster/standing.h"
+#include "admin/cluster/placement.h"
 #include "admin/host/system.h"
 #include "lib/offsite/status.h"
 #include "lib/trust/files.h"
@@ -240,7 +240,7 @@ static int leave_as_copy(struct leave *l, bool yes)
 
 static bool is_copy(const struct managed *m)
 {
-    CLEANUP(standing_fini) struct standing s = standing_find(&m->settings);
+    CLEANUP(placement_fini) struct placement s = placement_find(&m->settings);
 
     return s.kind == TRUST_COPIED;
 }
@@ -253,7 +253,7 @@ static int run(const struct ctl_args *args)
     CLEANUP(freep) char *name = NULL;
     bool had_ca_key;
 
-    if ((!l.force && standing_require_home() < 0) || managed_open(&l.m, args) < 0 ||
+    if ((!l.force && placement_require_home() < 0) || managed_open(&l.m, args) < 0 ||
         check_keep_proxy(&l) < 0)
         return -1;
     if (!l.m.has_config && !l.m.is_enrolled)

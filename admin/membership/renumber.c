@@ -11,7 +11,7 @@
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
 #include "admin/host/address.h"
-#include "admin/cluster/standing.h"
+#include "admin/cluster/placement.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "admin/membership/managed.h"
@@ -120,13 +120,13 @@ static int read_plan(struct renumber *r, const struct ctl_args *args)
     return 0;
 }
 
-static int check_standing(struct renumber *r, bool original_is_gone)
+static int check_placement(struct renumber *r, bool original_is_gone)
 {
-    CLEANUP(standing_fini) struct standing s = standing_find(&r->m.settings);
+    CLEANUP(placement_fini) struct placement s = placement_find(&r->m.settings);
 
     r->is_copy = s.kind == TRUST_COPIED || s.kind == TRUST_UNSURE;
     if (s.original_responds || (r->is_copy && !original_is_gone))
-        return standing_fail(&s);
+        return placement_fail(&s);
     return serves(&r->m) ? address_check(&r->m.self) : 0;
 }
 
@@ -475,7 +475,7 @@ static int run(const struct ctl_args *args)
 
     if (managed_open(m, args) < 0 || check_host(m) < 0 || managed_check_revoked(m) < 0 ||
         read_plan(&r, args) < 0 ||
-        check_standing(&r, ctl_args_bool(args, "original-is-gone")) < 0 ||
+        check_placement(&r, ctl_args_bool(args, "original-is-gone")) < 0 ||
         (m->host.has_authority && prepare_member(&r) < 0) ||
         (!moves_as_member(&r) && find_members(&r) < 0) || check_original(&r) < 0)
         return -1;

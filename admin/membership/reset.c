@@ -5,7 +5,7 @@
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
-#include "admin/cluster/standing.h"
+#include "admin/cluster/placement.h"
 #include "admin/json/trustd_messages.h"
 #include "admin/membership/leave.h"
 #include "lib/util/xmalloc.h"
@@ -50,7 +50,7 @@ static int drop_keys(const struct managed *m, bool original_responds)
 }
 
 /* A host that has moved looks like its own copy, so without the original only the user can tell. */
-static int check_is_copy(const struct managed *m, const struct standing *s, bool user_says_so)
+static int check_is_copy(const struct managed *m, const struct placement *s, bool user_says_so)
 {
     if (s->original_responds)
         return 0;
@@ -59,7 +59,7 @@ static int check_is_copy(const struct managed *m, const struct standing *s, bool
                           "cluster, see --force in conclave leave --help",
                           s->text, s->advice);
     if (s->kind != TRUST_AT_HOME)
-        return user_says_so ? 0 : standing_fail(s);
+        return user_says_so ? 0 : placement_fail(s);
     if (!m->is_enrolled || m->host.has_authority || !shares_its_key(m))
         return admin_fail("nothing shows that this machine is a copy, so it is left as it is. To "
                           "take it out of its cluster, see conclave leave --help");
@@ -72,7 +72,7 @@ static int check_is_copy(const struct managed *m, const struct standing *s, bool
 static int run(const struct ctl_args *args)
 {
     CLEANUP(managed_fini) struct managed m = {0};
-    CLEANUP(standing_fini) struct standing s = {0};
+    CLEANUP(placement_fini) struct placement s = {0};
 
     if (managed_open(&m, args) < 0)
         return -1;
@@ -80,7 +80,7 @@ static int run(const struct ctl_args *args)
         return managed_forget(&m) < 0 ? -1
                                       : admin_result(json_pack("{sb}", "changed", false),
                                                      "This host is not part of a cluster.");
-    s = standing_find(&m.settings);
+    s = placement_find(&m.settings);
     if (check_is_copy(&m, &s, ctl_args_bool(args, "this-is-a-copy")) < 0)
         return -1;
     if (admin_confirm(

@@ -8,7 +8,7 @@
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
 #include "admin/cluster/removal.h"
-#include "admin/cluster/standing.h"
+#include "admin/cluster/placement.h"
 #include "admin/host/system.h"
 #include "admin/status/status_problems.h"
 #include "lib/client/ctl_secure.h"
@@ -210,7 +210,7 @@ static void check_hosts(struct checkup *d)
 static void check_addresses(struct checkup *d)
 {
     struct texts problems =
-        standing_list_problems(&d->survey->pool, &d->host->settings, &d->host->overview);
+        placement_list_problems(&d->survey->pool, &d->host->settings, &d->host->overview);
 
     FOR_EACH(problem, problems.items, problems.count)
         checkup_add(d, GRADE_WARNING, 0, "%s", *problem);

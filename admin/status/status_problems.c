@@ -6,7 +6,7 @@
 #include <unistd.h>
 #include "admin/adopt/record.h"
 #include "admin/adopt/return_describe.h"
-#include "admin/cluster/standing.h"
+#include "admin/cluster/placement.h"
 #include "admin/status/status_listed.h"
 #include "lib/datadir/layout.h"
 #include "lib/offsite/settings.h"
@@ -153,7 +153,7 @@ void status_judge(struct host_survey *s)
         problems_add_text(
             cluster, STATUS_DEGRADED,
             pool_take(&cluster->pool, return_describe_next(&adoption, admin_socket(&s->settings))));
-    places = standing_list_problems(&cluster->pool, &s->settings, &s->overview);
+    places = placement_list_problems(&cluster->pool, &s->settings, &s->overview);
     FOR_EACH(problem, places.items, places.count)
         problems_add_text(cluster, STATUS_DEGRADED, *problem);
     if (s->conflict != NULL)

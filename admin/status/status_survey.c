@@ -14,7 +14,7 @@
 #include "admin/cluster/probe.h"
 #include "admin/status/status_backup.h"
 #include "admin/status/status_certificates.h"
-#include "admin/cluster/standing.h"
+#include "admin/cluster/placement.h"
 #include "admin/host/system.h"
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
@@ -241,12 +241,12 @@ static bool is_unlisted(const struct host_survey *s)
     return true;
 }
 
-static void check_standing(struct host_survey *s)
+static void check_placement(struct host_survey *s)
 {
-    CLEANUP(standing_fini) struct standing standing = standing_find(&s->settings);
+    CLEANUP(placement_fini) struct placement placement = placement_find(&s->settings);
 
-    if (standing.kind != TRUST_AT_HOME)
-        host_survey_fail(s, standing.text, standing.advice);
+    if (placement.kind != TRUST_AT_HOME)
+        host_survey_fail(s, placement.text, placement.advice);
 }
 
 static void ask(struct host_survey *s, int64_t timeout_ms)
@@ -283,7 +283,7 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
                         registry != NULL ? registry->error.text : "no response in time");
     status_add_certificates(s);
     if (settings->is_managed)
-        check_standing(s);
+        check_placement(s);
     if (is_unlisted(s)) {
         s->is_removed = true;
         host_survey_fail(
@@ -309,7 +309,7 @@ static int fail_without_config(void)
     if (trust_host_read(admin_path(ADMIN_TRUST_DIR), &host, &e) < 0 || host.is_removed)
         return admin_fail_usage("this host is not part of a cluster: there is no %s",
                                 admin_path(ADMIN_CONFIG));
-    if (standing_require_home() < 0)
+    if (placement_require_home() < 0)
         return admin_fail_usage("%s is missing too", admin_path(ADMIN_CONFIG));
     return admin_fail_usage(
         "this host is the %s %s of the cluster %s, but %s is missing. To write it "

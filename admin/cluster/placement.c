@@ -1,5 +1,5 @@
-/* See standing.h. */
-#include "admin/cluster/standing.h"
+/* See placement.h. */
+#include "admin/cluster/placement.h"
 
 #include <stdlib.h>
 #include "admin/cli/output.h"
@@ -44,7 +44,7 @@ static char *find_original(const struct admin_settings *settings, const struct t
 }
 
 /* Only a machine that sees its original is given a command that clears it. */
-static void explain(struct standing *s, const char *trust_dir, const struct trust_host *host,
+static void explain(struct placement *s, const char *trust_dir, const struct trust_host *host,
                     const char *original)
 {
     const char *role = trust_role_name(host->role);
@@ -79,9 +79,9 @@ static void explain(struct standing *s, const char *trust_dir, const struct trus
     }
 }
 
-struct standing standing_find(const struct admin_settings *settings)
+struct placement placement_find(const struct admin_settings *settings)
 {
-    struct standing s = {.kind = TRUST_AT_HOME};
+    struct placement s = {.kind = TRUST_AT_HOME};
     CLEANUP(freep) char *original = NULL;
     struct trust_host host;
     struct trust_error e;
@@ -98,28 +98,28 @@ struct standing standing_find(const struct admin_settings *settings)
     return s;
 }
 
-void standing_fini(struct standing *s)
+void placement_fini(struct placement *s)
 {
     free(s->text);
     free(s->advice);
 }
 
-int standing_fail(const struct standing *s)
+int placement_fail(const struct placement *s)
 {
     return admin_fail("%s. %s", s->text, s->advice);
 }
 
-int standing_require_home(void)
+int placement_require_home(void)
 {
     CLEANUP(admin_settings_fini) struct admin_settings settings = {0};
-    CLEANUP(standing_fini) struct standing s = {0};
+    CLEANUP(placement_fini) struct placement s = {0};
     CLEANUP(freep) char *why = NULL;
 
     /* A file that cannot be used is the command's to report. */
     if (admin_config_exists())
         (void)admin_settings_try(NULL, &settings, &why);
-    s = standing_find(&settings);
-    return s.kind == TRUST_AT_HOME ? 0 : standing_fail(&s);
+    s = placement_find(&settings);
+    return s.kind == TRUST_AT_HOME ? 0 : placement_fail(&s);
 }
 
 static char *describe_problem(const struct holder *host)
@@ -148,8 +148,8 @@ static char *describe_problem(const struct holder *host)
     return NULL;
 }
 
-struct texts standing_list_problems(struct arena *pool, const struct admin_settings *settings,
-                                    const struct overview *overview)
+struct texts placement_list_problems(struct arena *pool, const struct admin_settings *settings,
+                                     const struct overview *overview)
 {
     const char *configured = admin_setting(settings, "cluster-address");
     struct texts problems = {0};
