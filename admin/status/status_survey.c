@@ -150,8 +150,8 @@ void host_survey_members(struct host_survey *s, const struct admin_settings *set
 
 /* ---- beside the survey ---- */
 
-/* A thread that is late keeps its errand until the program exits. */
-struct errand {
+/* A thread that is late keeps its job until the program exits. */
+struct job {
     pthread_t thread;
     char path[PATH_MAX];
     const char *environment, *default_dir; /* of the backups; static */
@@ -164,23 +164,23 @@ struct errand {
 };
 
 /* NULL if there is no thread for it. */
-static struct errand *errand_start(void *(*run)(void *errand), const char *path, long timeout_ms)
+static struct job *job_start(void *(*run)(void *job), const char *path, long timeout_ms)
 {
-    struct errand *e = xmalloc(sizeof(*e));
+    struct job *e = xmalloc(sizeof(*e));
 
-    *e = (struct errand){.timeout_ms = timeout_ms,
-                         .environment = admin_path("/etc/conclave/backup.env"),
-                         .default_dir = admin_path("/var/lib/conclave-backup")};
+    *e = (struct job){.timeout_ms = timeout_ms,
+                      .environment = admin_path("/etc/conclave/backup.env"),
+                      .default_dir = admin_path("/var/lib/conclave-backup")};
     snprintf(e->path, sizeof(e->path), "%s", path);
     if (pthread_create(&e->thread, NULL, run, e) != 0)
         free(TAKE(e));
     return e;
 }
 
-/* Returns the errand (free()), or NULL if it is late. A late one stays reachable for leak checks. */
-static struct errand *errand_finish(struct errand *e, const struct timespec *deadline)
+/* Returns the job (free()), or NULL if it is late. A late one stays reachable for leak checks. */
+static struct job *job_finish(struct job *e, const struct timespec *deadline)
 {
-    static struct errand *volatile abandoned[2];
+    static struct job *volatile abandoned[2];
 
     if (e == NULL || pthread_timedjoin_np(e->thread, NULL, deadline) == 0)
         return e;
@@ -191,7 +191,7 @@ static struct errand *errand_finish(struct errand *e, const struct timespec *dea
 
 static void *read_registry(void *arg)
 {
-    struct errand *e = arg;
+    struct job *e = arg;
 
     if (trust_request(e->path, "overview", NULL, e->timeout_ms, &e->overview, &e->error) < 0)
         json_decref(TAKE(e->overview));
@@ -200,7 +200,7 @@ static void *read_registry(void *arg)
 
 static void *read_backups(void *arg)
 {
-    struct errand *e = arg;
+    struct job *e = arg;
     CLEANUP(freep) char *id = status_backup_cluster(e->path);
 
     e->backup_cluster_id = id != NULL ? strtoull(id, NULL, 16) : 0;
@@ -209,7 +209,7 @@ static void *read_backups(void *arg)
 }
 
 /* The files of this host are better evidence than its member's record, unless they are of a former cluster. */
-static void merge_backup(struct host_survey *s, const struct errand *e)
+static void merge_backup(struct host_survey *s, const struct job *e)
 {
     uint64_t cluster_id = s->cluster.history.cluster_id;
 
@@ -253,7 +253,7 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
 {
     const struct admin_settings *settings = &s->settings;
     const char *trust_dir = admin_setting(settings, "cluster-trust-dir");
-    CLEANUP(freep) struct errand *registry = NULL, *backups = NULL;
+    CLEANUP(freep) struct job *registry = NULL, *backups = NULL;
     json_auto_t *overview = NULL;
     char name[HOST_NAME_MAX + 1] = "";
     struct timespec deadline;
@@ -269,12 +269,12 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
     deadline.tv_nsec = (deadline.tv_nsec + timeout_ms * NS_PER_MS) % NS_PER_S;
     /* A host without the CA asks the members in turn, and two of five may be gone. */
     if (settings->is_managed)
-        registry = errand_start(read_registry, trust_dir, timeout_ms / 3 + 1);
-    backups = errand_start(read_backups, admin_setting(settings, "backup-record"), 0);
+        registry = job_start(read_registry, trust_dir, timeout_ms / 3 + 1);
+    backups = job_start(read_backups, admin_setting(settings, "backup-record"), 0);
     survey_run(&s->cluster, &s->args);
-    backups = errand_finish(backups, &deadline);
+    backups = job_finish(backups, &deadline);
     merge_backup(s, backups);
-    registry = errand_finish(registry, &deadline);
+    registry = job_finish(registry, &deadline);
     overview = registry != NULL ? registry->overview : NULL;
     s->overview = overview_decode(&s->cluster.pool, overview);
     if (settings->is_managed && overview == NULL)
