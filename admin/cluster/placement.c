@@ -11,8 +11,8 @@
 
 /* A standby has no trust port, and a member's may be closed. Another host of the cluster may have
  * moved to the address. A certificate for a name is not valid for its IP address. */
-static bool twin_runs_at(const struct admin_settings *settings, const struct trust_host *host,
-                         const char *address)
+static bool clone_runs_at(const struct admin_settings *settings, const struct trust_host *host,
+                          const char *address)
 {
     CLEANUP(freep) char *url = trust_url(address, host->client_port);
     CLEANUP(reply_fini) struct reply reply = {0};
@@ -35,10 +35,10 @@ static char *find_original(const struct admin_settings *settings, const struct t
 {
     CLEANUP(freep) char *source = trust_machine_source(admin_trust_dir(settings), host);
 
-    if (twin_runs_at(settings, host, host->address))
+    if (clone_runs_at(settings, host, host->address))
         return xstrdup(host->address);
     return *host->address != '\0' && !trust_is_ip(host->address) &&
-                   twin_runs_at(settings, host, source)
+                   clone_runs_at(settings, host, source)
                ? TAKE(source)
                : NULL;
 }
