@@ -58,9 +58,9 @@ static const char *find_enrolled(const struct holders *hosts, const char *addres
     return NULL;
 }
 
-/* The effective list of spares has the members too. */
-static void list_open_spares(const struct secure_host *h, const struct holders *hosts,
-                             struct buf *names)
+/* The effective value of cluster.spares has the members too. */
+static void list_unenrolled_standbys(const struct secure_host *h, const struct holders *hosts,
+                                     struct buf *names)
 {
     CLEANUP(freep) char *list = xstrdup(admin_setting(&h->settings, "cluster-spares"));
     char *rest = list, *address;
@@ -146,17 +146,17 @@ static int confirm(const struct secure_host *h, const struct etcd_members *membe
                    const struct holders *hosts, bool yes)
 {
     CLEANUP(buf_fini) struct buf enrolled = BUF_INIT;
-    CLEANUP(buf_fini) struct buf spares = BUF_INIT;
+    CLEANUP(buf_fini) struct buf standbys = BUF_INIT;
     CLEANUP(buf_fini) struct buf text = BUF_INIT;
 
     FOR_EACH(host, hosts->items, hosts->count)
         add_name(&enrolled, host->name);
-    list_open_spares(h, hosts, &spares);
+    list_unenrolled_standbys(h, hosts, &standbys);
     buf_appendf(&text, "These hosts have a certificate: %.*s.\nThe members will cut off:\n",
                 (int)enrolled.len, (const char *)enrolled.data);
-    if (spares.len > 0)
+    if (standbys.len > 0)
         buf_appendf(&text, "  - these hosts of cluster.spares and cluster.members: %.*s\n",
-                    (int)spares.len, (const char *)spares.data);
+                    (int)standbys.len, (const char *)standbys.data);
     buf_appendf(&text,
                 "  - the proxy of every other host\n"
                 "  - every client that connects to a member directly, unless it uses https:// "

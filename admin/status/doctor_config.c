@@ -56,9 +56,9 @@ static void add_hosts(struct url_list *urls, const struct admin_settings *s, con
 
 static void check_equal(struct checkup *d, const struct url_list *listed)
 {
-    CLEANUP(url_list_fini) struct url_list spares = {0};
+    CLEANUP(url_list_fini) struct url_list standbys = {0};
 
-    add_hosts(&spares, &d->host->settings, "cluster-spares");
+    add_hosts(&standbys, &d->host->settings, "cluster-spares");
     for (size_t i = 0; i < listed->count; i++)
         if (status_member_at(d->survey,
                              &(struct url_list){.items = &listed->items[i], .count = 1}) == NULL)
@@ -66,7 +66,7 @@ static void check_equal(struct checkup *d, const struct url_list *listed)
     FOR_EACH(m, d->survey->members, d->survey->member_count) {
         const struct texts *urls = &m->listed->peer_urls;
 
-        if (!status_shares_url(listed, urls) && !status_shares_url(&spares, urls))
+        if (!status_shares_url(listed, urls) && !status_shares_url(&standbys, urls))
             checkup_add(d, GRADE_WARNING, 0, UNLISTED "%s", m->name);
     }
 }
