@@ -17,7 +17,7 @@
 enum {
     MIB = 1 << 20,
     /* Two WAL segments, and room for the first writes. */
-    SPARE_BYTES = 192 * MIB,
+    HEADROOM_BYTES = 192 * MIB,
 };
 
 char *path_in(const char *dir, const char *name)
@@ -28,7 +28,7 @@ char *path_in(const char *dir, const char *name)
 int files_check_space(const char *dir, uint64_t bytes, uint64_t freed_bytes, const char *purpose)
 {
     CLEANUP(freep) char *existing = path_existing_part(dir);
-    uint64_t needed = bytes + SPARE_BYTES, available;
+    uint64_t needed = bytes + HEADROOM_BYTES, available;
     struct statvfs fs;
 
     if (statvfs(existing, &fs) < 0)

@@ -105,15 +105,15 @@ int quorum_check_removal(struct quorum *q, const struct listed *member)
 const char *quorum_describe_rest(struct quorum *q, const struct listed *member)
 {
     size_t rest = quorum_count_voters(q, member), working = count_working(q, member);
-    size_t spare = working - MIN(working, rest / 2 + 1);
+    size_t tolerated = working - MIN(working, rest / 2 + 1);
 
     return pool_printf(&q->host.cluster.pool,
                        "The cluster will have %zu voting member%s, and survive %zu failure%s%s%s.",
-                       rest, rest == 1 ? "" : "s", spare, spare == 1 ? "" : "s",
+                       rest, rest == 1 ? "" : "s", tolerated, tolerated == 1 ? "" : "s",
                        working < rest ? " besides that of " : "", list_missing(q, member));
 }
 
-/* A cluster of one or two voters can never spare one. */
+/* A cluster of one or two voters can never do without one. */
 int quorum_check_restart(struct quorum *q)
 {
     size_t voters = quorum_count_voters(q, NULL);

@@ -37,7 +37,7 @@ char *revocations_recall(const struct managed *m, const char *expel)
     return (char *)list.data;
 }
 
-/* By key, so that a later host with the same name is spared. Members are revoked in any case. */
+/* By key, so that a later host with the same name is not revoked. Members are revoked in any case. */
 static int note_expelled(const struct managed *m, const char *expel)
 {
     json_auto_t *registry = trust_file_read_json(m->trust_dir, TRUST_REGISTRY_FILE, NULL);

@@ -47,7 +47,7 @@ int secure_host_try_final_file(const struct secure_host *h);
 /* Whether the first step makes this member or standby serve clients at a new address. */
 bool secure_host_gains_listener(const struct secure_host *h);
 int secure_host_write(const struct secure_host *h, enum secure_state state);
-/* Restarts the units that are older than the file; a member when the cluster can spare it. */
+/* Restarts the units that are older than the file; a member when the cluster can do without it. */
 int secure_host_restart(void);
 /* A GET at the client port of `address`, with the managed certificate. It succeeds only if that host
  * shows one of the same CA. *ret_text (free()) is the response, or the reason. */
