@@ -23,7 +23,7 @@ enum {
     /* A member whose etcd restarts, or whose link is cut for a moment, is still waited for. */
     ABSENCE_MS = 10000,
     /* The command waits so long for the others, and twice as long for their SWITCH. */
-    PATIENCE_MS = 3000,
+    COMMAND_TIMEOUT_MS = 3000,
     UNDECIDED = AGREED_NOT_YET + 1,
 };
 
@@ -296,7 +296,8 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait,
         began_ms = began_ms != 0 ? began_ms : clock_monotonic_ms();
         tell_waiting(&r, &t);
         if (wait == ADOPT_WAIT_IN_UNIT &&
-            clock_monotonic_ms() - began_ms > (t.pending.count > 0 ? 1U : 2U) * PATIENCE_MS) {
+            clock_monotonic_ms() - began_ms >
+                (t.pending.count > 0 ? 1U : 2U) * COMMAND_TIMEOUT_MS) {
             result = withdraw(&r);
             adopt_members_move(ret_pending, &t.pending);
         }

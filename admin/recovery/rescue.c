@@ -34,7 +34,7 @@
     ": a majority of them would be a second cluster."
 
 /* Several election timeouts: time for a member that has just started to find its leader. */
-enum { ELECTION_PATIENCE_MS = 5000 };
+enum { ELECTION_TIMEOUT_MS = 5000 };
 
 /* What a member says of itself. Raft ranks logs by the term, then the index, of the last entry. */
 struct survivor {
@@ -149,7 +149,7 @@ static bool is_connected_to_majority(const struct view *view)
  * leads a cluster of its own. */
 static bool await_election(const struct managed *m, bool has_just_started)
 {
-    uint64_t until_ms = clock_monotonic_ms() + ELECTION_PATIENCE_MS;
+    uint64_t until_ms = clock_monotonic_ms() + ELECTION_TIMEOUT_MS;
 
     for (;;) {
         CLEANUP(local_view_fini) struct local_view local = cluster_view(&m->settings);
