@@ -377,7 +377,7 @@ static int run_status(const struct ctl_args *args)
 
     if (host_survey_run(&s, args) < 0)
         return -1;
-    status_judge(&s);
+    status_assess(&s);
     put_screen(&screen, &s);
     admin_result(to_json(&s), "%.*s", (int)screen.len - 1, (const char *)screen.data);
     return (int)s.cluster.verdict;

@@ -126,7 +126,7 @@ static bool is_offsite_unreported(const struct host_survey *s)
            trust_file_exists(admin_trust_dir(&s->settings), OFFSITE_SETTINGS_FILE);
 }
 
-static void judge_unjoined(struct host_survey *s)
+static void assess_unjoined(struct host_survey *s)
 {
     struct texts unjoined = status_find_unjoined(&s->cluster.pool, s);
 
@@ -134,7 +134,7 @@ static void judge_unjoined(struct host_survey *s)
         problems_add(&s->cluster, STATUS_DEGRADED, "%s is listed, but is not a member", *name);
 }
 
-void status_judge(struct host_survey *s)
+void status_assess(struct host_survey *s)
 {
     struct survey *cluster = &s->cluster;
     CLEANUP(freep) char *proxy = status_proxy_problem(s), *outage = NULL;
@@ -161,7 +161,7 @@ void status_judge(struct host_survey *s)
     if (fork != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, fork);
     problems_of_cluster(cluster, "its client URL cannot be reached");
-    judge_unjoined(s);
+    assess_unjoined(s);
     if (data != NULL)
         problems_add_text(cluster, STATUS_DEGRADED, data);
     if (is_offsite_unreported(s))

@@ -5,7 +5,7 @@
 #include "admin/status/status_survey.h"
 
 /* Fills the verdict and the problems of the survey. */
-void status_judge(struct host_survey *s);
+void status_assess(struct host_survey *s);
 /* Why this host's proxy does not serve, or NULL; free(). */
 char *status_proxy_problem(const struct host_survey *s);
 /* If this host's member is down and its data is missing, a text that says so, else NULL; free(). */
