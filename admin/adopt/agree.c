@@ -171,7 +171,7 @@ static struct tally count(struct round *r)
     return t;
 }
 
-static void tell_waiting(const struct round *r, const struct tally *t)
+static void report_waiting(const struct round *r, const struct tally *t)
 {
     CLEANUP(freep) char *names = adopt_members_describe(&t->pending);
 
@@ -294,7 +294,7 @@ int adopt_agree(struct adoption *a, struct follower *f, enum adopt_wait wait,
         if (result != UNDECIDED || !t.is_complete)
             continue;
         began_ms = began_ms != 0 ? began_ms : clock_monotonic_ms();
-        tell_waiting(&r, &t);
+        report_waiting(&r, &t);
         if (wait == ADOPT_WAIT_IN_UNIT &&
             clock_monotonic_ms() - began_ms >
                 (t.pending.count > 0 ? 1U : 2U) * COMMAND_TIMEOUT_MS) {

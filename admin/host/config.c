@@ -220,7 +220,7 @@ int config_file_install(const struct config_file *file, char **ret_copy)
     return r < 0 ? -1 : 0;
 }
 
-static void tell_copy(const char *copy)
+static void report_copy(const char *copy)
 {
     if (copy != NULL)
         admin_progress("The previous configuration is kept as %s.", copy);
@@ -266,7 +266,7 @@ int admin_config_replace(const char *text, bool with_copy)
         return 0;
     file.with_copy = with_copy && old != NULL;
     r = config_file_install(&file, &copy);
-    tell_copy(copy);
+    report_copy(copy);
     return r;
 }
 
@@ -287,7 +287,7 @@ int admin_config_retire(void)
         return 0;
     if (keep_copy(admin_path(ADMIN_CONFIG), &copy) < 0)
         return -1;
-    tell_copy(copy);
+    report_copy(copy);
     return unlink(admin_path(ADMIN_CONFIG)) < 0 ? admin_fail_path(admin_path(ADMIN_CONFIG), errno)
                                                 : 0;
 }

@@ -145,7 +145,7 @@ static int leave_managed(const struct leave *l)
     return 0;
 }
 
-static int tell_cluster(const struct leave *l)
+static int notify_cluster(const struct leave *l)
 {
     const struct managed *m = &l->m;
 
@@ -266,7 +266,7 @@ static int run(const struct ctl_args *args)
     had_ca_key = l.m.host.has_authority;
     /* The cluster may change while the question is open. */
     if (survey(&l) < 0 || confirm(&l, ctl_args_bool(args, "yes")) < 0 || survey(&l) < 0 ||
-        tell_cluster(&l) < 0 || clear_host(&l) < 0)
+        notify_cluster(&l) < 0 || clear_host(&l) < 0)
         return -1;
     if (had_ca_key && !l.force)
         admin_warn(

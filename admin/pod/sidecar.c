@@ -44,25 +44,25 @@ static void become_service(const struct managed *m)
     admin_fail_path(program, errno);
 }
 
-static void report(const struct managed *m, struct offsite_status *told, const char *error)
+static void report(const struct managed *m, struct offsite_status *reported, const char *error)
 {
     const char *path = admin_offsite_status_path(&m->settings);
-    bool is_news = strncmp(told->error, error, sizeof(told->error) - 1) != 0;
+    bool is_news = strncmp(reported->error, error, sizeof(reported->error) - 1) != 0;
     int r;
 
     if (is_news)
         fprintf(stderr, "Off-host backups do not run, and are tried again: %s\n", error);
-    snprintf(told->error, sizeof(told->error), "%s", error);
-    told->updated_ms = clock_unix_ns() / 1000000;
-    if (told->failing_since_ms == 0)
-        told->failing_since_ms = told->updated_ms;
-    if ((r = offsite_status_save(path, told)) < 0 && is_news)
+    snprintf(reported->error, sizeof(reported->error), "%s", error);
+    reported->updated_ms = clock_unix_ns() / 1000000;
+    if (reported->failing_since_ms == 0)
+        reported->failing_since_ms = reported->updated_ms;
+    if ((r = offsite_status_save(path, reported)) < 0 && is_news)
         fprintf(stderr, "Warning: cannot write %s: %s\n", path, strerror(-r));
 }
 
 int sidecar_serve(const struct ctl_args *args, sidecar_prepare *prepare)
 {
-    struct offsite_status told = {0};
+    struct offsite_status reported = {0};
 
     process_one_exit_on_signals(PROCESS_ONE_SERVER);
     signal(SIGUSR1, SIG_IGN); /* until the service has its handler */
@@ -78,7 +78,7 @@ int sidecar_serve(const struct ctl_args *args, sidecar_prepare *prepare)
         if (managed_open(&m, args) == 0 && prepare(&m, args, settings) == 0)
             become_service(&m);
         error = admin_catch_end();
-        report(&m, &told, error);
+        report(&m, &reported, error);
         admin_sleep_ms(pause_ms);
     }
 }

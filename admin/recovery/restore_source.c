@@ -237,7 +237,7 @@ static char *format_age(int64_t time_ms)
 }
 
 /* A restore writes nothing to the location, so that cannot show whether there was one. */
-static void tell_age(const struct restore_source *s)
+static void report_age(const struct restore_source *s)
 {
     int64_t end_ms = s->fetched.end_ms;
     CLEANUP(freep) char *age = format_age(end_ms);
@@ -273,7 +273,7 @@ void restore_source_explain(const struct restore_source *s, const char *data_dir
     if (*s->fetched.timeline == '\0')
         return;
     if (*s->moment == '\0')
-        tell_age(s);
+        report_age(s);
     if (db_id_read(dir, &own) == 0)
         warn_of_other_cluster(s, own.cluster_id);
 }

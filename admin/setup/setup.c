@@ -231,8 +231,8 @@ static int check_draft(void *user, const char *path)
     return d->file.is_changed ? 0 : 1;
 }
 
-static void tell_members(const struct setup *s, const struct settings *settings,
-                         const enum host_place places[HOSTS_MAX])
+static void report_members(const struct setup *s, const struct settings *settings,
+                           const enum host_place places[HOSTS_MAX])
 {
     bool has_tls = settings_bool(settings, "peer-auto-tls") ||
                    *settings_text(settings, "peer-cert-file") != '\0';
@@ -244,7 +244,7 @@ static void tell_members(const struct setup *s, const struct settings *settings,
                places[i] == HOST_IS_UNKNOWN ? "  (this name does not resolve)" : "");
 }
 
-static void tell_next(const struct setup *s, const struct settings *settings)
+static void report_next(const struct setup *s, const struct settings *settings)
 {
     if (s->hosts.count % 2 == 0)
         printf("Note: %zu members survive no more failures than %zu.\n", s->hosts.count,
@@ -276,10 +276,10 @@ static int install(struct draft *d, const enum host_place places[HOSTS_MAX])
     if (copy != NULL)
         printf("The old file is kept as %s.\n", copy);
     printf("Wrote %s%s.\n", s->output, d->file.is_changed ? "" : " before; it is unchanged");
-    tell_members(s, &d->settings, places);
+    report_members(s, &d->settings, places);
     if (d->file.notes.len != 0)
         fwrite(d->file.notes.data, 1, d->file.notes.len, stdout);
-    tell_next(s, &d->settings);
+    report_next(s, &d->settings);
     return 0;
 }
 
