@@ -63,7 +63,7 @@ static int survey(struct leave *l)
 
     if (l->force || m->host.is_removed || !is_member)
         return 0;
-    quorum_look(q, m);
+    quorum_survey(q, m);
     if (q->why_no_view != NULL && !m->is_enrolled &&
         (datadir_has_data(m->data_dir, m->wal_dir) ||
          strcmp(admin_setting(&m->settings, "proxy"), "off") == 0) &&

@@ -6,7 +6,7 @@
 
 enum { SURVEY_MS = 3000 };
 
-void quorum_look(struct quorum *q, const struct managed *m)
+void quorum_survey(struct quorum *q, const struct managed *m)
 {
     struct survey *s = &q->host.cluster;
     const struct source *own;

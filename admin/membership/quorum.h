@@ -14,7 +14,7 @@ struct quorum {
 };
 
 /* Replaces what `q` has. It takes a few seconds if a member does not respond. */
-void quorum_look(struct quorum *q, const struct managed *m);
+void quorum_survey(struct quorum *q, const struct managed *m);
 void quorum_fini(struct quorum *q);
 
 /* Each `member` is one of q->view. */

@@ -236,7 +236,7 @@ static int run(const struct ctl_args *args)
         return admin_fail_usage("the name is empty");
     if (managed_open(&m, args) < 0)
         return -1;
-    quorum_look(&q, &m);
+    quorum_survey(&q, &m);
     if (q.why_no_view != NULL)
         return admin_fail("run this command as root on a running member (%s)", q.why_no_view);
     if (m.is_enrolled && cluster_get_overview(m.trust_dir, m.timeout_ms, &pool, &overview) < 0)

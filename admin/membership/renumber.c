@@ -221,7 +221,7 @@ static int check_quorum(const struct renumber *r)
 
     if (!serves(m) || moves_other_members(r) || (!moves(m) && (is_resumed || r->urls.count == 0)))
         return 0;
-    quorum_look(&q, m);
+    quorum_survey(&q, m);
     return quorum_check_restart(&q);
 }
 

@@ -12,16 +12,16 @@
 #include "lib/trust/presence.h"
 #include "lib/util/net/url.h"
 
-enum { LOOK_MS = 3000 };
+enum { SURVEY_MS = 3000 };
 
-void guard_look(struct guard *g, const struct managed *m, enum guard_command command)
+void guard_survey(struct guard *g, const struct managed *m, enum guard_command command)
 {
     json_auto_t *former = m->is_enrolled ? trust_find_former_members(m->trust_dir) : NULL;
     json_auto_t *witnesses = NULL;
     struct arena *pool = &g->host.cluster.pool;
     const struct source *own;
 
-    host_survey_members(&g->host, &m->settings, m->is_enrolled ? m->trust_dir : "", LOOK_MS);
+    host_survey_members(&g->host, &m->settings, m->is_enrolled ? m->trust_dir : "", SURVEY_MS);
     own = g->host.socket != NULL ? survey_find_source(&g->host.cluster, g->host.socket) : NULL;
     g->former = decode_text_array(pool, former);
     witnesses = m->is_enrolled ? trust_list_witnesses(m->trust_dir) : NULL;

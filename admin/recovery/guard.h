@@ -31,8 +31,8 @@ struct guard {
 };
 
 /* Asks every port of every member. It takes a few seconds if one does not respond. */
-void guard_look(struct guard *g, const struct managed *m, enum guard_command command);
-/* After guard_look: forgets the hosts that are restored already. `old` is what is known of the
+void guard_survey(struct guard *g, const struct managed *m, enum guard_command command);
+/* After guard_survey: forgets the hosts that are restored already. `old` is what is known of the
  * cluster whose data is replaced. */
 void guard_keep_to_cluster(struct guard *g, const struct history *old);
 bool guard_is_self(const struct guard *g, const struct survey_member *m);

@@ -172,7 +172,7 @@ static int confirm(const struct managed *m, const struct ctl_args *args, bool as
     struct ranking s;
     int voters;
 
-    guard_look(&g, m, GUARD_RESCUE);
+    guard_survey(&g, m, GUARD_RESCUE);
     if (guard_check_removal(&g, m) < 0)
         return -1;
     s = rank(&g);

@@ -64,7 +64,7 @@ static int check_others_stopped(const struct managed *m, json_t *authority,
     if (!m->is_enrolled)
         return authority != NULL ? restore_ca_check(m, authority, ctl_args_string(args, "expel"))
                                  : 0;
-    guard_look(&g, m, GUARD_RESTORE);
+    guard_survey(&g, m, GUARD_RESTORE);
     return guard_check(&g, ctl_args_string(args, "expel"), false) < 0 ? -1
                                                                       : guard_check_removal(&g, m);
 }

@@ -100,7 +100,7 @@ int restore_ca_check(const struct managed *m, json_t *authority, const char *exp
     if (trust_file_write(trial.trust_dir, TRUST_MEMBERS_FILE, (const char *)members.data, &e) < 0)
         return admin_fail("%s", e.text);
     /* `trial` has no name, because a former member with this host's name is another host. */
-    guard_look(&g, &trial, GUARD_RESTORE);
+    guard_survey(&g, &trial, GUARD_RESTORE);
     if (guard_check(&g, expel, false) == 0)
         return 0;
     return admin_fail("For a separate copy of a cluster that still runs, add --new-ca instead");

@@ -15,7 +15,7 @@
 #include "lib/util/text/go_text.h"
 #include "lib/util/xmalloc.h"
 
-enum { LOOK_MS = 2000 };
+enum { SURVEY_MS = 2000 };
 
 static bool may_bootstrap(const struct admin_settings *s)
 {
@@ -43,7 +43,7 @@ static const char *why_needless(const struct admin_settings *s)
         return "only the first member restores, and the others join it";
     if (!may_bootstrap(s))
         return "bootstrap-until has passed, or is not set";
-    host_survey_members(&others, s, "", LOOK_MS);
+    host_survey_members(&others, s, "", SURVEY_MS);
     if (others.cluster.led != NULL)
         return "the cluster runs, and this member will join it";
     return has_data(&others.cluster) ? "another member has data, so this one waits for a quorum"

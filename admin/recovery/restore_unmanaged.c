@@ -180,13 +180,13 @@ static struct admin_settings convert_settings(const struct settings *s)
     return converted;
 }
 
-static void look_at_members(const struct restore *r, struct managed *m, struct guard *g)
+static void survey_members(const struct restore *r, struct managed *m, struct guard *g)
 {
     m->settings = convert_settings(&r->settings);
     /* This form of restore asks as a plain member does, whatever else the file configures. */
     m->settings.is_member = true;
     m->settings.is_managed = m->settings.has_local_proxy = false;
-    guard_look(g, m, GUARD_RESTORE_UNMANAGED);
+    guard_survey(g, m, GUARD_RESTORE_UNMANAGED);
 }
 
 /* Without old data, the old cluster is any but the one that this restore makes. */
@@ -197,7 +197,7 @@ static int check_other_cluster(const struct restore_data *data, uint64_t restore
     CLEANUP(guard_fini) struct guard g = {0};
     struct history old = {0};
 
-    look_at_members(r, &m, &g);
+    survey_members(r, &m, &g);
     FOR_EACH(source, g.host.cluster.sources, g.host.cluster.source_count)
         if (old.cluster_id == 0 && (*source)->history.cluster_id != restored_id &&
             view_find_url(&g.host.args.members, (*source)->url) != NULL)
@@ -232,7 +232,7 @@ static int check_old_cluster(struct restore *r)
     }
     if (db_id_read(dir, &own) == 0)
         old = (struct history){.cluster_id = own.cluster_id};
-    look_at_members(r, &m, &g);
+    survey_members(r, &m, &g);
     guard_keep_to_cluster(&g, &old);
     return guard_check(&g, r->expel, false);
 }
@@ -294,7 +294,7 @@ static int check_others(struct restore *r)
     m.trust_dir = xstrdup(admin_setting(&m.settings, "cluster-trust-dir"));
     m.data_dir = xstrdup(r->data.data_dir);
     m.is_enrolled = trust_host_read(m.trust_dir, &m.host, &e) == 0;
-    guard_look(&g, &m, GUARD_RESTORE);
+    guard_survey(&g, &m, GUARD_RESTORE);
     return guard_check(&g, r->expel, false) < 0 ? -1 : revocations_save(&m, "");
 }
 
