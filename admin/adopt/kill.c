@@ -18,7 +18,7 @@ static void try_systemctl(const char *verb, const char *option, const char *name
 
 /* The job comes first, or systemd would restart the unit and those that require it. The signal is
  * repeated for each command that the unit runs while it stops. A blocking stop would also wait for
- * the units that are bound to this one, and a job that waits for its turn would keep the unit's
+ * the units that are bound to this one, and a job that waits in the queue would keep the unit's
  * stored sockets open. */
 int adopt_kill_unit(const char *name)
 {

@@ -109,7 +109,7 @@ bool adoption_peek(struct adoption *ret);
 /* Asserts that the step and the state of the way back are allowed moves. */
 int adoption_save(struct adoption *a, enum adopt_step step);
 enum return_state adoption_return_state(const struct adoption *a);
-/* A sentence that names the command to repeat, or NULL if no adoption is under way. */
+/* A sentence that names the command to repeat, or NULL if no adoption is in progress. */
 const char *adoption_next_command(const struct adoption *a);
 /* The same for this host's record. Reports nothing. */
 const char *adoption_unfinished(void);

@@ -183,7 +183,7 @@ static int read_cluster(const struct adoption *a, const struct snapshot_file *fi
     if (find_bucket(file, "members", &members) < 0)
         return -1;
     if (return_digest(file, digest) < 0)
-        return admin_fail("a bucket of the snapshot is missing or damaged");
+        return admin_fail("a bucket of the snapshot is missing or corrupt");
     /* Under the old cluster ID, clients such as Patroni would reject etcd's lower term. */
     c->token = xasprintf("conclave-%016" PRIx64 "%016" PRIx64, wire_load_be64(digest),
                          wire_load_be64(digest + sizeof(uint64_t)));

@@ -14,7 +14,7 @@
 
 struct snapshot_file;
 
-/* 0, or a negative errno if a bucket is missing or damaged. Reports nothing. */
+/* 0, or a negative errno if a bucket is missing or corrupt. Reports nothing. */
 int return_digest(const struct snapshot_file *f, uint8_t ret[SHA256_BYTES]);
 
 #endif

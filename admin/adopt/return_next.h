@@ -141,7 +141,7 @@ enum return_quorum return_quorum_of(struct return_count count, bool may_skip);
 enum return_cancellation {
     CANCEL_TOO_LATE,
     CANCEL_NEEDS_QUORUM,
-    CANCEL_LOCALLY, /* The cluster was not reported, but it cannot have counted on this host. */
+    CANCEL_LOCALLY, /* The cluster was not told, but it cannot have counted on this host. */
     CANCEL_DONE,
 };
 

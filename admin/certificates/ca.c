@@ -72,7 +72,7 @@ static void warn_of_unreached(const struct rotation *r, struct buf *text)
     if (*names != '\0')
         buf_appendf(
             text,
-            "\nThese members have not been reached: %s. A member that misses the end of the rotation keeps its open peer connections, and goes on accepting the earlier CA, until it is reached on port 2382 or is stopped.",
+            "\nThese members have not been reached: %s. A member that misses the end of the rotation keeps its open peer connections, and continues to accept the earlier CA, until it is reached on port 2382 or is stopped.",
             names);
 }
 

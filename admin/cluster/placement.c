@@ -63,7 +63,7 @@ static void explain(struct placement *s, const char *trust_dir, const struct tru
         s->text = xasprintf("this host does not have %s, the address of the %s %s", host->address,
                             role, host->name);
         s->advice = xasprintf(
-            "If its address has changed for good, run `conclave renumber %s`; if the other members' have too, add NAME=ADDRESS for each. If this is a copy, start %s, and look again.",
+            "If its address has changed for good, run `conclave renumber %s`; if the other members' have too, add NAME=ADDRESS for each. If this is a copy, start %s, and run `conclave status` again.",
             guess != NULL ? guess : "ADDRESS", host->name);
     } else {
         s->text = s->kind == TRUST_COPIED

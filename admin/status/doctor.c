@@ -354,7 +354,7 @@ static struct grpc_channel *connect_to(void *user, const char *url, bool logs_in
     return grpc_channel_new(a->visit.loop, &conf, &error->message);
 }
 
-/* Members that do not respond are left out, because the doctor would wait for each in turn. */
+/* Members that do not respond are left out, because the doctor would wait for one after the other. */
 static struct texts list_endpoints(struct host_survey *s)
 {
     struct texts urls = {0};

@@ -1,4 +1,4 @@
-/* Compares this host's file with its unit, its running member and the commands that are under way. */
+/* Compares this host's file with its unit, its running member and the commands that are in progress. */
 #include "admin/status/doctor.h"
 
 #include <stdlib.h>

@@ -31,12 +31,12 @@ static char *read_directory(const char *path)
 /* A copy of an old backup is a new file, so the time in its name counts too. */
 static int64_t time_of(DIR *dir, const char *name)
 {
-    const char *stamp = strrchr(name, '-'), *end;
+    const char *timestamp = strrchr(name, '-'), *end;
     struct tm tm = {0};
     struct stat st;
 
     if (strncmp(name, "conclave-", strlen("conclave-")) != 0 ||
-        (end = strptime(stamp, "-%Y%m%dT%H%M%SZ.db", &tm)) == NULL || *end != '\0' ||
+        (end = strptime(timestamp, "-%Y%m%dT%H%M%SZ.db", &tm)) == NULL || *end != '\0' ||
         fstatat(dirfd(dir), name, &st, 0) < 0 || !S_ISREG(st.st_mode))
         return 0;
     return MIN(timegm(&tm), st.st_mtime);

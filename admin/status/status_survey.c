@@ -267,7 +267,7 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
     clock_gettime(CLOCK_REALTIME, &deadline);
     deadline.tv_sec += (deadline.tv_nsec + timeout_ms * NS_PER_MS) / NS_PER_S;
     deadline.tv_nsec = (deadline.tv_nsec + timeout_ms * NS_PER_MS) % NS_PER_S;
-    /* A host without the CA asks the members in turn, and two of five may be gone. */
+    /* A host without the CA asks the members one by one, and two of five may be gone. */
     if (settings->is_managed)
         registry = job_start(read_registry, trust_dir, timeout_ms / 3 + 1);
     backups = job_start(read_backups, admin_setting(settings, "backup-record"), 0);
