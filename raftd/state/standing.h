@@ -1,7 +1,7 @@
 /*
  * Decides this member's state (lib/proto/member_state.h) from facts. It is the only place that
- * does, and it has no clock or link of its own, so the simulator runs it too. README.md gives the
- * reasons for the limits.
+ * does, and it has no clock or link of its own, so the simulator runs it too. README.md describes
+ * the rules.
  */
 #ifndef CONCLAVE_RAFTD_STATE_STANDING_H
 #define CONCLAVE_RAFTD_STATE_STANDING_H
