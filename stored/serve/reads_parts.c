@@ -337,7 +337,7 @@ void stored_reads_send_parts(struct stored_reads *reads)
     /* A few expensive writes count as a light load, although they fill the turn. */
     deadline = now + MAX(slice, (now - loop_now_ns(reads->args.loop)) / 4);
     while (step_clients(reads, deadline)) {
-        if (loop_clock_ns() >= deadline) {
+        if (!list_empty(&reads->active) && loop_clock_ns() >= deadline) {
             stored_turn_defer(reads->args.turn, STORED_WORK_RESPONSES);
             return;
         }

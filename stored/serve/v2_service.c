@@ -379,7 +379,7 @@ static void serve_catch_ups(struct v2_lane *lane)
 
         begin_wait(lane, c->id, &c->request);
         catch_up_free(lane, c);
-        if (loop_clock_ns() >= deadline_ns) {
+        if (!list_empty(&lane->catch_ups) && loop_clock_ns() >= deadline_ns) {
             stored_turn_defer(lane->service->args.turn, STORED_WORK_V2_HISTORY);
             return;
         }
