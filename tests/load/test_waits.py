@@ -67,15 +67,15 @@ def test_entries_wait_for_a_peer_that_does_not_read():
         leader.wait_metric(name, 0)
 
 
-def test_a_hash_is_throttled_beside_clients():
+def test_the_scrub_is_throttled_beside_clients():
+    """The scrub has a fixed rate. Other jobs pause only if they have waited for a CPU or the disk, so not on an idle host."""
     name = "conclave_stored_job_throttled_seconds_total"
-    with Cluster(1, neighbors.FLAGS) as cluster:
+    with Cluster(1, [*neighbors.FLAGS, "--scrub-interval=100ms"]) as cluster:
         cluster.start()
         member = cluster.members[0]
         with member.client() as client:
             for i in range(30):
                 client.put(f"large/{i}", os.urandom(1_000_000))
+        with Flood("puts", member, share=0.01):
             before = member.metric_mark(name)
-            with Flood("puts", member, share=0.01):
-                client.call("Maintenance/Hash", timeout=120)
-        member.wait_metric(name, lambda seconds: seconds > before)
+            member.wait_metric(name, lambda seconds: seconds > before + 0.5)
