@@ -54,7 +54,7 @@ enum proto_kind {
 
     /* API 2: bodies are in lib/proto/v2.h */
     /* Every member knows the kinds below, they may be used. Body: empty, or after a migration
-     * proto_u64: the leader's unix time, ns. Release 6b6ebc0 ignores it. */
+     * proto_u64: the leader's unix time, ns. Release 0.1.0 ignores it. */
     PROTO_KIND_V2_BEGIN = 55,
     PROTO_KIND_V2_WRITE = 56, /* body: proto_v2_write */
     PROTO_KIND_V2_AUTH = 57,  /* body: proto_v2_auth_change */

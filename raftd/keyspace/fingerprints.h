@@ -2,7 +2,7 @@
  * The rule that makes members converge on state that the chain hash does not cover: the count of
  * lease grants, the index of the v2 API, permissions, and the members' client URLs.
  *
- * Release 6b6ebc0 gave each member its own count when it migrated from etcd. A member with a higher
+ * Release 0.1.0 gave each member its own count when it migrated from etcd. A member with a higher
  * count than the leader skips expiries, and then refuses writes that the leader has acknowledged.
  * Such members can be the majority. So where the counts differ, the highest v2 index wins: that
  * member has applied the most changes. Only then does the size of a group count.

@@ -92,7 +92,7 @@ int rejoin_grant_decode(struct bytes body, struct rejoin_grant *ret)
     return wire_reader_done(&r);
 }
 
-/* Release 6b6ebc0 notes a log that exists twice with the highest number there is. */
+/* Release 0.1.0 notes a log that exists twice with the highest number there is. */
 bool rejoin_can_succeed(const struct log_claim *known)
 {
     return known->to < UINT64_MAX - 2 * WAL_EPOCH_BATCHES;
