@@ -224,6 +224,47 @@ Test(standby, measures_the_lag_under_constant_writes)
     }
 }
 
+/* The first time after NOW at which the case leads to the action, in whole seconds. */
+static uint64_t seconds_until(struct test_case c, enum uploader_action action)
+{
+    uint64_t seconds = 0;
+
+    while (seconds < 3600 && action_of(c, NOW + 1000 * seconds) != action)
+        seconds++;
+    return seconds;
+}
+
+static struct test_case fresh_standby(unsigned int rank, int64_t head_revision)
+{
+    return (struct test_case){
+        .s = {.read_ms = NOW, .changed_ms = NOW, .awaited = {10, 0}, .awaited_ms = NOW},
+        .f = {.period_ms = PERIOD,
+              .member = {10, 0},
+              .head = {head_revision, 0},
+              .rank = rank,
+              .has_quorum = true}};
+}
+
+/* Members that took over at the same moment would all upload the same segments. */
+Test(standby, lets_each_lower_rank_go_first)
+{
+    for (unsigned int rank = 0; rank < 5; rank++) {
+        cr_assert_eq(seconds_until(fresh_standby(rank, 0), UPLOADER_TAKE_OVER), 4 * rank);
+        cr_assert_eq(seconds_until(fresh_standby(rank, 9), UPLOADER_TAKE_OVER), 12 + 2 * rank);
+        cr_assert_eq(seconds_until(fresh_standby(rank, 10), UPLOADER_TAKE_OVER), 80 + 8 * rank);
+    }
+}
+
+Test(standby, doubles_its_wait_for_the_first_three_takeovers)
+{
+    static const uint64_t waits_s[] = {12, 24, 48, 96, 96};
+    struct test_case c = fresh_standby(0, 9);
+
+    c.f.has_quorum = false; /* Otherwise the rule for a silent head would end the wait at 80 s. */
+    for (c.s.takeovers = 0; c.s.takeovers < ARRAY_LEN(waits_s); c.s.takeovers++)
+        cr_assert_eq(seconds_until(c, UPLOADER_TAKE_OVER), waits_s[c.s.takeovers]);
+}
+
 Test(standby, forgets_the_takeovers_once_the_head_has_caught_up)
 {
     struct uploader_state s = {.awaited = {10, 20}, .awaited_ms = 5, .takeovers = 2};
@@ -302,6 +343,52 @@ Test(uploader, makes_no_request_within_a_period_without_a_cause)
         CHECK_IF(!has_cause && NOW - MIN(c.s.sealed_ms, c.s.published_ms) < 7000,
                  action_of(c, NOW) == UPLOADER_WAIT);
     }
+}
+
+/* It has just read and written the head, and sealed its last segment `idle_ms` before that. */
+static struct test_case idle_uploader(uint64_t idle_ms)
+{
+    return (struct test_case){.s = {.role = UPLOADER_UPLOADING,
+                                    .read_ms = NOW,
+                                    .sealed_ms = NOW - idle_ms,
+                                    .published_ms = NOW},
+                              .f = {.period_ms = PERIOD,
+                                    .member = {10, 20},
+                                    .head = {10, 20},
+                                    .has_quorum = true,
+                                    .head_names_member = true,
+                                    .head_has_time = true,
+                                    .has_feed = true,
+                                    .is_feed_checked = true,
+                                    .are_leases_read = true}};
+}
+
+Test(uploader, writes_the_head_less_often_the_longer_the_cluster_is_idle)
+{
+    cr_assert_eq(seconds_until(idle_uploader(0), UPLOADER_CONFIRM_IDLE), 8);
+    cr_assert_eq(seconds_until(idle_uploader(8000), UPLOADER_CONFIRM_IDLE), 8);
+    cr_assert_eq(seconds_until(idle_uploader(16000), UPLOADER_CONFIRM_IDLE), 16);
+    cr_assert_eq(seconds_until(idle_uploader(3600000), UPLOADER_CONFIRM_IDLE), 32);
+}
+
+/* Otherwise a restore by time could not reach the changes that the lease log holds. */
+Test(uploader, advances_the_time_of_an_idle_head_with_each_lease_log)
+{
+    struct test_case c = idle_uploader(3600000);
+
+    c.f.has_lease_changes = true;
+    cr_assert_eq(seconds_until(c, UPLOADER_CONFIRM_IDLE), 7);
+}
+
+Test(uploader, seals_one_segment_a_period_whenever_the_head_was_written)
+{
+    struct test_case c = idle_uploader(0);
+
+    c.f.member.revision++;
+    c.f.has_revisions = true;
+    cr_assert_eq(seconds_until(c, UPLOADER_UPLOAD_SEGMENT), 7);
+    c.s.published_ms = NOW - 32000;
+    cr_assert_eq(seconds_until(c, UPLOADER_UPLOAD_SEGMENT), 7);
 }
 
 Test(uploader, makes_only_a_final_attempt_once_displaced)
