@@ -33,8 +33,6 @@ enum {
     WATCH_MS = 1000,
     CERTIFICATES_MS = 24 * 3600 * 1000,
 };
-/* a second signal within this time is the first one, sent twice */
-#define IMPATIENCE_NS UINT64_C(2000000000)
 
 static bool is_gateway(const char *kind)
 {
