@@ -628,8 +628,8 @@ static int confirm_idle(struct uploader *u, struct site *s, uint32_t tail, struc
 
 static int upload(struct uploader *u, struct site *s, bool is_final, struct io_error *e)
 {
-    struct feed_state f =
-        feed_state(u->feed); /* as of the decision; the feed runs during requests */
+    /* The feed runs during requests, so this keeps its state as of the decision. */
+    struct feed_state f = feed_state(u->feed);
     struct uploader_decision next;
 
     if (has_newer_users(s) ||

@@ -27,7 +27,7 @@ struct watch_work {
 
 struct watch_client {
     uint32_t id;
-    /* These belong to watches.c. */
+    /* These belong to the files that implement watches.h. */
     uint32_t watcher_count, creating_count, progress_count;
     struct list creators; /* the streams with watchers that stored has not been sent */
 

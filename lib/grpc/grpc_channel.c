@@ -1,8 +1,8 @@
 /*
  * See grpc_channel.h. An endpoint is idle, connecting or up; one that failed, or took the connection
  * and ended it without a word, is tried again after a pause that doubles. Calls that have no
- * connection wait in `waiting` and start when one is up. Each call owns its framed requests until
- * it is answered, so that it can be sent again.
+ * connection wait in `waiting` and start when one is up. Each call (grpc_rpc.c) owns its framed
+ * requests until it is answered, so that it can be sent again.
  */
 #include "lib/grpc/grpc_channel_internal.h"
 

@@ -1,7 +1,7 @@
 /*
- * The client connection: connects without blocking, reads, writes once per turn, and keeps the
- * calls with their deadlines. What the bytes mean is the protocol's business (h1_client.c,
- * h2_client.c).
+ * The client connection: connects without blocking, reads, and writes once per turn. The calls and
+ * their deadlines are in http_client_call.c. What the bytes mean is the protocol's business
+ * (h1_client.c, h2_client.c).
  *
  *   connecting -> up -> [ending: GOAWAY, or "connection: close"] -> down
  */

@@ -69,7 +69,7 @@ static void update_fitness(struct endpoint *e)
 {
     enum fitness before = e->fitness, fitness = judge(e);
     bool was_healthy = before >= FITNESS_REFUSING, is_healthy = fitness == FITNESS_FIT;
-    const char *text = fitness_text(fitness); /* members.c logs refusals, with their cause */
+    const char *text = fitness_text(fitness); /* members_cluster.c logs the causes of refusals */
 
     if (is_healthy && is_refuser(e, e->identity.member_id))
         fitness = FITNESS_REFUSING;

@@ -1,4 +1,4 @@
-/* The state that members.c keeps and members_report.c describes. */
+/* The state that members.c and members_cluster.c keep, and that members_report.c describes. */
 #ifndef CONCLAVE_PROXYD_MEMBERS_INTERNAL_H
 #define CONCLAVE_PROXYD_MEMBERS_INTERNAL_H
 

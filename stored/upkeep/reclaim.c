@@ -1,5 +1,5 @@
 /*
- * Drives the keyspace's rounds of erasing (kv/kv_reclaim.h), and has LevelDB merge the erased ranges.
+ * Drives the keyspace's rounds of erasing (kv_reclaim.h), and has LevelDB merge the erased ranges.
  * LevelDB would not do that by itself: with ascending keys its merges follow the newest tables and
  * never return to the oldest.
  *

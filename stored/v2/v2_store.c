@@ -1,3 +1,7 @@
+/*
+ * Keeps the tree of the v2 store with its leases and events, and rebuilds the tree from recorded
+ * operations when the store opens. v2_store_write.c applies the requests.
+ */
 #include "stored/v2/v2_store_internal.h"
 
 #include <assert.h>
