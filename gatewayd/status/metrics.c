@@ -220,7 +220,8 @@ static void put_debugging(struct buf *b, const struct gatewayd *gw,
     metrics_u64(b, "etcd_debugging_mvcc_pending_events_total", "gauge",
                 "Total number of pending events to be sent.", watches.pending_events);
     metrics_u64(b, "conclave_gateway_watch_deferred_total", "counter",
-                "Watch messages that waited in the queue of a busy client.", watches.deferred_total);
+                "Watch messages that waited in the queue of a busy client.",
+                watches.deferred_total);
 }
 
 /* Names that etcd 3.4 and 3.5 have beside those of put_mvcc, and older dashboards ask for. */

@@ -402,7 +402,7 @@ struct http_server {
     bool draining;
     uint64_t drain_idle_ms; /* from then on, connections without a request are closed */
     uint64_t drain_deadline_ms;
-    bool read_secret;        /* what was just read has some of a secret body */
+    bool read_secret;             /* what was just read has some of a secret body */
     struct time_slice handshakes; /* in ns */
     void (*drain_done)(void *user);
     void *drain_user;

@@ -47,10 +47,10 @@ struct watch_client {
 struct watch_stream {
     uint32_t number;
     struct watch_client *client;
-    struct list cohorts; /* all: struct watch_cohort.stream_node */
-    struct list behind;  /* struct watch_cohort.node; the front is served next */
-    struct list node;    /* in client.runnable or hub.waiting, if one is behind and has credit */
-    struct buf identity; /* of its last watcher that had one */
+    struct list cohorts;  /* all: struct watch_cohort.stream_node */
+    struct list behind;   /* struct watch_cohort.node; the front is served next */
+    struct list node;     /* in client.runnable or hub.waiting, if one is behind and has credit */
+    struct buf identity;  /* of its last watcher that had one */
     struct credit credit; /* in proto_watch_units */
     uint64_t progress_ms; /* of the last acknowledgement, or when something was sent first */
     uint32_t reader_count;
