@@ -334,8 +334,8 @@ int takeover_carry_entry(struct takeover *t, const struct etcd_entry *e, struct 
 
     if (r == 0 && t->tree.is_admin_changed) {
         *ret_error = xstrdup(
-            "the last entries of its log change users of API 2: start etcd once more, write "
-            "any key by API 3, and stop it");
+            "the last entries of its log change users of the v2 API: start etcd once more, write "
+            "any key with the v3 API, and stop it");
         r = -EBADMSG;
     }
     return r == 0 ? etcd_entry_carry(e, &v2, t->rules, payload, ret_error) : r;

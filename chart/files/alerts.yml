@@ -178,8 +178,8 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.job }} has lost or used its last spare"
-      description: Start another spare.
+      summary: "{{ $labels.job }} has lost or used its last standby"
+      description: Start another standby.
   - alert: ConclaveSplit
     expr: count by (job) (count by (job, cluster_id, incarnation) (conclave_cluster_info{job=~"conclave.*"})) > 1
     for: 2m

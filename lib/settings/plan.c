@@ -151,9 +151,9 @@ int plan_find_self(struct settings *s, struct plan *plan, struct settings_error 
         find_by_name(s, plan);
         if (plan->self != NULL)
             return 0;
-        return settings_error_at(s, "name", e,
-                                 "\"%s\" is not among the members and spares of the cluster block",
-                                 settings_text(s, "name"));
+        return settings_error_at(
+            s, "name", e, "\"%s\" is not among the members and standbys of the cluster block",
+            settings_text(s, "name"));
     }
     if (find_by_address(s, plan, &unknown, e) < 0)
         return -EINVAL;

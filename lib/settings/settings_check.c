@@ -181,11 +181,11 @@ static int check_standby(struct settings *s, struct settings_error *e)
     if (!settings_bool(s, "standby"))
         return 0;
     if (strcmp(settings_text(s, "proxy"), "on") != 0)
-        return settings_error_at(s, "standby", e, "standby needs --proxy=on: a spare is a proxy");
+        return settings_error_at(s, "standby", e, "standby needs --proxy=on: a standby is a proxy");
     for (size_t i = 0; i < ARRAY_LEN(needed); i++)
         if (!settings_is_given(s, needed[i]))
             return settings_error_at(s, "standby", e,
-                                     "standby needs --%s: a spare has all settings of a member",
+                                     "standby needs --%s: a standby has all settings of a member",
                                      needed[i]);
     for (size_t i = 0; i < ARRAY_LEN(excluded); i++)
         if (*settings_text(s, excluded[i]) != '\0')
@@ -194,7 +194,7 @@ static int check_standby(struct settings *s, struct settings_error *e)
     if (!settings_is_given(s, "initial-cluster") && !settings_want_discovery(s))
         return settings_error_at(
             s, "standby", e,
-            "standby needs --initial-cluster: a spare has to know where the members are");
+            "standby needs --initial-cluster: a standby has to know where the members are");
     if (!replaces)
         settings_notice(
             s, true,
