@@ -89,6 +89,9 @@ static const char *check_safety(enum return_state s, const struct return_view *v
     MUST((s == RETURN_CANCELING || v->intent == INTENT_RETRACT) && !is_final, !(action & advances),
          "a host that wants to cancel advances nothing");
     MUST(action & DO(FAIL_LEFT_BEHIND), !v->is_unit, "the unit outwaits a missing leader");
+    MUST(action & DO(FAIL_LEFT_BEHIND), v->peers == PEERS_FOREIGN,
+         "a host is told that it was left behind only if another cluster runs");
+    MUST(!has_rows, !return_trusts_rows(v), "a member that gave no rows does not count as serving");
     return NULL;
 }
 
@@ -115,6 +118,12 @@ static const char *check_progress(enum return_state s, const struct return_view 
     MUST(is_open && v->contact == CONTACT_NONE && v->peers == PEERS_FORMED &&
              v->export != EXPORT_NONE,
          action & DO(DECIDE), "a host follows the etcd that it has exported for");
+    MUST(is_open && v->contact == CONTACT_NONE && v->peers == PEERS_EARLY, action & DO(POLL),
+         "the operator's command outlasts a restart of its member");
+    MUST(is_open && v->contact == CONTACT_NONE && v->peers == PEERS_FOREIGN && !v->is_unit,
+         action & DO(FAIL_LEFT_BEHIND), "the operator learns that the host was left behind");
+    MUST(action & DO(AWAIT_HOSTS), v->quorum == QUORUM_LACKING,
+         "the command leaves the wait to the unit only if it can name the missing hosts");
     MUST(is_open && v->contact >= CONTACT_LOCAL && v->has_failed && v->phase != PHASE_FINAL,
          action & DO(BEGIN_CANCELING), "every failure before the final state cancels");
     MUST(is_informed && s == RETURN_CANCELING && v->phase != PHASE_FINAL,
@@ -189,6 +198,52 @@ Test(return_next, operator_cancels_only_what_no_other_host_has_counted_on)
             cr_assert_eq(result == CANCEL_DONE, v.is_heard && !is_certain);
         }
     }
+}
+
+static bool is_needed[RETURN_INSTALLED + 1][RETURN_INSTALLED + 1];
+
+/* Notes the states in which return_loop.c and return_job.c save the record for an action. */
+static void note_moves(enum return_state s, enum return_action action)
+{
+    enum return_state without_export = s == RETURN_EXPORTED ? RETURN_READY : s;
+
+    if (action == DO_EXPORT) {
+        is_needed[s][s == RETURN_CANCELING ? s : RETURN_EXPORTED] = true;
+    } else if (action == DO_DROP_EXPORT) {
+        is_needed[s][without_export] = true;
+    } else if (action == DO_BEGIN_CANCELING) {
+        is_needed[s][RETURN_CANCELING] = true;
+    } else if (action == DO_FINISH_CANCELING || action == DO_ACCEPT_CANCELLATION) {
+        is_needed[s][without_export] = true;
+        is_needed[without_export][RETURN_NONE] = true;
+    } else if (action == DO_DECIDE) {
+        is_needed[s][RETURN_DECIDED] = true;
+    } else if (action == DO_SET_ASIDE) {
+        is_needed[s][RETURN_SET_ASIDE] = true;
+    } else if (action == DO_INSTALL) {
+        is_needed[s][RETURN_INSTALLED] = true;
+    }
+}
+
+/* A move that the table lacks would abort the command, and the unit each time it starts again. */
+Test(return_state, table_has_exactly_the_moves_that_are_made)
+{
+    struct return_view v;
+
+    /* return.c begins with a rehearsal or with --from, and a repeated command ends CANCELING. */
+    is_needed[RETURN_NONE][RETURN_READY] = is_needed[RETURN_NONE][RETURN_EXPORTED] = true;
+    is_needed[RETURN_CANCELING][RETURN_READY] = is_needed[RETURN_CANCELING][RETURN_EXPORTED] = true;
+    for (uint32_t n = 0; make_view(n, &v); n++)
+        for (enum return_state s = RETURN_READY; s <= RETURN_INSTALLED; s++) {
+            /* The same field of the record decides between these two states and on the export. */
+            if (s <= RETURN_EXPORTED && (s == RETURN_READY) != (v.export == EXPORT_NONE))
+                continue;
+            note_moves(s, return_next(s, &v));
+        }
+    for (enum return_state from = RETURN_NONE; from <= RETURN_INSTALLED; from++)
+        for (enum return_state to = RETURN_NONE; to <= RETURN_INSTALLED; to++)
+            cr_assert_eq(return_may_move(from, to), from == to || is_needed[from][to], "%d to %d",
+                         from, to);
 }
 
 Test(return_state, moves_never_leave_or_skip_the_switch)
