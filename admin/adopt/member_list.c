@@ -1,3 +1,4 @@
+/* Keeps a list of members, and formats it for people, for results and for the record. */
 #include "admin/adopt/member_list.h"
 
 #include <inttypes.h>

@@ -56,8 +56,8 @@ struct return_record {
     /* The export's freeze_receipt, and the ID of the cluster that etcd will form from it. Both are 0
      * unless etcd's new files are complete. */
     uint64_t receipt, cluster_id;
-    char
-        *aside; /* The subdirectory for etcd's old files. It is NULL until the return is decided. */
+    /* The subdirectory for etcd's old files. It is NULL until the return is decided. */
+    char *aside;
     bool is_set_aside;
 };
 

@@ -1,3 +1,4 @@
+/* Cancels the way back for the operator, also on a host that takes no part in it. */
 #include "admin/adopt/return_cancel.h"
 
 #include "admin/adopt/return_job.h"

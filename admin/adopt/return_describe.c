@@ -1,3 +1,4 @@
+/* Explains a paused or unfinished way back in `status` and `doctor`. */
 #include "admin/adopt/return_describe.h"
 
 #include "admin/adopt/members.h"

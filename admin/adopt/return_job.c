@@ -1,3 +1,4 @@
+/* Saves the changes of state that the command, its loop and a cancellation share. */
 #include "admin/adopt/return_job.h"
 
 #include <assert.h>

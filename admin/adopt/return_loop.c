@@ -1,3 +1,4 @@
+/* Gathers the facts that return_next needs, and performs the action that it chooses. */
 #include "admin/adopt/return_loop.h"
 
 #include <assert.h>
@@ -297,11 +298,13 @@ static int try_export(struct loop *l)
     return return_save_export(l->job, &data);
 }
 
-static enum outcome export(struct loop *l) {
-    if (try_export(l) == 0) return NEXT_PASS;
+static enum outcome export_state(struct loop *l)
+{
+    if (try_export(l) == 0)
+        return NEXT_PASS;
     /* Another attempt would fill the disk again, which stops the member. */
-    if (++l->export_failures >= EXPORT_ATTEMPTS ||
-        return_data_check_room(l->a) < 0) return fail_action(l);
+    if (++l->export_failures >= EXPORT_ATTEMPTS || return_data_check_room(l->a) < 0)
+        return fail_action(l);
     return_data_discard(l->a);
     admin_sleep_ms(EXPORT_RETRY_MS);
     return NEXT_PASS;
@@ -457,7 +460,7 @@ static enum outcome perform(struct loop *l, enum return_action action)
     case DO_FREEZE:
         return freeze(l);
     case DO_EXPORT:
-        return export(l);
+        return export_state(l);
     case DO_VOTE:
         return vote_for_export(l);
     case DO_DROP_EXPORT:

@@ -1,3 +1,4 @@
+/* The rules that choose the next action on the way back. They perform no I/O. */
 #include "admin/adopt/return_next.h"
 
 #include <assert.h>

@@ -75,9 +75,9 @@ struct return_view {
     enum return_export export;
     enum return_intent intent;
     bool is_unit; /* This process is conclave-adopt.service, so no operator waits. */
-    bool
-        is_paused_too_often; /* The pause that has ended was the last one allowed for a slow host. */
-    bool has_failed;         /* An action of this pass has failed, and has reported why. */
+    /* The pause that has ended was the last one allowed for a slow host. */
+    bool is_paused_too_often;
+    bool has_failed;          /* An action of this pass has failed, and has reported why. */
     bool is_conclave_stopped; /* This process has stopped the member. */
 };
 

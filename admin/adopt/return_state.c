@@ -1,3 +1,4 @@
+/* The table of the moves that are allowed between the states of the way back. */
 #include "admin/adopt/return_state.h"
 
 #define TO(state) (1U << RETURN_##state)

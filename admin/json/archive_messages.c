@@ -1,3 +1,4 @@
+/* Decodes the reports that conclave-archive prints for list, fetch and prune. */
 #include "admin/json/archive_messages.h"
 
 static struct archive_timeline decode_timeline(struct arena *pool, const json_t *json)

@@ -1,3 +1,4 @@
+/* Copies JSON values into an arena, and turns lists and pairs back into JSON. */
 #include "admin/json/decode.h"
 
 #include <stdlib.h>

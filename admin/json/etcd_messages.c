@@ -1,3 +1,4 @@
+/* Encodes the requests to etcd's API, and decodes its responses and member records. */
 #include "admin/json/etcd_messages.h"
 
 #include <inttypes.h>

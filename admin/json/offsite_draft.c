@@ -1,3 +1,4 @@
+/* Names the keys of the settings of off-host backups, and reads and changes their values. */
 #include "admin/json/offsite_draft.h"
 
 static const char *const keys[] = {

@@ -1,3 +1,4 @@
+/* Encodes the requests to trustd, and decodes its responses. */
 #include "admin/json/trustd_messages.h"
 
 #include "lib/trust/host.h"

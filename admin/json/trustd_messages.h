@@ -59,8 +59,8 @@ enum removal_state {
 /* Who still trusts a member that was removed. */
 struct removal {
     enum removal_state state;
-    struct texts members,
-        unrevoked;               /* The removed members, and those whose keys are still valid. */
+    struct texts members;        /* The removed members. */
+    struct texts unrevoked;      /* Those of them whose keys are still valid. */
     struct texts hosts, clients; /* Those that may still trust them. */
     bool is_ca_trusted;          /* The CA whose key they have is still trusted. */
     const char *verbatim;

@@ -6,9 +6,9 @@
  * directory, so a bad token costs it nothing. Its old member is stopped and its data set aside
  * before the directories are exchanged: a former member must never run with a valid certificate.
  */
-#include <inttypes.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <stdlib.h>
 #include "admin/cli/admin.h"
 #include "admin/cluster/cluster.h"

@@ -3,7 +3,6 @@
  * (lib/trust/renumber.h). Everything is checked before the first change. A member's command does not
  * wait for hosts on which it has yet to run, since its trustd finishes the change.
  */
-#include "admin/json/trustd_messages.h"
 #include "lib/trust/renumber.h"
 
 #include <stdlib.h>
@@ -12,6 +11,7 @@
 #include "admin/cluster/cluster.h"
 #include "admin/host/address.h"
 #include "admin/cluster/placement.h"
+#include "admin/json/trustd_messages.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "admin/membership/managed.h"

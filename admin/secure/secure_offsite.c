@@ -1,9 +1,9 @@
 /* See secure.h: a member's own settings of off-host backups become those of the cluster. */
-#include "admin/json/offsite_draft.h"
 #include "admin/secure/secure.h"
 
 #include "admin/cli/output.h"
 #include "admin/cluster/cluster.h"
+#include "admin/json/offsite_draft.h"
 #include "admin/offsite/access.h"
 #include "lib/offsite/authority.h"
 #include "lib/trust/files.h"

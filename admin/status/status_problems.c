@@ -80,8 +80,8 @@ const struct source *status_trust_failure(const struct host_survey *s,
 
     if (port == NULL || port->contact.reach == REACH_RESPONDS || !runs || m->listed->is_learner)
         return NULL;
-    FOR_EACH(host, s->overview.hosts.items,
-             s->overview.hosts.count) /* A new member opens the port when it has the CA key. */
+    /* A new member opens the port when it has the CA key. */
+    FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count)
         if (strcmp(host->name, m->name) == 0 && !host->is_ca_host)
             return NULL;
     return port;
