@@ -5,9 +5,10 @@
 #include "lib/util/cluster/hosts.h"
 #include "trustd/trustd.h"
 
-static bool is_silent(const struct trustd *t, const char *id, struct host_record host)
+static bool is_silent(const struct trustd *t, struct host_record host, size_t voters)
 {
-    return host.is_ca_host ? unreached_includes(t, host.name) : roll_call_is_silent(t, id);
+    return host.is_ca_host ? unreached_includes(t, host.name)
+                           : roll_call_is_silent(t, host.id, voters);
 }
 
 static json_t *describe(const struct trustd *t, struct host_record host,
@@ -46,6 +47,7 @@ static void add_hosts(const struct trustd *t, struct overview_response *overview
     CLEANUP(certificate_list_fini) struct certificate_list certificates =
         chain_client_certificates(t->registry);
     json_auto_t *valid = longest_lived(t, certificates);
+    size_t voters = cluster_count_voters(t);
 
     FOR_EACH_HOST(host, t->registry) {
         const json_t *index = json_object_get(valid, host.id);
@@ -56,7 +58,7 @@ static void add_hosts(const struct trustd *t, struct overview_response *overview
         /* A client without a valid certificate may still have an open connection. */
         if (host.role == TRUST_CLIENT)
             list = index != NULL ? overview->clients : overview->lapsed_clients;
-        else if (is_silent(t, host.id, host))
+        else if (is_silent(t, host, voters))
             json_array_append_new(overview->silent, json_string(host.name));
         json_array_append_new(list,
                               describe(t, host,

@@ -89,23 +89,22 @@ static int collect(struct trustd *t, const char *departing, json_t *heard, bool 
     return 0;
 }
 
-bool roll_call_is_silent(const struct trustd *t, const char *id)
+bool roll_call_is_silent(const struct trustd *t, const char *id, size_t voters)
 {
     int64_t heard_ms = MAX(peers_get(&t->peers, id)->refreshed_ms, (int64_t)t->started_ms);
 
-    return registry_is_silent(t->registry, id, now_ms() - heard_ms, cluster_count_voters(t),
-                              time(NULL));
+    return registry_is_silent(t->registry, id, now_ms() - heard_ms, voters, time(NULL));
 }
 
 /* Without all voters' word, only a long silence at this one shows that a host is absent. */
 static size_t list_missing(const struct trustd *t, const json_t *heard, int64_t since_ms,
                            bool is_whole, struct buf *ret)
 {
-    size_t count = 0;
+    size_t count = 0, voters = cluster_count_voters(t);
 
     FOR_EACH_HOST(host, t->registry) {
         if (!is_called(host) || field_number(heard, host.id) >= MAX(since_ms, (int64_t)1) ||
-            (!is_whole && !roll_call_is_silent(t, host.id)))
+            (!is_whole && !roll_call_is_silent(t, host.id, voters)))
             continue;
         if (count++ < NAMES_SHOWN)
             buf_appendf(ret, "%s%s", ret->len > 0 ? ", " : "", host.name);

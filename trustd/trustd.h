@@ -447,8 +447,9 @@ int op_renumber(struct trustd *t, struct request *r);
 /* Fails if the caller of `refresh` is to ask another member. */
 MUST_CHECK int roll_call_note_refresh(struct trustd *t, struct request *r);
 void roll_call_respond(struct trustd *t, struct request *r); /* to a `sync` with `roll_call` */
-/* Whether a host that is no CA host seems to be off, without a roll call. */
-bool roll_call_is_silent(const struct trustd *t, const char *id);
+/* Whether a host that is no CA host seems to be off, without a roll call. The caller passes
+ * cluster_count_voters, which reads every host and is too slow to repeat for each. */
+bool roll_call_is_silent(const struct trustd *t, const char *id, size_t voters);
 /* Fails until every application host and standby is in contact with a member other than `id`. Waits. */
 MUST_CHECK int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e);
 

@@ -10,9 +10,9 @@ const char *registry_next_id(const json_t *registry, const char *table, const ch
 {
     json_t *records = registry_table(registry, table);
 
-    return json_object_iter_key(
-        id == NULL ? json_object_iter(records)
-                   : json_object_iter_next(records, json_object_iter_at(records, id)));
+    return json_object_iter_key(id == NULL
+                                    ? json_object_iter(records)
+                                    : json_object_iter_next(records, json_object_key_to_iter(id)));
 }
 
 size_t registry_count(const json_t *registry, const char *table)
@@ -25,6 +25,13 @@ static void mark(json_t *record, const char *flag)
     json_object_set(record, flag, json_true());
 }
 
+static const char *text_of(const json_t *value)
+{
+    const char *text = json_string_value(value);
+
+    return text != NULL ? text : "";
+}
+
 /* After a change in place, so that the record wins against its earlier copies. */
 static void raise_version(json_t *record, int64_t now)
 {
@@ -33,32 +40,71 @@ static void raise_version(json_t *record, int64_t now)
 
 /* ---- hosts ---- */
 
+static bool is_key(const char *key, const char *name)
+{
+    return *key == *name && strcmp(key, name) == 0;
+}
+
+static void decode_host_field(struct host_record *h, const char *key, const json_t *value)
+{
+    if (is_key(key, "name"))
+        h->name = text_of(value);
+    else if (is_key(key, "public_key"))
+        h->public_key = text_of(value);
+    else if (is_key(key, "address"))
+        h->address = text_of(value);
+    else if (is_key(key, "role"))
+        h->role_name = text_of(value);
+    else if (is_key(key, "token"))
+        h->token = text_of(value);
+    else if (is_key(key, "owner"))
+        h->owner = text_of(value);
+    else if (is_key(key, "predecessor"))
+        h->predecessor = text_of(value);
+    else if (is_key(key, "former_key"))
+        h->former_key = text_of(value);
+    else if (is_key(key, "version"))
+        h->version = json_integer_value(value);
+    else if (is_key(key, "created"))
+        h->created = json_integer_value(value);
+    else if (is_key(key, "leaves"))
+        h->leaves = json_integer_value(value);
+    else if (is_key(key, "dismissals"))
+        h->dismissals = json_integer_value(value);
+    else if (is_key(key, "keeper"))
+        h->was_appointed = json_is_true(value);
+    else if (is_key(key, "dismissed"))
+        h->is_dismissed = json_is_true(value);
+    else if (is_key(key, "removed"))
+        h->is_removed = json_is_true(value);
+    else if (is_key(key, "revoked"))
+        h->is_revoked = json_is_true(value);
+    else if (is_key(key, "settled"))
+        h->is_settled = json_is_true(value);
+    else if (is_key(key, "moving"))
+        h->is_moving = json_is_true(value);
+}
+
+/* Every request scans all hosts several times under trustd's lock. A record lacks most of the fields, so
+ * one pass over those that it has is much faster than a lookup for each. */
 static struct host_record decode_host(json_t *json, const char *id)
 {
     struct host_record h = {
         .json = json,
         .id = id,
         .exists = json != NULL,
-        .name = field_text(json, "name"),
-        .public_key = field_text(json, "public_key"),
-        .address = field_text(json, "address"),
-        .role_name = field_text(json, "role"),
-        .token = field_text(json, "token"),
-        .owner = field_text(json, "owner"),
-        .predecessor = field_text(json, "predecessor"),
-        .former_key = field_text(json, "former_key"),
-        .version = field_number(json, "version"),
-        .created = field_number(json, "created"),
-        .leaves = field_number(json, "leaves"),
-        .dismissals = field_number(json, "dismissals"),
-        .was_appointed = field_flag(json, "keeper"),
-        .is_dismissed = field_flag(json, "dismissed"),
-        .is_removed = field_flag(json, "removed"),
-        .is_revoked = field_flag(json, "revoked"),
-        .is_settled = field_flag(json, "settled"),
-        .is_moving = field_flag(json, "moving"),
+        .name = "",
+        .public_key = "",
+        .address = "",
+        .role_name = "",
+        .token = "",
+        .owner = "",
+        .predecessor = "",
+        .former_key = "",
     };
 
+    for (void *at = json_object_iter(json); at != NULL; at = json_object_iter_next(json, at))
+        decode_host_field(&h, json_object_iter_key(at), json_object_iter_value(at));
     h.role = trust_role_of(h.role_name);
     h.is_live = h.exists && !h.is_removed && h.leaves == 0;
     h.is_ca_host = h.is_live && h.was_appointed && !h.is_dismissed;
@@ -497,9 +543,7 @@ void registry_add_proven_split(json_t *registry, const char *id, int64_t generat
 
 static const char *setting_text(const json_t *registry, const char *name)
 {
-    const char *text = json_string_value(registry_setting(registry, name));
-
-    return text != NULL ? text : "";
+    return text_of(registry_setting(registry, name));
 }
 
 static int64_t setting_number(const json_t *registry, const char *name)

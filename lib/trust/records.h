@@ -35,7 +35,8 @@
 #define TABLE_SPLITS "splits"
 #define TABLE_TOKENS "tokens"
 
-/* The ID after `id` in a table, or with NULL the first one. NULL at the end. */
+/* The ID after `id` in a table, or with NULL the first one. NULL at the end. `id` must be the pointer
+ * that the previous call has returned, and not a copy of it. */
 const char *registry_next_id(const json_t *registry, const char *table, const char *id);
 size_t registry_count(const json_t *registry, const char *table);
 

@@ -2,6 +2,8 @@
 
 import contextlib
 import signal
+import time
+import timeit
 from functools import partial
 from pathlib import Path
 
@@ -145,6 +147,23 @@ def test_request_that_another_roll_call_has_seen_does_not_count():
         until("n1 reaches n3", lambda: not n1.call(n1, "overview")["unreached"])
         expect_refusal(n2)
         expect_refusal(n3)
+
+
+@needs_driver
+def test_overview_of_many_hosts_costs_about_as_much_as_a_refresh():
+    """Both hold trustd's lock. A refresh reads each host a few times, and an overview must not read all for each."""
+    with Estate() as e:
+        n1, now = e.first, int(time.time())
+        n1.stop()
+        registry = n1.registry()
+        for i in range(3000):
+            registry["hosts"][f"{i:064x}"] = {"name": f"app{i}", "role": "proxy", "address": "", "created": now, "version": now}
+        n1.write_registry(registry)
+        n1.start()
+        expect("the hosts", len(n1.call(n1, "overview")["hosts"]), 3001)
+        refresh_s, overview_s = (min(timeit.repeat(partial(n1.call, n1, operation), number=1, repeat=3))
+                                 for operation in ("refresh", "overview"))
+        expect(f"whether {overview_s:.3f} s are within 15 times {refresh_s:.3f} s", overview_s < 15 * refresh_s, True)
 
 
 @options(needs=[*NEEDS, "released:0.2.0"])

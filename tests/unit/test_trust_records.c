@@ -51,6 +51,32 @@ Test(trust_records, missing_and_mistyped_fields_are_empty)
         cr_expect_fail("a table that is a number has the token %s", token.id);
 }
 
+Test(trust_records, each_field_of_a_host_is_read_from_its_own_key)
+{
+    static const char *const flags[] = {"keeper",  "dismissed", "removed",
+                                        "revoked", "settled",   "moving"};
+    json_auto_t *r =
+        parse("{'hosts':{'x':{'name':'a','public_key':'b','address':'c','role':'d','token':'e',"
+              "'owner':'f','predecessor':'g','former_key':'h','version':1,'created':2,'leaves':3,"
+              "'dismissals':4,'names':'later','':0}}}");
+    struct host_record h = registry_host(r, "x");
+    CLEANUP(freep) char *texts =
+        xasprintf("%s%s%s%s%s%s%s%s", h.name, h.public_key, h.address, h.role_name, h.token,
+                  h.owner, h.predecessor, h.former_key);
+
+    cr_expect_str_eq(texts, "abcdefgh");
+    cr_expect(h.version == 1 && h.created == 2 && h.leaves == 3 && h.dismissals == 4);
+    for (size_t i = 0; i < ARRAY_LEN(flags); i++) {
+        json_auto_t *one = json_pack("{s{s{sb}}}", "hosts", "x", flags[i], true);
+        struct host_record f = registry_host(one, "x");
+        const bool read[] = {f.was_appointed, f.is_dismissed, f.is_removed,
+                             f.is_revoked,    f.is_settled,   f.is_moving};
+
+        for (size_t j = 0; j < ARRAY_LEN(read); j++)
+            cr_expect_eq(read[j], i == j, "%s read as %s", flags[i], flags[j]);
+    }
+}
+
 Test(trust_records, present_role_follows_appointment_and_dismissal)
 {
     json_auto_t *r = parse("{'hosts':{'a':{'role':'standby','keeper':true},"
