@@ -7,7 +7,6 @@
 struct visit {
     const struct trustd *trustd;
     pthread_t thread;
-
     bool is_started, is_believed;
     bool is_introduced; /* The registry did not have it as a CA host when the visit was planned. */
     char id[PKI_ID_BYTES], name[TRUST_NAME_BYTES], address[TRUST_ADDRESS_BYTES];

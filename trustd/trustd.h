@@ -37,8 +37,8 @@ struct trustd {
     json_t *borrowed;           /* CAs for its own files, see exchange.c; NULL: none */
     struct member_list cluster; /* the last one that the local member has sent */
     struct peer_map peers;
-    int64_t
-        declines_until_ms; /* This member is about to be removed, and sends hosts to the others. */
+    /* This member is about to be removed, and sends hosts to the others. */
+    int64_t declines_until_ms;
     uint64_t started_ms;
     bool has_member;           /* the local member responded to the last request for its list */
     bool lacks_run_dir;        /* as last logged */

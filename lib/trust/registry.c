@@ -9,6 +9,7 @@
 /* Until then, a late joiner is told that its token has expired rather than that it is unknown. */
 enum { TOKEN_KEEP_S = 7 * 86400 };
 
+/* No merge clears these. */
 static const char *const flags[] = {"keeper", "removed", "revoked", "retired", "settled"};
 
 json_t *registry_table(const json_t *registry, const char *table)
@@ -33,16 +34,11 @@ static json_t *make_table(json_t *registry, const char *table)
     return registry_table(registry, table);
 }
 
-void registry_mark(json_t *record, const char *flag)
-{
-    json_object_set(record, flag, json_true());
-}
-
 static void copy_flags(json_t *to, const json_t *from)
 {
     for (size_t i = 0; i < ARRAY_LEN(flags); i++)
         if (field_flag(from, flags[i]))
-            registry_mark(to, flags[i]);
+            json_object_set(to, flags[i], json_true());
 }
 
 static unsigned int flag_bits(const json_t *record)
@@ -188,28 +184,6 @@ void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES])
     CLEANUP(freep) char *text = canonical(registry);
 
     pki_hash_hex(bytes_str(text), ret);
-}
-
-bool registry_is_live(const json_t *host)
-{
-    return host != NULL && !field_flag(host, "removed") && field_number(host, "leaves") == 0;
-}
-
-bool registry_is_keeper(const json_t *host)
-{
-    return registry_is_live(host) && field_flag(host, "keeper") && !field_flag(host, "dismissed");
-}
-
-const char *registry_present_role(const json_t *host)
-{
-    if (registry_is_keeper(host))
-        return "member";
-    return field_flag(host, "dismissed") ? "standby" : field_text(host, "role");
-}
-
-bool registry_is_proxy_key(const json_t *host)
-{
-    return !field_is(host, "owner", "");
 }
 
 json_t *registry_keys_of(const json_t *registry, const char *id)

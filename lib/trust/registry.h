@@ -24,8 +24,6 @@ json_t *registry_setting(const json_t *registry, const char *name);
 /* Takes `record`, and gives it a version above that of the one it replaces. */
 void registry_put(json_t *registry, const char *table, const char *id, json_t *record, int64_t now);
 void registry_set(json_t *registry, const char *name, json_t *value, int64_t now);
-/* Sets one of the flags that no merge clears: CA host, removed, revoked, retired, settled. */
-void registry_mark(json_t *record, const char *flag);
 
 /* A new registry that has only a copy of one table, or of one record of it. */
 json_t *registry_copy_table(const json_t *registry, const char *table);
@@ -38,13 +36,6 @@ void registry_merge(json_t *registry, json_t *other);
 void registry_prune(json_t *registry, int64_t now);
 void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES]);
 
-/* Neither removed nor about to be. */
-bool registry_is_live(const json_t *host);
-bool registry_is_keeper(const json_t *host);
-/* A standby and the member that it replaces keep their certificates, but exchange their parts. */
-const char *registry_present_role(const json_t *host);
-/* Whether the record is that of the local proxy on a member's or standby's host. */
-bool registry_is_proxy_key(const json_t *host);
 /* Whether `owner` is a member or standby that has no such key yet, and this one is usable and new. */
 bool registry_takes_proxy_key(const json_t *registry, const char *owner, const char *public_key);
 /* Returns whether it has added the key. */
