@@ -96,7 +96,7 @@ const struct check checks_of_machine[] = {
     /* Warns if the disk has less than 2.25 GiB free, which is the default quota plus 256 MiB. It
      * fails if less than 256 MiB is free. */
     {"local-space", .run = check_space,
-     .advice = "Choose a larger disk, or lower quota-backend-bytes."},
+     .advice = "Free some space, or choose a directory on a larger disk (--dir)."},
     /* Warns if the hard limit on open files is below 8192. */
     {"local-files", .run = check_files,
      .advice = "Raise `ulimit -Hn`, or use the systemd unit, which sets its own.",
