@@ -3,7 +3,8 @@
 
 #include <stdlib.h>
 #include "lib/trust/numbers.h"
-#include "lib/trust/registry.h"
+#include "lib/trust/tables.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 const char *registry_next_id(const json_t *registry, const char *table, const char *id)

@@ -1,6 +1,6 @@
 /*
  * Typed views of the registry's records. The stored names of their fields appear only in records.c,
- * except for those that registry.c needs to merge records and to store settings.
+ * except for those that tables.c needs to merge records and to store settings.
  *
  * The registry stays JSON, because a merge has to keep the fields of later releases and breaks ties by
  * the canonical text. So a function that changes a record edits the stored object, and never rebuilds
@@ -32,7 +32,6 @@
 #define TABLE_REMOVALS "removals"
 #define TABLE_REPLACERS "replacers"
 #define TABLE_REPORTS "reports"
-#define TABLE_SETTINGS "settings"
 #define TABLE_SPLITS "splits"
 #define TABLE_TOKENS "tokens"
 

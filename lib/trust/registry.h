@@ -15,26 +15,11 @@
 #include "lib/util/text/json_fields.h"
 #include "lib/trust/pki.h"
 #include "lib/trust/records.h"
+#include "lib/trust/tables.h"
 
-/* The untyped level, on which records.h is built. All borrowed, and NULL if missing. */
-json_t *registry_table(const json_t *registry, const char *table);
-json_t *registry_get(const json_t *registry, const char *table, const char *id);
-json_t *registry_setting(const json_t *registry, const char *name);
-
-/* Takes `record`, and gives it a version above that of the one it replaces. */
-void registry_put(json_t *registry, const char *table, const char *id, json_t *record, int64_t now);
-void registry_set(json_t *registry, const char *name, json_t *value, int64_t now);
-
-/* A new registry that has only a copy of one table, or of one record of it. */
-json_t *registry_copy_table(const json_t *registry, const char *table);
-json_t *registry_copy_record(const json_t *registry, const char *table, const char *id);
-
-/* Of two records the one with the higher version stays, with the flags of both. */
-void registry_merge(json_t *registry, json_t *other);
 /* Drops what belongs to retired authorities and to tokens that expired long ago, and revokes the
  * proxy's key of each removed host, and the successor of each `revoked` one. */
 void registry_prune(json_t *registry, int64_t now);
-void registry_digest(const json_t *registry, char ret[PKI_ID_BYTES]);
 
 /* Whether `owner` is a member or standby that has no such key yet, and this one is usable and new. */
 bool registry_takes_proxy_key(const json_t *registry, const char *owner, const char *public_key);
