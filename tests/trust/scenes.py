@@ -8,7 +8,7 @@ from tests.lib.ports import free_port
 from tests.trust.estate import Host, insist
 
 BACKUP = TESTS / "compat/etcd/3.5-raised-revision.db.gz"
-KEEPER_OPERATIONS = ("sync", "remove", "take-over", "token-create", "token-list", "token-revoke", "issue", "rotate",
+CA_HOST_OPERATIONS = ("sync", "remove", "take-over", "token-create", "token-list", "token-revoke", "issue", "rotate",
                      "lifetime", "finish-securing", "offsite")
 HOST_OPERATIONS = ("refresh", "overview", "members", "add", "promote", "leave", "become-proxy")
 PLANTED = {"tokens": {"feedf00d": {"role": "member", "hash": "0" * 64, "expires": 2**40, "version": 1}}}

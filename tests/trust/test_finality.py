@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import expect, options
 from tests.trust.estate import NEEDS, Estate, Host, insist, key_id_in, leads_to, needs_driver, new_public_key, refuses, until
-from tests.trust.scenes import HOST_OPERATIONS, KEEPER_OPERATIONS, PLANTED, split_at, take_over
+from tests.trust.scenes import HOST_OPERATIONS, CA_HOST_OPERATIONS, PLANTED, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
 
 
@@ -126,7 +126,7 @@ def test_local_proxy_has_a_key_of_its_own():
             readable = [file for file in host.dir.iterdir() if file.is_file() and file.stat().st_mode & 0o077]
             expect(f"keys that the group can read on {host}",
                    [key_id_in(file) == host.key_id() for file in readable if "PRIVATE" in file.read_text()], [False])
-            for operation in (*KEEPER_OPERATIONS, *HOST_OPERATIONS, "join"):
+            for operation in (*CA_HOST_OPERATIONS, *HOST_OPERATIONS, "join"):
                 refuses("denied", "local proxy", lambda p=proxy, o=operation: p.call(n1, o))
         expect("a proxy host's key", (app.key_ids(), app.files[2].stat().st_mode & 0o777), ({app.key_id()}, 0o640))
         view = n1.ask("overview")

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests.lib import Failure, expect
 from tests.trust.estate import PATIENCE_S, Estate, Host, Refused, handshake, insist, needs_driver, refuses, until
-from tests.trust.scenes import HOST_OPERATIONS, KEEPER_OPERATIONS
+from tests.trust.scenes import HOST_OPERATIONS, CA_HOST_OPERATIONS
 
 
 def alter(token, field, value):
@@ -76,11 +76,11 @@ def test_only_members_have_power():
         stranger, client = Host(e, "stranger"), Host(e, "client")
         n1.conclave("cert", "issue", "root", "--out", client.dir)
         client.files = tuple(client.dir / name for name in ("ca.pem", "client.pem", "client.key"))
-        for operation in KEEPER_OPERATIONS + HOST_OPERATIONS:
+        for operation in CA_HOST_OPERATIONS + HOST_OPERATIONS:
             for caller in (stranger, client):
                 refuses("denied", "knows no host", lambda c=caller, o=operation: c.call(n1, o))
         for caller in (proxy, standby):
-            for operation in KEEPER_OPERATIONS:
+            for operation in CA_HOST_OPERATIONS:
                 refuses("denied", "only a member", lambda c=caller, o=operation: c.call(n1, o))
             for operation in ("add", "promote"):
                 refuses("denied", "member's token", lambda c=caller, o=operation: c.call(n1, o))
