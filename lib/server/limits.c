@@ -104,8 +104,9 @@ static const struct {
      * with `too many operations in txn request`. */
     [LIMIT_TXN_OPS] = {LIMIT_SCOPE_SERVER, "txn-ops",
         "refused a txn of more than", "operations"},
-    /* A member serves at most 1,048,576 watches. Clients that wait for a lock or in an election
-     * count as watches. Further requests get `too many requests`. */
+    /* Each gatewayd of a member serves at most 1,048,576 watches, and 65,536 more for clients that
+     * have fewer than 1,024. Clients that wait for a lock or in an election count as watches.
+     * Further requests get `too many requests`. */
     [LIMIT_WATCHERS] = {LIMIT_SCOPE_SERVER, "watchers",
         "refused a watch:", "are open"},
     /* At a member, one stream may have 1,048,576 lease keep-alives that wait for a response. Beyond
@@ -165,8 +166,8 @@ static const struct {
      * requests get `too many requests`. */
     [LIMIT_INFLIGHT_BYTES] = {LIMIT_SCOPE_SERVER, "inflight-bytes",
         "refused a request: the requests in flight to raftd and stored exceed", "bytes"},
-    /* At most 1,000 passwords and 1,000 JWTs wait to be verified. Further requests get `too many
-     * requests`. */
+    /* At most 1,000 passwords, 1,000 JWTs and 20,000 simple tokens wait to be verified. Further
+     * requests get `too many requests`. */
     [LIMIT_AUTH_QUEUE] = {LIMIT_SCOPE_STORED, "auth-queue",
         "refused a login:", "passwords or tokens wait for a worker"},
     /* At most 256 MiB of requests wait in the fair queues. Beyond that, the newest request of the
