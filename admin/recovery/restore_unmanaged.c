@@ -189,6 +189,34 @@ static void survey_members(const struct restore *r, struct managed *m, struct gu
     guard_survey(g, m, GUARD_RESTORE_UNMANAGED);
 }
 
+static bool is_same_dir(const char *a, const char *b)
+{
+    struct stat first, second;
+
+    return stat(a, &first) == 0 && stat(b, &second) == 0 && first.st_dev == second.st_dev &&
+           first.st_ino == second.st_ino;
+}
+
+static bool replaces_data_of(const struct restore *r, const struct admin_settings *member)
+{
+    return is_same_dir(admin_setting(member, "data-dir"), r->data.data_dir) ||
+           is_same_dir(admin_setting(member, "wal-dir"), r->data.wal_dir);
+}
+
+/* Whether --data-dir names a directory on which the member of the configuration file would not start.
+ * The directory must exist. */
+static bool is_drill(const struct restore *r)
+{
+    const struct settings *s = &r->settings;
+    CLEANUP(admin_settings_fini) struct admin_settings member = {0};
+    CLEANUP(freep) char *why = NULL;
+
+    if (s->file == NULL || s->values[settings_find("data-dir")].source != SOURCE_FLAG)
+        return false;
+    /* No member starts from a file that is not valid by itself. */
+    return admin_settings_try(s->file, &member, &why) < 0 || !replaces_data_of(r, &member);
+}
+
 /* Without old data, the old cluster is any but the one that this restore makes. */
 static int check_other_cluster(const struct restore_data *data, uint64_t restored_id)
 {
@@ -197,6 +225,8 @@ static int check_other_cluster(const struct restore_data *data, uint64_t restore
     CLEANUP(guard_fini) struct guard g = {0};
     struct history old = {0};
 
+    if (is_drill(r))
+        return 0;
     survey_members(r, &m, &g);
     FOR_EACH(source, g.host.cluster.sources, g.host.cluster.source_count)
         if (old.cluster_id == 0 && (*source)->history.cluster_id != restored_id &&
@@ -206,12 +236,6 @@ static int check_other_cluster(const struct restore_data *data, uint64_t restore
         return 0;
     guard_keep_to_cluster(&g, &old);
     return guard_check(&g, r->expel, false);
-}
-
-/* The member of the configuration file would not start on that directory. */
-static bool is_drill(const struct settings *s)
-{
-    return s->file != NULL && s->values[settings_find("data-dir")].source == SOURCE_FLAG;
 }
 
 /* A directory that no member has used, such as one that was only restored, belongs to no cluster yet.
@@ -227,7 +251,7 @@ static int check_old_cluster(struct restore *r)
     struct db_id own;
 
     if (!is_etcds && !datadir_has(dir, DATA_RAFTD_LOCK) && !datadir_has(dir, DATA_PEERS)) {
-        r->data.check = is_drill(&r->settings) ? NULL : check_other_cluster;
+        r->data.check = check_other_cluster;
         return 0;
     }
     if (db_id_read(dir, &own) == 0)
@@ -245,20 +269,6 @@ static bool is_managed(const char *path)
     setting_layer_init(&layer);
     return settings_read_file(&layer, path, &error) == 0 &&
            layer.values[settings_find("cluster-trust-dir")].text != NULL;
-}
-
-static bool is_same_dir(const char *a, const char *b)
-{
-    struct stat first, second;
-
-    return stat(a, &first) == 0 && stat(b, &second) == 0 && first.st_dev == second.st_dev &&
-           first.st_ino == second.st_ino;
-}
-
-static bool replaces_data_of(const struct restore *r, const struct admin_settings *member)
-{
-    return is_same_dir(admin_setting(member, "data-dir"), r->data.data_dir) ||
-           is_same_dir(admin_setting(member, "wal-dir"), r->data.wal_dir);
 }
 
 /* Those of the managed member whose data is replaced, even if the command was given others. Without

@@ -129,6 +129,8 @@ def test_restore_command(target):
         restore(split, 0, "data/before-restore-2", "--expel=n3")
         shutil.rmtree(lost.data_dir)
         restore(lost, 1, "add --expel n3")
+        shutil.rmtree(lost.data_dir, ignore_errors=True)
+        restore(lost, 1, "add --expel n3", f"--data-dir={lost.data_dir}/")  # The member's own directory is no drill.
         restore(lost, 0, "n2 is restored", "--expel=n3")
         start_together([split, lost])
         expect("the cluster has a new ID", until("a status", split.status).header.cluster_id != old_id, True)
