@@ -143,7 +143,8 @@ static bool is_progressing(const struct removal *removal, const struct texts *ab
     return removal->is_ca_trusted && removal->hosts.count == 0 && removal->clients.count == 0;
 }
 
-/* Returns the last report, if there was any. The member is out, so nothing fails here. */
+/* Returns the last report, if there was any. Each report replaces the contents of `pool`, because an
+ * overview of many hosts takes megabytes. The member is out, so nothing fails here. */
 static struct removal await_hosts(struct arena *pool, const struct managed *m,
                                   const struct texts *absent, const char *name)
 {
@@ -151,15 +152,20 @@ static struct removal await_hosts(struct arena *pool, const struct managed *m,
     struct removal removal = {.state = REMOVAL_UNKNOWN};
 
     for (;; admin_sleep_ms(HOSTS_POLL_MS)) {
+        CLEANUP(arena_fini) struct arena latest = ARENA_INIT;
         struct overview overview;
         struct trust_error ignored;
         /* While this host's trustd is down, a member that has missed the removal may respond. */
-        bool is_informed =
-            cluster_try_overview(m->trust_dir, CLUSTER_CALL_MS, pool, &overview, &ignored) == 0 &&
-            holder_named(&overview.hosts, name) == NULL;
+        bool is_informed = cluster_try_overview(m->trust_dir, CLUSTER_CALL_MS, &latest, &overview,
+                                                &ignored) == 0 &&
+                           holder_named(&overview.hosts, name) == NULL;
 
-        if (is_informed)
+        if (is_informed) {
+            arena_fini(pool);
+            *pool = latest;
+            latest = ARENA_INIT;
             removal = overview.removal;
+        }
         if ((is_informed && !is_progressing(&removal, absent)) || clock_monotonic_ms() >= end_ms)
             return removal;
         admin_waiting("Waiting for the other hosts to confirm the removal.");
@@ -225,6 +231,7 @@ static int run(const struct ctl_args *args)
     CLEANUP(managed_fini) struct managed m = {0};
     CLEANUP(quorum_fini) struct quorum q = {0};
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
+    CLEANUP(arena_fini) struct arena report_pool = ARENA_INIT;
     json_auto_t *revoked = NULL;
     struct overview overview = {0};
     struct removal removal = {.state = REMOVAL_UNKNOWN};
@@ -282,7 +289,7 @@ static int run(const struct ctl_args *args)
     if (member != NULL && remove_voter(&m, member, ctl_args_bool(args, "ignore-absent")) < 0)
         return -1;
     if (had_ca_key) {
-        removal = await_hosts(&pool, &m, &absent, name);
+        removal = await_hosts(&report_pool, &m, &absent, name);
         admin_warn(
             "discard all earlier join tokens, because %s can pose as the cluster to a new host that uses one.",
             name);
