@@ -22,7 +22,7 @@ static int64_t count_excluded(const json_t *registry, const char *authority)
 
 static bool note_authority(struct exposure *x, const char *id)
 {
-    if (registry_ca(x->registry, id).excludes >= x->former_ca_hosts)
+    if (!ca_is_exposed(registry_ca(x->registry, id), x->former_ca_hosts))
         return false;
     json_object_set_new(x->authorities, id, json_true());
     return true;

@@ -38,6 +38,21 @@ size_t token_uses_count(const struct trustd *t, const char *token)
     return count(t, token, "", false);
 }
 
+json_t *token_uses_group_keys(const struct trustd *t)
+{
+    json_t *groups = json_object();
+
+    trustd_assert_locked();
+    FOR_EACH_CLAIM(claim, t->registry) {
+        if (!claim.is_settled || !holds(t, claim))
+            continue;
+        if (json_object_get(groups, claim.token) == NULL)
+            json_object_set_new(groups, claim.token, json_object());
+        json_object_set(json_object_get(groups, claim.token), claim.key, json_true());
+    }
+    return groups;
+}
+
 static size_t limit_of(const struct trustd *t, const char *token)
 {
     return (size_t)registry_token(t->registry, token).uses;

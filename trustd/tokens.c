@@ -35,19 +35,21 @@ static const char *authority_of(const struct trustd *t, struct token_record toke
 }
 
 /* Returns the reason, or NULL if the token is not void. */
-static const char *why_void(const struct trustd *t, struct token_record token)
+static const char *why_void(const struct trustd *t, struct token_record token,
+                            int64_t former_ca_hosts)
 {
     const char *authority = authority_of(t, token);
 
-    if (registry_is_exposed(t->registry, authority) ||
+    if (ca_is_exposed(registry_ca(t->registry, authority), former_ca_hosts) ||
         registry_host(t->registry, token.by).is_removed)
         return "a member has left or was removed since it was created";
     return registry_trusts(t->registry, authority) ? NULL : "the CA that it names was replaced";
 }
 
-static bool is_valid(const struct trustd *t, struct token_record token)
+static bool is_valid(const struct trustd *t, struct token_record token, int64_t former_ca_hosts)
 {
-    return !token.is_revoked && token.expires > time(NULL) && why_void(t, token) == NULL;
+    return !token.is_revoked && token.expires > time(NULL) &&
+           why_void(t, token, former_ca_hosts) == NULL;
 }
 
 static void add_address(struct trust_token *token, const char *address)
@@ -127,28 +129,43 @@ int op_token_create(struct trustd *t, struct request *r)
     return 0;
 }
 
-static json_t *hosts_admitted_by(const struct trustd *t, const char *token)
+/* A new {TOKEN ID: [NAME, ...]} of the live hosts. */
+static json_t *group_hosts_by_token(const struct trustd *t)
 {
-    json_t *names = json_array();
+    json_t *groups = json_object();
 
     FOR_EACH_HOST(host, t->registry) {
-        if (host.is_live && strcmp(host.token, token) == 0)
-            json_array_append_new(names, json_string(host.name));
+        if (!host.is_live)
+            continue;
+        if (json_object_get(groups, host.token) == NULL)
+            json_object_set_new(groups, host.token, json_array());
+        json_array_append_new(json_object_get(groups, host.token), json_string(host.name));
     }
-    return names;
+    return groups;
 }
 
+/* Returns a new reference. */
+static json_t *hosts_admitted_by(const json_t *groups, const char *token)
+{
+    json_t *names = json_object_get(groups, token);
+
+    return names != NULL ? json_incref(names) : json_array();
+}
+
+/* Each host may have a token of its own, so hosts and claims are read once, and not for each token. */
 int op_token_list(struct trustd *t, struct request *r)
 {
+    int64_t former_ca_hosts = registry_count_former_ca_hosts(t->registry);
+    json_auto_t *hosts = group_hosts_by_token(t), *users = token_uses_group_keys(t);
     json_t *tokens = json_array();
 
     FOR_EACH_TOKEN(token, t->registry) {
         struct host_record maker = registry_host(t->registry, token.by);
 
-        if (is_valid(t, token))
-            json_array_append_new(tokens,
-                                  describe_token(token, maker.name, hosts_admitted_by(t, token.id),
-                                                 token_uses_count(t, token.id)));
+        if (is_valid(t, token, former_ca_hosts))
+            json_array_append_new(
+                tokens, describe_token(token, maker.name, hosts_admitted_by(hosts, token.id),
+                                       json_object_size(json_object_get(users, token.id))));
     }
     respond_token_list(r->out, tokens, sync_is_fresh(t));
     return 0;
@@ -158,6 +175,7 @@ int op_token_revoke(struct trustd *t, struct request *r)
 {
     const char *id = r->in.token_revoke.id;
     struct token_record token = registry_token(t->registry, id);
+    json_auto_t *hosts = NULL;
 
     if (!token.exists)
         return trust_fail(&r->error, TRUST_NOT_FOUND, "there is no token with this ID");
@@ -165,7 +183,8 @@ int op_token_revoke(struct trustd *t, struct request *r)
     log_info("revoked the token %s", id);
     if (sync_after(t, r) < 0)
         return -1;
-    respond_token_revoke(r->out, hosts_admitted_by(t, id));
+    hosts = group_hosts_by_token(t);
+    respond_token_revoke(r->out, hosts_admitted_by(hosts, id));
     return 0;
 }
 
@@ -174,7 +193,8 @@ bool tokens_revoke(struct trustd *t, const char *id)
     struct token_record token = registry_token(t->registry, id);
     int64_t uses = token.uses;
 
-    if (!is_valid(t, token) || (uses != 0 && (int64_t)token_uses_count(t, id) >= uses))
+    if (!is_valid(t, token, registry_count_former_ca_hosts(t->registry)) ||
+        (uses != 0 && (int64_t)token_uses_count(t, id) >= uses))
         return false;
     token_mark_revoked(token);
     log_info("revoked the token %s", id);
@@ -222,6 +242,7 @@ void tokens_vouch(const struct trustd *t, const struct request *r, struct ca_res
 int tokens_check(const struct trustd *t, struct request *r)
 {
     struct token_record token = registry_token(t->registry, r->in.join.token);
+    const char *reason;
 
     /* A member that has just heard a majority has every token that was handed out. */
     if (!token.exists && !sync_is_fresh(t))
@@ -234,11 +255,12 @@ int tokens_check(const struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_DENIED, "the token %s was revoked", r->in.join.token);
     if (token.expires <= time(NULL))
         return trust_fail(&r->error, TRUST_DENIED, "the token %s has expired", r->in.join.token);
-    if (why_void(t, token) != NULL &&
+    reason = why_void(t, token, registry_count_former_ca_hosts(t->registry));
+    if (reason != NULL &&
         strcmp(registry_replacer(t->registry, r->caller).token, r->in.join.token) != 0)
         return trust_fail(&r->error, TRUST_DENIED,
                           "the token %s is void, because %s; create a new one on a member",
-                          r->in.join.token, why_void(t, token));
+                          r->in.join.token, reason);
     if (token.role != r->in.join.role)
         return trust_fail(&r->error, TRUST_DENIED, "the token %s can only make a %s",
                           r->in.join.token, token.role_name);

@@ -356,6 +356,8 @@ int op_token_revoke(struct trustd *t, struct request *r);
 
 /* The hosts that it has admitted. */
 size_t token_uses_count(const struct trustd *t, const char *token);
+/* Their keys, for all limited tokens at once: a new {TOKEN ID: {KEY ID: true}}. */
+json_t *token_uses_group_keys(const struct trustd *t);
 /* Fails if the token of a join is used up. */
 int token_uses_check(const struct trustd *t, struct request *r);
 /* Reserves one use. `ret_id` is for token_uses_end, also after a failure. Waits. */

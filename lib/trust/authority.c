@@ -85,9 +85,15 @@ json_t *registry_departures_since(const json_t *registry, const char *authority)
 }
 
 /* A copy that has an authority also has the removals that preceded it, so a count is enough. */
+bool ca_is_exposed(struct ca_record ca, int64_t former_ca_hosts)
+{
+    return ca.excludes < former_ca_hosts;
+}
+
 bool registry_is_exposed(const json_t *registry, const char *authority)
 {
-    return registry_ca(registry, authority).excludes < registry_count_former_ca_hosts(registry);
+    return ca_is_exposed(registry_ca(registry, authority),
+                         registry_count_former_ca_hosts(registry));
 }
 
 bool registry_signer_is_exposed(const json_t *registry)
@@ -100,10 +106,16 @@ static json_int_t count_lost(const json_t *registry)
     return (json_int_t)registry_count(registry, TABLE_LOST);
 }
 
+static bool is_exposed_by_removal(const json_t *registry, struct ca_record ca,
+                                  int64_t former_ca_hosts)
+{
+    return ca.lost == count_lost(registry) && ca_is_exposed(ca, former_ca_hosts);
+}
+
 bool registry_is_exposed_by_removal(const json_t *registry, const char *authority)
 {
-    return registry_ca(registry, authority).lost == count_lost(registry) &&
-           registry_is_exposed(registry, authority);
+    return is_exposed_by_removal(registry, registry_ca(registry, authority),
+                                 registry_count_former_ca_hosts(registry));
 }
 
 int registry_rotate(json_t *registry, int64_t now, struct trust_error *e)
@@ -385,10 +397,11 @@ bool registry_is_silent(const json_t *registry, const char *id, int64_t quiet_ms
  * mistake, and a token of an earlier CA takes a host back, so the list starts over with each. */
 static json_t *list_exposed(const json_t *registry)
 {
+    int64_t former_ca_hosts = registry_count_former_ca_hosts(registry);
     json_auto_t *ids = json_object();
 
     FOR_EACH_CA(authority, registry) {
-        if (registry_is_exposed_by_removal(registry, authority.id) &&
+        if (is_exposed_by_removal(registry, authority, former_ca_hosts) &&
             strcmp(authority.id, registry_signer(registry)) != 0)
             json_object_set(ids, authority.id, json_true());
     }

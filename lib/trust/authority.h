@@ -20,6 +20,8 @@ bool registry_is_exposed(const json_t *registry, const char *authority);
 /* The same, unless a rescue or restore came later, which may be a mistake. */
 bool registry_is_exposed_by_removal(const json_t *registry, const char *authority);
 bool registry_signer_is_exposed(const json_t *registry);
+/* registry_is_exposed for a loop. It takes registry_count_former_ca_hosts, which reads every host. */
+bool ca_is_exposed(struct ca_record ca, int64_t former_ca_hosts);
 bool registry_is_rotating(const json_t *registry);
 /* The hosts and clients whose unexpired certificate is from an earlier authority. */
 struct host_list registry_behind(const json_t *registry, int64_t now);

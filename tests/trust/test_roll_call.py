@@ -166,6 +166,33 @@ def test_overview_of_many_hosts_costs_about_as_much_as_a_refresh():
         expect(f"whether {overview_s:.3f} s are within 15 times {refresh_s:.3f} s", overview_s < 15 * refresh_s, True)
 
 
+@needs_driver
+def test_list_of_many_tokens_costs_about_as_much_as_a_sync():
+    """Both hold trustd's lock. A sync reads each record a few times, and the list must not read all for each token."""
+    with Estate() as e:
+        n1, now, count = e.first, int(time.time()), 1500
+        model = e.token("proxy", uses=3).split("_")[5]
+        n1.stop()
+        registry, own = n1.registry(), n1.key_id()
+        for i in range(count):
+            token, key = f"{i:08x}", f"{i:064x}"
+            registry["tokens"][token] = registry["tokens"][model]
+            registry["hosts"][key] = {"name": f"app{i}", "role": "proxy", "address": "", "token": token, "removed": i == 0,
+                                      "created": now, "version": now}
+            # A repeated claim counts once, and a withdrawn one not at all.
+            for name, fields in {"first": {}, "repeated": {}, "withdrawn": {"key": "other", "revoked": True}}.items():
+                registry.setdefault("claims", {})[f"{name}{i}"] = {"token": token, "key": key, "by": own, "settled": True,
+                                                                   "version": now, **fields}
+        n1.write_registry(registry)
+        n1.start()
+        listed = {token["id"]: (token["hosts"], token["used"]) for token in n1.call(n1, "token-list")["tokens"]}
+        used = {f"{i:08x}": ([f"app{i}"] if i else [], 1) for i in range(count)}
+        expect("the hosts and uses", listed, {model: ([], 0), **used})
+        sync_s, list_s = (min(timeit.repeat(partial(n1.call, n1, operation), number=1, repeat=3))
+                          for operation in ("sync", "token-list"))
+        expect(f"whether {list_s:.3f} s are within 5 times {sync_s:.3f} s", list_s < 5 * sync_s, True)
+
+
 @options(needs=[*NEEDS, "released:0.2.0"])
 def test_host_that_asks_a_member_of_an_earlier_release_is_not_absent():
     with Estate(prefix=Path(released_build("0.2.0")).resolve()) as e:
