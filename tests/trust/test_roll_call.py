@@ -3,7 +3,6 @@
 import contextlib
 import signal
 import time
-import timeit
 from functools import partial
 from pathlib import Path
 
@@ -149,6 +148,17 @@ def test_request_that_another_roll_call_has_seen_does_not_count():
         expect_refusal(n3)
 
 
+def cpu_s_of(host, operation):
+    """The least CPU time that trustd spends on the operation in three calls. The machine's load hardly changes that."""
+    clock = (~host.proc.pid << 3) | 2  # as clock_getcpuclockid(3) makes it
+
+    def once():
+        before = time.clock_gettime(clock)
+        host.call(host, operation)
+        return time.clock_gettime(clock) - before
+    return min(once() for _ in range(3))
+
+
 @needs_driver
 def test_overview_of_many_hosts_costs_about_as_much_as_a_refresh():
     """Both hold trustd's lock. A refresh reads each host a few times, and an overview must not read all for each."""
@@ -161,9 +171,9 @@ def test_overview_of_many_hosts_costs_about_as_much_as_a_refresh():
         n1.write_registry(registry)
         n1.start()
         expect("the hosts", len(n1.call(n1, "overview")["hosts"]), 3001)
-        refresh_s, overview_s = (min(timeit.repeat(partial(n1.call, n1, operation), number=1, repeat=3))
-                                 for operation in ("refresh", "overview"))
-        expect(f"whether {overview_s:.3f} s are within 15 times {refresh_s:.3f} s", overview_s < 15 * refresh_s, True)
+        refresh_s, overview_s = (cpu_s_of(n1, operation) for operation in ("refresh", "overview"))
+        expect(f"whether {overview_s:.3f} s of CPU time are within 15 times {refresh_s:.3f} s", overview_s < 15 * refresh_s, True)
+        return f"{overview_s / refresh_s:.1f} times"
 
 
 @needs_driver
@@ -188,9 +198,9 @@ def test_list_of_many_tokens_costs_about_as_much_as_a_sync():
         listed = {token["id"]: (token["hosts"], token["used"]) for token in n1.call(n1, "token-list")["tokens"]}
         used = {f"{i:08x}": ([f"app{i}"] if i else [], 1) for i in range(count)}
         expect("the hosts and uses", listed, {model: ([], 0), **used})
-        sync_s, list_s = (min(timeit.repeat(partial(n1.call, n1, operation), number=1, repeat=3))
-                          for operation in ("sync", "token-list"))
-        expect(f"whether {list_s:.3f} s are within 5 times {sync_s:.3f} s", list_s < 5 * sync_s, True)
+        sync_s, list_s = (cpu_s_of(n1, operation) for operation in ("sync", "token-list"))
+        expect(f"whether {list_s:.3f} s of CPU time are within 5 times {sync_s:.3f} s", list_s < 5 * sync_s, True)
+        return f"{list_s / sync_s:.1f} times"
 
 
 @options(needs=[*NEEDS, "released:0.2.0"])
