@@ -99,7 +99,8 @@ class Metrics:
             nonlocal value
             value = self.metric(name, path)
             return value is not None and (wanted(value) if callable(wanted) else value == wanted)
-        until(lambda: f"{name} of {self} is {'as wanted' if callable(wanted) else wanted}, not {value}", is_reached, timeout_s)
+        until(lambda: f"{name} of {self} becomes {'as wanted' if callable(wanted) else wanted} (last value: {value})",
+              is_reached, timeout_s)
         return value
 
     def metric_mark(self, name, path=None):
