@@ -128,7 +128,8 @@ static const struct admin_command create_command = {
 };
 static const struct admin_command list_command = {
     .cli = {.use = "list",
-            .summary = "List the valid tokens, without their secrets",
+            .summary =
+                "List the tokens that are neither expired nor revoked, without their secrets",
             .flags = flags},
     .run = list,
 };
