@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include "lib/trust/call.h"
 #include "lib/util/text/json_fields.h"
 #include "lib/trust/files.h"
@@ -47,6 +48,28 @@ int trust_host_read(const char *dir, struct trust_host *ret, struct trust_error 
     return 0;
 }
 
+/* As trust_call, but returns 1 and leaves the operation unsent if the member is on the other side of a
+ * split. Any release tells that in its overview, which needs no quorum. A refresh must reach both sides,
+ * because it decides which of them this host follows. */
+static int call_own_side(const char *dir, const struct trust_peer *peer, const char *operation,
+                         const json_t *request, long timeout_ms, json_t **ret,
+                         struct trust_error *e)
+{
+    int r;
+
+    if (strcmp(operation, "refresh") == 0)
+        return trust_call(peer, operation, request, timeout_ms, ret, e);
+    r = trust_call(peer, "overview", NULL, timeout_ms, ret, e);
+    if (trust_is_other_side(dir, *ret)) {
+        json_decref(TAKE(*ret));
+        return 1;
+    }
+    if (*ret == NULL || strcmp(operation, "overview") == 0)
+        return r;
+    json_decref(TAKE(*ret));
+    return trust_call(peer, operation, request, timeout_ms, ret, e);
+}
+
 /* Begins with a random member, to spread the load and so that one with a stale view is not the only
  * one that a host ever hears. Takes `members`. */
 static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
@@ -59,7 +82,7 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
     json_auto_t *owned = members;
     json_auto_t *addresses = json_array();
     struct trust_error best = {0};
-    const char *name;
+    const char *name, *other_side = NULL;
     json_t *address;
     size_t count, first;
 
@@ -75,16 +98,24 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
     peer->revoked = revoked;
     peer->admitted = admitted;
     for (size_t i = 0; i < count; i++) {
+        int r;
+
         json_decref(TAKE(*ret));
         peer->address = json_string_value(json_array_get(addresses, (first + i) % count));
-        if (trust_call(peer, operation, request, timeout_ms, ret, e) == 0)
+        if ((r = call_own_side(dir, peer, operation, request, timeout_ms, ret, e)) == 0)
             return 0;
+        if (r > 0)
+            other_side = peer->address;
         /* A member that has not heard of a new host yet denies its requests. */
-        if (!trust_keep_asking(&best, e) && e->code != TRUST_DENIED)
+        else if (!trust_keep_asking(&best, e) && e->code != TRUST_DENIED)
             return -1;
     }
     *e = best;
-    return -1;
+    if (other_side == NULL || trust_allow_other_side(dir, e) < 0)
+        return -1;
+    json_decref(TAKE(*ret));
+    peer->address = other_side;
+    return trust_call(peer, operation, request, timeout_ms, ret, e);
 }
 
 /* The member named `except` is not asked. */

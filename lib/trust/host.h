@@ -84,6 +84,7 @@ int trust_forget(const char *dir, struct trust_error *e);
 
 /* Sends an operation (docs/reference/trust-files.md) to this host's trustd if it has the CA. Otherwise, or
  * if that cannot serve it, asks one member after another until a response is not to be retried.
+ * A member on the other side of a split is asked only as trust_allow_other_side permits.
  * `timeout_ms` is for each. `request` is borrowed and may be NULL, as may `ret`. */
 int trust_request(const char *dir, const char *operation, const json_t *request, long timeout_ms,
                   json_t **ret, struct trust_error *e);

@@ -6,6 +6,7 @@
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
+#include "lib/trust/split_brain.h"
 #include "lib/util/cluster/hosts.h"
 #include "lib/util/xmalloc.h"
 
@@ -234,24 +235,33 @@ int trust_find_members(const char *dir, json_t *plan, struct trust_error *e)
     CLEANUP(trust_peer_fini) struct trust_peer peer = trust_peer_read(dir, e);
     CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
     json_auto_t *request = json_pack("{ss*}", "certificate", certificate);
+    json_auto_t *bundle = NULL;
     struct trust_error best = {0};
     struct trust_host self;
-    const char *name;
+    const char *name, *other_side = NULL;
     json_t *address;
+    int r;
 
     if (peer.own_key == NULL || peer.authorities == NULL || trust_host_read(dir, &self, e) < 0)
         return -1;
     peer.port = self.trust_port;
     json_object_foreach(plan, name, address) {
-        json_auto_t *bundle = NULL;
-
         if (strcmp(name, self.name) == 0)
             continue;
         peer.address = json_string_value(address);
-        if (trust_call(&peer, "refresh", request, VISIT_MS, &bundle, e) == 0)
+        r = trust_call(&peer, "refresh", request, VISIT_MS, &bundle, e);
+        if (trust_is_other_side(dir, bundle))
+            other_side = peer.address;
+        else if (r == 0)
             return trust_bundle_update(dir, peer.own_key, bundle, e);
-        if (!trust_keep_asking(&best, e))
+        else if (!trust_keep_asking(&best, e))
             return -1;
+        json_decref(TAKE(bundle));
+    }
+    if (other_side != NULL && trust_allow_other_side(dir, &best) == 0) {
+        peer.address = other_side;
+        r = trust_call(&peer, "refresh", request, VISIT_MS, &bundle, e);
+        return r < 0 ? -1 : trust_bundle_update(dir, peer.own_key, bundle, e);
     }
     if (trust_refresh(dir, false, e) == 0)
         return 0;

@@ -162,3 +162,43 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
     trust_keep_way_back(dir, &peer, dropped, bundle);
     return NULL;
 }
+
+static bool lists_host(const json_t *hosts, const char *name)
+{
+    json_t *host;
+    size_t i;
+
+    json_array_foreach(hosts, i, host) {
+        if (field_is(host, "name", name) && !field_is(host, "role", "proxy"))
+            return true;
+    }
+    return false;
+}
+
+bool trust_is_other_side(const char *dir, const json_t *response)
+{
+    const json_t *hosts = json_object_get(response, "hosts");
+    json_auto_t *known = trust_host_members(dir);
+    json_auto_t *keys = trust_read_member_keys(dir);
+    size_t given_up = 0;
+    const char *name;
+    json_t *address;
+
+    json_object_foreach(known, name, address) {
+        given_up += json_is_array(hosts) ? !lists_host(hosts, name)
+                                         : list_has_text(json_object_get(response, "revoked"),
+                                                         field_text(keys, name));
+    }
+    return 2 * given_up > json_object_size(known);
+}
+
+int trust_allow_other_side(const char *dir, struct trust_error *e)
+{
+    if (e->code != TRUST_OK && e->code != TRUST_UNREACHABLE && e->code != TRUST_UNVERIFIED)
+        return -1;
+    if (!trust_file_exists(dir, TRUST_SPLIT_FILE))
+        return 0;
+    return trust_fail(e, TRUST_UNREACHABLE,
+                      "the cluster is split, and no member on this host's side responds%s%s",
+                      e->code != TRUST_OK ? ": " : "", e->text);
+}

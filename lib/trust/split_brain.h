@@ -15,4 +15,11 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
  * take the host or its proxy to the rescued member. */
 void trust_note_split(const char *dir);
 
+/* Whether the sender of an overview, a bundle or a refusal has given up most of the members that this host
+ * knows, as a rescued member has. `response` may be NULL. */
+bool trust_is_other_side(const char *dir, const json_t *response);
+/* Whether a command may turn to that side. It may if none of this host's own members has responded and no
+ * split is noted, because they may really be lost. *e has their best error, if any, and gets the refusal. */
+int trust_allow_other_side(const char *dir, struct trust_error *e);
+
 #endif

@@ -3,7 +3,7 @@
  *
  *   driver DIR create NAME ADDRESS PORT LIFETIME CLIENT_PORT | enroll TOKEN NAME ADDRESS REPLACE
  *              | request OPERATION JSON | become-proxy | renumber ADDRESS | meet PLAN
- *              | restore NAME ADDRESS REGISTRY_FILE
+ *              | restore NAME ADDRESS REGISTRY_FILE | find-members PLAN
  *
  * An empty argument is none. Prints the response, or the code and message of the error.
  */
@@ -71,6 +71,11 @@ static int run(int argc, char **argv, json_t **ret, struct trust_error *e)
 
         *ret = r == 0 ? json_pack("{sb}", "majority", meeting.has_majority) : NULL;
         return r;
+    }
+    if (argc == 4 && strcmp(argv[2], "find-members") == 0) {
+        json_auto_t *plan = json_loads(argv[3], 0, NULL);
+
+        return trust_find_members(dir, plan, e);
     }
     return trust_fail(e, TRUST_FAILED, "wrong arguments");
 }

@@ -349,3 +349,50 @@ def test_informed_member_without_a_quorum_keeps_a_host() -> None:
             shutil.copytree(app.root / "uninformed", app.dir, dirs_exist_ok=True)
             app.conclave("cert", "renew")
             expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.revoked()], [n2])
+
+
+def split_off(e: Estate, rescued: Host, *hosts: Host) -> None:
+    """The hosts know all three members, and their trustds are stopped before they can hear of the rescue."""
+    for host in hosts:
+        until(f"{host} knows all members", lambda h=host: len(h.read("members").split()) == 3)
+        host.stop()
+    e.isolate(rescued)
+    take_over(e, rescued)
+    for host in hosts:
+        (host.root / "cuts" / f"{rescued.address}:{e.port}").unlink()
+
+
+@options(needs=NEEDS, cases=("proxy", "standby"))
+def test_commands_stay_on_their_side_of_a_split(case: str) -> None:
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", case)
+        split_off(e, n1, app)
+        # Each request begins with a random member.
+        expect("whether n1 responds", "n1" in {app.ask("overview")["responder"] for _ in range(30)}, False)
+        expect("the numbers of members", {len(insist(lambda: app.ask("members"))["members"]) for _ in range(30)}, {3})
+        app.drive("find-members", json.dumps({host.name: host.address for host in (n1, n2, n3)}))
+        expect("its members after the search of `renumber`", len(app.read("members").split()), 3)
+        app.cut(n2, n3)
+        expect("the responder if the other members may be lost", app.ask("overview")["responder"], "n1")
+        until("it notes the split", lambda: note_split(e, app, n2))
+        for operation in ("overview", "leave"):
+            refuses("unreachable", "no member on this host's side responds", lambda o=operation: app.ask(o))
+        expect("whether the rescued side has revoked it", app.key_id() in n1.revoked(), False)
+
+
+def note_split(e: Estate, host: Host, member: Host) -> bool:
+    """Lets the host reach the member for one renewal."""
+    (host.root / "cuts" / f"{member.address}:{e.port}").unlink()
+    host.conclave("cert", "renew", status=None)
+    host.cut(member)
+    return (host.dir / "split").exists()
+
+
+@needs_driver
+def test_member_does_not_take_the_other_side_for_its_cluster() -> None:
+    """`leave` would take the code `removed` for its success."""
+    with Estate() as e:
+        n1, n2, _ = e.three()
+        n2.member_stays = True
+        split_off(e, n1, n2)
+        expect("the responders", {n2.ask("overview")["responder"] for _ in range(30)}, {"n3"})
