@@ -203,6 +203,20 @@ static bool replaces_data_of(const struct restore *r, const struct admin_setting
            is_same_dir(admin_setting(member, "wal-dir"), r->data.wal_dir);
 }
 
+/* A member that is started by hand resolves a relative path in its working directory, not in the unit's. */
+static bool file_names_data_dir(const struct restore *r)
+{
+    CLEANUP(settings_error_fini) struct settings_error error = {0};
+    CLEANUP(setting_layer_fini) struct setting_layer layer = {0};
+    const char *dir;
+
+    setting_layer_init(&layer);
+    if (settings_read_file(&layer, r->settings.file, &error) < 0)
+        return false;
+    dir = layer.values[settings_find("data-dir")].text;
+    return dir != NULL && is_same_dir(dir, r->data.data_dir);
+}
+
 /* Whether --data-dir names a directory on which the member of the configuration file would not start.
  * The directory must exist. */
 static bool is_drill(const struct restore *r)
@@ -211,7 +225,8 @@ static bool is_drill(const struct restore *r)
     CLEANUP(admin_settings_fini) struct admin_settings member = {0};
     CLEANUP(freep) char *why = NULL;
 
-    if (s->file == NULL || s->values[settings_find("data-dir")].source != SOURCE_FLAG)
+    if (s->file == NULL || s->values[settings_find("data-dir")].source != SOURCE_FLAG ||
+        file_names_data_dir(r))
         return false;
     /* No member starts from a file that is not valid by itself. */
     return admin_settings_try(s->file, &member, &why) < 0 || !replaces_data_of(r, &member);

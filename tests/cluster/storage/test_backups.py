@@ -131,6 +131,9 @@ def test_restore_command(target):
         restore(lost, 1, "add --expel n3")
         shutil.rmtree(lost.data_dir, ignore_errors=True)
         restore(lost, 1, "add --expel n3", f"--data-dir={lost.data_dir}/")  # The member's own directory is no drill.
+        relative = os.path.relpath(lost.data_dir)
+        Path("relative.yml").write_text(Path(config[lost].partition("=")[2]).read_text().replace(str(lost.data_dir), relative))
+        must(1, "add --expel n3", target.program, "restore", good, "--config-file=relative.yml", f"--data-dir={relative}")
         restore(lost, 0, "n2 is restored", "--expel=n3")
         start_together([split, lost])
         expect("the cluster has a new ID", until("a status", split.status).header.cluster_id != old_id, True)
