@@ -2,7 +2,7 @@
 
 import re
 
-from docgen import markdown, source
+from docgen import figures, markdown, source
 
 ADVICE = {"Advice": "advice", "Advice in a pod of the Helm chart": "pod_advice"}
 PAGE = """\
@@ -73,14 +73,14 @@ def advice_in(row: source.Row, field: str) -> str:
 
 def describe(row: source.Row) -> str:
     advice = [markdown.wrap(f"**{title}:** {text}", "- ") for title, field in ADVICE.items() if (text := advice_in(row, field))]
-    text = source.description(row)  # It begins with a verb, as in "Warns if".
+    text = figures.description(row)  # It begins with a verb, as in "Warns if".
     return "\n".join([markdown.wrap(f"This check {text[0].lower()}{text[1:]}"), "", *advice]).strip()
 
 
 def describe_causes() -> str:
     in_pods = {row.key: row.fields[0] for row in source.rows("in_pods", "lib/survey/causes.c")}
     return markdown.table(["Cause", "Advice", "Advice in a pod, if it differs"], (
-        [source.description(row), *(markdown.escape(source.string(text)) for text in (row.fields[0], in_pods.get(row.key, "")))]
+        [figures.description(row), *(markdown.escape(source.string(text)) for text in (row.fields[0], in_pods.get(row.key, "")))]
         for row in source.rows("advice", "lib/survey/causes.c") if row.key != "CAUSE_NONE"))
 
 

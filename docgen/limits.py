@@ -1,6 +1,6 @@
 """Makes docs/reference/limits.md from the table in lib/server/limits.c."""
 
-from docgen import markdown, source
+from docgen import figures, markdown, source
 
 PAGE = """\
 # Table of limits
@@ -47,6 +47,6 @@ def make_page() -> str:
         if f"{{{scope}}}" not in PAGE:
             raise source.SourceError(f"the page has no section for {scope}")
         warning = source.string(before) + ("" if after == "NULL" else f" N {source.string(after)}")
-        scopes.setdefault(scope, []).append([f"`{source.string(name)}`", source.description(row), warning])
+        scopes.setdefault(scope, []).append([f"`{source.string(name)}`", figures.description(row), warning])
     return PAGE.format_map({scope: markdown.table(["Limit", "Value and effect", "Warning in the log"], sorted(rows))
                             for scope, rows in scopes.items()})

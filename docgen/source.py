@@ -84,9 +84,3 @@ def rows(array: str, path: str = "") -> Iterator[Row]:
         if value not in ("", "{0}"):
             yield Row(" ".join(re.sub(r"\n *\*", " ", row["comment"] or "").split()), row["key"] or "",
                       items(value, 0) if value.startswith("{") else [value])
-
-
-def description(row: Row) -> str:
-    if not row.comment or row.comment.startswith("clang-format"):
-        raise SourceError(f"the row {row.key or row.fields[0]} needs a comment above it, as its text in the manual")
-    return row.comment

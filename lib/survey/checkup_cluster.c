@@ -340,8 +340,8 @@ const struct check checks_of_cluster[] = {
      * with neither a certificate nor a login. */
     {"open", check_open, .advice = ADVICE_OPEN},
     /* Warns if the newest backup that `conclave-backup.service` has made is older than
-     * `--max-backup-age` (36 hours). The backups of this host and of the members that respond
-     * count. `conclave doctor` also warns if there is no backup at all. */
+     * `--max-backup-age` ({CHECKUP_BACKUP_AGE_H_MAX h}). The backups of this host and of the
+     * members that respond count. `conclave doctor` also warns if there is no backup at all. */
     {"backup", .run = check_backup,
      .advice =
          "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`.",

@@ -89,15 +89,17 @@ static void check_files(struct checkup *d)
 }
 
 const struct check checks_of_machine[] = {
-    /* Writes and fsyncs a temporary file for up to a second. It warns if the 99th percentile is
-     * above `--max-sync` (10 ms), or if the directory is on a tmpfs. It fails if it cannot write
-     * there. */
+    /* Writes and fsyncs a temporary file for up to {checkup_machine.c: PROBE_NS ns}. It warns if
+     * the 99th percentile is above `--max-sync` ({CHECKUP_SYNC_MS_MAX ms}), or if the directory is
+     * on a tmpfs. It fails if it cannot write there. */
     {"local-sync", .run = check_sync, .advice = "Choose a writable directory on an SSD (--dir)."},
-    /* Warns if the disk has less than 2.25 GiB free, which is the default quota plus 256 MiB. It
-     * fails if less than 256 MiB is free. */
+    /* Warns if the disk has less than
+     * {DEFAULT_QUOTA_MIB * DOCTOR_MIB + DOCTOR_FREE_BYTES_MIN bytes} free, which is the default
+     * quota plus {DOCTOR_FREE_BYTES_MIN bytes}. It fails if less than {DOCTOR_FREE_BYTES_MIN bytes}
+     * is free. */
     {"local-space", .run = check_space,
      .advice = "Free some space, or choose a directory on a larger disk (--dir)."},
-    /* Warns if the hard limit on open files is below 8192. */
+    /* Warns if the hard limit on open files is below {DOCTOR_FILES_MIN}. */
     {"local-files", .run = check_files,
      .advice = "Raise `ulimit -Hn`, or use the systemd unit, which sets its own.",
      .pod_advice = "Raise the container runtime's limit."},

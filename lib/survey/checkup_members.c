@@ -251,11 +251,12 @@ const struct check checks_of_members[] = {
      * authentication is enabled. */
     {"v2-access", check_v2_access,
      OF_METRICS = "Enable v2 auth and revoke the role guest, or set enable-v2: false."},
-    /* Fails while a member is being [repaired](../repair.md). It warns for 7 days after a repair.
-     */
+    /* Fails while a member is being [repaired](../repair.md). It warns for
+     * {checkup_members.c: RECENT_S s} after a repair. */
     {"repairs", check_repairs,
      OF_METRICS = "That member found corruption. Check its log and its disk."},
-    /* Warns if the 99th percentile of a member's WAL fsync time is above `--max-sync` (10 ms). */
+    /* Warns if the 99th percentile of a member's WAL fsync time is above `--max-sync`
+     * ({CHECKUP_SYNC_MS_MAX ms}). */
     {"disk-sync", check_sync,
      OF_METRICS =
          "Every write waits for an fsync. Give the WAL an SSD of its own: stop the member, move its *.wal files there, and set wal-dir.",
@@ -265,20 +266,23 @@ const struct check checks_of_members[] = {
     {"round-trip", check_round_trips,
      OF_METRICS =
          "Raise heartbeat-interval to the round-trip time, and election-timeout to ten times that."},
-    /* Warns if the clock of a member differs from the clock of this host by more than 1 s. */
+    /* Warns if the clock of a member differs from the clock of this host by more than
+     * {checkup_members.c: CLOCK_OFFSET_S_MAX s}. */
     {"clock", check_clock, OF_METRICS = "Run `timedatectl set-ntp true` on both hosts.",
      .pod_advice = "Synchronize the clocks of both nodes."},
-    /* Warns if a member's limit on open files is below 8192, or if the member uses more than 80% of
-     * the limit. It fails above 95%. */
+    /* Warns if a member's limit on open files is below {DOCTOR_FILES_MIN}, or if the member uses
+     * more than {share_warning %} of the limit. It fails above {share_failed %}. */
     {"open-files", check_files,
      OF_METRICS = "Raise LimitNOFILE, or find the client that leaks connections.",
      .pod_advice =
          "Raise the container runtime's limit, or find the client that leaks connections."},
-    /* Warns if a member's keyspace takes more than 80% of the quota. It fails above 95%. */
+    /* Warns if a member's keyspace takes more than {share_warning %} of the quota. It fails above
+     * {share_failed %}. */
     {"quota", check_quota,
      OF_METRICS = "Delete keys, compact, set quota-auto-compaction, or raise quota-backend-bytes."},
     /* Warns if a member's disk has less free space than [its files may still grow
-     * by](../storage.md#disk-space). It fails if less than 256 MiB is free. */
+     * by](../storage.md#disk-space). It fails if less than {DOCTOR_FREE_BYTES_MIN bytes} is
+     * free. */
     {"disk-space", check_space, OF_METRICS = "Free some space, or lower quota-backend-bytes.",
      .pod_advice =
          "Enlarge the claim with `kubectl edit pvc CLAIM`, or lower quota-backend-bytes."},
@@ -291,10 +295,10 @@ const struct check checks_of_members[] = {
      .pod_advice =
          "That member has kept a copy of its earlier data. If volumes were rolled back or the members have differed, it may have writes that the cluster lacks (docs/repair.md). Otherwise, while all members are healthy, replace that one with " POD_REPLACE
          "."},
-    /* Warns if a certificate or its CA expires within 30 days, and fails once it has expired.
-     * Managed certificates are renewed automatically, so only `conclave doctor` warns about them,
-     * once no more than a quarter of their lifetime is left. Certificates of `peer-auto-tls` are
-     * ignored, because no peer verifies them. */
+    /* Warns if a certificate or its CA expires within {checkup_certificates.c: DAYS_MIN} days, and
+     * fails once it has expired. Managed certificates are renewed automatically, so only `conclave
+     * doctor` warns about them, once no more than a quarter of their lifetime is left. Certificates
+     * of `peer-auto-tls` are ignored, because no peer verifies them. */
     {"certificates", check_member_certificates, check_other_certificates,
      OF_METRICS = "Renew the certificate or its CA; no restart is needed."},
     /* Warns if the members run different releases. */

@@ -134,10 +134,10 @@ static void check_prefixes(struct checkup *d)
 }
 
 const struct check checks_of_writes[] = {
-    /* Warns if the keys of one prefix get `--hot-rate` (1,000) or more v3 writes per second. The
-     * doctor measures this by watching all keys for `--sample` (one second), so it needs permission
-     * to read all keys. A prefix has up to two path elements, such as `/registry/pods/`. In a key
-     * without slashes, the prefix ends before the first digit. */
+    /* Warns if the keys of one prefix get `--hot-rate` ({"hot-rate"}) or more v3 writes per second.
+     * The doctor measures this by watching all keys for `--sample` ({"sample" s}), so it needs
+     * permission to read all keys. A prefix has up to {PREFIX_DEPTH} path elements, such as
+     * `/registry/pods/`. In a key without slashes, the prefix ends before the first digit. */
     {"hot-prefixes", .run = check_prefixes,
      .advice =
          "See what is written with `conclavectl watch --prefix PREFIX` and the flags of this command."},

@@ -5,7 +5,10 @@ import os
 import re
 import subprocess
 import sys
+from unittest import mock
 
+from docgen import figures
+from docgen.source import Row, SourceError
 from tests.lib import TESTS, TOP, expect, options
 from tests.lib.commands import succeeds
 from tests.lint.docs import CODE_SPAN, FENCED, blank_out, is_installed
@@ -51,6 +54,24 @@ def test_commands_are_those_of_the_help():
 @options(needs=(), cases=["metrics", "limits", "doctor-checks"])
 def test_table_is_that_of_the_code(name):
     expect_current(f"reference/{name}.md", name)
+
+
+@options(needs=())
+def test_figures_are_those_of_the_constants():
+    files = {"a/one.c": "enum { WAIT_MS = 2 * MINUTE_MS, SIZE = 3 << 19 }; /* SIZE */\n#define MINUTE_MS 60000 /* 1 */\n",
+             "a/none.c": "enum { SIZE = 65536, ODD = sizeof(int) };",
+             "lib/conf/settings_table.c": '{.name = "pause", .type = SETTING_DURATION, .def = "1m30s"}'}
+
+    def text_of(comment):
+        try:
+            with mock.patch.object(figures, "sources", lambda: files):
+                return figures.description(Row(comment, "KEY", []))
+        except SourceError:
+            return None
+
+    expect("figures", text_of('{WAIT_MS ms}, {one.c: SIZE bytes}, {none.c: SIZE / 2}, {"pause" s}, status 503, `1h`'),
+           "2 minutes, 1.5 MiB, 32,768, 90 s, status 503, `1h`")
+    expect("accepted faults", [text for text in ("At most 16 wait.", "{SIZE}", "{GONE}", "{ODD}", '{"gone"}') if text_of(text)], [])
 
 
 def private_words(text):
