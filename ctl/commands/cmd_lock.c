@@ -9,6 +9,7 @@
 #include "ctl/session/ctl_session.h"
 #include "lib/client/ctl_watch.h"
 #include "ctl/session/lock_job.h"
+#include "ctl/session/place_watch.h"
 #include "ctl/print/print.h"
 #include "lib/loop/loop.h"
 #include "lib/util/xmalloc.h"
@@ -32,12 +33,26 @@ static bool print_key(struct ctl *c, const char *key)
     return found;
 }
 
-/* Until a signal or the session's end; true: a signal. */
-static bool hold(struct ctl *c, struct ctl_session *s)
+/* Holds the place until a signal comes, and frees the session. Dies if the place is lost before. */
+static void hold(struct ctl *c, struct ctl_session *s, struct ctl_place *place, const char *prefix)
 {
-    while (!ctl_session_interrupted(s) && !ctl_session_lost(s))
+    struct place_watch watch;
+    const char *loss = NULL;
+
+    place_watch_start(&watch, c, place);
+    while (!ctl_session_interrupted(s) && !ctl_session_lost(s) && loss == NULL) {
         loop_run_once(c->loop, 1000);
-    return ctl_session_interrupted(s);
+        loss = place_watch_loss(&watch, UINT64_MAX);
+    }
+    place_watch_stop(&watch);
+    if (ctl_session_interrupted(s)) {
+        ctl_session_leave(s, place);
+        ctl_session_free(s);
+    } else if (ctl_session_lost(s) || !ctl_session_free(s)) { /* A lease takes its key along. */
+        ctl_die(CTL_EXIT_ERROR, "%ssession expired", prefix);
+    } else {
+        ctl_die(CTL_EXIT_ERROR, "%sthe lock is lost: %s", prefix, loss);
+    }
 }
 
 /* ---- lock ---- */
@@ -98,6 +113,11 @@ static int run_and_release(struct ctl *c, const struct ctl_args *a, struct ctl_s
     if (!is_lost && !had_key && (stops || !had_lease)) { /* since the last renewal */
         fprintf(stderr, "%s\n", warning);
         is_lost = true;
+    } else if (!is_lost && !had_key) {
+        /* The status stays, because a command may release its lock early in this way. */
+        fputs("Warning: the lock's key was deleted while the command was running. Unless the "
+              "command deleted it, another client may have held the lock at the same time\n",
+              stderr);
     }
     if (is_lost && stops)
         return CTL_EXIT_LOCK_LOST;
@@ -143,10 +163,7 @@ static int run_lock(struct ctl *c, struct ctl_args *a)
         return run_and_release(c, a, s, &place);
     if (!print_key(c, place.key))
         ctl_die(CTL_EXIT_ERROR, "lock lost on init");
-    if (!hold(c, s))
-        ctl_die(CTL_EXIT_ERROR, "session expired");
-    ctl_session_leave(s, &place);
-    ctl_session_free(s);
+    hold(c, s, &place, "");
     return CTL_EXIT_SUCCESS;
 }
 
@@ -278,10 +295,7 @@ static int run_elect(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_ERROR, "%s", interrupted ? "context canceled" : "elect: session expired");
     }
     print_key(c, place.key);
-    if (!hold(c, s))
-        ctl_die(CTL_EXIT_ERROR, "elect: session expired");
-    ctl_session_leave(s, &place);
-    ctl_session_free(s);
+    hold(c, s, &place, "elect: ");
     return CTL_EXIT_SUCCESS;
 }
 

@@ -11,15 +11,14 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "ctl/session/ctl_keepalive.h"
-#include "lib/client/ctl_watch.h"
 #include "ctl/session/lock_guard.h"
+#include "ctl/session/place_watch.h"
 #include "lib/loop/loop.h"
 
 enum {
     CHECK_MS = 20,
     MARGIN_DIVISOR = 20, /* of the TTL, for the rates of the clocks and for the kill to act */
 };
-#define LOOKUP_NS UINT64_C(1000000000)
 
 static const int forwarded_signals[] = {SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
@@ -32,11 +31,8 @@ struct forwarder {
 struct job {
     struct ctl *c;
     struct ctl_session *session;
-    const struct ctl_place *place;
     uint64_t grace_ns, kill_ns;
-    struct ctl_watch *watch;
-    bool is_deleted, has_watch_ended;
-    uint64_t next_lookup_ns;
+    struct place_watch watch;
     struct lock_guard guard;
     struct forwarder forwarders[ARRAY_LEN(forwarded_signals)];
     pid_t pid; /* also of the group */
@@ -47,53 +43,6 @@ struct job {
 
 /* ---- the lock ---- */
 
-static void on_response(void *user, const Etcdserverpb__WatchResponse *r)
-{
-    struct job *j = user;
-
-    for (size_t i = 0; i < r->n_events; i++)
-        j->is_deleted |= r->events[i]->type == MVCCPB__EVENT__EVENT_TYPE__DELETE;
-}
-
-static void on_ended(void *user, const char *message)
-{
-    struct job *j = user;
-
-    j->has_watch_ended = true;
-}
-
-static void watch_key(struct job *j, int64_t known_revision)
-{
-    ctl_watch_free(j->watch);
-    j->has_watch_ended = false;
-    j->watch = ctl_watch_new(j->c->loop, j->c->client,
-                             &(struct ctl_watch_args){.key = ctl_data(j->place->key),
-                                                      .revision = known_revision + 1,
-                                                      .on_response = on_response,
-                                                      .on_ended = on_ended,
-                                                      .user = j});
-}
-
-/* A compaction ends a watch that reconnects, and hides what it has missed. False: the key may not
- * be read any more, so its deletion would go unnoticed. */
-static bool look_key_up(struct job *j, uint64_t timeout_ns)
-{
-    Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
-    CLEANUP(grpc_error_fini) struct grpc_error error = {0};
-    const Etcdserverpb__RangeResponse *r;
-    ProtobufCMessage *answer = NULL;
-
-    request.key = ctl_data(j->place->key);
-    if (grpc_channel_unary(j->c->client, &etcd_method_range, &request.base, timeout_ns, &answer,
-                           &error) != 0)
-        return error.code != GRPC_PERMISSION_DENIED;
-    r = (const void *)answer;
-    j->is_deleted |= r->n_kvs == 0 || r->kvs[0]->create_revision != j->place->create_revision;
-    watch_key(j, r->header != NULL ? r->header->revision : 0);
-    ctl_answer_free(answer);
-    return true;
-}
-
 static uint64_t latest_kill_ns(const struct job *j)
 {
     return ctl_session_valid_until_ns(j->session) - ctl_session_ttl_ns(j->session) / MARGIN_DIVISOR;
@@ -103,16 +52,13 @@ static uint64_t latest_kill_ns(const struct job *j)
 static const char *find_loss(struct job *j)
 {
     uint64_t now = ctl_lease_clock_ns(), term_ns = j->kill_ns - j->grace_ns;
+    const char *loss;
 
     if (now >= term_ns)
         return "its lease was not renewed in time";
-    if (j->has_watch_ended && now >= j->next_lookup_ns) {
-        j->next_lookup_ns = now + LOOKUP_NS;
-        if (!look_key_up(j, MIN(LOOKUP_NS, term_ns - now)))
-            return "its key may no longer be read";
-    }
-    if (j->is_deleted)
-        return "its key was deleted";
+    loss = place_watch_loss(&j->watch, term_ns - now);
+    if (loss != NULL)
+        return loss;
     if (ctl_session_lost(j->session))
         return "its lease has expired or was revoked";
     if (j->kill_ns == latest_kill_ns(j))
@@ -230,7 +176,7 @@ static bool supervise(struct job *j)
 /* The lock may have come during a slow keep-alive, which leaves the command no time. */
 static bool wait_for_renewal(struct job *j)
 {
-    while (!ctl_session_lost(j->session) && !j->is_deleted) {
+    while (!ctl_session_lost(j->session) && !j->watch.is_deleted) {
         j->kill_ns = latest_kill_ns(j);
         if (ctl_lease_clock_ns() + j->grace_ns < j->kill_ns)
             return true;
@@ -244,10 +190,10 @@ static bool wait_for_renewal(struct job *j)
 int lock_job_run(struct ctl *c, struct ctl_session *s, const struct ctl_place *place,
                  const struct lock_job_args *args, bool *ret_is_lost, char **ret_error)
 {
-    struct job j = {.c = c, .session = s, .place = place, .grace_ns = args->grace_ns};
+    struct job j = {.c = c, .session = s, .grace_ns = args->grace_ns};
 
     signal(SIGCHLD, SIG_DFL); /* An inherited SIG_IGN would hide the exit statuses. */
-    watch_key(&j, place->header_revision);
+    place_watch_start(&j.watch, c, place);
     *ret_is_lost = !wait_for_renewal(&j);
     if (*ret_is_lost) {
         fputs("Error: the lock was lost before the command started\n", stderr);
@@ -265,6 +211,6 @@ int lock_job_run(struct ctl *c, struct ctl_session *s, const struct ctl_place *p
     }
     for (size_t i = 0; i < ARRAY_LEN(j.forwarders); i++)
         loop_signal_free(j.forwarders[i].signal);
-    ctl_watch_free(j.watch);
+    place_watch_stop(&j.watch);
     return j.pid < 0 ? -1 : j.status;
 }

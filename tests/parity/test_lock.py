@@ -95,6 +95,28 @@ def test_wait_timeout_without_a_quorum():
         refused(ctl(member, "lock", "--wait-timeout=600s", "l", "true"), 75, "etcdserver: ")
 
 
+def test_holder_notices_that_its_key_is_gone():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        takes = {"its key was deleted": lambda: ["del", "--prefix", "l/"],
+                 "session expired": lambda: ["lease", "revoke", *leases(member)]}
+        for words in (["lock", "--ttl=600", "l"], ["elect", "l", "me"]):
+            for reason, take in takes.items():
+                with subprocess.Popen(command_line(member, *words), text=True, stdout=subprocess.PIPE,
+                                      stderr=subprocess.PIPE) as process:
+                    try:
+                        expect("it holds the key", process.stdout.readline().startswith("l/"))
+                        must(member, *take())
+                        errors = process.communicate(timeout=60)[1]
+                    finally:
+                        process.kill()
+                expect(f"{words[0]} fails, with {errors!r}", (process.returncode, reason in errors), (1, True))
+                expect("no lease is left", leases(member), [])
+        done = ctl(member, "lock", "l", "--", *command_line(member, "del", "--prefix", "l/"))
+        expect(f"an early release, with {done.stderr}", (done.returncode, b"key was deleted" in done.stderr), (0, True))
+        expect("an ordinary release is silent", ctl(member, "lock", "l", "true").stderr, b"")
+
+
 def test_stops_when_taken_away():
     with Cluster(1) as cluster:
         member = cluster.start().members[0]
