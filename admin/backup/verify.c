@@ -27,7 +27,7 @@ static int build_member(const struct restore_source *source, const char *dir)
     CLEANUP(freep) char *data_dir = xasprintf("%s/data", dir);
     CLEANUP(restore_data_close) struct restore_data data;
 
-    if (restore_data_open(&data, source->path) < 0)
+    if (restore_data_open(&data, source->path, source->name) < 0)
         return -1;
     data.data_dir = data_dir;
     data.wal_dir = "";

@@ -47,9 +47,12 @@ static int verify(struct restore_source *source, int64_t *ret_revision)
 
     admin_progress("Verifying %s.", source->point != NULL ? source->point : source->name);
     status = admin_run(&(struct admin_run){.argv = argv, .env = env, .out = &out, .err = &err});
-    if (status != 0 || (*ret_revision = parse_revision((const char *)out.data)) < 0)
-        return admin_fail("%s cannot be restored: %s", source->name,
-                          admin_ctl_reason(status, &err));
+    if (status != 0 || (*ret_revision = parse_revision((const char *)out.data)) < 0) {
+        CLEANUP(freep) char *why =
+            restore_data_rename(admin_ctl_reason(status, &err), source->path, source->name);
+
+        return admin_fail("%s cannot be restored: %s", source->name, why);
+    }
     if (source->point == NULL)
         source->point = xasprintf("revision %" PRId64, *ret_revision);
     return 0;
@@ -133,7 +136,7 @@ static int replace_data(const struct managed *m, const struct restore_source *so
                                           .expects_offsite = source->expects_offsite};
     CLEANUP(restore_data_close) struct restore_data data;
 
-    if (restore_data_open(&data, source->path) < 0)
+    if (restore_data_open(&data, source->path, source->name) < 0)
         return -1;
     data.data_dir = m->data_dir;
     data.wal_dir = m->wal_dir;

@@ -26,18 +26,19 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/wire.h"
 
-int restore_data_open(struct restore_data *r, const char *path)
+int restore_data_open(struct restore_data *r, const char *path, const char *name)
 {
     uint8_t tail[sizeof(r->fingerprint)];
 
-    *r = (struct restore_data){.backup_fd = -1, .lock_fd = -1, .wal_fd = -1, .etcd_fd = -1};
+    *r = (struct restore_data){
+        .name = name, .backup_fd = -1, .lock_fd = -1, .wal_fd = -1, .etcd_fd = -1};
     /* The path of a descriptor is all that a file without a name has. */
     r->backup = starts_with(path, "/proc/self/fd/") ? xstrdup(path) : realpath(path, NULL);
     if (r->backup == NULL || (r->backup_fd = open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC)) < 0)
-        return admin_fail_path(path, errno);
+        return admin_fail_path(name, errno);
     if (lseek(r->backup_fd, -(off_t)sizeof(tail), SEEK_END) < 0 ||
         read(r->backup_fd, tail, sizeof(tail)) != (ssize_t)sizeof(tail))
-        return admin_fail("%s is not a snapshot file", path);
+        return admin_fail("%s is not a snapshot file", name);
     r->fingerprint = wire_load_be64(tail);
     return 0;
 }
@@ -161,6 +162,14 @@ static int make_readable(struct restore_data *r)
     return n < 0 ? admin_fail_path(r->backup, errno) : 0;
 }
 
+char *restore_data_rename(const char *report, const char *path, const char *name)
+{
+    const char *at = strstr(report, path);
+
+    return at == NULL ? xstrdup(report)
+                      : xasprintf("%.*s%s%s", (int)(at - report), report, name, at + strlen(path));
+}
+
 /* The token, and so the cluster's ID, depends on the backup. Otherwise a member that was forgotten
  * or got another file would be accepted, with other keys under the same log indexes. */
 static int build_member(const struct restore_data *r, const struct restore_member *m)
@@ -181,15 +190,17 @@ static int build_member(const struct restore_data *r, const struct restore_membe
         NULL,
     };
     CLEANUP(buf_fini) struct buf report = BUF_INIT;
+    CLEANUP(freep) char *text = NULL;
     int status = admin_run(&(struct admin_run){.argv = (const char *const *)argv, .err = &report});
 
     for (size_t i = 0; i < ARRAY_LEN(argv); i++)
         free(argv[i]);
     if (report.len == 0 && status != 0)
         return admin_fail("conclave-restore ended with status %d", status);
+    text = restore_data_rename((const char *)report.data, r->backup, r->name);
     if (status != 0 && admin_wants_json())
-        return admin_fail("%s", (const char *)report.data);
-    admin_progress("%s", (const char *)report.data);
+        return admin_fail("%s", text);
+    admin_progress("%s", text);
     return status != 0 ? -1 : 0;
 }
 

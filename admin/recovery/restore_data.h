@@ -19,6 +19,7 @@ struct restore_data {
     int (*check)(const struct restore_data *r, uint64_t cluster_id);
 
     /* Private. */
+    const char *name;     /* The user's name for the backup. */
     char *backup;         /* Absolute. */
     uint64_t fingerprint; /* The end of the SHA-256 that closes the backup. */
     int backup_fd, lock_fd, wal_fd, etcd_fd;
@@ -32,13 +33,16 @@ struct restore_member {
     bool expects_offsite;
 };
 
-/* `r` needs restore_data_close either way. */
-int restore_data_open(struct restore_data *r, const char *path);
+/* `path` may be a copy, so messages use `name`. `r` needs restore_data_close either way. */
+int restore_data_open(struct restore_data *r, const char *path, const char *name);
 /* Creates and locks the directories. Root acts as their owner from here to restore_data_close. */
 int restore_data_lock(struct restore_data *r);
 /* `member` NULL: a standby, which gets no data. Says on `out` where the old files are. After a failure
  * or a crash, the old files are untouched or the member does not start before another restore. */
 int restore_data_replace(struct restore_data *r, const struct restore_member *member, FILE *out);
 void restore_data_close(struct restore_data *r);
+
+/* A helper's report on the backup at `path`, with the user's name for it instead; free(). */
+char *restore_data_rename(const char *report, const char *path, const char *name);
 
 #endif

@@ -438,9 +438,10 @@ int restore_unmanaged(int argc, char **argv)
         restore_source_close(&r.source);
         return -1;
     }
-    if (restore_data_open(&r.data, r.source.path) == 0 && load_settings(&r, argc, argv + 1) == 0 &&
-        check_settings(&r.settings) == 0 && restore_data_lock(&r.data) == 0 &&
-        check_members(&r) == 0 && confirm_moment(&r) == 0 && check_others(&r) == 0)
+    if (restore_data_open(&r.data, r.source.path, r.source.name) == 0 &&
+        load_settings(&r, argc, argv + 1) == 0 && check_settings(&r.settings) == 0 &&
+        restore_data_lock(&r.data) == 0 && check_members(&r) == 0 && confirm_moment(&r) == 0 &&
+        check_others(&r) == 0)
         e = replace_data(&r);
     if (e == 0 && !names_config && r.settings.file == NULL)
         admin_progress(

@@ -233,3 +233,15 @@ def test_replaced_key_is_pointed_out():
         for recipients, dropped in ([old], []), ([old], []), ([old, new], []), ([new], [old]):
             said = h.run("backup", "--to", bucket.url(), *(f"--encrypt-to={key}" for key in recipients), env=bucket.environment())
             expect(f"the keys that {said!r} warns of", re.findall(r"no longer encrypted to (\w+)", said), dropped)
+
+
+def test_a_copy_of_the_backup_keeps_its_name():
+    with host() as h:
+        h.run("backup", "--to", location := h.root / "location")
+        (h.root / "junk.gz").write_bytes(gzip.compress(b"junk" * 4096))
+        (h.root / "short.gz").write_bytes(gzip.compress(b"junk"))
+        h.member.stop()
+        for command in ["backup", "--verify"], ["restore"]:
+            for name, status, phrase in (location, 0, f"restored {location} into"), ("junk.gz", 1, "is cut off"), ("short.gz", 1, "short.gz is not"):
+                said = h.run(*command, name, status=status)
+                expect(said, (phrase in said, "/proc/" in said), (True, False))
