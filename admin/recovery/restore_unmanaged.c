@@ -4,9 +4,11 @@
  * systemd. --config-file leads here on a managed host too, which keeps its guard.
  */
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 #include "admin/cli/admin.h"
@@ -189,7 +191,7 @@ static void survey_members(const struct restore *r, struct managed *m, struct gu
     guard_survey(g, m, GUARD_RESTORE_UNMANAGED);
 }
 
-static bool is_same_dir(const char *a, const char *b)
+static bool is_same_file(const char *a, const char *b)
 {
     struct stat first, second;
 
@@ -199,37 +201,55 @@ static bool is_same_dir(const char *a, const char *b)
 
 static bool replaces_data_of(const struct restore *r, const struct admin_settings *member)
 {
-    return is_same_dir(admin_setting(member, "data-dir"), r->data.data_dir) ||
-           is_same_dir(admin_setting(member, "wal-dir"), r->data.wal_dir);
+    return is_same_file(admin_setting(member, "data-dir"), r->data.data_dir) ||
+           is_same_file(admin_setting(member, "wal-dir"), r->data.wal_dir);
 }
 
-/* A member that is started by hand resolves a relative path in its working directory, not in the unit's. */
-static bool file_names_data_dir(const struct restore *r)
+/* The setting as the file itself has it, or NULL; free(). */
+static char *read_file_setting(const char *path, const char *name)
 {
     CLEANUP(settings_error_fini) struct settings_error error = {0};
     CLEANUP(setting_layer_fini) struct setting_layer layer = {0};
-    const char *dir;
 
     setting_layer_init(&layer);
-    if (settings_read_file(&layer, r->settings.file, &error) < 0)
-        return false;
-    dir = layer.values[settings_find("data-dir")].text;
-    return dir != NULL && is_same_dir(dir, r->data.data_dir);
+    if (settings_read_file(&layer, path, &error) < 0)
+        return NULL;
+    return TAKE(layer.values[settings_find(name)].text);
 }
 
-/* Whether --data-dir names a directory on which the member of the configuration file would not start.
- * The directory must exist. */
+static bool is_in_use(const char *data_dir)
+{
+    CLEANUP(freep) char *path = xasprintf("%s/" DATA_LOCK, data_dir);
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    return fd >= 0 && flock(fd, LOCK_SH | LOCK_NB) < 0 && errno == EWOULDBLOCK;
+}
+
+/* The member may have flags, variables and a working directory that this command cannot see. So its
+ * data directory is known only from an absolute path in its file, or because it is running there. */
+static bool is_data_dir_known(const struct restore *r, const struct admin_settings *member)
+{
+    const char *file = r->settings.file;
+    CLEANUP(freep) char *dir = read_file_setting(file, "data-dir");
+
+    if (is_same_file(file, admin_path(ADMIN_CONFIG)) &&
+        is_in_use(admin_setting(member, "data-dir")))
+        return true;
+    return dir != NULL && *dir == '/' && !is_same_file(dir, r->data.data_dir) &&
+           (access(admin_path(ADMIN_ENVIRONMENT), R_OK) == 0 || errno == ENOENT);
+}
+
+/* Whether --data-dir certainly names a directory on which the member of the configuration file would
+ * not start. The directory must exist. */
 static bool is_drill(const struct restore *r)
 {
     const struct settings *s = &r->settings;
     CLEANUP(admin_settings_fini) struct admin_settings member = {0};
     CLEANUP(freep) char *why = NULL;
 
-    if (s->file == NULL || s->values[settings_find("data-dir")].source != SOURCE_FLAG ||
-        file_names_data_dir(r))
-        return false;
-    /* No member starts from a file that is not valid by itself. */
-    return admin_settings_try(s->file, &member, &why) < 0 || !replaces_data_of(r, &member);
+    return s->file != NULL && s->values[settings_find("data-dir")].source == SOURCE_FLAG &&
+           admin_settings_try(s->file, &member, &why) == 0 && !replaces_data_of(r, &member) &&
+           is_data_dir_known(r, &member);
 }
 
 /* Without old data, the old cluster is any but the one that this restore makes. */
@@ -278,12 +298,9 @@ static int check_old_cluster(struct restore *r)
 
 static bool is_managed(const char *path)
 {
-    CLEANUP(settings_error_fini) struct settings_error error = {0};
-    CLEANUP(setting_layer_fini) struct setting_layer layer = {0};
+    CLEANUP(freep) char *trust_dir = read_file_setting(path, "cluster-trust-dir");
 
-    setting_layer_init(&layer);
-    return settings_read_file(&layer, path, &error) == 0 &&
-           layer.values[settings_find("cluster-trust-dir")].text != NULL;
+    return trust_dir != NULL;
 }
 
 /* Those of the managed member whose data is replaced, even if the command was given others. Without

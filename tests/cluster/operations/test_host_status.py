@@ -393,6 +393,8 @@ def test_restore_under_a_majority_that_refuses(target):
         by_file = [target.program, "restore", saved, "--config-file", n1.dir + "/conclave.yml", "--data-dir", n1.data_dir]
         must(1, "n2, n3 still run", *by_file)
         must(1, "n2, n3 still run", *idle_systemctl(n1), *by_file[:3], "--config-file=", "--data-dir", n1.data_dir)
+        with open(n1.dir + "/conclave.yml", "a", encoding="utf-8") as file:
+            file.write(f"data-dir: {n1.data_dir}\n")
         drill = [*idle_systemctl(n1), *by_file[:-1], n1.dir + "/drill"]
         must(0, "n1 is restored", *drill)
         with open(n1.dir + "/etc/conclave/conclave.yml", "a", encoding="utf-8") as file:

@@ -114,6 +114,13 @@ def test_restore_command(target):
         restore(split, 1, "is in use")
         for _ in range(2):
             restore(lost, 0, "n2 is restored", "--data-dir=drill")
+        # A file without a data directory is enough while its member runs in the default one.
+        for parent in "root/etc/conclave", "root/var/lib":
+            os.makedirs(parent)
+        Path("root/var/lib/conclave").symlink_to(lost.data_dir)
+        Path("root/etc/conclave/conclave.yml").write_text(re.sub("data-dir: .*", "", Path(lost.dir, "conclave.yml").read_text()))
+        must(0, "n2 is restored", "env", f"CONCLAVE_ROOT={cluster.dir}/root", target.program, "restore", good,
+             f"--data-dir={cluster.dir}/drill")
         split.stop()
         before = sorted(Path(split.dir).rglob("*"))
         expect("the members to expel", sorted(restore(split, 1, "add --expel ", "--yes").split()[-1].split(",")), ["n2", "n3"])
@@ -134,6 +141,14 @@ def test_restore_command(target):
         relative = os.path.relpath(lost.data_dir)
         Path("relative.yml").write_text(Path(config[lost].partition("=")[2]).read_text().replace(str(lost.data_dir), relative))
         must(1, "add --expel n3", target.program, "restore", good, "--config-file=relative.yml", f"--data-dir={relative}")
+        # The member may have these from variables of its unit. Without its name, the file is not even valid.
+        for flags in {"data-dir": lost.data_dir}, {"data-dir": lost.data_dir, "name": lost.name}:
+            lines = Path(config[lost].partition("=")[2]).read_text().splitlines(keepends=True)
+            Path("partial.yml").write_text("".join(line for line in lines if line.partition(":")[0] not in flags))
+            must(1, "add --expel n3", target.program, "restore", good, "--config-file=partial.yml",
+                 *(f"--{name}={value}" for name, value in flags.items()))
+        must(1, "add --expel n3", "env", "--chdir=saved", target.program, "restore", good.absolute(), "--config-file=../relative.yml",
+             f"--data-dir={lost.data_dir}")
         restore(lost, 0, "n2 is restored", "--expel=n3")
         start_together([split, lost])
         expect("the cluster has a new ID", until("a status", split.status).header.cluster_id != old_id, True)
