@@ -336,18 +336,20 @@ static int report_no_adoption(const struct ctl_args *args)
 {
     CLEANUP(freep) char *unit = admin_unit_property(ctl_args_string(args, "unit"), "Id");
     CLEANUP(freep) char *block = etcd_unit_block_path(unit);
+    bool has_lost_writes = access(admin_path(ADOPT_UNDONE), F_OK) == 0;
+    bool is_undone = has_lost_writes || access(admin_path(ADOPT_ENDED), F_OK) == 0;
 
     if (ctl_args_bool(args, "undo") && etcd_unit_is_blocked(unit))
         return admin_fail("the record of the adoption is gone, but %s is still kept from starting; "
                           "to run it on its old data, stop Conclave on every member's host, move "
                           "%s aside and reload systemd",
                           unit, block);
-    if (ctl_args_given(args, "from") && access(admin_path(ADOPT_UNDONE), F_OK) == 0)
+    if (ctl_args_given(args, "from") && has_lost_writes)
         return admin_fail(
             "--from comes too late, because this host has gone back without the writes. "
             "If the others kept them, stop %s here and replace its member with etcdctl",
             unit);
-    return admin_result(json_pack("{s:s}", "state", "undone"),
+    return admin_result(json_pack("{s:s}", "state", is_undone ? "undone" : "not-adopted"),
                         "This host has no adoption, so there is nothing to do.");
 }
 

@@ -17,6 +17,8 @@
 #define ADOPT_RECORD "/etc/conclave/adoption.json"
 /* Exists from when the way back discards a log that Conclave has used until Conclave starts again. */
 #define ADOPT_UNDONE "/etc/conclave/adoption-undone"
+/* An empty file, by which a repeated --undo tells that this host had an adoption. */
+#define ADOPT_ENDED "/etc/conclave/adoption-ended"
 #define ADOPT_FILES_DIR "/etc/conclave/adopted"
 #define ADOPT_LONG_PAUSE "the pause grows with the size of the data"
 /* Purging Debian's etcd-server deletes it, across mount points. */

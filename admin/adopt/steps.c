@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include "admin/adopt/agree.h"
 #include "admin/adopt/data.h"
@@ -218,6 +219,13 @@ static int hand_back(const struct adoption *a, bool start)
         (start && admin_systemctl("start", "--no-block", a->unit) < 0))
         return -1;
     return remove_record();
+}
+
+/* A full disk must not stop the way back, so the mark may be missing. */
+static int hand_back_undone(const struct adoption *a)
+{
+    (void)mknod(admin_path(ADOPT_ENDED), S_IFREG | 0644, 0);
+    return hand_back(a, true);
 }
 
 static int stop_and_copy(const struct adoption *a)
@@ -458,7 +466,7 @@ int adopt_finish_undo(const struct adoption *a)
 {
     if (adopt_is_stranded(a))
         return abandon(a);
-    if (adopt_data_set_aside(a) < 0 || set_files_aside() < 0 || hand_back(a, true) < 0)
+    if (adopt_data_set_aside(a) < 0 || set_files_aside() < 0 || hand_back_undone(a) < 0)
         return -1;
     return admin_result(adopt_result(a, "undone", NULL), "%s is starting again %s in %s.", a->unit,
                         a->way_back.has_begun ? "with all writes" : "on its data", a->old_data_dir);
@@ -526,7 +534,7 @@ static int stop_waiting(const struct adoption *a)
 {
     CLEANUP(freep) char *command = adopt_command_to_follow(a);
 
-    if (hand_back(a, true) < 0)
+    if (hand_back_undone(a) < 0)
         return -1;
     if (adopt_have_others_switched(a, a->is_live))
         admin_warn(

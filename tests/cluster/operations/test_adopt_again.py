@@ -70,3 +70,13 @@ def test_waiting_host_starts_etcd_only_if_the_others_discard_the_writes(way: str
                        (unit.returncode, "start --no-block etcd.service" in calls.read_text(), "add --from FILE" in said),
                        (1, False, True) if way == "kept" else (0, True, False))
                 other.shutdown()
+                if way == "discarded":
+                    again = subprocess.check_output([*command, "--undo", "-w", "json"], env=environment)
+                    expect("a repetition", json.loads(again), {"state": "undone"})
+
+
+@options(not_on_etcd="it tests the move from etcd")
+def test_host_that_was_never_adopted_is_not_undone() -> None:
+    with Cluster(1).start() as cluster:
+        done = adopt(cluster.members[0], "--undo", "-w", "json")
+        expect(done.stderr, (done.returncode, json.loads(done.stdout)), (0, {"state": "not-adopted"}))
