@@ -8,10 +8,14 @@
 
 enum { NAMES_SHOWN = 10, OVERVIEW_MS = 5000 };
 
-static void put_names(struct buf *b, const char *before, const struct texts *names)
+/* `former` has those of the names that belong to other hosts now, or is NULL. */
+static void put_names(struct buf *b, const char *before, const struct texts *names,
+                      const struct texts *former)
 {
     for (size_t i = 0; i < MIN(names->count, (size_t)NAMES_SHOWN); i++)
-        buf_appendf(b, "%s%s", i == 0 ? before : ", ", names->items[i]);
+        buf_appendf(b, "%s%s%s", i == 0 ? before : ", ",
+                    former != NULL && texts_have(former, names->items[i]) ? "the former " : "",
+                    names->items[i]);
     if (names->count > NAMES_SHOWN)
         buf_appendf(b, " and %zu more in conclave status -w json", names->count - NAMES_SHOWN);
 }
@@ -23,12 +27,13 @@ char *removal_describe(const struct removal *removal)
     if (removal->state != REMOVAL_INCOMPLETE)
         return NULL;
     buf_appendf(&b, "the removal");
-    put_names(&b, " of ", removal->members.count > 0 ? &removal->members : &removal->unrevoked);
+    put_names(&b, " of ", removal->members.count > 0 ? &removal->members : &removal->unrevoked,
+              &removal->succeeded);
     buf_appendf(&b, " is incomplete");
-    put_names(&b, "; not revoked yet, and so trusted by all: ", &removal->unrevoked);
+    put_names(&b, "; not revoked yet, and so trusted by all: ", &removal->unrevoked, NULL);
     put_names(&b, "; hosts that have not confirmed it, and may still trust that member: ",
-              &removal->hosts);
-    put_names(&b, "; clients that trust that member by the old ca.pem: ", &removal->clients);
+              &removal->hosts, NULL);
+    put_names(&b, "; clients that trust that member by the old ca.pem: ", &removal->clients, NULL);
     if (removal->is_ca_trusted)
         buf_appendf(&b, "; the old CA stays trusted until its rotation ends");
     buf_append_u8(&b, '\0');

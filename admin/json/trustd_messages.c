@@ -129,6 +129,9 @@ struct overview overview_decode(struct arena *pool, const json_t *response)
 
     DECODE_ARRAY(pool, json_object_get(response, "split"), o.split, o.split_count,
                  decode_split_peer);
+    FOR_EACH(name, o.removal.members.items, o.removal.members.count)
+        if (holder_named(&o.hosts, *name) != NULL && !texts_have(&o.removal.unrevoked, *name))
+            texts_add(pool, &o.removal.succeeded, *name);
     return o;
 }
 

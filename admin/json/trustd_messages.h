@@ -61,6 +61,7 @@ struct removal {
     enum removal_state state;
     struct texts members;        /* The removed members. */
     struct texts unrevoked;      /* Those of them whose keys are still valid. */
+    struct texts succeeded;      /* Those of them whose names other hosts have now. */
     struct texts hosts, clients; /* Those that may still trust them. */
     bool is_ca_trusted;          /* The CA whose key they have is still trusted. */
     const char *verbatim;

@@ -355,6 +355,8 @@ def test_removal_names_who_still_trusts_the_member():
             off.start()
             e.client("kube")
             reports(["lost"], ["retired"], False)
+            e.join("n2", "proxy")
+            expect_in("the removal of the former n2 is incomplete", n1.conclave("status", "--timeout=10s", status=None))
             n1.conclave("remove", "lost", "--yes")
             n1.conclave("cert", "revoke", "retired", "--yes")
             expect("the report afterwards", incomplete_removal(n1), None)
