@@ -58,6 +58,8 @@ extern const struct ctl_command cmd_register;        /* cmd_register.c */
 extern const struct ctl_command cmd_endpoint;
 /* The given endpoints, or with `cluster` the client URLs of all members. Lives with the process. */
 size_t cmd_endpoint_list(struct ctl *c, bool cluster, char ***ret);
+/* After a failure at those endpoints: says so if --cluster may have lacked a client certificate. */
+void cmd_endpoint_advise(const struct ctl_args *a, char **endpoints, size_t count);
 
 /* ctl_root.c */
 extern const struct ctl_command cmd_version, cmd_help, cmd_completion;

@@ -13,6 +13,7 @@
 #include "ctl/print/print.h"
 #include "lib/loop/loop.h"
 #include "lib/util/buf.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
 size_t cmd_endpoint_list(struct ctl *c, bool cluster, char ***ret)
@@ -41,6 +42,23 @@ size_t cmd_endpoint_list(struct ctl *c, bool cluster, char ***ret)
         }
     ctl_answer_free(answer);
     return count;
+}
+
+/* A local proxy or the admin socket needs no certificate, so the user may not know of any. */
+void cmd_endpoint_advise(const struct ctl_args *a, char **endpoints, size_t count)
+{
+    bool has_tls = false;
+
+    for (size_t i = 0; i < count; i++)
+        has_tls = has_tls || starts_with(endpoints[i], "https://");
+    if (!has_tls || !ctl_args_bool(a, "cluster") || *ctl_args_string(a, "cert") != '\0')
+        return;
+    ctl_flush();
+    fputs(
+        "Note: --cluster connects to each member directly. In a managed cluster, that needs a client "
+        "certificate: give the files of `conclave cert issue` in --cacert, --cert and --key, and a "
+        "member's URL in --endpoints.\n",
+        stderr);
 }
 
 /* Asks one endpoint. 0 and *ret, or the code. */
@@ -236,8 +254,10 @@ static int run_health(struct ctl *c, struct ctl_args *a)
         free(list[i].error);
     }
     free(list);
-    if (!all)
+    if (!all) {
+        cmd_endpoint_advise(a, endpoints, count);
         ctl_die(CTL_EXIT_ERROR, "unhealthy cluster");
+    }
     return CTL_EXIT_SUCCESS;
 }
 
@@ -402,6 +422,8 @@ static int run_status(struct ctl *c, struct ctl_args *a)
     ctl_words_free(cells, rows * columns);
     if (c->format == CTL_FORMAT_PROTOBUF)
         print_marshal_unsupported("[]command.epStatus");
+    if (failed)
+        cmd_endpoint_advise(a, endpoints, count);
     return failed ? CTL_EXIT_ERROR : CTL_EXIT_SUCCESS;
 }
 
@@ -484,8 +506,10 @@ static int run_hashkv(struct ctl *c, struct ctl_args *a)
     ctl_words_free(cells, rows * columns);
     if (c->format == CTL_FORMAT_PROTOBUF)
         print_marshal_unsupported("[]command.epHashKV");
-    if (last_error != NULL)
+    if (last_error != NULL) {
+        cmd_endpoint_advise(a, endpoints, count);
         ctl_die(CTL_EXIT_ERROR, "%s", last_error);
+    }
     return CTL_EXIT_SUCCESS;
 }
 

@@ -118,6 +118,8 @@ static int run_defrag(struct ctl *c, struct ctl_args *a)
         }
         grpc_channel_free(client);
     }
+    if (failed)
+        cmd_endpoint_advise(a, endpoints, count);
     return failed ? CTL_EXIT_ERROR : CTL_EXIT_SUCCESS;
 }
 

@@ -84,6 +84,18 @@ def test_managed_roles(target):
     return "proxies, clients and strangers are no members"
 
 
+def test_cluster_flag_asks_for_a_certificate(target):
+    with Site(target, 1) as site:
+        n1, root = site.founders[0], site.add("root", "client")
+        site.run(n1)
+        for command in "endpoint hashkv", "endpoint status", "endpoint health", "defrag":
+            refused(n1.ctl(*command.split(), "--cluster", "--command-timeout=1s"), "needs a client certificate", command)
+        must(n1.ctl("endpoint", "hashkv", "--cluster", caller=root))
+        status, said = n1.ctl("endpoint", "hashkv", "--cluster", "--rev=999", caller=root)
+        expect(said, (status, "client certificate" in said), (1, False))
+        site.stop()
+
+
 def test_managed_membership_gate(target):
     with Site(target, 1) as site:
         n1, proxy, absent = site.founders[0], site.add("app", "proxy"), site.add("n2", "member")
