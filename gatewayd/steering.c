@@ -444,8 +444,7 @@ static void resume_parked(void *user)
     struct list due;
 
     list_init(&due);
-    while (!list_empty(&s->parked))
-        list_push_back(&due, list_pop_front(&s->parked));
+    list_move_all(&due, &s->parked);
     while (!list_empty(&due)) {
         struct grpc_call *call = LIST_ENTRY(due.next, struct grpc_call, parked);
         struct server_request *r = call->base.request;

@@ -104,15 +104,7 @@ static inline void rr_requeue(struct round_robin *rr, struct rr_queue *q)
 /* Moves all queues of `skipped` to the front of `rr`, in their order. */
 static inline void rr_prepend(struct round_robin *rr, struct round_robin *skipped)
 {
-    struct list *first = skipped->queues.next, *last = skipped->queues.prev;
-
-    if (rr_is_empty(skipped))
-        return;
-    last->next = rr->queues.next;
-    last->next->prev = last;
-    first->prev = &rr->queues;
-    rr->queues.next = first;
-    rr_init(skipped);
+    list_move_all(rr->queues.next, &skipped->queues);
 }
 
 /* The queue must have an item. */

@@ -367,7 +367,7 @@ static uint32_t take_setting(struct h2 *h2, unsigned int id, uint32_t value)
         return value <= 1 ? 0 : NGHTTP2_PROTOCOL_ERROR;
     case NGHTTP2_SETTINGS_INITIAL_WINDOW_SIZE:
         h2->stream_send_window = value;
-        http_list_move(&h2->bulk, &h2->shut);
+        list_move_all(&h2->bulk, &h2->shut);
         return value <= H2_WINDOW_MAX ? 0 : NGHTTP2_FLOW_CONTROL_ERROR;
     case NGHTTP2_SETTINGS_MAX_FRAME_SIZE:
         if (value < H2_FRAME_BYTES || value >= 1 << 24)

@@ -143,18 +143,6 @@ static inline void http_prefetch(const void *data, size_t len)
     }
 }
 
-/* Appends all nodes of `from` to `to`. */
-static inline void http_list_move(struct list *to, struct list *from)
-{
-    if (list_empty(from))
-        return;
-    from->next->prev = to->prev;
-    to->prev->next = from->next;
-    from->prev->next = to;
-    to->prev = from->prev;
-    list_init(from);
-}
-
 /* Of a buffered body (http_intake.c). */
 enum http_intake {
     HTTP_INTAKE_NONE, /* it has not asked, or no longer counts */

@@ -83,7 +83,7 @@ static void write_dirty(struct http_server *server)
 
     list_init(&now);
     list_init(&later);
-    http_list_move(&now, &server->dirty);
+    list_move_all(&now, &server->dirty);
     while (!list_empty(&now)) {
         struct http_conn *conn = LIST_ENTRY(list_pop_front(&now), struct http_conn, dirty_link);
 
@@ -100,8 +100,8 @@ static void write_dirty(struct http_server *server)
             loop_hook_arm(server->flush);
         }
     }
-    http_list_move(&later, &server->dirty);
-    http_list_move(&server->dirty, &later);
+    list_move_all(&later, &server->dirty);
+    list_move_all(&server->dirty, &later);
 }
 
 static void use_room(struct http_server *server)
@@ -109,7 +109,7 @@ static void use_room(struct http_server *server)
     http_intake_admit_waiting(server);
     if (list_empty(&server->paused) || http_intake_is_full(server))
         return;
-    http_list_move(&server->unread, &server->paused);
+    list_move_all(&server->unread, &server->paused);
     loop_hook_arm(server->read_on);
 }
 

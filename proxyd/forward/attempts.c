@@ -163,8 +163,7 @@ void attempts_resume(void *proxyd)
     struct list now;
 
     list_init(&now);
-    while (!list_empty(&p->waiting))
-        list_push_back(&now, list_pop_front(&p->waiting));
+    list_move_all(&now, &p->waiting);
     while (!list_empty(&now))
         attempts_next(LIST_ENTRY(list_pop_front(&now), struct attempts, waiting));
 }

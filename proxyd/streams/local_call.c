@@ -70,8 +70,7 @@ void local_calls_end(struct proxyd *p, const char *field, const char *text)
     struct list todo;
 
     list_init(&todo);
-    while (!list_empty(&p->local_calls))
-        list_push_back(&todo, list_pop_front(&p->local_calls));
+    list_move_all(&todo, &p->local_calls);
     while (!list_empty(&todo)) {
         struct local_call *call = LIST_ENTRY(list_pop_front(&todo), struct local_call, link);
 

@@ -102,12 +102,6 @@ static struct feed_watch *first_of(const struct list *list)
     return list_empty(list) ? NULL : LIST_ENTRY(list->next, struct feed_watch, link);
 }
 
-static void move_all(struct list *from, struct list *to)
-{
-    while (!list_empty(from))
-        list_push_back(to, list_pop_front(from));
-}
-
 static bool is_paused(const struct watch_feed *f)
 {
     return f->args.is_paused != NULL && f->args.is_paused(f->args.user);
@@ -209,9 +203,9 @@ static void reset_stream(struct watch_feed *f)
 
     close_stream(f);
     list_init(&all);
-    move_all(&f->live, &all);
-    move_all(&f->sent, &all);
-    move_all(&f->queued, &all);
+    list_move_all(&all, &f->live);
+    list_move_all(&all, &f->sent);
+    list_move_all(&all, &f->queued);
     while ((w = first_of(&all)) != NULL) {
         if (w->ops != NULL)
             enqueue(w);
@@ -228,7 +222,7 @@ static void fail_all(struct watch_feed *f, int code, struct bytes text)
 
     reset_stream(f);
     list_init(&all);
-    move_all(&f->queued, &all);
+    list_move_all(&all, &f->queued);
     while ((w = first_of(&all)) != NULL) {
         const struct feed_watch_ops *ops = w->ops;
         void *user = w->user;
@@ -386,7 +380,7 @@ static void take_progress(struct watch_feed *f, const struct watch_response *r)
     if (!f->has_responded)
         f->is_progress_unreliable = true;
     list_init(&todo);
-    move_all(&f->live, &todo);
+    list_move_all(&todo, &f->live);
     while ((w = first_of(&todo)) != NULL) {
         /* In etcd, a later `created` can overtake this response. */
         bool is_covered = w->id <= f->progress_last_id;
@@ -735,8 +729,8 @@ void watch_feed_free(struct watch_feed *f)
     if (f == NULL)
         return;
     close_stream(f);
-    move_all(&f->live, &f->queued);
-    move_all(&f->sent, &f->queued);
+    list_move_all(&f->queued, &f->live);
+    list_move_all(&f->queued, &f->sent);
     while (!list_empty(&f->queued))
         free(LIST_ENTRY(list_pop_front(&f->queued), struct feed_watch, link));
     --*f->args.feed_count;

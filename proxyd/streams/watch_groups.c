@@ -119,8 +119,7 @@ static void begin_calls(struct watch_group *g, struct list *todo)
 {
     g->is_calling = true;
     list_init(todo);
-    while (!list_empty(&g->joined))
-        list_push_back(todo, list_pop_front(&g->joined));
+    list_move_all(todo, &g->joined);
 }
 
 /* After the last subscriber it returns NULL, and `g` may be gone. */

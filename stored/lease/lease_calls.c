@@ -106,14 +106,6 @@ struct forward {
     struct list calls;
 };
 
-static void move_all(struct list *from, struct list *to)
-{
-    struct list *node;
-
-    while ((node = list_pop_front(from)) != NULL)
-        list_push_back(to, node);
-}
-
 /* ---- responses ---- */
 
 static void call_free(struct stored_leases *leases, struct lease_call *call)
@@ -335,10 +327,10 @@ void lease_calls_keep(struct stored_leases *leases)
 
     list_init(&calls);
     if (leases->review || leases->seen_changes != table_of(leases)->change_count)
-        move_all(&leases->waiting, &calls);
+        list_move_all(&calls, &leases->waiting);
     leases->review = false;
     leases->seen_changes = table_of(leases)->change_count;
-    move_all(&leases->fresh, &calls);
+    list_move_all(&calls, &leases->fresh);
     while ((node = list_pop_front(&calls)) != NULL)
         serve_call(leases, LIST_ENTRY(node, struct lease_call, node));
 }
@@ -356,7 +348,7 @@ static void forward_free(struct forward *f)
 
 static void forward_recall(struct stored_leases *leases, struct forward *f)
 {
-    move_all(&f->calls, &leases->fresh);
+    list_move_all(&leases->fresh, &f->calls);
     forward_free(f);
 }
 
@@ -706,7 +698,7 @@ static void recall_forwards(struct stored_leases *leases)
 
 void lease_calls_step_down(struct stored_leases *leases)
 {
-    move_all(&leases->waiting, &leases->fresh);
+    list_move_all(&leases->fresh, &leases->waiting);
     if (leases->role.leads)
         recall_forwards(leases);
     LIST_FOREACH(it, &leases->forwards)
@@ -715,7 +707,7 @@ void lease_calls_step_down(struct stored_leases *leases)
 
 void lease_calls_state_gone(struct stored_leases *leases)
 {
-    move_all(&leases->answered, &leases->fresh);
+    list_move_all(&leases->fresh, &leases->answered);
 }
 
 void lease_calls_init(struct stored_leases *leases)
@@ -729,8 +721,8 @@ void lease_calls_init(struct stored_leases *leases)
 void lease_calls_fini(struct stored_leases *leases)
 {
     recall_forwards(leases);
-    move_all(&leases->waiting, &leases->fresh);
-    move_all(&leases->answered, &leases->fresh);
+    list_move_all(&leases->fresh, &leases->waiting);
+    list_move_all(&leases->fresh, &leases->answered);
     LIST_FOREACH_SAFE(it, tmp, &leases->fresh)
         call_free(leases, LIST_ENTRY(it, struct lease_call, node));
     buf_fini(&leases->deadlines);

@@ -144,7 +144,6 @@ static void barrier_free(struct stored_barrier *b)
 static void barrier_ask_again(struct stored_reads *reads, struct stored_barrier *b)
 {
     struct stored_barrier *to;
-    struct list *node;
 
     if (list_empty(&b->reads)) {
         barrier_free(b);
@@ -152,8 +151,7 @@ static void barrier_ask_again(struct stored_reads *reads, struct stored_barrier 
     }
     to = barrier_to_ask(reads);
     assert(to != b);
-    while ((node = list_pop_front(&b->reads)) != NULL)
-        list_push_back(&to->reads, node);
+    list_move_all(&to->reads, &b->reads);
     barrier_free(b);
 }
 

@@ -55,6 +55,18 @@ static inline struct list *list_pop_front(struct list *head)
     return node;
 }
 
+/* Appends all nodes of `from` to `to`. If `to` is a node and no head, they come before that node. */
+static inline void list_move_all(struct list *to, struct list *from)
+{
+    if (list_empty(from))
+        return;
+    from->next->prev = to->prev;
+    to->prev->next = from->next;
+    from->prev->next = to;
+    to->prev = from->prev;
+    list_init(from);
+}
+
 #define LIST_ENTRY(node, type, member) CONTAINER_OF(node, type, member)
 #define LIST_FOREACH(it, head) for (struct list *it = (head)->next; it != (head); it = it->next)
 /* safe against removal of `it` itself */
