@@ -160,15 +160,7 @@ static int raftd_start(void *state, struct daemon *d)
     });
     r->tick = loop_timer_new(r->self.loop, "raftd_tick", raftd_tick, r);
     start_peers(r);
-    raftd_make_links(r);
-    raftd_make_members(r);
-    raftd_make_states(r);
-    raftd_make_keyspace(r);
-    raftd_make_proposer(r);
-    raftd_make_requests(r);
-    raftd_make_replication(r);
-    raftd_make_upkeep(r);
-    raftd_make_repair(r);
+    raftd_make_objects(r);
     if (disk_loss(r->disk, NULL) != NULL) {
         raftd_on_born(r);
         rejoin_start(r->rejoin);

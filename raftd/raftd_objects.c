@@ -89,7 +89,7 @@ static void complete_status(void *user, struct proto_raft_status *status)
     snprintf(status->repair, sizeof(status->repair), "%s", condition_repair_text(r->condition));
 }
 
-void raftd_make_links(struct raftd *r)
+static void make_links(struct raftd *r)
 {
     r->stored = stored_link_new(&(struct stored_link_args){
         .self = &r->self,
@@ -103,7 +103,7 @@ void raftd_make_links(struct raftd *r)
     });
 }
 
-void raftd_make_members(struct raftd *r)
+static void make_members(struct raftd *r)
 {
     r->tables = known_tables_new(r->self.loop, disk_member_dir(r->disk));
     r->membership = membership_new(&(struct membership_args){
@@ -171,7 +171,7 @@ static enum member_state presume_state(void *user, uint64_t id)
                                                                  : MEMBER_SERVING;
 }
 
-void raftd_make_states(struct raftd *r)
+static void make_states(struct raftd *r)
 {
     r->states = states_new(&(struct states_args){
         .self = &r->self,
@@ -204,7 +204,7 @@ static bool began_with_original(void *user)
     return comparison_began_with_original(r->comparison);
 }
 
-void raftd_make_keyspace(struct raftd *r)
+static void make_keyspace(struct raftd *r)
 {
     r->differences = differences_new(disk_member_dir(r->disk), !r->self.conf->unsafe_no_fsync);
     r->hashes = hashes_new(&(struct hashes_args){
@@ -251,7 +251,7 @@ void raftd_make_keyspace(struct raftd *r)
     });
 }
 
-void raftd_make_proposer(struct raftd *r)
+static void make_proposer(struct raftd *r)
 {
     r->role = role_new(&(struct role_args){
         .self = &r->self,
@@ -287,7 +287,7 @@ void raftd_make_proposer(struct raftd *r)
     });
 }
 
-void raftd_make_requests(struct raftd *r)
+static void make_requests(struct raftd *r)
 {
     r->forwarded = forwarded_new(&(struct forwarded_args){
         .self = &r->self,
@@ -341,7 +341,7 @@ static bool is_keyspace_safe(void *user, uint64_t leader)
            snap_receiver_has_keyspace_of(r->snap_receiver, leader);
 }
 
-void raftd_make_replication(struct raftd *r)
+static void make_replication(struct raftd *r)
 {
     r->leader_guard = leader_guard_new(&(struct leader_guard_args){
         .self = &r->self,
@@ -416,7 +416,7 @@ static void on_repair_changed(void *user)
     raftd_push_status(r);
 }
 
-void raftd_make_repair(struct raftd *r)
+static void make_repair(struct raftd *r)
 {
     r->condition = condition_new(&(struct condition_args){
         .self = &r->self,
@@ -471,7 +471,7 @@ void raftd_make_repair(struct raftd *r)
     });
 }
 
-void raftd_make_upkeep(struct raftd *r)
+static void make_upkeep(struct raftd *r)
 {
     r->corruption = corruption_new(&(struct corruption_args){
         .self = &r->self,
@@ -562,6 +562,19 @@ void raftd_make_upkeep(struct raftd *r)
         .describe_wait = changes_describe_wait,
         .user = r->changes,
     });
+}
+
+void raftd_make_objects(struct raftd *r)
+{
+    make_links(r);
+    make_members(r);
+    make_states(r);
+    make_keyspace(r);
+    make_proposer(r);
+    make_requests(r);
+    make_replication(r);
+    make_upkeep(r);
+    make_repair(r);
 }
 
 void raftd_free_objects(struct raftd *r)
