@@ -103,7 +103,8 @@ static bool admit_request(void *backend, struct server_request *r)
     /* The console has rules of its own for origins, and its page asks for a password. */
     if (r->protocol == SERVER_GRPC || r->is_console)
         return true;
-    if (is_open && !gw->origin_warned && http_origin_is_foreign(r->http)) {
+    if (is_open && !gw->origin_warned && http_origin_is_foreign(r->http) &&
+        http_cors_is_open(gw->conf->server.cors)) {
         gw->origin_warned = true;
         log_warn("a web page of another origin has sent a request, and without authentication any "
                  "such page can write here; `cors: []` refuses them");

@@ -336,8 +336,8 @@ const struct setting_def setting_defs[] = {
      .help = "Maximum TLS version: TLS1.2 or TLS1.3. If empty: no limit."},
     {.name = "cors", .type = SETTING_ORIGINS, .def = "*", .daemons = FOR_GATEWAYD | FOR_PROXYD,
      .series = "2.3-", .group = "Security",
-     .help = "Origins allowed to read responses (CORS), or * for all. The value [] (as a flag: "
-             "none) refuses all requests from web pages of other origins."},
+     .help = "Origins whose web pages may write and read responses (CORS), or * for all. The value "
+             "[] (as a flag: none) refuses all requests from web pages of other origins."},
     {.name = "host-whitelist", .type = SETTING_LIST, .def = "*", .daemons = FOR_GATEWAYD | FOR_PROXYD,
      .series = "3.4-", .group = "Security",
      .help = "Allowed values of the Host header in HTTP requests without TLS, or * for all. "

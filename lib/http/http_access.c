@@ -2,6 +2,7 @@
 #include "lib/http/http_access.h"
 
 #include <string.h>
+#include <strings.h>
 
 #include "lib/http/http_server.h"
 #include "lib/util/buf.h"
@@ -22,6 +23,37 @@ static bool list_allows(const char *comma_list, struct bytes item)
         pos += len + (pos[len] == ',');
     }
     return false;
+}
+
+bool http_list_names(const char *comma_list, struct bytes name)
+{
+    for (size_t len; *comma_list != '\0'; comma_list += len + (comma_list[len] == ',')) {
+        len = strcspn(comma_list, ",");
+        if (len == name.len && strncasecmp(comma_list, (const char *)name.data, len) == 0)
+            return *comma_list != '*';
+    }
+    return false;
+}
+
+/* The entries of cors always have a port, and a browser omits the default one. */
+bool http_cors_names(const char *cors, struct bytes origin)
+{
+    bool is_https = bytes_has_prefix(origin, BYTES_LIT("https://"));
+    CLEANUP(freep)
+    char *with_port = xasprintf("%.*s:%d", (int)origin.len, origin.data, is_https ? 443 : 80);
+
+    return (is_https || bytes_has_prefix(origin, BYTES_LIT("http://"))) &&
+           (http_list_names(cors, origin) || http_list_names(cors, bytes_str(with_port)));
+}
+
+bool http_cors_is_open(const char *cors)
+{
+    return list_allows(cors, BYTES_LIT("*"));
+}
+
+static bool cors_allows(const char *cors, struct bytes origin)
+{
+    return list_allows(cors, origin) || http_cors_names(cors, origin);
 }
 
 static struct bytes host_without_port(struct bytes authority)
@@ -71,7 +103,7 @@ size_t http_cors_headers(const struct http_req *req, const char *origins,
     bool any = strcmp(origins, "*") == 0 || origins[0] == '\0';
     size_t n = 0;
 
-    if (any || (origin.data != NULL && list_allows(origins, origin))) {
+    if (any || (origin.data != NULL && cors_allows(origins, origin))) {
         headers[n++] =
             HTTP_HEADER("access-control-allow-methods", "POST, GET, OPTIONS, PUT, DELETE");
         headers[n++] = (struct http_header){BYTES_LIT("access-control-allow-origin"),
@@ -105,23 +137,22 @@ static bool host_is_certain(const struct http_req *req)
     return is_https(req) || http_host_is_fixed(host);
 }
 
-static bool origin_names_other_host(const struct http_req *req)
+static bool origin_names(const struct http_req *req, struct bytes host)
 {
     struct bytes origin = http_req_header(req, "origin");
     const uint8_t *authority;
 
     authority = memmem(origin.data, origin.len, "://", 3);
     if (authority == NULL)
-        return true;
+        return false;
     authority += 3;
-    return !bytes_eq(bytes_of(authority, (size_t)(origin.data + origin.len - authority)),
-                     http_req_authority(req));
+    return bytes_eq(bytes_of(authority, (size_t)(origin.data + origin.len - authority)), host);
 }
 
 bool http_origin_is_foreign(const struct http_req *req)
 {
     return http_req_header(req, "origin").data != NULL &&
-           (origin_names_other_host(req) || !host_is_certain(req));
+           (!origin_names(req, http_req_authority(req)) || !host_is_certain(req));
 }
 
 /* The reverse, an https page at an http port, is a reverse proxy that terminates TLS. */
@@ -130,13 +161,27 @@ bool http_origin_differs_from_host(const struct http_req *req)
     struct bytes origin = http_req_header(req, "origin");
 
     return origin.data != NULL &&
-           (origin_names_other_host(req) ||
+           (!origin_names(req, http_req_authority(req)) ||
             (is_https(req) && !bytes_has_prefix(origin, BYTES_LIT("https://"))));
 }
 
-bool http_origin_is_refused(const struct http_req *req, const char *cors)
+/* A reverse proxy may have replaced Host. A page of another origin cannot forge the two fields that
+ * then tell: browsers set Sec-Fetch-Site themselves, and no preflight permits X-Forwarded-Host. */
+bool http_origin_is_other_site(const struct http_req *req)
 {
-    return strcmp(cors, HTTP_ORIGINS_NONE) == 0 && http_origin_is_foreign(req);
+    struct bytes forwarded = http_req_header(req, "x-forwarded-host");
+
+    return http_origin_differs_from_host(req) &&
+           !bytes_eq(http_req_header(req, "sec-fetch-site"), BYTES_LIT("same-origin")) &&
+           (forwarded.len == 0 || !origin_names(req, forwarded));
+}
+
+bool http_origin_is_refused(const struct http_req *req, const char *cors, bool may_write)
+{
+    if (strcmp(cors, HTTP_ORIGINS_NONE) == 0)
+        return http_origin_is_foreign(req);
+    return may_write && http_origin_is_other_site(req) &&
+           !cors_allows(cors, http_req_header(req, "origin"));
 }
 
 void http_refuse_origin(struct http_req *req)

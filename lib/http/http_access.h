@@ -10,6 +10,11 @@
 
 struct http_req;
 
+/* Whether the list has that entry. Here, "*" and an empty list allow nothing. */
+bool http_list_names(const char *comma_list, struct bytes name);
+bool http_cors_names(const char *cors, struct bytes origin);
+bool http_cors_is_open(const char *cors); /* to every origin */
+
 /* With TLS any name is allowed, because the certificate prevents DNS rebinding. */
 bool http_host_is_allowed(const struct http_req *req, const char *hosts);
 void http_refuse_host(struct http_req *req);
@@ -27,7 +32,11 @@ size_t http_cors_headers(const struct http_req *req, const char *origins,
 bool http_origin_is_foreign(const struct http_req *req);
 /* The same for a caller that has verified Host itself. */
 bool http_origin_differs_from_host(const struct http_req *req);
-bool http_origin_is_refused(const struct http_req *req, const char *cors);
+/* The same, unless a reverse proxy has replaced the Host of a request from its own page. */
+bool http_origin_is_other_site(const struct http_req *req);
+/* A browser sends a form's POST or a WebSocket without a preflight, so omitting the CORS fields does not
+ * stop a write. With a list of origins, DNS rebinding is left to host-whitelist. */
+bool http_origin_is_refused(const struct http_req *req, const char *cors, bool may_write);
 void http_refuse_origin(struct http_req *req); /* answers 403 */
 
 #endif

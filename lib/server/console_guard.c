@@ -33,17 +33,6 @@ static bool urls_have_host(const char *urls, const char *host)
     return false;
 }
 
-/* Unlike for the API, the entry "*" allows nothing. */
-static bool list_names(const char *comma_list, struct bytes name)
-{
-    for (size_t len; *comma_list != '\0'; comma_list += len + (comma_list[len] == ',')) {
-        len = strcspn(comma_list, ",");
-        if (len == name.len && strncasecmp(comma_list, (const char *)name.data, len) == 0)
-            return *comma_list != '*';
-    }
-    return false;
-}
-
 static bool host_is_known(const struct server_request *r)
 {
     const struct server_conf *conf = r->server->conf;
@@ -53,22 +42,11 @@ static bool host_is_known(const struct server_request *r)
     if (!http_host_is_allowed(r->http, conf->host_whitelist))
         return false;
     return http_host_is_fixed(host) || urls_have_host(conf->advertise_client_urls, host) ||
-           list_names(conf->host_whitelist, bytes_str(host)) ||
+           http_list_names(conf->host_whitelist, bytes_str(host)) ||
            (tls != NULL && tls_stream_own_certificate_is_for(tls, host));
 }
 
 /* ---- other origins ---- */
-
-/* The entries of cors always have a port, and a browser omits the default one. */
-static bool cors_names(const char *cors, struct bytes origin)
-{
-    bool is_https = bytes_has_prefix(origin, BYTES_LIT("https://"));
-    CLEANUP(freep)
-    char *with_port = xasprintf("%.*s:%d", (int)origin.len, origin.data, is_https ? 443 : 80);
-
-    return (is_https || bytes_has_prefix(origin, BYTES_LIT("http://"))) &&
-           (list_names(cors, origin) || list_names(cors, bytes_str(with_port)));
-}
 
 /* A browser sends Origin with every write and every WebSocket. It sends none with a plain GET, but
  * a trustworthy address is told the requesting site. Links from other sites may open the page. */
@@ -82,7 +60,7 @@ static bool comes_from_page(const struct server_request *r)
         return false;
     if (origin.data == NULL)
         return server_request_verb_reads(r) && r->protocol != SERVER_WEBSOCKET;
-    return !server_request_origin_is_foreign(r) || cors_names(r->server->conf->cors, origin);
+    return !server_request_origin_is_foreign(r) || http_cors_names(r->server->conf->cors, origin);
 }
 
 /* No form can send this type, and a script of another origin needs a preflight, which is refused. */

@@ -232,6 +232,10 @@ struct forward_fields forward_fields_of_request(struct proxyd *p, const struct s
         if (bytes_eq(h.name, BYTES_LIT("origin")) ? is_foreign : is_end_to_end(h.name, connection))
             add(p, h.name, h.value);
     }
+    /* The member gets another Host, so it could not tell that this is the proxy's own page. */
+    if (is_foreign && (r->is_console || !http_origin_is_other_site(r->http)) &&
+        http_req_header(r->http, "sec-fetch-site").data == NULL)
+        add(p, BYTES_LIT("sec-fetch-site"), BYTES_LIT("same-origin"));
     if (asks_incarnation && !wants_incarnation(r))
         add(p, INCARNATION, BYTES_LIT("?"));
     return fields_of(p);

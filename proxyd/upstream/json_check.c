@@ -9,6 +9,7 @@
 #include <errno.h>
 #include <stdlib.h>
 
+#include "lib/http/http_access.h"
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
 #include "lib/server/call.h"
@@ -44,9 +45,11 @@ bool json_check_is_needed(const struct proxyd *p, const struct server_call *call
 
 static void take_origin_response(struct json_check *c, const struct http_call *upstream)
 {
-    c->call->request->hides_response =
-        http_call_header(upstream, "access-control-allow-origin").data == NULL;
-    if (http_call_status(upstream) == 200)
+    struct server_request *r = c->call->request;
+
+    r->hides_response = http_call_header(upstream, "access-control-allow-origin").data == NULL;
+    if (http_call_status(upstream) == 200 &&
+        (!r->hides_response || r->is_console || !http_origin_is_other_site(r->http)))
         c->allowed(c->user);
     else
         server_call_end(c->call, GRPC_PERMISSION_DENIED,

@@ -96,9 +96,10 @@ def test_proxy_browsers(target):
     """cors and host-whitelist hold for forwarded requests and for streams that end at the proxy."""
     listed, none = ["--cors", "http://ours:80"], ["--cors", "none"]
     for of_member, of_proxy in ((listed, []), ([], listed), (none, []), ([], none)):
-        rows = [("Origin: http://ours:80", "200", True), ("Origin: http://other", "200", False)]
+        rows = [("Origin: http://ours:80", "200", True), ("Origin: http://ours", "200", True),
+                ("Origin: http://other", "403", False)]
         with Cluster(target, 1, of_member).start() as cluster, \
-                Cluster(target, 1, [*of_proxy, "--host-whitelist", "127.0.0.1"]) as proxies:
+                Cluster(target, 1, [*of_proxy, "--host-whitelist", "127.0.0.1,named"]) as proxies:
             proxy = before(cluster, proxies).start().members[0]
             if none in (of_member, of_proxy):
                 rows = [("Origin: http://other", "403", False), (f"Origin: {proxy.client_url}", "200", None)]
@@ -109,5 +110,7 @@ def test_proxy_browsers(target):
                     expect(what, answer.split()[1], status)
                     if may_read is not None:
                         expect(what, "Allow-Origin" in answer, may_read)
+                own = run(["curl", "-si", "-d", "{}", "-H", "Origin: http://named", "-H", "Host: named", proxy.client_url + path])
+                expect(f"{path} from the proxy's own origin", own.stdout.split()[1], "403" if none in (of_member, of_proxy) else "200")
             proxies.stop()
-    return "24 requests"
+    return "36 requests"
