@@ -29,6 +29,7 @@ struct auth_entry {
     struct buf login;         /* of a password: the name and its colon */
     struct auth_stamp *stamp; /* NULL: asked for */
     uint64_t good_until_ns;
+    bool is_repeated; /* The lookup waits for a read index. */
     struct list waiters;
 };
 
@@ -177,6 +178,17 @@ static void on_identity(struct backend_call *call, int outcome, struct bytes par
     struct auth_cache *c = e->cache;
     struct proto_auth_identity identity;
 
+    /* A JWT names a password that stored does not know, and an auth revision that it has not reached.
+     * Either this member lags, or the token is from before a restore. */
+    if (outcome == OUT_AUTH_OLD_REVISION && !e->is_repeated &&
+        call->partial_service == MEMBER_SERVES_NOTHING) {
+        e->is_repeated = true;
+        call->body = buf_bytes(&e->claim);
+        backend_read(c->backend, call, PROTO_READ_AUTH_IDENTITY, true);
+        return;
+    }
+    if (outcome == OUT_AUTH_OLD_REVISION)
+        outcome = e->is_repeated ? OUT_INVALID_AUTH_TOKEN : OUT_TIMEOUT;
     if (outcome == OUT_OK &&
         (part.len != total_bytes || proto_auth_identity_decode(part, &identity) != 0)) {
         backend_cancel(c->backend, call);

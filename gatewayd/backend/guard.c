@@ -13,7 +13,8 @@
 struct check {
     struct probe base;
     enum guard guard;
-    uint8_t need; /* enum proto_auth_need */
+    uint8_t need;           /* enum proto_auth_need */
+    uint64_t login_changes; /* of gatewayd, when the caller was identified */
     void (*serve)(struct gatewayd *gw, struct http_req *req);
 };
 
@@ -51,9 +52,9 @@ static void on_need(struct backend_call *call, int outcome, struct bytes part, u
     }
     server_request_of(c->base.req)->state = NULL;
     probe_end(&c->base);
-    /* The v2 users have changed since the lookup. Or, without a link to stored, it was not known that
-     * v3 authentication is off and v2's decides. */
-    if (outcome != OUT_OK ||
+    /* The v2 users have changed since the lookup, or a token was revoked. Or, without a link to stored,
+     * it was not known that v3 authentication is off and v2's decides. */
+    if (outcome != OUT_OK || passed.login_changes != passed.base.gw->login_changes ||
         (passed.need == PROTO_AUTH_NEED_ROOT && backend_auth_is_off(passed.base.gw->backend)))
         guard_request(passed.base.gw, passed.base.req, passed.guard, passed.serve);
     else
@@ -63,6 +64,7 @@ static void on_need(struct backend_call *call, int outcome, struct bytes part, u
 /* A certificate's name gets a stamp even if no such user exists, so stored is asked as well. */
 static void ask_need(struct check *c)
 {
+    c->login_changes = c->base.gw->login_changes;
     c->base.backend.body = bytes_of(&c->need, 1);
     backend_read(c->base.gw->backend, probe_next_call(&c->base, on_need), PROTO_READ_AUTH_NEED,
                  false);

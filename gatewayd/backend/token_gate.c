@@ -161,7 +161,7 @@ void token_gate_hold(struct token_gate *g, struct token_holder *h, struct bytes 
         h->may_be_revoked = h->auth_revision < backend_auth_state(g->backend)->revision;
         list_push_back(&g->holders, &h->node);
     }
-    if (h->is_revocable) /* A JWT stays valid after a new password. */
+    if (h->is_revocable) /* The JWT of a deleted user is found valid too. */
         h->may_be_revoked = false;
 }
 

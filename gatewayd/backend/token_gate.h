@@ -43,7 +43,7 @@ struct token_holder {
 struct token_gate *token_gate_new(struct loop *loop, struct backend *backend);
 void token_gate_free(struct token_gate *g); /* NULL is fine */
 
-bool token_is_revocable(struct bytes token); /* A JWT is not. */
+bool token_is_revocable(struct bytes token); /* by a logout; a JWT is not */
 
 /* Whether stored has announced every logout that has been acknowledged. */
 bool token_gate_is_open(struct token_gate *g);

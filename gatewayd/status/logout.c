@@ -86,7 +86,7 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
     if (!token_is_revocable(token)) {
         server_respond(l->base.req, 200, "application/json",
                        BYTES_LIT("{\"revoked\":false,\"reason\":\"A JWT cannot be revoked. It is "
-                                 "valid until it expires, or until users or roles change.\"}\n"));
+                                 "valid until it expires, or until its password changes.\"}\n"));
         return;
     }
     proto_token_digest(token, l->entry + sizeof(uint64_t));

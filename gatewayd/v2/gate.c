@@ -77,10 +77,19 @@ static void decide(struct v2_call *call, int outcome)
         v2_refuse_outcome(call->gw, call->req, outcome);
 }
 
+static void identify(struct v2_call *call);
+
+/* The read may have waited for the very entry that revoked the caller's token or password. */
 static void on_need(struct backend_call *backend, int outcome, struct bytes part,
                     uint64_t total_bytes)
 {
-    decide(CONTAINER_OF(backend, struct v2_call, backend), outcome);
+    struct v2_call *call = CONTAINER_OF(backend, struct v2_call, backend);
+
+    if (outcome == OUT_OK && backend->identity.len > 0 &&
+        call->login_changes != call->gw->login_changes)
+        identify(call);
+    else
+        decide(call, outcome);
 }
 
 /* A member that lags or has just restarted may not have applied `auth enable` yet, and one write
@@ -103,6 +112,7 @@ static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stam
         return;
     }
     v2_set_stamp(call, stamp);
+    call->login_changes = call->gw->login_changes;
     ask_stored(call);
 }
 

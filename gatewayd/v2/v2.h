@@ -52,6 +52,7 @@ struct v2_call {
     /* gate.c */
     enum v2_subject subject;
     void (*admitted)(struct v2_call *);
+    uint64_t login_changes; /* of gatewayd, when the caller was identified */
 
     /* who.c */
     struct auth_waiter waiter;

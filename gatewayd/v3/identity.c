@@ -153,18 +153,55 @@ void grpc_auth_resolve_v2(struct grpc_call *call, void (*done)(struct grpc_call 
 
 /* ---- tokens that another member may have revoked (token_gate.h) ---- */
 
-static bool has_revocable_token(const struct grpc_call *call)
+static bool has_simple_token(const struct grpc_call *call)
 {
     return call->stamp != NULL && call->stamp->len > 0 && token_is_revocable(call->base.token);
 }
 
+/* Keys in nested transactions are not looked for. */
+static bool txn_names_key(struct bytes txn)
+{
+    struct pb_reader r = pb_reader(txn);
+    struct pb_field f;
+
+    while (pb_next(&r, &f)) {
+        struct pb_reader op;
+        struct pb_field request;
+        bool is_nested = false;
+
+        if (f.type != PB_LENGTH || f.number > PB_TXN_REQUEST__FAILURE)
+            continue;
+        op = pb_reader(f.bytes);
+        while (f.number != PB_TXN_REQUEST__COMPARE && pb_next(&op, &request))
+            is_nested |= request.number == PB_REQUEST_OP__REQUEST_TXN;
+        if (!is_nested)
+            return true;
+    }
+    return false;
+}
+
 /* A new password revokes tokens too, and its response does not wait. It outdates their stamps, but
  * only the check of a key looks at that. */
-static bool checks_keys(const struct etcd_method *m)
+static bool checks_keys(const struct grpc_call *call)
 {
+    const struct etcd_method *m = call->base.method;
+
+    if (m == &etcd_method_txn)
+        return txn_names_key(call->base.message);
     return m != &etcd_method_compact &&
            (m->service == etcd_method_put.service || m->service == etcd_method_lock.service ||
             m->service == etcd_method_campaign.service);
+}
+
+/* A JWT has no logout, so its stamp suffices wherever a key is checked. */
+static bool has_revocable_token(const struct grpc_call *call)
+{
+    struct bytes token = call->base.token;
+
+    if (call->stamp == NULL || call->stamp->len == 0 || token.len == 0)
+        return false;
+    return token_is_revocable(token) ||
+           (memchr(token.data, '.', token.len) != NULL && !checks_keys(call));
 }
 
 static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
@@ -188,8 +225,7 @@ bool grpc_auth_awaits_read_index(struct grpc_call *call)
     if (LIKELY(!has_revocable_token(call)) || call->has_read_index)
         return false;
     token_gate_forget(&call->doubt);
-    call->has_read_index =
-        checks_keys(call->base.method) && token_gate_is_open(call->gw->token_gate);
+    call->has_read_index = checks_keys(call) && token_gate_is_open(call->gw->token_gate);
     if (call->has_read_index)
         return false;
     call->backend.done = on_read_index;
@@ -233,7 +269,7 @@ static void doubt_admission(struct grpc_call *call)
 
 bool grpc_auth_outlasts_changes(const struct grpc_call *call)
 {
-    return call->base.token.data == NULL || has_revocable_token(call);
+    return call->base.token.data == NULL || has_simple_token(call);
 }
 
 /* After UNAVAILABLE, etcd's Go client logs in and resumes its watches. It gives up a canceled one. */
@@ -442,7 +478,7 @@ static void doubt_local_read(struct grpc_call *call)
 {
     if (!has_revocable_token(call) || needs_current_token(call) || call->has_read_index ||
         call->base.method->auth == GRPC_AUTH_INFO ||
-        (checks_keys(call->base.method) && token_gate_is_open(call->gw->token_gate)))
+        (checks_keys(call) && token_gate_is_open(call->gw->token_gate)))
         return;
     call->doubt.on_revoked = on_read_doubt_revoked;
     token_gate_doubt(call->gw->token_gate, &call->doubt, proto_stamp_user(call->backend.identity));

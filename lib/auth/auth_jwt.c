@@ -16,6 +16,7 @@
 #include <unistd.h>
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_mask.h"
+#include "lib/util/hash/sha256.h"
 #include "lib/util/macros.h"
 #include "lib/util/text/pem.h"
 #include "lib/util/xmalloc.h"
@@ -516,6 +517,12 @@ static bool put_json(struct buf *token, json_t *object)
     return true;
 }
 
+/* JSON numbers are read as doubles, which have 53 bits. */
+uint64_t auth_jwt_password_id(struct bytes hash)
+{
+    return sha256_u64(hash) >> 11 | 1;
+}
+
 bool auth_jwt_sign(const struct auth_jwt *j, const struct auth_jwt_claims *claims,
                    struct buf *token)
 {
@@ -526,8 +533,9 @@ bool auth_jwt_sign(const struct auth_jwt *j, const struct auth_jwt_claims *claim
         !put_json(token, json_pack("{s:s,s:s}", "alg", j->algorithm->name, "typ", "JWT")))
         return false;
     buf_append_u8(token, '.');
-    if (!put_json(token, json_pack("{s:I,s:I,s:s%}", "exp", (json_int_t)claims->expires_s,
-                                   "revision", (json_int_t)claims->revision, "username",
+    if (!put_json(token, json_pack("{s:I,s:I,s:I,s:s%}", "exp", (json_int_t)claims->expires_s,
+                                   "password_id", (json_int_t)claims->password_id, "revision",
+                                   (json_int_t)claims->revision, "username",
                                    (const char *)claims->username.data, claims->username.len)) ||
         !sign(j, bytes_of(token->data + at, token->len - at), signature, &len))
         return false;
@@ -586,6 +594,9 @@ static bool read_claims(const json_t *claims, uint64_t now_s, struct buf *text,
         return false;
     if (json_object_get(claims, "nbf") != NULL &&
         (!get_number(claims, "nbf", &not_before_s) || not_before_s > now_s))
+        return false;
+    if (json_object_get(claims, "password_id") != NULL &&
+        !get_number(claims, "password_id", &ret->password_id))
         return false;
     buf_append(text, json_string_value(username), json_string_length(username));
     ret->username = bytes_of(text->data + at, text->len - at);

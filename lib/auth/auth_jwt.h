@@ -1,6 +1,6 @@
 /*
  * JSON Web Tokens (RFC 7515, 7518, 7519) as etcd issues and takes them: claims username, revision
- * (of auth, when it was issued) and exp.
+ * (of auth, when it was issued) and exp. Conclave adds password_id, which etcd ignores.
  *
  * The algorithm is a setting, never the token's choice: a token whose header names another one
  * ("none", or HS256 with the public key as secret) is refused before its signature is looked at.
@@ -22,7 +22,8 @@ struct auth_jwt;
 struct auth_jwt_claims {
     struct bytes username; /* from verify: into the buf given */
     uint64_t revision;
-    uint64_t expires_s; /* seconds since 1970; 0: never */
+    uint64_t expires_s;   /* seconds since 1970; 0: never */
+    uint64_t password_id; /* tells the user's passwords apart; below 2^53; 0: the token has none */
 };
 
 /* The setting auth-token: "simple" or "jwt," and options. The supervisor asks before it starts
@@ -41,6 +42,8 @@ bool auth_jwt_can_sign(const struct auth_jwt *j); /* false: only a public key wa
 /* What is wrong with keys that load nevertheless; NULL: nothing. It lives as long as j. */
 const char *auth_jwt_warning(const struct auth_jwt *j);
 uint64_t auth_jwt_ttl_s(const struct auth_jwt *j);
+/* The password_id for a password's hash. It reveals nothing, because the hash's salt stays secret. */
+uint64_t auth_jwt_password_id(struct bytes hash);
 /* Appends the token. False: it cannot. */
 bool auth_jwt_sign(const struct auth_jwt *j, const struct auth_jwt_claims *claims,
                    struct buf *token);

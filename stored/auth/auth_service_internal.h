@@ -40,12 +40,13 @@ struct stored_auth_job {
     uint32_t
         claim; /* a hash of the name that came with a password, whether that user exists or not */
     uint64_t generation, request_id;
-    struct buf secret;  /* password or token */
-    struct buf hash;    /* of the password; the result of JOB_HASH */
-    struct buf name;    /* of the user */
-    struct buf token;   /* JOB_LOGIN: the JWT made */
-    uint64_t revision;  /* of auth: when the hash was looked up, or of the JWT */
-    uint64_t expires_s; /* JOB_JWT */
+    struct buf secret;    /* password or token */
+    struct buf hash;      /* of the password; the result of JOB_HASH */
+    struct buf name;      /* of the user */
+    struct buf token;     /* JOB_LOGIN: the JWT made */
+    uint64_t revision;    /* of auth: when the hash was looked up, or of the JWT */
+    uint64_t expires_s;   /* JOB_JWT */
+    uint64_t password_id; /* JOB_JWT */
     uint64_t now_s, queued_ms;
     int outcome;
 };

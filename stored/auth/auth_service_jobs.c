@@ -54,6 +54,7 @@ static void run_login(struct stored_auth_job *job)
         return;
     claims = (struct auth_jwt_claims){.username = buf_bytes(&job->name),
                                       .revision = job->revision,
+                                      .password_id = auth_jwt_password_id(buf_bytes(&job->hash)),
                                       .expires_s = job->now_s + auth_jwt_ttl_s(job->jwt)};
     if (!auth_jwt_sign(job->jwt, &claims, &job->token))
         job->outcome = OUT_INTERNAL;
@@ -69,6 +70,7 @@ static void run_jwt(struct stored_auth_job *job)
     }
     job->revision = claims.revision;
     job->expires_s = claims.expires_s;
+    job->password_id = claims.password_id;
 }
 
 static void job_run(void *arg)

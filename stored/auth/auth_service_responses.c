@@ -6,6 +6,7 @@
 
 #include <openssl/rand.h>
 
+#include "lib/auth/auth_jwt.h"
 #include "lib/proto/gatewayd_stored.h"
 #include "lib/proto/outcome.h"
 #include "lib/util/buf.h"
@@ -41,11 +42,32 @@ int stored_auth_vouch(struct stored_auth *auth, const struct auth_identity *iden
     return outcome;
 }
 
+/* Whether the JWT was issued for its user's current password (tokens.md). auth_check refuses a user
+ * who does not exist. */
+static int check_jwt_password(const struct auth_store *a, const struct stored_auth_job *job)
+{
+    const struct auth_user *user = auth_store_user(a, buf_bytes(&job->name));
+
+    if (user == NULL)
+        return OUT_OK;
+    if (job->revision < user->password_revision)
+        return OUT_INVALID_AUTH_TOKEN;
+    if (job->password_id == 0)
+        return job->revision >= a->decoded_revision ? OUT_OK : OUT_INVALID_AUTH_TOKEN;
+    if (job->password_id == auth_jwt_password_id(buf_bytes(&user->password)))
+        return OUT_OK;
+    /* This member may not have applied the token's password yet, so gatewayd asks again. */
+    return job->revision > a->revision ? OUT_AUTH_OLD_REVISION : OUT_INVALID_AUTH_TOKEN;
+}
+
 static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)
 {
     struct auth_identity identity = {.name = buf_bytes(&job->name), .revision = job->revision};
     uint64_t valid_ms = IDENTITY_MS_MAX, now_s = (uint64_t)(clock_unix_ns() / 1000000000);
+    int outcome = check_jwt_password(kv_auth_store(kv_of(auth)), job);
 
+    if (outcome != OUT_OK)
+        return outcome;
     if (job->expires_s != 0) {
         if (job->expires_s <= now_s)
             return OUT_INVALID_AUTH_TOKEN;

@@ -261,7 +261,7 @@ int auth_store_decode(struct auth_store *a, struct bytes table)
     flags = wire_get_u8(&r);
     read.enabled = (flags & FLAG_ENABLED) != 0;
     read.has_key = (flags & FLAG_KEY) != 0;
-    read.revision = wire_get_u64(&r);
+    read.revision = read.decoded_revision = wire_get_u64(&r);
     if (read.has_key)
         wire_take(&r, read.key, sizeof(read.key));
     count = wire_get_u32(&r);
@@ -368,7 +368,7 @@ int auth_store_user_add(struct auth_store *a, const struct auth_user_args *args)
     if (!args->no_password)
         buf_append_bytes(&user->password, args->password);
     changed(a);
-    user->added_revision = a->revision;
+    user->added_revision = user->password_revision = a->revision;
     return OUT_OK;
 }
 
@@ -396,6 +396,7 @@ int auth_store_user_set_password(struct auth_store *a, const struct auth_user_ar
     if (!user->no_password)
         buf_append_bytes(&user->password, args->password);
     changed(a);
+    user->password_revision = a->revision;
     return OUT_OK;
 }
 

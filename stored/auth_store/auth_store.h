@@ -39,6 +39,9 @@ struct auth_user {
     size_t role_count;
     /* An older identity with this name was another user's. The table omits it (user_ages.h). */
     uint64_t added_revision;
+    /* The revision that set the password, or 0 if that was before the table was decoded. Members
+     * differ in this, so the result of an entry must not depend on it. */
+    uint64_t password_revision;
     /* what follows from the roles; made when first asked for after a change */
     bool ranges_known;
     struct auth_ranges readable, writable;
@@ -48,6 +51,7 @@ struct auth_store {
     bool enabled;
     bool has_key;
     uint64_t revision;           /* from 1 */
+    uint64_t decoded_revision;   /* that the table had when it was decoded */
     uint8_t key[AUTH_KEY_BYTES]; /* identities are signed by it */
     struct auth_user *users;
     size_t user_count;

@@ -15,6 +15,7 @@ BEFORE, AFTER = [], []
 NOBODY = "nobody"  # a user without roles
 INVALID_REQUESTS = ("key is not provided", "value is provided", "lease is provided", "too many operations in txn request",
                     "duplicate key given in txn request", "key not found")  # The last is for an empty operation.
+OLD_REVISION = Error("INVALID_ARGUMENT", "etcdserver: revision of auth store is old")
 STABLE_SORT_MAX = 12  # Go sorts so many items by insertion.
 
 
@@ -313,6 +314,20 @@ def root_before_hashing(x):
     if (not _is_root(x) and x.ours == (_login_error(x) or DENIED) and
             x.theirs == Error("UNKNOWN", "bcrypt: password length exceeds 72 bytes")):
         x.ours = x.theirs
+        return True
+    return False
+
+
+@row(AFTER)
+def jwt_of_an_old_password(x):
+    """Listed: it is invalid. etcd refuses it only for keys, like any JWT from before a change of users or roles."""
+    if not (x.model.has_jwt and x.session.has_old_password and x.session.name in x.model.users):
+        return False
+    if x.ours == BAD_TOKEN and x.theirs == OLD_REVISION:
+        x.ours = x.theirs
+        return True
+    if getattr(x.ours, "cancel_reason", None) == reason_of(BAD_TOKEN) and getattr(x.theirs, "canceled", False):
+        x.ours.cancel_reason = x.theirs.cancel_reason
         return True
     return False
 

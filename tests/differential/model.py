@@ -16,6 +16,7 @@ class Session:
     name: str
     tokens: dict = dataclasses.field(default_factory=dict, repr=False)  # by side
     is_valid: bool = True
+    has_old_password: bool = False  # Its user has got another one, or was deleted.
 
 
 ANONYMOUS = Session("")
@@ -79,6 +80,7 @@ class Model:
     def end_sessions(self, name=None):
         for session in self.sessions:
             session.is_valid = session.is_valid and name not in (None, session.name)
+            session.has_old_password |= name == session.name
 
     def note(self, method, request, response):
         """Takes a request that has succeeded."""

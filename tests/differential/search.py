@@ -269,7 +269,7 @@ class Search:
             self.watches.random_step()
             return
         session = self.any_session(0.35 if kind in (generator.kv_request, generator.lease_request) else 0.75)
-        is_outdated = self.model.has_jwt and not session.is_valid  # Such a token still passes for all but keys.
+        is_outdated = self.model.has_jwt and not session.is_valid  # At etcd, such a token passes for all but keys.
         request = generator.one_of(generator.range, generator.put, generator.delete)() if is_outdated else kind()
         self.send(request, session, method="RangeStream" if api.is_a(request, "RangeRequest") and generator.chance(0.15) else None)
 

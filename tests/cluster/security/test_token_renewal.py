@@ -223,7 +223,7 @@ def test_keep_alive_stream_outlives_its_token(target):
         before, after = (keep_alive_stream(stack, m, token, lease) for _ in range(2))
         expect("a renewal before a new password", before(), 600)
         stack.enter_context(Caller(m, token)).must("/etcdserverpb.Auth/UserChangePassword", msg((1, "root"), (2, "pw")))
-        expect("a first renewal after it", after(), 600)
+        expect("the renewals after it", [before(), after()], [BAD_TOKEN] * 2)
         for name, password in ("ann", "a"), ("root", "pw"):
             for node in m, proxy:
                 token = login(nobody, name, password)
@@ -232,7 +232,6 @@ def test_keep_alive_stream_outlives_its_token(target):
         last = stack.enter_context(Caller(m, token))
         until("the tokens have expired", lambda: last.call(KV + "Range", rng("k"))[0] == BAD_TOKEN, pause_s=0.2)
         expect("open streams", [renew() for renew in streams], [600] * 4)
-        expect("those with a JWT from before the new password", [before(), after()], [BAD_TOKEN] * 2)
         expect("a new stream", keep_alive_stream(stack, m, token, lease)(), BAD_TOKEN)
         must(m, ROOT, "user", "revoke-role", "ann", "all")
         expect("after ann has lost her role", [renew() for renew in streams], [OLD, OLD, 600, 600])

@@ -1,0 +1,143 @@
+"""A JWT ends with its user's password, for every kind of request, and outlasts other changes for administration."""
+
+import base64
+import contextlib
+import http.client
+import json
+import pathlib
+
+import grpc
+
+from tests.cluster.security.test_lagging import FLAGS, lagging, outcome, start, start_stream
+from tests.cluster.shared.auth import BAD_TOKEN, login
+from tests.lib import Cluster, expect, options, pb, until
+from tests.lib.wire.calls import CLUSTER, KV, LEASE, OK, Caller, auth, rng
+from tests.lib.wire.protobuf import msg
+from tests.parity.test_tokens import jwt
+
+KEY = b"k" * 32
+MAINTENANCE = "/etcdserverpb.Maintenance/"
+ADD = [("UserAdd", (2, "pw")), ("UserGrantRole", (2, "root"))]
+CHANGES = {"password": [("UserChangePassword", (2, "new"))], "namesake": [("UserDelete",), *ADD]}
+NOT_ON_ETCD = "it accepts such a token for all but keys"
+WITH_QUORUM = {auth("RoleAdd"): msg((1, "mine")), auth("AuthDisable"): b"", auth("UserList"): b"",
+               LEASE + "LeaseGrant": msg((1, 600)), LEASE + "LeaseLeases": b"", LEASE + "LeaseRevoke": msg((1, 7)),
+               LEASE + "LeaseTimeToLive": msg((1, 7)), CLUSTER + "MemberRemove": msg((1, 7)), KV + "Compact": msg((1, 1)),
+               MAINTENANCE + "Alarm": msg((1, 2), (2, 7), (3, 1)), KV + "Range": rng("k"), KV + "Put": msg((1, "k")),
+               KV + "Txn": msg((2, msg((4, msg((2, msg((4, b""))))))))}  # The last one names no key.
+LOCAL = {MAINTENANCE + "Defragment": b"", MAINTENANCE + "Status": b"", MAINTENANCE + "HashKV": b"", CLUSTER + "MemberList": b""}
+
+
+def change(root, changes):
+    for method, *fields in changes:
+        root.call(f"Auth/{method}", msg((1, "boss"), *fields))
+
+
+@contextlib.contextmanager
+def with_boss(size):
+    """Yields the cluster and root's client at the leader. The user boss has the role root too."""
+    with Cluster(size, [*FLAGS]) as cluster:
+        pathlib.Path(cluster.dir, "key").write_bytes(KEY)
+        cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={cluster.dir}/key")
+        cluster.start().enable_auth()
+        with cluster.wait_leader().client() as root:
+            change(root, ADD)
+            yield cluster, root
+
+
+def token_of(member, password="pw"):
+    with Caller(member) as nobody:
+        return login(nobody, "boss", password)
+
+
+def as_of_etcd(token):
+    """The same token with only the claims that etcd and 0.3.0 write."""
+    claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+    return jwt(KEY, json.dumps({name: claims[name] for name in ("username", "revision", "exp")}))
+
+
+def ask(member, token, path=auth("UserList"), request=b""):
+    with Caller(member, token) as caller:
+        return caller.call(path, request)[0]
+
+
+def expect_refused(member, token):
+    calls = WITH_QUORUM | LOCAL
+    expect("the calls", {path: ask(member, token, path, request) for path, request in calls.items()},
+           dict.fromkeys(calls, BAD_TOKEN))
+    with Caller(member, token) as caller:
+        expect("a keep-alive", outcome(start_stream(caller, LEASE + "LeaseKeepAlive", msg((1, 7)))), BAD_TOKEN)
+    for path, body in ("/conclave/activity", None), ("/conclave/status", None), ("/v3/maintenance/snapshot", "{}"):
+        status, text = member.http(path, body, 30, {"Authorization": token})
+        expect(f"{path} is refused: {status}", status == 401 or "invalid auth token" in text)
+
+
+@options(cases=CHANGES, not_on_etcd=NOT_ON_ETCD)
+def test_jwt_ends_with_the_password(changes):
+    with with_boss(1) as (cluster, root):
+        member = cluster.members[0]
+        token = token_of(member)
+        tokens = [token, as_of_etcd(token)]
+        for i, token in enumerate(tokens * 2):
+            expect("one of a series of changes", ask(member, token, auth("RoleAdd"), msg((1, f"role{i}"))), OK)
+        change(root, changes)
+        for token in tokens:
+            expect_refused(member, token)
+        kept = token_of(member, "new" if len(changes) == 1 else "pw")
+        root.call("Auth/RoleAdd", msg((1, "later")))
+        current = as_of_etcd(token_of(member, "new" if len(changes) == 1 else "pw"))
+        member.stop()
+        cluster.start()
+        for token in tokens:
+            expect_refused(member, token)
+        expect("tokens of the new password after the restart", [ask(member, kept), ask(member, current)], [OK, OK])
+
+
+@options(not_on_etcd=NOT_ON_ETCD)
+def test_jwt_of_another_history_is_refused():
+    """After a restore, a token can have an auth revision that the cluster has not reached."""
+    with with_boss(1) as (cluster, root):
+        member = cluster.members[0]
+        claims = json.loads(base64.urlsafe_b64decode(token_of(member).split(".")[1] + "=="))
+        token = jwt(KEY, json.dumps(claims | {"revision": 1000}))
+        expect("with the same password", ask(member, token), OK)
+        change(root, CHANGES["password"])
+        expect_refused(member, token)
+
+
+@options(cases=CHANGES, not_on_etcd=NOT_ON_ETCD)
+def test_member_that_lags_refuses_the_old_jwt_and_accepts_the_new(changes):
+    with with_boss(3) as (cluster, root):
+        follower, leader = cluster.followers()[0], cluster.wait_leader()
+        with Caller(follower, token_of(follower)) as old:
+            old.must(auth("UserList"), b"")
+            with lagging(follower, old):
+                change(root, changes)
+                root.put("k", "later")
+                new = Caller(follower, token_of(leader, "new" if len(changes) == 1 else "pw"))
+                calls = {path: start(old, path, request) for path, request in WITH_QUORUM.items()}
+                watch = start_stream(old, "/etcdserverpb.Watch/Watch", msg((1, rng("k"))))
+                accepted = start(new, auth("UserList"), b"")
+            with new:
+                expect("the new token", outcome(accepted), OK)
+            expect("the outcomes", {path: outcome(call) for path, call in calls.items()}, dict.fromkeys(calls, BAD_TOKEN))
+            with contextlib.suppress(grpc.RpcError):
+                for response in map(pb.WatchResponse.FromString, watch):
+                    expect("the watch's events", list(response.events), [])
+                    if response.canceled:
+                        break
+
+
+@options(not_on_etcd="it has no v2 API that v3 users protect")
+def test_member_that_lags_refuses_the_old_jwt_for_v2_users():
+    with with_boss(3) as (cluster, root), contextlib.ExitStack() as stack:
+        follower = cluster.followers()[0]
+        token = token_of(follower)
+        until("the token is accepted", lambda: follower.http("/v2/auth/users", None, 30, {"Authorization": token})[0] == 200)
+        old = stack.enter_context(Caller(follower, token))
+        connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection(follower.address, timeout=30)))
+        with lagging(follower, old):
+            change(root, CHANGES["password"])
+            connection.request("PUT", "/v2/auth/users/root", '{"user": "root", "password": "mine"}',
+                               {"Authorization": token, "Content-Type": "application/json"})
+        expect("the new v2 user", connection.getresponse().status, 401)
