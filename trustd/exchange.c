@@ -392,7 +392,6 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     *ret = (struct sync_result){.is_confirmed = is_confirmed,
                                 .clocks_agree = true,
                                 .all_use_links = true,
-                                .all_note_memberships = true,
                                 .is_first = heard > 0,
                                 .lacks_responses = 2 * exchange_count_heard(x, t) <= voters};
     FOR_EACH_HOST(host, t->registry) {
@@ -408,7 +407,6 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
             int64_t lead_s = time(NULL) - MAX(v->response.now, (int64_t)0);
 
             heard++;
-            ret->all_note_memberships &= v->response.notes_memberships;
             ret->is_first &= strcmp(t->self.key_id, host.id) < 0;
             ret->clocks_agree &= llabs(lead_s) < CLOCK_TOLERANCE_S;
             ret->clock_lead_s = MAX(ret->clock_lead_s, lead_s);
@@ -472,9 +470,12 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
     if (is_confirmed && t->replacements == replacements)
         merge_voters(&x, t);
     borrow_authorities(&x, t, is_confirmed);
-    for (struct visit *v = x.visits; v != end_of(&x); v++)
+    for (struct visit *v = x.visits; v != end_of(&x); v++) {
         if (v->error.code != TRUST_OK)
             json_object_set(silent, v->id, json_true());
+        if (v->is_believed)
+            peers_edit(&t->peers, v->id)->lacks_memberships = !v->response.notes_memberships;
+    }
     has_new_voter = tally(&x, t, args, is_confirmed, silent, ret);
     if (!ret->has_majority)
         return has_new_voter;

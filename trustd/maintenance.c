@@ -79,7 +79,7 @@ static int ca_host_round(struct trustd *t, struct maintenance *u, struct trust_e
     renumber_finish(t);
     /* The first CA host may itself be a removed host, and a wrong clock would revoke too early. */
     if (sync.has_majority && (sync.is_first || sync.clocks_agree) &&
-        removal_follow_raft(t, &sync, "", &why) < 0)
+        removal_follow_raft(t, "", &why) < 0)
         log_warn("%s", why.text);
     certificates_retire_former_key(t, t->self.key_id);
     removal_finish_handovers(t);

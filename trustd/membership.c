@@ -189,8 +189,26 @@ void membership_end_postponement(struct trustd *t, const char *id)
         membership_set_revoke_at(membership, 1, time(NULL));
 }
 
+/* A trustd of release 0.3.0 serves `leave --keep-proxy` and `join --replace` without a record, and may have
+ * stopped since. It serves neither for its own host, so the release of `id` is no excuse. */
+static bool may_have_asked_unrecorded(const struct trustd *t, const char *id)
+{
+    FOR_EACH_PEER(peer, &t->peers) {
+        if (peer->lacks_memberships && strcmp(peer->id, id) != 0 && cluster_counts(t, peer->id))
+            return true;
+    }
+    return false;
+}
+
+/* While the cluster is being secured, `leave --keep-proxy` of release 0.3.0 begins with `member remove`. */
+static bool may_leave_unannounced(const struct trustd *t, const char *id)
+{
+    return peers_get(&t->peers, id)->lacks_memberships &&
+           !registry_settings(t->registry).is_secured;
+}
+
 enum departure membership_departure(const struct trustd *t, const char *id, const char *member,
-                                    const struct member_view *view, const struct sync_result *sync)
+                                    const struct member_view *view)
 {
     struct membership_record membership = membership_of(t, id);
     enum view_removal removal = member_view_removal(view, member);
@@ -198,8 +216,7 @@ enum departure membership_departure(const struct trustd *t, const char *id, cons
     /* The view has no removed learners. */
     bool is_requested = removal == VIEW_REMOVED_ON_REQUEST ||
                         (membership.is_learner && removal == VIEW_NOT_REMOVED);
-    /* Otherwise a host may have asked a trustd of release 0.3.0, or none, to keep its key. */
-    bool knows_requests = sync->all_note_memberships && registry_settings(t->registry).is_secured;
+    bool knows_requests = !may_have_asked_unrecorded(t, id);
     json_auto_t *voters = cluster_addresses(t);
 
     if (!is_lost(t, id) || strcmp(membership.member, member) != 0)
@@ -230,5 +247,5 @@ enum departure membership_departure(const struct trustd *t, const char *id, cons
     /* An only member may have been forced by mistake, beside a cluster that needs its CA. */
     if (!is_requested && json_object_size(voters) < 2)
         return DEPARTURE_NONE;
-    return knows_requests ? DEPARTURE_FINAL : DEPARTURE_UNKNOWN;
+    return knows_requests && !may_leave_unannounced(t, id) ? DEPARTURE_FINAL : DEPARTURE_UNKNOWN;
 }

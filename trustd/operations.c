@@ -94,7 +94,7 @@ static int catch_up(struct trustd *t, struct request *r)
     if (!r->is_current && needs != NEEDS_ATTEMPT)
         return sync_fail(t, &sync, r);
     /* A removal through the API ends the host's permissions and its tokens before anything is granted. */
-    if (r->is_current && removal_follow_raft(t, &sync, r->caller, &r->error) < 0)
+    if (r->is_current && removal_follow_raft(t, r->caller, &r->error) < 0)
         return -1;
     if (r->operation->access == CA_HOST && !cluster_votes(t, r->caller))
         return trust_fail(&r->error, TRUST_DENIED,

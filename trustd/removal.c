@@ -313,6 +313,11 @@ static int await_absence(struct trustd *t, const char *id, struct trust_error *e
         *e = removal.error;
         return -1;
     }
+    if (was_member)
+        log_warn(
+            "%s was added again after `member remove`, which ends a host's admission. To bring "
+            "it back, run `conclave join` on it with a new token",
+            name);
     return await_exit(t, address, e);
 }
 
@@ -328,10 +333,9 @@ static void dismiss(struct trustd *t, const char *id, bool ends_tokens)
 
 /* Waits. */
 static int follow_departure(struct trustd *t, const char *id, const char *member,
-                            const struct member_view *view, const struct sync_result *sync,
-                            struct trust_error *e)
+                            const struct member_view *view, struct trust_error *e)
 {
-    bool is_final = membership_departure(t, id, member, view, sync) == DEPARTURE_FINAL;
+    bool is_final = membership_departure(t, id, member, view) == DEPARTURE_FINAL;
     enum departure departure;
     struct host_record host;
 
@@ -342,7 +346,7 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
     if (is_final && await_absence(t, id, e) < 0)
         return -1;
     host = registry_host(t->registry, id);
-    departure = membership_departure(t, id, member, view, sync);
+    departure = membership_departure(t, id, member, view);
     switch (departure) {
     case DEPARTURE_NONE:
         return 0;
@@ -375,8 +379,7 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
 }
 
 /* The memberships are those from before the list is read, which may be older than a later one's addition. */
-int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const char *caller,
-                        struct trust_error *e)
+int removal_follow_raft(struct trustd *t, const char *caller, struct trust_error *e)
 {
     json_auto_t *lost = membership_find_lost(t);
     json_auto_t *still_lost = NULL;
@@ -399,7 +402,7 @@ int removal_follow_raft(struct trustd *t, const struct sync_result *sync, const 
         return trust_fail(e, TRUST_BUSY, "cannot ask why a member has gone: %s", why.text);
     json_object_foreach(lost, id, member) {
         if (json_equal(member, json_object_get(still_lost, id)) &&
-            follow_departure(t, id, json_string_value(member), &view, sync, &why) < 0 &&
+            follow_departure(t, id, json_string_value(member), &view, &why) < 0 &&
             strcmp(id, caller) == 0)
             return trust_fail(e, TRUST_BUSY, "the caller's member was removed, and %s", why.text);
     }

@@ -166,9 +166,8 @@ struct sync_result {
     bool lacks_responses; /* too few have responded for a majority */
     /* Raft vouches for the caller, and half of the voters were heard, or a majority with the caller. */
     bool has_witnesses;
-    bool all_use_links;        /* every voter has responded, and none is of release 0.2.0 */
-    bool all_note_memberships; /* no voter that responded is of release 0.3.0 or earlier */
-    bool is_first;             /* it votes, and no voter that responded has a lower key ID */
+    bool all_use_links; /* every voter has responded, and none is of release 0.2.0 */
+    bool is_first;      /* it votes, and no voter that responded has a lower key ID */
     int64_t clock_lead_s;
     char unreached[TRUSTD_NAMES_BYTES];
 };
@@ -334,7 +333,7 @@ MUST_CHECK int membership_keep_key(struct trustd *t, struct request *r, bool to_
 json_t *membership_find_lost(const struct trustd *t);
 /* What follows for such a host, by a later confirmed list and the local member's `view`. */
 enum departure membership_departure(const struct trustd *t, const char *id, const char *member,
-                                    const struct member_view *view, const struct sync_result *sync);
+                                    const struct member_view *view);
 
 /* ---- tokens.c ---- */
 
@@ -387,8 +386,7 @@ int removal_by_name(struct trustd *t, const struct remove_request *what, const c
 MUST_CHECK int removal_conclude(struct trustd *t, struct request *r);
 /* Revokes or dismisses the hosts whose members have gone. Fails if it cannot tell why, or cannot
  * revoke the host `caller`. Waits. */
-MUST_CHECK int removal_follow_raft(struct trustd *t, const struct sync_result *sync,
-                                   const char *caller, struct trust_error *e);
+MUST_CHECK int removal_follow_raft(struct trustd *t, const char *caller, struct trust_error *e);
 void removal_finish_handovers(struct trustd *t);
 int op_remove(struct trustd *t, struct request *r);
 int op_leave(struct trustd *t, struct request *r);

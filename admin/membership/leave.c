@@ -152,8 +152,10 @@ static int notify_cluster(const struct leave *l)
     if (l->force || m->host.is_removed || (!m->is_enrolled && l->quorum.self == NULL))
         return 0;
     admin_progress("Asking the cluster to remove %s.", own_name(m));
-    /* While a cluster is being secured, its other members may have no trustd yet. */
+    /* While a cluster is being secured, its other members may have no trustd yet. A managed proxy needs
+     * one in any case, and a removal through the API would revoke this host's key. */
     if (l->quorum.self != NULL && !m->host.is_secured &&
+        !(l->keep_proxy && m->settings.is_managed) &&
         cluster_remove_member(&m->settings, l->quorum.self->id, l->ignore_absent, m->timeout_ms) <
             0)
         return -1;

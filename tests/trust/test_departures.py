@@ -1,11 +1,16 @@
 """What a host can still do after its member has left Raft by another way than `conclave remove`."""
 
+import json
 from functools import partial
+from pathlib import Path
 
-from tests.lib import expect
-from tests.trust.estate import Estate, Host, insist, needs_driver, new_public_key, refuses, until
+from tests.lib import expect, options, released_build
+from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, new_public_key, refuses, until
 from tests.trust.scenes import entry
-from tests.trust.test_securing import begin_securing
+from tests.trust.stand_ins import serves
+from tests.trust.test_securing import begin_securing, configure
+
+needs_earlier_release = options(needs=[*NEEDS, "released:0.3.0"])
 
 
 def remove_member(e: Estate, host: Host, cause: str = "requested") -> None:
@@ -35,6 +40,23 @@ def advance(host: Host, seconds: int) -> None:
     host.start()
 
 
+def join_with_earlier_release(e: Estate, name: str, token: str | None = None) -> Host:
+    """The first member has heard its trustd of release 0.3.0."""
+    host = e.join(name, token=token)
+    host.stop()
+    host.prefix, e.earlier_driver = Path(released_build("0.3.0")).resolve(), DRIVER
+    host.start()
+    insist(lambda: e.first.ask("lifetime", lifetime_s=86400))
+    return host
+
+
+def remove_and_add(e: Estate, host: Host) -> None:
+    """No trustd sees the member list in between."""
+    with e.lock:
+        e.remove_member(e.member_of(host))
+        e.add_member(host.peer_url, name=host.name)
+
+
 @needs_driver
 def test_first_request_after_member_remove_is_refused() -> None:
     with Estate() as e:
@@ -59,21 +81,84 @@ def test_removed_host_that_returns_as_a_standby_is_removed_again() -> None:
     with Estate() as e:
         n1, _ = e.first, e.join("n2")
         host = add_learner(e, "n3", e.token())
-        with e.lock:
-            e.remove_member(e.member_of(host))
-            e.add_member(host.peer_url, name="n3")
+        remove_and_add(e, host)
         refuses("removed", "n3", lambda: insist(lambda: host.call(n1, "promote")))
         expect("the members, and whether it is a CA host",
                (names(e), n1.registry()["hosts"][host.key_id()].get("keeper")), (["n1", "n2"], None))
 
 
 @needs_driver
+def test_member_that_is_added_again_while_securing_is_revoked() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        begin_securing(n1)
+        until("n2 is being secured too", lambda: not n2.ask("overview")["secured"])
+        remove_and_add(e, n3)
+        e.token()
+        expect("the members, and whether n3 is revoked", (names(e), is_revoked(n3)), (["n1", "n2"], True))
+
+
+@needs_earlier_release
+def test_only_member_of_the_earlier_release_that_is_added_again_is_revoked() -> None:
+    with Estate() as e:
+        e.join("n2")
+        n3 = join_with_earlier_release(e, "n3")
+        remove_and_add(e, n3)
+        e.token()
+        expect("the members, and whether n3 is revoked", (names(e), is_revoked(n3)), (["n1", "n2"], True))
+
+
+@needs_earlier_release
+def test_replacement_of_its_own_member_is_kept_beside_the_earlier_release() -> None:
+    with Estate() as e:
+        n1, n2 = e.first, e.join("n2")
+        n3 = join_with_earlier_release(e, "n3")
+        for host, helper in ((n3, n1), (n2, n3)):
+            before = e.member_of(host)
+            insist(partial(host.enroll, e.token(), replace=host.name))
+            insist(partial(host.call, helper, "add", replace=True))
+            expect(f"whether {host} has a new member", e.member_of(host) != before, True)
+            if helper is n3:  # It has left no record, and no longer says which release it runs.
+                n3.member_stays = True
+                n3.stop()
+                insist(lambda: n2.call(n1, "members"))
+                n3.start()
+            e.become_member(host)
+        expect("the members and the revoked keys", (names(e), n1.revoked()), (["n1", "n2", "n3"], set()))
+
+
+@needs_driver
+def test_member_that_is_removed_while_securing_cannot_become_a_proxy() -> None:
+    with Estate() as e:
+        n1, n2 = e.first, e.join("n2")
+        n2.stop()
+        begin_securing(n1)
+        remove_member(e, n2)
+        refuses("removed", "n2", lambda: insist(lambda: n2.call(n1, "become-proxy", public_key=new_public_key())))
+
+
+@needs_driver
+def test_leave_keeps_the_proxy_while_securing() -> None:
+    with Estate() as e:
+        n1, n2 = e.first, e.join("n2")
+        begin_securing(n1)
+        until("n2 is being secured too", lambda: not n2.call(n2, "overview")["secured"])
+        (n2.dir / "secured").unlink()
+        configure(n2, "", f"  role: member\n  address: {n2.address}\n  trust-dir: {n2.dir}\n  securing: true\n")
+        own = f"{int(e.member_of(n2)):x}"
+        members = [{"id": f"{int(key):x}", "name": m["name"], "connected": True} for key, m in e.raft.items()]
+        with serves(n2, {"/conclave/view": json.dumps({"id": own, "leader": own, "members": members})}, is_admin=True):
+            said = n2.conclave("leave", "--keep-proxy", "--yes", "--timeout=20s", status=None)
+        expect(f"the members and the role of n2 after {said!r}", (names(e), entry(n1, "n2")["role"]), (["n1"], "proxy"))
+
+
+@needs_earlier_release
 def test_host_with_an_unknown_cause_needs_a_token_and_is_revoked() -> None:
     with Estate() as e:
         n1, token = e.first, e.token()
         begin_securing(n1)
         for name in ("gone", "app"):
-            host = e.join(name, token=token)
+            host = join_with_earlier_release(e, name, token)
             host.stop()
             remove_member(e, host)
             for operation in ("add", "promote"):
@@ -81,18 +166,18 @@ def test_host_with_an_unknown_cause_needs_a_token_and_is_revoked() -> None:
             refuses("denied", "is void", partial(insist, partial(host.enroll, token)))
             token = e.token()
         gone, app = e.hosts[1:]
-        insist(lambda: app.drive("become-proxy"))  # Before the end, `leave --keep-proxy` begins with the API.
+        insist(lambda: app.drive("become-proxy"))  # Its `leave --keep-proxy` begins with the API while securing.
         advance(n1, 130)
         until("the other is revoked", lambda: gone.key_id() in n1.revoked())
         expect("the hosts", sorted((h["name"], h["role"]) for h in n1.ask("overview")["hosts"]), [("app", "proxy"), ("n1", "member")])
 
 
-@needs_driver
+@needs_earlier_release
 def test_host_that_awaits_its_revocation_is_reported_and_cannot_return() -> None:
     with Estate() as e:
         n1 = e.first
         begin_securing(n1)
-        host = e.join("n2")
+        host = join_with_earlier_release(e, "n2")
         host.stop()
         remove_member(e, host)
         refuses("denied", "new token", lambda: insist(lambda: host.call(n1, "add")))

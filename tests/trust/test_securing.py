@@ -81,6 +81,7 @@ def begin_securing(host):
     host.stop()
     registry = host.registry()
     registry["settings"]["secured"]["value"] = False
+    registry["settings"]["secured"]["version"] += 1  # So the other members take it.
     host.write_registry(registry)
     (host.dir / "secured").unlink()
     host.start()
