@@ -45,6 +45,17 @@ static const char *certificate_in_use(struct trustd *t, const char *id, const ch
     return since_ms != 0 && majority_was_heard_since(t, since_ms) ? "" : certificate;
 }
 
+/* Direct clients know no revocations, so a new server certificate would let a removed host pose as the cluster
+ * for longer. A voter is exempt: the quorum may need its certificate to return, and it is given the CA key. */
+static bool withholds_certificate(const struct trustd *t, const struct request *r,
+                                  struct host_record host)
+{
+    const struct raft_member *member = cluster_member_of(t, host);
+
+    return !r->is_current && !sync_has_quorum(t) && trust_role_serves(host.role) &&
+           !host.is_ca_host && (member == NULL || member->is_learner);
+}
+
 int certificates_respond(struct trustd *t, struct request *r, const char *id)
 {
     const struct bundle_request *in = &r->options.bundle;
@@ -54,15 +65,23 @@ int certificates_respond(struct trustd *t, struct request *r, const char *id)
                         members, time(NULL), &r->error);
     struct host_record host = registry_host(t->registry, id);
     bool sends_key = r->is_current && !in->has_registry && host.is_ca_host;
+    bool withholds = withholds_certificate(t, r, host);
 
     if (bundle == NULL)
         return -1;
+    if (withholds && in->renew)
+        return trust_fail(&r->error, TRUST_BUSY,
+                          "the member %s has no quorum, so it cannot tell whether %s was removed",
+                          t->self.name, host.name);
     if (registry_certify_proxy(t->registry, id, in->renew ? "" : in->proxy_certificate, time(NULL),
                                bundle, &r->error) < 0)
         return -1;
     if (sends_key)
         log_info("sending the CA key to %s", host.name);
     respond_bundle(r->out, TAKE(bundle), r->has_majority, sends_key ? t->registry : NULL);
+    /* The host still needs the revoked keys, the members, and its proxy's certificate. */
+    if (withholds)
+        respond_old_certificate(r->out, in->certificate);
     return 0;
 }
 
@@ -104,7 +123,7 @@ int op_refresh(struct trustd *t, struct request *r)
     return r->needs_worker ? 0 : certificates_respond(t, r, r->caller);
 }
 
-/* The certificate is renewed even if the rest has to wait for a majority. */
+/* A certificate may be renewed even if the rest has to wait for a majority. */
 int op_refresh_in_worker(struct trustd *t, struct request *r)
 {
     if (r->is_current && certificates_admit_proxy_key(t, r) && sync_after(t, r) < 0)

@@ -427,6 +427,7 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
 static void remember(struct trustd *t, const struct sync_result *result)
 {
     t->has_synced = true;
+    t->quorum_at_ms = result->is_confirmed ? loop_clock_ns() / 1000000 : 0;
     t->majority_at_ms = result->has_majority ? loop_clock_ns() / 1000000 : 0;
     if (result->has_majority)
         t->majority_at = time(NULL);

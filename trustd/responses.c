@@ -42,6 +42,11 @@ void respond_bundle(json_t *out, json_t *bundle, bool is_confirmed, const json_t
     add_optional_registry(out, registry);
 }
 
+void respond_old_certificate(json_t *out, const char *certificate)
+{
+    json_object_set_new(out, "certificate", json_string(certificate));
+}
+
 void respond_unreached(json_t *out, json_t *names)
 {
     json_object_set_new(out, "unreached", names);

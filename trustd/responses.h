@@ -22,6 +22,8 @@ void respond_dismissed(json_t *out, int64_t dismissals);
 
 /* `registry` is NULL unless the caller is to get the CA key. */
 void respond_bundle(json_t *out, json_t *bundle, bool is_confirmed, const json_t *registry);
+/* Puts the certificate that the caller has shown in the place of the bundle's. */
+void respond_old_certificate(json_t *out, const char *certificate);
 void respond_unreached(json_t *out, json_t *names);
 /* Stays true once one of the removed hosts was a member. */
 void respond_was_member(json_t *out, bool was_member);

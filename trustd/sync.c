@@ -90,9 +90,19 @@ int sync_save(struct trustd *t, struct trust_error *e)
     return t->is_unsaved ? -1 : 0;
 }
 
+static bool is_recent(uint64_t time_ms)
+{
+    return time_ms != 0 && loop_clock_ns() / 1000000 < time_ms + FRESH_MS;
+}
+
 bool sync_is_fresh(const struct trustd *t)
 {
-    return t->majority_at_ms != 0 && loop_clock_ns() / 1000000 < t->majority_at_ms + FRESH_MS;
+    return is_recent(t->majority_at_ms);
+}
+
+bool sync_has_quorum(const struct trustd *t)
+{
+    return is_recent(t->quorum_at_ms);
 }
 
 static bool brings_news(const struct trustd *t, json_t *pushed)

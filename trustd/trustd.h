@@ -48,6 +48,7 @@ struct trustd {
     unsigned int replacements; /* how often it has replaced its registry, see absences.c */
     uint64_t majority_at_ms;   /* when it last synced with a majority; 0: its last try failed */
     int64_t majority_at;       /* the same by the wall clock, and kept after a failure */
+    uint64_t quorum_at_ms;     /* when a sync last had a confirmed list; 0: the last one had none */
     int64_t clock_lead_s;      /* over the slowest clock of the voters that it last heard */
     char unreached[TRUSTD_NAMES_BYTES]; /* at its last try */
     size_t revoked_spread;              /* how many revoked keys it has given to a majority */
@@ -247,6 +248,8 @@ int op_declare_lost(struct trustd *t, struct request *r);
 
 /* Whether it has heard a majority just now. */
 bool sync_is_fresh(const struct trustd *t);
+/* Whether Raft has confirmed the member list just now, which brings every revoked key. */
+bool sync_has_quorum(const struct trustd *t);
 /* Renews this host's certificates if they are due, and writes its files. */
 int sync_renew_own(struct trustd *t, struct trust_error *e);
 /* Writes the registry, and this host's files that follow from it. */

@@ -252,3 +252,30 @@ def test_join_is_repeated_and_replaces_its_own_member() -> None:
                 host.start()
             e.become_member(host)
         expect("the revoked keys", n1.revoked(), set())
+
+
+@needs_driver
+def test_member_without_a_quorum_renews_no_server_certificate_of_a_standby() -> None:
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        gone, kept = e.join("gone", "standby"), e.join("kept", "standby")
+        insist(lambda: n1.ask("lifetime", lifetime_s=3600))
+        until("n3 knows every host", lambda: kept.key_id() in n3.registry()["hosts"])
+        for host in (n3, app, gone, kept):
+            host.stop()
+        insist(lambda: n1.ask("remove", name="gone"))
+        n3.raft = dict(e.raft)
+        e.isolate(n3)
+        n3.set_clock(45 * 86400)  # Every certificate is due.
+        n3.start()
+
+        def is_renewed(host: Host) -> bool:
+            old = host.read("host.pem")
+            return insist(lambda: host.call(n3, "refresh", certificate=old, has_registry=True))["certificate"] != old
+
+        expect("who is renewed", [host for host in (n2, app, gone, kept) if is_renewed(host)], [n2, app])
+        expect("what a standby gets that shows none", gone.call(n3, "refresh")["certificate"], "")
+        refuses("busy", "no quorum", lambda: gone.call(n3, "refresh", certificate=gone.read("host.pem"), renew=True))
+        n3.raft = None  # Only the trust port stays cut.
+        until("a quorum is enough", lambda: is_renewed(kept))
+        refuses("busy", "as revoked", lambda: gone.call(n3, "refresh"))
