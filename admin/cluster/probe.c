@@ -2,6 +2,7 @@
 #include "admin/cluster/probe.h"
 
 #include <stdlib.h>
+#include "admin/json/etcd_messages.h"
 #include "lib/util/xmalloc.h"
 
 enum { PROBE_MS = 3000 };
@@ -66,9 +67,13 @@ bool probe_get(const struct admin_settings *settings, const char *url, const cha
 {
     CLEANUP(reply_fini) struct reply r = {0};
     bool is_ok = probe(settings, PORT_CLIENT, url, path, &r);
+    json_auto_t *error = r.error_text != NULL ? json_loads(r.error_text, 0, NULL) : NULL;
+    const char *why = etcd_error_message(error);
 
+    if (*why == '\0')
+        why = r.error_text != NULL ? r.error_text : r.contact.why;
     buf_clear(body);
-    buf_appendf(body, "%s", is_ok ? r.text : r.error_text != NULL ? r.error_text : r.contact.why);
+    buf_appendf(body, "%s", is_ok ? r.text : why);
     buf_append_u8(body, '\0');
     return is_ok;
 }

@@ -447,6 +447,9 @@ static int report(const struct renumber *r, bool is_complete)
     struct pairs members = known_members_read(&pool, m->trust_dir);
     struct pairs unreached = decode_pairs(&pool, r->meeting.unreached);
 
+    if (trust_file_exists(m->trust_dir, TRUST_SPLIT_FILE))
+        admin_warn("the cluster is split, and this host stays with the old members; see \"After a "
+                   "split\" in docs/managed-clusters.md.");
     FOR_EACH(member, unreached.items, unreached.count)
         admin_warn("%s was not reached: %s", member->key, member->value);
     FOR_EACH(member, members.items, members.count) {

@@ -49,29 +49,31 @@ int trust_host_read(const char *dir, struct trust_host *ret, struct trust_error 
 }
 
 /* As trust_call, but returns 1 and leaves the operation unsent if the member is on the other side of a
- * split. Any release tells that in its overview, which needs no quorum. A refresh must reach both sides,
- * because it decides which of them this host follows. */
+ * split. Any release tells that in its Raft member list, even before `take-over` has changed its registry.
+ * An overview is judged by itself, because it has to work without a quorum. */
 static int call_own_side(const char *dir, const struct trust_peer *peer, const char *operation,
                          const json_t *request, long timeout_ms, json_t **ret,
                          struct trust_error *e)
 {
-    int r;
+    bool shows_side = strcmp(operation, "overview") == 0 || strcmp(operation, "members") == 0;
+    int r = trust_call(peer, shows_side ? operation : "members", shows_side ? request : NULL,
+                       timeout_ms, ret, e);
 
-    if (strcmp(operation, "refresh") == 0)
-        return trust_call(peer, operation, request, timeout_ms, ret, e);
-    r = trust_call(peer, "overview", NULL, timeout_ms, ret, e);
-    if (trust_is_other_side(dir, *ret)) {
+    if (r == 0 && trust_is_other_side(dir, *ret)) {
         json_decref(TAKE(*ret));
         return 1;
     }
-    if (*ret == NULL || strcmp(operation, "overview") == 0)
+    /* The operation may hold a refusal back until a majority knows of the removal. */
+    if (shows_side || (r < 0 && e->code != TRUST_REMOVED))
         return r;
     json_decref(TAKE(*ret));
     return trust_call(peer, operation, request, timeout_ms, ret, e);
 }
 
 /* Begins with a random member, to spread the load and so that one with a stale view is not the only
- * one that a host ever hears. Takes `members`. */
+ * one that a host ever hears. A refresh must reach both sides of a split, because it decides which of
+ * them this host follows. Other operations return 1, with an error, if only the other side would serve
+ * them. Takes `members`. */
 static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
                      const char *operation, const json_t *request, long timeout_ms, json_t **ret,
                      struct trust_error *e)
@@ -81,8 +83,9 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
     CLEANUP(freep) char *admitted = trust_read_admitted(dir);
     json_auto_t *owned = members;
     json_auto_t *addresses = json_array();
-    struct trust_error best = {0};
-    const char *name, *other_side = NULL;
+    bool is_refresh = strcmp(operation, "refresh") == 0;
+    struct trust_poll poll = {0};
+    const char *name;
     json_t *address;
     size_t count, first;
 
@@ -102,31 +105,47 @@ static int ask_among(const char *dir, json_t *members, struct trust_peer *peer,
 
         json_decref(TAKE(*ret));
         peer->address = json_string_value(json_array_get(addresses, (first + i) % count));
-        if ((r = call_own_side(dir, peer, operation, request, timeout_ms, ret, e)) == 0)
+        r = is_refresh ? trust_call(peer, operation, request, timeout_ms, ret, e)
+                       : call_own_side(dir, peer, operation, request, timeout_ms, ret, e);
+        if (r == 0)
             return 0;
-        if (r > 0)
-            other_side = peer->address;
-        /* A member that has not heard of a new host yet denies its requests. */
-        else if (!trust_keep_asking(&best, e) && e->code != TRUST_DENIED)
-            return -1;
+        if (r > 0) {
+            poll.other_side = peer->address;
+        } else if (e->code == TRUST_REMOVED && !is_refresh) {
+            if (trust_poll_confirms_removal(&poll, dir, peer->address, *ret))
+                return -1;
+        } else if (!trust_keep_asking(&poll.best, e) && e->code != TRUST_DENIED) {
+            return -1; /* A member that has not heard of a new host yet denies its requests. */
+        }
     }
-    *e = best;
-    if (other_side == NULL || trust_allow_other_side(dir, e) < 0)
-        return -1;
-    json_decref(TAKE(*ret));
-    peer->address = other_side;
-    return trust_call(peer, operation, request, timeout_ms, ret, e);
+    trust_poll_fail(&poll, e);
+    return poll.other_side != NULL && e->code == TRUST_UNREACHABLE ? 1 : -1;
 }
 
-/* The member named `except` is not asked. */
+static json_t *members_except(const char *dir, const char *name)
+{
+    json_t *members = trust_host_members(dir);
+
+    json_object_del(members, name);
+    return members;
+}
+
+/* The member named `except` is not asked. If only a rescued member responds, the refresh that trustd would
+ * make next is made now, so that later commands do not wait for the lost members again. An overview is only
+ * a report, and changes nothing. */
 static int ask_members(const char *dir, const char *except, struct trust_peer *peer,
                        const char *operation, const json_t *request, long timeout_ms, json_t **ret,
                        struct trust_error *e)
 {
-    json_t *members = trust_host_members(dir);
+    int r =
+        ask_among(dir, members_except(dir, except), peer, operation, request, timeout_ms, ret, e);
+    struct trust_error ignored;
 
-    json_object_del(members, except);
-    return ask_among(dir, members, peer, operation, request, timeout_ms, ret, e);
+    if (r > 0 && strcmp(operation, "overview") != 0 &&
+        !trust_file_exists(dir, TRUST_REGISTRY_FILE) && trust_refresh(dir, false, &ignored) == 0)
+        r = ask_among(dir, members_except(dir, except), peer, operation, request, timeout_ms, ret,
+                      e);
+    return r == 0 ? 0 : -1;
 }
 
 static int ask(const char *dir, const char *key, const char *operation, const json_t *request,
@@ -208,9 +227,8 @@ static void add_proxy(const char *dir, const char *key, json_t *request)
     json_object_set_new(request, "proxy_certificate", json_string(certificate));
 }
 
-/* Replaces the bundle of a host that has declared the working members lost by one of theirs. */
-static int stay_with_quorum(const char *dir, const char *key, const json_t *request,
-                            json_t **bundle, struct trust_error *e)
+int trust_stay_with_quorum(const char *dir, const char *key, const json_t *request, json_t **bundle,
+                           struct trust_error *e)
 {
     json_auto_t *known = trust_host_members(dir);
     struct trust_peer peer = {.own_key = key};
@@ -219,17 +237,19 @@ static int stay_with_quorum(const char *dir, const char *key, const json_t *requ
 
     if (trust_host_read(dir, &host, e) < 0)
         return -1;
-    working = host.has_authority
-                  ? NULL
-                  : trust_find_working_members(dir, key, request, known, *bundle, &host);
+    working = trust_find_working_members(dir, key, request, known, *bundle, &host);
     peer.port = host.trust_port;
     if (working == NULL ||
         ask_among(dir, working, &peer, "refresh", request, REFRESH_MS, bundle, e) == 0)
         return 0;
-    return trust_fail(e, e->code,
-                      "the cluster is split: one member has declared the others lost, but they "
-                      "still run. This host stays with them, and cannot renew there: %s",
-                      e->text);
+    return trust_fail(
+        e, e->code,
+        "the cluster is split: one member has declared the others lost, but they "
+        "may still run. This host stays with them, and cannot renew there: %s. It "
+        "follows that member once they have shown no quorum for five minutes. To move "
+        "it at once, get a token there and run `conclave join TOKEN` here, with this "
+        "host's --proxy or --standby",
+        e->text);
 }
 
 static bool lacks_a_revoked_key(const char *dir, const json_t *bundle)
@@ -326,7 +346,8 @@ int trust_refresh(const char *dir, bool renew, struct trust_error *e)
         (returned = trust_take_way_back(dir, key, request, &host, e)) != 0)
         return returned < 0 ? -1 : 0;
     if (ask_for_bundle(dir, key, request, &response, e) == 0 &&
-        stay_with_quorum(dir, key, request, &response, e) == 0) {
+        (trust_file_exists(dir, TRUST_REGISTRY_FILE) ||
+         trust_stay_with_quorum(dir, key, request, &response, e) == 0)) {
         /* A member passes its file on, and the sender may be one whose removal it has missed. */
         if (field_flag(request, "has_registry"))
             json_object_del(response, "revoked");

@@ -84,7 +84,7 @@ int trust_forget(const char *dir, struct trust_error *e);
 
 /* Sends an operation (docs/reference/trust-files.md) to this host's trustd if it has the CA. Otherwise, or
  * if that cannot serve it, asks one member after another until a response is not to be retried.
- * A member on the other side of a split is asked only as trust_allow_other_side permits.
+ * A member on the other side of a split is passed over, and TRUST_REMOVED needs the word of half of them.
  * `timeout_ms` is for each. `request` is borrowed and may be NULL, as may `ret`. */
 int trust_request(const char *dir, const char *operation, const json_t *request, long timeout_ms,
                   json_t **ret, struct trust_error *e);
@@ -100,5 +100,9 @@ int trust_request_by_token(const char *dir, const struct trust_token *token, siz
 /* Asks a member for this host's current files and installs them; with `renew`, a new certificate
  * too. trustd does this every few seconds. */
 int trust_refresh(const char *dir, bool renew, struct trust_error *e);
+/* For a host that is no member, with the response to the refresh `request`. If its sender has declared
+ * members lost that may still work, replaces *bundle by one of theirs, or fails. */
+int trust_stay_with_quorum(const char *dir, const char *key, const json_t *request, json_t **bundle,
+                           struct trust_error *e);
 
 #endif

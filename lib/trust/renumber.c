@@ -85,6 +85,7 @@ void trust_meeting_fini(struct trust_meeting *m)
 {
     json_decref(m->places);
     json_decref(m->unreached);
+    json_decref(m->refusal);
 }
 
 static bool ends_meeting(const struct trust_error *e)
@@ -97,11 +98,14 @@ static int visit(const char *dir, const struct trust_peer *peer, struct host_rec
 {
     json_auto_t *response = NULL;
 
-    if (trust_call(peer, "announce", request, VISIT_MS, &response, e) < 0)
+    if (trust_call(peer, "announce", request, VISIT_MS, &response, e) < 0) {
+        json_decref(m->refusal);
+        m->refusal = TAKE(response);
         return e->code != TRUST_NOT_FOUND
                    ? -1
                    : trust_fail(e, e->code, "%s runs an earlier release; upgrade it first",
                                 record.name);
+    }
     m->is_dismissed |= !field_flag(response, "keeper");
     json_decref(m->places);
     m->places = json_incref(json_object_get(response, "places"));
@@ -136,6 +140,7 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
     CLEANUP(freep) char *key = trust_file_read(dir, TRUST_KEY_FILE, e);
     json_auto_t *registry = trust_file_read_json(dir, TRUST_REGISTRY_FILE, e);
     json_auto_t *request = NULL;
+    struct trust_poll poll = {0};
     struct trust_host self;
     size_t ca_hosts = 1;
 
@@ -154,12 +159,14 @@ int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust
         ca_hosts++;
         if (visit_member(dir, peer, host, field_text(plan, name), request, m, e) == 0)
             continue;
-        if (ends_meeting(e))
+        if (e->code == TRUST_REMOVED
+                ? trust_poll_confirms_removal(&poll, dir, host.address, m->refusal)
+                : ends_meeting(e))
             return -1;
         json_object_set_new(m->unreached, name, json_string(e->text));
     }
     m->has_majority = 2 * (ca_hosts - json_object_size(m->unreached)) > ca_hosts;
-    return 0;
+    return poll.refuser != NULL && !m->has_majority ? trust_poll_fail(&poll, e) : 0;
 }
 
 /* ---- this member ---- */
@@ -235,39 +242,48 @@ int trust_find_members(const char *dir, json_t *plan, struct trust_error *e)
     CLEANUP(trust_peer_fini) struct trust_peer peer = trust_peer_read(dir, e);
     CLEANUP(freep) char *certificate = trust_file_read(dir, TRUST_CERT_FILE, NULL);
     json_auto_t *request = json_pack("{ss*}", "certificate", certificate);
-    json_auto_t *bundle = NULL;
-    struct trust_error best = {0};
+    json_auto_t *other_bundle = NULL;
+    struct trust_poll poll = {0};
     struct trust_host self;
-    const char *name, *other_side = NULL;
+    const char *name;
     json_t *address;
-    int r;
 
     if (peer.own_key == NULL || peer.authorities == NULL || trust_host_read(dir, &self, e) < 0)
         return -1;
     peer.port = self.trust_port;
     json_object_foreach(plan, name, address) {
+        json_auto_t *bundle = NULL;
+        int r;
+
         if (strcmp(name, self.name) == 0)
             continue;
         peer.address = json_string_value(address);
         r = trust_call(&peer, "refresh", request, VISIT_MS, &bundle, e);
-        if (trust_is_other_side(dir, bundle))
-            other_side = peer.address;
-        else if (r == 0)
+        if (r == 0 && !trust_is_other_side(dir, bundle))
             return trust_bundle_update(dir, peer.own_key, bundle, e);
-        else if (!trust_keep_asking(&best, e))
+        if (r == 0) {
+            poll.other_side = peer.address;
+            json_decref(other_bundle);
+            other_bundle = TAKE(bundle);
+        } else if (e->code == TRUST_REMOVED
+                       ? trust_poll_confirms_removal(&poll, dir, peer.address, bundle)
+                       : !trust_keep_asking(&poll.best, e)) {
             return -1;
-        json_decref(TAKE(bundle));
+        }
     }
-    if (other_side != NULL && trust_allow_other_side(dir, &best) == 0) {
-        peer.address = other_side;
-        r = trust_call(&peer, "refresh", request, VISIT_MS, &bundle, e);
-        return r < 0 ? -1 : trust_bundle_update(dir, peer.own_key, bundle, e);
-    }
+    /* The plan only says where a rescued member is. Whether to follow it is decided as in any refresh. */
+    if (other_bundle != NULL && poll.best.code != TRUST_BUSY)
+        return trust_stay_with_quorum(dir, peer.own_key, request, &other_bundle, e) < 0
+                   ? -1
+                   : trust_bundle_update(dir, peer.own_key, other_bundle, e);
+    /* A refresh would record the removal on the rescued member's word. */
+    if (other_bundle != NULL || (poll.refuser != NULL && poll.refusals == 0))
+        return trust_poll_fail(&poll, e);
     if (trust_refresh(dir, false, e) == 0)
         return 0;
-    if (best.code != TRUST_OK && e->code != TRUST_REMOVED)
-        *e = best;
-    return -1;
+    if (e->code == TRUST_REMOVED || (poll.best.code == TRUST_OK && poll.refuser == NULL))
+        return -1;
+    return trust_poll_fail(&poll, e);
 }
 
 int trust_renumber_standby(const char *dir, const char *address, json_t *plan,

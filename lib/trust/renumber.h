@@ -33,14 +33,15 @@ char *trust_place_of(const char *dir, const char *id, struct host_record record)
 struct trust_meeting {
     json_t *places;    /* as another member knows them, or else as this one does */
     json_t *unreached; /* {NAME: why} */
+    json_t *refusal;   /* the last response with an error */
     bool has_majority;
     bool is_dismissed; /* another member says that this host is none any more */
 };
 void trust_meeting_fini(struct trust_meeting *m);
 
 /* On a host with the CA: calls each other member, at its planned and then at its known address. With
- * `has_moved`, both sides note where the other is. Fails if this host was removed, or a member is of
- * an earlier release. */
+ * `has_moved`, both sides note where the other is. Fails if this host was removed, if a member says so
+ * and no majority accepts it, or if a member is of an earlier release. */
 int trust_meet(const char *dir, const json_t *plan, bool has_moved, struct trust_meeting *m,
                struct trust_error *e);
 /* Asks each other member, except the keys of `skipped`, whether it sees a machine with this host's
@@ -52,7 +53,7 @@ int trust_renumber_member(const char *dir, const char *address, struct trust_err
 bool trust_is_moving(const char *dir, const struct trust_host *host);
 
 /* On other hosts: refreshes the files from a member at one of the plan's addresses, or else at a
- * known one. */
+ * known one. A rescued member is followed only if a refresh would follow it. */
 int trust_find_members(const char *dir, json_t *plan, struct trust_error *e);
 int trust_renumber_standby(const char *dir, const char *address, json_t *plan,
                            struct trust_error *e);

@@ -163,42 +163,74 @@ json_t *trust_find_working_members(const char *dir, const char *key, const json_
     return NULL;
 }
 
-static bool lists_host(const json_t *hosts, const char *name)
+static bool lists_host(const json_t *hosts, const char *field, const char *value)
 {
     json_t *host;
     size_t i;
 
     json_array_foreach(hosts, i, host) {
-        if (field_is(host, "name", name) && !field_is(host, "role", "proxy"))
+        if (field_is(host, field, value) && !field_is(host, "role", "proxy"))
             return true;
     }
     return false;
 }
 
-bool trust_is_other_side(const char *dir, const json_t *response)
+static bool has_given_up(const json_t *response, const char *name, const char *address,
+                         const char *key)
 {
     const json_t *hosts = json_object_get(response, "hosts");
+    const json_t *members = json_object_get(response, "members");
+
+    if (json_is_array(hosts))
+        return !lists_host(hosts, "name", name);
+    if (json_is_array(members)) /* Raft knows a member's name only once that has started. */
+        return !lists_host(members, "name", name) && !lists_host(members, "address", address);
+    return (json_is_object(members) && json_object_get(members, name) == NULL) ||
+           list_has_text(json_object_get(response, "revoked"), key);
+}
+
+bool trust_is_other_side(const char *dir, const json_t *response)
+{
     json_auto_t *known = trust_host_members(dir);
     json_auto_t *keys = trust_read_member_keys(dir);
     size_t given_up = 0;
     const char *name;
     json_t *address;
 
-    json_object_foreach(known, name, address) {
-        given_up += json_is_array(hosts) ? !lists_host(hosts, name)
-                                         : list_has_text(json_object_get(response, "revoked"),
-                                                         field_text(keys, name));
-    }
+    json_object_foreach(known, name, address)
+        given_up += has_given_up(response, name, field_text(known, name), field_text(keys, name));
     return 2 * given_up > json_object_size(known);
 }
 
-int trust_allow_other_side(const char *dir, struct trust_error *e)
+/* A rescued member is not always recognized, because the old cluster may have other members by now. But
+ * a real removal reaches a majority of the remaining members, which is at least half of the known ones. */
+bool trust_poll_confirms_removal(struct trust_poll *p, const char *dir, const char *address,
+                                 const json_t *response)
 {
-    if (e->code != TRUST_OK && e->code != TRUST_UNREACHABLE && e->code != TRUST_UNVERIFIED)
+    json_auto_t *known = trust_host_members(dir);
+
+    p->refuser = address;
+    p->refusals += !trust_is_other_side(dir, response);
+    return p->refusals > 0 && 2 * p->refusals >= json_object_size(known);
+}
+
+int trust_poll_fail(const struct trust_poll *p, struct trust_error *e)
+{
+    const char *colon = p->best.code != TRUST_OK ? ": " : "";
+    bool has_response = p->best.code != TRUST_OK && p->best.code != TRUST_UNREACHABLE &&
+                        p->best.code != TRUST_UNVERIFIED;
+
+    if (has_response || (p->other_side == NULL && p->refuser == NULL)) {
+        *e = p->best;
         return -1;
-    if (!trust_file_exists(dir, TRUST_SPLIT_FILE))
-        return 0;
-    return trust_fail(e, TRUST_UNREACHABLE,
-                      "the cluster is split, and no member on this host's side responds%s%s",
-                      e->code != TRUST_OK ? ": " : "", e->text);
+    }
+    if (p->refuser != NULL)
+        return trust_fail(
+            e, TRUST_UNREACHABLE,
+            "the member at %s says that this host was removed, but it may have been rescued, and too few members on this host's side respond to confirm that%s%s. To move this host to that member's cluster, get a token there and run `conclave join TOKEN` here",
+            p->refuser, colon, p->best.text);
+    return trust_fail(
+        e, TRUST_UNREACHABLE,
+        "the member at %s seems to have been rescued, and no member on this host's side responds%s%s. If they are lost, an application host or standby follows the rescued member by itself, or with `conclave cert renew`. Any host can move there with `conclave join TOKEN`",
+        p->other_side, colon, p->best.text);
 }

@@ -1,15 +1,17 @@
 """After a rightful rescue or restore, all hosts follow the survivor, and no revocation is lost."""
 
 import gzip
+import http.server
 import itertools
 import json
 import shutil
 import socket
+import threading
 import time
 
 from tests.lib import expect, expect_in, options, throughout
 from tests.trust.estate import NEEDS, Estate, Host, insist, needs_driver, refuses, until
-from tests.trust.scenes import BACKUP, PLANTED, configure, entry, prepare, prepare_proxy, split_at, take_over
+from tests.trust.scenes import BACKUP, PLANTED, configure, entry, expect_refusal, prepare, prepare_proxy, split_at, take_over
 from tests.trust.stand_ins import serve_readiness
 
 
@@ -351,13 +353,15 @@ def test_informed_member_without_a_quorum_keeps_a_host() -> None:
             expect("the revoked members", [h for h in (n1, n2, n3) if h.key_id() in app.revoked()], [n2])
 
 
-def split_off(e: Estate, rescued: Host, *hosts: Host) -> None:
+def split_off(e: Estate, rescued: Host, *hosts: Host, takes_over: bool = True) -> None:
     """The hosts know all three members, and their trustds are stopped before they can hear of the rescue."""
     for host in hosts:
         until(f"{host} knows all members", lambda h=host: len(h.read("members").split()) == 3)
         host.stop()
     e.isolate(rescued)
-    take_over(e, rescued)
+    e.force(rescued)
+    if takes_over:
+        take_over(e, rescued)
     for host in hosts:
         (host.root / "cuts" / f"{rescued.address}:{e.port}").unlink()
 
@@ -373,7 +377,7 @@ def test_commands_stay_on_their_side_of_a_split(case: str) -> None:
         app.drive("find-members", json.dumps({host.name: host.address for host in (n1, n2, n3)}))
         expect("its members after the search of `renumber`", len(app.read("members").split()), 3)
         app.cut(n2, n3)
-        expect("the responder if the other members may be lost", app.ask("overview")["responder"], "n1")
+        refuses("unreachable", "no member on this host's side responds", lambda: app.ask("overview"))
         until("it notes the split", lambda: note_split(e, app, n2))
         for operation in ("overview", "leave"):
             refuses("unreachable", "no member on this host's side responds", lambda o=operation: app.ask(o))
@@ -396,3 +400,94 @@ def test_member_does_not_take_the_other_side_for_its_cluster() -> None:
         n2.member_stays = True
         split_off(e, n1, n2)
         expect("the responders", {n2.ask("overview")["responder"] for _ in range(30)}, {"n3"})
+
+
+@options(needs=NEEDS, cases=("after-take-over", "before-take-over", "grown"))
+def test_member_does_not_leave_through_the_rescued_member(case: str) -> None:
+    """If the old cluster has grown, the rescued member has revoked only a minority of its members."""
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n2.member_stays = True
+        split_off(e, n1, n2, takes_over=case != "before-take-over")
+        others = [n3]
+        if case == "grown":
+            n2.start()
+            others.append(e.join("n4", token=e.token(at=n3)))
+            until("n2 knows n4", lambda: "n4=" in n2.read("members"))
+            n2.stop()
+        n2.cut(*others)
+        prepare(n2)
+        expect_refusal(n2, "leave --timeout=1s", "on this host's side", "conclave leave --force")
+        expect("whether n1 has revoked it", n2.key_id() in n1.revoked(), case != "before-take-over")
+
+
+@needs_driver
+def test_member_moves_during_a_split() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n2.member_stays = True
+        split_off(e, n1, n2)
+        expect("the meeting", n2.drive("meet", "{}"), {"majority": True})
+        n2.cut(n3)
+        refuses("unreachable", "on this host's side", lambda: n2.drive("meet", "{}"))
+
+
+class Proxy(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        self.send_response(self.server.status)
+        self.end_headers()
+        self.wfile.write(b'{"message":"no member responds"}\n')
+
+    def log_message(self, *_) -> None:
+        pass
+
+
+@options(needs=NEEDS, cases=("after-take-over", "before-take-over"))
+def test_renumber_does_not_leave_working_members(case: str) -> None:
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        split_off(e, n1, app, takes_over=case == "after-take-over")
+        until("n1 lists only itself", lambda: n1.read("members") == f"n1={n1.address}\n")
+        prepare_proxy(app)
+        with http.server.HTTPServer((app.address, e.client_port), Proxy) as proxy:
+            proxy.status = 503
+            threading.Thread(target=proxy.serve_forever, args=(0.1,), daemon=True).start()
+            said = app.conclave("renumber", f"n1={n1.address}", "--timeout=1s", status=1)
+            proxy.status = 200
+            result = app.conclave("renumber", f"n1={n1.address}", status=None)
+            proxy.shutdown()
+        expect_in("waiting for the local proxy: no member responds", said)
+        expect_in("app reaches the cluster", result)
+        expect(f"whether {result!r} reports a split", "the cluster is split" in result, case == "after-take-over")
+        expect("its members, and their revoked keys", (len(app.read("members").split()), app.revoked() & {n2.key_id(), n3.key_id()}), (3, set()))
+
+
+@needs_driver
+def test_renumber_finds_the_rescued_member_after_a_split() -> None:
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        split_off(e, n1, app)
+        for host in (n2, n3):
+            host.stop()
+        (app.dir / "split").touch()
+        (app.dir / "members").write_text(app.read("members").replace(f"n1={n1.address}", "n1=127.0.22.9"))  # n1 has moved since.
+        plan = json.dumps({"n1": n1.address})
+        for remedy in ("five minutes", "conclave join"):
+            refuses("unreachable", remedy, lambda: app.drive("find-members", plan))
+        app.set_clock(400)
+        app.drive("find-members", plan)
+        expect("its members", app.read("members"), f"n1={n1.address}\n")
+
+
+@needs_driver
+def test_command_follows_a_rightful_rescue_once() -> None:
+    """Later commands then do not wait for the lost members."""
+    with Estate() as e:
+        (n1, n2, n3), app = e.three(), e.join("app", "proxy")
+        split_off(e, n1, app)
+        for host in (n2, n3):
+            host.stop()
+        refuses("unreachable", "conclave cert renew", lambda: app.ask("overview"))
+        expect("its members after a report", len(app.read("members").split()), 3)
+        expect("the members", [m["name"] for m in insist(lambda: app.ask("members"))["members"]], ["n1"])
+        expect("its members", app.read("members"), f"n1={n1.address}\n")
