@@ -73,6 +73,7 @@ struct snap_receiver {
     } report; /* the newest SNAP_ACK or SNAP_END, which supersedes the earlier ones */
     uint64_t snapshots_received;
     uint64_t source_process; /* of the leader whose history the last received keyspace has */
+    raft_term source_term;   /* in which that process led */
 };
 
 struct snap_receiver *snap_receiver_new(const struct snap_receiver_args *args)
@@ -298,15 +299,21 @@ void snap_receiver_on_stored_cancel(struct snap_receiver *in, const struct ipc_f
 
 /* ---- activating ---- */
 
+/* In a later term, this member may have committed writes with another leader. */
 static bool has_copy_from(const struct snap_receiver *in, uint64_t id)
 {
-    return in->source_process != 0 && in->source_process == peers_process(in->args.peers, id);
+    return in->source_process != 0 && in->source_process == peers_process(in->args.peers, id) &&
+           in->source_term == raft_get_term(consensus_raft(in->args.consensus));
 }
 
 static bool sender_may_lack_writes(const struct snap_receiver *in)
 {
+    /* A corrupt keyspace reports no applied index. */
+    bool may_have_writes =
+        feed_applied_index(in->args.feed) != 0 || stored_link_is_repairing(in->args.stored);
+
     return hashes_is_suspect(in->args.hashes) ||
-           (!has_copy_from(in, in->from) && feed_applied_index(in->args.feed) != 0 &&
+           (!has_copy_from(in, in->from) && may_have_writes &&
             forks_may_lack_own_writes(in->args.forks, in->from));
 }
 
@@ -393,6 +400,7 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
              meta.index, in->from);
     in->snapshots_received++;
     in->source_process = peers_process(in->args.peers, in->from);
+    in->source_term = in->term;
     hashes_reset(in->args.hashes);
     hashes_suspect(in->args.hashes, 0);
     differences_settle_all(in->args.differences, UINT64_MAX);
@@ -401,13 +409,14 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
     return true;
 }
 
-/* Returns "" if the former keyspace may be deleted. A repair keeps it anyway. */
+/* Returns "" if the former keyspace may be deleted. A repair then keeps it only until the next repair. */
 static const char *why_keep_former(const struct snap_receiver *in)
 {
     if (in->may_have_forked)
         return FORK_IS_POSSIBLE_TEXT;
+    /* A keyspace that this member has asked for is used only if it fits the log. */
     if (stored_link_is_repairing(in->args.stored))
-        return "";
+        return in->term != 0 && sender_may_lack_writes(in) ? ROLLBACK_IS_POSSIBLE_TEXT : "";
     if (differences_exist(in->args.differences))
         return "it was found to differ from another member's, and no majority had decided. It may be the "
                "right one (docs/repair.md). Otherwise delete it";
@@ -416,19 +425,21 @@ static const char *why_keep_former(const struct snap_receiver *in)
         return "neither it nor the received one has been compared since the upgrade. If the members differed "
                "before, it may be the right one (docs/repair.md). Otherwise delete it";
     if (sender_may_lack_writes(in))
-        return "other members have restarted while this one was behind. If their disks were rolled back, "
-               "it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it";
+        return ROLLBACK_IS_POSSIBLE_TEXT;
     return "";
 }
 
 static void activate(struct snap_receiver *in)
 {
+    const struct raft *raft = consensus_raft(in->args.consensus);
+    const char *why_keep = why_keep_former(in); /* It depends on the previous source. */
+
     in->state = SNAP_IN_ACTIVATING;
-    if (stored_link_is_repairing(in->args.stored)) /* No SNAP_DONE follows. */
-        in->source_process =
-            peers_process(in->args.peers, raft_leader(consensus_raft(in->args.consensus)));
-    stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id,
-                     bytes_str(why_keep_former(in)));
+    if (stored_link_is_repairing(in->args.stored)) { /* No SNAP_DONE follows. */
+        in->source_process = peers_process(in->args.peers, raft_leader(raft));
+        in->source_term = raft_get_term(raft);
+    }
+    stored_link_send(in->args.stored, PROTO_SNAP_ACTIVATE, in->local_id, bytes_str(why_keep));
 }
 
 void snap_receiver_activate(struct snap_receiver *in, const struct raft_snapshot *s)

@@ -83,6 +83,10 @@ bool fork_is_possible(raft_id self, const struct raftd_members *own,
 #define FORK_ADVICE_TEXT                                                                           \
     "If removed members have run with old data meanwhile, it may have writes that the cluster "    \
     "lacks (docs/repair.md). Otherwise delete it"
+/* Why the keyspace is kept if the leader does not vouch for this member. */
+#define ROLLBACK_IS_POSSIBLE_TEXT                                                                  \
+    "other members have restarted while this one was behind. If their disks were rolled back, "    \
+    "it may have writes that the cluster lacks (docs/repair.md). Otherwise delete it"
 
 /* A member whose log is proven to be of another history. */
 struct fork_peer {

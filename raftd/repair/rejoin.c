@@ -336,6 +336,8 @@ int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
     else if (j->keyspace_finding != NULL &&
              raftd_members_has_further_removal(&members, membership_members(j->args.membership)))
         mark_keyspace(j, DATA_KEEP_MARK, "its voters are unknown. " FORK_ADVICE_TEXT);
+    else if (forks_may_lack_own_writes(j->args.forks, from))
+        mark_keyspace(j, DATA_KEEP_MARK, ROLLBACK_IS_POSSIBLE_TEXT);
     /* In this order, is_wal implies that the set-aside copy belongs to the open repair. */
     options = disk_set_log_aside(j->args.disk, j->args.history->is_wal);
     repair_history_replace_wal(j->args.history, (uint64_t)time(NULL));

@@ -17,6 +17,7 @@ from tests.cluster.shared.forks import FORKED, expect_kept
 from tests.cluster.shared.identity import FORCE, holds, write
 from tests.lib import Cluster, RpcError, expect, options, start_together, throughout, until
 from tests.lib.cluster import Member
+from tests.lib.wire.protobuf import msg
 
 NOT_ETCD = "etcd does not detect a rollback"
 NO_CAMPAIGN = ["--election-timeout=50000", "--initial-election-tick-advance=false"]
@@ -146,6 +147,73 @@ def test_snapshot_keeps_the_last_copy(case: str) -> None:
         for learner in leader.cluster.members[3:]:
             until(f"{learner} catches up", lambda m=learner: (seen := m.status()) and seen.raftIndex >= index)
         catch_up_by_snapshot(newest, leader, follower)
+        holds(newest, "lost", False)
+        expect_kept(newest, "lost")
+
+
+@options(cases=("wal", "keyspace"), not_on_etcd=NOT_ETCD)
+def test_repair_keeps_the_last_copy(case: str) -> None:
+    """The next repair would overwrite db.corrupt."""
+    with rollback(COMPACTS_SOON) as (leader, follower, newest):
+        leave_behind(newest, leader, follower)
+        if case == "wal":
+            newest.lose_wal()
+        else:
+            pathlib.Path(newest.data_dir, "member/db/CORRUPT").write_text("the test says so")
+        newest.launch()
+        newest.wait_log("repair 1 of this member is complete")
+        holds(newest, "lost", False)
+        if case == "keyspace":  # Only the WAL is sure to be readable.
+            entries = "".join(path.read_text() for path in pathlib.Path(newest.data_dir).glob("member/entries.kept-*"))
+            expect("the kept writes", entries.count(base64.b64encode(b"lost").decode()) >= LOST_WRITES)
+        expect_kept(newest, "lost")
+
+
+def compact_beyond(leader: Member, index: int) -> None:
+    def is_compacted() -> bool:
+        write(leader, "filler")
+        return any(int(first) > index for first in re.findall(r"the log begins at (\d+)", leader.log()))
+    until(f"{leader} compacts entry {index}", is_compacted, pause_s=0)
+
+
+@options(network=True, not_on_etcd=NOT_ETCD)
+def test_second_snapshot_of_a_process_keeps_the_last_copy() -> None:
+    """Between the two snapshots, their receiver commits writes with a member whose disk is then rolled back."""
+    with Cluster(3, COMPACTS_SOON) as cluster:
+        cluster.start()
+        sender, (older, newest) = cluster.leader(), cluster.followers()
+        leave_behind(newest, sender, older)
+        cluster.move_leader(sender)
+        newest.start()
+        newest.wait_log(COPIED, newest.start_mark())
+        older.stop()
+        shutil.copytree(older.data_dir, older.data_dir + ".copy")
+        cluster.links.cut(sender)
+        wait_connected(newest, sender, False)
+        wait_connected(sender, newest, False)
+        older.start()
+        write(newest, "lost")
+        holds(newest, "lost")
+        end = newest.status()
+        older.stop()
+        cluster.links.cut(newest)
+        shutil.rmtree(older.data_dir)
+        os.rename(older.data_dir + ".copy", older.data_dir)
+        cluster.links.reconnect(sender, older)
+        older.flags = NO_CAMPAIGN
+        older.start()
+        while sender.status().raftTerm <= end.raftTerm:
+            for via, to in (sender, older), (older, sender):
+                with via.client(wait_for_ready=True) as client:
+                    client.call("Maintenance/MoveLeader", msg((1, to.id)))
+                write(to, "new")
+        compact_beyond(sender, end.raftIndex + 100)
+        older.stop()  # It opens its log beyond the point that the notes of the newest member have.
+        older.start()
+        compact_beyond(sender, sender.status().raftIndex)
+        mark = newest.log_mark()
+        cluster.links.heal()
+        newest.wait_log(COPIED, mark)
         holds(newest, "lost", False)
         expect_kept(newest, "lost")
 
