@@ -62,6 +62,13 @@ def permission_races(search, rounds=12):
     for _ in range(rounds):
         _round(search, leader, api.prefix(b"race/%d/" % search.step))
     session = search.session(USER)
+    pair = search.watches.open(session)
+    search.must(api.AuthUserChangePasswordRequest(name=USER, password="two"))
+    search.catch_up()
+    search.send(api.RangeRequest(key=b"race/"), session)
+    search.watches.create(pair, api.WatchCreateRequest(key=b"race/"))
+    search.watches.close([pair])
+    session = search.session(USER)
     search.must(api.AuthUserDeleteRequest(name=USER))
     for request in (api.AuthUserGetRequest(name=USER), api.AuthUserGetRequest(name="root"), api.AuthRoleGetRequest(role=USER),
                     api.AuthUserListRequest()):
