@@ -137,18 +137,17 @@ static bool is_blank(const char *value)
     return value != NULL && value[strspn(value, " \t\r\n")] == '\0';
 }
 
-/* An unset variable in a script must not choose a default, such as the newest state or the host's
- * name. The other flags refuse an empty value themselves, or take it to mean "none". This reads the
- * words, so it covers both parsers, and a flag that is repeated. `source` may be NULL. */
+/* An unset variable in a script must not choose the data or its place, such as the newest state. This
+ * reads the words, so it covers both parsers, and a flag that is repeated. `source` may be NULL. */
 static int refuse_empty_words(const char *command, const char *source, char **argv)
 {
-    static const char choosers[] =
-        " to timeline credentials-file data-dir continue prune encrypt-to from "
-        "name address cluster-name token-file password-file out ";
+    bool is_recovery = strcmp(command, "restore") == 0 || strcmp(command, "backup") == 0;
+    /* In the other commands, scripts may rely on an empty --name or --data-dir to mean the default. */
+    const char *choosers = is_recovery
+                               ? " to timeline credentials-file data-dir continue prune encrypt-to "
+                               : " from out ";
 
-    if (strcmp(command, "setup") == 0) /* Its flags can be abbreviated, so it checks them itself. */
-        return 0;
-    if (is_blank(source) && (strcmp(command, "restore") == 0 || strcmp(command, "backup") == 0))
+    if (is_recovery && is_blank(source))
         return admin_fail_usage("argument 1 is empty; is a variable not set?");
     for (; *argv != NULL; argv++) {
         const char *name = *argv + strspn(*argv, "-");

@@ -51,8 +51,6 @@ static int read_flags(struct setup *s, int argc, char **argv, bool *ret_help)
         switch (flag) {
         case 'n':
             s->name = optarg;
-            if (*optarg == '\0')
-                return admin_fail_usage("the value after --name is empty; is a variable not set?");
             break;
         case 'e':
             s->encrypt_given = true;

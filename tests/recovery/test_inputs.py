@@ -104,13 +104,9 @@ def test_empty_values_are_refused():
             env = {"CONCLAVE_ROOT": str(root)}
             h.refuses(2, "argument 1 is empty", "restore", "", env=env)
             h.refuses(2, "argument 1 is empty", "backup", "--verify", "", env=env)
-            h.refuses(2, "--name is empty", "setup", "--name=", "127.0.0.1", env=env)
             for command, flags in ((["restore", "absent"], ["to", "timeline", "credentials-file", "data-dir"]),
                                    (["backup"], ["credentials-file", "continue", "prune"]), (["backup", "--verify"], ["to", "timeline"]),
-                                   (["adopt", "--undo", "--keep-writes"], ["from"]), (["adopt"], ["data-dir"]),
-                                   (["init"], ["name", "address", "data-dir", "cluster-name"]), (["join"], ["token-file"]),
-                                   (["secure"], ["name", "address"]), (["cert", "issue", "app"], ["out"]),
-                                   (["reset-password"], ["password-file"])):
+                                   (["adopt", "--undo", "--keep-writes"], ["from"]), (["cert", "issue", "app"], ["out"])):
                 for flag in flags:
                     for words in [f"--{flag}="], [f"--{flag}", " ", f"--{flag}=1"]:
                         h.refuses(2, f"--{flag} is empty", *command, *words, env=env)
