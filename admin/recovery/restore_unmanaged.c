@@ -9,7 +9,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
-#include <sys/stat.h>
 #include <unistd.h>
 #include "admin/cli/admin.h"
 #include "admin/cli/output.h"
@@ -23,6 +22,7 @@
 #include "lib/cli/moment.h"
 #include "lib/datadir/member_files.h"
 #include "lib/settings/settings.h"
+#include "lib/util/fs/same_file.h"
 #include "lib/util/xmalloc.h"
 
 static const char usage[] =
@@ -191,18 +191,10 @@ static void survey_members(const struct restore *r, struct managed *m, struct gu
     guard_survey(g, m, GUARD_RESTORE_UNMANAGED);
 }
 
-static bool is_same_file(const char *a, const char *b)
-{
-    struct stat first, second;
-
-    return stat(a, &first) == 0 && stat(b, &second) == 0 && first.st_dev == second.st_dev &&
-           first.st_ino == second.st_ino;
-}
-
 static bool replaces_data_of(const struct restore *r, const struct admin_settings *member)
 {
-    return is_same_file(admin_setting(member, "data-dir"), r->data.data_dir) ||
-           is_same_file(admin_setting(member, "wal-dir"), r->data.wal_dir);
+    return paths_are_same_file(admin_setting(member, "data-dir"), r->data.data_dir) ||
+           paths_are_same_file(admin_setting(member, "wal-dir"), r->data.wal_dir);
 }
 
 /* The setting as the file itself has it, or NULL; free(). */
@@ -232,10 +224,10 @@ static bool is_data_dir_known(const struct restore *r, const struct admin_settin
     const char *file = r->settings.file;
     CLEANUP(freep) char *dir = read_file_setting(file, "data-dir");
 
-    if (is_same_file(file, admin_path(ADMIN_CONFIG)) &&
+    if (paths_are_same_file(file, admin_path(ADMIN_CONFIG)) &&
         is_in_use(admin_setting(member, "data-dir")))
         return true;
-    return dir != NULL && *dir == '/' && !is_same_file(dir, r->data.data_dir) &&
+    return dir != NULL && *dir == '/' && !paths_are_same_file(dir, r->data.data_dir) &&
            (access(admin_path(ADMIN_ENVIRONMENT), R_OK) == 0 || errno == ENOENT);
 }
 
