@@ -43,8 +43,8 @@ static char *describe_steps(const struct adoption *a)
     bool is_serving = a->is_live && a->step == ADOPT_COPY;
 
     if (a->step == ADOPT_COPY) {
-        for (size_t i = 0; i < a->copy_count; i++)
-            buf_appendf(&b, "- Copy %s to %s.\n", a->copies[i].original, a->copies[i].copy);
+        FOR_EACH(file, a->copies.items, a->copies.count)
+            buf_appendf(&b, "- Copy %s to %s.\n", file->key, file->value);
         if (!a->is_live)
             buf_appendf(&b, "- Stop %s, and keep it from starting again.\n", a->unit);
         buf_appendf(&b, "- Copy the data in %s to %s%s. The original stays as it is.\n",

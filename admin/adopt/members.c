@@ -28,8 +28,8 @@ enum { TIMEOUT_MS = 3000, NOTE_TIMEOUT_MS = 1000 };
 /* Before the files are copied, the originals have to serve. */
 static const char *existing_file(const struct adoption *a, const char *path)
 {
-    for (size_t i = 0; i < a->copy_count; i++) {
-        const char *original = a->copies[i].original, *copy = a->copies[i].copy;
+    FOR_EACH(file, a->copies.items, a->copies.count) {
+        const char *original = file->key, *copy = file->value;
 
         if (strcmp(copy, path) == 0 && access(path, F_OK) < 0)
             return original;

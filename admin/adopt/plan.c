@@ -351,7 +351,7 @@ static const char *reason_to_copy(struct planner *p, const char *path, const str
 static char *carry_file(struct planner *p, const char *name, const char *given)
 {
     CLEANUP(freep) char *path = absolute(p, given);
-    const char *known = adoption_find_copy(p->adoption, path), *why;
+    const char *known = pairs_find(&p->adoption->copies, path), *why;
     struct stat st;
     char *copy;
 
@@ -365,7 +365,7 @@ static char *carry_file(struct planner *p, const char *name, const char *given)
     if (why == NULL)
         return TAKE(path);
     copy = xasprintf("%s/%s", admin_path(ADOPT_FILES_DIR), name);
-    adoption_add_copy(p->adoption, path, copy);
+    pairs_put(&p->adoption->pool, &p->adoption->copies, path, copy);
     admin_warn("Conclave gets a copy of %s, because %s; renewals must then go to %s", path, why,
                copy);
     return copy;
@@ -492,7 +492,7 @@ static char *peer_file(const struct planner *p, const char *kind)
     CLEANUP(freep) char *common = xasprintf("peer-%s-file", kind);
     const char *given = setting(p, *setting(p, for_dialing) != '\0' ? for_dialing : common);
     CLEANUP(freep) char *path = absolute(p, given);
-    const char *copy = adoption_find_copy(p->adoption, path);
+    const char *copy = pairs_find(&p->adoption->copies, path);
 
     return xstrdup(*given == '\0' ? "" : copy != NULL ? copy : path);
 }

@@ -9,7 +9,6 @@
 #include <unistd.h>
 #include "admin/cli/output.h"
 #include "admin/host/system.h"
-#include "admin/json/decode.h"
 #include "lib/util/xmalloc.h"
 
 #define AGAIN                                                                                      \
@@ -62,28 +61,10 @@ void adoption_fini(struct adoption *a)
 {
     for (size_t i = 0; i < ARRAY_LEN(texts); i++)
         free(*text_at(a, i));
-    for (size_t i = 0; i < a->copy_count; i++) {
-        free(a->copies[i].original);
-        free(a->copies[i].copy);
-    }
-    free(a->copies);
+    arena_fini(&a->pool);
     adopt_members_fini(&a->members);
     return_record_fini(&a->way_back);
     *a = (struct adoption){0};
-}
-
-void adoption_add_copy(struct adoption *a, const char *original, const char *copy)
-{
-    a->copies = xreallocarray(a->copies, a->copy_count + 1, sizeof(*a->copies));
-    a->copies[a->copy_count++] = (struct adopt_copy){xstrdup(original), xstrdup(copy)};
-}
-
-const char *adoption_find_copy(const struct adoption *a, const char *original)
-{
-    for (size_t i = 0; i < a->copy_count; i++)
-        if (strcmp(a->copies[i].original, original) == 0)
-            return a->copies[i].copy;
-    return NULL;
 }
 
 /* ---- the state of the way back ---- */
@@ -171,19 +152,16 @@ static bool decode_copies(json_t *json, struct adoption *a)
     json_object_foreach(json, original, copy) {
         if (!json_is_string(copy))
             return false;
-        adoption_add_copy(a, original, json_string_value(copy));
+        pairs_put(&a->pool, &a->copies, original, json_string_value(copy));
     }
     return json_is_object(json);
 }
 
 json_t *adoption_encode_copies(const struct adoption *a)
 {
-    json_auto_t *json = json_object();
+    json_auto_t *json = pairs_encode(&a->copies);
 
-    for (size_t i = 0; i < a->copy_count; i++)
-        if (json_object_set_new(json, a->copies[i].original, json_string(a->copies[i].copy)) < 0)
-            return NULL;
-    return json_incref(json);
+    return json_object_size(json) == a->copies.count ? json_incref(json) : NULL;
 }
 
 enum decoded { INCOMPLETE, INCONSISTENT, VALID };

@@ -13,6 +13,7 @@
 #include <stdint.h>
 #include "admin/adopt/member_list.h"
 #include "admin/adopt/return_state.h"
+#include "admin/json/decode.h"
 
 #define ADOPT_RECORD "/etc/conclave/adoption.json"
 /* Exists from when the way back discards a log that Conclave has used until Conclave starts again. */
@@ -63,11 +64,6 @@ struct return_record {
     bool is_set_aside;
 };
 
-/* A file of etcd, such as a key, that Conclave cannot read in its place. */
-struct adopt_copy {
-    char *original, *copy;
-};
-
 /* No text is NULL in a complete record. Paths are absolute. */
 struct adoption {
     enum adopt_step step;
@@ -81,8 +77,9 @@ struct adoption {
     char *election_ms;
     char etcd_version[32];                 /* "": unknown */
     char *peer_url, *peer_cert, *peer_key; /* For requests to peer ports; the files may be "". */
-    struct adopt_copy *copies;
-    size_t copy_count;
+    /* The files of etcd, such as keys, that Conclave cannot read in their place, and their copies. */
+    struct pairs copies;
+    struct arena pool;            /* for copies */
     struct adopt_members members; /* Only their names and peer URLs are set. */
     struct return_record way_back;
     /* The state of way_back at the last load or save, from which the next save has to be a move. */
@@ -98,9 +95,6 @@ struct adoption {
 void adoption_fini(struct adoption *a);
 void return_record_fini(struct return_record *r);
 
-void adoption_add_copy(struct adoption *a, const char *original, const char *copy);
-/* Returns NULL if the file is not copied. */
-const char *adoption_find_copy(const struct adoption *a, const char *original);
 /* The copies as {original: copy}. Returns NULL if a path is not valid UTF-8. */
 json_t *adoption_encode_copies(const struct adoption *a);
 

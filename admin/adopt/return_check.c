@@ -70,8 +70,8 @@ static int64_t quota_at_adoption(const struct adoption *a)
 /* Behind a script, nothing has checked that the originals are still valid. */
 static int check_renewals(const struct adoption *a, bool has_script)
 {
-    for (size_t i = 0; i < a->copy_count; i++) {
-        const char *original = a->copies[i].original, *copy = a->copies[i].copy;
+    FOR_EACH(file, a->copies.items, a->copies.count) {
+        const char *original = file->key, *copy = file->value;
         CLEANUP(buf_fini) struct buf old = BUF_INIT;
         CLEANUP(buf_fini) struct buf new = BUF_INIT;
 

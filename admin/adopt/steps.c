@@ -155,8 +155,8 @@ static int report_adopted(const struct adoption *a, bool is_new)
 
 static int copy_files(const struct adoption *a)
 {
-    for (size_t i = 0; i < a->copy_count; i++) {
-        const char *original = a->copies[i].original, *copy = a->copies[i].copy;
+    FOR_EACH(file, a->copies.items, a->copies.count) {
+        const char *original = file->key, *copy = file->value;
         CLEANUP(buf_fini) struct buf text = BUF_INIT;
         FILE *f = fopen(original, "re");
         int error = f == NULL ? errno : 0;

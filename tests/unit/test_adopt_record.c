@@ -81,7 +81,7 @@ Test(adopt_record, each_field_is_decoded)
     cr_assert_eq(r->receipt, UINT64_C(42) << 32 | 1);
     cr_assert_eq(r->cluster_id, UINT64_C(0xffffffff00000001));
     cr_assert_str_eq(r->aside, "before-return-ffffffff00000001");
-    cr_assert_str_eq(adoption_find_copy(&a, "/etc/ssl/k"), "/etc/conclave/k");
+    cr_assert_str_eq(pairs_find(&a.copies, "/etc/ssl/k"), "/etc/conclave/k");
     cr_assert_eq(a.members.count, 2);
     cr_assert_str_eq(a.members.items[0].name, "n2");
     cr_assert_str_eq(a.members.items[1].peer_url, "http://a:2380");
