@@ -27,19 +27,12 @@ enum {
     UNDECIDED = AGREED_NOT_YET + 1,
 };
 
-/* When a member last ran etcd without being ready. */
-struct sighting {
-    char *peer_url;
-    uint64_t seen_ms; /* 0: it has been ready, or has run Conclave, since then. */
-};
-
 struct round {
     struct adoption *a;
     struct follower *follower;
     struct members_probe probe;
     struct adopt_members probed; /* the result of the last probe */
-    struct sighting *sightings;
-    size_t sighting_count;
+    struct adopt_members seen;   /* for their seen_ms */
     uint64_t probed_ms, ready_sent_ms, switch_sent_ms;
     char *note_error;
 };
@@ -58,9 +51,7 @@ static void round_fini(struct round *r)
 {
     members_probe_cancel(&r->probe);
     adopt_members_fini(&r->probed);
-    for (size_t i = 0; i < r->sighting_count; i++)
-        free(r->sightings[i].peer_url);
-    free(r->sightings);
+    adopt_members_fini(&r->seen);
     free(r->note_error);
 }
 
@@ -111,20 +102,10 @@ static void probe(struct round *r)
     members_probe_start(&r->probe, r->a);
 }
 
-static struct sighting *sighting_of(struct round *r, const char *peer_url)
-{
-    for (size_t i = 0; i < r->sighting_count; i++)
-        if (strcmp(r->sightings[i].peer_url, peer_url) == 0)
-            return &r->sightings[i];
-    r->sightings = xreallocarray(r->sightings, r->sighting_count + 1, sizeof(*r->sightings));
-    r->sightings[r->sighting_count] = (struct sighting){.peer_url = xstrdup(peer_url)};
-    return &r->sightings[r->sighting_count++];
-}
-
 static bool runs_etcd(struct round *r, const struct follower_member *member,
                       enum member_state state)
 {
-    struct sighting *s = sighting_of(r, member->peer_url);
+    struct adopt_member *s = adopt_members_put(&r->seen, member->name, member->peer_url);
     bool runs = (state & (MEMBER_RUNS_ETCD | MEMBER_RUNS_UNKNOWN)) != 0;
 
     if (member->is_ready || state == MEMBER_RUNS_CONCLAVE)

@@ -33,16 +33,16 @@ struct adopt_member *adopt_members_add(struct adopt_members *list, const char *n
     return &list->items[list->count++];
 }
 
-void adopt_members_put(struct adopt_members *list, const char *name, const char *peer_url)
+struct adopt_member *adopt_members_put(struct adopt_members *list, const char *name,
+                                       const char *peer_url)
 {
     struct adopt_member *known = adopt_members_find(list, peer_url);
 
-    if (known == NULL) {
-        adopt_members_add(list, name, peer_url, MEMBER_NOT_ASKED);
-        return;
-    }
+    if (known == NULL)
+        return adopt_members_add(list, name, peer_url, MEMBER_NOT_ASKED);
     free(known->name);
     known->name = xstrdup(name);
+    return known;
 }
 
 struct adopt_member *adopt_members_find(const struct adopt_members *list, const char *peer_url)

@@ -26,6 +26,7 @@ struct adopt_member {
     char *name;
     char *peer_url; /* The member's first peer URL. */
     enum member_state state;
+    uint64_t seen_ms; /* For agree.c: when it last ran etcd without being ready, or 0. */
 };
 
 /* Begin with zeros. The list owns its texts. */
@@ -41,7 +42,8 @@ void adopt_members_move(struct adopt_members *list, struct adopt_members *from);
 struct adopt_member *adopt_members_add(struct adopt_members *list, const char *name,
                                        const char *peer_url, enum member_state state);
 /* Renames the member with this peer URL, or appends it if the list has none. */
-void adopt_members_put(struct adopt_members *list, const char *name, const char *peer_url);
+struct adopt_member *adopt_members_put(struct adopt_members *list, const char *name,
+                                       const char *peer_url);
 /* Returns NULL if no member has this peer URL. */
 struct adopt_member *adopt_members_find(const struct adopt_members *list, const char *peer_url);
 bool adopt_member_is_down(const struct adopt_member *member);
