@@ -336,14 +336,11 @@ static int check_others(struct restore *r)
  * change after a revision. */
 static char *format_moment(const struct archive_fetch *fetched)
 {
-    int64_t to_ms = fetched->to_ms, revision = fetched->revision;
-    int64_t lease_index = fetched->lease_index;
-
-    if (to_ms != 0)
-        return xasprintf("\"%s\"", moment_format(to_ms).text);
-    if (lease_index != 0)
-        return xasprintf("%" PRId64 "@%" PRId64, revision, lease_index);
-    return xasprintf("%" PRId64, revision);
+    if (fetched->to_ms != 0)
+        return xasprintf("\"%s\"", moment_format(fetched->to_ms).text);
+    if (fetched->lease_index != 0)
+        return xasprintf("%" PRId64 "@%" PRId64, fetched->revision, fetched->lease_index);
+    return xasprintf("%" PRId64, fetched->revision);
 }
 
 /* Without a terminal nothing is asked, as for a file: --yes would also switch off check_members. */

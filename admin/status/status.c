@@ -115,14 +115,6 @@ static void put_redundancy(struct buf *b, const struct survey *s)
                     s->failures_tolerated > 1 ? "s" : "");
 }
 
-static const char *name_at(const struct host_survey *s, const char *address)
-{
-    FOR_EACH(host, s->overview.hosts.items, s->overview.hosts.count)
-        if (strcmp(host->address, address) == 0)
-            return host->name;
-    return address;
-}
-
 static void put_standbys(struct buf *b, const struct host_survey *s)
 {
     const struct texts *urls = &s->cluster.list.standbys;
@@ -131,8 +123,9 @@ static void put_standbys(struct buf *b, const struct host_survey *s)
     buf_appendf(b, "Standbys:     ");
     for (size_t i = 0; i < urls->count; i++) {
         CLEANUP(freep) char *address = status_host_of(urls->items[i]);
+        const struct holder *host = holder_at(&s->overview.hosts, address);
 
-        buf_appendf(b, "%s%s", i > 0 ? ", " : "", name_at(s, address));
+        buf_appendf(b, "%s%s", i > 0 ? ", " : "", host != NULL ? host->name : address);
     }
     if (s->cluster.standby_count == 0)
         buf_appendf(b, "none");
