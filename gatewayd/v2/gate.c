@@ -85,8 +85,8 @@ static void on_need(struct backend_call *backend, int outcome, struct bytes part
 {
     struct v2_call *call = CONTAINER_OF(backend, struct v2_call, backend);
 
-    if (outcome == OUT_OK && backend->identity.len > 0 &&
-        call->login_changes != call->gw->login_changes)
+    if (outcome == OUT_AUTH_OLD_REVISION || (outcome == OUT_OK && backend->identity.len > 0 &&
+                                             call->login_changes != call->gw->login_changes))
         identify(call);
     else
         decide(call, outcome);

@@ -340,8 +340,13 @@ static int check_entry_content(struct kv *kv, const struct auth_identity *who,
 
 static int check_need(struct kv *kv, const struct auth_identity *who, struct bytes body)
 {
+    const struct auth_user *user = auth_store_user(&kv->auth, who->name);
     enum auth_op_type type = AUTH_OP_REFUSED;
 
+    /* The JWT of a deleted user gets a stamp, which must not pass for a new user of that name.
+     * gatewayd looks the caller up again. */
+    if (user != NULL && who->revision < user->password_revision)
+        return OUT_AUTH_OLD_REVISION;
     if (body.len == 1 && body.data[0] == PROTO_AUTH_NEED_USER)
         type = AUTH_OP_USER;
     else if (body.len == 1 && body.data[0] == PROTO_AUTH_NEED_ROOT)

@@ -5,12 +5,13 @@ import contextlib
 import http.client
 import json
 import pathlib
+import re
 
 import grpc
 
 from tests.cluster.security.test_lagging import FLAGS, lagging, outcome, start, start_stream
 from tests.cluster.shared.auth import BAD_TOKEN, login
-from tests.lib import Cluster, expect, options, pb, until
+from tests.lib import Cluster, Target, expect, options, pb, released_build, until
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, OK, Caller, auth, rng
 from tests.lib.wire.protobuf import msg
 from tests.parity.test_tokens import jwt
@@ -34,9 +35,11 @@ def change(root, changes):
 
 
 @contextlib.contextmanager
-def with_boss(size):
+def with_boss(size, *flags, earlier=None):
     """Yields the cluster and root's client at the leader. The user boss has the role root too."""
-    with Cluster(size, [*FLAGS]) as cluster:
+    with Cluster(size, [*FLAGS, *flags]) as cluster:
+        if earlier:
+            cluster.members[0].target = Target("conclave", released_build(earlier))
         pathlib.Path(cluster.dir, "key").write_bytes(KEY)
         cluster.flags.append(f"--auth-token=jwt,sign-method=HS256,priv-key={cluster.dir}/key")
         cluster.start().enable_auth()
@@ -128,16 +131,57 @@ def test_member_that_lags_refuses_the_old_jwt_and_accepts_the_new(changes):
                         break
 
 
-@options(not_on_etcd="it has no v2 API that v3 users protect")
-def test_member_that_lags_refuses_the_old_jwt_for_v2_users():
+@options(cases={"password": ([], CHANGES["password"]), "deleted": ([("UserDelete",)], ADD)},
+         not_on_etcd="it has no v2 API that v3 users protect")
+def test_member_that_lags_refuses_the_old_jwt_for_v2_users(changes):
+    applied, missed = changes
     with with_boss(3) as (cluster, root), contextlib.ExitStack() as stack:
         follower = cluster.followers()[0]
         token = token_of(follower)
         until("the token is accepted", lambda: follower.http("/v2/auth/users", None, 30, {"Authorization": token})[0] == 200)
         old = stack.enter_context(Caller(follower, token))
         connection = stack.enter_context(contextlib.closing(http.client.HTTPConnection(follower.address, timeout=30)))
+        change(root, applied)
+        ask(follower, token)  # It waits for a read index.
         with lagging(follower, old):
-            change(root, CHANGES["password"])
+            change(root, missed)
             connection.request("PUT", "/v2/auth/users/root", '{"user": "root", "password": "mine"}',
                                {"Authorization": token, "Content-Type": "application/json"})
         expect("the new v2 user", connection.getresponse().status, 401)
+
+
+@options(not_on_etcd=NOT_ON_ETCD)
+def test_jwt_ends_with_a_password_that_arrives_in_a_snapshot():
+    with with_boss(3, "--snapshot-count=10", "--snapshot-catchup-entries=5") as (cluster, root):
+        follower, leader = cluster.followers()[0], cluster.wait_leader()
+        token = token_of(follower)
+        tokens = [token, as_of_etcd(token)]
+        expect("before the change", [ask(follower, token) for token in tokens], [OK, OK])
+        follower.stop()
+        change(root, CHANGES["password"])
+        kept, index = token_of(leader, "new"), leader.status().raftIndex
+
+        def has_dropped_the_change():
+            root.put("k", "v")
+            return any(int(first) > index for first in re.findall(r"the log begins at (\d+)", leader.log()))
+        until("the leader has shortened its log", has_dropped_the_change)
+        cluster.start()
+        until("the snapshot has arrived", lambda: "received the state at index" in follower.log())
+        until("the new token is accepted", lambda: ask(follower, kept) == OK)
+        for token in tokens:
+            expect_refused(follower, token)
+
+
+@options(needs=["install", "released:0.3.0"], not_on_etcd=NOT_ON_ETCD)
+def test_jwts_pass_between_releases():
+    with with_boss(2, earlier="0.3.0") as (cluster, root):
+        old, new = cluster.members
+        tokens = [token_of(old), token_of(new)]
+        for leader in old, new:
+            cluster.move_leader(leader)
+            for path, request in (KV + "Put", msg((1, "k"))), (LEASE + "LeaseGrant", msg((1, 600))), (auth("UserList"), b""):
+                expect(path, [ask(member, token, path, request) for member in (old, new) for token in tokens], [OK] * 4)
+        expect("the change at 0.3.0", ask(old, tokens[1], auth("UserChangePassword"), msg((1, "boss"), (2, "new"))), OK)
+        for token in tokens:
+            expect_refused(new, token)
+        expect("a new token of 0.3.0", ask(new, token_of(old, "new")), OK)
