@@ -178,7 +178,7 @@ static int open_tls(struct server *s, unsigned int port)
             : tls_context_new(&args, tls_of(s, port), &error);
     if (r < 0) {
         log_error("TLS for clients: %s", error);
-    } else if (server_conf_has_trust_dir(c) && s->trust_check == NULL) {
+    } else if (s->trust_check == NULL) {
         s->trust_check = loop_timer_new(s->loop, "revoked keys", on_trust_check, s);
         loop_timer_start_chore(s->trust_check, TRUST_CHECK_MS);
     }

@@ -4,7 +4,8 @@
  * A tls_context is what one side of a listener or of outgoing connections is set up with: files,
  * rules for the peer's certificate, versions and suites. Its files are looked at again when a
  * connection begins (tls_stream_new): when one of them has changed, all are loaded anew, and a set
- * that does not load leaves the old one in use. Connections under way keep what they began with.
+ * that does not load leaves the old one in use. Connections under way keep what they began with,
+ * unless the new files revoke their peer's certificate (tls_context_refresh).
  *
  * A tls_stream is one connection over a connected, non-blocking socket that the caller owns. It
  * has no thread and no timer: the caller watches the descriptor and calls. Encrypted bytes that
@@ -98,8 +99,8 @@ int tls_context_new(const struct tls_args *args, struct tls_context **ret, char 
 int tls_context_new_dual(const struct tls_args *args, struct tls_context **ret, char **ret_error);
 bool tls_is_managed_file(const char *file, const char *trust_dir);
 void tls_context_free(struct tls_context *ctx); /* its streams are gone; NULL is fine */
-/* Loads the files that have changed, as each new stream does. With trust_dir, call it about once a
- * second: it shuts down the sockets of the streams that a revocation forbids. */
+/* Loads the files that have changed, as each new stream does. A daemon calls it about once a
+ * second: it shuts down the sockets of the streams that a revocation or a dropped CA forbids. */
 void tls_context_refresh(struct tls_context *ctx);
 /* Does so for the revoked keys alone, and is cheap enough for every iteration of the loop. */
 void tls_context_check_revoked(struct tls_context *ctx);

@@ -72,6 +72,9 @@ static bool is_current(struct search *s, X509 *cert)
     time_t now = time(NULL);
     struct tm start, end;
 
+    if ((X509_VERIFY_PARAM_get_flags(X509_STORE_CTX_get0_param(s->store)) &
+         X509_V_FLAG_NO_CHECK_TIME) != 0)
+        return true;
     if (ASN1_TIME_to_tm(X509_get0_notBefore(cert), &start) != 1 ||
         ASN1_TIME_to_tm(X509_get0_notAfter(cert), &end) != 1)
         return check(s, cert, xstrdup("has a malformed validity period"));

@@ -21,6 +21,9 @@ enum {
     /* Tickets carry no client certificate that could be checked again, so these are for servers
      * that ask for none. */
     TICKET_S = 3600,
+    /* A CA file that is written in place is valid after each of its CAs, so it closes connections
+     * only when it has not changed for this long. */
+    CA_SETTLE_MS = 3000,
 };
 
 static const unsigned char http_protocols[] = "\x02h2\x08http/1.1";
@@ -204,6 +207,10 @@ static int context_load(struct tls_context *ctx, char **ret_error)
     tls_crls_free(ctx->crls);
     ctx->crls = crls;
     ctx->skipped_ca_blocks = skipped;
+    ctx->has_unchecked_cas = true;
+    if (!same_stamps(&ctx->ca_stamp, &ctx->stamps[TLS_FILE_CA], 1))
+        ctx->ca_loaded_ms = ctx->loaded_ms;
+    ctx->ca_stamp = ctx->stamps[TLS_FILE_CA];
     if (ctx->trust != NULL)
         tls_trust_enforce(ctx->trust, SSL_CTX_get0_certificate(ssl));
     if (ctx->trust != NULL && former != NULL)
@@ -258,6 +265,12 @@ static void refresh_absences(struct tls_context *ctx)
     tls_trust_enforce_absences(ctx);
 }
 
+static bool has_settled_cas(const struct tls_context *ctx, const struct tls_stamp *now)
+{
+    return now->there && same_stamps(now, &ctx->ca_stamp, 1) &&
+           clock_ms(CLOCK_MONOTONIC) >= ctx->ca_loaded_ms + CA_SETTLE_MS;
+}
+
 void tls_context_refresh(struct tls_context *ctx)
 {
     struct tls_stamp now[TLS_FILES];
@@ -265,14 +278,19 @@ void tls_context_refresh(struct tls_context *ctx)
     bool young, changed;
     int r;
 
+    if (ctx->former != NULL)
+        tls_context_refresh(ctx->former);
     refresh_revoked(ctx, true);
     refresh_absences(ctx);
     take_stamps(ctx, now, &young);
+    if (ctx->has_unchecked_cas && has_settled_cas(ctx, &now[TLS_FILE_CA]))
+        tls_recheck_cas(ctx);
     changed = !same_stamps(now, ctx->stamps, TLS_FILES);
     if (!changed &&
         (!ctx->unsettled || clock_ms(CLOCK_MONOTONIC) < ctx->loaded_ms + STAMP_GRAIN_MS))
         return;
     r = context_load(ctx, &error);
+    tls_recheck_crls(ctx); /* New lists revoke even if the load has failed. */
     if (ctx->on_reload != NULL &&
         ((changed && (r < 0 || ctx->trust == NULL)) || ctx->failed != (r < 0)))
         ctx->on_reload(ctx->user, r < 0 ? error : NULL);
@@ -322,6 +340,7 @@ int tls_context_new(const struct tls_args *args, struct tls_context **ret, char 
     struct tls_context *ctx = xcalloc(1, sizeof(*ctx));
     int r;
 
+    list_init(&ctx->verified);
     ctx->role = args->role;
     ctx->keyed = args->keyed;
     ctx->files[TLS_FILE_CERT] = copy(args->cert_file);
@@ -370,6 +389,8 @@ void tls_context_free(struct tls_context *ctx)
 {
     if (ctx == NULL)
         return;
+    while (!list_empty(&ctx->verified))
+        tls_recheck_remove(LIST_ENTRY(ctx->verified.next, struct tls_stream, verified_link));
     SSL_CTX_free(ctx->ssl);
     tls_crls_free(ctx->crls);
     tls_trust_free(ctx->trust);

@@ -265,12 +265,12 @@ static bool revokes(const struct crl *c, const STACK_OF(X509) * chain, const STA
                      !is_issued_by(c, X509_get_subject_name(anchor)) && lists_serial(c, anchor));
 }
 
-static bool any_revokes(const struct tls_crls *crls, X509_STORE_CTX *store)
+bool tls_crls_revoke(const struct tls_crls *crls, const STACK_OF(X509) * chain,
+                     const STACK_OF(X509) * sent)
 {
     for (; crls != NULL; crls = crls->pending)
         for (size_t i = 0; i < crls->count; i++)
-            if (revokes(&crls->items[i], X509_STORE_CTX_get0_chain(store),
-                        X509_STORE_CTX_get0_untrusted(store)))
+            if (revokes(&crls->items[i], chain, sent))
                 return true;
     return false;
 }
@@ -299,7 +299,7 @@ int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why
     CLEANUP(freep) char *name = NULL;
     const struct crl *suspect = NULL;
 
-    if (any_revokes(crls, store)) {
+    if (tls_crls_revoke(crls, chain, X509_STORE_CTX_get0_untrusted(store))) {
         *ret_why = xstrdup("certificate is revoked");
         return X509_V_ERR_CERT_REVOKED;
     }

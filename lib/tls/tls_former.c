@@ -79,7 +79,6 @@ static void ask_for_either_certificate(struct tls_stream *s)
 void tls_former_add_stream(struct tls_stream *s)
 {
     assert(s->ctx->former != NULL);
-    tls_context_refresh(s->ctx->former);
     SSL_set_cert_cb(s->ssl, choose_certificate, s);
     if (s->ctx->role == TLS_SERVER)
         ask_for_either_certificate(s);

@@ -19,6 +19,7 @@ enum {
 
 #define TLS_ALPHANUMERIC "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 #define TLS_MALFORMED_CA "one of its certificates is malformed"
+#define TLS_CA_DROPPED "the CA of its certificate is no longer trusted"
 
 enum tls_file { TLS_FILE_CERT, TLS_FILE_KEY, TLS_FILE_CA, TLS_FILE_CRL };
 
@@ -68,6 +69,11 @@ struct tls_context {
     bool unsettled;     /* a file was younger than its time stamp can tell apart */
     bool failed;        /* the last load; the one before is in use */
     uint64_t loaded_ms; /* monotonic; when it was last tried */
+    /* tls_recheck.c; only without `trust` */
+    struct list verified;      /* streams */
+    struct tls_stamp ca_stamp; /* of the CA file in use */
+    uint64_t ca_loaded_ms;     /* monotonic; when that version was first loaded */
+    bool has_unchecked_cas;
 
     BIO_METHOD *bio_method;
     /* Between one call into OpenSSL and its end, for whichever stream it is. */
@@ -95,6 +101,9 @@ struct tls_stream {
     char *error;
     struct tls_refusal refusal;
     bool is_former, is_unverified; /* ctx->former has judged the peer; it takes any certificate */
+    /* tls_recheck.c; NULL unless the operator's CAs have verified the peer */
+    STACK_OF(X509) * chain, *sent;
+    struct list verified_link;
     /* only with ctx->trust */
     struct list link;
     enum tls_peer_role peer_role;
@@ -113,6 +122,13 @@ void tls_trust_enforce_absences(struct tls_context *ctx);
 void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s);
 /* For a certificate whose chain is verified: X509_V_OK, or the code of the refusal. */
 int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why);
+
+/* tls_recheck.c */
+/* `ctx` has verified the stream's peer with `store`. It is the stream's context, or that one's `former`. */
+void tls_recheck_add(struct tls_context *ctx, struct tls_stream *s, X509_STORE_CTX *store);
+void tls_recheck_remove(struct tls_stream *s);
+void tls_recheck_crls(struct tls_context *ctx);
+void tls_recheck_cas(struct tls_context *ctx);
 
 /* tls_revoked.c */
 /* A failure keeps the former keys. */
@@ -150,6 +166,8 @@ int tls_crls_load(const char *path, SSL_CTX *ssl, const struct tls_crls *in_use,
 /* After a failed reload, makes the file's lists revoke next to those in use, unless they are forged. */
 void tls_crls_load_pending(const char *path, SSL_CTX *ssl, struct tls_crls *in_use);
 void tls_crls_free(struct tls_crls *crls);
+bool tls_crls_revoke(const struct tls_crls *crls, const STACK_OF(X509) * chain,
+                     const STACK_OF(X509) * sent);
 /* After tls_chain_verify; `crls` may be NULL. X509_V_OK, or the code of the refusal with *ret_why. */
 int tls_crls_verify(struct tls_crls *crls, X509_STORE_CTX *store, char **ret_why);
 
@@ -237,6 +255,8 @@ int tls_set_versions(SSL_CTX *ssl, const char *min, const char *max, char **ret_
 
 /* tls_stream.c */
 BIO_METHOD *tls_bio_method_new(void);
+/* Shuts the socket down. The stream's owner sees that as any other failure. */
+void tls_stream_cut(struct tls_stream *s, const char *why);
 
 /* The server name by which a client says that it checks only the server's key, and needs no chain. */
 #define TLS_PINNED_NAME "pinned.conclave.invalid"

@@ -252,6 +252,7 @@ void tls_stream_free(struct tls_stream *s)
         return;
     if (s->link.next != NULL)
         list_remove(&s->link);
+    tls_recheck_remove(s);
     SSL_free(s->ssl);
     buf_fini(&s->pending);
     buf_fini(&s->early);
@@ -263,6 +264,16 @@ void tls_stream_free(struct tls_stream *s)
 }
 
 /* ---- errors ---- */
+
+void tls_stream_cut(struct tls_stream *s, const char *why)
+{
+    if (s->broken)
+        return;
+    s->broken = true;
+    free(s->error);
+    s->error = xstrdup(why);
+    shutdown(s->fd, SHUT_RDWR);
+}
 
 static void note_error(struct tls_stream *s)
 {

@@ -10,14 +10,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/socket.h>
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
 static const char own_key_revoked[] =
     "this host's own key is revoked: it was removed from the cluster";
 static const char peer_key_revoked[] = "its key is revoked: it was removed from the cluster";
-static const char ca_dropped[] = "the CA of its certificate is no longer trusted";
 
 /* ---- certificates ---- */
 
@@ -73,16 +71,6 @@ static enum tls_peer_role role_of(X509 *cert)
 
 /* ---- connections ---- */
 
-static void cut(struct tls_stream *s, const char *why)
-{
-    if (s->broken)
-        return;
-    s->broken = true;
-    free(s->error);
-    s->error = xstrdup(why);
-    shutdown(s->fd, SHUT_RDWR);
-}
-
 void tls_trust_enforce(struct tls_trust *t, X509 *own)
 {
     char id[TLS_KEY_ID_CHARS + 1] = "";
@@ -94,7 +82,7 @@ void tls_trust_enforce(struct tls_trust *t, X509 *own)
         struct tls_stream *s = LIST_ENTRY(it, struct tls_stream, link);
 
         if (t->is_fenced || tls_trust_is_revoked(t, s->peer_key_id))
-            cut(s, t->is_fenced ? own_key_revoked : peer_key_revoked);
+            tls_stream_cut(s, t->is_fenced ? own_key_revoked : peer_key_revoked);
     }
 }
 
@@ -134,14 +122,14 @@ static const char *verify_again(const struct tls_stream *s, bool has_dropped)
     const char *refusal;
 
     if (leaf == NULL)
-        return has_dropped ? ca_dropped : NULL;
+        return has_dropped ? TLS_CA_DROPPED : NULL;
     store = X509_STORE_CTX_new();
     if (store == NULL || X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(s->ctx->ssl), leaf,
                                              SSL_get_peer_cert_chain(s->ssl)) != 1)
         PANIC("OpenSSL is out of memory");
     if (has_dropped && tls_chain_verify(store, s->ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER,
                                         &why) != X509_V_OK)
-        refusal = ca_dropped;
+        refusal = TLS_CA_DROPPED;
     else
         refusal = tls_admitted_refusal(s, store);
     X509_STORE_CTX_free(store);
@@ -168,7 +156,7 @@ static void verify_streams_again(struct tls_context *ctx, bool only_absent, bool
         if (*s->peer_key_id != '\0' &&
             (only_absent ? is_listed_as(s, host_keys, " absent ") : !is_enrolled(s, host_keys)) &&
             (why = verify_again(s, has_dropped)) != NULL)
-            cut(s, why);
+            tls_stream_cut(s, why);
     }
 }
 
@@ -195,7 +183,7 @@ void tls_trust_add_stream(struct tls_trust *t, struct tls_stream *s)
 {
     list_push_back(&t->streams, &s->link);
     if (t->is_fenced)
-        cut(s, own_key_revoked);
+        tls_stream_cut(s, own_key_revoked);
 }
 
 int tls_trust_verify(struct tls_stream *s, X509 *cert, const char **ret_why)

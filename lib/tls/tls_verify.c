@@ -91,7 +91,7 @@ static int verify_key(const struct tls_keyed *keyed, X509_STORE_CTX *store)
 
 int tls_verify_peer(X509_STORE_CTX *store, void *arg)
 {
-    const struct tls_context *ctx = arg;
+    struct tls_context *ctx = arg;
     X509 *leaf = X509_STORE_CTX_get0_cert(store);
     CLEANUP(freep) char *why = NULL;
     int code;
@@ -115,6 +115,8 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg)
             return reject(store, code, distrust);
         if ((distrust = tls_admitted_refusal(stream_of(store), store)) != NULL)
             return reject(store, X509_V_ERR_CERT_REJECTED, distrust);
+    } else if (*ctx->files[TLS_FILE_CA] != '\0' || ctx->crls != NULL) {
+        tls_recheck_add(ctx, stream_of(store), store);
     }
     return verify_key(ctx->keyed, store);
 }

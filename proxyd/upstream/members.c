@@ -299,12 +299,13 @@ static void on_tick(void *user)
 
     loop_timer_start(m->tick, TICK_MS, 0);
     m->tick_count++;
+    if (m->tls != NULL)
+        tls_context_refresh(m->tls);
+    if (m->peer_tls != NULL)
+        tls_context_refresh(m->peer_tls);
     if (members_is_managed(m)) {
         free(m->own_address);
         m->own_address = member_hosts_own_address(m->p->conf);
-        tls_context_refresh(m->tls);
-        if (m->peer_tls != NULL)
-            tls_context_refresh(m->peer_tls);
         follow_contest(m);
     }
     if (members_is_led(m))

@@ -32,10 +32,10 @@ bool peers_are_securing(const struct peers *p)
 
 void peers_check_revocations(struct peers *p)
 {
-    if (!has_trust_dir(p->tls_conf) || p->tls.server == NULL)
-        return;
-    tls_context_refresh(p->tls.server);
-    tls_context_refresh(p->tls.client);
+    if (p->tls.server != NULL)
+        tls_context_refresh(p->tls.server);
+    if (p->tls.client != NULL)
+        tls_context_refresh(p->tls.client);
 }
 
 int peer_tls_open(const struct peer_tls_conf *c, const char *run_dir, struct peer_tls *ret,
