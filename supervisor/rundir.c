@@ -74,6 +74,8 @@ static void remove_runtime_files(int dir_fd)
     unlinkat(dir_fd, TLS_RELAYED_FILE, 0);
     unlinkat(dir_fd, RUN_USER_AGES, 0);
     unlinkat(dir_fd, RUN_USER_AGES ".tmp", 0);
+    unlinkat(dir_fd, RUN_REVOCATIONS, 0);
+    unlinkat(dir_fd, RUN_REVOCATIONS ".tmp", 0);
     closedir(dir);
 }
 

@@ -30,7 +30,8 @@ struct backend {
     struct proto_auth_state auth;
     void (*on_logout)(void *user);
     void *logout_user;
-    bool auth_known; /* since the link to stored is up */
+    uint64_t revocation_count; /* that stored has announced */
+    bool auth_known;           /* since the link to stored is up */
     struct proto_space space;
 };
 

@@ -268,14 +268,19 @@ void backend_on_logout(struct backend *b, void (*on_logout)(void *user), void *u
     b->logout_user = user;
 }
 
+static void report_revoked(struct backend *b, uint32_t user_crc, uint32_t token_crc)
+{
+    if (b->on_logout != NULL)
+        b->on_logout(b->logout_user);
+    if (b->args.on_token_revoked != NULL)
+        b->args.on_token_revoked(b->args.user, user_crc, token_crc);
+}
+
 static void on_auth_changed(struct backend *b, const struct ipc_frame *frame)
 {
     if (frame->body.len == 0) {
-        if (b->on_logout != NULL)
-            b->on_logout(b->logout_user);
-        if (b->args.on_token_revoked != NULL)
-            b->args.on_token_revoked(b->args.user, (uint32_t)frame->id,
-                                     (uint32_t)(frame->id >> 32));
+        b->revocation_count++;
+        report_revoked(b, (uint32_t)frame->id, (uint32_t)(frame->id >> 32));
         return;
     }
     if (proto_auth_state_decode(frame->body, &b->auth) != 0)
@@ -283,6 +288,9 @@ static void on_auth_changed(struct backend *b, const struct ipc_frame *frame)
     b->auth_known = true;
     if (b->args.on_auth_changed != NULL)
         b->args.on_auth_changed(b->args.user);
+    if (b->revocation_count < frame->id) /* Announcements were lost while the link was down. */
+        report_revoked(b, 0, 0);
+    b->revocation_count = frame->id;
 }
 
 bool backend_auth_is_off(const struct backend *b)

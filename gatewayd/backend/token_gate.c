@@ -177,13 +177,17 @@ static void mark_holders(struct token_gate *g, uint32_t user_crc, uint32_t token
 
     LIST_FOREACH(it, &g->holders) {
         struct token_holder *h = LIST_ENTRY(it, struct token_holder, node);
+        bool is_suspect;
 
-        if (user_crc != 0)
-            h->may_be_revoked |= h->user_crc == user_crc;
+        if (user_crc != 0) /* A restarted stored announces changes from before the login again. */
+            is_suspect = h->user_crc == user_crc && h->auth_revision < revision;
         else if (token_crc != 0)
-            h->may_be_revoked |= h->token_crc == token_crc;
+            is_suspect = h->token_crc == token_crc;
         else
-            h->may_be_revoked |= h->is_revocable || h->auth_revision != revision;
+            is_suspect = h->is_revocable || h->auth_revision != revision;
+        h->may_be_revoked |= is_suspect;
+        if (is_suspect && h->on_suspect != NULL)
+            h->on_suspect(h, user_crc != 0 || token_crc != 0);
     }
 }
 

@@ -38,6 +38,8 @@ struct token_holder {
     uint64_t auth_revision; /* of its first stamp; a JWT has that of its login */
     bool is_revocable;
     bool may_be_revoked;
+    /* May be NULL, and must not release a holder. `is_named`: this token is certainly revoked. */
+    void (*on_suspect)(struct token_holder *h, bool is_named);
 };
 
 struct token_gate *token_gate_new(struct loop *loop, struct backend *backend);

@@ -215,6 +215,8 @@ static void free_contest(struct grpc_call *call)
     if (c->rev != 0 || is_entering(c))
         withdraw(c);
     watches_stream_close(c->stream);
+    stream_token_release(&c->token);
+    buf_fini(&c->held);
     buf_fini(&c->prefix);
     buf_fini(&c->key);
     buf_fini(&c->value);

@@ -21,6 +21,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "gatewayd/v3/call.h"
+#include "gatewayd/v3/stream_token.h"
 #include "lib/util/buf.h"
 #include "lib/util/bytes.h"
 
@@ -33,10 +34,12 @@ struct contest {
     void *user; /* the service's; freed with the contest (free) */
     struct buf prefix, key, value;
     int64_t lease;
-    int64_t rev;       /* create revision of the own key; 0: not put */
-    int64_t put_rev;   /* at which this call put it */
-    bool is_first;     /* No other key was older then. */
-    struct buf header; /* ResponseHeader of the step that counts for the answer */
+    int64_t rev;               /* create revision of the own key; 0: not put */
+    int64_t put_rev;           /* at which this call put it */
+    bool is_first;             /* No other key was older then. */
+    struct buf header;         /* ResponseHeader of the step that counts for the answer */
+    struct stream_token token; /* of an observer */
+    struct buf held;           /* its responses while that is suspect */
     /* own */
     struct buf body, answer;
     struct buf identity;  /* the last one that named a user */

@@ -11,8 +11,9 @@
 #include "lib/proto/outcome.h"
 #include "lib/util/macros.h"
 #include "lib/wire/pb.h"
+#include "lib/wire/wire.h"
 
-enum { EVENT_DELETE = 1 };
+enum { EVENT_DELETE = 1, HELD_BYTES_MAX = 4 << 20 };
 
 static const char not_leader[] = "election: not leader";
 static const char no_leader[] = "election: no leader";
@@ -314,7 +315,24 @@ static void send_leader(struct contest *c, int64_t revision, struct bytes kv)
         pb_put_u64(&header, f.number,
                    f.number == PB_RESPONSE_HEADER__REVISION ? (uint64_t)revision : f.value);
     put_leader_response(&message, buf_bytes(&header), kv);
-    server_call_send(&c->call->base, buf_bytes(&message));
+    if (!c->token.is_suspect)
+        server_call_send(&c->call->base, buf_bytes(&message));
+    else if (c->held.len < HELD_BYTES_MAX)
+        wire_put_bytes(&c->held, buf_bytes(&message));
+    else if (!c->call->base.ended)
+        grpc_fail_outcome(c->call, OUT_TIMEOUT);
+}
+
+static void on_token_checked(struct grpc_call *call, bool is_revoked)
+{
+    struct contest *c = call->state;
+    struct wire_reader r = wire_reader(buf_bytes(&c->held));
+
+    if (is_revoked)
+        stream_token_end_call(call);
+    while (r.pos < r.end && !call->base.ended)
+        server_call_send(&call->base, wire_get_bytes(&r));
+    buf_fini(&c->held);
 }
 
 static int decode_event(struct bytes event, bool *ret_is_delete, struct bytes *ret_kv)
@@ -431,8 +449,10 @@ static void observe(struct grpc_call *call)
 {
     struct contest *c = ask_leader(call, on_observed);
 
-    if (c != NULL && !call->base.ended)
-        c->on_watch_lost = observe_lost;
+    if (c == NULL || call->base.ended)
+        return;
+    c->on_watch_lost = observe_lost;
+    stream_token_hold(&c->token, call, on_token_checked);
 }
 
 const struct v3_handler v3_campaign = {.run = campaign};

@@ -14,6 +14,7 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
 #include "gatewayd/v3/identity.h"
+#include "gatewayd/v3/stream_token.h"
 #include "gatewayd/v3/watch_ids.h"
 #include "gatewayd/v3/watch_order.h"
 #include "gatewayd/backend/watches.h"
@@ -56,6 +57,8 @@ struct watch_call {
     bool asked_without_auth; /* An `asked` watcher came while authentication seemed to be off. */
     struct buf out;          /* framed responses of this turn */
     size_t out_count;
+    struct stream_token token; /* While it is suspect, `out` keeps the responses. */
+    bool has_suspect_events;
     size_t progress_count; /* watchers with progress_notify */
     struct loop_timer *progress_timer;
 };
@@ -106,6 +109,8 @@ static void respond(struct watch_call *wc, const struct response *r)
 
 static void write_out(struct watch_call *wc)
 {
+    if (wc->token.is_suspect)
+        return;
     if (wc->out_count > 0 && !wc->call->base.ended)
         server_call_write(&wc->call->base, buf_bytes(&wc->out), wc->out_count);
     buf_clear(&wc->out);
@@ -150,7 +155,9 @@ static void respond_shared(struct watch_call *wc, const struct response *r,
         size_t off = i == from.block ? from.off : 0;
         size_t end = i == to.block ? to.off : blocks[i]->len;
 
-        if (!wc->call->base.ended)
+        if (wc->token.is_suspect)
+            buf_append(&wc->out, blocks[i]->data + off, end - off);
+        else if (!wc->call->base.ended)
             server_call_write_shared(&wc->call->base, blocks[i], off, end - off);
     }
 }
@@ -188,9 +195,27 @@ static void flush(void *user)
 
     watch_order_resume(&wc->order);
     write_out(wc);
-    buf_trim(&wc->out, 0); /* most streams are quiet most of the time */
+    if (wc->out.len == 0)
+        buf_trim(&wc->out, 0); /* most streams are quiet most of the time */
     if (!wc->call->base.ended)
-        watches_stream_consumed(wc->stream, server_call_queued(&wc->call->base));
+        watches_stream_consumed(wc->stream, server_call_queued(&wc->call->base) + wc->out.len);
+}
+
+/* A stream whose watchers were all canceled stays open, and a new watcher needs a valid token. */
+static void on_token_checked(struct grpc_call *call, bool is_revoked)
+{
+    struct watch_call *wc = call->state;
+
+    if (is_revoked && wc->has_suspect_events) {
+        stream_token_end_call(call);
+        return;
+    }
+    wc->has_suspect_events = false;
+    flush(wc);
+    if (is_revoked && watches_stream_next(wc->stream, NULL) == NULL)
+        stream_token_release(&wc->token);
+    else if (is_revoked && !call->base.ended)
+        stream_token_end_call(call);
 }
 
 /* ---- what becomes of watchers ---- */
@@ -265,8 +290,9 @@ static void on_created(void *user, struct watcher *w, int outcome, int64_t revis
         respond_outcome(wc, revision, outcome);
 }
 
-static void count_events(const struct watch_call *wc, const struct watcher *w, size_t len)
+static void count_events(struct watch_call *wc, const struct watcher *w, size_t len)
 {
+    wc->has_suspect_events |= wc->token.is_suspect;
     activity_on_events(wc->call->gw, bytes_of(w->bytes, w->key_len),
                        bytes_of(w->bytes + w->key_len, w->range_end_len), len);
 }
@@ -507,6 +533,7 @@ static void take_create(struct watch_call *wc, struct bytes message)
     if (args.key.len == 0)
         args.key = BYTES_LIT("\0");
     args.identity = wc->call->backend.identity;
+    stream_token_hold(&wc->token, wc->call, on_token_checked);
     refusal = refusal_of(&args);
     if (refusal != NOT_REFUSED || wc->call->auth_outcome != OUT_OK)
         args.flags |= PROTO_WATCH_REFUSE;
@@ -603,6 +630,7 @@ static void free_state(struct grpc_call *call)
     struct watch_call *wc = call->state;
 
     watches_stream_close(wc->stream);
+    stream_token_release(&wc->token);
     watch_order_fini(&wc->order);
     watch_ids_fini(&wc->by_id);
     buf_fini(&wc->out);

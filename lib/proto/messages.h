@@ -81,9 +81,9 @@ enum proto_type {
     PROTO_WATCH_PROGRESSED = 79, /* id: of the WATCH_PROGRESS; body: proto_watch_progress. Comes
                                     only when the watcher, or all of the stream, are not behind */
     PROTO_SPACE = 98,         /* id: 0; body: proto_space: on up, and as the quota comes nearer */
-    PROTO_AUTH_CHANGED = 112, /* id: 0; body: proto_auth_state: on up, and after every change of
+    PROTO_AUTH_CHANGED = 112, /* body: proto_auth_state: on up, and after every change of
                                  auth: identities handed out before are to be asked for again.
-                                 Without a body: tokens are revoked; id: which ones (README.md) */
+                                 Without a body: tokens are revoked. id: see README.md */
     PROTO_SERVICE = 113,      /* id: 0; body: proto_u64: enum member_service, on up and on change */
     PROTO_LEASE_ENDED = 114,  /* id: 0; body: proto_lease_end: for the audit log */
     PROTO_OTHERS_WRITE = 182, /* id: 0; body empty: light clients of other members write */

@@ -253,7 +253,7 @@ static void tell(struct stored_auth *auth, struct stored_gateway *gw)
 {
     const struct auth_store *a = kv_auth_store(kv_of(auth));
     const struct v2_store *v2 = kv_v2(kv_of(auth));
-    struct buf *b = ipc_link_begin(gw->link, PROTO_AUTH_CHANGED, 0);
+    struct buf *b = ipc_link_begin(gw->link, PROTO_AUTH_CHANGED, auth->revocations.count);
 
     if (b == NULL)
         return; /* The gatewayd is told when it connects again. */
@@ -296,6 +296,10 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
     /* Only the deletion of a user and a new password both change auth and revoke tokens. */
     bool is_one_change =
         generation == auth->told_generation + 1 && logouts == auth->told_logouts + 1;
+    /* A restarted stored applies entries again that its predecessor has counted. */
+    bool is_replay = auth->told_logouts != UINT64_MAX &&
+                     kv_applied_index(kv_of(auth)) <= auth->revocations.index;
+    struct revocation_count revocations = auth->revocations;
     struct bytes user;
 
     if (LIKELY(!has_changed && !has_logout))
@@ -312,6 +316,11 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
                               auth->args.run_dir);
         user_ages_save(&auth->ages, kv_auth_store(kv_of(auth)), auth->args.run_dir, user);
     }
+    if (has_logout && !is_replay) {
+        revocations =
+            (struct revocation_count){revocations.count + 1, kv_applied_index(kv_of(auth))};
+        revocation_count_save(auth->args.run_dir, revocations);
+    }
     for (uint64_t i = 0; i < auth->args.gateways->count; i++) {
         struct stored_gateway *gw = &auth->args.gateways->items[i];
 
@@ -320,7 +329,10 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request)
         if (gw->generation != 0 && has_logout)
             tell_logout(gw, is_one_change ? user : BYTES_EMPTY,
                         has_changed ? BYTES_EMPTY : request);
+        if (gw->generation != 0 && has_logout && is_replay) /* This resets gatewayd's count. */
+            tell(auth, gw);
     }
+    auth->revocations = revocations;
 }
 
 void stored_auth_state_replaced(struct stored_auth *auth)
@@ -331,11 +343,8 @@ void stored_auth_state_replaced(struct stored_auth *auth)
 
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)
 {
-    if (kv_of(auth) == NULL)
-        return;
-    tell(auth, gw);
-    if (kv_auth_store(kv_of(auth))->enabled) /* It may have missed one. */
-        tell_logout(gw, BYTES_EMPTY, BYTES_EMPTY);
+    if (kv_of(auth) != NULL)
+        tell(auth, gw);
 }
 
 /* ---- the key ---- */
@@ -424,6 +433,7 @@ struct stored_auth *stored_auth_new(const struct stored_auth_args *args)
     struct stored_auth *auth = xcalloc(1, sizeof(*auth));
 
     auth->args = *args;
+    auth->revocations = revocation_count_load(args->run_dir);
     list_init(&auth->jobs);
     list_init(&auth->passwords.waiting);
     list_init(&auth->tokens.waiting);

@@ -14,6 +14,7 @@
 #include "stored/auth_store/auth_check.h"
 #include "stored/links/gateways.h"
 #include "stored/state/state.h"
+#include "stored/state/revocation_count.h"
 #include "stored/state/user_ages.h"
 
 enum {
@@ -60,6 +61,7 @@ struct stored_auth {
     struct list jobs; /* all, by struct stored_auth_job.all */
     struct token_service *simple;
     uint64_t told_generation, told_logouts;
+    struct revocation_count revocations;
     bool told_v2_in_use, told_v2_migrated, told_has_applied;
     struct user_ages ages;
     uint64_t started_total, dropped_total;

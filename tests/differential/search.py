@@ -165,6 +165,8 @@ class Search:
             self.before_compaction()
         if x.method == "AuthEnable" and not self.model.has_auth:
             self.watches.close_older_than_auth()
+        if x.method == "UserChangePassword" or (x.method == "UserDelete" and not self.model.has_auth):
+            self.watches.close_of_user(request.name)
         if x.method == "Compact" or x.method in AUTH_CHANGES:
             self.watches.check(until_synced=x.method == "Compact")
         if not self.is_etcd_alone:

@@ -136,6 +136,11 @@ class Watches:
         """`auth enable` ends such a stream at Conclave, but not at etcd (tests/parity/test_watch_permissions.py)."""
         self.close([pair for pair in self.pairs if pair.is_older_than_auth])
 
+    def close_of_user(self, name):
+        """A new password ends the user's streams at Conclave, but not at etcd (tests/cluster/security/test_revoked_watches.py).
+        So does the user's deletion while authentication is off."""
+        self.close([pair for pair in self.pairs if pair.session.name == name])
+
     def create(self, pair, request):
         x = self.search.plan("Watch", request, pair.session)
         if x.is_omitted:

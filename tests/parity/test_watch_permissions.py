@@ -1,4 +1,4 @@
-"""A watch ends when its user is deleted or loses the permission, an anonymous one at `auth enable`, and none otherwise."""
+"""A watch ends when its user is deleted or loses the permission, and an anonymous one at `auth enable`."""
 
 import contextlib
 import os
@@ -45,7 +45,8 @@ def test_v3():
         for name in LOSSES:
             user = add_reader(root, name, "a", "b")
             streams[name] = [open_watches(cluster, node, user) for node in nodes * 2]
-            root.call("Auth/UserChangePassword", msg((1, name), (2, "other")))
+        add_reader(root, "other")
+        root.call("Auth/UserChangePassword", msg((1, "other"), (2, "new")))
         for name, request in LOSSES.items():
             root.call(f"Auth/{name}", request(name))
             root.put("a", name)

@@ -210,6 +210,7 @@ static int apply_change(struct kv *kv, const struct proto_payload *payload, bool
 int kv_auth_replay(struct kv *kv, struct bytes ops)
 {
     struct wire_reader r = wire_reader(ops);
+    uint64_t logout_count = kv->auth_tokens.logout_count;
 
     while (r.pos < r.end) {
         struct proto_payload payload = {.kind = (enum proto_kind)wire_get_u16(&r)};
@@ -219,6 +220,7 @@ int kv_auth_replay(struct kv *kv, struct bytes ops)
         if (r.bad || apply_change(kv, &payload, &changed) != OUT_OK)
             return -EBADMSG;
     }
+    kv->auth_tokens.logout_count = logout_count; /* They were announced when first applied. */
     kv->auth_generation++;
     return 0;
 }

@@ -266,7 +266,7 @@ def test_proxy_watches_apart(target):
 
 @options(not_on_etcd="its proxy speaks API 2 alone")
 def test_proxy_watch_of_an_old_token(target):
-    """A token that has ended is refused as at a member; a watch that it has begun goes on, as at a member."""
+    """A token that has ended is refused as at a member."""
     with Cluster(target, 1, ["--bcrypt-cost=4"]) as cluster, Cluster(target, 1) as proxies:
         cluster.start()
         proxy = before(cluster, proxies).members[0]
@@ -281,6 +281,9 @@ def test_proxy_watch_of_an_old_token(target):
         admin.must(auth("AuthEnable"), b"")
         root, token = Caller(proxy, login(admin, "root", "pw")), login(admin, "u", "pw")
         seen = Watch(proxy, b"w", token=token)
+        root.must(KV + "Put", msg((1, "w"), (2, "1")))
+        until("the event has come", lambda: seen.seen == ["1"])
+        seen.end()
         root.must(auth("UserChangePassword"), msg((1, "u"), (2, "other")))  # ends the token, not the permission
         for start in (0, 99):  # now; or after nothing that has happened
             request = msg((1, msg((1, "w"), (3, start))))
@@ -290,12 +293,9 @@ def test_proxy_watch_of_an_old_token(target):
             if here == there and b"invalid auth token" in here[6][0]:
                 continue
             raise Failure(f"a watch with an old token: {here}, at the member: {there}")
-        root.must(KV + "Put", msg((1, "w"), (2, "1")))
-        until("the event has come", lambda: seen.seen == ["1"])
-        seen.end()
         proxies.stop()
         cluster.stop()
-    return "1 refused, 1 goes on"
+    return "1 served, then refused"
 
 
 def put_once(client, key, value):

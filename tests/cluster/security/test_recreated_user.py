@@ -57,7 +57,6 @@ def test_a_crash_of_stored_gives_no_watch_to_a_recreated_user() -> None:
                 client.range("k")
             with ann.watch("k", timeout=120) as of_ann, bob.watch("k", timeout=120) as of_bob:
                 expect("the watches begin", [next(watch).canceled for watch in (of_ann, of_bob)], [False, False])
-                root.call("Auth/UserChangePassword", msg((1, "bob"), (2, "another")))
                 root.put("k", "public")
                 expect("an event", [len(next(watch).events) for watch in (of_ann, of_bob)], [1, 1])
                 paused = member.pause(["gatewayd"])
@@ -70,4 +69,4 @@ def test_a_crash_of_stored_gives_no_watch_to_a_recreated_user() -> None:
                 member.resume(paused)
                 ended = next(of_ann)
                 expect("the former user's watch", (ended.canceled, len(ended.events)), (True, 0))
-                expect("the watch of a user with a new password", [event.kv.value for event in next(of_bob).events], [b"secret"])
+                expect("another user's watch", [event.kv.value for event in next(of_bob).events], [b"secret"])
