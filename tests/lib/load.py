@@ -57,6 +57,7 @@ class Load:
         self.lock = threading.Lock()
         self.ops = []
         self.failed_reads = 0
+        self.reconnects = 0
         self.acked = collections.Counter()   # member name -> operations with a result
         self.errors = collections.Counter()  # (member name, code, details)
         self.threads = [threading.Thread(target=self._run, args=(i, random.Random(seed * 1000 + i)),
@@ -78,10 +79,13 @@ class Load:
 
     def _run(self, number, rng):
         member = self.members[number % len(self.members)]
-        client = Client(member)
+        reconnects, client = self.reconnects, Client(member)
         count = 0
         last = {}  # key -> value seen last, to swap from
         while not self.stopping.is_set():
+            if reconnects != self.reconnects:
+                client.close()
+                reconnects, client = self.reconnects, Client(member)
             key = rng.choice(self.keys)
             kind = rng.random()
             count += 1
@@ -155,6 +159,10 @@ class Load:
         self.threads.append(thread)
 
     # -- for tests --
+
+    def reconnect(self):
+        """Makes each client load its certificates again before its next operation."""
+        self.reconnects += 1
 
     def count(self, member=None):
         with self.lock:

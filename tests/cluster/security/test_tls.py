@@ -61,6 +61,7 @@ def test_tls_of_3(target):
                 certs.sign("server", "new-ca", "member")
                 certs.sign("new-client", "new-ca", "somebody new")
                 certs.client = "new-client"
+                load.reconnect()
                 cluster.pick("follower").kill("raftd")  # new connections between members
                 load.wait_more(40)
                 certs.bundle("new-ca")
