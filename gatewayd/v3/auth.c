@@ -61,10 +61,8 @@ static void free_password_state(struct grpc_call *call)
     free(p);
 }
 
-static void propose_hash(struct grpc_call *call, struct bytes hash)
+static void encode_proposal(struct password_state *p, struct bytes hash)
 {
-    struct password_state *p = call->state;
-
     buf_clear(&p->proposal);
     pb_put_bytes(&p->proposal, PB_AUTH_USER_ADD_REQUEST__NAME, p->name);
     if (p->kind == PROTO_KIND_USER_ADD) {
@@ -73,7 +71,23 @@ static void propose_hash(struct grpc_call *call, struct bytes hash)
     } else {
         pb_put_bytes(&p->proposal, PB_AUTH_USER_CHANGE_PASSWORD_REQUEST__HASHED_PASSWORD, hash);
     }
+}
+
+static void propose_hash(struct grpc_call *call, struct bytes hash)
+{
+    struct password_state *p = call->state;
+
+    encode_proposal(p, hash);
     grpc_forward_proposal_of(call, p->kind, buf_bytes(&p->proposal));
+}
+
+/* A hash can take seconds, in which the caller's token may have been revoked. The caller is therefore
+ * admitted again, and with_password then finds the proposal. */
+static void admit_again(struct grpc_call *call, struct bytes hash)
+{
+    encode_proposal(call->state, hash);
+    call->has_read_index = false;
+    grpc_auth_run(call);
 }
 
 static void on_hash(struct backend_call *backend, int outcome, struct bytes part,
@@ -86,7 +100,7 @@ static void on_hash(struct backend_call *backend, int outcome, struct bytes part
     else if (part.len != total_bytes)
         grpc_fail_outcome(call, OUT_INTERNAL); /* a hash is never sent in parts */
     else
-        propose_hash(call, part);
+        admit_again(call, part);
 }
 
 static bool decode_no_password(struct bytes options, bool *ret)
@@ -165,9 +179,14 @@ static void propose_clients_hash(struct grpc_call *call, struct bytes text)
 
 static void with_password(struct grpc_call *call, enum proto_kind kind)
 {
-    struct password_state *p = xcalloc(1, sizeof(*p));
+    struct password_state *p = call->state;
     bool no_password = false;
 
+    if (p != NULL) {
+        grpc_forward_proposal_of(call, kind, buf_bytes(&p->proposal));
+        return;
+    }
+    p = xcalloc(1, sizeof(*p));
     p->kind = kind;
     call->state = p;
     call->free_state = free_password_state;

@@ -17,6 +17,7 @@ from tests.lib.wire.protobuf import msg
 from tests.parity.test_tokens import jwt
 
 KEY = b"k" * 32
+HASH_OF_NEW = base64.b64encode(b"$2b$04$IRPXmbs.h2b/9G8TgMKyD.9C1soe1ntCdhh53gPfrSAtb.jMZTAQO")
 MAINTENANCE = "/etcdserverpb.Maintenance/"
 ADD = [("UserAdd", (2, "pw")), ("UserGrantRole", (2, "root"))]
 CHANGES = {"password": [("UserChangePassword", (2, "new"))], "namesake": [("UserDelete",), *ADD]}
@@ -185,3 +186,15 @@ def test_jwts_pass_between_releases():
         for token in tokens:
             expect_refused(new, token)
         expect("a new token of 0.3.0", ask(new, token_of(old, "new")), OK)
+
+
+@options(not_on_etcd=NOT_ON_ETCD)
+def test_jwt_that_ends_during_a_slow_hash_sets_no_password():
+    """Whichever request is first, root's password must be the one that remains."""
+    with with_boss(1, "--bcrypt-cost=13") as (cluster, root), Caller(cluster.members[0], token_of(cluster.members[0])) as old:
+        call = start(old, auth("UserChangePassword"), msg((1, "boss"), (2, "mine")))
+        for _ in range(3):  # These give the call time to reach the hash.
+            old.call(auth("UserList"), b"")
+        change(root, [("UserChangePassword", (3, HASH_OF_NEW))])
+        expect(f"the outcome {outcome(call)}", outcome(call) in (OK, BAD_TOKEN))
+        expect("a login with root's password", ask(cluster.members[0], token_of(cluster.members[0], "new")), OK)
