@@ -40,11 +40,17 @@ static bool knows_all_of(const struct source *a, const struct source *b)
     return source_hears(a, b->id) >= 0;
 }
 
-/* etcd lists only the peers that it has met, so its lists cannot be compared. */
+/* etcd lists only the peers that it has met, and a member that cannot read its data lists none. */
+static bool shows_members(const struct source *s)
+{
+    return s->id != 0 && fact_is(s->page, M_VERSION) &&
+           (fact_is(s->page, M_HAS_LEADER) ||
+            facts_next(s->page, M_PEER_ACTIVE, &(struct sample){0}));
+}
+
 static bool has_other_members(const struct source *a, const struct source *b)
 {
-    return a->id != 0 && b->id != 0 && fact_is(a->page, M_VERSION) && fact_is(b->page, M_VERSION) &&
-           !(knows_all_of(a, b) && knows_all_of(b, a));
+    return shows_members(a) && shows_members(b) && !(knows_all_of(a, b) && knows_all_of(b, a));
 }
 
 /* Lists also differ for a moment during each change of members, but then the leader is the same. */

@@ -420,6 +420,19 @@ def test_status_missed_change(target):
     return "it is not called a second cluster"
 
 
+def test_status_before_the_members_are_read(target):
+    """raftd restarts while stored is down, as on a full disk. The member then shows its ID, but no peers."""
+    with site(target, 3).start() as cluster:
+        n1, _, n3 = cluster.members
+        paused = n3.pause(("stored",))
+        n3.kill("raftd")
+        until("it shows no peers", lambda: "etcd_server_id{" in (page := n3.http("/metrics")[1]) and "_active_peers" not in page)
+        finds(n1.command("doctor"), redundancy="warning: voters: 2 of 3", split="ok")
+        n3.resume(paused)
+        n3.wait_healthy()
+    return "it is not said to have another member list"
+
+
 @options(needs=("install", "released:0.1.0"))
 def test_status_during_an_upgrade(target):
     """Members of the last release have no view, no admin socket and fewer metrics."""
