@@ -9,6 +9,7 @@ enum {
     ARCHIVE_AGE_S_MAX = 300,
     BACKUP_GRACE_S = 600,
     AHEAD_S_MAX = 60,
+    BACKUP_AHEAD_S_MAX = 3600, /* The check of the clocks reports smaller differences. */
     REHEARSAL_AGE_S_MAX = 1800
 };
 
@@ -150,6 +151,11 @@ static const char *upload_problem(struct survey *s)
         return o->is_unread
                    ? "the off-host backups are unknown, because conclave-archive fails and has reported none"
                    : "there is no verified off-host backup yet";
+    if (o->backup_time - now > BACKUP_AHEAD_S_MAX)
+        return pool_printf(
+            &s->pool,
+            "the newest off-host backup is dated %.1f h in the future: correct the clocks, and make a new backup",
+            (double)(o->backup_time - now) / 3600);
     if ((double)(now - o->backup_time) > 1.5 * (double)o->interval_s + BACKUP_GRACE_S)
         return pool_printf(&s->pool, "the newest off-host backup is %.1f h old",
                            (double)(now - o->backup_time) / 3600);

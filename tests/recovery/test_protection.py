@@ -199,6 +199,7 @@ def test_status_and_doctor_show_the_rehearsal() -> None:
                 ({"is_broken": True}, 1, "warning", "newest state, only revisions 5 to 90"),
                 ({"rival": "0013-b-0"}, 1, "warning", "another cluster writes timeline 13"),
                 ({"rehearsed_ms": now_ms - 1801_000}, 1, "warning", "has been rehearsed for 3"),
+                ({"backup_ms": now_ms + 364 * 86400_000}, 1, "warning", "h in the future"),
                 ({"rehearsed_ms": 0}, 1, "warning", "has been rehearsed yet"),
                 ({"timeline": ""}, 0, "ok", "")):
             write_status(h.status_file, now_ms, **changes)
