@@ -149,11 +149,12 @@ enum status plan_refuse_repeated(const struct timeline *t, int64_t time_ms, cons
     }
     if (again == 0)
         return STATUS_OK;
-    return REFUSE(e, STATUS_NOT_RESTORABLE,
-                  "%s is ambiguous, because the times of timeline %s go backwards: they pass "
-                  "it after revision %" PRId64 ", and again after revision %" PRId64
-                  ". Give a revision with %s; \"history --from\" without a time lists them",
-                  moment_format(time_ms).text, t->id.text, first, again, flag);
+    return REFUSE(
+        e, STATUS_NOT_RESTORABLE,
+        "%s is ambiguous, because the times of timeline %s go backwards: they pass "
+        "it after revision %" PRId64 ", and again after revision %" PRId64
+        ". Give a revision with %s; \"conclavectl history --from\" without a time lists them",
+        moment_format(time_ms).text, t->id.text, first, again, flag);
 }
 
 static void include(struct span *s, int64_t revision, int64_t time_ms)

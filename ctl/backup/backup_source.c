@@ -238,7 +238,7 @@ static int64_t open_daily(const struct ctl_args *a, struct daily_backups *d,
     if (to.time_ms > b->time_ms)
         fprintf(stderr,
                 "Warning: it lacks the changes from then until %s. For a state between two "
-                "backups, give a revision, which \"history --from\" helps to find.\n",
+                "backups, give a revision, which \"conclavectl history --from\" helps to find.\n",
                 moment_format(to.time_ms).text);
     backup_source_open_file(a, b->path, ret);
     return to.revision;
