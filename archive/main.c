@@ -58,7 +58,7 @@ static const struct command {
     {"list", "l", "sjFO", command_list},
     {"fetch", "lo", "tnicsjgkFp", command_fetch},
     {"backup", "sdenr", "", command_backup},
-    {"rehearse", "lsdn", "p", command_rehearse},
+    {"rehearse", "lsdn", "pr", command_rehearse},
     {"note-trial", "lnt", "s", command_note_trial},
     {"prune", "lsn", "aeD", command_prune},
     {"changes", "l", "StnisF", command_changes},

@@ -238,6 +238,9 @@ static void reload(struct service *v)
     if (!json_equal(json_object_get(old, "location"), json_object_get(new, "location"))) {
         v->spent = 0;
         s->continuity = (struct continuity){0};
+        v->rehearsals.loss = (struct loss){0};
+        if (s->store != NULL)
+            loss_recall(&v->rehearsals.loss, v->status_path, s->settings.location);
     }
     v->told = (struct offsite_status){0};
     detach(v);
@@ -361,6 +364,7 @@ static void serve(struct service *v)
         }
         if (v->site.store != NULL) {
             has_failed = step(v, &e) != 0;
+            loss_check(&v->rehearsals.loss, &v->site);
             if (!is_stopping)
                 report(v, has_failed ? &e : NULL);
         } else if (v->unusable.code == IO_NOT_FOUND) {

@@ -26,20 +26,23 @@ static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
         return false;
     if (place == 0 && failed_trial_ms != 0 && failed_trial_ms != t->failed_trial_ms)
         return true;
+    if (t->loss.found_ms > s->findings.damage_ms && t->loss.found_ms != t->passed_loss_ms)
+        return true;
     return t->child.started_ms == 0 || t->child.failures > 0 || t->uploads != c->uploads ||
            now - last_ms >= (2 + place) * REHEARSAL_PERIODS * period / 2;
 }
 
 static int start(struct rehearsal_schedule *t, const struct site *s, struct io_error *e)
 {
-    CLEANUP(freep) char *timeline =
-        xasprintf("%s/%" PRId64 "/%d", s->timeline.id.text, t->time_ms, s->settings.archive);
+    CLEANUP(freep) char *timeline = xasprintf("%s/%" PRId64 "/%d/%" PRId64, s->timeline.id.text,
+                                              t->time_ms, s->settings.archive, t->loss.found_ms);
     CLEANUP(freep) char *period = xasprintf("%" PRIu64 "ms", s->args->period_ms);
 
-    return child_start(&t->child, s->args,
-                       (const char *[]){"rehearse", s->settings.location, "--timeline", timeline,
-                                        "--period", period, NULL},
-                       e);
+    return child_start(
+        &t->child, s->args,
+        (const char *[]){"rehearse", s->settings.location, "--timeline", timeline, "--period",
+                         period, *t->loss.text != '\0' ? "--reason" : NULL, t->loss.text, NULL},
+        e);
 }
 
 int rehearsal_schedule_step(struct rehearsal_schedule *t, struct schedule *c, struct site *s,
@@ -56,6 +59,7 @@ int rehearsal_schedule_step(struct rehearsal_schedule *t, struct schedule *c, st
         if (start(t, s, e) != 0)
             return -1;
         t->uploads = c->uploads;
+        t->passed_loss_ms = t->loss.found_ms;
         t->failed_trial_ms = timeline_failed_trial_ms(&s->timeline);
     }
     return t->child.failures == 0
@@ -89,10 +93,11 @@ void rehearsal_schedule_describe(const struct rehearsal_schedule *t, const struc
     struct note trial = timeline_newest_note(&s->timeline, NOTE_TRIAL);
 
     snprintf(status->timeline, sizeof(status->timeline), "%s", s->timeline.id.text);
-    snprintf(status->damage, sizeof(status->damage), "%s", f->damage);
+    snprintf(status->damage, sizeof(status->damage), "%s",
+             t->loss.found_ms > f->damage_ms ? t->loss.text : f->damage);
     snprintf(status->competitor, sizeof(status->competitor), "%s", f->competitor);
     status->rehearsed_ms = f->time_ms;
-    status->damage_ms = f->damage_ms;
+    status->damage_ms = MAX(f->damage_ms, t->loss.found_ms);
     status->is_broken = f->is_broken;
     status->trial_ms = trial.number != 0 ? trial.time_ms : 0;
     status->trial_revision = trial.number;

@@ -5,6 +5,7 @@
 #ifndef CONCLAVE_ARCHIVE_REHEARSAL_REHEARSAL_SCHEDULE_H
 #define CONCLAVE_ARCHIVE_REHEARSAL_REHEARSAL_SCHEDULE_H
 
+#include "archive/rehearsal/loss.h"
 #include "archive/upload/schedule.h"
 #include "lib/offsite/status.h"
 
@@ -15,6 +16,8 @@ struct rehearsal_schedule {
     uint64_t uploads;        /* the schedule's count when the last one began, */
     int64_t time_ms;         /* the cluster's time, */
     int64_t failed_trial_ms; /* and the failed trial restore that was known then */
+    struct loss loss;        /* Each rehearsal adds it to findings that have no later damage. */
+    int64_t passed_loss_ms;  /* its time when the last one began */
 };
 
 /* Returns 0, or -1 while this member's last rehearsal has failed. */

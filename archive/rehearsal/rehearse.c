@@ -60,6 +60,10 @@ static int rehearse(struct rehearsal *x, const struct timeline_id *id, struct io
         return io_fail(e, IO_CORRUPT, "a restore finds no backup of timeline %s", id->text);
     if (!x->is_private && findings_get(x->reader.store, t, &x->previous, e) != 0)
         return -1;
+    if (x->loss_ms > x->previous.damage_ms && x->args->reason != NULL) {
+        x->previous.damage_ms = x->loss_ms;
+        snprintf(x->previous.damage, sizeof(x->previous.damage), "%s", x->args->reason);
+    }
     f->activity = json_object();
     f->damage_ms = x->previous.damage_ms;
     memcpy(f->damage, x->previous.damage, sizeof(f->damage));
@@ -112,15 +116,19 @@ enum status command_rehearse(const struct arguments *a, struct io_error *e)
     uint64_t began_ms = clock_monotonic_ms();
     struct timeline_id id;
     int has_archive, r, attempts = 3;
-    int64_t time_ms;
+    int64_t time_ms, loss_ms = 0;
 
     if (!timeline_id_parse(a->timeline, &id) ||
-        sscanf(a->timeline, "%*[^/]/%18" SCNd64 "/%1d", &time_ms, &has_archive) != 2)
+        sscanf(a->timeline, "%*[^/]/%18" SCNd64 "/%1d/%18" SCNd64, &time_ms, &has_archive,
+               &loss_ms) < 2)
         return REFUSE(e, STATUS_USAGE, "invalid --timeline");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     do {
-        CLEANUP(rehearsal_fini) struct rehearsal x = {
-            .args = a, .began_ms = began_ms, .has_archive = has_archive, .found.time_ms = time_ms};
+        CLEANUP(rehearsal_fini) struct rehearsal x = {.args = a,
+                                                      .began_ms = began_ms,
+                                                      .loss_ms = loss_ms,
+                                                      .has_archive = has_archive,
+                                                      .found.time_ms = time_ms};
 
         r = rehearse(&x, &id, e);
     } while (r != 0 && e->code == IO_NOT_FOUND && --attempts > 0);

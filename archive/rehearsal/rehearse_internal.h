@@ -9,6 +9,7 @@ struct rehearsal {
     const struct arguments *args;
     uint64_t began_ms; /* the monotonic clock at found.time_ms */
     int64_t unjoined;  /* the number of the last backup that may be of another history, or 0 */
+    int64_t loss_ms;   /* when the service found the loss that args->reason describes, or 0 */
     bool has_archive;
     bool is_private; /* It neither reads nor writes the stored findings. */
     struct reader reader;

@@ -88,6 +88,64 @@ def test_an_emptied_directory_ends_the_claim():
             archiver.wait("the range returns", lambda s: claimed(s) == (1, 1))
 
 
+def test_the_loss_of_all_backups_is_reported():
+    with Bucket(page_size=100) as bucket, running(bucket) as (_, archiver, client):
+        for part, is_stopped in ("/backups/", False), ("prod/0001-", False), ("/backups/", True), ("prod/", False):
+            revision = put(client, "key")
+            archiver.reach(revision)
+            back_up(archiver)
+            until("the backup has ended", lambda: not any("/claim" in key for key in bucket.keys()))
+            if is_stopped:
+                archiver.stop()
+            else:
+                archiver.proc.send_signal(signal.SIGSTOP)
+            for key in bucket.keys():
+                if part in key:
+                    bucket.objects.pop(key, None)
+            if is_stopped:
+                archiver.start()
+            archiver.proc.send_signal(signal.SIGCONT)
+            wanted = f"vanished from timeline {archiver.status()['timeline']}, the newest of them at revision {revision}"
+            archiver.wait(f"the loss of {part} is reported", lambda s, wanted=wanted: wanted in s["damage"] and s["damage_ms"])
+            expect("it is logged", wanted in Path(archiver.log_path).read_text(encoding="utf-8"))
+            until("it is stored for the other members", lambda wanted=wanted: any(
+                wanted.encode() in bucket.objects.get(key, b"") for key in bucket.keys() if "/rehearsal-" in key), 60)
+        archiver.stop()
+        shutil.rmtree(archiver.state)
+        expect("a member that has not seen it reports it too", rehearsed(archiver)["damage_ms"] > 0)
+
+
+def test_all_members_report_a_removed_directory():
+    with Cluster(3) as cluster, Site(cluster.start()) as site:
+        site.set(recipients=[new_key(f"{site.dir}/key")])
+        site.check(cluster.members[0])
+        archivers = [site.archiver(member).start() for member in cluster.members]
+        for archiver in archivers:
+            archiver.wait("a rehearsal finds no damage", lambda s: s["rehearsed_ms"] and s["backup_ms"] and not s["damage"])
+        os.rename(site.files("0001-*")[0], f"{site.dir}/away")
+        for archiver in archivers:
+            archiver.wait("the loss outlasts the new backup", lambda s: "vanished" in s["damage"] and claimed(s) == (1, 1))
+
+
+def test_intended_removals_are_no_loss():
+    with running(keep=1) as (site, archiver, client):
+        for _ in range(2):
+            archiver.reach(put(client, "key"))
+            back_up(archiver)
+        archiver.stop()
+        other = site.archiver(archiver.member)
+        other.state += "-other"
+        other.start().reach(put(client, "key"))
+        back_up(other)
+        until("retention has removed what the first has seen", lambda: len(site.files("*/backups/0*.json")) == 1)
+        other.stop()
+        expect("the damage after retention", rehearsed(archiver)["damage"], "")
+        site.set(location=f"{site.location}-new")
+        site.check(archiver.member)
+        archiver.wait("the new location is in use", lambda s: s["location"].endswith("-new") and s["rehearsed_ms"])
+        expect("nothing is logged", "vanished" not in Path(archiver.log_path).read_text(encoding="utf-8"))
+
+
 def test_lost_markers_manifests_and_heads():
     with running() as (site, archiver, client):
         archiver.reach(put(client, "key"))
