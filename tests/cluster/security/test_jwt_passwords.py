@@ -19,6 +19,7 @@ from tests.parity.test_tokens import jwt
 KEY = b"k" * 32
 HASH_OF_NEW = base64.b64encode(b"$2b$04$IRPXmbs.h2b/9G8TgMKyD.9C1soe1ntCdhh53gPfrSAtb.jMZTAQO")
 MAINTENANCE = "/etcdserverpb.Maintenance/"
+USER_LIST = auth("UserList")
 ADD = [("UserAdd", (2, "pw")), ("UserGrantRole", (2, "root"))]
 CHANGES = {"password": [("UserChangePassword", (2, "new"))], "namesake": [("UserDelete",), *ADD]}
 NOT_ON_ETCD = "it accepts such a token for all but keys"
@@ -60,7 +61,7 @@ def as_of_etcd(token):
     return jwt(KEY, json.dumps({name: claims[name] for name in ("username", "revision", "exp")}))
 
 
-def ask(member, token, path=auth("UserList"), request=b""):
+def ask(member, token, path=USER_LIST, request=b""):
     with Caller(member, token) as caller:
         return caller.call(path, request)[0]
 
