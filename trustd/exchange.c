@@ -475,7 +475,7 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
         if (v->error.code != TRUST_OK)
             json_object_set(silent, v->id, json_true());
         if (v->is_believed)
-            peers_edit(&t->peers, v->id)->lacks_memberships = !v->response.notes_memberships;
+            membership_note_release(t, v->id, !v->response.notes_memberships);
     }
     has_new_voter = tally(&x, t, args, is_confirmed, silent, ret);
     if (!ret->has_majority)

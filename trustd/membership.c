@@ -189,12 +189,23 @@ void membership_end_postponement(struct trustd *t, const char *id)
         membership_set_revoke_at(membership, 1, time(NULL));
 }
 
+/* It is stored, because this trustd may restart while that host is down. To assume the old release of every
+ * silent voter instead would let removed hosts return to a cluster that has never had that release. */
+void membership_note_release(struct trustd *t, const char *id, bool lacks_memberships)
+{
+    if (registry_lacks_memberships(t->registry, id) == lacks_memberships)
+        return;
+    registry_set_lacks_memberships(t->registry, id, lacks_memberships, time(NULL));
+    t->is_unsaved = true;
+}
+
 /* A trustd of release 0.3.0 serves `leave --keep-proxy` and `join --replace` without a record, and may have
  * stopped since. It serves neither for its own host, so the release of `id` is no excuse. */
 static bool may_have_asked_unrecorded(const struct trustd *t, const char *id)
 {
-    FOR_EACH_PEER(peer, &t->peers) {
-        if (peer->lacks_memberships && strcmp(peer->id, id) != 0 && cluster_counts(t, peer->id))
+    FOR_EACH_HOST(host, t->registry) {
+        if (registry_lacks_memberships(t->registry, host.id) && strcmp(host.id, id) != 0 &&
+            strcmp(host.id, t->self.key_id) != 0 && cluster_counts(t, host.id))
             return true;
     }
     return false;
@@ -203,7 +214,7 @@ static bool may_have_asked_unrecorded(const struct trustd *t, const char *id)
 /* While the cluster is being secured, `leave --keep-proxy` of release 0.3.0 begins with `member remove`. */
 static bool may_leave_unannounced(const struct trustd *t, const char *id)
 {
-    return peers_get(&t->peers, id)->lacks_memberships &&
+    return registry_lacks_memberships(t->registry, id) &&
            !registry_settings(t->registry).is_secured;
 }
 

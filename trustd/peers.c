@@ -69,10 +69,10 @@ static void peer_free(struct peer_observation *peer)
 
 static bool is_empty(const struct peer_observation *p)
 {
-    return !p->is_unlisted && !p->is_revoked_in_raft && !p->lacks_memberships &&
-           p->unknown_ca_since_ms == 0 && p->introduction == NULL && p->refreshed_ms == 0 &&
-           p->roll_call.began_ms == 0 && !p->has_taken_over && p->notice_ms == 0 && !p->survives &&
-           p->successor == NULL && p->sightings == NULL;
+    return !p->is_unlisted && !p->is_revoked_in_raft && p->unknown_ca_since_ms == 0 &&
+           p->introduction == NULL && p->refreshed_ms == 0 && p->roll_call.began_ms == 0 &&
+           !p->has_taken_over && p->notice_ms == 0 && !p->survives && p->successor == NULL &&
+           p->sightings == NULL;
 }
 
 void peers_prune(struct peer_map *map)

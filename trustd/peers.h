@@ -50,9 +50,6 @@ struct peer_observation {
     bool is_unlisted;        /* a CA host that was no voter in the last confirmed member list */
     bool is_revoked_in_raft; /* The local member has its revocation from Raft's leader. */
 
-    /* exchange.c */
-    bool lacks_memberships; /* Its last response was one of release 0.3.0 or earlier. */
-
     /* certificates.c */
     uint64_t unknown_ca_since_ms; /* It shows a certificate of a CA that the registry lacks. */
 

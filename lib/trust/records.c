@@ -470,6 +470,17 @@ void membership_set_revoke_at(struct membership_record m, int64_t revoke_at, int
     raise_version(m.json, now);
 }
 
+bool registry_lacks_memberships(const json_t *registry, const char *id)
+{
+    return field_flag(registry_get(registry, TABLE_OLD_RELEASES, id), "lacks_memberships");
+}
+
+void registry_set_lacks_memberships(json_t *registry, const char *id, bool lacks, int64_t now)
+{
+    registry_put(registry, TABLE_OLD_RELEASES, id, json_pack("{sb}", "lacks_memberships", lacks),
+                 now);
+}
+
 /* ---- absences ---- */
 
 struct absence_record registry_absence(const json_t *registry, const char *id)

@@ -127,6 +127,39 @@ def test_replacement_of_its_own_member_is_kept_beside_the_earlier_release() -> N
         expect("the members and the revoked keys", (names(e), n1.revoked()), (["n1", "n2", "n3"], set()))
 
 
+@needs_earlier_release
+def test_earlier_release_is_remembered_until_its_member_is_upgraded() -> None:
+    with Estate() as e:
+        n1, n2 = e.first, e.join("n2")
+        n3 = join_with_earlier_release(e, "n3")
+        n1.member_stays = n3.member_stays = True
+        n3.stop()
+        n1.stop()
+        remove_and_add(e, n2)  # n3 would have left no other trace of a `join --replace`.
+        n1.start()
+        insist(lambda: n2.call(n1, "members"))
+        expect("the members and the revoked keys", (names(e), n1.revoked()), (["n1", "n2", "n3"], set()))
+        n3.prefix = n1.prefix
+        n3.start()
+        e.become_member(n2)
+        e.token()
+        remove_and_add(e, n2)
+        e.token()
+        expect("the members after the upgrade, and whether n2 is revoked", (names(e), is_revoked(n2)), (["n1", "n3"], True))
+
+
+@needs_driver
+def test_restart_beside_an_absent_member_does_not_delay_a_revocation() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        n1.member_stays = n3.member_stays = True
+        n3.stop()
+        n1.stop()
+        remove_and_add(e, n2)
+        n1.start()
+        refuses("removed", "n2", lambda: insist(lambda: n2.call(n1, "members")))
+
+
 @needs_driver
 def test_member_that_is_removed_while_securing_cannot_become_a_proxy() -> None:
     with Estate() as e:
