@@ -208,7 +208,11 @@ bool trust_poll_confirms_removal(struct trust_poll *p, const char *dir, const ch
                                  const json_t *response)
 {
     json_auto_t *known = trust_host_members(dir);
+    json_auto_t *host = trust_file_read_json(dir, TRUST_HOST_FILE, NULL);
 
+    /* The members that a removed host knows are never updated, so too few of them may be left. */
+    if (field_flag(host, "removed"))
+        return true;
     p->refuser = address;
     p->refusals += !trust_is_other_side(dir, response);
     return p->refusals > 0 && 2 * p->refusals >= json_object_size(known);

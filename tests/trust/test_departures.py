@@ -1,6 +1,7 @@
 """What a host can still do after its member has left Raft by another way than `conclave remove`."""
 
 import json
+import shutil
 from functools import partial
 from pathlib import Path
 
@@ -158,6 +159,32 @@ def test_restart_beside_an_absent_member_does_not_delay_a_revocation() -> None:
         remove_and_add(e, n2)
         n1.start()
         refuses("removed", "n2", lambda: insist(lambda: n2.call(n1, "members")))
+
+
+@needs_driver
+def test_interrupted_leave_is_finished_after_most_members_have_gone() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        until("n3 knows all members", lambda: len(n3.read("members").split()) == 3)
+        n3.member_stays = True
+        n3.stop()
+        before = n3.dir.with_name("before")
+        shutil.copytree(n3.dir, before)
+        insist(lambda: n3.drive("become-proxy"))
+        # The cluster has taken the new key, but its response was lost.
+        shutil.copy(n3.dir / "host.key", before / "authority/next.key")
+        shutil.rmtree(n3.dir)
+        before.rename(n3.dir)
+        insist(lambda: n1.ask("remove", name="n2"))
+        n2.stop()
+        advance(n1, 600)
+        until("the old key is revoked", partial(is_revoked, n3))
+        (n3.dir / "authority/registry.json").unlink()
+        n3.start()
+        until("n3 has recorded its removal", lambda: json.loads(n3.read("host.json")).get("removed"))
+        n3.stop()
+        n3.drive("become-proxy")
+        expect("its role", json.loads(n3.read("host.json"))["role"], "proxy")
 
 
 @needs_driver
