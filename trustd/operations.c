@@ -106,7 +106,8 @@ static int run_in_worker(struct trustd *t, struct request *r)
 {
     if (catch_up(t, r) < 0)
         return -1;
-    if (r->operation->flags & SKIPS_QUEUE)
+    /* A command lists the members before each attempt, so that line would hide every repetition. */
+    if ((r->operation->flags & SKIPS_QUEUE) || r->operation->in_worker == op_members)
         return r->operation->in_worker(t, r);
     log_caller(t, r);
     if (r->operation->in_worker(t, r) < 0)

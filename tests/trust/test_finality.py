@@ -431,6 +431,17 @@ def test_change_after_a_failure_is_logged_with_its_caller():
 
 
 @needs_driver
+def test_repeated_failure_of_another_host_is_logged_once():
+    with Estate() as e:
+        n1, app = e.first, e.join("app", "proxy")
+        for _ in range(3):
+            refuses("denied", "member's token", lambda: app.ask("add"))
+        e.token()
+        n1.wait_log("requests token-create", count=2)
+        n1.wait_log_exactly("requests add")
+
+
+@needs_driver
 def test_hosts_do_not_queue_because_one_member_is_behind():
     with Estate() as e:
         (n1, n2, n3), app, alice = e.three(), e.join("app", "proxy"), e.client("alice")
