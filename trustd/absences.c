@@ -97,7 +97,7 @@ int absences_check_removal(const struct trustd *t, const char *id, struct trust_
         absent += cluster_counts(t, record.id) && registry_is_absent(t->registry, record.id);
     FOR_EACH_ABSENCE(record, t->registry) {
         const char *host = record.host;
-        const char *name = registry_host(t->registry, host).name;
+        const char *name = host_of(t, host).name;
         int64_t missed = former_ca_hosts - bounded(record.former_ca_hosts) + 1;
 
         if (record.is_settled || !cluster_counts(t, host) ||

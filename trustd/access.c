@@ -26,10 +26,10 @@ static int refuse_removed(struct trustd *t, struct request *r, struct host_recor
 
 static int check_caller(struct trustd *t, struct request *r)
 {
-    struct host_record host = registry_host(t->registry, r->caller);
+    struct host_record host = host_of(t, r->caller);
     enum access access = r->operation->access;
 
-    if (!registry_host(t->registry, t->self.key_id).is_ca_host)
+    if (!host_of(t, t->self.key_id).is_ca_host)
         return trust_fail(&r->error, TRUST_UNREACHABLE, "%s is no longer a member", t->self.name);
     if (access == ANYBODY || r->removes_caller)
         return 0;
@@ -135,7 +135,7 @@ void access_end(struct trustd *t, int result)
 
 void access_describe_caller(const struct trustd *t, const struct request *r, char *ret, size_t size)
 {
-    struct host_record host = registry_host(t->registry, r->caller);
+    struct host_record host = host_of(t, r->caller);
 
     trustd_assert_locked();
     snprintf(ret, size, "%s (key %.16s) at %s", host.exists ? host.name : "a host", r->caller,

@@ -21,7 +21,7 @@ int op_ca(struct trustd *t, struct request *r)
 /* Such a request repeats an earlier one, so it needs no valid token. */
 static bool is_enrolled_as_asked(const struct trustd *t, const struct request *r)
 {
-    struct host_record host = registry_host(t->registry, r->caller);
+    struct host_record host = host_of(t, r->caller);
 
     return host.is_live && strcmp(host.name, r->in.join.name) == 0 &&
            host.role == r->in.join.role && strcmp(host.address, r->in.join.address) == 0;
@@ -31,7 +31,7 @@ static bool is_enrolled_as_asked(const struct trustd *t, const struct request *r
  * of that role is reason enough to believe it. Returns whether `id` is the key that it gives up. */
 static bool is_former_key(const struct trustd *t, const struct request *r, const char *id)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
 
     return strcmp(r->in.join.former_key, id) == 0 && r->in.join.role != TRUST_PROXY &&
            strcmp(id, r->caller) != 0 && host.is_live && host.role == TRUST_PROXY &&
@@ -42,7 +42,7 @@ static bool is_former_key(const struct trustd *t, const struct request *r, const
 int op_join_check(struct trustd *t, struct request *r)
 {
     const struct join_request *in = &r->in.join;
-    struct host_record own = registry_host(t->registry, r->caller);
+    struct host_record own = host_of(t, r->caller);
 
     if (copies_refuse_shared(t, r) < 0 ||
         (is_former_key(t, r, in->former_key) &&
@@ -90,7 +90,7 @@ static bool may_replace(const struct request *r, struct host_record host)
 static int fail_taken(const struct trustd *t, struct request *r, const char *id,
                       const char *conflict, const char *flag)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
     const char *name = host.name, *where = find_running(t, id, host);
 
     /* Only a CA host has proved its key. Any other at the caller's address is the caller. */
@@ -120,7 +120,7 @@ static int check_others(const struct trustd *t, struct request *r)
     const char *replace = r->in.join.replace;
     const struct raft_member *member = cluster_find_name(t, name);
     /* A host that repeats its join may no longer know the key that it has given up. */
-    struct host_record own = registry_host(t->registry, r->caller);
+    struct host_record own = host_of(t, r->caller);
 
     FOR_EACH_HOST(host, t->registry) {
         const char *other = host.name, *role = host.present_role_name;
@@ -174,7 +174,7 @@ static int withdraw(struct trustd *t, struct request *r, const char *claim, enum
 
     r->removes_caller = true;
     token_uses_end(t, claim, false);
-    host_mark_removed(registry_host(t->registry, r->caller));
+    host_mark_removed(host_of(t, r->caller));
     if (sync_after(t, r) < 0)
         log_warn("%s", r->error.text);
     return trust_fail(&r->error, code, "%s", reason.text);
@@ -226,7 +226,7 @@ static int check_secured(const struct trustd *t, struct request *r)
 
 int op_join(struct trustd *t, struct request *r)
 {
-    bool is_new = !registry_host(t->registry, r->caller).exists;
+    bool is_new = !host_of(t, r->caller).exists;
     bool replaces = *r->in.join.replace != '\0';
     char claim[PKI_ID_BYTES] = "";
 
@@ -286,14 +286,14 @@ static int check_candidate(struct trustd *t, struct host_record host, struct req
 
 int op_add(struct trustd *t, struct request *r)
 {
-    struct host_record own = registry_host(t->registry, r->caller);
+    struct host_record own = host_of(t, r->caller);
     const struct raft_member *member = cluster_member_of(t, own);
     CLEANUP(host_record_fini) struct host_record host = {0};
 
     if (r->in.add.replace && own.role == TRUST_MEMBER && member != NULL && member->has_started &&
         membership_keep_key(t, r, true) < 0)
         return -1;
-    host = host_record_copy(registry_host(t->registry, r->caller));
+    host = host_record_copy(host_of(t, r->caller));
     if (check_candidate(t, host, r) < 0 || cluster_add(t, host, r) < 0)
         return -1;
     member = cluster_find_address(t, host.address);
@@ -304,8 +304,7 @@ int op_add(struct trustd *t, struct request *r)
 
 int op_promote(struct trustd *t, struct request *r)
 {
-    CLEANUP(host_record_fini) struct host_record host =
-        host_record_copy(registry_host(t->registry, r->caller));
+    CLEANUP(host_record_fini) struct host_record host = host_record_copy(host_of(t, r->caller));
 
     if (check_candidate(t, host, r) < 0 || cluster_promote(t, host, r) < 0)
         return -1;

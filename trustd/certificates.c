@@ -2,7 +2,6 @@
 #include <assert.h>
 #include <time.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
 #include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
@@ -41,7 +40,7 @@ static const char *certificate_in_use(struct trustd *t, const char *id, const ch
         return certificate;
     }
     if (since_ms == 0)
-        peer->unknown_ca_since_ms = loop_clock_ns() / 1000000;
+        peer->unknown_ca_since_ms = clock_monotonic_ms();
     return since_ms != 0 && majority_was_heard_since(t, since_ms) ? "" : certificate;
 }
 
@@ -63,7 +62,7 @@ int certificates_respond(struct trustd *t, struct request *r, const char *id)
     json_auto_t *bundle =
         registry_bundle(t->registry, id, certificate_in_use(t, id, in->certificate), in->renew,
                         members, time(NULL), &r->error);
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
     bool sends_key = r->is_current && !in->has_registry && host.is_ca_host;
     bool withholds = withholds_certificate(t, r, host);
 
@@ -100,8 +99,7 @@ bool certificates_admit_proxy_key(struct trustd *t, struct request *r)
  * longer, because revoking it closes the proxy's connections. */
 void certificates_retire_former_key(struct trustd *t, const char *id)
 {
-    struct host_record former =
-        registry_host(t->registry, registry_host(t->registry, id).former_key);
+    struct host_record former = host_of(t, host_of(t, id).former_key);
 
     if (former.is_live)
         host_set_leaves(former, time(NULL) + TRUST_HANDOVER_S, time(NULL));
@@ -116,8 +114,8 @@ int op_refresh(struct trustd *t, struct request *r)
     /* After a long absence its copy would take the caller back to old members and authorities. */
     if (!t->has_synced)
         return trust_fail(&r->error, TRUST_BUSY, "%s is starting", t->self.name);
-    r->needs_worker = registry_host(t->registry, r->caller).is_ca_host &&
-                      strcmp(r->caller, t->self.key_id) != 0 && !r->options.bundle.has_registry;
+    r->needs_worker = host_of(t, r->caller).is_ca_host && strcmp(r->caller, t->self.key_id) != 0 &&
+                      !r->options.bundle.has_registry;
     /* Without a majority, each host that asks would hold up the queue for a sync that fails. */
     r->needs_worker |= brings_proxy_key(t, r) || (r->in.refresh.confirm && sync_is_fresh(t));
     return r->needs_worker ? 0 : certificates_respond(t, r, r->caller);
@@ -173,7 +171,7 @@ int op_issue(struct trustd *t, struct request *r)
         return trust_fail(&r->error, TRUST_INVALID, "the key is too weak for TLS");
     if (!r->in.issue.has_valid_lifetime)
         return fail_lifetime(&r->error);
-    known = registry_host(t->registry, id);
+    known = host_of(t, id);
     if (known.exists &&
         (!known.is_live || known.role != TRUST_CLIENT || strcmp(known.name, name) != 0))
         return trust_fail(&r->error, TRUST_CONFLICT, "this key %s %s; use a new one",

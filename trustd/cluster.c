@@ -7,13 +7,13 @@
 #include <unistd.h>
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
 #include "lib/proto/removal.h"
 #include "lib/tls/tls.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
 #include "lib/trust/renumber.h"
 #include "lib/util/buf.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -35,7 +35,12 @@ static int ask_member(struct trustd *t, const char *path, json_t *request, long 
     return r;
 }
 
-static const struct raft_member *voter_at(const struct trustd *t, struct host_record host);
+static const struct raft_member *voter_at(const struct trustd *t, struct host_record host)
+{
+    const struct raft_member *member = cluster_member_of(t, host);
+
+    return member != NULL && !member->is_learner ? member : NULL;
+}
 
 /* Only the CA hosts from before the request, because the list may be older than a later one's promotion. */
 static void note_unlisted(struct trustd *t, const json_t *ca_hosts)
@@ -109,23 +114,17 @@ static int ask_for_list(struct trustd *t, const char *path, json_t *request, boo
     return read_relayed(t, e);
 }
 
-static int read_list_within(struct trustd *t, bool linearizable, long timeout_ms,
-                            struct trust_error *e)
+static int read_list(struct trustd *t, bool linearizable, long timeout_ms, struct trust_error *e)
 {
     return ask_for_list(t, "/v3/cluster/member/list", member_api_list(linearizable), linearizable,
                         timeout_ms, e);
-}
-
-static int read_list(struct trustd *t, bool linearizable, struct trust_error *e)
-{
-    return read_list_within(t, linearizable, linearizable ? CHANGE_MS : LIST_MS, e);
 }
 
 int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e)
 {
     struct trust_error ignored;
 
-    *ret = read_list_within(t, true, LIST_MS, &ignored) == 0;
+    *ret = read_list(t, true, LIST_MS, &ignored) == 0;
     return access_recheck(t, e);
 }
 
@@ -154,26 +153,26 @@ int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_er
  * one, the responses to heartbeats do within that time. */
 int cluster_tell_leader(struct trustd *t, struct trust_error *e)
 {
-    uint64_t end_ns = loop_clock_ns() + (uint64_t)TELL_MS * 1000000;
+    uint64_t end_ms = clock_monotonic_ms() + TELL_MS;
     struct trust_error ignored;
 
-    if (read_list_within(t, true, TELL_MS, &ignored) == 0)
+    if (read_list(t, true, TELL_MS, &ignored) == 0)
         return 0;
     trustd_pause(t);
-    while (loop_clock_ns() < end_ns)
+    while (clock_monotonic_ms() < end_ms)
         usleep(TELL_POLL_MS * 1000);
     return trustd_resume(t, e);
 }
 
 int cluster_read(struct trustd *t, struct trust_error *e)
 {
-    t->has_member = read_list(t, false, e) == 0;
+    t->has_member = read_list(t, false, LIST_MS, e) == 0;
     return t->has_member ? 0 : -1;
 }
 
 int cluster_read_confirmed(struct trustd *t, struct trust_error *e)
 {
-    return read_list(t, true, e);
+    return read_list(t, true, CHANGE_MS, e);
 }
 
 static bool matches(const char *listed, const char *wanted)
@@ -229,17 +228,10 @@ const struct raft_member *cluster_member_of(const struct trustd *t, struct host_
     return *host.address == '\0' ? NULL : find_member(t, host.name, host.address);
 }
 
-static const struct raft_member *voter_at(const struct trustd *t, struct host_record host)
-{
-    const struct raft_member *member = cluster_member_of(t, host);
-
-    return member != NULL && !member->is_learner ? member : NULL;
-}
-
 /* A list that is merely this member's own may lack new voters, and a majority of the rest is none. */
 bool cluster_counts(const struct trustd *t, const char *id)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
 
     trustd_assert_locked();
     return host.is_ca_host && (!peers_get(&t->peers, id)->is_unlisted || voter_at(t, host) != NULL);
@@ -247,7 +239,7 @@ bool cluster_counts(const struct trustd *t, const char *id)
 
 bool cluster_votes(const struct trustd *t, const char *id)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
 
     trustd_assert_locked();
     return host.is_ca_host && voter_at(t, host) != NULL &&
@@ -322,7 +314,7 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
     struct trust_error *e = &r->error;
     const struct raft_member *member;
 
-    if (read_list(t, true, e) < 0)
+    if (cluster_read_confirmed(t, e) < 0)
         return -1;
     member = find_member(t, name, address);
     *ret_was_member |= member != NULL;

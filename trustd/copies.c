@@ -147,8 +147,8 @@ static void note(const struct trustd *t, const struct request *r, struct sightin
                  const char *kind, const char *where)
 {
     if (!is_recent(sighting->at_ms))
-        log_warn("the key of %s is used by a %s host at %s",
-                 registry_host(t->registry, r->caller).name, kind, where);
+        log_warn("the key of %s is used by a %s host at %s", host_of(t, r->caller).name, kind,
+                 where);
     snprintf(sighting->where, sizeof(sighting->where), "%s", where);
     sighting->at_ms = clock_monotonic_ms();
 }
@@ -223,12 +223,12 @@ int copies_refuse_shared_key(const struct trustd *t, const char *id, struct trus
     return trust_fail(
         e, TRUST_CONFLICT,
         "the machines at %s both use the key of %s; reset the copy first: see --this-is-a-copy in conclave reset --help",
-        shared, registry_host(t->registry, id).name);
+        shared, host_of(t, id).name);
 }
 
 int copies_refuse_shared(const struct trustd *t, struct request *r)
 {
-    struct host_record host = registry_host(t->registry, r->caller);
+    struct host_record host = host_of(t, r->caller);
 
     /* The machine that a host has moved away from may not have heard of that. A proxy's key has no
      * address, though its host names the former one until it has installed the key's other files. */

@@ -10,9 +10,9 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
 #include "lib/trust/call.h"
 #include "lib/trust/renumber.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/exchange_internal.h"
 
@@ -31,7 +31,7 @@ void exchange_fini(struct exchange *x)
 struct visit *exchange_add(struct exchange *x, const struct trustd *t, const char *id,
                            struct peer_request request)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
     CLEANUP(freep) char *address = trust_place_of(t->dir, id, host);
     struct visit *v;
 
@@ -75,11 +75,6 @@ int exchange_run(struct exchange *x, struct trustd *t, struct trust_error *e)
             visit_run(&x->visits[i]);
     }
     return trustd_resume(t, e);
-}
-
-static struct host_record host_of(const struct trustd *t, const char *id)
-{
-    return registry_host(t->registry, id);
 }
 
 static struct visit *end_of(const struct exchange *x)
@@ -246,7 +241,7 @@ void exchange_take_revocation(struct trustd *t, const char *id)
         return;
     if (!host.exists)
         registry_add_unknown_key(t->registry, id);
-    host_mark_removed(registry_host(t->registry, id));
+    host_mark_removed(host_of(t, id));
     host = host_of(t, id);
     log_info("revoked the key of the %s %s", host.role_name, host.name);
     t->is_unsaved = true;
@@ -427,8 +422,8 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
 static void remember(struct trustd *t, const struct sync_result *result)
 {
     t->has_synced = true;
-    t->quorum_at_ms = result->is_confirmed ? loop_clock_ns() / 1000000 : 0;
-    t->majority_at_ms = result->has_majority ? loop_clock_ns() / 1000000 : 0;
+    t->quorum_at_ms = result->is_confirmed ? clock_monotonic_ms() : 0;
+    t->majority_at_ms = result->has_majority ? clock_monotonic_ms() : 0;
     if (result->has_majority)
         t->majority_at = time(NULL);
     if (result->has_majority || result->has_witnesses)

@@ -25,7 +25,7 @@ struct peer_request introductions_make(const struct trustd *t,
                                        struct peer_request (*encode)(const struct introduction *))
 {
     const char *signer = registry_signer(t->registry);
-    int64_t version = registry_host(t->registry, t->self.key_id).version;
+    int64_t version = host_of(t, t->self.key_id).version;
     CLEANUP(freep) char *text = statement(t->self.key_id, t->self.name, t->self.address);
     CLEANUP(freep) char *signature = pki_sign(registry_ca_key(t->registry, signer), text);
     CLEANUP(freep) char *chain =
@@ -76,7 +76,7 @@ void introductions_prune(struct trustd *t)
 
         if (peer->introduction == NULL)
             continue;
-        host = registry_host(t->registry, peer->id);
+        host = host_of(t, peer->id);
         if (clock_monotonic_ms() >= peer->introduction_until_ms ||
             (host.is_ca_host && host.version >= peer->introduction->version) ||
             proven_generation(t, t->registry, peer->id, peer->introduction) == 0)

@@ -74,7 +74,7 @@ static int ca_host_round(struct trustd *t, struct maintenance *u, struct trust_e
         identity_follow(t);
     say_ready(u);
     /* A CA host that is leaving holds no office; its command replaces the key. */
-    if (!registry_host(t->registry, t->self.key_id).is_ca_host)
+    if (!host_of(t, t->self.key_id).is_ca_host)
         return 0;
     renumber_finish(t);
     /* The first CA host may itself be a removed host, and a wrong clock would revoke too early. */

@@ -20,11 +20,6 @@ static struct membership_record membership_of(const struct trustd *t, const char
     return registry_membership(t->registry, id);
 }
 
-static struct host_record host_of(const struct trustd *t, const char *id)
-{
-    return registry_host(t->registry, id);
-}
-
 static bool is_vacant(struct membership_record membership)
 {
     return *membership.member == '\0';

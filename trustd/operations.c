@@ -10,7 +10,7 @@
 #include <assert.h>
 #include <string.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
+#include "lib/util/clock.h"
 #include "trustd/trustd.h"
 
 enum { REPETITION_MS = 10000 };
@@ -66,7 +66,7 @@ static void log_caller(struct trustd *t, const struct request *r)
     json_auto_t *whole =
         json_pack("[s s s% O]", r->operation->name, r->caller, r->peer,
                   port != NULL ? (size_t)(port - r->peer) : strlen(r->peer), r->body);
-    uint64_t now_ms = loop_clock_ns() / 1000000;
+    uint64_t now_ms = clock_monotonic_ms();
     char caller[REQUEST_CALLER_BYTES], digest[PKI_ID_BYTES];
 
     registry_digest(whole, digest);

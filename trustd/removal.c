@@ -6,9 +6,9 @@
 #include <time.h>
 #include <unistd.h>
 #include "lib/log/log.h"
-#include "lib/loop/loop.h"
 #include "lib/trust/files.h"
 #include "lib/trust/numbers.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/trustd.h"
 
@@ -16,7 +16,7 @@ enum { EXIT_MS = 8000, EXIT_POLL_MS = 250 };
 
 static void revoke_key(struct trustd *t, const char *id)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
 
     if (host.is_removed)
         return;
@@ -35,12 +35,12 @@ static bool is_named(struct host_record host, const char *name, bool is_client)
  * those of the host's earlier keys. It does not extend to `exempt`. */
 static void revoke_host(struct trustd *t, const char *revoked, const char *exempt)
 {
-    struct host_record host = registry_host(t->registry, revoked);
+    struct host_record host = host_of(t, revoked);
 
     revoke_key(t, revoked);
     FOR_EACH_HOST(key, t->registry) {
         if (is_named(key, host.name, host.role == TRUST_CLIENT) && !key.is_live &&
-            strcmp(registry_host(t->registry, exempt).predecessor, key.id) != 0)
+            strcmp(host_of(t, exempt).predecessor, key.id) != 0)
             host_mark_revoked(key);
     }
 }
@@ -78,10 +78,10 @@ static bool accepts_connections(const char *address, unsigned int port)
  * unknown. A removed member drains its connections and exits. Waits. */
 static int await_exit(struct trustd *t, const char *address, struct trust_error *e)
 {
-    uint64_t end_ns = loop_clock_ns() + (uint64_t)EXIT_MS * 1000000;
+    uint64_t end_ms = clock_monotonic_ms() + EXIT_MS;
 
     trustd_pause(t);
-    while (accepts_connections(address, t->self.client_port) && loop_clock_ns() < end_ns)
+    while (accepts_connections(address, t->self.client_port) && clock_monotonic_ms() < end_ms)
         usleep(EXIT_POLL_MS * 1000);
     return trustd_resume(t, e);
 }
@@ -110,8 +110,7 @@ int removal_check(struct trustd *t, const char *name, const char *exempt, struct
 
 static int remove_from_raft(struct trustd *t, const char *id, struct request *r)
 {
-    CLEANUP(host_record_fini) struct host_record host =
-        host_record_copy(registry_host(t->registry, id));
+    CLEANUP(host_record_fini) struct host_record host = host_record_copy(host_of(t, id));
     bool was_member = false;
 
     if (check_departure(t, id, r) < 0)
@@ -158,7 +157,7 @@ int removal_by_name(struct trustd *t, const struct remove_request *what, const c
         if (remove_from_raft(t, json_string_value(key), r) < 0)
             return -1;
         revoke_host(t, json_string_value(key), exempt);
-        token = registry_host(t->registry, json_string_value(key)).token;
+        token = host_of(t, json_string_value(key)).token;
         if (strcmp(token, what->kept_token) != 0 && tokens_revoke(t, token))
             respond_revoked_token(r->out, token);
     }
@@ -232,7 +231,7 @@ int op_remove(struct trustd *t, struct request *r)
 
 int op_leave(struct trustd *t, struct request *r)
 {
-    bool is_ca_host = had_authority(registry_host(t->registry, r->caller));
+    bool is_ca_host = had_authority(host_of(t, r->caller));
 
     /* A refused request must not leave the note below, which would delay a later revocation. */
     if (copies_refuse_shared(t, r) < 0 ||
@@ -264,8 +263,8 @@ int op_become_proxy(struct trustd *t, struct request *r)
     if (membership_keep_key(t, r, false) < 0 || remove_from_raft(t, r->caller, r) < 0)
         return -1;
     now = time(NULL);
-    old = registry_host(t->registry, r->caller);
-    next = registry_host(t->registry, id);
+    old = host_of(t, r->caller);
+    next = host_of(t, id);
     if (next.exists ? !next.is_live || strcmp(next.predecessor, r->caller) != 0
                     : !old.is_live || old.role == TRUST_PROXY)
         return trust_fail(&r->error, TRUST_DENIED, "%s cannot exchange its key", old.name);
@@ -287,7 +286,7 @@ int op_become_proxy(struct trustd *t, struct request *r)
 void removal_finish_handovers(struct trustd *t)
 {
     FOR_EACH_HOST(host, t->registry) {
-        struct host_record predecessor = registry_host(t->registry, host.predecessor);
+        struct host_record predecessor = host_of(t, host.predecessor);
 
         /* A concurrent change of the predecessor's record may have overwritten `leaves`. */
         if (predecessor.exists && bounded(host.created) + TRUST_HANDOVER_S <= time(NULL))
@@ -300,8 +299,7 @@ void removal_finish_handovers(struct trustd *t)
 /* A removed host may have offered itself as a standby before its revocation. Waits. */
 static int await_absence(struct trustd *t, const char *id, struct trust_error *e)
 {
-    CLEANUP(host_record_fini) struct host_record host =
-        host_record_copy(registry_host(t->registry, id));
+    CLEANUP(host_record_fini) struct host_record host = host_record_copy(host_of(t, id));
     const char *name = host.name, *address = host.address;
     struct request removal = {0};
     bool was_member = false;
@@ -323,7 +321,7 @@ static int await_absence(struct trustd *t, const char *id, struct trust_error *e
 
 static void dismiss(struct trustd *t, const char *id, bool ends_tokens)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
 
     if (host.is_ca_host)
         membership_dismiss(host);
@@ -345,7 +343,7 @@ static int follow_departure(struct trustd *t, const char *id, const char *member
         membership_end_postponement(t, id);
     if (is_final && await_absence(t, id, e) < 0)
         return -1;
-    host = registry_host(t->registry, id);
+    host = host_of(t, id);
     departure = membership_departure(t, id, member, view);
     switch (departure) {
     case DEPARTURE_NONE:
@@ -437,8 +435,7 @@ int op_take_over(struct trustd *t, struct request *r)
             0 ||
         cluster_read(t, &r->error) < 0)
         return -1;
-    if (t->cluster.count != 1 ||
-        cluster_member_of(t, registry_host(t->registry, t->self.key_id)) == NULL)
+    if (t->cluster.count != 1 || cluster_member_of(t, host_of(t, t->self.key_id)) == NULL)
         return trust_fail(&r->error, TRUST_CONFLICT, "%s is not the only member", t->self.name);
     removed = registry_declare_lost(t->registry, t->self.key_id, r->in.take_over.expel, time(NULL));
     for (size_t i = 0; i < json_array_size(removed); i++)

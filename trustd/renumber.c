@@ -13,7 +13,7 @@ int op_renumber(struct trustd *t, struct request *r)
 {
     const char *address = r->in.renumber.address;
     json_auto_t *places = registry_places(t->registry);
-    struct host_record host = registry_host(t->registry, r->caller);
+    struct host_record host = host_of(t, r->caller);
 
     if (copies_refuse_shared(t, r) < 0)
         return -1;
@@ -37,7 +37,7 @@ int op_renumber(struct trustd *t, struct request *r)
 /* It needs no majority, since a member is called by its key wherever it is. */
 int op_announce(struct trustd *t, struct request *r)
 {
-    struct host_record host = registry_host(t->registry, r->caller);
+    struct host_record host = host_of(t, r->caller);
     const char *address = r->in.announce.address;
 
     copies_note_placement(t, r);
@@ -50,8 +50,7 @@ int op_announce(struct trustd *t, struct request *r)
 /* A copy that does not reach its original may still reach a member that does. */
 int op_locate(struct trustd *t, struct request *r)
 {
-    CLEANUP(host_record_fini) struct host_record host =
-        host_record_copy(registry_host(t->registry, r->caller));
+    CLEANUP(host_record_fini) struct host_record host = host_record_copy(host_of(t, r->caller));
     bool responds, is_connected = false;
 
     if (*host.address == '\0')
@@ -70,7 +69,7 @@ int op_locate(struct trustd *t, struct request *r)
 
 static struct host_record own_record(const struct trustd *t)
 {
-    return registry_host(t->registry, t->self.key_id);
+    return host_of(t, t->self.key_id);
 }
 
 bool renumber_is_pending(const struct trustd *t)

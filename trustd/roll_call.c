@@ -33,7 +33,7 @@ static bool is_called(struct host_record host)
 
 int roll_call_note_refresh(struct trustd *t, struct request *r)
 {
-    if (now_ms() < t->declines_until_ms && is_called(registry_host(t->registry, r->caller)))
+    if (now_ms() < t->declines_until_ms && is_called(host_of(t, r->caller)))
         return trust_fail(&r->error, TRUST_BUSY, "%s is about to be removed", t->self.name);
     peers_edit(&t->peers, r->caller)->refreshed_ms = now_ms();
     return 0;
@@ -82,7 +82,7 @@ static int collect(struct trustd *t, const char *departing, json_t *heard, bool 
         json_object_foreach(quiet, id, value) {
             int64_t at_ms = asked_ms - MAX(json_integer_value(value), (json_int_t)0);
 
-            if (registry_host(t->registry, id).exists && at_ms > field_number(heard, id))
+            if (host_of(t, id).exists && at_ms > field_number(heard, id))
                 json_object_set_new(heard, id, json_integer(at_ms));
         }
     }
@@ -140,7 +140,7 @@ static struct roll_call continue_call(struct trustd *t, struct host_record host)
 
 int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error *e)
 {
-    struct host_record host = registry_host(t->registry, id);
+    struct host_record host = host_of(t, id);
     int64_t period_ms = MAX(registry_refresh_ms(t->registry), (int64_t)WAIT_MS);
     CLEANUP(buf_fini) struct buf missing = BUF_INIT;
     json_auto_t *heard = json_object();
@@ -160,7 +160,7 @@ int roll_call_check_removal(struct trustd *t, const char *id, struct trust_error
     since_ms = MAX(call.began_ms - (period_ms - WAIT_MS), overdue_ms);
     if (list_missing(t, heard, since_ms, is_whole, &missing) == 0)
         return 0;
-    name = registry_host(t->registry, id).name;
+    name = host_of(t, id).name;
     if (call.waits_since_ms > overdue_ms)
         return trust_fail(
             e, TRUST_BUSY,

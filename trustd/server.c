@@ -181,7 +181,7 @@ static enum http_body_mode on_headers(void *user, struct http_req *req, size_t *
         (public_key = identify(req, id)) == NULL)
         return HTTP_BODY_BUFFER;
     trustd_lock(t);
-    if (registry_host(t->registry, id).is_ca_host)
+    if (host_of(t, id).is_ca_host)
         *body_bytes_max = REGISTRY_BYTES_MAX;
     trustd_unlock(t);
     return HTTP_BODY_BUFFER;

@@ -25,11 +25,6 @@
 enum { ASK_MS = 2000 };
 enum { WATCH_MS = SPLIT_NOTICE_MS / 3, WATCH_SPLIT_MS = 1000 };
 
-static struct host_record host_of(const struct trustd *t, const char *id)
-{
-    return registry_host(t->registry, id);
-}
-
 /* ---- the side that was declared lost ---- */
 
 static bool has_notice(const struct trustd *t, const char *id)

@@ -76,7 +76,7 @@ int op_declare_lost(struct trustd *t, struct request *r)
     struct event_record split = registry_split(t->registry, r->caller);
     int64_t generation = introductions_proven_generation(t, r);
 
-    if (!r->in.introduction.is_valid || registry_host(t->registry, r->caller).exists)
+    if (!r->in.introduction.is_valid || host_of(t, r->caller).exists)
         return trust_fail(&r->error, TRUST_INVALID,
                           "this needs the name and address of a host that is not enrolled here");
     /* A refusal says so too: the caller knows this host's key, and `ca` reports a majority to anyone. */

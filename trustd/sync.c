@@ -6,8 +6,8 @@
  */
 #include <stdlib.h>
 #include <time.h>
-#include "lib/loop/loop.h"
 #include "lib/trust/files.h"
+#include "lib/util/clock.h"
 #include "lib/util/xmalloc.h"
 #include "trustd/own_files.h"
 #include "trustd/trustd.h"
@@ -92,7 +92,7 @@ int sync_save(struct trustd *t, struct trust_error *e)
 
 static bool is_recent(uint64_t time_ms)
 {
-    return time_ms != 0 && loop_clock_ns() / 1000000 < time_ms + FRESH_MS;
+    return time_ms != 0 && clock_monotonic_ms() < time_ms + FRESH_MS;
 }
 
 bool sync_is_fresh(const struct trustd *t)

@@ -15,8 +15,7 @@ enum { BACK_OFF_MS_MAX = 400 };
 static bool holds(const struct trustd *t, struct claim_record claim)
 {
     /* A removed member admits nobody any more. */
-    return !claim.is_revoked &&
-           (claim.is_settled || !registry_host(t->registry, claim.by).is_removed);
+    return !claim.is_revoked && (claim.is_settled || !host_of(t, claim.by).is_removed);
 }
 
 /* By key, because a host may repeat its request at another member. */

@@ -41,7 +41,7 @@ static const char *why_void(const struct trustd *t, struct token_record token,
     const char *authority = authority_of(t, token);
 
     if (ca_is_exposed(registry_ca(t->registry, authority), former_ca_hosts) ||
-        registry_host(t->registry, token.by).is_removed)
+        host_of(t, token.by).is_removed)
         return "a member has left or was removed since it was created";
     return registry_trusts(t->registry, authority) ? NULL : "the CA that it names was replaced";
 }
@@ -160,7 +160,7 @@ int op_token_list(struct trustd *t, struct request *r)
     json_t *tokens = json_array();
 
     FOR_EACH_TOKEN(token, t->registry) {
-        struct host_record maker = registry_host(t->registry, token.by);
+        struct host_record maker = host_of(t, token.by);
 
         if (is_valid(t, token, former_ca_hosts))
             json_array_append_new(
@@ -208,13 +208,13 @@ void tokens_note_replacer(struct trustd *t, const struct request *r)
 
 void tokens_end_for(struct trustd *t, const char *id)
 {
-    const char *token = registry_host(t->registry, id).token;
+    const char *token = host_of(t, id).token;
 
     if (*registry_replacer(t->registry, id).token != '\0')
         registry_put_replacer(t->registry, id, NULL, time(NULL));
     /* A host that is replacing this one may use the same token. */
     FOR_EACH_REPLACER(replacer, t->registry) {
-        if (strcmp(replacer.token, token) == 0 && !registry_host(t->registry, replacer.id).exists)
+        if (strcmp(replacer.token, token) == 0 && !host_of(t, replacer.id).exists)
             return;
     }
     tokens_revoke(t, token);
@@ -223,7 +223,7 @@ void tokens_end_for(struct trustd *t, const char *id)
 void tokens_vouch(const struct trustd *t, const struct request *r, struct ca_response *response)
 {
     const char *id = r->in.ca.token, *authority = r->in.ca.authority;
-    struct host_record host = registry_host(t->registry, r->caller);
+    struct host_record host = host_of(t, r->caller);
     /* A caller that replaces nobody reads as having the empty token. */
     bool is_replacer =
         *id != '\0' && strcmp(registry_replacer(t->registry, r->caller).token, id) == 0;

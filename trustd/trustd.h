@@ -71,6 +71,11 @@ static inline bool trustd_has_spread(const struct trustd *t)
     return registry_count_revoked(t->registry) <= t->revoked_spread;
 }
 
+static inline struct host_record host_of(const struct trustd *t, const char *id)
+{
+    return registry_host(t->registry, id);
+}
+
 /* ---- access.c ---- */
 
 struct request {
