@@ -419,6 +419,16 @@ static bool tally(const struct exchange *x, const struct trustd *t, const struct
     return has_new_voter;
 }
 
+/* It is stored, because this trustd may restart while that host is down. To assume the old release of every
+ * silent voter instead would let removed hosts return to a cluster that has never had that release. */
+static void note_release(struct trustd *t, const char *id, bool lacks_memberships)
+{
+    if (registry_lacks_memberships(t->registry, id) == lacks_memberships)
+        return;
+    registry_set_lacks_memberships(t->registry, id, lacks_memberships, time(NULL));
+    t->is_unsaved = true;
+}
+
 static void remember(struct trustd *t, const struct sync_result *result)
 {
     t->has_synced = true;
@@ -470,7 +480,7 @@ static int pass(struct trustd *t, const struct sync_args *args, json_t *silent,
         if (v->error.code != TRUST_OK)
             json_object_set(silent, v->id, json_true());
         if (v->is_believed)
-            membership_note_release(t, v->id, !v->response.notes_memberships);
+            note_release(t, v->id, !v->response.notes_memberships);
     }
     has_new_voter = tally(&x, t, args, is_confirmed, silent, ret);
     if (!ret->has_majority)

@@ -184,16 +184,6 @@ void membership_end_postponement(struct trustd *t, const char *id)
         membership_set_revoke_at(membership, 1, time(NULL));
 }
 
-/* It is stored, because this trustd may restart while that host is down. To assume the old release of every
- * silent voter instead would let removed hosts return to a cluster that has never had that release. */
-void membership_note_release(struct trustd *t, const char *id, bool lacks_memberships)
-{
-    if (registry_lacks_memberships(t->registry, id) == lacks_memberships)
-        return;
-    registry_set_lacks_memberships(t->registry, id, lacks_memberships, time(NULL));
-    t->is_unsaved = true;
-}
-
 /* A trustd of release 0.3.0 serves `leave --keep-proxy` and `join --replace` without a record, and may have
  * stopped since. It serves neither for its own host, so the release of `id` is no excuse. */
 static bool may_have_asked_unrecorded(const struct trustd *t, const char *id)

@@ -324,7 +324,6 @@ enum departure {
 /* These two only after a confirmed list. */
 void membership_appoint_ca_hosts(struct trustd *t);
 void membership_note(struct trustd *t);
-void membership_note_release(struct trustd *t, const char *id, bool lacks_memberships);
 
 void membership_dismiss(struct host_record host);
 void membership_take(struct trustd *t, const char *id, const struct raft_member *member);
