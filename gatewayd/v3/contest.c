@@ -570,6 +570,30 @@ static void on_wait_lost(struct contest *c, int outcome)
         contest_fail(c, outcome);
 }
 
+/* A logout does not outdate the caller's identity, so no step fails for it. */
+static void finish_waiting(struct contest *c)
+{
+    c->awaits_token = c->token.is_suspect;
+    if (!c->awaits_token)
+        c->then(c);
+}
+
+/* A call that is still entering goes on: if its key is the first, nobody could withdraw it. */
+static void on_token_checked(struct grpc_call *call, bool is_revoked)
+{
+    struct contest *c = call->state;
+
+    if (is_revoked && c->rev != 0)
+        contest_fail(c, OUT_INVALID_AUTH_TOKEN);
+    else if (c->awaits_token)
+        contest_wait_turn(c, c->then);
+}
+
+void contest_hold_token(struct contest *c)
+{
+    stream_token_hold(&c->token, c->call, on_token_checked);
+}
+
 /* Leaves the answer of a plain read of the key. */
 static void on_permission_confirmed(struct contest *c)
 {
@@ -587,7 +611,7 @@ static void on_permission_confirmed(struct contest *c)
         pb_put_message(&range, PB_RANGE_RESPONSE__KVS, kv);
     buf_fini(&c->answer);
     c->answer = range;
-    c->then(c);
+    finish_waiting(c);
 }
 
 /* Waiting takes only reads, so a user who may no longer write the key would still win. A txn needs
@@ -598,7 +622,7 @@ static void on_own_key(struct contest *c)
     CLEANUP(buf_fini) struct buf delete = BUF_INIT;
 
     if (!c->is_reidentified) {
-        c->then(c);
+        finish_waiting(c);
         return;
     }
     contest_put_range(&read, buf_bytes(&c->key));
@@ -649,7 +673,11 @@ static void look_who_is_before(struct contest *c)
 void contest_wait_turn(struct contest *c, void (*then)(struct contest *c))
 {
     c->then = then;
-    look_who_is_before(c);
+    c->awaits_token = false;
+    if (c->token.is_revoked)
+        contest_fail(c, OUT_INVALID_AUTH_TOKEN);
+    else
+        look_who_is_before(c);
 }
 
 /* ---- requests ---- */

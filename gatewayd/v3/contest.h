@@ -38,12 +38,13 @@ struct contest {
     int64_t put_rev;           /* at which this call put it */
     bool is_first;             /* No other key was older then. */
     struct buf header;         /* ResponseHeader of the step that counts for the answer */
-    struct stream_token token; /* of an observer */
-    struct buf held;           /* its responses while that is suspect */
+    struct stream_token token; /* of a waiter or an observer */
+    struct buf held;           /* an observer's responses while that is suspect */
     /* own */
     struct buf body, answer;
     struct buf identity;  /* the last one that named a user */
     bool is_reidentified; /* since the key was put */
+    bool awaits_token;    /* No other key is older, but the token is suspect. */
     bool proposes;
     enum proto_kind kind;
     void (*repeat)(struct contest *c); /* what was refused for an outdated identity */
@@ -60,6 +61,8 @@ struct contest {
 
 /* call->state belongs to it from here on. name "x": the prefix is "x/". */
 struct contest *contest_new(struct grpc_call *call, struct bytes name);
+/* Makes a revocation of the caller's token end contest_wait_turn. Call this before the first step. */
+void contest_hold_token(struct contest *c);
 /* With c->lease 0: grants one of 60 seconds. Then the key is prefix and lease in hex. */
 void contest_lease(struct contest *c, void (*then)(struct contest *c));
 /* Puts the own key, also if an earlier call with this lease has, and sets the revisions and the

@@ -152,6 +152,7 @@ static void campaign(struct grpc_call *call)
     c = contest_new(call, request.first);
     c->lease = request.lease;
     buf_append_bytes(&c->value, request.value);
+    contest_hold_token(c);
     contest_lease(c, enter);
 }
 

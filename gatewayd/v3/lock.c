@@ -72,6 +72,7 @@ static void lock(struct grpc_call *call)
     }
     c = contest_new(call, name);
     c->lease = lease;
+    contest_hold_token(c);
     contest_lease(c, enter);
 }
 

@@ -19,7 +19,7 @@
 struct grpc_call;
 struct loop_timer;
 
-/* Its owner embeds and zeroes it, and may read `is_suspect`. */
+/* Its owner embeds and zeroes it, and may read `is_suspect` and `is_revoked`. */
 struct stream_token {
     struct grpc_call *call;
     void (*on_checked)(struct grpc_call *call, bool is_revoked);

@@ -12,7 +12,7 @@ import grpc
 
 from tests.lib import Client, Cluster, error_of, expect, expect_in, options, pb, until, wire
 from tests.lib.wire.protobuf import fields_of, msg
-from tests.parity.tokens import add_reader, flags, show
+from tests.parity.tokens import add_reader, flags, log_out, show
 
 WAITS = {"lock": "/v3lockpb.Lock/Lock", "campaign": "/v3electionpb.Election/Campaign"}
 READ, READ_WRITE = 0, 2
@@ -137,6 +137,26 @@ def test_waiter_with_a_void_token_leaves_the_queue(cause: str) -> None:
             queue.release()
             expect_in("revision of auth store is old" if cause == "jwt" else "invalid auth token", failure_of(call))
             until("the queue is empty", lambda queue=queue: queue.length() == 0)
+
+
+@options(not_on_etcd="etcd has no logout")
+def test_waiter_does_not_win_after_its_logout() -> None:
+    """A paused gatewayd hears of the logout and of the release at once."""
+    with Cluster(3, [*flags(600), "--child-watchdog-timeout=10m"]) as cluster:
+        cluster.start().enable_auth()
+        member, other = cluster.members[:2]
+        root = cluster.client(other)
+        user = add_waiter(root, "ann")
+        for is_paused, kind in itertools.product((False, True), WAITS):
+            queue, clients = Queue(root, kind, f"q{is_paused}"), [cluster.client(member, user=user) for _ in range(2)]
+            leaver, winner = (queue.join(client) for client in clients)
+            paused = member.pause(["gatewayd"] * is_paused)
+            expect("the logout", log_out(other, clients[0].token)[0], 200)
+            queue.release()
+            member.resume(paused)
+            expect_in("invalid auth token", failure_of(leaver))
+            expect("the error of the user's other session", failure_of(winner), "")
+            expect("the keys in the queue", queue.length(), 1)
 
 
 @options(not_on_etcd="etcd lets a user win who may only read")
