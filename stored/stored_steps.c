@@ -131,6 +131,8 @@ void stored_steps_activate(struct stored *s, uint64_t id, struct bytes why_keep)
     if (s->args.busy != NULL) /* The new index is built from all records. */
         s->args.busy(s->args.user);
     stored_steps_close_state(s);
+    /* Each keyspace counts its changes from zero, so an equal count proves nothing here. */
+    stored_auth_state_replaced(s->auth);
     r = why_keep.len != 0 ? stored_dir_activate_keeping(dir, &kept) : stored_dir_activate(dir);
     if (r < 0) {
         text = xasprintf("cannot activate the received state in %s: %s", dir->path, strerror(-r));
@@ -146,8 +148,6 @@ void stored_steps_activate(struct stored *s, uint64_t id, struct bytes why_keep)
         return;
     }
     stored_transfer_activated(s->transfer, id);
-    /* Each keyspace counts its changes from zero, so an equal count proves nothing here. */
-    stored_auth_state_replaced(s->auth);
     stored_report_state_replaced(s->report);
     after_apply(s);
     stored_turn_request(s->turn);

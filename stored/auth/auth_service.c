@@ -339,6 +339,8 @@ void stored_auth_state_replaced(struct stored_auth *auth)
 {
     auth->told_generation = auth->told_logouts = UINT64_MAX;
     auth->ages = (struct user_ages){0};
+    revocation_count_save(auth->args.run_dir,
+                          (struct revocation_count){.count = auth->revocations.count + 1});
 }
 
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw)

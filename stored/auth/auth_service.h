@@ -66,7 +66,8 @@ void stored_auth_tell(struct stored_auth *auth, struct bytes request);
 void stored_auth_gateway_up(struct stored_auth *auth, struct stored_gateway *gw);
 /* Proposes a key for stamps if this member leads and the cluster needs one. */
 void stored_auth_propose_key(struct stored_auth *auth);
-/* Makes the next stored_auth_tell announce the auth of a received state. */
+/* Makes the next stored_auth_tell announce the auth of a received state. Call this before the
+ * activation, so that gatewayd checks its streams' tokens even if stored crashes in between. */
 void stored_auth_state_replaced(struct stored_auth *auth);
 
 #endif

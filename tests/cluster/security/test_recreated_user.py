@@ -29,6 +29,7 @@ def test_a_snapshot_gives_no_watch_to_a_recreated_user() -> None:
             with ann.watch("k", timeout=120) as of_ann, bob.watch("k", timeout=120) as of_bob:
                 expect("the watches begin", [next(watch).canceled for watch in (of_ann, of_bob)], [False, False])
                 cluster.links.cut(cut_off)
+                cut_off.kill("raftd")  # Otherwise TCP delivers the entries after the cut, and no snapshot is needed.
                 recreate_ann(root)
                 missed = leader.status().raftIndex
 
@@ -42,6 +43,7 @@ def test_a_snapshot_gives_no_watch_to_a_recreated_user() -> None:
                 ended = next(of_ann)
                 expect("the former user's watch", (ended.canceled, len(ended.events)), (True, 0))
                 expect("another user's watch", [event.kv.value for event in next(of_bob).events], [b"secret"])
+                cut_off.wait_log("activated the received state")
 
 
 @options(not_on_etcd="etcd checks a watch only when it begins")

@@ -156,7 +156,19 @@ def test_go_client_resumes_if_its_password_is_still_valid():
         expect("the events", printed(), [values] * 2)
 
 
-@options(cases=["crash", "snapshot"], network=True, not_on_etcd=NOT_ON_ETCD)
+def crash_at_activation(stack, member):
+    """stored dies before the last rename that activates a snapshot, and its successor completes the activation."""
+    member.resume(member.pause(["stored"]))  # The harness takes the death of a signaled daemon for planned.
+    renames = "?rename,renameat,renameat2"
+    tracer = stack.enter_context(subprocess.Popen(
+        ["strace", "-o", "/dev/null", f"--trace={renames}", f"--inject={renames}:signal=KILL:when=2",
+         "-P", f"{member.data_dir}/member/db", "-P", f"{member.data_dir}/member/db.staged", "-p", str(member.pid("stored"))],
+        stderr=subprocess.PIPE, text=True))
+    stack.callback(tracer.terminate)
+    expect("strace is attached", any("attached" in line for line in tracer.stderr))
+
+
+@options(cases=["crash", "snapshot", "crash-in-snapshot"], network=True, not_on_etcd=NOT_ON_ETCD)
 def test_streams_end_with_a_revocation_that_their_member_has_missed(cause):
     with Cluster(3, ["--bcrypt-cost=4", "--election-timeout=3000", "--snapshot-count=10", "--snapshot-catchup-entries=5",
                      "--checkpoint-interval=100ms", "--log-level=debug", "--child-watchdog-timeout=10m"]).start() as cluster, \
@@ -168,11 +180,15 @@ def test_streams_end_with_a_revocation_that_their_member_has_missed(cause):
         root.put(KEY, "first")
         tokens = [log_in(member, user) for user in (ann, bob, bob)]
         of_ann, leaver, of_bob = (streams(stack, [member], token) for token in tokens)
+        stored = member.pid("stored")
         if cause == "crash":
             paused = member.pause(["gatewayd"])
             member.kill("stored")
         else:
             cluster.links.cut(member)
+            member.kill("raftd")  # Otherwise TCP delivers the entries after the cut, and no snapshot is needed.
+        if cause == "crash-in-snapshot":
+            crash_at_activation(stack, member)
         root.call("Auth/UserChangePassword", msg((1, "ann"), (2, "new")))
         expect("the logout", log_out(leader, tokens[1])[0], 200)
         root.put(KEY, "secret")
@@ -191,3 +207,44 @@ def test_streams_end_with_a_revocation_that_their_member_has_missed(cause):
                   lambda: all(has_passed(m, r"the log begins at (\d+)") for m in cluster.members if m is not member))
             cluster.heal()
         expect("what the streams get", [of_ann(), leaver(), of_bob()], [{ENDED}, {ENDED}, {"secret"}])
+        expect("stored has crashed", member.pid("stored") != stored, cause != "snapshot")
+        if cause != "crash":
+            member.wait_log("received the state")
+
+
+@options(not_on_etcd=NOT_ON_ETCD)
+def test_first_entry_after_a_restart_ends_only_the_streams_that_it_revokes():
+    with Cluster(3, [*flags(6), "--checkpoint-interval=100ms", "--log-level=debug"]).start() as cluster, \
+            contextlib.ExitStack() as stack:
+        cluster.enable_auth()
+        leader, member = cluster.wait_leader(), cluster.followers()[0]
+        root = stack.enter_context(cluster.client(leader))
+        ann, _ = add_user(root, "ann"), add_user(root, "bob")
+        root.put(KEY, "first")
+        of_ann = streams(stack, [member], token := log_in(member, ann))
+        until("the token expires", lambda: root.range(KEY) and show(member, token, passive=True) is False, pause_s=0.2)
+        last = leader.status().raftIndex
+        until("a checkpoint has all entries", lambda: root.range(KEY) and
+              any(int(index) >= last for index in re.findall(r"checkpoint at index (\d+)", member.log())), pause_s=0.1)
+        member.kill("stored")
+        until("the member serves", lambda: root.range(KEY) and show(member, root.token), pause_s=0.1)
+        root.call("Auth/UserChangePassword", msg((1, "bob"), (2, "new")))
+        root.put(KEY, "public")
+        expect("after another user's new password", of_ann(), {"public"})
+
+
+@options(not_on_etcd=NOT_ON_ETCD)
+def test_watch_with_a_certificate_outlasts_a_new_password():
+    with Cluster(1, flags(600), tls=True).start() as cluster:
+        somebody = cluster.client()
+        add_user(somebody, "somebody")
+        cluster.enable_auth()
+        root = cluster.client()
+        with somebody.watch(KEY, timeout=120) as events:
+            expect("the watch is refused", next(events).canceled, False)
+            root.call("Auth/UserChangePassword", msg((1, "somebody"), (2, "new")))
+            root.put(KEY, "changed")
+            expect("after the change", [event.kv.value for event in next(events).events], [b"changed"])
+            cluster.members[0].kill_and_recover("stored")
+            root.put(KEY, "restarted")
+            expect("after a crash of stored", [event.kv.value for event in next(events).events], [b"restarted"])
