@@ -123,8 +123,8 @@ static void read_record(struct bytes input)
     if (adoption_load(&a) != 1)
         return;
     adoption_next_command(&a);
-    for (size_t i = 0; i < a.copy_count; i++)
-        assert(adoption_find_copy(&a, a.copies[i].original) == a.copies[i].copy);
+    for (size_t i = 0; i < a.copies.count; i++)
+        assert(pairs_find(&a.copies, a.copies.items[i].key) == a.copies.items[i].value);
     if (a.step != ADOPT_COPY && a.step != ADOPT_DONE) /* Only these steps are saved again. */
         return;
     if (adoption_save(&a, a.step) == 0 && adoption_load(&a) != 1)
@@ -222,7 +222,7 @@ static void seed(struct fuzz_corpus *c)
 {
     CLEANUP(buf_fini) struct buf record = BUF_INIT;
     char text[] = "/x";
-    struct adopt_copy copy = {text, text};
+    struct pair copy = {text, text};
     struct adopt_member member = {.name = text, .peer_url = text};
     struct adoption a = {.step = ADOPT_START,
                          .unit = text,
@@ -236,8 +236,7 @@ static void seed(struct fuzz_corpus *c)
                          .peer_url = text,
                          .peer_cert = text,
                          .peer_key = text,
-                         .copies = &copy,
-                         .copy_count = 1,
+                         .copies = {&copy, 1},
                          .members = {&member, 1}};
 
     setenv("CONCLAVE_ROOT", fuzz_dir(), 1);
