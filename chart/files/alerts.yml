@@ -188,7 +188,7 @@ groups:
       summary: "{{ $labels.job }} has members of different clusters or incarnations"
       description: Run `conclave doctor`.
   - alert: ConclaveBackupStale
-    expr: time() - max by (job) (conclave_backup_last_timestamp_seconds{job=~"conclave.*"}) > 36 * 3600
+    expr: abs(time() - max by (job) (conclave_backup_last_timestamp_seconds{job=~"conclave.*"})) > 36 * 3600
     for: 15m
     labels: {severity: warning}
     annotations:
@@ -196,7 +196,7 @@ groups:
       description: See `journalctl -u conclave-backup` on the members.
   - alert: ConclaveOffsiteStale
     expr: >-
-      time() - max by (job) (conclave_offsite_backup_timestamp_seconds{job=~"conclave.*"})
+      abs(time() - max by (job) (conclave_offsite_backup_timestamp_seconds{job=~"conclave.*"}))
       > 1.5 * max by (job) (conclave_offsite_backup_interval_seconds{job=~"conclave.*"}) + 600
       or time() - max by (job) (conclave_offsite_archive_timestamp_seconds{job=~"conclave.*"}) > 300
     for: 10m

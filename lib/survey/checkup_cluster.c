@@ -226,7 +226,7 @@ static void check_open(struct checkup *d, const struct survey_member *m)
 /* Without a record, backups may be made in another way. Only a host's own doctor can tell. */
 static void check_backup(struct checkup *d)
 {
-    double age_s = MAX((double)(time(NULL) - d->survey->backup_time), 0.0);
+    double age_s = (double)(time(NULL) - d->survey->backup_time);
 
     if (d->backup_age_s_max == 0)
         checkup_add(d, GRADE_SKIPPED, 0, "--max-backup-age is 0");
@@ -235,9 +235,14 @@ static void check_backup(struct checkup *d)
     else if (d->survey->backup_time == 0)
         checkup_add(d, d->host != NULL ? GRADE_WARNING : GRADE_SKIPPED, 0,
                     "%sno member reports one", d->host != NULL ? "none on this host, and " : "");
+    else if (age_s < -HOUR_S) /* Its date would hide for as long that no further backup is made. */
+        checkup_add(d, GRADE_WARNING, 0, "one on %s is dated %.1f h in the future",
+                    d->survey->backup_host, -age_s / HOUR_S)
+            ->advice = "Correct the clocks. Then make a new backup on that host, and move the "
+                       "misdated file out of its backup directory.";
     else
         checkup_add(d, grade_of(age_s > d->backup_age_s_max, false), 0,
-                    "the last one was made %.1f h ago on %s", age_s / HOUR_S,
+                    "the last one was made %.1f h ago on %s", MAX(age_s, 0.0) / HOUR_S,
                     d->survey->backup_host);
 }
 
@@ -340,8 +345,9 @@ const struct check checks_of_cluster[] = {
      * with neither a certificate nor a login. */
     {"open", check_open, .advice = ADVICE_OPEN},
     /* Warns if the newest backup that `conclave-backup.service` has made is older than
-     * `--max-backup-age` ({CHECKUP_BACKUP_AGE_H_MAX h}). The backups of this host and of the
-     * members that respond count. `conclave doctor` also warns if there is no backup at all. */
+     * `--max-backup-age` ({CHECKUP_BACKUP_AGE_H_MAX h}), or is dated more than an hour in the
+     * future. The backups of this host and of the members that respond count. `conclave doctor`
+     * also warns if there is no backup at all. */
     {"backup", .run = check_backup,
      .advice =
          "On a member, run `systemctl enable --now conclave-backup.timer` and `systemctl start conclave-backup.service`.",

@@ -469,6 +469,8 @@ def test_status_backup(target):
         for command in (n1.command("doctor"), n2.admin("doctor")):
             finds(command, backup="warning: .* 48.0 h ago on n1")
         finds(n2.command("doctor", "--max-backup-age=72h"), backup="ok")
+        os.utime(n1.record, (time.time() + 48 * 3600,) * 2)
+        finds(n2.command("doctor"), backup="warning: one on n1 is dated 48.0 h in the future")
         n1.back_up()
         shutil.rmtree(n1.backups)
         finds(n1.command("doctor"), backup="warning: none")

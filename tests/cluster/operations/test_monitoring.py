@@ -75,10 +75,15 @@ def test_monitoring_rules(target):
               for name, labels, well, ill in SERIES for job, values in (("well", well), ("ill", ill))]
     firing = {"expr": 'count by (alertname, job) (ALERTS{alertstate="firing"})', "eval_time": "65m",
               "exp_samples": [{"labels": f'{{alertname="{n}",job="conclave-ill"}}', "value": 1} for n in names]}
+    misdated = [{"series": f'conclave_{name}_seconds{{job="conclave"}}', "values": f"{value}+0x70"} for name, value in (
+        ("backup_last_timestamp", 30000000), ("offsite_backup_timestamp", 30000000), ("offsite_backup_interval", 86400))]
+    stale = {"expr": 'count(ALERTS{alertstate="firing",alertname=~".*Stale"})', "eval_time": "65m",
+             "exp_samples": [{"labels": "{}", "value": 2}]}
     with Cluster(target, 0) as scratch:
         path = Path(scratch.dir, "test.yml")
         path.write_text(json.dumps({"rule_files": [str(DOCS / "alerts.yml")], "tests": [
-            {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
+            {"interval": "1m", "input_series": series, "promql_expr_test": [firing]},
+            {"interval": "1m", "input_series": misdated, "promql_expr_test": [stale]}]}))
         must(0, "SUCCESS", "promtool", "test", "rules", path)
     return f"{len(names)} rules fire for the ill cluster only"
 
