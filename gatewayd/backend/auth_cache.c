@@ -178,8 +178,8 @@ static void on_identity(struct backend_call *call, int outcome, struct bytes par
     struct auth_cache *c = e->cache;
     struct proto_auth_identity identity;
 
-    /* A JWT names a password that stored does not know, and an auth revision that it has not reached.
-     * Either this member lags, or the token is from before a restore. */
+    /* A JWT names an auth revision that stored has not reached. Either this member lags, or the token
+     * is from before a restore. */
     if (outcome == OUT_AUTH_OLD_REVISION && !e->is_repeated &&
         call->partial_service == MEMBER_SERVES_NOTHING) {
         e->is_repeated = true;

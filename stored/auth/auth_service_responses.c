@@ -54,10 +54,13 @@ static int check_jwt_password(const struct auth_store *a, const struct stored_au
         return OUT_INVALID_AUTH_TOKEN;
     if (job->password_id == 0)
         return job->revision >= a->decoded_revision ? OUT_OK : OUT_INVALID_AUTH_TOKEN;
-    if (job->password_id == auth_jwt_password_id(buf_bytes(&user->password)))
-        return OUT_OK;
-    /* This member may not have applied the token's password yet, so gatewayd asks again. */
-    return job->revision > a->revision ? OUT_AUTH_OLD_REVISION : OUT_INVALID_AUTH_TOKEN;
+    /* This member may lag, so gatewayd asks again. If the token is from before a restore instead, an
+     * identity with its revision would outlast the next changes. */
+    if (job->revision > a->revision)
+        return OUT_AUTH_OLD_REVISION;
+    return job->password_id == auth_jwt_password_id(buf_bytes(&user->password))
+               ? OUT_OK
+               : OUT_INVALID_AUTH_TOKEN;
 }
 
 static int answer_jwt(struct stored_auth *auth, const struct stored_auth_job *job)

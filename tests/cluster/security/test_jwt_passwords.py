@@ -105,7 +105,7 @@ def test_jwt_of_another_history_is_refused():
         member = cluster.members[0]
         claims = json.loads(base64.urlsafe_b64decode(token_of(member).split(".")[1] + "=="))
         token = jwt(KEY, json.dumps(claims | {"revision": 1000}))
-        expect("with the same password", ask(member, token), OK)
+        expect_refused(member, token)
         change(root, CHANGES["password"])
         expect_refused(member, token)
 
