@@ -95,19 +95,20 @@ def test_waiters_behind_a_proxy_outlast_the_ttl(scale=SCALE):
             expect("the error of the next waiter", winner.exception(60), None)
 
 
-@options(not_on_etcd=NO_SHARED_VALIDITY)
-def test_progress_behind_a_proxy_needs_no_token():
+@paced()
+def test_progress_behind_a_proxy_needs_no_token(scale=SCALE):
     """Followers whose disks hang do not apply the write, and the streams are spread over the members."""
-    with Cluster(3, flags(600), disks=True) as cluster:
+    with Cluster(3, flags(TTL_S, scale), disks=True) as cluster:
         proxy, leader = start(cluster).add_proxy(), cluster.wait_leader()
-        client, root = cluster.client(proxy), cluster.client(leader)
-        watches = [client.watch("quiet", timeout=120) for _ in range(6)]
-        expect("the watches start", [next(watch).canceled for watch in watches], [False] * 6)
-        expect("the logout", log_out(leader, client.token)[0], 200)
-        until("all refuse the token", lambda: all(show(m, client.token) is False for m in cluster.members))
+        client = cluster.client(proxy)
+        watches = [client.watch("quiet", timeout=120 * scale) for _ in range(6)]
+        expect_valid("the token of the watches", not any(next(watch).canceled for watch in watches))
+        until("it expires", lambda: all(show(m, client.token, passive=True) is False for m in cluster.members),
+              30 * scale, pause_s=0.2)
         for follower in cluster.followers():
             follower.disk.hang()
-            revision = [root.put("k").header.revision for _ in range(3)][-1]
+            with cluster.client(leader) as root:
+                revision = [root.put("k").header.revision for _ in range(3)][-1]
             for watch in watches:
                 watch.send(msg((3, b"")))  # a progress request
             hold("a response could come too early", 0.5)
