@@ -62,10 +62,10 @@ def permission_races(search, rounds=12):
     for _ in range(rounds):
         _round(search, leader, api.prefix(b"race/%d/" % search.step))
     session = search.session(USER)
-    pair = search.watches.open(session)
     search.must(api.AuthUserChangePasswordRequest(name=USER, password="two"))
     search.catch_up()
     search.send(api.RangeRequest(key=b"race/"), session)
+    pair = search.watches.open(session)
     search.watches.create(pair, api.WatchCreateRequest(key=b"race/"))
     search.watches.close([pair])
     session = search.session(USER)
