@@ -241,6 +241,9 @@ static void reload(struct service *v)
         v->rehearsals.loss = (struct loss){0};
         if (s->store != NULL)
             loss_recall(&v->rehearsals.loss, v->status_path, s->settings.location);
+    } else if (json_object_get(old, "endpoint") != json_object_get(new, "endpoint") &&
+               !json_equal(json_object_get(old, "endpoint"), json_object_get(new, "endpoint"))) {
+        v->rehearsals.loss = (struct loss){0}; /* Another server can have a bucket of that name. */
     }
     v->told = (struct offsite_status){0};
     detach(v);

@@ -8,6 +8,12 @@
 
 enum { CATCH_UP_PERIODS = 4 };
 
+/* A loss of the former timeline stays until loss_check has seen the new one. */
+static int64_t loss_ms(const struct rehearsal_schedule *t, const struct site *s)
+{
+    return strcmp(t->loss.timeline.text, s->timeline.id.text) == 0 ? t->loss.found_ms : 0;
+}
+
 static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
                    const struct site *s, bool is_uploader)
 {
@@ -26,7 +32,7 @@ static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
         return false;
     if (place == 0 && failed_trial_ms != 0 && failed_trial_ms != t->failed_trial_ms)
         return true;
-    if (t->loss.found_ms > s->findings.damage_ms && t->loss.found_ms != t->passed_loss_ms)
+    if (loss_ms(t, s) > s->findings.damage_ms && loss_ms(t, s) != t->passed_loss_ms)
         return true;
     return t->child.started_ms == 0 || t->child.failures > 0 || t->uploads != c->uploads ||
            now - last_ms >= (2 + place) * REHEARSAL_PERIODS * period / 2;
@@ -35,7 +41,7 @@ static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
 static int start(struct rehearsal_schedule *t, const struct site *s, struct io_error *e)
 {
     CLEANUP(freep) char *timeline = xasprintf("%s/%" PRId64 "/%d/%" PRId64, s->timeline.id.text,
-                                              t->time_ms, s->settings.archive, t->loss.found_ms);
+                                              t->time_ms, s->settings.archive, loss_ms(t, s));
     CLEANUP(freep) char *period = xasprintf("%" PRIu64 "ms", s->args->period_ms);
 
     return child_start(
@@ -59,7 +65,7 @@ int rehearsal_schedule_step(struct rehearsal_schedule *t, struct schedule *c, st
         if (start(t, s, e) != 0)
             return -1;
         t->uploads = c->uploads;
-        t->passed_loss_ms = t->loss.found_ms;
+        t->passed_loss_ms = loss_ms(t, s);
         t->failed_trial_ms = timeline_failed_trial_ms(&s->timeline);
     }
     return t->child.failures == 0

@@ -107,7 +107,7 @@ def test_the_loss_of_all_backups_is_reported():
             archiver.proc.send_signal(signal.SIGCONT)
             wanted = f"vanished from timeline {archiver.status()['timeline']}, the newest of them at revision {revision}"
             archiver.wait(f"the loss of {part} is reported", lambda s, wanted=wanted: wanted in s["damage"] and s["damage_ms"])
-            expect("it is logged", wanted in Path(archiver.log_path).read_text(encoding="utf-8"))
+            archiver.wait_log(wanted)
             until("it is stored for the other members", lambda wanted=wanted: any(
                 wanted.encode() in bucket.objects.get(key, b"") for key in bucket.keys() if "/rehearsal-" in key), 60)
         archiver.stop()
@@ -143,7 +143,17 @@ def test_intended_removals_are_no_loss():
         site.set(location=f"{site.location}-new")
         site.check(archiver.member)
         archiver.wait("the new location is in use", lambda s: s["location"].endswith("-new") and s["rehearsed_ms"])
-        expect("nothing is logged", "vanished" not in Path(archiver.log_path).read_text(encoding="utf-8"))
+        archiver.expect_not_logged("vanished")
+
+
+def test_bucket_of_the_same_name_on_another_server_is_no_loss():
+    with Bucket() as bucket, Bucket() as other, running(bucket) as (site, archiver, client):
+        archiver.reach(put(client, "key"))
+        back_up(archiver)
+        site.set(**other.settings())
+        site.check(archiver.member)
+        until("the other server has a rehearsal", lambda: any("/rehearsal-" in key for key in other.keys()), 60)
+        archiver.expect_not_logged("vanished")
 
 
 def test_lost_markers_manifests_and_heads():
