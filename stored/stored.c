@@ -368,8 +368,10 @@ int stored_start(struct stored *s)
 
     if (stored_state_corruption(s->state) != NULL)
         return stored_repair_start(s);
-    /* Otherwise the first entry would seem to be several changes, and to revoke any token. */
-    stored_auth_tell(s->auth, BYTES_EMPTY);
+    /* Otherwise the first entry would seem to be several changes, and to revoke any token. The
+     * snapshot token that this publishes needs the cluster's ID. */
+    if (stored_state_cluster_id(s->state) != 0)
+        stored_auth_tell(s->auth, BYTES_EMPTY);
     stored_times_start(s->times);
     r = stored_auto_compact_start(s->auto_compact);
     if (r < 0)
