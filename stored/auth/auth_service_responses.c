@@ -48,16 +48,16 @@ static int check_jwt_password(const struct auth_store *a, const struct stored_au
 {
     const struct auth_user *user = auth_store_user(a, buf_bytes(&job->name));
 
+    /* This member may lag, so gatewayd asks again. If the token is from before a restore instead, an
+     * identity with its revision would outlast the next changes. */
+    if (job->password_id != 0 && job->revision > a->revision)
+        return OUT_AUTH_OLD_REVISION;
     if (user == NULL)
         return OUT_OK;
     if (job->revision < user->password_revision)
         return OUT_INVALID_AUTH_TOKEN;
     if (job->password_id == 0)
         return job->revision >= a->decoded_revision ? OUT_OK : OUT_INVALID_AUTH_TOKEN;
-    /* This member may lag, so gatewayd asks again. If the token is from before a restore instead, an
-     * identity with its revision would outlast the next changes. */
-    if (job->revision > a->revision)
-        return OUT_AUTH_OLD_REVISION;
     return job->password_id == auth_jwt_password_id(buf_bytes(&user->password))
                ? OUT_OK
                : OUT_INVALID_AUTH_TOKEN;

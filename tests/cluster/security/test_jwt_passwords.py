@@ -106,6 +106,7 @@ def test_jwt_of_another_history_is_refused():
         claims = json.loads(base64.urlsafe_b64decode(token_of(member).split(".")[1] + "=="))
         token = jwt(KEY, json.dumps(claims | {"revision": 1000}))
         expect_refused(member, token)
+        expect_refused(member, jwt(KEY, json.dumps(claims | {"revision": 1000, "username": "absent"})))
         change(root, CHANGES["password"])
         expect_refused(member, token)
 
