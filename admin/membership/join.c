@@ -250,6 +250,13 @@ static int check_existing_identity(const struct join *j)
         return admin_fail(
             "this host has joined as the member %s, and is no member now. If a standby has replaced it, it is a standby already, and needs no join. To make it a member, join with a member's token. To start over as a standby, run `conclave leave` first",
             h->name);
+    /* A promoted standby keeps its role in the files too. It cannot leave, because that asks the
+     * members of its own side, which the user has stopped. */
+    if (j->is_accepted && own == NULL && h->role == TRUST_STANDBY &&
+        j->token.role == TRUST_MEMBER && (h->has_authority || j->has_data))
+        return admin_fail(
+            "this host has joined as the standby %s and has become a member since, but it is no member of the token's cluster, as happens in a split (\"After a split\" in docs/managed-clusters.md). To give up this host's data and move it to the token's cluster, run `conclave remove %s` on a member there, and then join with a new token",
+            h->name, h->name);
     if (j->is_accepted && (strcmp(h->name, m->self.name) != 0 ||
                            (h->role != TRUST_PROXY && h->role != j->token.role)))
         return admin_fail("this host is already the %s %s%s%s of this cluster. To start over, run "
@@ -411,6 +418,19 @@ static int reset_idle_proxy(const struct join *j)
     return reset_pins(&j->m);
 }
 
+/* The members show their settings only to an enrolled host, and enrolling removes the replaced one.
+ * A host that replaces itself and keeps its key is removed only later, by add_learner. */
+static int take_settings(const struct join *j, bool had_config)
+{
+    if (shared_settings_take(&j->m, had_config) == 0)
+        return 0;
+    if (j->replace == NULL || (j->is_accepted && strcmp(j->replace, j->m.host.name) == 0))
+        return -1;
+    return admin_fail("the former host %s has already been removed from the cluster, and this host "
+                      "has not taken its place yet. The same command continues from here",
+                      j->replace);
+}
+
 /* A host that is enrolled already needs no valid token, and gets the current files. */
 static int get_identity(struct join *j)
 {
@@ -432,9 +452,8 @@ static int get_identity(struct join *j)
     if (was_proxy && admin_unit_is_running(UNIT_PROXY) &&
         managed_start(UNIT_PROXY, true, m->timeout_ms) < 0)
         return -1;
-    return j->has_current_data || !trust_role_serves(m->host.role)
-               ? 0
-               : shared_settings_take(m, had_config);
+    return j->has_current_data || !trust_role_serves(m->host.role) ? 0
+                                                                   : take_settings(j, had_config);
 }
 
 /* ---- the member ---- */

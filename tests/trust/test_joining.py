@@ -2,7 +2,8 @@
 
 from tests.lib import expect, expect_in
 from tests.trust.estate import Estate, Host, insist, needs_driver, until
-from tests.trust.scenes import expect_refusal, prepare
+from tests.trust.scenes import expect_refusal, prepare, take_over
+from tests.trust.stand_ins import serves
 
 
 @needs_driver
@@ -39,3 +40,45 @@ def test_short_wait_for_another_join_raises_no_alarm() -> None:
         waits, _, failure = n3.conclave("join", token, "--timeout=3s", status=1).partition("timed out")
         expect(f"whether {waits!r} advises a removal", "conclave remove" in waits, False)
         expect_in("If it has given up, run `conclave remove n2`", failure)
+
+
+@needs_driver
+def test_standby_that_the_other_side_promoted_is_told_the_way_back() -> None:
+    with Estate() as e:
+        (n1, n2, n3), n4 = e.three(), e.join("n4", "standby")
+        e.isolate(n1)
+        take_over(e, n1)
+        e.replace_member(n1, n4)
+        until("n4 has taken the place of n1", n4.has_authority)
+        for host in (n2, n3, n4):
+            host.stop()
+        e.heal()
+        prepare(n4)
+        (n4.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
+        token, key = e.token(), n4.key_id()
+        for flags in ("", "--replace=n4"):
+            said = expect_refusal(n4, f"join {token} {flags}", "run `conclave remove n4` on a member", "a new token")
+            expect(f"whether {said!r} advises to leave, which needs the stopped members", "conclave leave" in said, False)
+        insist(lambda: n1.ask("remove", name="n4"))
+        said = n4.conclave("join", e.token(), "--yes", status=1)
+        expect(f"whether it has a new key after {said!r}", n4.key_id() != key)
+        expect_in("id", insist(lambda: n4.ask("add")))
+
+
+@needs_driver
+def test_stop_for_jwt_keys_reports_the_replacement() -> None:
+    with Estate() as e:
+        (n1, n2, _), new = e.three(), Host(e, "new")
+        n2.stop()
+        (new.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
+        (new.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
+        (new.root / "systemctl").chmod(0o755)
+        command = f"join {e.token()} --name=new --address={new.address} --replace=n2 --yes".split()
+        with serves(n1, {"/metrics": '\nconclave_stored_setting_info{name="auth-token",value="jwt"} 1\n'}):
+            said = new.conclave(*command, status=1)
+            expect_in("JWT keys", said)
+            expect_in("the former host n2 has already been removed", said)
+            expect_in(n2.key_id(), n1.revoked())
+            with open(new.root / "etc/conclave/conclave.yml", "a") as file:
+                file.write(f"auth-token: jwt,sign-method=ES256,priv-key={new.files[2]}\n")
+            expect_in("systemctl enable", new.conclave(*command, status=1))
