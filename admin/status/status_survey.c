@@ -19,8 +19,10 @@
 #include "lib/trust/files.h"
 #include "lib/trust/host.h"
 #include "lib/datadir/member_files.h"
+#include "lib/datadir/names.h"
 #include "lib/util/process/pod.h"
 #include "lib/util/net/url.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { NS_PER_MS = 1000000, NS_PER_S = 1000000000, TIMEOUT_MS_MAX = 600000, GRACE_MS = 2000 };
@@ -115,6 +117,17 @@ static struct view plan(struct host_survey *s, const struct admin_settings *sett
         texts_add(pool, &s->args.trust_hosts, host->key);
     }
     return known;
+}
+
+/* A standby without a local proxy has only the pin in its data directory. */
+static struct history read_pin(const struct admin_settings *settings)
+{
+    CLEANUP(freep) char *path = xasprintf(
+        "%s/" DATA_PROXY_CLUSTER, settings->has_local_proxy ? admin_path("/var/lib/conclave_proxy")
+                                                            : admin_setting(settings, "data-dir"));
+    json_auto_t *file = json_load_file(path, 0, NULL);
+
+    return history_of(field_text(file, "ClusterID"), field_text(file, "Incarnation"));
 }
 
 /* The configuration need not list the members that were added later. The data has no names for them. */
@@ -264,6 +277,8 @@ static void ask(struct host_survey *s, int64_t timeout_ms)
                               ? admin_setting(settings, "name")
                               : name);
     (void)plan(s, settings, trust_dir, timeout_ms);
+    if (settings->is_managed)
+        s->cluster.pin = read_pin(settings);
     clock_gettime(CLOCK_REALTIME, &deadline);
     deadline.tv_sec += (deadline.tv_nsec + timeout_ms * NS_PER_MS) / NS_PER_S;
     deadline.tv_nsec = (deadline.tv_nsec + timeout_ms * NS_PER_MS) % NS_PER_S;

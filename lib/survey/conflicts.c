@@ -101,6 +101,8 @@ static const struct view *find_peer_list(const struct subject *subject)
     const struct view *found = NULL;
 
     FOR_EACH(s, subject->survey->sources, subject->survey->source_count) {
+        if (subject->is_pinned && subject_excludes(subject, *s))
+            continue;
         if (subject->first != NULL && view_find_url(&(*s)->view, subject->first->url) != NULL)
             return &(*s)->view;
         if (found == NULL && (*s)->view.count > 0)
@@ -109,17 +111,40 @@ static const struct view *find_peer_list(const struct subject *subject)
     return found;
 }
 
+/* In a split, a host without a running member hears both sides, in any order. The pin of a stopped proxy
+ * may be from before a restore, so it counts only if somebody is still in that cluster. */
+static bool needs_pin(const struct survey *survey)
+{
+    bool has_other = false, is_current = false;
+
+    FOR_EACH(it, survey->sources, survey->source_count) {
+        const struct source *s = *it;
+
+        if (s->is_given && (s->id != 0 || s->view.id != 0))
+            return false;
+        if (is_other_history(&s->history, &survey->pin))
+            has_other = true;
+        else if (s->history.cluster_id != 0 || fact_count(s->page, M_PROXY_ENDPOINTS) >= 0)
+            is_current = true;
+    }
+    return has_other && is_current;
+}
+
 struct subject subject_choose(struct survey *s, const struct view *given)
 {
     struct subject subject = {.survey = s};
     const struct view *list;
 
     share_cluster_ids(s);
+    subject.is_pinned = needs_pin(s);
     for (size_t i = 0; i < s->source_count && subject.first == NULL; i++)
-        if (s->sources[i]->id != 0 || s->sources[i]->view.id != 0) {
+        if ((s->sources[i]->id != 0 || s->sources[i]->view.id != 0) &&
+            !(subject.is_pinned && is_other_history(&s->sources[i]->history, &s->pin)))
             subject.first = s->sources[i];
-            s->history = subject.first->history;
-        }
+    if (subject.is_pinned)
+        s->history = s->pin;
+    else if (subject.first != NULL)
+        s->history = subject.first->history;
     for (size_t i = 0; i < s->source_count && subject.leader == NULL; i++)
         if (s->sources[i]->id != 0 && fact_is(s->sources[i]->page, M_IS_LEADER) &&
             !is_other_history(&s->sources[i]->history, &s->history))
@@ -169,6 +194,24 @@ static bool is_without_leader(const struct source *s)
                            : s->peer.last_log_index != 0 && s->peer.leader == 0;
 }
 
+static bool hears_only_others(const struct subject *subject)
+{
+    return subject->is_pinned && subject->first == NULL && subject->survey->list.count == 0;
+}
+
+/* The words before the number of the subject's cluster or incarnation. */
+static const char *describe_own(const struct subject *subject, bool is_other)
+{
+    struct survey *survey = subject->survey;
+
+    if (subject->first == NULL)
+        return is_other ? "this host uses cluster" : "this host uses incarnation";
+    return pool_printf(&survey->pool,
+                       survey->pin.cluster_id != 0 ? "this host uses the side of %s, which is in"
+                                                   : "%s is in",
+                       subject_name_of(subject, subject->first));
+}
+
 static void add_conflict(const struct subject *subject, const struct source *s, bool is_split)
 {
     struct survey *survey = subject->survey;
@@ -180,14 +223,18 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
     c->is_outvoted = is_other && is_without_leader(s) && survey->has_quorum &&
                      view_find_url(&survey->list, s->url) != NULL;
     if (is_other_history(&s->history, own))
-        c->text = pool_printf(&survey->pool, "%s is in %s %" PRIx64 ", but %s is in %" PRIx64,
+        c->text = pool_printf(&survey->pool, "%s is in %s %" PRIx64 ", but %s %" PRIx64 "%s",
                               s->url, is_other ? "cluster" : "incarnation",
                               is_other ? s->history.cluster_id : s->history.incarnation,
-                              subject_name_of(subject, subject->first),
-                              is_other ? own->cluster_id : own->incarnation);
+                              describe_own(subject, is_other),
+                              is_other ? own->cluster_id : own->incarnation,
+                              hears_only_others(subject) ? ", in which no member responds" : "");
     else
         c->text = pool_printf(&survey->pool, "%s has another member list and %s leader", s->url,
                               fact_is(s->page, M_HAS_LEADER) ? "another" : "no");
+    if (hears_only_others(subject))
+        c->advice =
+            "Only the other side responds. This host may be cut off from its own side, so run `conclave status` on the members there, and check the network. To move this host to the other side, get a token there and run `conclave join TOKEN` here, with this host's --proxy or --standby (docs/managed-clusters.md, After a split).";
 }
 
 void subject_list_conflicts(const struct subject *subject)
@@ -195,7 +242,7 @@ void subject_list_conflicts(const struct subject *subject)
     struct survey *survey = subject->survey;
     const struct source *current = subject->leader != NULL ? subject->leader : subject->first;
 
-    for (size_t i = 0; i < survey->source_count && current != NULL; i++) {
+    for (size_t i = 0; i < survey->source_count && (current != NULL || subject->is_pinned); i++) {
         struct source *s = survey->sources[i];
         bool is_split = subject_excludes(subject, s);
 
@@ -206,7 +253,7 @@ void subject_list_conflicts(const struct subject *subject)
         if (s->id == 0 ||
             (!is_split && (fact_is(s->page, M_HAS_LEADER) || !has_other_members(s, current))))
             continue;
-        if (is_related(survey, s))
+        if (hears_only_others(subject) || is_related(survey, s))
             add_conflict(subject, s, is_split);
         else
             texts_add(&survey->pool, &survey->other_clusters, s->url);
@@ -215,4 +262,8 @@ void subject_list_conflicts(const struct subject *subject)
         if (m->ports[PORT_PEER] != NULL && subject_excludes(subject, m->ports[PORT_PEER]) &&
             (m->ports[PORT_CLIENT] == NULL || m->ports[PORT_CLIENT]->id == 0))
             add_conflict(subject, m->ports[PORT_PEER], true);
+    FOR_EACH(s, survey->sources, survey->source_count) /* Only a peer port may have responded. */
+        if (hears_only_others(subject) && survey->conflict_count == 0 &&
+            subject_excludes(subject, *s))
+            add_conflict(subject, *s, true);
 }

@@ -8,6 +8,7 @@ struct subject {
     struct survey *survey;
     const struct source *first;  /* The first that named a member decides which cluster is meant. */
     const struct source *leader; /* Both may be NULL. */
+    bool is_pinned;              /* The survey's `pin` has decided, and `first` fits it. */
 };
 
 /* Also sets the survey's `history` and `list`. */

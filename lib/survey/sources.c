@@ -9,7 +9,7 @@ static uint64_t id_of(const char *hex)
     return strtoull(hex, NULL, 16);
 }
 
-static struct history history_of(const char *cluster_id, const char *incarnation)
+struct history history_of(const char *cluster_id, const char *incarnation)
 {
     return (struct history){.cluster_id = id_of(cluster_id),
                             .incarnation = id_of(incarnation),

@@ -36,6 +36,9 @@ struct history {
     bool has_incarnation;
 };
 
+/* From two hexadecimal numbers; "": unknown. */
+struct history history_of(const char *cluster_id, const char *incarnation);
+
 struct source {
     const char *url;
     enum member_port port;

@@ -92,6 +92,7 @@ struct survey {
     struct source *sources[SOURCES_MAX];
     size_t source_count;
     bool has_auto_membership; /* as far as the caller knows; set before the run */
+    struct history pin;       /* what this host's proxy serves, or zeros; likewise */
 
     /* The conclusions: */
     struct history history;

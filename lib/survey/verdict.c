@@ -50,13 +50,13 @@ void problems_of_cluster(struct survey *s, const char *unreachable)
                      "no quorum is in sight of this host: writes and linearizable reads fail");
     if (cause_of_cluster(s) == CAUSE_CLOCK)
         problems_add(s, STATUS_DEGRADED, "the clock of this host or of a member is wrong");
+    FOR_EACH(c, s->conflicts, s->conflict_count)
+        problems_add(s, c->is_split && !c->is_outvoted ? STATUS_FAILED : STATUS_DEGRADED, "%s%s",
+                     c->is_split ? "the cluster is split: " : "", c->text);
     for (size_t i = 0; i < s->source_count && s->member_count == 0; i++)
         if (survey_is_other_failure(s, s->sources[i]))
             problems_add(s, STATUS_FAILED, "%s: %s", s->sources[i]->url,
                          s->sources[i]->contact.why);
-    FOR_EACH(c, s->conflicts, s->conflict_count)
-        problems_add(s, c->is_split && !c->is_outvoted ? STATUS_FAILED : STATUS_DEGRADED, "%s%s",
-                     c->is_split ? "the cluster is split: " : "", c->text);
     FOR_EACH(alarm, s->alarms.items, s->alarms.count)
         problems_add(s, STATUS_FAILED, "alarm %s: writes are refused", *alarm);
     FOR_EACH(m, s->members, s->member_count)

@@ -487,7 +487,7 @@ def test_command_follows_a_rightful_rescue_once() -> None:
         split_off(e, n1, app)
         for host in (n2, n3):
             host.stop()
-        refuses("unreachable", "conclave cert renew", lambda: app.ask("overview"))
+        refuses("unreachable", "follows the rescued member by itself", lambda: app.ask("overview"))
         expect("its members after a report", len(app.read("members").split()), 3)
         expect("the members", [m["name"] for m in insist(lambda: app.ask("members"))["members"]], ["n1"])
         expect("its members", app.read("members"), f"n1={n1.address}\n")
