@@ -203,12 +203,13 @@ static bool hears_only_others(const struct subject *subject)
 static const char *describe_own(const struct subject *subject, bool is_other)
 {
     struct survey *survey = subject->survey;
+    bool is_used;
 
     if (subject->first == NULL)
         return is_other ? "this host uses cluster" : "this host uses incarnation";
+    is_used = survey->pin.cluster_id != 0 && (subject->is_pinned || subject->first->is_given);
     return pool_printf(&survey->pool,
-                       survey->pin.cluster_id != 0 ? "this host uses the side of %s, which is in"
-                                                   : "%s is in",
+                       is_used ? "this host uses the side of %s, which is in" : "%s is in",
                        subject_name_of(subject, subject->first));
 }
 
@@ -234,7 +235,7 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
                               fact_is(s->page, M_HAS_LEADER) ? "another" : "no");
     if (hears_only_others(subject))
         c->advice =
-            "Only the other side responds. This host may be cut off from its own side, so run `conclave status` on the members there, and check the network. To move this host to the other side, get a token there and run `conclave join TOKEN` here, with this host's --proxy or --standby (docs/managed-clusters.md, After a split).";
+            "Only the other side responds. This host may be cut off from its own side, so run `conclave status` on the members there, and check the network. If those members are lost and the other side is their rescue, this host switches by itself, which can take five minutes. To move this host to the other side, get a token there and run `conclave join TOKEN` here, with this host's --proxy or --standby (docs/managed-clusters.md, After a split).";
 }
 
 void subject_list_conflicts(const struct subject *subject)
