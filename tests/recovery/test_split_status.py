@@ -45,16 +45,15 @@ def hears_only_the_other_side(host, own):
     return status
 
 
-def split(n1, n2, n3, standby, app):
-    def join(host, role):
-        token = re.search(r"conclave join (.*)", n1.conclave("token", "create", "--role", role))[1].split()
-        host.conclave("join", *token, "--name", host.root.name, "--yes", *([] if host is app else ["--address", host.address]))
+def join(host, role, member):
+    token = re.search(r"conclave join (.*)", member.conclave("token", "create", "--role", role))[1].split()
+    host.conclave("join", *token, "--name", host.root.name, "--yes", *([] if role == "proxy" else ["--address", host.address]))
 
+
+def split(n1, n2, n3, standby, app):
     n1.conclave("init", "--name", "n1", "--address", n1.address)
-    join(n2, "member")
-    join(n3, "member")
-    join(standby, "standby")
-    join(app, "proxy")
+    for host, role in (n2, "member"), (n3, "member"), (standby, "standby"), (app, "proxy"):
+        join(host, role, n1)
     route("add", (n1, standby), (n2, n3, app))
     until("the rescue", lambda: n1.conclave("rescue", "--yes", "--expel", "n2,n3"), 60, 1, despite=Failure)
     until("the standby follows", lambda: (standby.root / "var/lib/conclave_trust/members").read_text() == f"n1={n1.address}\n", 60)
@@ -77,6 +76,8 @@ def test_commands_describe_the_side_that_the_host_uses():
         route("add", [app], (n2, n3))
         advice = hears_only_the_other_side(app, old)["trust_error"]
         expect(f"the advice in {advice}", ("cert renew" in advice, "--proxy" in advice), (False, True))
+        join(app, "proxy", n1)
+        until("the advice has moved the host", lambda: app.ctl("get", "side").get("count") == 1, 60, 0.2, despite=Failure)
     finally:
         for host in hosts:
             host.power_off()

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.lib import expect, options, released_build
 from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, new_public_key, refuses, until
-from tests.trust.scenes import entry
+from tests.trust.scenes import entry, prepare
 from tests.trust.stand_ins import serves
 from tests.trust.test_securing import begin_securing, configure
 
@@ -86,6 +86,23 @@ def test_removed_host_that_returns_as_a_standby_is_removed_again() -> None:
         refuses("removed", "n3", lambda: insist(lambda: host.call(n1, "promote")))
         expect("the members, and whether it is a CA host",
                (names(e), n1.registry()["hosts"][host.key_id()].get("keeper")), (["n1", "n2"], None))
+
+
+@needs_driver
+def test_member_that_is_added_again_returns_as_the_log_says() -> None:
+    with Estate() as e:
+        n1, n2, n3 = e.three()
+        key = n3.key_id()
+        remove_and_add(e, n3)
+        e.token()
+        until("the advice is logged", lambda: any("`conclave join` on it with a new token" in h.log() for h in (n1, n2)))
+        until("n3 is revoked", partial(is_revoked, n3))
+        n3.stop()
+        prepare(n3)
+        (n3.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')  # The command ends there.
+        said = n3.conclave("join", e.token(), "--yes", status=1)
+        expect(f"whether it has a new key after {said!r}", n3.key_id() != key)
+        expect("whether it becomes a learner", "id" in insist(lambda: n3.ask("add")))
 
 
 @needs_driver
