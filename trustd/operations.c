@@ -22,7 +22,7 @@ static const struct operation operations[] = {
      op_refresh_in_worker, 0},
     {"overview", ENROLLED_HOST, NEEDS_NOTHING, NULL, op_overview, NULL, 0},
     {"members", ENROLLED_HOST, NEEDS_WITNESSES, requests_decode_members, NULL, op_members,
-     ONLY_READS},
+     ONLY_READS | UNLOGGED},
     {"add", ENROLLED_HOST, NEEDS_WITNESSES, requests_decode_add, NULL, op_add, 0},
     {"promote", ENROLLED_HOST, NEEDS_WITNESSES, NULL, NULL, op_promote, 0},
     {"leave", ENROLLED_HOST, NEEDS_WITNESSES, requests_decode_leave, NULL, op_leave,
@@ -106,8 +106,7 @@ static int run_in_worker(struct trustd *t, struct request *r)
 {
     if (catch_up(t, r) < 0)
         return -1;
-    /* A command lists the members before each attempt, so that line would hide every repetition. */
-    if ((r->operation->flags & SKIPS_QUEUE) || r->operation->in_worker == op_members)
+    if (r->operation->flags & (SKIPS_QUEUE | UNLOGGED))
         return r->operation->in_worker(t, r);
     log_caller(t, r);
     if (r->operation->in_worker(t, r) < 0)
