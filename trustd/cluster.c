@@ -305,8 +305,7 @@ int cluster_remove(struct trustd *t, const char *name, const char *address, bool
                    struct request *r)
 {
     bool ignores_absent = r->options.ignores_absent;
-    const char *path = ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
-                                      : "/v3/cluster/member/remove";
+    const char *path = proto_removal_path(ignores_absent);
     const char *override = ignores_absent
                                ? ""
                                : ". If two absent members block each other's removal, conclave "

@@ -185,7 +185,8 @@ void membership_end_postponement(struct trustd *t, const char *id)
 }
 
 /* A trustd of release 0.3.0 serves `leave --keep-proxy` and `join --replace` without a record, and may have
- * stopped since. It serves neither for its own host, so the release of `id` is no excuse. */
+ * stopped since. It serves neither for its own host, so the release of `id` is no excuse. Upgraded members
+ * refuse `member remove` meanwhile (PROTO_REMOVAL_MIXED_FILE). */
 static bool may_have_asked_unrecorded(const struct trustd *t, const char *id)
 {
     FOR_EACH_HOST(host, t->registry) {

@@ -152,8 +152,7 @@ void local_view_fini(struct local_view *v)
 int cluster_remove_member(const struct admin_settings *s, uint64_t id, bool ignores_absent,
                           uint64_t timeout_ms)
 {
-    const char *path = ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT
-                                      : "/v3/cluster/member/remove";
+    const char *path = proto_removal_path(ignores_absent);
     json_auto_t *request = etcd_member_remove_encode(id);
     struct cluster_wait w = cluster_wait_begin(timeout_ms);
     struct trust_error e;

@@ -28,8 +28,9 @@ uint64_t member_addition_encode(struct buf *b, const struct url_list *urls, bool
 bool member_change_needs_read_index(const struct backend *b);
 
 /* In a managed cluster, a change needs the admin socket or a root user. The usual checks make sure of
- * the user, but pass everybody while the auth of the request's API is off. */
-bool member_change_is_allowed(const struct server_conf *conf, const struct server_request *request,
-                              bool auth_enabled);
+ * the user, but pass everybody while the auth of the request's API is off. Returns OUT_OK, or the outcome
+ * that refuses the encoded proto_conf_change. */
+int member_change_check(const struct server_conf *conf, const struct server_request *request,
+                        bool auth_enabled, struct bytes change);
 
 #endif

@@ -219,9 +219,12 @@ static void on_changed(struct backend_call *backend, int outcome, struct bytes p
 
 static void propose(struct v2_call *call)
 {
-    if (!member_change_is_allowed(&call->gw->conf->server, server_request_of(call->req),
-                                  backend_auth_state(call->gw->backend)->v2_enabled)) {
-        v2_refuse_message(call, 403, v2_outcome_text(OUT_MEMBERS_MANAGED));
+    int outcome = member_change_check(&call->gw->conf->server, server_request_of(call->req),
+                                      backend_auth_state(call->gw->backend)->v2_enabled,
+                                      buf_bytes(&call->body));
+
+    if (outcome != OUT_OK) {
+        v2_refuse_message(call, 403, v2_outcome_text(outcome));
         return;
     }
     call->backend.done = on_changed;

@@ -13,6 +13,7 @@
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/relay.h"
 #include "lib/etcd/fields.h"
+#include "lib/http/http_path.h"
 #include "lib/proto/outcome.h"
 #include "lib/proto/removal.h"
 #include "lib/util/xmalloc.h"
@@ -38,11 +39,14 @@ static struct buf *new_body(struct grpc_call *call)
 
 static void propose_body(struct grpc_call *call, const struct buf *body)
 {
-    if (member_change_is_allowed(&call->gw->conf->server, call->base.request,
-                                 backend_auth_state(call->gw->backend)->enabled))
+    int outcome =
+        member_change_check(&call->gw->conf->server, call->base.request,
+                            backend_auth_state(call->gw->backend)->enabled, buf_bytes(body));
+
+    if (outcome == OUT_OK)
         grpc_forward_proposal_of(call, PROTO_KIND_CONF_CHANGE, buf_bytes(body));
     else
-        grpc_fail_outcome(call, OUT_MEMBERS_MANAGED);
+        grpc_fail_outcome(call, outcome);
 }
 
 static void propose_change(struct grpc_call *call, const struct proto_conf_change *change)
@@ -110,8 +114,7 @@ static void member_remove(struct grpc_call *call)
     const struct server_request *r = call->base.request;
     bool ignores_absent =
         server_request_is_admin(r) &&
-        bytes_eq(http_req_path(r->http),
-                 bytes_str("/v3/cluster/member/remove?" PROTO_REMOVAL_IGNORES_ABSENT));
+        http_query_has(http_req_path(r->http), PROTO_REMOVAL_IGNORES_ABSENT, NULL);
 
     change_of_id(call, PROTO_CONF_REMOVE, ignores_absent ? PROTO_REMOVAL_IGNORES_ABSENT : "");
 }

@@ -5,9 +5,23 @@
 #include "lib/proto/entry.h"
 
 /* How `conclave remove --ignore-absent` reaches the leader's check (raftd/members/reconfig.h).
- * trustd gives this as the query of MemberRemove at the admin socket. gatewayd passes it on as the
+ * trustd gives this in the query of MemberRemove at the admin socket. gatewayd passes it on as the
  * member's name in the configuration entry, which no release reads when it applies a removal. */
 #define PROTO_REMOVAL_IGNORES_ABSENT "ignore-absent"
+
+/* Exists in the trust directory while another member's trustd runs release 0.3.0. A removal through the
+ * API would then leave the host's key valid for a while (trustd/membership.c), so gatewayd refuses it. */
+#define PROTO_REMOVAL_MIXED_FILE "mixed-releases"
+/* The query by which trustd and `conclave` say that they take care of the host's key themselves. */
+#define PROTO_REMOVAL_HANDLES_KEY "handles-key"
+
+/* Their MemberRemove at the admin socket. */
+static inline const char *proto_removal_path(bool ignores_absent)
+{
+    return ignores_absent ? "/v3/cluster/member/remove?" PROTO_REMOVAL_HANDLES_KEY
+                            "&" PROTO_REMOVAL_IGNORES_ABSENT
+                          : "/v3/cluster/member/remove?" PROTO_REMOVAL_HANDLES_KEY;
+}
 
 /* The error of conclave-restore for the data of a removed etcd. The supervisor's advice depends on it. */
 #define PROTO_REMOVAL_TAKEOVER_ERROR "the member was removed from its cluster"

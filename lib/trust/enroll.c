@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <time.h>
 #include "lib/offsite/authority.h"
+#include "lib/proto/removal.h"
 #include "lib/trust/authority.h"
 #include "lib/trust/call.h"
 #include "lib/trust/files.h"
@@ -16,11 +17,13 @@ enum { JOIN_MS = 30000 };
 static int remove_files(const char *dir, struct trust_error *e)
 {
     static const char *const files[] = {
-        TRUST_SERVER_FILE,   TRUST_SECURED_FILE,   TRUST_KEY_FILE,       TRUST_CERT_FILE,
-        TRUST_CA_FILE,       TRUST_REVOKED_FILE,   TRUST_MEMBERS_FILE,   TRUST_RECEIVED_FILE,
-        TRUST_MACHINE_FILE,  TRUST_COPY_FILE,      TRUST_MOVED_FILE,     TRUST_PROXY_FILE,
-        TRUST_GRACE_FILE,    TRUST_SPLIT_FILE,     TRUST_HOST_KEYS_FILE, TRUST_FORMER_FILE,
-        TRUST_ADMITTED_FILE, TRUST_CONTESTED_FILE, TRUST_EXPELLED_FILE,  TRUST_REVOKED_COPY_FILE,
+        TRUST_SERVER_FILE,   TRUST_SECURED_FILE,      TRUST_KEY_FILE,
+        TRUST_CERT_FILE,     TRUST_CA_FILE,           TRUST_REVOKED_FILE,
+        TRUST_MEMBERS_FILE,  TRUST_RECEIVED_FILE,     TRUST_MACHINE_FILE,
+        TRUST_COPY_FILE,     TRUST_MOVED_FILE,        TRUST_PROXY_FILE,
+        TRUST_GRACE_FILE,    TRUST_SPLIT_FILE,        TRUST_HOST_KEYS_FILE,
+        TRUST_FORMER_FILE,   TRUST_ADMITTED_FILE,     TRUST_CONTESTED_FILE,
+        TRUST_EXPELLED_FILE, TRUST_REVOKED_COPY_FILE, PROTO_REMOVAL_MIXED_FILE,
     };
 
     if (trust_file_remove(dir, TRUST_HOST_FILE, e) < 0 || trust_remove_registry(dir, e) < 0)

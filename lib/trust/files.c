@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
+#include "lib/proto/removal.h"
 #include "lib/offsite/authority.h"
 #include "lib/offsite/settings.h"
 #include "lib/util/text/json_fields.h"
@@ -514,6 +515,15 @@ static int write_authorities(const char *dir, const json_t *bundle, struct trust
     return *admitted != '\0' ? 0 : trust_file_remove(dir, TRUST_ADMITTED_FILE, e);
 }
 
+/* A bundle from release 0.3.0 lacks the field. A host needs the file before it becomes a member. */
+static int write_mixed(const char *dir, const json_t *bundle, struct trust_error *e)
+{
+    if (field_flag(bundle, "notes_memberships") ||
+        field_is(json_object_get(bundle, "host"), "role", "proxy"))
+        return trust_file_remove(dir, PROTO_REMOVAL_MIXED_FILE, e);
+    return trust_file_write(dir, PROTO_REMOVAL_MIXED_FILE, "", e);
+}
+
 /* The authorities come before the certificate that needs them, and host.json last, because it says
  * that the host is enrolled. */
 int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
@@ -527,7 +537,7 @@ int trust_bundle_install(const char *dir, const char *key, const json_t *bundle,
         !json_is_object(json_object_get(bundle, "host")))
         return trust_fail(e, TRUST_FAILED, "the response has no certificate for this host's key");
     if (write_revoked(dir, bundle, e) < 0 || forget_split(dir, bundle, e) < 0 ||
-        write_authorities(dir, bundle, e) < 0 ||
+        write_authorities(dir, bundle, e) < 0 || write_mixed(dir, bundle, e) < 0 ||
         write_members(dir, json_object_get(bundle, "members"), e) < 0 ||
         write_proxy_file(dir, key, certificate, field_text(bundle, "proxy_certificate"), e) < 0 ||
         trust_file_write(dir, TRUST_KEY_FILE, key, e) < 0 ||

@@ -53,6 +53,7 @@ ELSEWHERE = {
     "mv %s/.data-dir %s/.data-dir.old": "cluster/consensus/member-lists/block-other-data-dir-makes-no-empty-cluster",
     "Type on the host of each": "cluster/consensus/bootstrap/birth-by-endpoints",
     "use `conclave join` and `conclave remove` on its hosts": "tests/hosts: the steps of docs/operations.md",
+    "run `conclave remove NAME` on a member instead": "trust/members/member-remove-is-refused-beside-the-earlier-release",
     "`systemctl enable --now conclave-backup.timer`": "hosts/status/stale-backup-is-reported",
     "should have no part in the cluster": "hosts/status/former-member-keeps-the-ca-key",
     "writes ca.pem and host.pem again": "hosts/status/lost-files-are-written-again",

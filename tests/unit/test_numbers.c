@@ -422,6 +422,7 @@ static const char *const outcomes[] = {
     "READ_TOO_SLOW",
     "MEMBERS_MANAGED",
     "VERIFY_ONLY",
+    "REMOVAL_MIXED",
 };
 
 Test(numbers, of_outcomes_stay)

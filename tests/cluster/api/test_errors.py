@@ -574,6 +574,9 @@ ROWS = [
     Row(C.PERMISSION_DENIED, "etcdserver: only an administrator changes the members of this cluster: "
         "use `conclave join` and `conclave remove` on its hosts",
         never="not in these scenes: it takes managed certificates, as in managed.py"),
+    Row(C.FAILED_PRECONDITION, "etcdserver: a member runs release 0.3.0 or earlier, so this request would not revoke the "
+        "host's key: run `conclave remove NAME` on a member instead",
+        never="not in these scenes: it takes a trustd of that release, as in tests/trust/test_members.py"),
     Row(C.INTERNAL, "etcdserver: internal error",
         never="one of our daemons said what another does not understand"),
     Row(C.UNIMPLEMENTED, "etcdserver: not implemented", never="every method is offered"),
