@@ -185,13 +185,19 @@ static bool has_used_admission(const struct trustd *t, const struct request *r)
     return r->in.join.role == TRUST_MEMBER && !membership_may_join(t, r->caller);
 }
 
-static int admit(struct trustd *t, struct request *r, const char *claim)
+static int check_room(const struct trustd *t, struct request *r)
+{
+    if (r->in.join.role != TRUST_MEMBER &&
+        registry_count(t->registry, TABLE_HOSTS) >= TRUSTD_RECORDS_MAX)
+        return trust_fail(&r->error, TRUST_INVALID, "the cluster has had %d hosts and clients",
+                          TRUSTD_RECORDS_MAX);
+    return 0;
+}
+
+static void admit(struct trustd *t, struct request *r, const char *claim)
 {
     const struct join_request *in = &r->in.join;
 
-    if (in->role != TRUST_MEMBER && registry_count(t->registry, TABLE_HOSTS) >= TRUSTD_RECORDS_MAX)
-        return trust_fail(&r->error, TRUST_INVALID, "the cluster has had %d hosts and clients",
-                          TRUSTD_RECORDS_MAX);
     if (!is_enrolled_as_asked(t, r)) {
         const struct new_host host = {
             .id = r->caller,
@@ -210,7 +216,6 @@ static int admit(struct trustd *t, struct request *r, const char *claim)
         membership_vacate(t, r->caller, true);
     token_uses_end(t, claim, true);
     certificates_admit_proxy_key(t, r);
-    return 0;
 }
 
 /* Members may still listen on their former URLs, and a learner that cannot start blocks the end. */
@@ -224,6 +229,17 @@ static int check_secured(const struct trustd *t, struct request *r)
         r->in.join.role_name);
 }
 
+/* A host asks before it replaces another, because `join` removes that one. */
+int op_terms(struct trustd *t, struct request *r)
+{
+    struct trust_terms terms = {.client_port = t->self.client_port, .peer_port = t->self.peer_port};
+
+    if (cluster_issues_jwts(t, &terms.issues_jwts, &r->error) < 0 || op_join_check(t, r) < 0)
+        return -1;
+    respond_terms(r->out, &terms);
+    return 0;
+}
+
 int op_join(struct trustd *t, struct request *r)
 {
     bool is_new = !host_of(t, r->caller).exists;
@@ -234,17 +250,19 @@ int op_join(struct trustd *t, struct request *r)
         return check_others(t, r) < 0 ? -1 : op_refresh_in_worker(t, r);
     if ((replaces && cluster_read(t, &r->error) < 0) ||
         (!r->has_majority && sync_before(t, r) < 0) || op_join_check(t, r) < 0 ||
-        tokens_check(t, r) < 0 || check_secured(t, r) < 0 || check_others(t, r) < 0)
+        tokens_check(t, r) < 0 || check_secured(t, r) < 0 || check_others(t, r) < 0 ||
+        check_room(t, r) < 0)
         return -1;
     /* A refused request must not be noted as a replacer, whose token outlasts a removal. */
     if (replaces && removal_check(t, r->in.join.replace, r->caller, r) < 0)
         return -1;
     /* The token may be revoked during each of these waits. */
     if (token_uses_claim(t, r, claim) < 0 || tokens_check(t, r) < 0 || replace_other(t, r) < 0 ||
-        tokens_check(t, r) < 0 || admit(t, r, claim) < 0) {
+        tokens_check(t, r) < 0) {
         token_uses_end(t, claim, false);
         return -1;
     }
+    admit(t, r, claim);
     /* Another member may have admitted a conflicting host meanwhile, or revoked the token. Each has told a
      * majority before it looks, so at least one of them sees the other. */
     if (sync_after(t, r) < 0)

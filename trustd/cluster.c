@@ -7,6 +7,7 @@
 #include <unistd.h>
 #include "lib/datadir/names.h"
 #include "lib/log/log.h"
+#include "lib/metrics/setting_info.h"
 #include "lib/proto/removal.h"
 #include "lib/tls/tls.h"
 #include "lib/trust/call.h"
@@ -135,6 +136,24 @@ int cluster_view(struct trustd *t, struct member_view *ret, struct trust_error *
 
     member_view_decode(response, ret);
     return r;
+}
+
+int cluster_issues_jwts(struct trustd *t, bool *ret, struct trust_error *e)
+{
+    CLEANUP(freep) char *url = xasprintf("unix://%s", t->admin_socket), *kind = NULL;
+    CLEANUP(reply_fini) struct reply reply = {0};
+
+    trustd_pause(t);
+    if (request_send(
+            &(struct request_args){.url = url, .path = "/metrics", .timeout_ms = CHANGE_MS},
+            &reply))
+        kind = setting_info_find(reply.text, "auth-token");
+    if (trustd_resume(t, e) < 0)
+        return -1;
+    if (kind == NULL)
+        return trust_fail(e, TRUST_BUSY, "the member %s does not show its settings", t->self.name);
+    *ret = strcmp(kind, "jwt") == 0;
+    return 0;
 }
 
 int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e)

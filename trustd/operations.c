@@ -18,6 +18,8 @@ enum { REPETITION_MS = 10000 };
 static const struct operation operations[] = {
     {"ca", ANYBODY, NEEDS_NOTHING, requests_decode_ca, op_ca, NULL, 0},
     {"join", NOT_REVOKED, NEEDS_WITNESSES, requests_decode_join, op_join_check, op_join, 0},
+    {"terms", NOT_REVOKED, NEEDS_WITNESSES, requests_decode_join, op_join_check, op_terms,
+     UNLOGGED},
     {"refresh", ENROLLED_HOST, NEEDS_ATTEMPT, requests_decode_refresh, op_refresh,
      op_refresh_in_worker, 0},
     {"overview", ENROLLED_HOST, NEEDS_NOTHING, NULL, op_overview, NULL, 0},

@@ -86,6 +86,13 @@ void respond_ca(json_t *out, const struct ca_response *ca)
         json_object_set_new(out, "members", ca->members);
 }
 
+void respond_terms(json_t *out, const struct trust_terms *terms)
+{
+    json_object_update_new(out,
+                           json_pack("{sb si si}", "issues_jwts", terms->issues_jwts, "client_port",
+                                     (int)terms->client_port, "peer_port", (int)terms->peer_port));
+}
+
 static json_t *describe_member(const struct raft_member *m)
 {
     return json_pack("{ss ss ss ss sb sb}", "id", m->id, "name", m->name, "address", m->address,

@@ -8,6 +8,7 @@
 #ifndef CONCLAVE_TRUSTD_RESPONSES_H
 #define CONCLAVE_TRUSTD_RESPONSES_H
 
+#include "lib/trust/host.h"
 #include "lib/trust/authority.h"
 #include "trustd/member_api.h"
 #include "trustd/peers.h"
@@ -40,6 +41,7 @@ struct ca_response {
     json_t *members;          /* {NAME: ADDRESS}; may be NULL */
 };
 void respond_ca(json_t *out, const struct ca_response *ca);
+void respond_terms(json_t *out, const struct trust_terms *terms);
 
 void respond_members(json_t *out, const struct member_list *list, bool is_confirmed);
 void respond_add(json_t *out, const struct raft_member *member, bool existed); /* may be NULL */

@@ -287,6 +287,8 @@ const struct raft_member *cluster_member_of(const struct trustd *t, struct host_
 MUST_CHECK int cluster_confirm(struct trustd *t, bool *ret, struct trust_error *e);
 /* The local member's /conclave/view. Waits. */
 int cluster_view(struct trustd *t, struct member_view *ret, struct trust_error *e);
+/* *ret says whether the local member's auth tokens are JWTs. Waits. */
+MUST_CHECK int cluster_issues_jwts(struct trustd *t, bool *ret, struct trust_error *e);
 /* *ret says whether the local member is connected to the one with this name. Waits. */
 MUST_CHECK int cluster_hears(struct trustd *t, const char *name, bool *ret, struct trust_error *e);
 /* Lets the leader hear of the keys in this host's `revoked` file. Waits. */
@@ -380,6 +382,7 @@ void token_uses_withdraw_open(struct trustd *t);
 
 int op_ca(struct trustd *t, struct request *r);
 int op_join_check(struct trustd *t, struct request *r);
+int op_terms(struct trustd *t, struct request *r);
 int op_join(struct trustd *t, struct request *r);
 int op_add(struct trustd *t, struct request *r);
 int op_promote(struct trustd *t, struct request *r);

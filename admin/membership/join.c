@@ -20,6 +20,7 @@
 #include "admin/cluster/removal.h"
 #include "admin/host/system.h"
 #include "admin/host/exposure.h"
+#include "lib/auth/auth_jwt.h"
 #include "lib/trust/presence.h"
 #include "lib/trust/way_back.h"
 #include "lib/util/fs/small_file.h"
@@ -98,7 +99,24 @@ static int read_flags(struct join *j, const struct ctl_args *args)
     j->ignores_absent = ctl_args_bool(args, "ignore-absent");
     if (j->ignores_absent && j->replace == NULL)
         return admin_fail_usage("--ignore-absent needs --replace");
+    j->m.auth_token =
+        ctl_args_given(args, "auth-token") ? ctl_args_string(args, "auth-token") : NULL;
+    if (j->m.auth_token != NULL && proxy)
+        return admin_fail_usage("a proxy has no --auth-token");
     j->contact_ms = ctl_args_given(args, "timeout") ? cluster_timeout_ms(args) : FIRST_CONTACT_MS;
+    return 0;
+}
+
+/* The member would fail only at its start, when the replaced host is gone. */
+static int check_auth_token(const struct join *j)
+{
+    CLEANUP(freep) char *why = NULL;
+    struct auth_jwt *jwt = NULL;
+
+    if (trust_role_serves(j->token.role) &&
+        auth_token_parse(managed_auth_token(&j->m), &jwt, &why) < 0)
+        return admin_fail("%s", why);
+    auth_jwt_unref(jwt);
     return 0;
 }
 
@@ -309,6 +327,42 @@ static int confirm(const struct join *j, bool yes)
 
 /* ---- the certificate ---- */
 
+static int ask_token_members(const struct join *j, const char *dir,
+                             const struct trust_enroll_args *args)
+{
+    struct cluster_wait w = cluster_wait_begin(j->contact_ms);
+    struct trust_error e;
+
+    while (trust_enroll(dir, args, &e) < 0) {
+        /* Only the directory of an abandoned attempt can be of a third cluster. */
+        if (e.code == TRUST_FOREIGN && strcmp(dir, j->m.trust_dir) != 0 &&
+            trust_forget(dir, &e) == 0)
+            continue;
+        if (!retry_contact(j, &w, &e))
+            return -1;
+    }
+    return 0;
+}
+
+/* Enrolling removes the replaced host, so this comes first. Members of release 0.3.0 show their settings
+ * only to an enrolled host. They enroll this one beside the replaced one, unless it has the same name or
+ * address. */
+static int check_terms(const struct join *j, const char *dir, struct trust_enroll_args args)
+{
+    struct trust_terms terms = {0};
+    struct trust_error ignored;
+
+    args.terms = &terms;
+    if (ask_token_members(j, dir, &args) < 0)
+        return -1;
+    args.terms = NULL;
+    args.replace = NULL;
+    if (!terms.is_known && (j->is_accepted || (strcmp(j->replace, args.name) != 0 &&
+                                               trust_enroll(dir, &args, &ignored) == 0)))
+        terms = shared_settings_read_terms(dir);
+    return shared_settings_check_terms(&j->m, &terms);
+}
+
 static int enroll(const struct join *j, const char *dir)
 {
     const struct trust_enroll_args enroll = {
@@ -319,20 +373,13 @@ static int enroll(const struct join *j, const char *dir)
         .ignores_absent = j->ignores_absent,
         .needs_secured = trust_role_serves(j->token.role),
     };
-    struct cluster_wait w = cluster_wait_begin(j->contact_ms);
-    struct trust_error e;
 
     admin_progress("Verifying the cluster, and requesting a certificate for %s%s%s.", enroll.name,
                    enroll.address != NULL ? " at " : "", j->m.self.address);
-    while (trust_enroll(dir, &enroll, &e) < 0) {
-        /* Only the directory of an abandoned attempt can be of a third cluster. */
-        if (e.code == TRUST_FOREIGN && strcmp(dir, j->m.trust_dir) != 0 &&
-            trust_forget(dir, &e) == 0)
-            continue;
-        if (!retry_contact(j, &w, &e))
-            return -1;
-    }
-    return 0;
+    if (enroll.replace != NULL && trust_role_serves(j->token.role) &&
+        check_terms(j, dir, enroll) < 0)
+        return -1;
+    return ask_token_members(j, dir, &enroll);
 }
 
 /* Only data that the user was asked about moves. Any other is that of a learner which an
@@ -418,7 +465,7 @@ static int reset_idle_proxy(const struct join *j)
     return reset_pins(&j->m);
 }
 
-/* The members show their settings only to an enrolled host, and enrolling removes the replaced one.
+/* A failure that check_terms could not foresee comes after the removal of the replaced host.
  * A host that replaces itself and keeps its key is removed only later, by add_learner. */
 static int take_settings(const struct join *j, bool had_config)
 {
@@ -599,8 +646,9 @@ static int run(const struct ctl_args *args)
 
     if (read_flags(&j, args) < 0 || managed_open(&j.m, args) < 0 ||
         managed_refuse_other_config(&j.m) < 0 || managed_plan(&j.m, args, &j.token) < 0 ||
-        managed_check_ports(&j.m, j.token.role, j.token.port) < 0 || survey(&j) < 0 ||
-        check_existing_identity(&j) < 0 || confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
+        managed_check_ports(&j.m, j.token.role, j.token.port) < 0 || check_auth_token(&j) < 0 ||
+        survey(&j) < 0 || check_existing_identity(&j) < 0 ||
+        confirm(&j, ctl_args_bool(args, "yes")) < 0 ||
         refuse_working_member(&j) < 0 || /* The question may have been open for long. */
         replace_stuck(&j) < 0 || get_identity(&j) < 0 || start_role(&j) < 0)
         return -1;
@@ -620,6 +668,7 @@ static const struct ctl_flag flags[] = {
      .usage = "join as a standby, which replaces a lost member"},
     MANAGED_FLAG_TEXT("replace", "take the place of the host with this name"),
     MANAGED_FLAG_IGNORE_ABSENT,
+    MANAGED_FLAG_TEXT("auth-token", "the setting auth-token, for a cluster that issues JWTs"),
     MANAGED_FLAG_TEXT("token-file", "read the token from this file"),
     MANAGED_FLAGS,
     ADMIN_FLAG_TIMEOUT("10m"),

@@ -169,13 +169,20 @@ int managed_check_ports(const struct managed *m, enum trust_role role, unsigned 
     if (role == TRUST_MEMBER && !admin_unit_is_running(UNIT_TRUST) &&
         address_check_port(address, trust_port, UNIT_TRUST) < 0)
         return -1;
-    if (role == TRUST_PROXY || admin_unit_is_running(UNIT_MEMBER))
+    if (role == TRUST_PROXY)
         return 0;
-    if (address_check_port(address, m->is_enrolled ? m->host.client_port : CLIENT_PORT,
-                           "the member") < 0)
+    return managed_check_member_ports(m, m->is_enrolled ? m->host.client_port : CLIENT_PORT,
+                                      m->is_enrolled ? m->host.peer_port : PEER_PORT);
+}
+
+int managed_check_member_ports(const struct managed *m, unsigned int client_port,
+                               unsigned int peer_port)
+{
+    if (admin_unit_is_running(UNIT_MEMBER))
+        return 0;
+    if (address_check_port(m->self.address, client_port, "the member") < 0)
         return -1;
-    return address_check_port(address, m->is_enrolled ? m->host.peer_port : PEER_PORT,
-                              "the member");
+    return address_check_port(m->self.address, peer_port, "the member");
 }
 
 /* ---- the file ---- */
@@ -257,6 +264,7 @@ static int edit_config(const struct managed *m, char **text, bool may_bootstrap)
         set_port(text, "cluster.peer-port", h->peer_port, PEER_PORT) < 0 ||
         yaml_set(text, "initial-cluster-state", may_bootstrap ? "new" : "existing") < 0 ||
         yaml_set(text, "force-new-cluster", "") < 0 ||
+        (m->auth_token != NULL && yaml_set(text, "auth-token", m->auth_token) < 0) ||
         (!lists_a_member(m) && yaml_edit(text, "cluster.members", members) < 0))
         return -1;
     if (strcmp(data_dir, m->data_dir) == 0)

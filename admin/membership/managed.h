@@ -32,9 +32,15 @@ struct managed {
     bool has_config, is_enrolled;
     struct trust_host host; /* If it is enrolled. */
     char *trust_dir, *data_dir, *wal_dir;
-    struct host self; /* From managed_plan. A proxy has no address. */
+    struct host self;       /* From managed_plan. A proxy has no address. */
+    const char *auth_token; /* for the file; NULL: it keeps its own */
     uint64_t timeout_ms;
 };
+
+static inline const char *managed_auth_token(const struct managed *m)
+{
+    return m->auth_token != NULL ? m->auth_token : admin_setting(&m->settings, "auth-token");
+}
 
 /* Reads the host's files; `m` is zeroed and needs managed_fini either way. */
 int managed_open(struct managed *m, const struct ctl_args *args);
@@ -49,6 +55,8 @@ int managed_refuse_other_config(const struct managed *m);
 int managed_plan(struct managed *m, const struct ctl_args *args, const struct trust_token *token);
 /* Fails if a port is taken that a stopped unit of this role needs. */
 int managed_check_ports(const struct managed *m, enum trust_role role, unsigned int trust_port);
+int managed_check_member_ports(const struct managed *m, unsigned int client_port,
+                               unsigned int peer_port);
 /* Writes the file for the host that the trust directory describes, or adjusts the existing one. */
 int managed_configure(struct managed *m, bool may_bootstrap);
 /* The same for a member that keeps its data. It creates no directory, whose disk may come later. */

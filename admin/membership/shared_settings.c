@@ -4,39 +4,39 @@
 #include <stdlib.h>
 #include <string.h>
 #include "admin/cli/output.h"
-#include "admin/cluster/probe.h"
 #include "admin/host/system.h"
 #include "admin/host/yaml_edit.h"
 #include "admin/json/trustd_messages.h"
 #include "lib/conf/conf.h"
 #include "lib/conf/settings_table.h"
+#include "lib/metrics/setting_info.h"
 #include "lib/trust/call.h"
+#include "lib/util/text/text.h"
 #include "lib/util/xmalloc.h"
 
-/* NULL: the member does not show it. free() */
-static char *shown_value(const char *metrics, const char *name)
-{
-    CLEANUP(freep) char *start = xasprintf("_setting_info{name=\"%s\",value=\"", name);
-    const char *at = strstr(metrics, start);
+enum { METRICS_MS = 3000 };
 
-    return at != NULL ? xstrndup(at + strlen(start), strcspn(at + strlen(start), "\"\n")) : NULL;
-}
-
-/* A member whose stored is restarting shows only some of them. */
-static bool ask_members(const struct managed *m, struct buf *metrics)
+/* Asks with the certificate in `dir`. A member whose stored is restarting shows only some of the
+ * settings. NULL: no member has shown all. free() */
+static char *ask_members(const char *dir)
 {
     CLEANUP(arena_fini) struct arena pool = ARENA_INIT;
-    struct pairs members = known_members_read(&pool, m->trust_dir);
+    struct pairs members = known_members_read(&pool, dir);
+    struct trust_error ignored;
+    struct trust_host host;
 
+    if (trust_host_read(dir, &host, &ignored) < 0)
+        return NULL;
     FOR_EACH(member, members.items, members.count) {
-        CLEANUP(freep) char *url = trust_url(member->value, m->host.client_port);
+        CLEANUP(freep) char *url = trust_url(member->value, host.client_port);
+        CLEANUP(reply_fini) struct reply reply = {0};
 
-        if (!host_same_address(member->value, m->host.address) &&
-            probe_get(&m->settings, url, "/metrics", metrics) &&
-            strstr((const char *)metrics->data, "\nconclave_stored_setting_info{") != NULL)
-            return true;
+        if (!host_same_address(member->value, host.address) &&
+            trust_get(dir, url, "/metrics", METRICS_MS, &reply) &&
+            strstr(reply.text, "\nconclave_stored_setting_info{") != NULL)
+            return xstrdup(reply.text);
     }
-    return false;
+    return NULL;
 }
 
 static bool means_same(const struct setting_def *d, const char *text, const char *shown)
@@ -75,25 +75,50 @@ static int take(const struct managed *m, const struct setting_def *d, const char
     return yaml_edit(text, d->name, strcmp(shown, "-1") == 0 ? shown : quoted);
 }
 
-/* The keys are secret, and the members would refuse each other's tokens without them. */
-static int check_tokens(const struct managed *m, const char *metrics)
+static bool issues_jwts(const char *metrics)
 {
-    CLEANUP(freep) char *kind = shown_value(metrics, "auth-token");
+    CLEANUP(freep) char *kind = metrics != NULL ? setting_info_find(metrics, "auth-token") : NULL;
 
-    if (kind == NULL || strcmp(kind, "jwt") != 0 ||
-        strncmp(admin_setting(&m->settings, "auth-token"), kind, strlen(kind)) == 0)
+    return kind != NULL && strcmp(kind, "jwt") == 0;
+}
+
+/* The keys are secret, and the members would refuse each other's tokens without them. */
+static int check_tokens(const struct managed *m, bool needs_keys)
+{
+    if (!needs_keys || starts_with(managed_auth_token(m), "jwt"))
         return 0;
-    return admin_fail("the members sign logins with JWT keys. Copy those files to this host, set "
-                      "auth-token in %s as on the members, and run this command again",
-                      admin_path(ADMIN_CONFIG));
+    return admin_fail(
+        "the members sign logins with JWT keys. Copy those files to this host, and run this command "
+        "again with --auth-token, whose value is the setting auth-token of the members");
+}
+
+struct trust_terms shared_settings_read_terms(const char *dir)
+{
+    CLEANUP(freep) char *metrics = ask_members(dir);
+    struct trust_error ignored;
+    struct trust_host host;
+    bool is_known = trust_host_read(dir, &host, &ignored) == 0;
+
+    return (struct trust_terms){.is_known = is_known,
+                                .issues_jwts = issues_jwts(metrics),
+                                .client_port = host.client_port,
+                                .peer_port = host.peer_port};
+}
+
+int shared_settings_check_terms(const struct managed *m, const struct trust_terms *terms)
+{
+    if (!terms->is_known)
+        return 0;
+    return check_tokens(m, terms->issues_jwts) < 0
+               ? -1
+               : managed_check_member_ports(m, terms->client_port, terms->peer_port);
 }
 
 int shared_settings_take(const struct managed *m, bool keeps_copy)
 {
-    CLEANUP(buf_fini) struct buf metrics = BUF_INIT;
-    CLEANUP(freep) char *text = NULL;
+    CLEANUP(freep) char *metrics = ask_members(m->trust_dir), *text = NULL;
 
-    if (!ask_members(m, &metrics)) {
+    if (metrics == NULL) {
         admin_warn("no member has shown its settings. Those for compaction and the quota affect "
                    "the whole cluster, so make them the same in %s as on the members",
                    admin_path(ADMIN_CONFIG));
@@ -103,13 +128,13 @@ int shared_settings_take(const struct managed *m, bool keeps_copy)
         return -1;
     for (size_t i = 0; i < setting_count; i++) {
         const struct setting_def *d = &setting_defs[i];
-        CLEANUP(freep) char *shown = shown_value((const char *)metrics.data, d->name);
+        CLEANUP(freep) char *shown = setting_info_find(metrics, d->name);
 
         if (shown != NULL && strcmp(d->name, "auth-token") != 0 &&
-            take(m, d, shown, must_be_given(d, (const char *)metrics.data), &text) < 0)
+            take(m, d, shown, must_be_given(d, metrics), &text) < 0)
             return -1;
     }
     if (admin_config_replace(text, keeps_copy) < 0)
         return -1;
-    return check_tokens(m, (const char *)metrics.data);
+    return check_tokens(m, issues_jwts(metrics));
 }

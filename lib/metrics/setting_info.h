@@ -2,8 +2,10 @@
 #ifndef CONCLAVE_METRICS_SETTING_INFO_H
 #define CONCLAVE_METRICS_SETTING_INFO_H
 
+#include <string.h>
 #include "lib/metrics/metrics.h"
 #include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
 
 static inline void setting_info_family(struct buf *b, const char *family)
 {
@@ -15,5 +17,14 @@ static inline void setting_info_family(struct buf *b, const char *family)
 /* The value is formatted as the flag takes it. */
 void setting_info(struct buf *b, const char *family, const char *name, const char *fmt, ...)
     PRINTF_LIKE(4, 5);
+
+/* The value in a member's /metrics; NULL: the member does not show it. free() */
+static inline char *setting_info_find(const char *metrics, const char *name)
+{
+    CLEANUP(freep) char *start = xasprintf("_setting_info{name=\"%s\",value=\"", name);
+    const char *at = strstr(metrics, start);
+
+    return at != NULL ? xstrndup(at + strlen(start), strcspn(at + strlen(start), "\"\n")) : NULL;
+}
 
 #endif

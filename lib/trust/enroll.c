@@ -224,8 +224,17 @@ static int enroll_at(const char *dir, const char *address, const char *key,
             "key that a %s needs. Upgrade a member, or run `conclave leave` here first",
             address, trust_role_name(token->role));
     peer.authorities = authority;
-    if (trust_call_by_token(dir, peer, token, "join", request, JOIN_MS, &bundle, e) < 0)
+    if (trust_call_by_token(dir, peer, token, a->terms != NULL ? "terms" : "join", request, JOIN_MS,
+                            &bundle, e) < 0)
         return -1;
+    if (a->terms != NULL) {
+        *a->terms =
+            (struct trust_terms){.is_known = true,
+                                 .issues_jwts = field_flag(bundle, "issues_jwts"),
+                                 .client_port = (unsigned int)field_number(bundle, "client_port"),
+                                 .peer_port = (unsigned int)field_number(bundle, "peer_port")};
+        return 0;
+    }
     /* The proxy would be given the host's key meanwhile. */
     if (is_promoted(own, token) && field_flag(claims, "takes_former_key") &&
         field_is(bundle, "proxy_certificate", ""))
@@ -244,17 +253,20 @@ static int enroll_with(const char *dir, const char *key, bool is_new_key,
     struct trust_token usable = *a->token;
     json_auto_t *responses = json_object();
     struct trust_error best = {0};
+    bool lacks_terms = false;
 
     if (trust_confirm_token(dir, key, is_new_key, &usable, responses, e) < 0)
         return -1;
     for (size_t i = 0; i < usable.address_count; i++) {
         if (enroll_at(dir, usable.addresses[i], key, a, own, responses, e) == 0)
             return 0;
-        if (!trust_keep_asking(&best, e))
+        if (a->terms != NULL && e->code == TRUST_NOT_FOUND)
+            lacks_terms = true;
+        else if (!trust_keep_asking(&best, e))
             return -1;
     }
     *e = best;
-    return -1;
+    return lacks_terms ? 0 : -1;
 }
 
 int trust_enroll(const char *dir, const struct trust_enroll_args *a, struct trust_error *e)

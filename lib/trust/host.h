@@ -53,6 +53,13 @@ struct trust_create_args {
  * enrolled otherwise. */
 int trust_create(const char *dir, const struct trust_create_args *args, struct trust_error *e);
 
+/* What a new member or standby has to comply with. */
+struct trust_terms {
+    bool is_known; /* Release 0.3.0 and earlier ones do not say. */
+    bool issues_jwts;
+    unsigned int client_port, peer_port;
+};
+
 struct trust_enroll_args {
     const struct trust_token *token; /* gives the role */
     const char *name;
@@ -60,6 +67,8 @@ struct trust_enroll_args {
     const char *replace; /* NULL, or the name of a host whose key is to be revoked */
     bool ignores_absent; /* in the removal of that host */
     bool needs_secured;  /* A cluster that is still being secured is to refuse. */
+    struct trust_terms
+        *terms; /* Unless it is NULL, the cluster only fills it, and admits nobody. */
 };
 
 /* Makes the directory and a key, verifies the cluster, and gets a certificate. One attempt at each

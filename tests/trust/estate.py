@@ -191,7 +191,7 @@ def cut_library():
 
 
 class AdminSocket(http.server.BaseHTTPRequestHandler):
-    """The five methods of membership, with the rules that trustd relies on, and the view.
+    """The five methods of membership, with the rules that trustd relies on, the view, and one metric.
 
     As in raftd, a quorum is a majority of the voters that run, share one log, and accept each other's certificates, and
     a member has their revoked keys before a linearizable read ends. Members that share an old log are a quorum too.
@@ -231,6 +231,9 @@ class AdminSocket(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self):
         own = self.server.host
+        if self.path == "/metrics":
+            self.respond(200, own.estate.metrics().encode())
+            return
         running = {host.peer_url for host in own.peers()}
         with own.estate.lock:
             members = [{"id": f"{int(m['ID']):x}", "name": m.get("name", ""), "connected": m["peerURLs"][0] in running}
@@ -436,6 +439,7 @@ class Estate:
         self.dir, self.port = Path(tempfile.mkdtemp(prefix="ct-")), free_port()
         self.hosts, self.raft, self.lock, self.serial = [], {}, threading.Lock(), 2**63
         self.client_port, self.connections, self.removed = free_port(), set(), {}
+        self.auth_token = "simple"
         self.earlier_driver = None if prefix == PREFIX else driver or build_driver(prefix, self.dir)
         self.first = Host(self, "n1")
         self.first.drive("create", "n1", self.first.address, self.port, lifetime_s, self.client_port)
@@ -460,6 +464,9 @@ class Estate:
             shutil.rmtree(self.dir)
         else:
             print(f"logs and data are kept in {self.dir}")
+
+    def metrics(self):
+        return f'\nconclave_stored_setting_info{{name="auth-token",value="{self.auth_token}"}} 1\n'
 
     def isolate(self, host):
         """Cuts its trust port off, in both directions."""

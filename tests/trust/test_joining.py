@@ -1,7 +1,11 @@
 """What `conclave join` says when it cannot continue. No unit starts here."""
 
-from tests.lib import expect, expect_in
-from tests.trust.estate import Estate, Host, insist, needs_driver, until
+import shutil
+import socket
+from pathlib import Path
+
+from tests.lib import expect, expect_in, options, released_build
+from tests.trust.estate import DRIVER, NEEDS, Estate, Host, insist, needs_driver, until
 from tests.trust.scenes import expect_refusal, prepare, take_over
 from tests.trust.stand_ins import serves
 
@@ -65,20 +69,47 @@ def test_standby_that_the_other_side_promoted_is_told_the_way_back() -> None:
         expect_in("id", insist(lambda: n4.ask("add")))
 
 
+def replace_with_jwt_keys(e: Estate, old: Host, name: str) -> None:
+    """The command ends where it would start the first unit."""
+    n1, new, e.auth_token = e.first, Host(e, name), "jwt"
+    new.prefix = Estate.CURRENT
+    old.stop()
+    (new.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
+    (new.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
+    (new.root / "systemctl").chmod(0o755)
+    command = f"join {e.token(uses=1)} --name={name} --address={new.address} --replace={old.name} --yes".split()
+    flag = f"--auth-token=jwt,sign-method=ES256,priv-key={new.root}/jwt.key"
+    with serves(n1, {"/metrics": e.metrics()}):
+        for flags, reason in (((), "JWT keys"), ((flag,), "cannot read the JWT key file")):
+            expect_in(reason, new.conclave(*command, *flags, status=1))
+            expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))
+        shutil.copy(old.files[2], new.root / "jwt.key")
+        expect_in("systemctl enable", new.conclave(*command, flag, status=1))
+    expect_in(old.key_id(), n1.revoked())
+    expect_in("jwt.key", (new.root / "etc/conclave/conclave.yml").read_text())
+
+
 @needs_driver
-def test_stop_for_jwt_keys_reports_the_replacement() -> None:
+def test_jwt_keys_are_checked_before_the_replacement() -> None:
+    with Estate() as e:
+        replace_with_jwt_keys(e, e.three()[1], "n2")
+
+
+@options(needs=[*NEEDS, "released:0.3.0"])
+def test_jwt_keys_are_checked_first_beside_the_earlier_release() -> None:
+    with Estate(prefix=Path(released_build("0.3.0")).resolve(), driver=DRIVER) as e:
+        replace_with_jwt_keys(e, e.three()[1], "new")
+
+
+@needs_driver
+def test_ports_are_checked_before_the_replacement() -> None:
     with Estate() as e:
         (n1, n2, _), new = e.three(), Host(e, "new")
         n2.stop()
-        (new.root / "cuts/127.0.0.1:2379").touch()  # A local proxy there would not be this host's.
-        (new.root / "systemctl").write_text('#!/bin/sh\necho active\n[ "$1" != enable ]\n')
+        (new.root / "cuts/127.0.0.1:2379").touch()
+        (new.root / "systemctl").write_text('#!/bin/sh\ncase "$*" in *conclave.service*) exit 3; esac\necho active\n')
         (new.root / "systemctl").chmod(0o755)
-        command = f"join {e.token()} --name=new --address={new.address} --replace=n2 --yes".split()
-        with serves(n1, {"/metrics": '\nconclave_stored_setting_info{name="auth-token",value="jwt"} 1\n'}):
-            said = new.conclave(*command, status=1)
-            expect_in("JWT keys", said)
-            expect_in("the former host n2 has already been removed", said)
-            expect_in(n2.key_id(), n1.revoked())
-            with open(new.root / "etc/conclave/conclave.yml", "a") as file:
-                file.write(f"auth-token: jwt,sign-method=ES256,priv-key={new.files[2]}\n")
-            expect_in("systemctl enable", new.conclave(*command, status=1))
+        with socket.create_server((new.address, e.client_port)):
+            said = new.conclave("join", e.token(), "--name=new", f"--address={new.address}", "--replace=n2", "--yes", status=1)
+        expect_in(str(e.client_port), said)
+        expect("the revoked keys and the members", (n1.revoked(), len(e.raft)), (set(), 3))

@@ -209,6 +209,9 @@ def test_member_remove_revokes_the_host_unless_it_was_replaced() -> None:
 
         until("the refusal of a join names n3", names_the_cause)
 
+        terms = insist(lambda: late.call(n1, "terms", role="member", name="late", address=late.address))
+        expect("what trustd has read from its member", terms["issues_jwts"], False)
+
         spare = Host(e, "spare")
         token = e.token("standby")
         insist(lambda: spare.enroll(token))
