@@ -88,7 +88,7 @@ const struct datadir_entry datadir_entries[] = {
     {DATA_ADOPTING, TOP | WAL, .writer = "admin"},
     {DATA_RETURN_SNAPSHOT, TOP, "admin", .movers = UNDO},
     {DATA_WAL_CORRUPT_NEW, WAL, "raftd", .movers = COMMANDS},
-    {DATA_WAL_CORRUPT, WAL, "raftd", DATADIR_OLD_DATA, COMMANDS},
+    {DATA_WAL_CORRUPT "*", WAL, "raftd", DATADIR_OLD_DATA, COMMANDS},
     {IN_MEMBER(DATA_DB_CORRUPT "*"), "stored", .kind = DATADIR_OLD_DATA},
     {IN_MEMBER(DATA_DB_KEPT "*"), "stored", .kind = DATADIR_OLD_DATA},
     {IN_MEMBER(DATA_ENTRIES_KEPT "*"), "raftd", .kind = DATADIR_OLD_DATA},

@@ -30,7 +30,7 @@ struct disk {
     struct wal_options wal_options;
     struct wal *wal;
     struct identity *identity;
-    char *aside_dir, *moving_dir; /* The second exists only while segments move to the first. */
+    char *moving_dir; /* exists only while segments are moved aside */
     char *loss;
     struct db_id owner; /* of the lost log */
 };
@@ -45,7 +45,6 @@ struct disk *disk_new(const struct disk_args *args)
     d->snap_dir = xasprintf("%s/" DATA_SNAP, d->member_dir);
     d->wal_dir = *args->self->conf->wal_dir != '\0' ? xstrdup(args->self->conf->wal_dir)
                                                     : xasprintf("%s/" DATA_WAL, d->member_dir);
-    d->aside_dir = xasprintf("%s/" DATA_WAL_CORRUPT, d->wal_dir);
     d->moving_dir = xasprintf("%s/" DATA_WAL_CORRUPT_NEW, d->wal_dir);
     return d;
 }
@@ -59,7 +58,6 @@ void disk_free(struct disk *d)
     free(d->member_dir);
     free(d->wal_dir);
     free(d->snap_dir);
-    free(d->aside_dir);
     free(d->moving_dir);
     free(d->loss);
     if (d->lock_fd >= 0)
@@ -256,25 +254,21 @@ static int move_segments(const struct disk *d)
 }
 
 /* After a crash at any step the next start finds moving_dir or no segment, and repairs again. */
-struct wal_options disk_set_log_aside(struct disk *d, bool keep_earlier)
+struct wal_options disk_set_log_aside(struct disk *d)
 {
-    int e = 0;
+    CLEANUP(freep) char *first = xasprintf("%s/" DATA_WAL_CORRUPT, d->wal_dir);
+    CLEANUP(freep) char *aside = tree_unused_path(first);
 
     if (wal_exists(&d->wal_options) != 0 || access(d->moving_dir, F_OK) == 0) {
-        e = move_segments(d);
-        if (e == 0 && keep_earlier && access(d->aside_dir, F_OK) == 0) {
-            tree_remove(d->moving_dir);
-            e = access(d->moving_dir, F_OK) == 0 ? -ENOTEMPTY : tree_sync(d->wal_dir);
-        } else if (e == 0) {
-            tree_remove(d->aside_dir);
-            e = rename(d->moving_dir, d->aside_dir) == 0 ? tree_sync(d->wal_dir) : -errno;
-        }
+        int e = move_segments(d);
+
         if (e == 0)
-            log_info("the corrupt WAL is kept in %s", d->aside_dir);
+            e = rename(d->moving_dir, aside) == 0 ? tree_sync(d->wal_dir) : -errno;
+        if (e != 0)
+            daemon_fatal(d->args.self->daemon, "cannot move the corrupt WAL to %s: %s", aside,
+                         strerror(-e));
+        log_info("the corrupt WAL is kept in %s", aside);
     }
-    if (e != 0)
-        daemon_fatal(d->args.self->daemon, "cannot move the corrupt WAL to %s: %s", d->aside_dir,
-                     strerror(-e));
     identity_release_log(d->identity);
     finding_remove(run_dir(d), FINDING_WAL_CLAIM);
     finding_remove(run_dir(d), FINDING_WAL);

@@ -33,9 +33,9 @@ void disk_create_log(struct disk *d, const struct wal_batch *batch, uint64_t spo
 NORETURN void disk_report_corruption(struct disk *d, const char *text);
 /* Returns why disk_open did not open the log that this member had, and its ids; otherwise NULL. */
 const char *disk_loss(const struct disk *d, struct wal_metadata *ret_owner);
-/* Moves the lost log's segments aside, and returns the options for its successor. They take the
- * place of earlier ones, or with `keep_earlier` are deleted instead. A failure ends the process. */
-struct wal_options disk_set_log_aside(struct disk *d, bool keep_earlier);
+/* Moves the lost log's segments to a new directory, because those of any earlier repair may be the only
+ * copy of some writes. Returns the options for the next log. A failure ends the process. */
+struct wal_options disk_set_log_aside(struct disk *d);
 /* The lowest applied index from which the log can bring a keyspace up to date. */
 uint64_t disk_oldest_usable_index(const struct disk *d);
 /* Returns NULL while the member has no log. */

@@ -409,7 +409,7 @@ bool snap_receiver_on_done(struct snap_receiver *in, const struct ipc_frame *f)
     return true;
 }
 
-/* Returns "" if the former keyspace may be deleted. A repair then keeps it only until the next repair. */
+/* Returns "" if the former keyspace may be deleted. A repair then leaves that to the operator. */
 static const char *why_keep_former(const struct snap_receiver *in)
 {
     if (in->may_have_forked)

@@ -145,10 +145,9 @@ void refetch_end(struct refetch *f, const struct proto_hello *hello)
     hashes_suspect(f->args.hashes, 0);
     repair_history_complete(f->args.history, f->args.self->loop, (uint64_t)time(NULL));
     log_warn("repair %" PRIu64 " of this member is complete at index %" PRIu64
-             "; the former keyspace is kept in %s/" DATA_DB_CORRUPT "%s",
+             "; the former keyspace is kept in the newest %s/" DATA_DB_CORRUPT "*%s",
              f->args.history->repairs, hello->applied_index, dir,
-             member_count_kept(dir, DATA_DB_KEPT) != 0 ? " or in the newest " DATA_DB_KEPT "*"
-                                                       : "");
+             member_count_kept(dir, DATA_DB_KEPT) != 0 ? " or " DATA_DB_KEPT "*" : "");
 }
 
 /* ---- fetching ---- */

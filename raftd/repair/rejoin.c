@@ -147,7 +147,7 @@ static void continue_from_keyspace(struct rejoin *j, const struct proto_hello *h
     assert(is_forcing(j)); /* Only the operator may skip the fence. */
     log_warn("force-new-cluster: giving up the corrupt WAL, and any writes after entry %" PRIu64,
              hello->applied_index);
-    create_log(j, disk_set_log_aside(j->args.disk, false), j->args.self->member_id,
+    create_log(j, disk_set_log_aside(j->args.disk), j->args.self->member_id,
                &(struct rejoin_grant){.term = hello->applied_term,
                                       .index = hello->applied_index,
                                       .members = hello->conf_state});
@@ -338,8 +338,7 @@ int rejoin_on_grant(struct rejoin *j, uint64_t from, struct bytes body)
         mark_keyspace(j, DATA_KEEP_MARK, "its voters are unknown. " FORK_ADVICE_TEXT);
     else if (forks_may_lack_own_writes(j->args.forks, from))
         mark_keyspace(j, DATA_KEEP_MARK, ROLLBACK_IS_POSSIBLE_TEXT);
-    /* In this order, is_wal implies that the set-aside copy belongs to the open repair. */
-    options = disk_set_log_aside(j->args.disk, j->args.history->is_wal);
+    options = disk_set_log_aside(j->args.disk);
     repair_history_replace_wal(j->args.history, (uint64_t)time(NULL));
     create_log(j, options, from, &grant);
     return 0;

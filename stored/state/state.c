@@ -151,12 +151,12 @@ int stored_state_replace_corrupt(struct stored_state *state, struct bytes why_ke
     if (mark != NULL)
         why_keep = bytes_str(mark);
     r = why_keep.len != 0 ? stored_dir_activate_keeping(&state->dir, &kept)
-                          : stored_dir_replace_corrupt(&state->dir);
-    if (r == 0 && kept != NULL)
+                          : stored_dir_replace_corrupt(&state->dir, &kept);
+    if (r == 0 && why_keep.len != 0)
         log_warn("the former keyspace is kept in %s, because %.*s", kept, (int)why_keep.len,
                  (const char *)why_keep.data);
     else if (r == 0)
-        log_warn("the former keyspace is kept in %s/" DATA_DB_CORRUPT, state->dir.path);
+        log_warn("the former keyspace is kept in %s", kept);
     return r;
 }
 

@@ -188,14 +188,12 @@ int stored_dir_activate_keeping(struct stored_dir *d, char **ret_path)
     return r < 0 ? r : rename_synced(d, d->staged, d->db);
 }
 
-int stored_dir_replace_corrupt(struct stored_dir *d)
+int stored_dir_replace_corrupt(struct stored_dir *d, char **ret_path)
 {
-    CLEANUP(freep) char *aside = xasprintf("%s/" DATA_DB_CORRUPT, d->path);
-    int r = 0;
+    CLEANUP(freep) char *first = xasprintf("%s/" DATA_DB_CORRUPT, d->path);
+    int r;
 
-    if (exists(d->db)) {
-        tree_remove(aside);
-        r = rename_synced(d, d->db, aside);
-    }
+    *ret_path = tree_unused_path(first);
+    r = exists(d->db) ? rename_synced(d, d->db, *ret_path) : 0;
     return r < 0 ? r : rename_synced(d, d->staged, d->db);
 }

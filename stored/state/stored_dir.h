@@ -6,7 +6,7 @@
  *   <data-dir>/member/db.recv    a state being received; worthless until it is staged
  *   <data-dir>/member/db.staged  received, verified and synced; the member's after activation
  *   <data-dir>/member/db.old     the former state, on its way out
- *   <data-dir>/member/db.corrupt the state that the last repair replaced; never read
+ *   <data-dir>/member/db.corrupt* the states that repairs have replaced; never read
  *   <data-dir>/member/db.kept-*  former states that raftd has asked to keep; never read
  *
  * Activation is two renames, db -> db.old and db.staged -> db, each durable before the next step.
@@ -55,9 +55,9 @@ int stored_dir_recv_stage(struct stored_dir *d);
 int stored_dir_recv_drop(struct stored_dir *d);
 /* db.staged becomes db; the state in db must be closed. */
 int stored_dir_activate(struct stored_dir *d);
-/* Likewise, but db becomes db.corrupt, in place of an earlier one. */
-int stored_dir_replace_corrupt(struct stored_dir *d);
-/* Likewise, but db becomes a new db.kept-*, whose path is *ret_path (free(), also after a failure). */
+/* Likewise, but db becomes a new db.corrupt* or db.kept-*, whose path is *ret_path (free(), also after a
+ * failure). An earlier one stays, because it may be the only copy of some writes. */
+int stored_dir_replace_corrupt(struct stored_dir *d, char **ret_path);
 int stored_dir_activate_keeping(struct stored_dir *d, char **ret_path);
 /* For tests: does only the first `steps` steps of an activation, like a process that crashes. */
 int stored_dir_activate_steps(struct stored_dir *d, int steps);

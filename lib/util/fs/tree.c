@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <ftw.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -18,6 +19,18 @@ static int remove_one(const char *path, const struct stat *st, int flag, struct 
 void tree_remove(const char *path)
 {
     nftw(path, remove_one, 16, FTW_DEPTH | FTW_PHYS);
+}
+
+char *tree_unused_path(const char *path)
+{
+    char *unused = xstrdup(path);
+    struct stat st;
+
+    for (unsigned int number = 2; lstat(unused, &st) == 0; number++) {
+        free(unused);
+        unused = xasprintf("%s.%u", path, number);
+    }
+    return unused;
 }
 
 int tree_sync(const char *path)

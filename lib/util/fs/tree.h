@@ -5,6 +5,8 @@
 #include <sys/types.h>
 
 void tree_remove(const char *path); /* with all that is in it; fine when there is none */
+/* Returns `path`, or if that exists the first of `path`.2, `path`.3 and so on that does not. free() it. */
+char *tree_unused_path(const char *path);
 /* The names in a directory are durable then. 0 or negative errno. */
 int tree_sync(const char *path);
 /* Everything above the last slash. 0 or negative errno. */

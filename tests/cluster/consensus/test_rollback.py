@@ -153,7 +153,7 @@ def test_snapshot_keeps_the_last_copy(case: str) -> None:
 
 @options(cases=("wal", "keyspace"), not_on_etcd=NOT_ETCD)
 def test_repair_keeps_the_last_copy(case: str) -> None:
-    """The next repair would overwrite db.corrupt."""
+    """No alert would point the operator to db.corrupt."""
     with rollback(COMPACTS_SOON) as (leader, follower, newest):
         leave_behind(newest, leader, follower)
         if case == "wal":

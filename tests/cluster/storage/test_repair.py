@@ -115,8 +115,8 @@ def test_repair_under_load(target):
             victim.wait_metric('conclave_repairs_total{cause="wal"}', 1)
             victim.wait_metric("conclave_repair_in_progress", 0)
             victim.wait_metric("conclave_repair_streak", 3)
-            kept = glob.glob(path(victim, "db.c*")) + glob.glob(path(victim, "wal", "c*"))
-            if kept != [path(victim, "db.corrupt"), path(victim, "wal", "corrupt")]:
+            kept = sorted(glob.glob(path(victim, "db.c*")) + glob.glob(path(victim, "wal", "c*")))
+            if kept != [path(victim, name) for name in ("db.corrupt", "db.corrupt.2", "db.corrupt.3", "wal/corrupt")]:
                 raise Failure(f"set aside: {kept}")
             said = doctor(victim)
             if "warning" not in said or f"{victim.name} has repaired itself: 3 in total" not in said:
@@ -124,6 +124,27 @@ def test_repair_under_load(target):
             if ids(victim) != before:
                 raise Failure("the ids have changed")
             return finish(cluster, load)
+
+
+@options(not_on_etcd=NOT_ETCD)
+def test_repair_leaves_earlier_copies(target):
+    """Each of them may be the only copy of some writes."""
+    with Cluster(target, 3).start() as cluster:
+        victim, evidence = cluster.pick("follower"), {}
+        for count, suffix in enumerate(("", ".2"), 1):
+            fill(victim)
+            victim.stop()
+            break_wal(victim)
+            evidence[f"wal/corrupt{suffix}"] = digests(path(victim, "wal"))
+            victim.launch()
+            wait_repaired(victim, count)
+            victim.wait_healthy()
+            evidence[f"db.corrupt{suffix}"] = digests(path(victim, f"db.corrupt{suffix}"))
+            for name, expected in evidence.items():
+                if not expected or digests(path(victim, name)) != expected:
+                    raise Failure(f"{name} is missing or changed after repair {count}")
+        cluster.stop()
+        return "both WALs and both keyspaces are there"
 
 
 @options(not_on_etcd=NOT_ETCD)
