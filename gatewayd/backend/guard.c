@@ -61,13 +61,18 @@ static void on_need(struct backend_call *call, int outcome, struct bytes part, u
         passed.serve(passed.base.gw, passed.base.req);
 }
 
-/* A certificate's name gets a stamp even if no such user exists, so stored is asked as well. */
+/* A certificate's name gets a stamp even if no such user exists, so stored is asked as well. A member
+ * that lags must not grant the root role by its old state. */
 static void ask_need(struct check *c)
 {
+    struct backend_call *call = probe_next_call(&c->base, on_need);
+    bool is_linearizable = c->need != PROTO_AUTH_NEED_USER && call->identity.len > 0;
+
     c->login_changes = c->base.gw->login_changes;
-    c->base.backend.body = bytes_of(&c->need, 1);
-    backend_read(c->base.gw->backend, probe_next_call(&c->base, on_need), PROTO_READ_AUTH_NEED,
-                 false);
+    call->body = bytes_of(&c->need, 1);
+    if (is_linearizable)
+        call->deadline_ns = 0; /* A quorum may take longer than a daemon. */
+    backend_read(c->base.gw->backend, call, PROTO_READ_AUTH_NEED, is_linearizable);
 }
 
 static void on_stamp(struct auth_waiter *w, int outcome, struct auth_stamp *stamp)

@@ -1,6 +1,7 @@
 /*
- * The permission check of the /conclave routes. It needs no quorum. A refusal is text with the status
- * 401 (no valid login), 403 (not permitted) or 503 (stored does not respond).
+ * The permission check of the /conclave routes. Only the check of the root role needs a quorum. A
+ * refusal is text with the status 401 (no valid login), 403 (not permitted) or 503 (stored does not
+ * respond, or there is no quorum).
  */
 #ifndef CONCLAVE_GATEWAYD_BACKEND_GUARD_H
 #define CONCLAVE_GATEWAYD_BACKEND_GUARD_H

@@ -25,6 +25,13 @@ enum token_need {
     TOKEN_USED,
 };
 
+/* Which changes a member that lags must have applied before it may trust a caller's identity. */
+enum confirmation {
+    CONFIRM_NOTHING, /* stored refuses an outdated identity by itself, or the call has none */
+    CONFIRM_LOGOUTS, /* An open token gate suffices. */
+    CONFIRM_ALL,     /* It takes a new read index. */
+};
+
 /* Only `run` is required, and on_message for a bidirectional stream. */
 struct v3_handler {
     /* Runs once the method's auth rule is met: with the request, or at the start of a stream. */
@@ -56,8 +63,9 @@ struct grpc_call {
     /* identity.c */
     bool was_refused;            /* as outdated */
     struct buf refused_identity; /* the last such */
-    bool has_read_index;         /* for its token; or, of a stream, it has been admitted */
-    uint64_t login_changes;      /* gatewayd's count when the handler ran */
+    enum confirmation confirmation;
+    bool has_read_index;    /* for that confirmation */
+    uint64_t login_changes; /* gatewayd's count when the handler ran */
     struct token_doubt doubt;
     struct auth_stamp *stamp; /* what backend.identity points into */
     struct auth_waiter auth_waiter;

@@ -9,6 +9,7 @@
 #include "gatewayd/backend/member_change.h"
 #include "gatewayd/gatewayd.h"
 #include "gatewayd/v3/call.h"
+#include "lib/api/request_keys.h"
 #include "lib/http/http_server.h"
 #include "lib/log/log.h"
 #include "lib/loop/loop.h"
@@ -158,25 +159,9 @@ static bool has_simple_token(const struct grpc_call *call)
     return call->stamp != NULL && call->stamp->len > 0 && token_is_revocable(call->base.token);
 }
 
-/* Keys in nested transactions are not looked for. */
-static bool txn_names_key(struct bytes txn)
+static bool note_key(void *user, const struct request_key *key)
 {
-    struct pb_reader r = pb_reader(txn);
-    struct pb_field f;
-
-    while (pb_next(&r, &f)) {
-        struct pb_reader op;
-        struct pb_field request;
-        bool is_nested = false;
-
-        if (f.type != PB_LENGTH || f.number > PB_TXN_REQUEST__FAILURE)
-            continue;
-        op = pb_reader(f.bytes);
-        while (f.number != PB_TXN_REQUEST__COMPARE && pb_next(&op, &request))
-            is_nested |= request.number == PB_REQUEST_OP__REQUEST_TXN;
-        if (!is_nested)
-            return true;
-    }
+    *(bool *)user = true;
     return false;
 }
 
@@ -185,23 +170,47 @@ static bool txn_names_key(struct bytes txn)
 static bool checks_keys(const struct grpc_call *call)
 {
     const struct etcd_method *m = call->base.method;
+    bool names_key = false;
 
-    if (m == &etcd_method_txn)
-        return txn_names_key(call->base.message);
+    if (m == &etcd_method_txn) {
+        request_keys_walk(m, call->base.message,
+                          &(struct request_key_visitor){.visit = note_key, .user = &names_key});
+        return names_key;
+    }
     return m != &etcd_method_compact &&
            (m->service == etcd_method_put.service || m->service == etcd_method_lock.service ||
             m->service == etcd_method_campaign.service);
 }
 
-/* A JWT has no logout, so its stamp suffices wherever a key is checked. */
-static bool has_revocable_token(const struct grpc_call *call)
+/* A role can be revoked too, so this holds for certificates as well. The host's administrator is
+ * exempt, and can thus save and repair a member that has no quorum. */
+static bool needs_root_role(const struct grpc_call *call)
+{
+    const struct etcd_method *m = call->base.method;
+
+    return (m->auth == GRPC_AUTH_ROOT || m == &etcd_method_lease_history) &&
+           (call->base.token.data != NULL || !server_request_is_admin(call->base.request));
+}
+
+static enum confirmation confirmation_of(const struct grpc_call *call)
 {
     struct bytes token = call->base.token;
 
-    if (call->stamp == NULL || call->stamp->len == 0 || token.len == 0)
-        return false;
-    return token_is_revocable(token) ||
-           (memchr(token.data, '.', token.len) != NULL && !checks_keys(call));
+    if (call->stamp == NULL || call->stamp->len == 0)
+        return CONFIRM_NOTHING;
+    if (needs_root_role(call))
+        return CONFIRM_ALL;
+    if (token.len == 0 || memchr(token.data, '.', token.len) == NULL)
+        return CONFIRM_NOTHING;
+    if (!checks_keys(call))
+        return CONFIRM_ALL;
+    return token_is_revocable(token) ? CONFIRM_LOGOUTS : CONFIRM_NOTHING; /* A JWT has no logout. */
+}
+
+static bool is_confirmed(const struct grpc_call *call)
+{
+    return call->confirmation == CONFIRM_NOTHING || call->has_read_index ||
+           (call->confirmation == CONFIRM_LOGOUTS && token_gate_is_open(call->gw->token_gate));
 }
 
 static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
@@ -222,10 +231,10 @@ static void on_read_index(struct backend_call *backend, int outcome, struct byte
 
 bool grpc_auth_awaits_read_index(struct grpc_call *call)
 {
-    if (LIKELY(!has_revocable_token(call)) || call->has_read_index)
+    if (LIKELY(call->confirmation == CONFIRM_NOTHING))
         return false;
     token_gate_forget(&call->doubt);
-    call->has_read_index = checks_keys(call) && token_gate_is_open(call->gw->token_gate);
+    call->has_read_index = is_confirmed(call);
     if (call->has_read_index)
         return false;
     call->backend.done = on_read_index;
@@ -242,8 +251,8 @@ static bool needs_current_token(const struct grpc_call *call)
     if (m == &etcd_method_range_stream)
         return pb_find_u64(call->base.message, PB_RANGE_REQUEST__SERIALIZABLE) == 0;
     return m == &etcd_method_lease_ttl || m == &etcd_method_lease_list ||
-           m == &etcd_method_leader || m == &etcd_method_observe ||
-           (m != &etcd_method_defragment && !etcd_request_reads(m, call->base.message));
+           m == &etcd_method_leader || m == &etcd_method_observe || needs_root_role(call) ||
+           !etcd_request_reads(m, call->base.message);
 }
 
 static void on_doubt_revoked(struct token_doubt *d)
@@ -254,13 +263,12 @@ static void on_doubt_revoked(struct token_doubt *d)
         grpc_fail_outcome(call, OUT_TIMEOUT_CONN_LOST);
 }
 
-/* Watches and keep-alives outlive their token, and must not wait for a read index. So the stream
- * ends if a logout turns out to have come first, and its client opens another. stored announces a
- * logout before the events that follow it. */
+/* Watches outlive their token, and must not wait for a read index. So the stream ends if a logout
+ * turns out to have come first, and its client opens another. stored announces a logout before the
+ * events that follow it. */
 static void doubt_admission(struct grpc_call *call)
 {
-    if (has_revocable_token(call) && (call->handler->token_need != NULL || !call->has_read_index)) {
-        call->has_read_index = true;
+    if (call->base.method == &etcd_method_watch && confirmation_of(call) != CONFIRM_NOTHING) {
         call->doubt.on_revoked = on_doubt_revoked;
         token_gate_doubt(call->gw->token_gate, &call->doubt,
                          proto_stamp_user(call->backend.identity));
@@ -476,9 +484,8 @@ static void on_read_doubt_revoked(struct token_doubt *d)
  * the member list do that by themselves (grpc_auth_is_outdated). */
 static void doubt_local_read(struct grpc_call *call)
 {
-    if (!has_revocable_token(call) || needs_current_token(call) || call->has_read_index ||
-        call->base.method->auth == GRPC_AUTH_INFO ||
-        (checks_keys(call) && token_gate_is_open(call->gw->token_gate)))
+    if (is_confirmed(call) || needs_current_token(call) ||
+        call->base.method->auth == GRPC_AUTH_INFO)
         return;
     call->doubt.on_revoked = on_read_doubt_revoked;
     token_gate_doubt(call->gw->token_gate, &call->doubt, proto_stamp_user(call->backend.identity));
@@ -486,11 +493,12 @@ static void doubt_local_read(struct grpc_call *call)
 
 static void on_resolved(struct grpc_call *call, int outcome)
 {
+    call->confirmation = confirmation_of(call);
     if (outcome == OUT_OK)
         doubt_local_read(call);
     if (outcome != OUT_OK)
         grpc_fail_outcome(call, outcome);
-    else if (has_revocable_token(call) && needs_current_token(call) &&
+    else if (call->confirmation != CONFIRM_NOTHING && needs_current_token(call) &&
              grpc_auth_awaits_read_index(call))
         return;
     else if (is_anonymous_write(call) ||

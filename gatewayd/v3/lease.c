@@ -9,6 +9,9 @@
  *
  * As in etcd, the keep-alives before one that ends the stream get their responses. stored denies a
  * question as a whole, so a denied one is halved until the first forbidden lease is alone.
+ *
+ * The leader checks the user of each renewal, but does not learn the token. So a keep-alive with a
+ * simple token waits here until this member knows of all logouts (token_gate.h).
  */
 #include <stdlib.h>
 #include <time.h>
@@ -212,6 +215,7 @@ struct keep_alive {
     struct backlog backlog;
     struct auth_stamp *stamp; /* who the client was at the last lookup; may be NULL */
     struct token_holder holder;
+    size_t confirmed_len; /* bytes at the front of the queue that came before the last read index */
     size_t suspect_count; /* leases at the front of the queue, of which one was denied */
     int end_outcome;      /* of a message that ends the stream once the queue is empty */
     bool half_closed;
@@ -268,6 +272,12 @@ static struct bytes identity_of(const struct keep_alive *state)
     return state->stamp != NULL ? bytes_of(state->stamp->data, state->stamp->len) : BYTES_EMPTY;
 }
 
+static bool may_miss_logout(const struct grpc_call *call)
+{
+    return !backend_auth_is_off(call->gw->backend) && token_is_revocable(call->base.token) &&
+           !token_gate_is_open(call->gw->token_gate);
+}
+
 static void on_reminded(struct renewal_share *share, int outcome, struct bytes answers)
 {
 }
@@ -283,8 +293,13 @@ static void remind(void *user)
         loop_timer_stop(state->reminding);
         return;
     }
-    if (state->call->auth_outcome == OUT_INVALID_AUTH_TOKEN && state->holder.may_be_revoked)
+    if (state->holder.may_be_revoked &&
+        (state->holder.is_revocable || state->call->auth_outcome == OUT_INVALID_AUTH_TOKEN))
         return;
+    if (may_miss_logout(state->call)) {
+        token_gate_refresh(state->call->gw->token_gate);
+        return;
+    }
     backlog_note(b, buf_bytes(&state->waiting));
     /* stored renews the leases of a pending reminder by itself, and keeps even a canceled one. */
     if (state->reminder.question != NULL && b->reminded == b->ids.len && b->ids.len <= len_max)
@@ -339,6 +354,11 @@ static bool take_identity(struct grpc_call *call)
     return call->auth_outcome == OUT_OK || outlives_token(state, call->auth_outcome);
 }
 
+static bool awaits_leader(const struct keep_alive *state)
+{
+    return state->asked.question != NULL || backend_call_active(&state->call->backend);
+}
+
 /* A client keeps its stream for as long as that stays open, while its lease runs out at a leader
  * that this member cannot reach. So the stream ends once an election would have been over, and the
  * client opens another, at its next endpoint. A balancer may bring it back, so it does not wait for
@@ -358,7 +378,7 @@ static void check_pending(void *user)
     }
     /* A client that has half-closed its stream wants this one response, and decides by itself. */
     if (state->call->base.ended || state->half_closed || state->call->auth_half_closed ||
-        (state->asked.question == NULL && !state->call->auth_waiting)) {
+        (!awaits_leader(state) && !state->call->auth_waiting)) {
         loop_timer_stop(state->watchdog);
     } else if ((availability_daemon_hangs(gw->availability) &&
                 steering_can_move(gw->steering, r)) ||
@@ -374,11 +394,14 @@ static void start_watchdog(struct grpc_call *call)
 {
     struct keep_alive *state = call->state;
 
-    if (state->asked.question == NULL)
+    if (!awaits_leader(state))
         state->asked_ms = loop_now_ms(call->gw->loop);
     if (!loop_timer_active(state->watchdog))
         loop_timer_start(state->watchdog, REMINDER_MS, REMINDER_MS);
 }
+
+static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
+                          uint64_t total_bytes);
 
 static void ask(struct grpc_call *call)
 {
@@ -386,8 +409,8 @@ static void ask(struct grpc_call *call)
     size_t count_max = state->suspect_count > 0 ? (state->suspect_count + 1) / 2 : RENEWALS_MAX;
     size_t len = MIN(state->waiting.len, count_max * sizeof(int64_t));
 
-    if (call->base.ended || state->is_refused || state->asked.question != NULL ||
-        backend_call_active(&call->backend) || server_call_queued(&call->base) > QUEUED_BYTES_MAX)
+    if (call->base.ended || state->is_refused || awaits_leader(state) ||
+        server_call_queued(&call->base) > QUEUED_BYTES_MAX)
         return;
     if (state->waiting.len == 0) {
         if (state->end_outcome != OUT_OK)
@@ -401,6 +424,15 @@ static void ask(struct grpc_call *call)
         return;
     }
     start_watchdog(call);
+    if (may_miss_logout(call))
+        len = MIN(len, state->confirmed_len);
+    if (len == 0) {
+        state->confirmed_len = state->waiting.len;
+        call->backend.done = on_read_index;
+        token_gate_ask(call->gw->token_gate, &call->backend);
+        return;
+    }
+    state->confirmed_len -= MIN(len, state->confirmed_len);
     buf_clear(&state->asked_ids);
     buf_append(&state->asked_ids, state->waiting.data, len);
     buf_clear(&state->asked_identity);
@@ -469,6 +501,21 @@ static void on_renewed(struct renewal_share *share, int outcome, struct bytes an
     }
     while (r.pos < r.end)
         server_call_send(&call->base, wire_get_bytes(&r));
+    ask_for_queued(call);
+}
+
+static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
+                          uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+    struct keep_alive *state = call->state;
+
+    backend_cancel(call->gw->backend, backend);
+    if (outcome != OUT_OK) {
+        on_renewed(&state->asked, outcome, BYTES_EMPTY);
+        return;
+    }
+    token_gate_note_success(call->gw->token_gate, backend);
     ask_for_queued(call);
 }
 

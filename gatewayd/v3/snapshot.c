@@ -184,16 +184,34 @@ static void on_v2_user(struct grpc_call *call, int outcome)
     backend_read(call->gw->backend, &call->backend, PROTO_READ_SNAPSHOT, false);
 }
 
+static void on_read_index(struct backend_call *backend, int outcome, struct bytes part,
+                          uint64_t total_bytes)
+{
+    struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
+
+    backend_cancel(call->gw->backend, backend);
+    backend->patient = true;
+    if (outcome != OUT_OK)
+        grpc_fail_outcome(call, outcome);
+    else
+        grpc_auth_resolve_v2(call, on_v2_user);
+}
+
 static void on_first_attempt(struct backend_call *backend, int outcome, struct bytes part,
                              uint64_t total_bytes)
 {
     struct grpc_call *call = CONTAINER_OF(backend, struct grpc_call, backend);
     const struct proto_auth_state *auth = backend_auth_state(call->gw->backend);
 
-    if (outcome == OUT_AUTH_FAILED && auth->v2_enabled && !auth->enabled)
-        grpc_auth_resolve_v2(call, on_v2_user);
-    else
+    if (outcome != OUT_AUTH_FAILED || !auth->v2_enabled || auth->enabled) {
         on_second_attempt(backend, outcome, part, total_bytes);
+    } else if (server_request_is_admin(call->base.request)) {
+        grpc_auth_resolve_v2(call, on_v2_user);
+    } else { /* This member may have missed a change of the v2 users. */
+        backend->done = on_read_index;
+        backend->patient = false;
+        token_gate_ask(call->gw->token_gate, backend);
+    }
 }
 
 static void free_body(struct grpc_call *call)

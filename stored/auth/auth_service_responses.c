@@ -50,7 +50,7 @@ static int check_jwt_password(const struct auth_store *a, const struct stored_au
 
     /* This member may lag, so gatewayd asks again. If the token is from before a restore instead, an
      * identity with its revision would outlast the next changes. */
-    if (job->password_id != 0 && job->revision > a->revision)
+    if (job->revision > a->revision)
         return OUT_AUTH_OLD_REVISION;
     if (user == NULL)
         return OUT_OK;

@@ -7,7 +7,8 @@
  *
  * A keep-alive renews its lease on arrival and again in every tick while it waits. The response
  * needs proof that the renewal holds under any successor (lease_proof.c), but no disk. A remaining
- * TTL, and the statement that a lease is gone, are linearizable reads.
+ * TTL, and the statement that a lease is gone, are linearizable reads. With authentication, so is the
+ * check of a keep-alive's caller.
  *
  * The response to a revocation is a call too. It asks for the TTL of lease 0, which never exists.
  * Once the primary has said so, it has applied the revocation, and no predecessor renews any more.
@@ -34,6 +35,7 @@
 #include "lib/util/xmalloc.h"
 #include "lib/wire/pb.h"
 #include "lib/wire/wire.h"
+#include "stored/auth_store/auth_store.h"
 #include "stored/kv/apply/kv_auth.h"
 #include "stored/links/gateways.h"
 
@@ -287,6 +289,9 @@ static bool serve_item(struct stored_leases *leases, const struct lease_call *ca
         wire_put_i64(&leases->deadlines, l->id);
         wire_put_u64(&leases->deadlines, 0);
     }
+    /* An entry that is not applied may have revoked the caller's password or permission. */
+    if (kv_auth_store(kv_of(leases))->enabled && !lease_proof_is_current(leases, call->round))
+        return false;
     return lease_proof_covers(leases, call->round, call->arrived_ms, l) && renewal == LEASE_RENEWED;
 }
 
@@ -499,17 +504,20 @@ static void drop_revoked(struct stored_leases *leases, struct lease_call *call)
 }
 
 /* The remaining time comes from the leader and the keys of a lease come from this member, so a
- * TTL call waits until this member has applied as much as the leader had. */
+ * TTL call waits until this member has applied as much as the leader had. So does a keep-alive with
+ * an outdated identity, because gatewayd then looks its caller up again. */
 void lease_calls_answered(struct stored_leases *leases)
 {
     LIST_FOREACH_SAFE(it, tmp, &leases->answered) {
         struct lease_call *call = LIST_ENTRY(it, struct lease_call, node);
         bool is_keep_alive = call->items[0].op == OP_KEEP_ALIVE;
+        bool is_outdated =
+            call->items[0].ttl == TTL_REFUSED && call->items[0].granted == OUT_AUTH_OLD_REVISION;
         bool caught_up = call->wait_index <= kv_applied_index(kv_of(leases));
 
         if (is_keep_alive && caught_up)
             drop_revoked(leases, call);
-        if (is_keep_alive || caught_up || call->revocation != NULL)
+        if ((is_keep_alive && !is_outdated) || caught_up || call->revocation != NULL)
             finish(leases, call, OUT_OK);
     }
 }
@@ -641,7 +649,8 @@ int stored_leases_read(struct stored_leases *leases, struct stored_gateway *gw, 
     if (body.len == 0 || body.len % sizeof(int64_t) != 0 ||
         body.len / sizeof(int64_t) > CALL_LEASES_MAX)
         return OUT_MALFORMED;
-    call = call_from_gateway(leases, gw, id, stamp, body.len / sizeof(int64_t));
+    call = call_from_gateway(leases, gw, id, BYTES_EMPTY, body.len / sizeof(int64_t));
+    kv_auth_update_stamp(kv_of(leases), stamp, &call->stamps);
     for (size_t i = 0; i < call->count; i++)
         call->items[i] = (struct item){.op = OP_KEEP_ALIVE,
                                        .id = wire_get_i64(&r),

@@ -190,6 +190,30 @@ int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op 
     return auth_check(&kv->auth, &who, op);
 }
 
+/* Also true if that is not known, because the users were loaded at a later revision. */
+static bool may_predate_password(const struct kv *kv, const struct auth_identity *who)
+{
+    const struct auth_user *user = auth_store_user(&kv->auth, who->name);
+
+    return user != NULL && who->revision < MAX(user->password_revision, kv->auth.decoded_revision);
+}
+
+void kv_auth_update_stamp(struct kv *kv, struct bytes stamp, struct buf *ret)
+{
+    const struct auth_user *user = NULL;
+    struct auth_identity who;
+
+    if (kv->auth.enabled && kv_auth_who_is(kv, stamp, &who) == OUT_OK &&
+        who.revision < kv->auth.revision)
+        user = auth_store_user(&kv->auth, who.name);
+    if (user == NULL || who.revision < user->password_revision) {
+        buf_append_bytes(ret, stamp);
+        return;
+    }
+    who.revision = kv->auth.revision;
+    auth_stamp_encode(ret, &kv->auth, &who);
+}
+
 int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease)
 {
     struct auth_lease_keys keys = lease_keys(kv);
@@ -199,6 +223,8 @@ int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease)
     if (LIKELY(!kv->auth.enabled))
         return OUT_OK;
     outcome = kv_auth_who_is(kv, stamp, &who);
+    if (outcome == OUT_OK && may_predate_password(kv, &who))
+        return OUT_AUTH_OLD_REVISION;
     who.revision = kv->auth.revision;
     /* Root needs no walk over the keys, of which a lease may have millions. */
     if (outcome != OUT_OK ||

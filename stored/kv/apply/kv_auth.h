@@ -25,7 +25,11 @@ int kv_auth_check(struct kv *kv, struct bytes stamp, const struct auth_op *op);
  * now, however old the stamp. */
 int kv_auth_check_again(struct kv *kv, struct bytes stamp, const struct auth_op *op);
 
-/* The same for a keep-alive, which the member that admitted it may have checked against old rights. */
+/* For a keep-alive that this member has admitted: appends the stamp, renewed to the current auth
+ * revision unless its user's password is newer. It then shows the leader what this member knew. */
+void kv_auth_update_stamp(struct kv *kv, struct bytes stamp, struct buf *ret);
+/* kv_auth_check for such a keep-alive, which may have been admitted by old rights or an old password.
+ * OUT_AUTH_OLD_REVISION: that member has to catch up, and to identify the caller again. */
 int kv_auth_check_renewal(struct kv *kv, struct bytes stamp, int64_t lease);
 
 /* The same for all leases from id *next on, as their list tells that they exist: OUT_OK, a refusal, or

@@ -27,8 +27,9 @@ WITH_QUORUM = {auth("RoleAdd"): msg((1, "mine")), auth("AuthDisable"): b"", auth
                LEASE + "LeaseGrant": msg((1, 600)), LEASE + "LeaseLeases": b"", LEASE + "LeaseRevoke": msg((1, 7)),
                LEASE + "LeaseTimeToLive": msg((1, 7)), CLUSTER + "MemberRemove": msg((1, 7)), KV + "Compact": msg((1, 1)),
                MAINTENANCE + "Alarm": msg((1, 2), (2, 7), (3, 1)), KV + "Range": rng("k"), KV + "Put": msg((1, "k")),
+               MAINTENANCE + "Defragment": b"", MAINTENANCE + "HashKV": b"",
                KV + "Txn": msg((2, msg((4, msg((2, msg((4, b""))))))))}  # The last one names no key.
-LOCAL = {MAINTENANCE + "Defragment": b"", MAINTENANCE + "Status": b"", MAINTENANCE + "HashKV": b"", CLUSTER + "MemberList": b""}
+LOCAL = {MAINTENANCE + "Status": b"", CLUSTER + "MemberList": b""}
 
 
 def change(root, changes):
@@ -106,9 +107,11 @@ def test_jwt_of_another_history_is_refused():
         claims = json.loads(base64.urlsafe_b64decode(token_of(member).split(".")[1] + "=="))
         token = jwt(KEY, json.dumps(claims | {"revision": 1000}))
         expect_refused(member, token)
+        expect_refused(member, as_of_etcd(token))
         expect_refused(member, jwt(KEY, json.dumps(claims | {"revision": 1000, "username": "absent"})))
         change(root, CHANGES["password"])
         expect_refused(member, token)
+        expect_refused(member, as_of_etcd(token))
 
 
 @options(cases=CHANGES, not_on_etcd=NOT_ON_ETCD)

@@ -5,14 +5,18 @@ import contextlib
 import http.client
 import json
 import os
+import queue
 import signal
+from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 
+from tests.cluster.shared.admin_socket import admin, give_socket
 from tests.cluster.shared.auth import BAD_TOKEN, DENIED, EMPTY, READWRITE, login
+from tests.cluster.shared.backups import must
 from tests.lib import Cluster, Target, expect, options, pb, released_build, until
 from tests.lib.client import ROOT
-from tests.lib.wire.calls import CLUSTER, KV, LEASE, OK, Caller, auth, outcome_of, rng
+from tests.lib.wire.calls import CLUSTER, KV, LEASE, MAINT, OK, Caller, auth, outcome_of, rng
 from tests.lib.wire.protobuf import fields_of, msg
 from tests.parity.tokens import log_out
 
@@ -167,6 +171,48 @@ def test_the_leader_checks_a_keep_alive():
         with contextlib.suppress(grpc.RpcError):
             expect("the responses", list(renewal), [])
         expect("the keep-alive", outcome_of(renewal), DENIED)
+
+
+@options(cases={"logout": [], "password": [("UserChangePassword", (2, "new"))],
+                "namesake": [("UserDelete",), ("UserAdd", (2, "pw")), ("UserGrantRole", (2, "app"))]})
+def test_a_revoked_token_renews_no_lease(changes):
+    """The stream is open before the revocation, and the leader responds before the follower has caught up."""
+    with secured() as (follower, root, app):
+        lease, requests = root.grant(600), queue.Queue()
+        stream = app.channel.stream_stream(LEASE + "LeaseKeepAlive")(iter(requests.get, None), metadata=app.metadata, timeout=60)
+        requests.put(msg((1, lease)))
+        expect("the TTL before", fields_of(next(stream))[3], [600])
+        with lagging(follower, app):
+            for method, *fields in changes:
+                root.call(f"Auth/{method}", msg((1, "app"), *fields))
+            if not changes:
+                log_out(follower.cluster.wait_leader(), app.metadata[0][1])
+            requests.put(msg((1, lease)))
+            requests.put(None)
+        with contextlib.suppress(grpc.RpcError):
+            expect("the responses", list(stream), [])
+        expect("the keep-alive", outcome_of(stream), BAD_TOKEN)
+
+
+def test_only_the_admin_socket_is_root_without_a_quorum():
+    """The member cannot know whether the others have revoked the token."""
+    calls = {MAINT + "Defragment": b"", MAINT + "Hash": b"", MAINT + "HashKV": b"", "/conclavepb.History/Leases": b""}
+    with Cluster(2, ["--bcrypt-cost=4"]) as cluster:
+        member, other = give_socket(cluster.members[0]), cluster.members[1]
+        cluster.start().enable_auth()
+        with Caller(member) as root, ThreadPoolExecutor() as pool:
+            token = login(root, *ROOT)
+            root.metadata = [("token", token)]
+            root.must(MAINT + "HashKV", b"")
+            other.stop()
+            routes = {path: pool.submit(member.http, path, body, 30, {"Authorization": token})
+                      for path, body in (("/v3/maintenance/snapshot", "{}"), ("/conclave/space", None))}
+            started = {path: start(root, path, request) for path, request in calls.items()}
+            expect("the calls", {path: outcome(call)[0] for path, call in started.items()},
+                   dict.fromkeys(calls, grpc.StatusCode.UNAVAILABLE))
+            expect("the routes", {path: route.result()[0] for path, route in routes.items()}, dict.fromkeys(routes, 503))
+        must(0, "", *admin(member), "snapshot", "save", os.path.join(member.dir, "saved.db"))
+        must(0, "", *admin(member), "defrag")
 
 
 @options(needs=["install", "released:0.3.0"])
