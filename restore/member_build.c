@@ -68,6 +68,14 @@ static int open_engine(struct build *b, const char *path, struct engine_leveldb 
     return e;
 }
 
+/* JWTs from after the backup name auth revisions that the restored cluster must never reach, or it
+ * would accept them (stored/auth/tokens.md). Clusters that are restored from one backup skip
+ * different numbers of revisions. JSON still represents the sum of thousands of restores exactly. */
+static uint64_t auth_revisions_to_skip(const struct member_build_args *a)
+{
+    return a->is_restore ? (1 + a->who.cluster_id % 65536) << 24 : 0;
+}
+
 static int import(struct build *b, struct engine_leveldb *engine)
 {
     const struct member_build_args *a = b->args;
@@ -77,6 +85,7 @@ static int import(struct build *b, struct engine_leveldb *engine)
                                   .term = a->term,
                                   .members = a->members,
                                   .bump_revision = a->bump_revision,
+                                  .bump_auth_revision = auth_revisions_to_skip(a),
                                   .without_v3 = a->without_v3,
                                   .expects_offsite = a->expects_offsite,
                                   .accepts_inconsistency = a->accepts_inconsistency,
@@ -212,6 +221,8 @@ static uint64_t restored_incarnation(const struct kv_import_result *i)
                               i->v2_count};
     uint64_t number = sha256_u64(bytes_of(facts, sizeof(facts)));
 
+    /* Releases up to 0.3.0 skip no auth revisions, so they restore users to a different state. */
+    number += i->user_count > 0;
     return number != 0 ? number : 1;
 }
 

@@ -318,6 +318,16 @@ def root_before_hashing(x):
     return False
 
 
+@row(AFTER, "AuthStatus")
+def auth_revision_after_a_restore(x):
+    """Listed: Conclave's restore raises it by a multiple of 2^24."""
+    if x.has_responses and x.ours.authRevision > x.theirs.authRevision and (
+            (x.ours.authRevision - x.theirs.authRevision) % 2**24 == 0):
+        x.ours.authRevision = x.theirs.authRevision
+        return True
+    return False
+
+
 @row(AFTER)
 def jwt_of_an_old_password(x):
     """Listed: it is invalid. etcd refuses it only for keys, like any JWT from before a change of users or roles."""

@@ -339,6 +339,8 @@ static int read_tables(struct kv_import *m, char **ret_error)
     if (r == 0)
         r = each(m, ETCD_AUTH, take_auth, ret_error); /* last: it has the revision */
     m->auth.revision = MAX(m->auth.revision, UINT64_C(1));
+    if (m->auth.user_count > 0)
+        m->auth.revision += m->args.bump_auth_revision;
     return r;
 }
 

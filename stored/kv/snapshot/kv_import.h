@@ -31,10 +31,11 @@ struct kv_import_args {
     /* The new revision is so much above the snapshot's, and everything up to it is compacted, so
      * that clients that cache by revision notice. 0: as it is. */
     uint64_t bump_revision;
-    bool without_v3;            /* an empty store but for the keys of API 2 */
-    bool expects_offsite;       /* sets the off-host mark even if the file lacks it */
-    bool without_values;        /* for kv_rehearsal.h */
-    bool accepts_inconsistency; /* what kv_lineage.h finds is counted instead of refused */
+    uint64_t bump_auth_revision; /* is added to the auth revision if the file has users */
+    bool without_v3;             /* an empty store but for the keys of API 2 */
+    bool expects_offsite;        /* sets the off-host mark even if the file lacks it */
+    bool without_values;         /* for kv_rehearsal.h */
+    bool accepts_inconsistency;  /* what kv_lineage.h finds is counted instead of refused */
     /* The chain hash of the state; 0: made from the file, so that only equal files give equal ones. */
     uint64_t chain_hash;
     /* Returns the hash to store for a user. NULL: that of the file. */

@@ -6,11 +6,14 @@ import http.client
 import json
 import pathlib
 import re
+import shutil
 
 import grpc
 
 from tests.cluster.security.test_lagging import FLAGS, lagging, outcome, start, start_stream
 from tests.cluster.shared.auth import BAD_TOKEN, login
+from tests.cluster.shared.backups import ctl, must
+from tests.cluster.shared.snapshots import restore
 from tests.lib import Cluster, Target, expect, options, pb, released_build, until
 from tests.lib.wire.calls import CLUSTER, KV, LEASE, OK, Caller, auth, rng
 from tests.lib.wire.protobuf import msg
@@ -101,7 +104,7 @@ def test_jwt_ends_with_the_password(changes):
 
 @options(not_on_etcd=NOT_ON_ETCD)
 def test_jwt_of_another_history_is_refused():
-    """After a restore, a token can have an auth revision that the cluster has not reached."""
+    """A token of another cluster with the same key can have an auth revision that this cluster has not reached."""
     with with_boss(1) as (cluster, root):
         member = cluster.members[0]
         claims = json.loads(base64.urlsafe_b64decode(token_of(member).split(".")[1] + "=="))
@@ -112,6 +115,23 @@ def test_jwt_of_another_history_is_refused():
         change(root, CHANGES["password"])
         expect_refused(member, token)
         expect_refused(member, as_of_etcd(token))
+
+
+@options(not_on_etcd=NOT_ON_ETCD)
+def test_jwt_from_after_the_backup_stays_refused():
+    """The restored cluster makes as many changes as the token has seen, one of which is a new password."""
+    with with_boss(1) as (cluster, root):
+        member, backup = cluster.members[0], f"{cluster.dir}/backup.db"
+        must(0, "", *ctl(member), "--user=boss:pw", "snapshot", "save", backup)
+        root.call("Auth/RoleAdd", msg((1, "later")))
+        token = as_of_etcd(token_of(member))
+        member.stop()
+        shutil.rmtree(member.data_dir)
+        restore(cluster, backup)
+        cluster.start()
+        expect("the new password", ask(member, token_of(member), auth("UserChangePassword"), msg((1, "boss"), (2, "new"))), OK)
+        expect_refused(member, token)
+        expect("a token of the restored cluster", ask(member, as_of_etcd(token_of(member, "new"))), OK)
 
 
 @options(cases=CHANGES, not_on_etcd=NOT_ON_ETCD)
