@@ -100,22 +100,7 @@ static bool is_listed(const struct tls_admitted *a, const struct tls_stream *s, 
             (s->peer_role == TLS_PEER_PROXY && has_line(a, s, "proxy ")));
 }
 
-static bool has_later_ca(const struct tls_admitted *a, const struct tls_stream *s,
-                         X509_STORE_CTX *given)
-{
-    X509_STORE_CTX *store = X509_STORE_CTX_new();
-    CLEANUP(freep) char *why = NULL;
-    int code;
-
-    if (store == NULL || X509_STORE_CTX_init(store, a->authorities, X509_STORE_CTX_get0_cert(given),
-                                             X509_STORE_CTX_get0_untrusted(given)) != 1)
-        PANIC("OpenSSL is out of memory");
-    code = tls_chain_verify(store, s->ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER, &why);
-    X509_STORE_CTX_free(store);
-    return code == X509_V_OK;
-}
-
-const char *tls_admitted_refusal(const struct tls_stream *s, X509_STORE_CTX *store)
+const char *tls_admitted_refusal(const struct tls_stream *s, X509 *leaf, STACK_OF(X509) * sent)
 {
     struct tls_admitted *a = s->ctx->trust->admitted;
     int r = load(a);
@@ -124,7 +109,7 @@ const char *tls_admitted_refusal(const struct tls_stream *s, X509_STORE_CTX *sto
         return NULL;
     if (r < 0)
         return "the file `admitted` of this host's trust directory cannot be read";
-    if (is_listed(a, s, X509_STORE_CTX_get0_cert(store)) || has_later_ca(a, s, store))
+    if (is_listed(a, s, leaf) || tls_chain_verify_again(s, a->authorities, leaf, sent, 0, NULL))
         return NULL;
     return "a former member has the key of its CA, and the cluster does not vouch for it: it is "
            "forged, or its member has missed that removal";

@@ -463,3 +463,23 @@ int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_
     *ret_why = s.why;
     return s.code;
 }
+
+bool tls_chain_verify_again(const struct tls_stream *s, X509_STORE *cas, X509 *leaf,
+                            STACK_OF(X509) * sent, unsigned long flags, STACK_OF(X509) * *ret_chain)
+{
+    enum tls_role presenter = s->ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER;
+    X509_STORE_CTX *store = X509_STORE_CTX_new();
+    CLEANUP(freep) char *why = NULL;
+    bool is_valid;
+
+    if (store == NULL || X509_STORE_CTX_init(store, cas, leaf, sent) != 1)
+        PANIC("OpenSSL is out of memory");
+    X509_STORE_CTX_set_flags(store, flags);
+    X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(store),
+                                     SSL_get_security_level(s->ssl));
+    is_valid = tls_chain_verify(store, presenter, &why) == X509_V_OK;
+    if (is_valid && ret_chain != NULL && (*ret_chain = X509_STORE_CTX_get1_chain(store)) == NULL)
+        PANIC("OpenSSL is out of memory");
+    X509_STORE_CTX_free(store);
+    return is_valid;
+}

@@ -139,7 +139,7 @@ bool tls_trust_is_revoked(const struct tls_trust *t, const char *id);
 struct tls_admitted *tls_admitted_new(const char *dir);
 void tls_admitted_free(struct tls_admitted *a);
 /* After tls_trust_verify: NULL, or why the peer's certificate may be a forgery. */
-const char *tls_admitted_refusal(const struct tls_stream *s, X509_STORE_CTX *store);
+const char *tls_admitted_refusal(const struct tls_stream *s, X509 *leaf, STACK_OF(X509) * sent);
 
 /* tls_former.c */
 /* For each CA that a client trusts. False: out of memory. */
@@ -185,6 +185,11 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg);
 /* tls_chain.c. Verifies the store's certificate, with the untrusted ones, as presented by a server or
  * a client. X509_V_OK with the chain in the store, or the code of the refusal with *ret_why (free()). */
 int tls_chain_verify(X509_STORE_CTX *store, enum tls_role presenter, char **ret_why);
+/* The same for the certificates of a stream's peer, against `cas` and with OpenSSL's X509_V_FLAG_*.
+ * The caller owns *ret_chain; `ret_chain` may be NULL. */
+bool tls_chain_verify_again(const struct tls_stream *s, X509_STORE *cas, X509 *leaf,
+                            STACK_OF(X509) * sent, unsigned long flags,
+                            STACK_OF(X509) * *ret_chain);
 
 /* As in Go, only a certificate of version 3 has extensions, whatever another one carries. */
 static inline int tls_extension_count(const X509 *cert)

@@ -8,8 +8,6 @@
  */
 #include "lib/tls/tls_internal.h"
 
-#include <openssl/err.h>
-#include <stdlib.h>
 #include "lib/util/macros.h"
 #include "lib/util/xmalloc.h"
 
@@ -68,25 +66,14 @@ static bool has_trusted_anchor(const struct tls_context *ctx, const struct tls_s
 /* The CA may have been renewed with the same key, or another one may have signed it too. */
 static bool find_other_chain(const struct tls_context *ctx, struct tls_stream *s)
 {
-    X509_STORE_CTX *store = X509_STORE_CTX_new();
-    CLEANUP(freep) char *why = NULL;
-    bool is_found;
+    STACK_OF(X509) * chain;
 
-    if (store == NULL || X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(ctx->ssl),
-                                             sk_X509_value(s->chain, 0), s->sent) != 1)
-        PANIC("OpenSSL is out of memory");
-    X509_STORE_CTX_set_flags(store, X509_V_FLAG_NO_CHECK_TIME);
-    X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(store),
-                                     SSL_get_security_level(s->ssl));
-    is_found = tls_chain_verify(store, ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER, &why) ==
-               X509_V_OK;
-    if (is_found) {
-        sk_X509_pop_free(s->chain, X509_free);
-        s->chain = copy_of(X509_STORE_CTX_get0_chain(store));
-    }
-    X509_STORE_CTX_free(store);
-    ERR_clear_error();
-    return is_found;
+    if (!tls_chain_verify_again(s, SSL_CTX_get_cert_store(ctx->ssl), sk_X509_value(s->chain, 0),
+                                s->sent, X509_V_FLAG_NO_CHECK_TIME, &chain))
+        return false;
+    sk_X509_pop_free(s->chain, X509_free);
+    s->chain = chain;
+    return true;
 }
 
 void tls_recheck_cas(struct tls_context *ctx)

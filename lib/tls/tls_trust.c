@@ -5,7 +5,6 @@
  */
 #include "lib/tls/tls_internal.h"
 
-#include <openssl/err.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -117,24 +116,14 @@ static bool is_enrolled(const struct tls_stream *s, const char *host_keys)
 static const char *verify_again(const struct tls_stream *s, bool has_dropped)
 {
     X509 *leaf = SSL_get0_peer_certificate(s->ssl);
-    X509_STORE_CTX *store;
-    CLEANUP(freep) char *why = NULL;
-    const char *refusal;
+    STACK_OF(X509) *sent = SSL_get_peer_cert_chain(s->ssl);
+    X509_STORE *cas = SSL_CTX_get_cert_store(s->ctx->ssl);
 
     if (leaf == NULL)
         return has_dropped ? TLS_CA_DROPPED : NULL;
-    store = X509_STORE_CTX_new();
-    if (store == NULL || X509_STORE_CTX_init(store, SSL_CTX_get_cert_store(s->ctx->ssl), leaf,
-                                             SSL_get_peer_cert_chain(s->ssl)) != 1)
-        PANIC("OpenSSL is out of memory");
-    if (has_dropped && tls_chain_verify(store, s->ctx->role == TLS_SERVER ? TLS_CLIENT : TLS_SERVER,
-                                        &why) != X509_V_OK)
-        refusal = TLS_CA_DROPPED;
-    else
-        refusal = tls_admitted_refusal(s, store);
-    X509_STORE_CTX_free(store);
-    ERR_clear_error();
-    return refusal;
+    if (has_dropped && !tls_chain_verify_again(s, cas, leaf, sent, 0, NULL))
+        return TLS_CA_DROPPED;
+    return tls_admitted_refusal(s, leaf, sent);
 }
 
 static void verify_streams_again(struct tls_context *ctx, bool only_absent, bool has_dropped)

@@ -113,7 +113,9 @@ int tls_verify_peer(X509_STORE_CTX *store, void *arg)
         code = tls_trust_verify(stream_of(store), leaf, &distrust);
         if (code != X509_V_OK)
             return reject(store, code, distrust);
-        if ((distrust = tls_admitted_refusal(stream_of(store), store)) != NULL)
+        distrust =
+            tls_admitted_refusal(stream_of(store), leaf, X509_STORE_CTX_get0_untrusted(store));
+        if (distrust != NULL)
             return reject(store, X509_V_ERR_CERT_REJECTED, distrust);
     } else if (*ctx->files[TLS_FILE_CA] != '\0' || ctx->crls != NULL) {
         tls_recheck_add(ctx, stream_of(store), store);

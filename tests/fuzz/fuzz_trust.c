@@ -200,15 +200,16 @@ static void check_admitted(void)
     static X509 *leaf;
     struct tls_stream s = {.ctx = &ctx, .peer_role = TLS_PEER_PROXY, .peer_key_id = "beef"};
     CLEANUP(freep) char *text = trust_file_read(dir, TRUST_ADMITTED_FILE, NULL);
-    X509_STORE_CTX *store = X509_STORE_CTX_new();
 
-    if (leaf == NULL)
+    if (leaf == NULL) {
         leaf = fuzz_chain_new(FUZZ_LEAF);
+        ctx.ssl = SSL_CTX_new(TLS_method());
+    }
     ctx.trust = tls_trust_new(dir, NULL);
-    X509_STORE_CTX_init(store, NULL, leaf, NULL);
-    if (tls_admitted_refusal(&s, store) == NULL)
+    s.ssl = SSL_new(ctx.ssl);
+    if (tls_admitted_refusal(&s, leaf, NULL) == NULL)
         assert(text == NULL || strstr(text, s.peer_key_id) != NULL);
-    X509_STORE_CTX_free(store);
+    SSL_free(s.ssl);
     tls_trust_free(ctx.trust);
     ERR_clear_error();
 }
