@@ -1,13 +1,13 @@
 """A new CRL or CA file closes the open connections whose certificates it revokes, and no others."""
 
 import contextlib
-import http.client
 import os
 import pathlib
 import socket
 import ssl
 
 from tests.lib import Cluster, expect, options, until
+from tests.lib.wire import http_request, http_response
 from tests.parity.chains import DAY_S, Case
 from tests.parity.handshakes import Files, admits
 from tests.parity.test_crl import crl, install
@@ -22,9 +22,8 @@ def connect(stack: contextlib.ExitStack, port: int, files: Files) -> ssl.SSLSock
 
 def serves(connection: ssl.SSLSocket) -> bool:
     with contextlib.suppress(ssl.SSLError, ConnectionError):
-        connection.sendall(b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-        with http.client.HTTPResponse(connection) as response:
-            response.begin()
+        connection.sendall(http_request("GET", "/version"))
+        with http_response(connection) as response:
             return response.read() != b""
     return False
 
