@@ -1,5 +1,4 @@
 /* lock and elect. */
-#include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -88,18 +87,23 @@ static int run_and_release(struct ctl *c, const struct ctl_args *a, struct ctl_s
 {
     static const char warning[] = "Error: session expired: the lock was lost while the command "
                                   "was running, and another client may hold it";
+    static const char deleted[] = "Error: the lock was lost while the command was running, and "
+                                  "another client may hold it: " PLACE_DELETED;
     CLEANUP(freep) char *key = xasprintf("ETCD_LOCK_KEY=%s", place->key);
     CLEANUP(freep) char *revision = xasprintf("ETCD_LOCK_REV=%" PRId64, place->header_revision);
     const char *env[] = {key, revision};
     const struct lock_job_args job = {
         .argv = a->argv + 1, .env = env, .env_count = ARRAY_LEN(env), .grace_ns = grace_ns(a, s)};
     bool stops = ctl_args_bool(a, "stop-on-loss"), is_lost = false, had_key, had_lease;
+    struct place_watch watch;
     char *why = NULL;
     int status;
 
     ctl_session_set_warning(s, stops ? NULL : warning);
-    status = stops ? lock_job_run(c, s, place, &job, &is_lost, &why)
+    place_watch_start(&watch, c, place); /* The release may fail, and then shows no deletion. */
+    status = stops ? lock_job_run(c, s, &watch, &job, &is_lost, &why)
                    : ctl_run(c->loop, job.argv, env, job.env_count, &why);
+    place_watch_stop(&watch);
     ctl_session_set_warning(s, NULL);
     if (is_lost) {
         free(TAKE(place->key));
@@ -108,16 +112,12 @@ static int run_and_release(struct ctl *c, const struct ctl_args *a, struct ctl_s
     }
     status = report_status(status, why);
     is_lost = ctl_session_lost(s);
-    had_key = ctl_session_leave(s, place);
+    had_key = ctl_session_leave(s, place) && !watch.is_deleted;
     had_lease = ctl_session_free(s);
-    if (!is_lost && !had_key && (stops || !had_lease)) { /* since the last renewal */
-        fprintf(stderr, "%s\n", warning);
+    /* A deletion does not show who has made it, so the command's own counts as a loss too. */
+    if (!is_lost && !had_key) {
+        fprintf(stderr, "%s\n", had_lease ? deleted : warning);
         is_lost = true;
-    } else if (!is_lost && !had_key) {
-        /* The status stays, because a command may release its lock early in this way. */
-        fputs("Warning: the lock's key was deleted while the command was running. Unless the "
-              "command deleted it, another client may have held the lock at the same time\n",
-              stderr);
     }
     if (is_lost && stops)
         return CTL_EXIT_LOCK_LOST;
@@ -146,19 +146,12 @@ static int run_lock(struct ctl *c, struct ctl_args *a)
 {
     struct ctl_session *s;
     struct ctl_place place;
-    int r;
 
     check_lock_args(a);
     s = ctl_session_new(c, ctl_args_int(a, "ttl"),
                         ctl_args_given(a, "wait-timeout") ? ctl_args_int(a, "wait-timeout")
                                                           : CTL_WAIT_FOREVER);
-    r = ctl_session_enter(s, a->argv[0], "", &place);
-    if (r != 0) {
-        bool interrupted = r == -ECANCELED;
-
-        ctl_session_free(s);
-        ctl_die(CTL_EXIT_ERROR, "%s", interrupted ? "context canceled" : "session expired");
-    }
+    ctl_session_enter(s, a->argv[0], "", "", &place);
     if (a->argc > 1)
         return run_and_release(c, a, s, &place);
     if (!print_key(c, place.key))
@@ -272,7 +265,6 @@ static int run_elect(struct ctl *c, struct ctl_args *a)
     bool listen = ctl_args_bool(a, "listen");
     struct ctl_session *s;
     struct ctl_place place;
-    int r;
 
     if (a->argc != 1 && a->argc != 2)
         ctl_die(CTL_EXIT_BAD_ARGS,
@@ -287,13 +279,7 @@ static int run_elect(struct ctl *c, struct ctl_args *a)
         ctl_session_free(s);
         return CTL_EXIT_SUCCESS;
     }
-    r = ctl_session_enter(s, a->argv[0], a->argv[1], &place);
-    if (r != 0) {
-        bool interrupted = r == -ECANCELED;
-
-        ctl_session_free(s);
-        ctl_die(CTL_EXIT_ERROR, "%s", interrupted ? "context canceled" : "elect: session expired");
-    }
+    ctl_session_enter(s, a->argv[0], a->argv[1], "elect: ", &place);
     print_key(c, place.key);
     hold(c, s, &place, "elect: ");
     return CTL_EXIT_SUCCESS;

@@ -1,7 +1,6 @@
 /* See ctl_session.h. */
 #include "ctl/session/ctl_session.h"
 
-#include <errno.h>
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
@@ -60,11 +59,13 @@ static bool is_overdue(const struct ctl_session *s)
     return s->deadline_ns != 0 && loop_clock_ns() >= s->deadline_ns;
 }
 
+#define NOT_IN_TIME "the lock was not acquired in time: "
+
 NORETURN static void time_out(struct ctl_session *s, const char *why)
 {
     if (s->lease != 0)
         ctl_session_abandon(s);
-    ctl_die(CTL_EXIT_LOCK_TIMEOUT, "the lock was not acquired in time: %s", why);
+    ctl_die(CTL_EXIT_LOCK_TIMEOUT, NOT_IN_TIME "%s", why);
 }
 
 /* As ctl_ask, within the time limit of the wait. */
@@ -240,7 +241,7 @@ static void on_ended(void *user, const char *message)
 }
 
 /* A waiter whose lease has expired also finds no older key, while a younger one holds the lock. */
-static int confirm_place(struct ctl_session *s, const struct ctl_place *place)
+static bool has_place(struct ctl_session *s, const struct ctl_place *place)
 {
     Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
     Etcdserverpb__RangeResponse *r;
@@ -248,15 +249,19 @@ static int confirm_place(struct ctl_session *s, const struct ctl_place *place)
 
     request.key = ctl_data(place->key);
     r = ask(s, &etcd_method_range, &request);
-    exists = r->n_kvs > 0;
+    exists = r->n_kvs > 0 && r->kvs[0]->create_revision == place->create_revision;
     ctl_answer_free(r);
-    return exists ? 0 : -ESTALE;
+    return exists;
 }
 
-/* Waits until no key below prefix is older than `place`. */
-static int wait_older(struct ctl_session *s, const char *prefix, const struct ctl_place *place,
-                      int64_t *ret_revision)
+/* Waits until no key below prefix is older than the place that `own` watches. Returns NULL, or why the
+ * wait has failed. */
+static const char *wait_older(struct ctl_session *s, const char *prefix, struct place_watch *own,
+                              int64_t *ret_revision)
 {
+    const struct ctl_place *place = own->place;
+    const char *loss = NULL;
+
     for (;;) {
         Etcdserverpb__RangeRequest request = ETCDSERVERPB__RANGE_REQUEST__INIT;
         Etcdserverpb__RangeResponse *r;
@@ -274,7 +279,7 @@ static int wait_older(struct ctl_session *s, const char *prefix, const struct ct
         *ret_revision = r->header != NULL ? r->header->revision : 0;
         if (r->n_kvs == 0) {
             ctl_answer_free(r);
-            return confirm_place(s, place);
+            return has_place(s, place) ? NULL : PLACE_DELETED;
         }
         watch = ctl_watch_new(s->c->loop, s->c->client,
                               &(struct ctl_watch_args){.key = r->kvs[0]->key,
@@ -282,34 +287,57 @@ static int wait_older(struct ctl_session *s, const char *prefix, const struct ct
                                                        .on_response = on_response,
                                                        .on_ended = on_ended,
                                                        .user = &gone});
-        while (!gone.deleted && !gone.ended && !s->interrupted && !s->lost) {
+        while (!gone.deleted && !gone.ended && !s->interrupted && !s->lost && loss == NULL) {
             if (!s->may_queue || is_overdue(s))
                 time_out(s, "another client holds it");
             loop_run_once(s->c->loop, loop_ms_from_ns(time_left_ns(s, UINT64_C(1000000000))));
+            loss = place_watch_loss(own, time_left_ns(s, UINT64_MAX));
         }
         ctl_watch_free(watch);
         ctl_answer_free(r);
         if (s->interrupted)
-            return -ECANCELED;
+            return "interrupted";
         if (s->lost)
-            return -ESTALE;
+            return "session expired";
+        if (loss != NULL)
+            return loss;
     }
 }
 
-int ctl_session_enter(struct ctl_session *s, const char *name, const char *value,
-                      struct ctl_place *ret)
+/* A key also goes away with its lease, and only the revocation shows whether that has happened. */
+NORETURN static void die_of_loss(struct ctl_session *s, const char *error_prefix, const char *why)
+{
+    bool has_limit = s->deadline_ns != 0;
+    int status = has_limit ? CTL_EXIT_LOCK_TIMEOUT : CTL_EXIT_ERROR;
+    const char *prefix = has_limit ? NOT_IN_TIME : error_prefix;
+
+    if (has_limit)
+        s->c->command_ns = ABANDON_NS;
+    if (!ctl_session_free(s))
+        ctl_die(status, "%ssession expired", prefix);
+    ctl_die(status, "%sthe place in the queue is lost: %s", prefix, why);
+}
+
+void ctl_session_enter(struct ctl_session *s, const char *name, const char *value,
+                       const char *error_prefix, struct ctl_place *ret)
 {
     CLEANUP(freep) char *prefix = xasprintf("%s/", name);
-    int r = 0;
+    struct place_watch own;
+    const char *loss;
 
     *ret = (struct ctl_place){.key = xasprintf("%s%" PRIx64, prefix, (uint64_t)s->lease)};
-    if (!place_take(s, prefix, value, ret))
-        r = wait_older(s, prefix, ret, &ret->header_revision);
-    if (r == -ESTALE && s->deadline_ns != 0)
-        time_out(s, "session expired");
-    if (r != 0)
-        ctl_session_leave(s, ret);
-    return r;
+    if (place_take(s, prefix, value, ret))
+        return;
+    place_watch_start(&own, s->c, ret);
+    loss = wait_older(s, prefix, &own, &ret->header_revision);
+    place_watch_stop(&own);
+    if (loss == NULL)
+        return;
+    if (!s->interrupted)
+        die_of_loss(s, error_prefix, loss);
+    ctl_session_leave(s, ret);
+    ctl_session_free(s);
+    ctl_die(CTL_EXIT_ERROR, "context canceled");
 }
 
 bool ctl_session_leave(struct ctl_session *s, struct ctl_place *place)

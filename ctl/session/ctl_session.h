@@ -7,6 +7,7 @@
 #define CONCLAVE_CTL_CTL_SESSION_H
 
 #include "ctl/ctl.h"
+#include "ctl/session/place_watch.h"
 
 struct ctl_session;
 
@@ -28,15 +29,10 @@ void ctl_session_set_warning(struct ctl_session *s, const char *warning);
 bool ctl_session_lost(const struct ctl_session *s);
 bool ctl_session_interrupted(const struct ctl_session *s);
 
-struct ctl_place {
-    char *key; /* "<name>/<lease in hex>" */
-    int64_t create_revision;
-    int64_t header_revision; /* of the answer that said it is the first */
-};
-/* Takes a place in the queue and waits to be the first. 0, or -ECANCELED: interrupted (the place
- * is given up), or -ESTALE: the session ended. */
-int ctl_session_enter(struct ctl_session *s, const char *name, const char *value,
-                      struct ctl_place *ret);
+/* Takes a place in the queue and waits to be the first. Dies if it is interrupted or loses the place;
+ * the message of a loss begins with `error_prefix`. */
+void ctl_session_enter(struct ctl_session *s, const char *name, const char *value,
+                       const char *error_prefix, struct ctl_place *ret);
 /* False: the key was gone already. */
 bool ctl_session_leave(struct ctl_session *s, struct ctl_place *place);
 

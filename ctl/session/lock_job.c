@@ -32,7 +32,7 @@ struct job {
     struct ctl *c;
     struct ctl_session *session;
     uint64_t grace_ns, kill_ns;
-    struct place_watch watch;
+    struct place_watch *watch;
     struct lock_guard guard;
     struct forwarder forwarders[ARRAY_LEN(forwarded_signals)];
     pid_t pid; /* also of the group */
@@ -56,7 +56,7 @@ static const char *find_loss(struct job *j)
 
     if (now >= term_ns)
         return "its lease was not renewed in time";
-    loss = place_watch_loss(&j->watch, term_ns - now);
+    loss = place_watch_loss(j->watch, term_ns - now);
     if (loss != NULL)
         return loss;
     if (ctl_session_lost(j->session))
@@ -176,7 +176,7 @@ static bool supervise(struct job *j)
 /* The lock may have come during a slow keep-alive, which leaves the command no time. */
 static bool wait_for_renewal(struct job *j)
 {
-    while (!ctl_session_lost(j->session) && !j->watch.is_deleted) {
+    while (!ctl_session_lost(j->session) && !j->watch->is_deleted) {
         j->kill_ns = latest_kill_ns(j);
         if (ctl_lease_clock_ns() + j->grace_ns < j->kill_ns)
             return true;
@@ -187,13 +187,12 @@ static bool wait_for_renewal(struct job *j)
     return false;
 }
 
-int lock_job_run(struct ctl *c, struct ctl_session *s, const struct ctl_place *place,
+int lock_job_run(struct ctl *c, struct ctl_session *s, struct place_watch *watch,
                  const struct lock_job_args *args, bool *ret_is_lost, char **ret_error)
 {
-    struct job j = {.c = c, .session = s, .grace_ns = args->grace_ns};
+    struct job j = {.c = c, .session = s, .watch = watch, .grace_ns = args->grace_ns};
 
     signal(SIGCHLD, SIG_DFL); /* An inherited SIG_IGN would hide the exit statuses. */
-    place_watch_start(&j.watch, c, place);
     *ret_is_lost = !wait_for_renewal(&j);
     if (*ret_is_lost) {
         fputs("Error: the lock was lost before the command started\n", stderr);
@@ -211,6 +210,5 @@ int lock_job_run(struct ctl *c, struct ctl_session *s, const struct ctl_place *p
     }
     for (size_t i = 0; i < ARRAY_LEN(j.forwarders); i++)
         loop_signal_free(j.forwarders[i].signal);
-    place_watch_stop(&j.watch);
     return j.pid < 0 ? -1 : j.status;
 }

@@ -15,7 +15,7 @@ struct lock_job_args {
 
 /* As ctl_run, but sets *ret_is_lost if the command was stopped or not started for that reason. The
  * reason has then been printed, and the result means nothing. */
-int lock_job_run(struct ctl *c, struct ctl_session *s, const struct ctl_place *place,
+int lock_job_run(struct ctl *c, struct ctl_session *s, struct place_watch *watch,
                  const struct lock_job_args *args, bool *ret_is_lost, char **ret_error);
 
 #endif

@@ -73,5 +73,5 @@ const char *place_watch_loss(struct place_watch *w, uint64_t timeout_ns)
         if (!look_key_up(w, MIN(LOOKUP_NS, timeout_ns)))
             return "its key may no longer be read";
     }
-    return w->is_deleted ? "its key was deleted" : NULL;
+    return w->is_deleted ? PLACE_DELETED : NULL;
 }

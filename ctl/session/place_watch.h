@@ -2,7 +2,15 @@
 #ifndef CONCLAVE_CTL_PLACE_WATCH_H
 #define CONCLAVE_CTL_PLACE_WATCH_H
 
-#include "ctl/session/ctl_session.h"
+#include "ctl/ctl.h"
+
+#define PLACE_DELETED "its key was deleted"
+
+struct ctl_place {
+    char *key; /* "<name>/<lease in hex>" */
+    int64_t create_revision;
+    int64_t header_revision; /* of the answer that said it is the first */
+};
 
 struct place_watch {
     struct ctl *c;

@@ -113,8 +113,40 @@ def test_holder_notices_that_its_key_is_gone():
                 expect(f"{words[0]} fails, with {errors!r}", (process.returncode, reason in errors), (1, True))
                 expect("no lease is left", leases(member), [])
         done = ctl(member, "lock", "l", "--", *command_line(member, "del", "--prefix", "l/"))
-        expect(f"an early release, with {done.stderr}", (done.returncode, b"key was deleted" in done.stderr), (0, True))
+        expect(f"a deletion, with {done.stderr}", (done.returncode, b"key was deleted" in done.stderr), (1, True))
         expect("an ordinary release is silent", ctl(member, "lock", "l", "true").stderr, b"")
+
+
+def test_restored_key_does_not_hide_a_deletion():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+        done = ctl(member, "lock", "l", "--", "sh", "-c", '"$@" del $ETCD_LOCK_KEY && "$@" put $ETCD_LOCK_KEY v', "sh",
+                   *command_line(member))
+        refused(done, 1, "key was deleted")
+
+
+def test_waiter_notices_that_its_key_is_gone():
+    with Cluster(1) as cluster:
+        member = cluster.start().members[0]
+
+        def queue():
+            return set(must(member, "get", "--prefix", "--keys-only", "l/").split())
+
+        takes = {"its key was deleted": lambda key: ["del", key], "session expired": lambda key: ["lease", "revoke", key[2:]]}
+        with holder(member, "--ttl=600", script="echo $$; exec sleep 300"):
+            held = queue()
+            for words, status in ((["lock", "--ttl=600", "l", "echo", "in"], 1), (["elect", "l", "me"], 1),
+                                  (["lock", "--ttl=600", "--wait-timeout=600s", "l"], 75)):
+                for reason, take in takes.items():
+                    with subprocess.Popen(command_line(member, *words), text=True, stdout=subprocess.PIPE,
+                                          stderr=subprocess.PIPE) as waiter:
+                        try:
+                            must(member, *take(until("it queues", lambda: queue() - held).pop()))
+                            output, errors = waiter.communicate(timeout=30)
+                        finally:
+                            waiter.kill()
+                    expect(f"{words} fails, with {errors!r}", (waiter.returncode, output, reason in errors), (status, "", True))
+                    until("its lease is gone", lambda: len(leases(member)) == 1)
 
 
 def test_stops_when_taken_away():
