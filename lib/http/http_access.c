@@ -39,11 +39,12 @@ bool http_list_names(const char *comma_list, struct bytes name)
 bool http_cors_names(const char *cors, struct bytes origin)
 {
     bool is_https = bytes_has_prefix(origin, BYTES_LIT("https://"));
-    CLEANUP(freep)
-    char *with_port = xasprintf("%.*s:%d", (int)origin.len, origin.data, is_https ? 443 : 80);
+    CLEANUP(freep) char *with_port = NULL;
 
-    return (is_https || bytes_has_prefix(origin, BYTES_LIT("http://"))) &&
-           (http_list_names(cors, origin) || http_list_names(cors, bytes_str(with_port)));
+    if (!is_https && !bytes_has_prefix(origin, BYTES_LIT("http://")))
+        return false;
+    with_port = xasprintf("%.*s:%d", (int)origin.len, origin.data, is_https ? 443 : 80);
+    return http_list_names(cors, origin) || http_list_names(cors, bytes_str(with_port));
 }
 
 bool http_cors_is_open(const char *cors)
@@ -114,9 +115,9 @@ size_t http_cors_headers(const struct http_req *req, const char *origins,
     return n;
 }
 
-char *http_host_name(const struct http_req *req)
+char *http_host_name(struct bytes authority)
 {
-    struct bytes host = host_without_port(http_req_authority(req));
+    struct bytes host = host_without_port(authority);
 
     return host.len != 0 ? xstrndup((const char *)host.data, host.len) : xstrdup("");
 }
@@ -132,7 +133,7 @@ bool http_host_is_fixed(const char *host)
 /* Another site can point its own name at this machine (DNS rebinding), unless TLS proves the name. */
 static bool host_is_certain(const struct http_req *req)
 {
-    CLEANUP(freep) char *host = http_host_name(req);
+    CLEANUP(freep) char *host = http_host_name(http_req_authority(req));
 
     return is_https(req) || http_host_is_fixed(host);
 }

@@ -18,8 +18,8 @@ bool http_cors_is_open(const char *cors); /* to every origin */
 /* With TLS any name is allowed, because the certificate prevents DNS rebinding. */
 bool http_host_is_allowed(const struct http_req *req, const char *hosts);
 void http_refuse_host(struct http_req *req);
-char *http_host_name(const struct http_req *req); /* Host without port and brackets; free() */
-bool http_host_is_fixed(const char *host); /* localhost or an IP address: DNS cannot move it */
+char *http_host_name(struct bytes authority); /* without port and brackets; free() */
+bool http_host_is_fixed(const char *host);    /* localhost or an IP address: DNS cannot move it */
 
 enum { HTTP_CORS_HEADERS = 3 };
 /* Returns the number of headers written: none for an origin that is not allowed. */
@@ -35,7 +35,7 @@ bool http_origin_differs_from_host(const struct http_req *req);
 /* The same, unless a reverse proxy has replaced the Host of a request from its own page. */
 bool http_origin_is_other_site(const struct http_req *req);
 /* A browser sends a form's POST or a WebSocket without a preflight, so omitting the CORS fields does not
- * stop a write. With a list of origins, DNS rebinding is left to host-whitelist. */
+ * stop a write. The caller checks for DNS rebinding. */
 bool http_origin_is_refused(const struct http_req *req, const char *cors, bool may_write);
 void http_refuse_origin(struct http_req *req); /* answers 403 */
 

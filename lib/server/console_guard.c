@@ -12,39 +12,9 @@
 #include "lib/http/http_access.h"
 #include "lib/http/http_path.h"
 #include "lib/server/passive.h"
+#include "lib/server/rebinding.h"
 #include "lib/server/server_private.h"
-#include "lib/tls/tls.h"
-#include "lib/util/net/url.h"
 #include "lib/util/xmalloc.h"
-
-/* ---- DNS rebinding ---- */
-
-static bool urls_have_host(const char *urls, const char *host)
-{
-    CLEANUP(freep) char *list = xstrdup(urls);
-
-    for (char *rest = list, *item; (item = strsep(&rest, ",")) != NULL;) {
-        CLEANUP(url_fini) struct url url = {0};
-        CLEANUP(freep) char *error = NULL;
-
-        if (url_parse(bytes_str(item), &url, &error) == 0 && strcasecmp(url.host, host) == 0)
-            return true;
-    }
-    return false;
-}
-
-static bool host_is_known(const struct server_request *r)
-{
-    const struct server_conf *conf = r->server->conf;
-    const struct tls_stream *tls = http_req_tls(r->http);
-    CLEANUP(freep) char *host = http_host_name(r->http);
-
-    if (!http_host_is_allowed(r->http, conf->host_whitelist))
-        return false;
-    return http_host_is_fixed(host) || urls_have_host(conf->advertise_client_urls, host) ||
-           http_list_names(conf->host_whitelist, bytes_str(host)) ||
-           (tls != NULL && tls_stream_own_certificate_is_for(tls, host));
-}
 
 /* ---- other origins ---- */
 
@@ -105,7 +75,7 @@ static bool refuse(struct server_request *r, int status, const char *text)
 
 bool console_guard_admits(struct server_request *r)
 {
-    if (!host_is_known(r))
+    if (!rebinding_host_is_known(r) || rebinding_is_suspected(r))
         return refuse(
             r, 421,
             "The console does not know the host name in this address, and refuses it to "

@@ -21,6 +21,7 @@
 #include "lib/server/client.h"
 #include "lib/server/fronts.h"
 #include "lib/server/limits.h"
+#include "lib/server/rebinding.h"
 #include "lib/server/server_private.h"
 #include "lib/tls/tls.h"
 #include "lib/util/xmalloc.h"
@@ -140,6 +141,10 @@ static bool passes_browser_rules(struct server_request *r)
         http_refuse_host(r->http);
     else if (http_origin_is_refused(r->http, conf->cors, may_write(r)))
         http_refuse_origin(r->http);
+    /* A proxy's preflight (json_check.c) has an Origin too, and a preflight reveals no data. */
+    else if (!http_cors_is_open(conf->cors) && !server_request_verb_is(r, "OPTIONS") &&
+             rebinding_is_suspected(r))
+        server_respond_text(r->http, 421, BYTES_LIT(REBINDING_TEXT "\n"));
     else
         return true;
     return false;

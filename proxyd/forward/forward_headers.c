@@ -12,6 +12,7 @@
 #include "lib/server/client.h"
 #include "lib/server/json_switch.h"
 #include "lib/server/passive.h"
+#include "lib/server/rebinding.h"
 #include "lib/server/server.h"
 #include "lib/util/text/digits.h"
 #include "lib/util/xmalloc.h"
@@ -236,6 +237,8 @@ struct forward_fields forward_fields_of_request(struct proxyd *p, const struct s
     if (is_foreign && (r->is_console || !http_origin_is_other_site(r->http)) &&
         http_req_header(r->http, "sec-fetch-site").data == NULL)
         add(p, BYTES_LIT("sec-fetch-site"), BYTES_LIT("same-origin"));
+    if (rebinding_is_suspected(r))
+        add(p, BYTES_LIT(REBINDING_FIELD), BYTES_LIT("1"));
     if (asks_incarnation && !wants_incarnation(r))
         add(p, INCARNATION, BYTES_LIT("?"));
     return fields_of(p);

@@ -13,6 +13,7 @@
 #include "lib/http/http_client.h"
 #include "lib/loop/loop.h"
 #include "lib/server/call.h"
+#include "lib/server/rebinding.h"
 #include "lib/util/xmalloc.h"
 #include "proxyd/proxyd.h"
 #include "proxyd/status.h"
@@ -48,12 +49,14 @@ static void take_origin_response(struct json_check *c, const struct http_call *u
     struct server_request *r = c->call->request;
 
     r->hides_response = http_call_header(upstream, "access-control-allow-origin").data == NULL;
-    if (http_call_status(upstream) == 200 &&
-        (!r->hides_response || r->is_console || !http_origin_is_other_site(r->http)))
-        c->allowed(c->user);
-    else
+    if (http_call_status(upstream) != 200 ||
+        (r->hides_response && !r->is_console && http_origin_is_other_site(r->http)))
         server_call_end(c->call, GRPC_PERMISSION_DENIED,
                         "httpproxy: the members refuse a foreign Origin header");
+    else if (r->hides_response && rebinding_is_suspected(r))
+        server_call_refuse(c->call, 421, GRPC_PERMISSION_DENIED, REBINDING_TEXT);
+    else
+        c->allowed(c->user);
 }
 
 static void take_gateway_response(struct json_check *c, const struct http_call *upstream)

@@ -2,12 +2,14 @@
 
 import json
 import os
+import socket
 
 from tests.cluster.shared.auth import add_users, login
 from tests.cluster.shared.proxy import before
 from tests.lib import expect, until
 from tests.lib.certificates import Certs, curl, loaded, run
 from tests.lib.harness import Cluster
+from tests.lib.wire import http_request, http_response
 from tests.lib.wire.calls import KV, Caller, rng
 
 
@@ -114,3 +116,43 @@ def test_proxy_browsers(target):
                 expect(f"{path} from the proxy's own origin", own.stdout.split()[1], "403" if none in (of_member, of_proxy) else "200")
             proxies.stop()
     return "36 requests"
+
+
+def test_dns_rebinding(target):
+    """A restricted cors holds against a page whose own name leads to the member, or to a proxy before it."""
+    def expect_status(node, headers, status, requests):
+        for method, path, body in requests:
+            with socket.create_connection(("127.0.0.1", int(node.address.split(":")[1])), 30) as sock:
+                sock.sendall(http_request(method, path, body, headers))
+                response = http_response(sock)
+                what = f"{method} {path} with {headers} at {node.client_url}, member {of_member}, proxy {of_proxy}"
+                expect(what, response.status, status)
+                if status == 421:
+                    expect(f"{what} names the setting", b"host-whitelist" in response.read())
+
+    reads = [("GET", "/v2/keys/", b"")]
+    writes = [("POST", "/v3/kv/put", {"key": "YQ=="}), ("DELETE", "/v2/keys/a", b"")]
+    listed, names = ["--cors=http://ours:80"], ["--enable-v2", "--host-whitelist=*,named"]
+    browser = {"Accept-Language": "en"}
+    for of_member, of_proxy in ((listed, []), ([], listed), (["--cors=none"], [])):
+        with Cluster(target, 1, [*of_member, *names]).start() as cluster, Cluster(target, 1, [*of_proxy, *names]) as proxies:
+            proxy = before(cluster, proxies).start().members[0]
+            for node in [proxy, *cluster.members] if of_member else [proxy]:
+                for page in (browser, {"Accept-Language": ""}, browser | {"X-Conclave-Proxy": "1", "Via": "1.1 squid"},
+                             browser | {"X-Forwarded-Host": "named"}):
+                    expect_status(node, {"Host": "rebound:1", **page}, 421, reads)
+                expect_status(node, browser | {"X-Forwarded-Host": "named:1, rebound"}, 421,
+                              [*reads, ("GET", "/console/v2/keys/", b"")])
+                for client in ({"Host": "any"}, browser | {"Host": "named"}, browser | {"Host": "[::1]:1"},
+                               browser | {"Host": "any", "Sec-Fetch-Mode": "cors"}):
+                    expect_status(node, client, 200, reads)
+                if listed not in (of_member, of_proxy):
+                    continue
+                for page in {"Host": "rebound"}, {"X-Forwarded-Host": "rebound"}:
+                    expect_status(node, {"Origin": "http://rebound", **page}, 421, writes)
+                for origin, host in ("http://named", "named"), ("http://ours", "any"), ("https://front", "front"):
+                    expect_status(node, browser | {"Origin": origin, "Host": host}, 200, reads + writes[:1])
+            if not of_member:
+                expect_status(cluster.members[0], browser | {"Host": "any"}, 200, reads)
+            proxies.stop()
+    return "unknown names are refused for browsers only"
