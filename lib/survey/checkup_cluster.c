@@ -27,6 +27,9 @@ static const char *advise_on_quorum(const struct checkup *d)
 {
     enum cause cause = first_to_resolve(d->survey);
 
+    FOR_EACH(c, d->survey->conflicts, d->survey->conflict_count)
+        if (c->is_uncertain)
+            return c->advice;
     if (cause > CAUSE_SILENT)
         return cause_advice(cause);
     FOR_EACH(m, d->survey->members, d->survey->member_count)

@@ -221,6 +221,7 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
     struct conflict *c = POOL_PUSH(&survey->pool, survey->conflicts, survey->conflict_count);
 
     c->is_split = is_split;
+    c->is_uncertain = hears_only_others(subject);
     c->is_outvoted = is_other && is_without_leader(s) && survey->has_quorum &&
                      view_find_url(&survey->list, s->url) != NULL;
     if (is_other_history(&s->history, own))
@@ -229,11 +230,11 @@ static void add_conflict(const struct subject *subject, const struct source *s, 
                               is_other ? s->history.cluster_id : s->history.incarnation,
                               describe_own(subject, is_other),
                               is_other ? own->cluster_id : own->incarnation,
-                              hears_only_others(subject) ? ", in which no member responds" : "");
+                              c->is_uncertain ? ", in which no member responds" : "");
     else
         c->text = pool_printf(&survey->pool, "%s has another member list and %s leader", s->url,
                               fact_is(s->page, M_HAS_LEADER) ? "another" : "no");
-    if (hears_only_others(subject))
+    if (c->is_uncertain)
         c->advice =
             "Only the other side responds. This host may be cut off from its own side, so run `conclave status` on the members there, and check the network. If those members are lost and the other side is their rescue, this host switches by itself, which can take five minutes. To move this host to the other side, get a token there and run `conclave join TOKEN` here, with this host's --proxy or --standby (docs/managed-clusters.md, After a split).";
 }

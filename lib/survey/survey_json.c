@@ -208,8 +208,8 @@ json_t *survey_json(const struct survey *s)
     FOR_EACH(m, s->members, s->member_count)
         json_array_append_new(members, describe_member(m));
     FOR_EACH(c, s->conflicts, s->conflict_count)
-        json_array_append_new(conflicts,
-                              json_pack("{ss sb}", "text", c->text, "split", c->is_split));
+        json_array_append_new(conflicts, json_pack("{ss sb}", "text", c->text, "split",
+                                                   c->is_split && !c->is_uncertain));
     FOR_EACH(c, s->certificates, s->certificate_count)
         json_array_append_new(certificates, describe_certificate(c));
     FOR_EACH(source, s->sources, s->source_count)

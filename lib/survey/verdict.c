@@ -52,7 +52,10 @@ void problems_of_cluster(struct survey *s, const char *unreachable)
         problems_add(s, STATUS_DEGRADED, "the clock of this host or of a member is wrong");
     FOR_EACH(c, s->conflicts, s->conflict_count)
         problems_add(s, c->is_split && !c->is_outvoted ? STATUS_FAILED : STATUS_DEGRADED, "%s%s",
-                     c->is_split ? "the cluster is split: " : "", c->text);
+                     c->is_uncertain ? "the cluster was rescued or is split: "
+                     : c->is_split   ? "the cluster is split: "
+                                     : "",
+                     c->text);
     for (size_t i = 0; i < s->source_count && s->member_count == 0; i++)
         if (survey_is_other_failure(s, s->sources[i]))
             problems_add(s, STATUS_FAILED, "%s: %s", s->sources[i]->url,

@@ -23,25 +23,27 @@ def report(host, *words):
     return json.loads(host.conclave(*words, "--timeout=5s", "-w", "json", status=None))
 
 
-def shows(host, names, says):
+def shows(host, names, says, verdict="is split"):
     """Waits for a status that lists these members, and reports the split with these words."""
     last = {}
 
     def look():
         last.update(report(host, "status"))
         return (sorted(m["name"] for m in last["members"]) == names and
-                any(re.search(f"the cluster is split: .*{says}", problem) for problem in last["problems"]))
+                any(re.search(f"the cluster {verdict}: .*{says}", problem) for problem in last["problems"]))
     until(lambda: f"{host.root.name} shows {names} and '{says}': {last}", look, 40, 0.2)
     expect("the verdict", (last["verdict"], host.exit_status), ("failed", 2))
     return last
 
 
 def hears_only_the_other_side(host, own):
-    status = shows(host, [], "but this host uses .*, in which no member responds")
+    status = shows(host, [], "but this host uses .*, in which no member responds", "was rescued or is split")
     expect("the cluster", (status["incarnation"], status["quorum"]), (own["incarnation"], False))
     checks = report(host, "doctor", "--sample=0")["checks"]
     expect(f"the checks {checks}", (checks["split"]["status"], "redundancy" in checks), ("failed", False))
-    expect_in("Only the other side responds", checks["split"]["advice"])
+    for name in "split", "quorum":
+        expect_in("Only the other side responds", checks[name]["advice"])
+    expect("the conflicts that claim a split", [c for c in status["conflicts"] if c["split"]], [])
     return status
 
 
