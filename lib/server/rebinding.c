@@ -1,7 +1,7 @@
 /*
- * See rebinding.h. The script of a rebound page can set most header fields, including User-Agent. So
- * a request is exempt only because of what the Fetch standard keeps from scripts: they cannot set
- * Host, Origin, Via or Sec-*, and they cannot remove Accept-Language.
+ * See rebinding.h. The script of a rebound page can set most header fields. So a request is exempt only
+ * because of what the Fetch standard keeps from scripts: they cannot set Host, Origin, Via or Sec-*,
+ * and they cannot remove Accept-Language.
  */
 #include "lib/server/rebinding.h"
 
@@ -63,14 +63,23 @@ static bool forwarded_hosts_are_known(const struct server_request *r)
     return true;
 }
 
-/* A page's GET to its own origin has no Origin. Browsers send Sec-Fetch-Mode only to https and
- * loopback URLs, which cannot be rebound. Node.js always sends it, with Accept-Language. */
+/* A page's GET to its own origin has no Origin. Firefox lets a script replace User-Agent, and headless
+ * Chromium sends no Accept-Language. All browsers name Gecko, and PowerShell names only Mozilla. */
+static bool is_from_browser(const struct http_req *req)
+{
+    struct bytes agent = http_req_header(req, "user-agent");
+
+    return http_req_header(req, "origin").data != NULL ||
+           http_req_header(req, "accept-language").data != NULL ||
+           (agent.len != 0 && memmem(agent.data, agent.len, "Gecko", strlen("Gecko")) != NULL);
+}
+
+/* Browsers send Sec-Fetch-Mode only to https and loopback URLs, which cannot be rebound. Node.js always
+ * sends it, with Accept-Language. */
 static bool is_from_plain_page(const struct http_req *req)
 {
-    struct bytes origin = http_req_header(req, "origin");
-
-    return (origin.data != NULL || http_req_header(req, "accept-language").data != NULL) &&
-           !bytes_has_prefix(origin, BYTES_LIT("https://")) &&
+    return is_from_browser(req) &&
+           !bytes_has_prefix(http_req_header(req, "origin"), BYTES_LIT("https://")) &&
            http_req_header(req, "sec-fetch-mode").data == NULL;
 }
 

@@ -139,11 +139,11 @@ def test_dns_rebinding(target):
             proxy = before(cluster, proxies).start().members[0]
             for node in [proxy, *cluster.members] if of_member else [proxy]:
                 for page in (browser, {"Accept-Language": ""}, browser | {"X-Conclave-Proxy": "1", "Via": "1.1 squid"},
-                             browser | {"X-Forwarded-Host": "named"}):
+                             browser | {"X-Forwarded-Host": "named"}, {"User-Agent": "Mozilla/5.0 (KHTML, like Gecko) HeadlessChrome"}):
                     expect_status(node, {"Host": "rebound:1", **page}, 421, reads)
                 expect_status(node, browser | {"X-Forwarded-Host": "named:1, rebound"}, 421,
                               [*reads, ("GET", "/console/v2/keys/", b"")])
-                for client in ({"Host": "any"}, browser | {"Host": "named"}, browser | {"Host": "[::1]:1"},
+                for client in ({"Host": "any", "User-Agent": "curl/8"}, browser | {"Host": "named"}, browser | {"Host": "[::1]:1"},
                                browser | {"Host": "any", "Sec-Fetch-Mode": "cors"}):
                     expect_status(node, client, 200, reads)
                 if listed not in (of_member, of_proxy):
