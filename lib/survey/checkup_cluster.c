@@ -238,7 +238,7 @@ static void check_backup(struct checkup *d)
     else if (d->survey->backup_time == 0)
         checkup_add(d, d->host != NULL ? GRADE_WARNING : GRADE_SKIPPED, 0,
                     "%sno member reports one", d->host != NULL ? "none on this host, and " : "");
-    else if (age_s < -HOUR_S) /* Its date would hide for as long that no further backup is made. */
+    else if (age_s < -BACKUP_AHEAD_S_MAX)
         checkup_add(d, GRADE_WARNING, 0, "one on %s is dated %.1f h in the future",
                     d->survey->backup_host, -age_s / HOUR_S)
             ->advice = "Correct the clocks. Then make a new backup on that host, and move the "

@@ -9,7 +9,6 @@ enum {
     ARCHIVE_AGE_S_MAX = 300,
     BACKUP_GRACE_S = 600,
     AHEAD_S_MAX = 60,
-    BACKUP_AHEAD_S_MAX = 3600, /* The check of the clocks reports smaller differences. */
     REHEARSAL_AGE_S_MAX = 1800
 };
 

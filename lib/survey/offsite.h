@@ -5,6 +5,10 @@
 #include "lib/survey/survey.h"
 #include "lib/util/process/pod.h"
 
+/* A local or off-host backup that is dated further ahead would hide that no more are made. The check
+ * of the clocks reports smaller differences. */
+enum { BACKUP_AHEAD_S_MAX = 3600 };
+
 #define OFFSITE_NO_TRIAL                                                                           \
     host_or_pod(                                                                                   \
         "no successful trial restore is recorded: run `conclave backup --verify --identity FILE`", \
