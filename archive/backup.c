@@ -85,6 +85,7 @@ static int upload(struct site *s, uint64_t earlier_leader, struct bytes content,
         .raft_term = base.raft_term,
         .lease_index = MAX(s->member.seen.lease_index, s->member.seen.journal_start),
         .unversioned = base_unversioned_digest(&base, s->settings.recipient_count > 0),
+        .keep = s->settings.keep,
         .tail = base.tail,
         .made_ms = member_time_of(&s->member, base.revision)};
     b->revision = base.revision;

@@ -19,12 +19,14 @@ enum status {
 /* What was not given is NULL. */
 struct arguments {
     const char *location, *settings, *state, *endpoint;
+    const char *durable; /* a directory that outlasts the state directory */
     const char *output, *to, *timeline, *identity, *authority_output;
     const char *credentials_file; /* This and the identity have a path on each line. */
     const char *reason, *since;
     const char *overdue; /* a timeline whose last rehearsal may not have been recorded */
     uint64_t period_ms;
     bool json, guesses_leases, deletes;
+    bool adds_text;   /* A listing has its text after the line of JSON. */
     bool is_for_keys; /* The caller uses no users, leases or v2 keys. */
 };
 

@@ -204,8 +204,6 @@ enum status command_list(const struct arguments *a, struct io_error *e)
     for (size_t i = 0; i < r.catalog.count; i++) {
         leases_skip_breaks(&r.catalog.timelines[i]);
         json_array_append_new(timelines, describe(&r, &r.catalog.timelines[i]));
-        if (!a->json)
-            print_timeline(json_array_get(timelines, i));
     }
     if (a->json) {
         json_auto_t *all = json_pack("{sO sb sI}", "timelines", timelines, "has_authority",
@@ -213,7 +211,10 @@ enum status command_list(const struct arguments *a, struct io_error *e)
 
         json_dumpf(all, stdout, JSON_COMPACT);
         putchar('\n');
-    } else {
+    }
+    if (!a->json || a->adds_text) {
+        for (size_t i = 0; i < r.catalog.count; i++)
+            print_timeline(json_array_get(timelines, i));
         printf("The CA is %s.\n", has_authority ? "stored, encrypted" : "not stored");
     }
     if (!is_confirmed)

@@ -10,11 +10,12 @@
 #include "lib/util/xmalloc.h"
 
 static const char usage[] =
-    "Usage: conclave-archive run   --settings FILE --state DIR [--period 8s] [MEMBER]\n"
+    "Usage: conclave-archive run   --settings FILE --state DIR [--durable-state DIR] [--period 8s]\n"
+    "           [MEMBER]\n"
     "       conclave-archive check --settings FILE [MEMBER]\n"
     "       conclave-archive prune LOCATION --settings FILE --timeline NUMBER [--delete] [MEMBER]\n"
     "       conclave-archive list  LOCATION [--settings FILE] [--credentials-file FILE]... [--json]\n"
-    "           [--overdue TIMELINE]\n"
+    "           [--overdue TIMELINE] [--with-text]\n"
     "       conclave-archive fetch LOCATION --output FILE [--to MOMENT] [--timeline NUMBER]\n"
     "           [--identity FILE]... [--authority-output FILE] [--settings FILE] [--json]\n"
     "           [--guess-leases] [--keys-only] [--credentials-file FILE]... [--period 8s]\n"
@@ -27,6 +28,7 @@ static const char usage[] =
 static const struct option options[] = {
     {"settings", required_argument, NULL, 's'},
     {"state", required_argument, NULL, 'd'},
+    {"durable-state", required_argument, NULL, 'u'},
     {"admin-socket", required_argument, NULL, 'a'},
     {"endpoints", required_argument, NULL, 'e'},
     {"period", required_argument, NULL, 'p'},
@@ -43,6 +45,7 @@ static const struct option options[] = {
     {"keys-only", no_argument, NULL, 'k'},
     {"delete", no_argument, NULL, 'D'},
     {"json", no_argument, NULL, 'j'},
+    {"with-text", no_argument, NULL, 'x'},
     {"timeout", required_argument, NULL, 'T'},
     {"progress-fd", required_argument, NULL, 'P'},
     {"help", no_argument, NULL, 'h'},
@@ -53,9 +56,9 @@ static const struct command {
     const char *name, *required, *optional;
     enum status (*run)(const struct arguments *a, struct io_error *e);
 } commands[] = {
-    {"run", "sd", "aep", command_run},
+    {"run", "sd", "aepu", command_run},
     {"check", "s", "ae", command_check},
-    {"list", "l", "sjFO", command_list},
+    {"list", "l", "sjxFO", command_list},
     {"fetch", "lo", "tnicsjgkFp", command_fetch},
     {"backup", "sdenr", "", command_backup},
     {"rehearse", "lsdn", "pr", command_rehearse},
@@ -152,6 +155,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
     return c->run(&(struct arguments){.location = given['l'],
                                       .settings = given['s'],
                                       .state = given['d'],
+                                      .durable = given['u'],
                                       .endpoint = given['e'] != NULL ? given['e'] : socket,
                                       .output = given['o'],
                                       .since = given['S'],
@@ -166,6 +170,7 @@ static enum status dispatch(int argc, char **argv, struct io_error *e)
                                       .guesses_leases = given['g'] != NULL || given['k'] != NULL,
                                       .is_for_keys = given['k'] != NULL,
                                       .deletes = given['D'] != NULL,
+                                      .adds_text = given['x'] != NULL,
                                       .json = given['j'] != NULL},
                   e);
 }

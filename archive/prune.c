@@ -151,6 +151,9 @@ static int remove_timeline(const struct reader *r, const struct timeline *t,
 {
     struct io_error ignored;
 
+    /* Without this marker, the members would report the backups as lost. */
+    if (layout_ensure_json(r->store, name_of_pruning(&t->id).text, json_object(), e) != 0)
+        return -1;
     for (size_t i = 0; i < t->backup_count; i++)
         if (store_delete(r->store, name_of_manifest(t->backups[i].name).text, e) != 0)
             return -1;

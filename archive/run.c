@@ -21,6 +21,8 @@
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
+#define SEEN_FILE "offsite-seen.json"
+
 enum {
     /* The status is written between requests, and the next step tries again anyway. */
     STORE_ATTEMPTS = 2,
@@ -238,12 +240,6 @@ static void reload(struct service *v)
     if (!json_equal(json_object_get(old, "location"), json_object_get(new, "location"))) {
         v->spent = 0;
         s->continuity = (struct continuity){0};
-        v->rehearsals.loss = (struct loss){0};
-        if (s->store != NULL)
-            loss_recall(&v->rehearsals.loss, v->status_path, s->settings.location);
-    } else if (json_object_get(old, "endpoint") != json_object_get(new, "endpoint") &&
-               !json_equal(json_object_get(old, "endpoint"), json_object_get(new, "endpoint"))) {
-        v->rehearsals.loss = (struct loss){0}; /* Another server can have a bucket of that name. */
     }
     v->told = (struct offsite_status){0};
     detach(v);
@@ -371,6 +367,7 @@ static void serve(struct service *v)
             if (!is_stopping)
                 report(v, has_failed ? &e : NULL);
         } else if (v->unusable.code == IO_NOT_FOUND) {
+            loss_forget(&v->rehearsals.loss);
             unlink(v->status_path);
         } else {
             report(v, &v->unusable);
@@ -388,6 +385,8 @@ enum status command_run(const struct arguments *a, struct io_error *e)
 {
     static const int signals[] = {SIGTERM, SIGINT, SIGALRM, SIGUSR1};
     CLEANUP(freep) char *status_path = xasprintf("%s/" OFFSITE_STATUS_FILE, a->state);
+    CLEANUP(freep) char *seen =
+        xasprintf("%s/" SEEN_FILE, a->durable != NULL ? a->durable : a->state);
     CLEANUP(freep) char *work = xasprintf("%s/" SITE_WORK_DIR, a->state);
     CLEANUP(freep) char *check = xasprintf("%s/" SITE_CHECK_DIR, a->state);
     CLEANUP(closep) int lock = -1;
@@ -404,11 +403,13 @@ enum status command_run(const struct arguments *a, struct io_error *e)
         return REFUSE(e, STATUS_FAILED, "another conclave-archive uses %s", a->state);
     tree_remove(work);
     tree_remove(check);
+    loss_init(&v.rehearsals.loss, seen);
     r = member_init(&v.site.member, a->endpoint, e);
     if (r == 0)
         serve(&v);
     detach(&v);
     tree_remove(work);
+    loss_fini(&v.rehearsals.loss);
     site_fini(&v.site);
     return r == 0 ? STATUS_OK : STATUS_FAILED;
 }

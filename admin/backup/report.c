@@ -9,6 +9,7 @@
 #include "lib/cli/moment.h"
 #include "lib/util/clock.h"
 #include "lib/util/process/pod.h"
+#include "lib/util/text/json_fields.h"
 #include "lib/util/xmalloc.h"
 
 enum { REHEARSAL_INTERVAL_MS = 256000 }; /* at the period that the unit has */
@@ -104,15 +105,13 @@ static void put_status(struct buf *b, const struct offsite_status *s)
                     moment_format(s->failing_since_ms / 1000 * 1000).text, s->error);
 }
 
-/* Returns the exit status of the listing. */
+/* Returns the exit status of the listing, which is a line of JSON and then the same as text. */
 static int list_location(const json_t *settings, const struct offsite_status *s, struct buf *out,
                          struct buf *err)
 {
-    const char *words[6] = {"list", draft_read(settings).location};
-    size_t count = 2;
+    const char *words[7] = {"list", draft_read(settings).location, "--json", "--with-text"};
+    size_t count = 4;
 
-    if (admin_wants_json())
-        words[count++] = "--json";
     /* This member or another may have found damage that it could not record. */
     if (*s->timeline != '\0' &&
         (s->failing_since_ms != 0 ||
@@ -124,19 +123,53 @@ static int list_location(const json_t *settings, const struct offsite_status *s,
     return access_run_archive(settings, words, (struct admin_run){.out = out, .err = err});
 }
 
+/* The service learns of a deletion only at its next listing. This keeps the end of its range as far
+ * back as the listed spans cover it. */
+static void limit_range(struct offsite_status *s, const json_t *listing)
+{
+    const json_t *spans = NULL, *first = NULL, *t;
+    int64_t wanted = s->restorable_last_revision;
+    size_t i;
+
+    json_array_foreach(json_object_get(listing, "timelines"), i, t)
+        if (field_is(t, "id", s->timeline))
+            spans = json_object_get(t, "spans");
+    for (i = json_array_size(spans); i-- > 0;) {
+        const json_t *span = json_array_get(spans, i);
+
+        if (field_number(span, "first_revision") <= wanted &&
+            wanted <= field_number(span, "last_revision")) {
+            first = span;
+            wanted = field_number(span, "first_revision") - 1;
+        }
+    }
+    if (first == NULL) {
+        s->restorable_first_revision = s->restorable_last_revision = 0;
+        s->restorable_first_ms = s->restorable_last_ms = 0;
+    } else if (s->restorable_first_revision != 0 && s->restorable_first_revision <= wanted) {
+        s->restorable_first_revision = wanted + 1;
+        s->restorable_first_ms = MAX(s->restorable_first_ms, field_number(first, "first_ms"));
+    }
+}
+
 int report_offsite(const struct managed *m, json_t *settings, const struct offsite_status *reached)
 {
     CLEANUP(offsite_settings_fini) struct offsite_settings s = {0};
     CLEANUP(buf_fini) struct buf text = BUF_INIT, list = BUF_INIT, err = BUF_INIT;
-    const struct offsite_status status = reached != NULL ? *reached : report_read_status(m);
+    struct offsite_status status = reached != NULL ? *reached : report_read_status(m);
     bool lists = reached == NULL;
-    json_auto_t *shown = NULL;
+    json_auto_t *shown = NULL, *listing = NULL;
     json_t *result;
     char error[OFFSITE_ERROR_BYTES];
     int failed;
 
     if (offsite_settings_from_json(settings, &s, error) < 0)
         return admin_fail("the settings are invalid: %s", error);
+    failed = lists ? list_location(settings, &status, &list, &err) : 0;
+    if (list.len > 0)
+        listing = json_loads((const char *)list.data, JSON_DISABLE_EOF_CHECK, NULL);
+    if (listing != NULL || failed == ACCESS_EXIT_EMPTY)
+        limit_range(&status, listing);
     shown = offsite_settings_to_json(&s);
     offsite_settings_drop_secrets(shown);
     draft_unset(shown, DRAFT_CA_BUNDLE);
@@ -146,10 +179,9 @@ int report_offsite(const struct managed *m, json_t *settings, const struct offsi
     put_settings(&text, &s);
     buf_appendf(&text, "CA:           %s\n", describe_ca(m, &s, &status));
     put_status(&text, &status);
-    failed = lists ? list_location(settings, &status, &list, &err) : 0;
-    if (list.len > 0) {
-        json_object_set_new(result, "contents", json_loads((const char *)list.data, 0, NULL));
-        buf_appendf(&text, "\n\n%s", (const char *)list.data);
+    if (listing != NULL) {
+        json_object_set(result, "contents", listing);
+        buf_appendf(&text, "\n%s", strchrnul((const char *)list.data, '\n'));
     }
     if (!lists && !m->host.has_authority && !in_pod())
         buf_appendf(

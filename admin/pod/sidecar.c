@@ -17,6 +17,8 @@
 
 #define SETTINGS_FILE ADMIN_TRUST_DIR "/" OFFSITE_SETTINGS_FILE
 #define PID_FILE ADMIN_TRUST_DIR "/archive.pid"
+/* The member's volume. The state directory is lost with the pod, but has files too large for that disk. */
+#define VOLUME_DIR "/var/lib/conclave_volume"
 
 enum { PAUSE_MS_MIN = 250, PAUSE_MS_MAX = 8000 };
 
@@ -32,7 +34,7 @@ static void become_service(const struct managed *m)
 {
     CLEANUP(freep) char *pid = xasprintf("%ld\n", (long)getpid());
     CLEANUP(freep) char *status = xstrdup(admin_offsite_status_path(&m->settings));
-    const char *program = admin_helper("conclave-archive");
+    const char *program = admin_helper("conclave-archive"), *volume = admin_path(VOLUME_DIR);
 
     if (admin_write_file(admin_path(PID_FILE), bytes_str(pid), 0600) < 0)
         return;
@@ -40,7 +42,8 @@ static void become_service(const struct managed *m)
     umask(007);
     fprintf(stderr, "The location has passed its check, and the uploads begin.\n");
     execl(program, program, "run", "--settings", admin_path(SETTINGS_FILE), "--state",
-          dirname(status), "--admin-socket", admin_socket(&m->settings), (char *)NULL);
+          dirname(status), "--admin-socket", admin_socket(&m->settings),
+          access(volume, F_OK) == 0 ? "--durable-state" : NULL, volume, (char *)NULL);
     admin_fail_path(program, errno);
 }
 

@@ -53,6 +53,11 @@ struct name name_of_competitor(const struct timeline_id *id, const struct timeli
     return NAME(TIMELINES "%s/rival-%s", id->text, competitor->text);
 }
 
+struct name name_of_pruning(const struct timeline_id *id)
+{
+    return NAME(TIMELINES "%s/pruning", id->text);
+}
+
 struct name name_of_pruned(const struct timeline_id *id)
 {
     return NAME(TIMELINES "%s/pruned", id->text);
@@ -264,7 +269,9 @@ static void take_marker(struct timeline *t, const struct store_object *o)
     else if (strcmp(name_of_ca(&t->id, number).text, o->name) == 0)
         t->ca = number;
     else if (strcmp(name_of_pruned(&t->id).text, o->name) == 0)
-        t->is_pruned = true;
+        t->is_pruned = t->has_prune_begun = true;
+    else if (strcmp(name_of_pruning(&t->id).text, o->name) == 0)
+        t->has_prune_begun = true;
     else if (has_other && strcmp(name_of_origin(&t->id, &other).text, o->name) == 0)
         t->origin = other;
     else if (has_other && strcmp(name_of_competitor(&t->id, &other).text, o->name) == 0)

@@ -148,6 +148,7 @@ struct timeline {
     size_t competitor_count;
     int64_t witnessed_ms; /* when its witness's revision was made; 0 until somebody reads it */
     bool is_pruned;
+    bool has_prune_begun;       /* It may have finished too. */
     bool has_pruned_competitor; /* which a reader's catalog omits */
     bool has_claim;
     struct fence *fences;
@@ -175,6 +176,7 @@ struct name name_of_ca(const struct timeline_id *id, uint64_t ca);
 struct name name_of_origin(const struct timeline_id *id, const struct timeline_id *origin);
 struct name name_of_competitor(const struct timeline_id *id, const struct timeline_id *competitor);
 struct name name_of_pruned(const struct timeline_id *id);
+struct name name_of_pruning(const struct timeline_id *id);
 struct name name_of_wal(const struct timeline_id *id, uint64_t wal);
 struct name name_of_head(const struct timeline_id *id);
 struct name name_of_claim(const struct timeline_id *id);
@@ -272,6 +274,7 @@ struct manifest {
     int64_t raft_term;            /* of that entry; 0: unknown */
     uint64_t lease_index;         /* Up to its time, no later entry changed a lease; 0: unknown. */
     uint64_t unversioned;         /* base_unversioned_digest */
+    int64_t keep;                 /* the setting for the retention that follows; 0: unknown */
 };
 int manifest_get(struct store *store, const char *backup_name, struct manifest *ret,
                  struct io_error *e);

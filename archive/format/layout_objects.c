@@ -101,6 +101,7 @@ int manifest_get(struct store *store, const char *backup_name, struct manifest *
                              .raft_term = field_number(o, "raft_term"),
                              .lease_index = (uint64_t)field_number(o, "lease_index"),
                              .took_ms = field_number(o, "took_ms"),
+                             .keep = field_number(o, "keep"),
                              .recipients = field_hex(o, "recipients"),
                              .unversioned = field_hex(o, "unversioned"),
                              .tail = (uint32_t)field_number(o, "tail"),
@@ -119,13 +120,14 @@ int manifest_put(struct store *store, const char *backup_name, const struct mani
 
     for (size_t i = 0; i < SHA256_BYTES; i++)
         snprintf(hex + 2 * i, 3, "%02x", m->packed.sha256[i]);
-    o = json_pack("{ss sI ss sI sb sI sI ss sI sI sI ss sI}", "name", backup_name, "bytes",
+    o = json_pack("{ss sI ss sI sb sI sI ss sI sI sI ss sI sI}", "name", backup_name, "bytes",
                   (json_int_t)m->packed.bytes, "sha256", hex, "auth_revision",
                   (json_int_t)m->auth_revision, "auth_enabled", m->auth_enabled, "authority",
                   (json_int_t)m->authority_version, "took_ms", (json_int_t)m->took_ms, "recipients",
                   NAME("%" PRIx64, m->recipients).text, "tail", (json_int_t)m->tail, "made_ms",
                   (json_int_t)m->made_ms, "raft_term", (json_int_t)m->raft_term, "unversioned",
-                  NAME("%" PRIx64, m->unversioned).text, "lease_index", (json_int_t)m->lease_index);
+                  NAME("%" PRIx64, m->unversioned).text, "lease_index", (json_int_t)m->lease_index,
+                  "keep", (json_int_t)m->keep);
     return layout_put_json(store, name_of_manifest(backup_name).text,
                            provenance_add_to_json(&m->provenance, o), e);
 }

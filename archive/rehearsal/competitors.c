@@ -54,8 +54,9 @@ static int mark_competitors(const struct rehearsal *x, struct io_error *e)
 int rehearsal_update_markers(const struct rehearsal *x, struct io_error *e)
 {
     /* The cluster has returned to a pruned timeline, whose loss must not pass for that prune. */
-    if (x->own->is_pruned &&
-        store_delete(x->reader.store, name_of_pruned(&x->own->id).text, e) != 0)
+    if (x->own->has_prune_begun &&
+        (store_delete(x->reader.store, name_of_pruning(&x->own->id).text, e) != 0 ||
+         store_delete(x->reader.store, name_of_pruned(&x->own->id).text, e) != 0))
         return -1;
     return mark_competitors(x, e);
 }

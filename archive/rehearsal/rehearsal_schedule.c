@@ -8,12 +8,6 @@
 
 enum { CATCH_UP_PERIODS = 4 };
 
-/* A loss of the former timeline stays until loss_check has seen the new one. */
-static int64_t loss_ms(const struct rehearsal_schedule *t, const struct site *s)
-{
-    return strcmp(t->loss.timeline.text, s->timeline.id.text) == 0 ? t->loss.found_ms : 0;
-}
-
 static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
                    const struct site *s, bool is_uploader)
 {
@@ -32,7 +26,7 @@ static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
         return false;
     if (place == 0 && failed_trial_ms != 0 && failed_trial_ms != t->failed_trial_ms)
         return true;
-    if (loss_ms(t, s) > s->findings.damage_ms && loss_ms(t, s) != t->passed_loss_ms)
+    if (loss_ms(&t->loss, s) > s->findings.damage_ms && loss_ms(&t->loss, s) != t->passed_loss_ms)
         return true;
     return t->child.started_ms == 0 || t->child.failures > 0 || t->uploads != c->uploads ||
            now - last_ms >= (2 + place) * REHEARSAL_PERIODS * period / 2;
@@ -40,15 +34,17 @@ static bool is_due(const struct rehearsal_schedule *t, const struct schedule *c,
 
 static int start(struct rehearsal_schedule *t, const struct site *s, struct io_error *e)
 {
-    CLEANUP(freep) char *timeline = xasprintf("%s/%" PRId64 "/%d/%" PRId64, s->timeline.id.text,
-                                              t->time_ms, s->settings.archive, loss_ms(t, s));
+    CLEANUP(freep) char *timeline =
+        xasprintf("%s/%" PRId64 "/%d/%" PRId64, s->timeline.id.text, t->time_ms,
+                  s->settings.archive, loss_ms(&t->loss, s));
     CLEANUP(freep) char *period = xasprintf("%" PRIu64 "ms", s->args->period_ms);
 
-    return child_start(
-        &t->child, s->args,
-        (const char *[]){"rehearse", s->settings.location, "--timeline", timeline, "--period",
-                         period, *t->loss.text != '\0' ? "--reason" : NULL, t->loss.text, NULL},
-        e);
+    return child_start(&t->child, s->args,
+                       (const char *[]){"rehearse", s->settings.location, "--timeline", timeline,
+                                        "--period", period,
+                                        loss_ms(&t->loss, s) != 0 ? "--reason" : NULL,
+                                        loss_text(&t->loss), NULL},
+                       e);
 }
 
 int rehearsal_schedule_step(struct rehearsal_schedule *t, struct schedule *c, struct site *s,
@@ -65,7 +61,7 @@ int rehearsal_schedule_step(struct rehearsal_schedule *t, struct schedule *c, st
         if (start(t, s, e) != 0)
             return -1;
         t->uploads = c->uploads;
-        t->passed_loss_ms = loss_ms(t, s);
+        t->passed_loss_ms = loss_ms(&t->loss, s);
         t->failed_trial_ms = timeline_failed_trial_ms(&s->timeline);
     }
     return t->child.failures == 0
@@ -100,10 +96,10 @@ void rehearsal_schedule_describe(const struct rehearsal_schedule *t, const struc
 
     snprintf(status->timeline, sizeof(status->timeline), "%s", s->timeline.id.text);
     snprintf(status->damage, sizeof(status->damage), "%s",
-             t->loss.found_ms > f->damage_ms ? t->loss.text : f->damage);
+             loss_ms(&t->loss, s) > f->damage_ms ? loss_text(&t->loss) : f->damage);
     snprintf(status->competitor, sizeof(status->competitor), "%s", f->competitor);
     status->rehearsed_ms = f->time_ms;
-    status->damage_ms = MAX(f->damage_ms, t->loss.found_ms);
+    status->damage_ms = MAX(f->damage_ms, loss_ms(&t->loss, s));
     status->is_broken = f->is_broken;
     status->trial_ms = trial.number != 0 ? trial.time_ms : 0;
     status->trial_revision = trial.number;

@@ -9,7 +9,7 @@
 #include "archive/upload/schedule.h"
 #include "lib/offsite/status.h"
 
-/* Begin with zeros. */
+/* Begin with zeros, and with loss_init. */
 struct rehearsal_schedule {
     struct child child;
     int64_t refuted_ms;      /* the time of findings that it has refuted, but could not replace */

@@ -80,16 +80,21 @@ static int thin_out(struct store *store, const struct timeline_id *id, int64_t k
 {
     CLEANUP(timeline_fini) struct timeline t = {.id = *id};
     bool is_listed = false;
+    int64_t later = 0;
 
     if (timeline_load_backups(store, &t, e) != 0)
         return -1;
     for (size_t i = t.backup_count; i-- > 1;) {
         const struct backup *b = &t.backups[i];
+        struct manifest m = {0};
 
-        if (b->reason != REASON_ACCESS || b->number <= t.fence.number || keep-- > 0)
+        if (b->reason != REASON_ACCESS || b->number <= t.fence.number || later++ < keep)
             continue;
         if (f->damage_ms != 0 && (f->is_broken || b->number <= f->first_backup))
             break; /* Before the rehearsed range, the names do not tell which chains are whole. */
+        /* Its manifest may be all that explains what a lower setting has removed. */
+        if (manifest_get(store, b->name, &m, e) == 0 && m.keep != 0 && m.keep < keep)
+            continue;
         if (!is_listed && timeline_load_segments(store, &t, b->revision + 1, e) != 0)
             return -1;
         is_listed = true;
@@ -165,4 +170,18 @@ int retention_apply(struct store *store, const struct timeline_id *id, int64_t k
     if (thin_out(store, id, keep, &f, e) != 0)
         return -1;
     return counted == keep && oldest > 0 ? remove_receipts(store, id, e) : 0;
+}
+
+int64_t retention_count_later(const struct timeline *t, const char *name, bool is_access,
+                              const struct backup *made)
+{
+    int64_t scheduled = 0, access = 0;
+
+    for (const struct backup *b = t->backups; b < t->backups + t->backup_count; b++) {
+        if (strcmp(b->name, name) <= 0 || b->number > made->number)
+            continue;
+        scheduled += b->reason == REASON_SCHEDULE;
+        access += b->reason == REASON_ACCESS;
+    }
+    return is_access ? MAX(scheduled, access) : scheduled;
 }

@@ -141,6 +141,8 @@ spec:
     volumeMounts:
     - {name: run, mountPath: /run/conclave}
     - {name: archive, mountPath: /var/lib/conclave_archive}
+    # For the list of the backups that the member has seen, which must outlast the pod.
+    - {name: data, mountPath: /var/lib/conclave_volume}
     - {name: archive-settings, mountPath: /var/lib/conclave_trust}
     - {name: scratch, mountPath: /var/tmp}
     {{- if $.Values.restore.location }}

@@ -98,6 +98,8 @@ def test_pods_are_restricted_and_mount_what_exists():
         expect("mounts that would not be updated", [mount for mount in mounts if "subPath" in mount], [])
     expect("the Secrets of a proxy", [volume["secret"] for volume in proxy["volumes"] if "secret" in volume],
            [{"secretName": "client", "items": [{"key": "ca.crt", "path": "ca.crt"}]}])
+    expect("the archive container keeps what it has seen on the member's volume",
+           {"name": "data", "mountPath": "/var/lib/conclave_volume"} in objects.containers()["archive"]["volumeMounts"])
     member = objects.containers()["member"]
     expect("what the member has of the backups' secrets",
            ({mount["name"] for mount in member["volumeMounts"]} & {"identity", "archive-settings"}, member.get("envFrom")), (set(), None))

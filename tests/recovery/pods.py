@@ -40,7 +40,7 @@ class Pod(Member):
         super().__init__(release, name)
         self.root, self.sidecar = Path(self.dir), None
         self.socket, self.snapshot = self.root / "admin.sock", self.root / SNAPSHOT
-        for mount in "data", "restore", "tmp", "archive":
+        for mount in "data", "restore", "tmp", "archive", "volume":
             (self.root / mount).mkdir()
         self.environment = self.variables("member")
 
@@ -100,6 +100,8 @@ class Pod(Member):
 
     def run_sidecar(self, *flags, variables=None):
         self.remove_sidecar()
+        (self.root / "archive-root/var/lib").mkdir(parents=True)
+        (self.root / "archive-root/var/lib/conclave_volume").symlink_to(self.root / "volume")
         self.sidecar = Sidecar(self, flags, variables or {})
 
     def remove_sidecar(self):
@@ -107,14 +109,16 @@ class Pod(Member):
         if self.sidecar is not None:
             self.sidecar.stop()
         self.sidecar = None
-        (self.root / "archive/status.json").unlink(missing_ok=True)
+        shutil.rmtree(self.root / "archive")
+        (self.root / "archive").mkdir()
         shutil.rmtree(self.root / "archive-root", ignore_errors=True)
 
     def lose_volume(self):
         self.destroy()
         self.proc = None
-        shutil.rmtree(self.data_dir)
-        os.mkdir(self.data_dir)
+        for folder in self.data_dir, self.root / "volume":
+            shutil.rmtree(folder)
+            os.mkdir(folder)
 
     def restart_after_exit(self):
         """As the kubelet does."""

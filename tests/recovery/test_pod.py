@@ -283,6 +283,20 @@ def test_sidecar_reports_wrong_settings():
         pod.wait_output("Off-host: +backup of", "status")
 
 
+def test_replaced_pod_reports_deleted_backups():
+    with Release(1) as release, Bucket(port=free_port()) as bucket:
+        pod, = release.install()
+        to, aws = f"--to={bucket.url()}", bucket.environment()
+        pod.run_sidecar(to, variables=aws)
+        pod.wait_output("Last backup: +revision", "backup", container="archive")
+        pod.remove_sidecar()
+        bucket.objects.clear()
+        pod.run_sidecar(to, variables=aws | {"AWS_SECRET_ACCESS_KEY": "wrong"})
+        pod.sidecar.wait_log("SignatureDoesNotMatch")
+        pod.run_sidecar(to, variables=aws)
+        pod.wait_output("Damage: .*backups have vanished", "backup", container="archive")
+
+
 @options(timeout_s=600)
 def test_new_release_starts_from_the_bucket():
     with Bucket(port=free_port()) as bucket, Release(1) as old, Release(3, restores=True) as new, Release(1) as unrelated:

@@ -8,9 +8,9 @@ import signal
 import subprocess
 from pathlib import Path
 
-from tests.lib import Cluster, expect, until
+from tests.lib import Cluster, expect, options, pb, released_build, until
 from tests.lib.bucket import Bucket
-from tests.recovery.archiving import Site, altered, archive, back_up, grant, new_key, now_ms, put, rehearsed, running
+from tests.recovery.archiving import Site, altered, archive, back_up, grant, new_key, now_ms, put, rehearsed, running, way_to
 from tests.recovery.test_admin import host
 
 
@@ -144,6 +144,123 @@ def test_intended_removals_are_no_loss():
         site.check(archiver.member)
         archiver.wait("the new location is in use", lambda s: s["location"].endswith("-new") and s["rehearsed_ms"])
         archiver.expect_not_logged("vanished")
+
+
+def back_up_times(site, archiver, client, count):
+    for _ in range(count):
+        archiver.reach(put(client, "key"))
+        back_up(archiver)
+        until("retention has run", lambda: not site.files("*/backups/claim*"))
+
+
+def delete_backup(site, position):
+    """Returns its revision."""
+    backup = site.backups()[position]
+    os.remove(f"{backup['location']}.json")
+    os.remove(backup["location"])
+    return backup["revision"]
+
+
+@options(cases={"oldest": 0, "middle": 1, "newest": 2})
+def test_a_deletion_during_a_stop_is_reported(position):
+    with running(keep=3) as (site, archiver, client):
+        back_up_times(site, archiver, client, 3)
+        archiver.stop()
+        revision = delete_backup(site, position)
+        with altered({site.path: b"{"}):
+            archiver.start().wait("a start fails", lambda s: s["error"] and not s["timeline"])
+            archiver.stop()
+        status = archiver.start().wait("the loss is reported", lambda s: f"of them at revision {revision}" in s["damage"])
+        expect("the time of the discovery after a restart", rehearsed(archiver)["damage_ms"], status["damage_ms"])
+
+
+def test_retention_with_the_settings_of_another_member_is_no_loss():
+    with running(keep=5) as (site, archiver, client):
+        back_up_times(site, archiver, client, 2)
+        archiver.stop()
+        other = site.archiver(archiver.member)
+        other.state += "-other"
+        for keep, count in (2, 2), (5, 1):
+            site.set(keep=keep)
+            other.start().reach(put(client, "key"))
+            rehearsed(other)
+            back_up_times(site, other, client, count)
+            other.stop()
+        expect("the backups that remain", len(site.backups()), 3)
+        expect("the report after a lower setting", rehearsed(archiver)["damage"], "")
+        revision = delete_backup(site, 0)
+        archiver.wait("the lower setting explains no more", lambda s: f"of them at revision {revision}" in s["damage"])
+
+
+@options(needs=["install", "released:0.3.0"])
+def test_retention_by_an_earlier_release_is_no_loss():
+    with running(keep=5) as (site, archiver, client):
+        back_up_times(site, archiver, client, 2)
+        archiver.stop()
+        old = site.archiver(archiver.member)
+        old.state, old.program = f"{old.state}-old", f"{released_build('0.3.0')}/libexec/conclave/conclave-archive"
+        site.set(keep=2)
+        old.start().reach(put(client, "key"))
+        back_up_times(site, old, client, 1)
+        old.stop()
+        site.set(keep=5)
+        expect("the backups that remain", len(site.backups()), 2)
+        expect("the report", rehearsed(archiver)["damage"], "")
+
+
+@options(cases={"deleted": False, "pruned": True})
+def test_only_pruning_may_remove_an_earlier_timeline(is_pruned):
+    with Bucket(page_size=100) as bucket, running(bucket) as (_, first, _), Cluster(1) as cluster, \
+            Site(cluster.start(), bucket, continues=first.status()["cluster_id"]) as site:
+        earlier = first.status()["timeline"]
+        first.stop()
+        second = site.archiver(cluster.members[0])
+        rehearsed(second)
+        second.stop()
+        for key in bucket.keys(f"prod/{earlier}/"):
+            bucket.modified[key] = 0
+        if is_pruned:
+            bucket.inject("deny", f"^DELETE .*{earlier}/head")
+            archive("prune", site.location, "--settings", site.path, "--timeline", earlier, "--delete", *way_to(second.member), status=1)
+            expect("the manifests after the interruption", [key for key in bucket.keys(f"prod/{earlier}/backups/0") if key.endswith(".json")], [])
+        else:
+            for key in bucket.keys(f"prod/{earlier}/"):
+                del bucket.objects[key]
+        expect("whether a loss is reported", f"vanished from timeline {earlier}" in rehearsed(second)["damage"], not is_pruned)
+
+
+def test_thinning_is_no_loss_but_a_deletion_behind_a_fence_is():
+    with running(keep=1) as (site, archiver, client):
+        archiver.period_s = 0.05
+        rehearsed(archiver)
+        for user in "abc":
+            before = archiver.reach(put(client, "key"))["backup_ms"]
+            client.call("Auth/UserAdd", pb.AuthUserAddRequest(name=user, password="p"))
+            archiver.wait("a backup for the user", lambda s, before=before: s["backup_ms"] != before)
+        until("retention has thinned them out", lambda: len(site.backups()) == 2)
+        expect("the report after that", rehearsed(archiver)["damage"], "")
+        Path(site.location, archiver.status()["timeline"], f"backups/fence-{4:018}-{4:06}.json").write_bytes(b"{}")
+        back_up_times(site, archiver, client, 2)
+        revision = delete_backup(site, 0)
+        archiver.wait("the loss is reported", lambda s: f"of them at revision {revision}" in s["damage"])
+
+
+def test_the_report_claims_no_range_that_its_listing_contradicts():
+    with host() as h, h.member.client() as client:
+        location = h.root / "location"
+        h.run("backup", "--to", location, "--encrypt-to", h.recipient)
+        put(client, "key")
+        h.run("backup", "--now")
+        until("both backups are rehearsed", lambda: claimed(h.json("backup")["status"]) == (1, 2), 60)
+        subprocess.run([h.root / "bin/systemctl", "stop"], env=h.env, check=True)
+        for manifest, wanted in zip(sorted(location.glob("*/backups/0*.json")), [(2, 2), (0, 0)], strict=True):
+            manifest.unlink()
+            expect("the range", claimed(h.json("backup")["status"]), wanted)
+            expect("the range in the text", re.findall(r"revisions (\d+) to 2 can be", h.run("backup", status=None)),
+                   ["2"] if wanted[0] else [])
+        shutil.rmtree(location)
+        location.mkdir()
+        expect("the range of an empty location", "can be restored" not in h.run("backup", status=1))
 
 
 def test_bucket_of_the_same_name_on_another_server_is_no_loss():
