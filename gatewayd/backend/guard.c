@@ -37,6 +37,10 @@ static void refuse(struct check *c, int outcome)
         server_respond_text(c->base.req, 401,
                             BYTES_LIT("Authentication is enabled: send a valid token, or the "
                                       "password of a v3 user.\n"));
+    else if (c->base.backend.linearizable)
+        server_respond_text(c->base.req, 503,
+                            BYTES_LIT("The root role cannot be confirmed: there is no quorum, or a "
+                                      "daemon of this member does not respond.\n"));
     else
         probe_respond_unavailable(&c->base);
 }

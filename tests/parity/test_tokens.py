@@ -291,7 +291,10 @@ def test_jwts():
         expect("the JWT afterwards", show(member, token))
         with cluster.client() as root:
             root.call("Auth/RoleAdd", msg((1, "any")))
+        with cluster.client() as root:
+            (current,) = fields_of(root.call("Auth/AuthStatus"))[3]
         for number in 2**53, 2**63 - 1, 2**64 - 1, "1e30":
-            claims = f'{{"username": "root", "revision": {number}, "exp": {number}}}'
-            expect(claims, show(member, jwt(key.read_bytes(), claims)))
+            for revision in current, number:
+                claims = f'{{"username": "root", "revision": {revision}, "exp": {number}}}'
+                expect(claims, show(member, jwt(key.read_bytes(), claims)), revision == current)
         expect("a negative revision", show(member, jwt(key.read_bytes(), json.dumps({"username": "root", "revision": -1}))), False)

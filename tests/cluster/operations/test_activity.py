@@ -8,6 +8,7 @@ import queue
 import random
 
 from tests.cluster.shared.activity import ROUTES, WAIT_S, Client, fetch, latin_b64
+from tests.cluster.shared.admin_socket import admin, curl, give_socket
 from tests.cluster.shared.backups import ctl, must
 from tests.cluster.shared.logins import enable_auth, wait_serving
 from tests.cluster.shared.v2 import NOBODY
@@ -41,6 +42,7 @@ def activity(node, headers=None, missing=()):
 @contextlib.contextmanager
 def cluster_and_proxy(target, size, flags=()):
     with Clock() as clock, Cluster(target, size, flags) as cluster, Cluster(target, 1) as proxies:
+        give_socket(cluster.members[0])
         for node in cluster.members + proxies.members:
             node.environment |= clock.environment
         proxies.discovery = ["--proxy=on", *cluster.start().way()]
@@ -157,8 +159,15 @@ def test_activity_of_a_cluster(target, seed):
         cluster.members[2].stop()
         expect("the members", sorted(activity(first, ROOT, ["n3"])["members"]), ["n1", "n2"])
         cluster.members[1].stop()
-        expect("the members without a quorum", activity(first, ROOT, ["n2", "n3"])["members"], ["n1"])
-        must(0, "; missing: n", *ctl(first), "--user=root:pw", "top", "--interval=1s")
+        with Client(first, headers=ROOT) as client:
+            status, body = client.ask("GET", "/conclave/activity")
+        expect("a password without a quorum", (status, b"there is no quorum" in body), (503, True))
+
+        def own_report():
+            status, body = curl(first, "/conclave/activity")
+            return status == 200 and sorted(json.loads(body)["missing"]) == ["n2", "n3"] and json.loads(body)
+        expect("the members without a quorum", until("activity at the admin socket", own_report, WAIT_S)["members"], ["n1"])
+        must(0, "; missing: n", *admin(first), "top", "--interval=1s")
         cluster.stop()
 
 
