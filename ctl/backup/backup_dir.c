@@ -13,7 +13,8 @@
 #include <time.h>
 #include <unistd.h>
 #include "ctl/backup/backup_file.h"
-#include "lib/util/fs/gentle_io.h"
+#include "ctl/backup/backup_history.h"
+#include "lib/util/fs/atomic_file.h"
 #include "lib/util/fs/tree.h"
 #include "lib/util/xmalloc.h"
 
@@ -109,55 +110,110 @@ char *backup_dir_next_path(const struct backup_dir *d, bool lacks_v2)
 }
 
 struct retention {
-    uint64_t wanted;      /* good backups that are still to be found */
-    int64_t revision_max; /* of the good backups so far */
+    uint64_t wanted;             /* good backups that are still to be found */
+    struct snapshot_file newest; /* for its members */
+    char *successor;             /* the path of the last good backup so far */
+    struct backup_history later; /* of that backup, if it was read */
 };
 
-static bool retain(struct retention *state, const char *path)
+static void retention_fini(struct retention *state)
+{
+    snapshot_file_close(&state->newest);
+    free(state->successor);
+    backup_history_fini(&state->later);
+}
+
+static bool is_foreign(const struct retention *state, const char *path)
+{
+    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
+    CLEANUP(freep) char *why = NULL;
+
+    return snapshot_file_open(path, &file, &why) == 0 &&
+           backup_is_of_other_cluster(&file, &state->newest);
+}
+
+static int verify(const char *path)
 {
     CLEANUP(freep) char *why = NULL;
     CLEANUP(backup_file_close) struct backup_file file = {0};
     int r = backup_file_open(&file, path, &why);
-    int64_t revision = file.revision;
 
-    if (r < 0) {
+    if (r < 0)
         fprintf(stderr, "Warning: %s does not count: %s%s\n", path,
                 r == -EBADMSG ? "it is damaged: " : "", why);
-        return r != -EBADMSG || state->wanted > 0;
-    }
-    if (state->wanted > 0) {
-        state->wanted--;
-    } else if (revision > state->revision_max) {
-        /* Backups of a cluster that was wiped must not displace the last one with its data. */
-        fprintf(stderr,
-                "Warning: %s is kept: its revision %" PRId64
-                " is above that of all newer backups\n",
-                path, revision);
-    } else {
-        return false;
-    }
-    state->revision_max = MAX(state->revision_max, revision);
-    return true;
+    return r;
 }
 
-int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision, bool lacks_v2)
+/* Only the next backup is sure to show a wipe: by the later ones, the cluster may have caught up and
+ * compacted. So the finding is recorded in `marker`. Returns whether the backup ends a history. */
+static bool compare_with_successor(struct retention *state, const char *path, const char *marker)
 {
-    struct retention state = {.wanted = keep - 1, .revision_max = revision};
+    struct backup_history own = backup_history_read(path);
+    bool is_last;
     int r = 0;
 
+    if (!state->later.is_known)
+        state->later = backup_history_read(state->successor);
+    is_last = !backup_history_continues(&state->later, &own);
+    if (is_last && own.is_known && state->later.is_known)
+        r = atomic_file_write(marker, BYTES_EMPTY, 0644, true);
+    if (r < 0)
+        fprintf(stderr, "Warning: could not write %s: %s\n", marker, strerror(-r));
+    backup_history_fini(&state->later);
+    state->later = own;
+    return is_last;
+}
+
+static bool retain(struct retention *state, const char *path, const char *marker)
+{
+    bool is_wanted = state->wanted > 0, is_last = access(marker, F_OK) == 0;
+    int r;
+
+    if (is_foreign(state, path)) {
+        fprintf(stderr, "Warning: %s is kept: it is of another cluster, or from before a restore\n",
+                path);
+        return true;
+    }
+    if ((r = verify(path)) < 0)
+        return r != -EBADMSG || is_wanted || is_last;
+    if (is_wanted || is_last)
+        backup_history_fini(&state->later);
+    else
+        is_last = compare_with_successor(state, path, marker);
+    if (is_wanted)
+        state->wanted--;
+    else if (is_last)
+        fprintf(stderr,
+                "Warning: %s is kept: the newer backups do not continue its history, as after a "
+                "wipe or a restore\n",
+                path);
+    free(state->successor);
+    state->successor = xstrdup(path);
+    return is_wanted || is_last;
+}
+
+int backup_dir_prune(const struct backup_dir *d, uint64_t keep, const char *newest, bool lacks_v2)
+{
+    CLEANUP(retention_fini)
+    struct retention state = {.wanted = keep - 1, .successor = xstrdup(newest)};
+    CLEANUP(freep) char *why = NULL;
+    int r = snapshot_file_open(newest, &state.newest, &why);
+
+    if (r < 0)
+        return r;
     for (size_t i = d->older_count; i-- > 0;) {
         CLEANUP(freep) char *path = xasprintf("%s/%s", d->path, d->older[i]->d_name);
+        CLEANUP(freep) char *marker = xasprintf("%s/.%s.kept", d->path, d->older[i]->d_name);
         struct stat st;
-        int e;
 
         if (!is_of_kind(d->older[i], lacks_v2) || lstat(path, &st) < 0 || !S_ISREG(st.st_mode) ||
-            retain(&state, path))
+            retain(&state, path, marker))
             continue;
-        e = gentle_unlink(path); /* A member's WAL may be on this disk. */
-        if (e == 0)
+        /* Not gentle_unlink: nothing shows whether a bind mount still refers to the file. */
+        if (unlink(path) == 0)
             printf("Removed %s\n", path);
         else
-            r = e;
+            r = -errno;
     }
     return r;
 }

@@ -29,8 +29,8 @@ int64_t backup_dir_time_ms(const struct dirent *backup); /* from its name */
 void backup_dir_close(struct backup_dir *d);
 char *backup_dir_next_path(const struct backup_dir *d, bool lacks_v2); /* free() */
 
-/* Removes what a new, durable backup of `revision` makes surplus, and prints what it does. `keep`
+/* Removes what the new, durable backup at `newest` makes surplus, and prints what it does. `keep`
  * includes the new one. Returns 0, or the negative errno of a removal that failed. */
-int backup_dir_prune(const struct backup_dir *d, uint64_t keep, int64_t revision, bool lacks_v2);
+int backup_dir_prune(const struct backup_dir *d, uint64_t keep, const char *newest, bool lacks_v2);
 
 #endif

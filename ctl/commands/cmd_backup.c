@@ -204,7 +204,7 @@ static int run_backup(struct ctl *c, struct ctl_args *a)
         ctl_die(CTL_EXIT_INTERRUPTED, "could not rename %s to %s: %s", part, path, strerror(-r));
     printf("Backup of revision %" PRId64 " saved and verified at %s\n", origin.revision, path);
     write_record(ctl_args_string(a, "record"), origin.cluster_id, where);
-    r = backup_dir_prune(&dir, (uint64_t)keep, origin.revision, origin.lacks_v2);
+    r = backup_dir_prune(&dir, (uint64_t)keep, path, origin.lacks_v2);
     if (r < 0)
         ctl_die(CTL_EXIT_ERROR, "could not remove an old backup from %s: %s", where, strerror(-r));
     return CTL_EXIT_SUCCESS;

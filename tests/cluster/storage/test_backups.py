@@ -43,6 +43,65 @@ def test_backup_retention(target):
     return "the right files stay"
 
 
+def compact(member):
+    must(0, "", *ctl(member), "compact", str(until("a status", member.status).header.revision))
+
+
+def test_wiped_cluster_that_catches_up_keeps_the_last_backup(target):
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+
+        def wipe():
+            m.stop()
+            shutil.rmtree(m.data_dir)
+            cluster.start()
+
+        def write(*keys):
+            for key in keys:
+                put(m, key)
+            compact(m)
+
+        write("a")
+        backup(m)
+        wipe()
+        write(*"bbbbbbbb")
+        backup(m, "--keep=1", says="is kept")
+        expect("the backups if the cluster has caught up before its first one", numbers(), [1, 2])
+        wipe()
+        backup(m, "--keep=1")
+        for _ in range(2):
+            write(*"b" * 20)  # Nothing in these backups contradicts the second one.
+            backup(m, "--keep=1")
+        expect("the last backup of each history", numbers(), [1, 2, 5])
+        must(0, "", *ctl(m), "del", "b")
+        write("c")
+        backup(m, "--keep=1")
+        expect("the backups after all keys were replaced without a wipe", numbers(), [1, 2, 6])
+
+
+def test_clusters_that_share_a_directory_remove_only_their_own(target):
+    with Cluster(target, 1).start() as one, Cluster(target, 1).start() as other:
+        os.chdir(one.dir)
+        for _ in range(3):
+            backup(one.members[0], "--keep=2")
+            backup(other.members[0], "--keep=1")
+        expect("the backups", numbers(), [3, 5, 6])
+
+
+def test_removed_backup_stays_whole_for_other_references(target):
+    """O_PATH refers to a file without opening it, as a bind mount does."""
+    with Cluster(target, 1).start() as cluster:
+        os.chdir(cluster.dir)
+        m = cluster.members[0]
+        put(m, "key", "v" * 1000000)
+        first = backup(m)
+        content, reference = first.read_bytes(), os.open(first, os.O_PATH)
+        backup(m, "--keep=1", says=f"Removed {first}")
+        expect("the file is whole", Path(f"/proc/self/fd/{reference}").read_bytes() == content)
+        os.close(reference)
+
+
 def test_backup_failures(target):
     with Cluster(target, 2).start() as cluster, socket.create_server(("127.0.0.1", 0)) as silent:
         os.chdir(cluster.dir)

@@ -1,0 +1,145 @@
+/*
+ * A version of a key states two facts: that it was written in its revision, and that its key was created in
+ * a revision. The second fact outlasts the compaction of that revision. A file has all facts that a
+ * later file of its history states about its revisions, because a compaction only removes some.
+ */
+#include "ctl/backup/backup_history.h"
+
+#include <fcntl.h>
+#include <stdlib.h>
+#include <xxhash.h>
+#include "ctl/backup/file_sweep.h"
+#include "ctl/backup/snapshot_keys.h"
+#include "lib/bbolt/snapshot_file.h"
+#include "lib/util/macros.h"
+#include "lib/util/xmalloc.h"
+#include "stored/kv/snapshot/etcd_buckets.h"
+
+struct backup_fact {
+    int64_t revision;
+    uint64_t hash; /* also of the revision */
+};
+
+static bool find_bucket(const struct snapshot_file *f, enum etcd_bucket name,
+                        struct bbolt_bucket *ret)
+{
+    struct bbolt_bucket root = bbolt_root(&f->db);
+
+    return bbolt_bucket_find(&root, bytes_str(etcd_bucket_names[name]), ret) == 0;
+}
+
+/* Empty if there is no such key. */
+static struct bytes value_of(const struct snapshot_file *f, enum etcd_bucket name, struct bytes key)
+{
+    struct bbolt_bucket bucket;
+    struct bytes value;
+
+    return find_bucket(f, name, &bucket) && bbolt_get(&bucket, key, &value) == 0 ? value
+                                                                                 : BYTES_EMPTY;
+}
+
+bool backup_is_of_other_cluster(const struct snapshot_file *older,
+                                const struct snapshot_file *newer)
+{
+    struct bbolt_bucket members;
+    struct bbolt_cursor cursor;
+    struct bbolt_item member;
+    bool has_members = false;
+
+    if (!find_bucket(older, ETCD_MEMBERS, &members))
+        return false;
+    for (bbolt_cursor_init(&cursor, &members); bbolt_cursor_next(&cursor, &member) == 1;) {
+        if (value_of(newer, ETCD_MEMBERS, member.key).len > 0 ||
+            value_of(newer, ETCD_MEMBERS_REMOVED, member.key).len > 0)
+            return false;
+        has_members = true;
+    }
+    return has_members;
+}
+
+struct walk {
+    struct backup_history history;
+    struct file_sweep sweep;
+};
+
+static void add_fact(struct backup_history *h, int64_t revision, struct bytes content,
+                     bool is_creation)
+{
+    if (h->fact_count == h->fact_capacity) {
+        h->fact_capacity += h->fact_capacity / 2 + 64;
+        h->facts = xreallocarray(h->facts, h->fact_capacity, sizeof(*h->facts));
+    }
+    h->facts[h->fact_count++] =
+        (struct backup_fact){revision, XXH3_64bits_withSeed(content.data, content.len,
+                                                            2 * (uint64_t)revision + is_creation)};
+}
+
+static void take_record(void *user, const struct snapshot_record *r)
+{
+    struct walk *w = user;
+
+    file_sweep_reach(&w->sweep, r->encoded);
+    if (r->is_deletion)
+        return;
+    add_fact(&w->history, r->revision, r->encoded, false);
+    add_fact(&w->history, r->kv.create_revision, r->kv.key, true);
+}
+
+static int by_hash(const void *pa, const void *pb)
+{
+    const struct backup_fact *a = pa, *b = pb;
+
+    return (a->hash > b->hash) - (a->hash < b->hash);
+}
+
+struct backup_history backup_history_read(const char *path)
+{
+    CLEANUP(snapshot_file_close) struct snapshot_file file = {0};
+    CLEANUP(closep) int fd = open(path, O_RDONLY | O_CLOEXEC);
+    CLEANUP(freep) char *why = NULL;
+    struct snapshot_span span = {0};
+    uint8_t digest[SHA256_BYTES];
+    struct walk w = {0};
+    struct backup_history *h = &w.history;
+    struct bytes index;
+
+    if (snapshot_file_open(path, &file, &why) != 0)
+        return *h;
+    /* The sweep keeps the file from filling the page cache. */
+    file_sweep_init(&w.sweep, file.image, fd, basename(path));
+    h->is_known = snapshot_walk(&file, take_record, &w, &span);
+    file_sweep_end(&w.sweep, digest);
+    h->revision = span.newest;
+    h->compact_revision = span.oldest;
+    index = value_of(&file, ETCD_META, BYTES_LIT("consistent_index"));
+    h->raft_index = index.len == sizeof(uint64_t) ? wire_load_be64(index.data) : 0;
+    if (h->fact_count > 0)
+        qsort(h->facts, h->fact_count, sizeof(*h->facts), by_hash);
+    return *h;
+}
+
+bool backup_history_continues(const struct backup_history *newer,
+                              const struct backup_history *older)
+{
+    size_t at = 0;
+
+    if (!newer->is_known || !older->is_known || newer->revision < older->revision ||
+        newer->compact_revision < older->compact_revision || newer->raft_index < older->raft_index)
+        return false;
+    for (size_t i = 0; i < newer->fact_count; i++) {
+        const struct backup_fact *fact = &newer->facts[i];
+
+        while (at < older->fact_count && older->facts[at].hash < fact->hash)
+            at++;
+        if (fact->revision <= older->revision &&
+            (at == older->fact_count || older->facts[at].hash != fact->hash))
+            return false;
+    }
+    return true;
+}
+
+void backup_history_fini(struct backup_history *h)
+{
+    free(h->facts);
+    *h = (struct backup_history){0};
+}
