@@ -189,6 +189,14 @@ static int read_revision(struct member *m, bool is_local, struct observation *o,
     return 0;
 }
 
+int64_t member_current_revision(struct member *m)
+{
+    struct observation o = {0};
+    struct io_error ignored;
+
+    return read_revision(m, false, &o, &ignored) == 0 ? o.revision : 0;
+}
+
 /* Returns a time that has passed, or 0. A member of an earlier release does not know the cluster's. */
 static int64_t read_clock(struct member *m)
 {

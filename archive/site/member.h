@@ -78,6 +78,8 @@ void member_fini(struct member *m); /* also after a failure */
 
 /* The cluster's time, or else this host's, rounded up. */
 int64_t member_now_ms(const struct member *m);
+/* The cluster's revision, or 0 if no quorum confirms it. Runs the loop. */
+int64_t member_current_revision(struct member *m);
 /* When the revision was made, or 0 if that is unknown, as it is without a quorum. Runs the loop. */
 int64_t member_time_of(struct member *m, int64_t revision);
 /* The same, with a time before which it was not made. Either may be 0. Returns -1 without a response. */

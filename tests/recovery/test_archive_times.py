@@ -8,6 +8,7 @@ from pathlib import Path
 from tests.lib import Cluster, expect, options, until
 from tests.lib.bucket import Bucket
 from tests.recovery.archiving import Site, archive, at, back_up, grant, now_ms, put, rehearsed, replace_json, restart, running, settle
+from tests.recovery.reverting import CTL, compact
 from tests.recovery.revision_times import ask, set_clock
 
 HOUR_MS = 3600000
@@ -145,6 +146,27 @@ def test_a_small_step_across_a_restart_is_noticed() -> None:
         archiver.reach(revision, moment := settle(archiver))
         done = site.run_fetch(at(moment), [], None, None)
         expect(f"the revision after the correction: {done.stderr}", re.search(f"is revision {revision} of|again after revision {revision}", done.stderr))
+
+
+def test_a_slow_backup_is_not_dated_after_writes_that_it_lacks() -> None:
+    """The compaction makes the cluster forget when those writes were made."""
+    with Cluster(1) as cluster, Site(cluster.start(), archive=False) as site, cluster.client() as client:
+        site.check(cluster.members[0])
+        slow, held = Path(site.dir, "conclavectl"), Path(site.dir, "held")
+        slow.write_text(f'#!/bin/sh\n{CTL} "$@" || exit\n: >{held}\nwhile [ -e {held} ]; do /bin/sleep 0.05; done\n')
+        slow.chmod(0o755)
+        archiver = site.archiver(cluster.members[0])
+        archiver.environment = {"CONCLAVE_BINDIR": str(site.dir)}
+        archiver.start()
+        until("the snapshot is taken", held.exists)
+        put(client, "key")
+        limit_ms = now_ms() + 3000
+        compact(client, put(client, "key"))
+        until("the write is older than a restore may omit", lambda: now_ms() > limit_ms + 100)
+        held.unlink()
+        archiver.wait("a backup", lambda s: s["backup_ms"])
+        (backup,) = site.backups()
+        expect(f"{backup} is of revision 1, and dated by {limit_ms}", backup["revision"] == 1 and backup["time_ms"] <= limit_ms)
 
 
 def test_the_time_of_a_backup_gives_that_backup() -> None:
